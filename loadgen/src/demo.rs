@@ -12,12 +12,11 @@ use std::time::Duration;
 pub struct Plan {
     /// Pairs of runs.
     pub rounds: u32,
+    /// The measured part of each.
+    pub duration: Duration,
     /// Where the report goes.
     pub out: PathBuf,
 }
-
-/// The canonical workload, for a demonstration of two minutes.
-const SECONDS: u64 = 10;
 
 pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
     build_server()?;
@@ -41,7 +40,7 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
         [Variant::parse("--wait balanced")?, Variant::parse("--wait latency")?]
     };
     let mut trial = read("")?;
-    trial.workload.duration = Duration::from_secs(SECONDS);
+    trial.workload.duration = plan.duration;
     let groups = rounds(&trial, &variants, plan.rounds, &mut Reporter::new(false))?;
     let passed = groups.iter().flat_map(|group| &group.runs).all(|run| run.verdict.pass);
     finish(&groups, Some(&plan.out))?;

@@ -196,27 +196,3 @@ fn an_obstacle_of_the_host_has_an_exit_code_of_its_own() {
     assert_eq!(code, Some(EXIT_HOST), "{stderr}");
     assert!(stderr.contains("core 1023 does not exist or is not allowed to this process"), "{stderr}");
 }
-
-/// Every command that prints: into a full disk, and to a reader that has seen enough.
-#[test]
-fn what_cannot_be_printed_is_an_error_unless_nobody_reads_it() {
-    for arguments in [
-        &["--help"][..],
-        &["--version"],
-        &["help", "dlq"],
-        &["dlq", "list", "--help"],
-        &["check-config"],
-        &["print-config"],
-        &["nats", "-h"],
-        &["nats", "-v"],
-        &["nats", "-t"],
-    ] {
-        let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
-        let (code, _, stderr) = output(server().args(arguments).stdout(full));
-        assert_eq!(code, Some(EXIT_HOST), "{arguments:?}");
-        assert!(stderr.contains("standard output: No space left on device"), "{arguments:?}: {stderr}");
-        let closed = std::io::pipe().expect("a pipe").1;
-        let (code, _, stderr) = output(server().args(arguments).stdout(closed));
-        assert_eq!((code, stderr.as_str()), (Some(0), ""), "{arguments:?}");
-    }
-}

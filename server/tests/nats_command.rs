@@ -22,6 +22,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -43,6 +44,8 @@ struct Server {
     child: Child,
     address: String,
     folder: tempfile::TempDir,
+    /// What it logs once it is ready.
+    log: Mutex<mpsc::Receiver<String>>,
 }
 
 impl Server {
@@ -62,8 +65,15 @@ impl Server {
             line.contains("[INF] Server is ready")
         });
         assert!(ready, "it says when it is ready");
-        std::thread::spawn(move || lines.for_each(drop));
-        Server { child, address: address.expect("it says where it listens"), folder }
+        let (logged, log) = mpsc::channel();
+        std::thread::spawn(move || lines.try_for_each(|line| logged.send(line)));
+        Server { child, address: address.expect("it says where it listens"), folder, log: Mutex::new(log) }
+    }
+
+    /// The next line of its log that has these words.
+    fn await_line(&self, words: &str) -> String {
+        let log = self.log.lock().expect("nobody failed");
+        await_some(words, || log.try_iter().find(|line| line.contains(words)))
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -420,9 +430,13 @@ fn json(address: &str, path: &str) -> serde_json::Value {
 
 /// A server and the address of its pages.
 fn monitored(configuration: &str) -> (Server, String) {
+    monitored_with(configuration, &[])
+}
+
+fn monitored_with(configuration: &str, flags: &[&str]) -> (Server, String) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().to_str().expect("UTF-8");
-    let server = Server::start(configuration, &["-m", "-1", "--ports_file_dir", path]);
+    let server = Server::start(configuration, &[&["-m", "-1", "--ports_file_dir", path], flags].concat());
     let ports = folder.path().join(format!("nats-server_{}.ports", server.child.id()));
     let ports = std::fs::read_to_string(ports).expect("a ports file");
     let address = ports.split("http://").nth(1).and_then(|rest| rest.split('"').next());

@@ -66,6 +66,9 @@ pub struct DemoArgs {
     /// Pairs of runs
     #[arg(long, value_name = "N", default_value_t = 3)]
     rounds: u32,
+    /// Of each run, measured
+    #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "10s")]
+    duration: Duration,
     /// Where the report goes
     #[arg(short, long, value_name = "DIR", default_value = "report")]
     out: PathBuf,
@@ -204,7 +207,7 @@ impl AbArgs {
 
 impl DemoArgs {
     pub fn plan(&self) -> demo::Plan {
-        demo::Plan { rounds: self.rounds, out: self.out.clone() }
+        demo::Plan { rounds: self.rounds, duration: self.duration, out: self.out.clone() }
     }
 }
 

@@ -1,12 +1,11 @@
 //! What a run leaves in its folder.
 
-use crate::support::{WHATEVER_RATE, command, loadgen};
+use crate::support::{WHATEVER_RATE, loadgen};
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 use ringbolt_loadgen::result::RunResult;
 use std::collections::BTreeMap;
-use std::process::Stdio;
 
 #[test]
 fn a_folder_holds_the_run_in_four_forms_that_agree() {
@@ -60,33 +59,4 @@ fn a_folder_holds_the_run_in_four_forms_that_agree() {
 fn base64_of(text: &str) -> Vec<u8> {
     use base64::Engine;
     base64::engine::general_purpose::STANDARD.decode(text).expect("base64")
-}
-
-/// Every command that prints: into a full disk, and to a reader that has seen enough.
-#[test]
-fn what_cannot_be_printed_is_an_error_unless_nobody_reads_it() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let out = folder.path().to_str().expect("UTF-8");
-    let run = ["-d", "200ms", "--warm-up", "100ms", "-r", "1k", "-o", out];
-    assert_eq!(loadgen(&[&run[..], &WHATEVER_RATE].concat()).code, Some(0));
-    let run = [&run[..], &WHATEVER_RATE].concat();
-    for arguments in [&["--help"][..], &["--version"], &["peers", "--list"], &["compare", out, out], &run] {
-        let told = |stdout: Stdio| {
-            let output = command().args(arguments).stdout(stdout).output().expect("it runs");
-            (output.status.code(), String::from_utf8(output.stderr).expect("UTF-8"))
-        };
-        let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
-        let (code, stderr) = told(full.into());
-        assert_eq!(code, Some(2), "{arguments:?}");
-        assert!(stderr.contains("standard output: No space left on device"), "{arguments:?}: {stderr}");
-        let (code, stderr) = told(std::io::pipe().expect("a pipe").1.into());
-        assert_eq!(code, Some(0), "{arguments:?}: {stderr}");
-        assert!(!stderr.contains("standard output"), "{arguments:?}: {stderr}");
-        let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
-        for nobody in [Stdio::from(full), std::io::pipe().expect("a pipe").1.into()] {
-            let output = command().args(arguments).stderr(nobody).output().expect("it runs");
-            assert_eq!(output.status.code(), Some(0), "{arguments:?}, and nobody hears it");
-            assert!(!output.stdout.is_empty(), "{arguments:?}");
-        }
-    }
 }

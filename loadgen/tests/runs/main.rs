@@ -6,6 +6,7 @@ mod honesty;
 mod interrupted;
 mod liar;
 mod peers;
+mod printing;
 mod support;
 mod third_party;
 mod workloads;

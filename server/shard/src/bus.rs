@@ -6,7 +6,7 @@ use crate::closing::CloseReason;
 use crate::event::Close;
 use crate::identity::{ConnectionId, HashSeed, Nanos, ShardId};
 use crate::incident_log::Incidents;
-use crate::incidents::Cut;
+use crate::incidents::{self, Cut};
 use crate::ledger::Kind;
 use crate::limits::{Limits, UNADMITTED_BYTES_MAX};
 use crate::metrics::{Counter, Counters};
@@ -205,6 +205,9 @@ impl Bus {
         let Some(receiver) = self.outlets.delivery.receivers.get_mut(id) else { return };
         if !std::mem::take(&mut receiver.open) {
             return;
+        }
+        if let Some((severity, words)) = incidents::ending(reason) {
+            self.incidents.report(id, severity, true, || words.to_owned(), turn);
         }
         turn.outcomes.push(Outcome::Leave(id, reason));
         turn.effects.close.push((id, Close::Flush, reason));

@@ -65,6 +65,27 @@ impl Cut {
     }
 }
 
+/// The line about a connection that the server ends, where the reason is all there is to say.
+pub fn ending(reason: CloseReason) -> Option<(Severity, &'static str)> {
+    match reason {
+        CloseReason::Stale => Some((Severity::Notice, "Stale Client Connection - Closing")),
+        CloseReason::AdmissionTimeout | CloseReason::Memory => Some((Severity::Notice, reason.name())),
+        CloseReason::ConnectionsMax
+        | CloseReason::UnadmittedBytes
+        | CloseReason::ProtocolVersion
+        | CloseReason::NoHeaders => reason.nats().map(|words| (Severity::Error, words)),
+        // Reported where they are found, with what was sent or claimed.
+        CloseReason::ProtocolError
+        | CloseReason::ClientError
+        | CloseReason::LineTooLong
+        | CloseReason::PayloadTooLarge
+        | CloseReason::Authorization
+        | CloseReason::SlowConsumer => None,
+        // Nobody did wrong.
+        CloseReason::Client | CloseReason::SocketError | CloseReason::Shutdown => None,
+    }
+}
+
 /// How many lines there may be.
 #[derive(Default, Debug)]
 pub struct Ration {

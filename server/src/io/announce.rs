@@ -37,10 +37,6 @@ pub fn announce(config: &Config, bound: &Bound, identity: &ServerIdentity) -> Re
         written(path, write_whole(path, &text))?;
     }
     if let Some(path) = nats_ports_file(config) {
-        let urls = |scheme: &str, address: Option<SocketAddr>| match address {
-            Some(address) => format!("[\"{scheme}://{address}\"]"),
-            None => "[]".to_owned(),
-        };
         let (nats, monitoring) = (urls("nats", bound.nats), urls("http", bound.admin));
         let text = format!("{{\n  \"nats\": {nats},\n  \"monitoring\": {monitoring}\n}}\n");
         if let Err(error) = write_whole(&path, &text) {
@@ -91,6 +87,21 @@ fn nats_lines(config: &Config, bound: &Bound, identity: &ServerIdentity) {
         tracing::info!("Listening for client connections on {address}");
     }
     tracing::info!("Server is ready");
+}
+
+/// A JSON list of the URLs at which a listener is reached.
+fn urls(scheme: &str, listener: Option<SocketAddr>) -> serde_json::Value {
+    listener.into_iter().flat_map(reachable).map(|address| format!("{scheme}://{address}")).collect()
+}
+
+/// Nobody can connect to `0.0.0.0`: it stands for each address of this host, if those can be had.
+fn reachable(listener: SocketAddr) -> Vec<SocketAddr> {
+    match listener.ip().is_unspecified().then(if_addrs::get_if_addrs) {
+        Some(Ok(all)) if !all.is_empty() => {
+            all.iter().map(|one| (one.ip(), listener.port()).into()).collect()
+        }
+        _ => vec![listener],
+    }
 }
 
 fn nats_ports_file(config: &Config) -> Option<PathBuf> {

@@ -40,6 +40,16 @@ const ENDINGS: &[Ending] = &[
         heard: "-ERR 'Maximum Payload Violation'\n",
     },
     Ending {
+        reason: CloseReason::ProtocolVersion,
+        bring: |play| play.nats(0, "CONNECT {\"protocol\":7}\r\n"),
+        heard: "-ERR 'invalid client protocol'\n",
+    },
+    Ending {
+        reason: CloseReason::NoHeaders,
+        bring: |play| play.nats(0, "CONNECT {\"headers\":false}\r\n"),
+        heard: "-ERR 'no responders requires headers support'\n",
+    },
+    Ending {
         reason: CloseReason::AdmissionTimeout,
         bring: |play| {
             let client = play.open(0, Dialect::Native);
@@ -114,5 +124,15 @@ fn the_client_the_metrics_and_the_edge_are_told_the_same_reason() {
         assert_eq!(play.count(reason.counter()), 1, "ending {place}");
         let words = play.hear(client);
         assert!(words.contains(heard) && (!heard.is_empty() || words.is_empty()), "ending {place}: {words}");
+    }
+}
+
+#[test]
+fn the_log_has_one_line_about_every_connection_that_the_server_ends() {
+    for Ending { reason, bring, .. } in ENDINGS {
+        let mut play = Play::new(1);
+        let client = bring(&mut play);
+        let lines = play.log.iter().filter(|(whose, _)| *whose == client).count();
+        assert_eq!(lines, usize::from(*reason != CloseReason::Client), "{reason:?}: {:?}", play.log);
     }
 }

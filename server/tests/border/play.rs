@@ -34,6 +34,8 @@ pub struct Play {
     shards: Vec<Shard>,
     clients: Vec<Client>,
     pub now: Nanos,
+    /// Lines about clients, and whose they are.
+    pub log: Vec<(usize, String)>,
 }
 
 impl Play {
@@ -53,7 +55,7 @@ impl Play {
         };
         let shard = |id| Shard::new(id, &limits, access, identity.clone(), 1, 2 + u64::from(id));
         let shards = (0..limits.shards as ShardId).map(shard).collect();
-        Play { shards, clients: Vec::new(), now: Nanos(1) }
+        Play { shards, clients: Vec::new(), now: Nanos(1), log: Vec::new() }
     }
 
     /// A NATS client that said CONNECT, and these lines.
@@ -215,6 +217,8 @@ impl Play {
         for (id, receive) in effects.receive {
             self.clients[id.slot as usize].held_back = receive == Receive::Pause;
         }
+        let lines = effects.incidents.into_iter();
+        self.log.extend(lines.filter_map(|line| Some((line.connection?.slot as usize, line.words))));
         for id in effects.send {
             if !self.clients[id.slot as usize].deaf {
                 self.send(shard, id);

@@ -1,6 +1,6 @@
 //! The log says who did what: as nats-server words it, and in the same order.
 
-use super::{await_some, read_past};
+use super::{Server, await_some, read_past};
 use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
@@ -151,4 +151,33 @@ fn the_log_says_who_did_what() {
         let theirs = all.into_iter().flat_map(|(_, ours, theirs)| theirs.unwrap_or(ours)).chain([last]);
         assert_eq!(lines_of(Command::new(peer)), theirs.collect::<Vec<_>>());
     }
+}
+
+/// Waits for a line about a client that says these words, and then neither speaks nor reads.
+fn await_line(configuration: &str, words: &str, expected: &str) {
+    let users = "authorization { timeout: 1, users: [{user: ann, password: secret}] }";
+    let server = Server::start(&format!("{users}\n{configuration}"), &[]);
+    let mut stream = TcpStream::connect(&server.address).expect("it accepts");
+    let who = stream.local_addr().expect("an address");
+    let _unless_cut = stream.write_all(words.as_bytes());
+    let line = server.await_line(" - cid:");
+    assert!(line.contains(&format!("[INF] {who} - cid:1 - {expected}")), "{line}");
+}
+
+#[test]
+fn the_log_names_who_answers_no_ping() {
+    let expected = r#""go" - "$G/user:ann" - Stale Client Connection - Closing"#;
+    await_line("ping_interval: 200ms", &format!("{ANN}\r\n"), expected);
+}
+
+#[test]
+fn the_log_names_who_never_says_who_it_is() {
+    await_line("", "", "Authentication Timeout");
+}
+
+#[test]
+fn the_log_names_who_misses_the_write_deadline() {
+    let messages = format!("PUB a 60000\r\n{:60000}\r\n", "").repeat(200);
+    let expected = r#""go" - "$G/user:ann" - Slow Consumer Detected: WriteDeadline of 1s exceeded with "#;
+    await_line("write_deadline: 1s", &format!("{ANN}\r\nSUB a 1\r\n{messages}"), expected);
 }

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 /// In a network of its own there is nothing but the loopback.
 const SCRIPT: &str = r#"
 ip link set lo up || exit 9
-"$0" nats --wait=efficient --shards 1 -m 8222 2>log &
+"$0" nats --wait=efficient --shards 1 -m 8222 --ports_file_dir . HOST 2>log &
 until grep -q "Server is ready" log; do kill -0 $! || exit 1; sleep 0.1; done
 for host in 127.0.0.1 ::1; do
     exec 3<>"/dev/tcp/$host/4222" && head -c 4 <&3 && echo " from $host"
@@ -15,6 +15,7 @@ for host in 127.0.0.1 ::1; do
 done
 grep -o "Listening for client connections on .*" log
 grep -o "[^ ]*:[0-9]* - cid" log | sed 's/:[0-9]* - cid/ is told/' | uniq
+tr -d ' \n' <nats-server_$!.ports
 kill $! && wait $!
 "#;
 
@@ -37,11 +38,18 @@ fn in_a_network_of_its_own(script: &str) -> Option<(String, String)> {
 }
 
 #[test]
-fn without_a_host_it_listens_at_every_address() {
-    let Some((told, wrong)) = in_a_network_of_its_own(SCRIPT) else { return };
-    let expected = "INFO from 127.0.0.1\nHTTP/1.1 at 127.0.0.1\nINFO from ::1\nHTTP/1.1 at ::1\n\
-                    Listening for client connections on 0.0.0.0:4222\n127.0.0.1 is told\n[::1] is told\n";
-    assert_eq!(told, expected, "{wrong}");
+fn without_a_host_it_listens_at_every_address_and_its_ports_file_lists_them() {
+    for (flags, host) in [("", "0.0.0.0"), ("-a 0.0.0.0", "0.0.0.0"), ("-a ::", "[::]")] {
+        let Some((told, wrong)) = in_a_network_of_its_own(&SCRIPT.replace("HOST", flags)) else { return };
+        let urls = |scheme, port| format!(r#"["{scheme}://127.0.0.1:{port}","{scheme}://[::1]:{port}"]"#);
+        let (nats, monitoring) = (urls("nats", 4222), urls("http", 8222));
+        let expected = format!(
+            "INFO from 127.0.0.1\nHTTP/1.1 at 127.0.0.1\nINFO from ::1\nHTTP/1.1 at ::1\n\
+             Listening for client connections on {host}:4222\n127.0.0.1 is told\n[::1] is told\n\
+             {{\"nats\":{nats},\"monitoring\":{monitoring}}}"
+        );
+        assert_eq!(told, expected, "{flags}: {wrong}");
+    }
 }
 
 const ZEROS: &str = r#"

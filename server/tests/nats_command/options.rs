@@ -1,6 +1,6 @@
 //! Keys of nats-server that ask for nothing here, or for what is here by another name.
 
-use super::{Server, command, finished, read_past};
+use super::{Server, command, finished, monitored_with, read_past};
 use std::io::Write;
 use std::net::TcpStream;
 
@@ -189,5 +189,26 @@ fn what_a_limit_of_none_comes_to_is_what_clients_are_told() {
     ] {
         let info = Server::start(text, &[]).converse("", "\r\n");
         assert!(info.contains(told), "{text}: {info}");
+    }
+}
+
+#[test]
+fn pages_of_other_sites_may_read_monitoring_as_configured() {
+    let two = "https://a.example,http://b.example:8080";
+    for (flags, origin, allowed) in [
+        (&[][..], "https://a.example", None),
+        (&["--admin_origins", two], "https://a.example", Some("https://a.example")),
+        (&["--admin_origins", two], "http://b.example:8080", Some("http://b.example:8080")),
+        (&["--admin_origins", two], "https://a.example.org", None),
+        (&["--admin_origins", two], "http://a.example", None),
+        (&["--admin_origins", "*"], "https://c.example", Some("*")),
+    ] {
+        let (_server, address) = monitored_with("", flags);
+        let mut stream = TcpStream::connect(address).expect("it accepts");
+        write!(stream, "GET /varz HTTP/1.1\r\nOrigin: {origin}\r\n\r\n").expect("it takes bytes");
+        let head = read_past(&mut stream, "\r\n\r\n");
+        assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+        let told = head.lines().find_map(|line| line.strip_prefix("Access-Control-Allow-Origin: "));
+        assert_eq!(told, allowed, "{flags:?} {origin}");
     }
 }

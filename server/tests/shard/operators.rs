@@ -379,6 +379,25 @@ fn connections_are_looked_at_a_few_with_each_tick_and_all_within_a_second() {
 }
 
 #[test]
+fn many_clients_are_pinged_as_often_as_asked_also_several_times_a_second() {
+    let limits = Limits { ping_interval_nanos: 2 * ringbolt_shard::TICK_NANOS, ..limits() };
+    let mut stage = Stage::new(&Access::default(), &limits);
+    let clients: Vec<u32> = (0..40).map(|_| stage.connect("", "")).collect();
+    let mut pings = vec![0; clients.len()];
+    for _ in 0..20 {
+        stage.now += ringbolt_shard::TICK_NANOS;
+        stage.handle(Event::Tick);
+        for (&client, pings) in clients.iter().zip(&mut pings) {
+            if stage.hear(client).contains("PING") {
+                *pings += 1;
+                stage.handle(Event::Bytes(id_of(client), b"PONG\r\n"));
+            }
+        }
+    }
+    assert!(pings.iter().all(|pings| (9..=10).contains(pings)), "{pings:?}");
+}
+
+#[test]
 fn operators_read_a_few_lines_of_who_does_wrong_again_and_again_and_how_many_there_were() {
     let mut stage = Stage::new(&access(&[("user", &["secret"])], None), &limits());
     let clients: Vec<u32> = (0..12).map(|_| stage.connect("user", "")).collect();

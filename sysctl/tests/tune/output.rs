@@ -5,8 +5,9 @@ use std::fs::File;
 use std::process::{Command, Stdio};
 
 use crate::fake::{Answer, FakeHost};
+use crate::interrupts::multi_queue_host;
 
-const PRINTING: [&[&str]; 8] = [
+const PRINTING: [&[&str]; 12] = [
     &["--help"],
     &["apply", "--help"],
     &["show"],
@@ -15,6 +16,10 @@ const PRINTING: [&[&str]; 8] = [
     &["verify", "latency"],
     &["explain", "vm.swappiness"],
     &["apply", "latency"],
+    &["revert"],
+    &["irq", "plan", "--nic", "eth2", "--cores", "0-1"],
+    &["irq", "apply", "--nic", "eth2", "--cores", "0-1"],
+    &["irq", "revert", "--nic", "eth2"],
 ];
 
 /// Runs it with a reader that goes away at once.
@@ -44,15 +49,15 @@ fn without_output(host: &FakeHost, arguments: &[&str]) -> Answer {
 
 #[test]
 fn a_reader_that_goes_away_ends_a_command_quietly_and_a_full_disk_is_told() {
+    let host = || multi_queue_host(4, 2);
     for arguments in PRINTING {
-        let host = FakeHost::plain();
-        let read = host.run(arguments);
-        let quiet = unread(&FakeHost::plain(), arguments);
+        let read = host().run(arguments);
+        let quiet = unread(&host(), arguments);
         assert_eq!((quiet.code, quiet.errors), (read.code, read.errors), "{arguments:?}");
-        let told = unwritten(&FakeHost::plain(), arguments);
+        let told = unwritten(&host(), arguments);
         assert!(told.code != Some(0), "{arguments:?}");
         assert!(told.errors.contains("could not be written"), "{arguments:?}: {}", told.errors);
-        let closed = without_output(&FakeHost::plain(), arguments);
+        let closed = without_output(&host(), arguments);
         assert_eq!((closed.code, closed.errors), (told.code, told.errors), "{arguments:?}");
     }
 }

@@ -1,6 +1,8 @@
 //! What is written, what is left alone, and what is said about it.
 
-use crate::fake::{FakeHost, READ_ONLY_NUMBER};
+use std::process::Command;
+
+use crate::fake::{Answer, FakeHost, READ_ONLY_NUMBER};
 
 #[test]
 fn plan_shows_before_and_after_and_changes_nothing() {
@@ -96,6 +98,23 @@ fn huge_pages_are_asked_for_on_every_numa_node() {
     assert_eq!(host.value(&huge_pages(1)), "512", "what is there already stays");
     host.run(&["revert"]).expect(0);
     assert_eq!(host.value(&huge_pages(0)), "0");
+}
+
+#[test]
+fn a_read_only_sys_is_not_taken_for_fragmented_memory() {
+    let host = FakeHost::plain();
+    host.put(&huge_pages(0), "0");
+    let tune = host.command(&["apply", "latency", "--with", "hugepages=128"]);
+    let script = r#"mount --bind -o ro "$0/sys" "$0/sys" && echo mounted && exec "$@""#;
+    let mut container = Command::new("unshare");
+    container.args(["--user", "--map-root-user", "--mount", "sh", "-c", script]).arg(host.path());
+    let output = container.arg(tune.get_program()).args(tune.get_args()).output().ok();
+    let Some(output) = output.filter(|output| output.stdout.starts_with(b"mounted")) else {
+        return println!("skipped: nothing can be mounted here");
+    };
+    let answer = Answer::of(&output).expect(1);
+    let line = answer.line("node/node0/hugepages/hugepages-2048kB/nr_hugepages");
+    assert!(line.contains("read-only") && !line.contains("fragmented"), "{line}");
 }
 
 #[test]

@@ -4,13 +4,17 @@ use super::Members;
 use crate::clients::Client;
 use crate::clients::sender::Stage;
 use crate::closing::CloseReason;
-use crate::identity::ConnectionId;
+use crate::identity::{ConnectionId, TICK_NANOS};
 use crate::incidents::Cut;
 use crate::turn::Turn;
 use std::time::Duration;
 
-/// Every connection is looked at this often, a part of them with each tick; their limits are seconds.
+/// Every connection is looked at this often, a part of them with each tick.
 const SCAN_NANOS: u64 = 1_000_000_000;
+/// Where pings are due more often, it is looked at so many times between two, unless that makes more than so
+/// many connections with one tick.
+const SCANS_A_PING: u64 = 4;
+const SCANNED_FOR_PINGS_MAX: u64 = 1024;
 
 enum Finding {
     /// It is to be asked whether it is there.
@@ -32,12 +36,20 @@ impl Members {
         self.scanned_at = turn.now;
         self.bus.incidents.catch_up(turn);
         self.leave_further(turn);
-        let due = (self.clients.slots() as u64 * elapsed).div_ceil(SCAN_NANOS) as usize;
+        let due = self.slots_due(elapsed);
         let clients = self.clients.around(self.scanned, due);
         let found = clients.filter_map(|client| Some((client.id(), self.finding(client, turn)?)));
         let found: Vec<(ConnectionId, Finding)> = found.collect();
         self.scanned = (self.scanned + due) % self.clients.slots().max(1);
         found.into_iter().for_each(|(id, finding)| self.act_on(id, &finding, turn));
+    }
+
+    /// How many connections are looked at after that time.
+    fn slots_due(&self, elapsed_nanos: u64) -> usize {
+        let slots = self.clients.slots() as u64;
+        let all_within = |nanos: u64| (slots * elapsed_nanos).div_ceil(nanos.max(1)).min(slots);
+        let for_pings = all_within(self.bus.limits().ping_interval_nanos / SCANS_A_PING);
+        all_within(SCAN_NANOS).max(for_pings.min(SCANNED_FOR_PINGS_MAX)) as usize
     }
 
     fn finding(&self, client: &Client, turn: &Turn<'_>) -> Option<Finding> {
@@ -55,7 +67,9 @@ impl Members {
         }
         // A further ping is due an interval after the last.
         let ping_due = limits.ping_interval_nanos * (u64::from(sender.pings_outstanding) + 1);
-        if turn.now.since(sender.received_at) < ping_due || receiver.pauses > 0 || sender.waits() {
+        // With the tick that is nearest to it: the answer to the last one came just after a tick.
+        let silent = turn.now.since(sender.received_at) + TICK_NANOS.min(limits.ping_interval_nanos) / 2;
+        if silent < ping_due || receiver.pauses > 0 || sender.waits() {
             return None;
         }
         let unanswered = sender.pings_outstanding >= limits.ping_outstanding_max;

@@ -24,7 +24,6 @@ use crate::delivery::Segment;
 use crate::delivery::receiver::Receiver;
 use crate::event::{Departure, Dialect, Effects, Event, Opening, Room};
 use crate::identity::{ConnectionId, HashSeed, Nanos, ShardId};
-use crate::incidents::Severity;
 use crate::ledger::Kind;
 use crate::limits::Limits;
 use crate::mesh::MeshBatch;
@@ -143,7 +142,7 @@ impl Shard {
                 members.look_at_memory(turn);
             }
             Event::Excess(id) => {
-                members.close_excess(id, turn);
+                members.close_client(id, CloseReason::ConnectionsMax, turn);
                 members.pace.spend_at(now, turn.taken());
             }
             Event::Settings(access, limits) => members.change_settings(access, limits, turn),
@@ -361,9 +360,6 @@ impl Members {
         };
         if let Some(reason) = refusal {
             turn.counters.add(Counter::ConnectionsRefused, 1);
-            if reason == CloseReason::ConnectionsMax {
-                report_excess(id, bus, turn);
-            }
             client.close(reason, bus, turn);
         }
         debug_assert_eq!(client.dialect(), opening.dialect, "it is served in its dialect");
@@ -381,12 +377,6 @@ impl Members {
         client.let_go(&mut self.bus);
         client.sender_mut().forget_deferred(&mut self.bus.outlets.ledger);
         turn.outcomes.push(Outcome::Gone(id));
-    }
-
-    /// Ends a connection for which there is no room any more.
-    fn close_excess(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
-        report_excess(id, &mut self.bus, turn);
-        self.close_client(id, CloseReason::ConnectionsMax, turn);
     }
 
     /// Ends a connection in order.
@@ -436,8 +426,4 @@ impl Members {
             "every connection has both halves"
         );
     }
-}
-
-fn report_excess(id: ConnectionId, bus: &mut Bus, turn: &mut Turn<'_>) {
-    bus.incidents.report(id, Severity::Error, true, || "maximum connections exceeded".to_owned(), turn);
 }

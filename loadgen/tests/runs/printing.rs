@@ -1,0 +1,63 @@
+//! Every command that prints: into a full disk, and to a reader that has seen enough. `limit` prints nothing.
+
+use crate::support::{WHATEVER_RATE, command, loadgen};
+use std::process::{Command, Stdio};
+
+const SHORT: [&str; 4] = ["-d", "200ms", "--warm-up", "100ms"];
+
+fn full() -> Stdio {
+    std::fs::File::options().write(true).open("/dev/full").expect("Linux has it").into()
+}
+
+fn closed() -> Stdio {
+    std::io::pipe().expect("a pipe").1.into()
+}
+
+/// Runs it with each output gone in each way. `codes`: how it may end when nothing is wrong with printing.
+fn print(arguments: &[&str], codes: &[i32]) {
+    // Outside the repository and without cargo, the demonstration neither builds anything nor tunes the host.
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let run = |redirect: &dyn Fn(&mut Command) -> &mut Command| {
+        let mut command = command();
+        command.args(arguments).current_dir(folder.path()).env_remove("CARGO").env_remove("RINGBOLT_TUNE");
+        let output = redirect(&mut command).output().expect("it runs");
+        let stderr = String::from_utf8(output.stderr).expect("UTF-8");
+        (output.status.code().expect("no signal ends it"), output.stdout, stderr)
+    };
+    let (code, _, stderr) = run(&|command| command.stdout(full()));
+    assert_eq!(code, 2, "{arguments:?}");
+    assert!(stderr.contains("standard output: No space left on device"), "{arguments:?}: {stderr}");
+    let (code, _, stderr) = run(&|command| command.stdout(closed()));
+    assert!(codes.contains(&code) && !stderr.contains("standard output"), "{arguments:?}: {code} {stderr}");
+    for nobody in [full, closed] {
+        let (code, stdout, _) = run(&|command| command.stderr(nobody()));
+        assert!(codes.contains(&code) && !stdout.is_empty(), "{arguments:?}, and nobody hears it: {code}");
+    }
+}
+
+#[test]
+fn what_cannot_be_printed_is_an_error_unless_nobody_reads_it() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let out = folder.path().to_str().expect("UTF-8");
+    let run = [&SHORT[..], &["-r", "1k"], &WHATEVER_RATE].concat();
+    let kept = [&run[..], &["-o", out]].concat();
+    assert_eq!(loadgen(&kept).code, Some(0));
+    let ab = [&["ab", "--b=--wait efficient", "--rounds", "1"], &run[..]].concat();
+    for arguments in
+        [&["--help"][..], &["--version"], &["peers", "--list"], &["compare", out, out], &kept, &ab]
+    {
+        print(arguments, &[0]);
+    }
+}
+
+/// Whether they pass depends on the rate that the machine keeps.
+#[test]
+fn commands_that_judge_a_rate_print_likewise() {
+    for arguments in [
+        &[&["peers", "--rows", "request", "--rounds", "1"], &SHORT[..]].concat()[..],
+        &["validate", "--rows", "keys", "-d", "200ms"],
+        &["demo", "--rounds", "1", "-d", "200ms"],
+    ] {
+        print(arguments, &[0, 1]);
+    }
+}
