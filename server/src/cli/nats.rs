@@ -101,15 +101,14 @@ fn pid_of(process: Option<&str>) -> Result<Pid, String> {
 /// The one process of this program's name beside this one.
 fn only_server() -> Result<Pid, String> {
     let own = std::process::id();
+    // It may be installed as nats-server.
+    let own_name = std::fs::read("/proc/self/comm").map_err(|error| format!("/proc: {error}"))?;
     let processes = std::fs::read_dir("/proc").map_err(|error| format!("/proc: {error}"))?;
     let found: Vec<i32> = processes
         .flatten()
         .filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok())
         .filter(|&pid| pid != own as i32)
-        .filter(|pid| {
-            let name = std::fs::read_to_string(format!("/proc/{pid}/comm"));
-            name.is_ok_and(|name| name.trim() == "ringbolt-server")
-        })
+        .filter(|pid| std::fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == own_name))
         .collect();
     match *found {
         [pid] => Pid::from_raw(pid).ok_or_else(|| "that is no process id".to_owned()),

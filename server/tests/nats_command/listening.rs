@@ -66,3 +66,18 @@ fn port_0_is_as_good_as_none() {
     let Some((told, wrong)) = in_a_network_of_its_own(ZEROS) else { return };
     assert!(told.contains(":4222\"") && !told.contains("http://"), "{told} {wrong}");
 }
+
+const RENAMED: &str = r#"
+ip link set lo up || exit 9
+ln -s "$0" bus-$$
+./bus-$$ nats --wait=efficient --shards 1 2>log &
+until grep -q "Server is ready" log; do kill -0 $! || exit 1; sleep 0.1; done
+./bus-$$ nats --signal reopen && echo found
+kill $! && wait $!
+"#;
+
+#[test]
+fn a_signal_finds_its_server_by_whatever_name_it_is_installed() {
+    let Some((told, wrong)) = in_a_network_of_its_own(RENAMED) else { return };
+    assert_eq!(told, "found\n", "{wrong}");
+}

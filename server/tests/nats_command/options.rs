@@ -1,6 +1,6 @@
 //! Keys of nats-server that ask for nothing here, or for what is here by another name.
 
-use super::{Server, command, finished, monitored_with, read_past};
+use super::{Server, command, finished, json, monitored, monitored_with, read_past};
 use std::io::Write;
 use std::net::TcpStream;
 
@@ -59,6 +59,7 @@ fn what_is_wrong_is_said_in_the_words_that_were_written() {
         ("port: 4222\nhost: \"a b\"", &[], "nats.conf:2)"),
         ("port: 70000", &[], "ringbolt-server: port: '0.0.0.0:70000' is not an address"),
         ("http: 70000", &[], "ringbolt-server: http: '0.0.0.0:70000' is not an address"),
+        ("port: 1", &["--user", "", "--pass", "a"], "everyone is let in"),
         ("", &["-p", "70000"], "ringbolt-server: -p: '0.0.0.0:70000' is not an address"),
     ] {
         let (_, words) = verdict(text, flags);
@@ -210,5 +211,36 @@ fn pages_of_other_sites_may_read_monitoring_as_configured() {
         assert!(head.starts_with("HTTP/1.1 200"), "{head}");
         let told = head.lines().find_map(|line| line.strip_prefix("Access-Control-Allow-Origin: "));
         assert_eq!(told, allowed, "{flags:?} {origin}");
+    }
+}
+
+#[test]
+fn writes_are_retried_wherever_the_deadline_stands() {
+    for text in ["write_timeout: retry\nwrite_deadline: 2s", "write_deadline: 2s\nwrite_timeout: retry"] {
+        let (_server, address) = monitored(text);
+        assert_eq!(json(&address, "/varz")["write_deadline"], 86_400_000_000_000u64, "{text}");
+    }
+}
+
+#[test]
+fn an_import_reaches_no_further_than_what_is_exported_to_its_account() {
+    for (exports, subject, is_valid) in [
+        ("{KIND: a.*}", "a.*", true),
+        ("{KIND: a.*}", "a.>", false),
+        ("{KIND: a.>}", "a.*.b", true),
+        ("{KIND: a.b}", "a.*", false),
+        ("{KIND: a.>, accounts: []}", "a.b", true),
+        ("{KIND: a.>}, {KIND: a.b, accounts: [C]}", "a.b", false),
+        ("{KIND: a.>}, {KIND: a.*, accounts: [C]}", "a.b", false),
+        ("{KIND: a.>, accounts: [C]}, {KIND: a.b}", "a.b", true),
+        ("{KIND: a.b}, {KIND: a.b, accounts: [C]}", "a.b", false),
+    ] {
+        let import = format!("{{KIND: {{account: A, subject: {subject}}}}}");
+        let text =
+            format!("accounts {{ A {{ exports: [{exports}] }}, B {{ imports: [{import}] }}, C {{}} }}");
+        for text in ["stream", "service"].map(|kind| text.replace("KIND", kind)) {
+            let (taken, words) = verdict(&text, &[]);
+            assert_eq!((taken, words.contains("does not export")), (is_valid, !is_valid), "{text}: {words}");
+        }
     }
 }

@@ -31,6 +31,8 @@ fn who_only_named_who_may_watch_the_server_lets_everyone_else_in() {
             false,
         ),
         (format!("accounts {{ APP {{ users: [{A}] }} }}"), false),
+        (format!("accounts {{ $SYS {{ users: [{A}] }} }}\nauthorization {{ users: [] }}"), false),
+        (format!("authorization {{ timeout: 2 }}\naccounts {{ $SYS {{ users: [{A}] }} }}"), false),
         ("authorization { token: \"\" }".to_owned(), true),
         ("authorization { users: [] }".to_owned(), true),
     ] {
@@ -80,6 +82,8 @@ fn users_that_contradict_each_other_are_refused() {
         (format!("authorization {{ token: t }}\naccounts {{ X {{ users: [{A}] }} }}"), accounts),
         (format!("accounts {{ X {{ users: [{A}] }} }}\nauthorization {{ user: z, password: z }}"), accounts),
         ("authorization { users: [{user: \"\", password: a}] }".to_owned(), "a user has a name"),
+        (format!("authorization {A}\nno_auth_user: a"), "there is no user 'a' in a list"),
+        ("authorization { default_permissions: {publish: \"a q\"} }".to_owned(), "and no queue"),
         (format!("accounts {{ $G {{ users: [{A}] }} }}"), "$G is the account of all others"),
         (format!("accounts {{ X {{ users: [{A}] }} }}\nsystem_account: SYS"), "there is no account 'SYS'"),
     ] {
@@ -97,4 +101,40 @@ fn who_may_come_only_where_this_server_does_not_listen_does_not_come_in() {
     let users = [user("a", "[STANDARD]"), user("b", "[WEBSOCKET, MQTT]"), user("c", "standard")].join(", ");
     let server = Server::start(&format!("authorization {{ users: [{users}] }}"), &[]);
     assert_eq!(["a", "b", "c"].map(|name| enters(&server, &of(name))), [true, false, true]);
+}
+
+#[test]
+fn no_number_of_responses_is_one_and_less_is_any() {
+    for (responses, refused) in [("max: 0, expires: \"0s\"", 2), ("max: 2", 1), ("max: -1, ttl: \"-1s\"", 0)]
+    {
+        let rights = format!("permissions: {{publish: ask, allow_responses: {{{responses}}}}}");
+        let server =
+            Server::start(&format!("authorization {{ users: [{{user: a, password: a, {rights}}}] }}"), &[]);
+        let asked =
+            format!("CONNECT {{\"verbose\":false{}}}\r\nSUB ask 1\r\nPUB ask reply 0\r\n\r\n", of("a"));
+        let heard = server.converse(&(asked + &"PUB reply 0\r\n\r\n".repeat(3) + "PING\r\n"), "PONG\r\n");
+        assert_eq!(heard.matches("-ERR").count(), refused, "{responses}: {heard}");
+    }
+}
+
+#[test]
+fn a_flag_takes_the_place_of_its_own_entry_and_of_no_other() {
+    let claims = ["", "a/", "f/", "a/a", "a/f", "f/a", "f/f", "token"];
+    for (entries, flags, right) in [
+        ("user: f", "--pass f", "f/f"),
+        ("user: a, password: a", "--user f", "f/a"),
+        ("password: a", "--user f", "f/a"),
+        ("user: a, password: a", "--pass f", "a/f"),
+        ("users: [{user: a, password: a}]", "--user f --pass f", "a/a"),
+        ("token: token", "--user f --pass f", "token"),
+        ("user: a, password: a", "--auth token", "token"),
+    ] {
+        let flags: Vec<&str> = flags.split(' ').collect();
+        let server = Server::start(&format!("authorization {{ {entries} }}"), &flags);
+        let is_let_in = |claim: &&str| match claim.split_once('/') {
+            Some((user, pass)) => enters(&server, &format!(",\"user\":{user:?},\"pass\":{pass:?}")),
+            None => enters(&server, &format!(",\"auth_token\":{claim:?}")),
+        };
+        assert_eq!(claims.into_iter().filter(is_let_in).collect::<Vec<_>>(), [right], "{entries} {flags:?}");
+    }
 }

@@ -8,6 +8,7 @@ mod corpus;
 mod effect;
 mod make;
 mod reload;
+mod rights;
 mod server;
 
 use server::{Claim, nats_server, ringbolt, verdict};
@@ -15,8 +16,16 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 const FILES_DEFAULT: u64 = 1000;
-/// Of so many files that are made the servers are started with one, if it is valid.
-const STARTED_OF: u64 = 20;
+
+/// How files are made and tried.
+struct Grammar {
+    file: fn(u64) -> String,
+    /// Who tries to get in, by the text of the file.
+    claims: fn(&str) -> Vec<Claim>,
+    subjects: &'static [&'static str],
+    /// Of so many files that are made the servers are started with one, if it is valid.
+    started_of: u64,
+}
 
 fn number_of(variable: &str, default: u64) -> u64 {
     let Ok(text) = std::env::var(variable) else { return default };
@@ -30,6 +39,19 @@ fn digest(words: &str) -> Option<&str> {
 
 #[test]
 fn files_are_valid_where_nats_server_takes_them_and_come_to_the_same() {
+    compare_files(&Grammar { file: make::file, claims: claims_in, subjects: &["a"], started_of: 20 });
+}
+
+#[test]
+fn files_give_the_rights_that_they_give_with_nats_server() {
+    let claims = |_: &str| {
+        let users = rights::USERS.map(|name| Claim::User(name.to_owned(), name.to_owned()));
+        users.into_iter().chain([Claim::Nobody]).collect()
+    };
+    compare_files(&Grammar { file: rights::file, claims, subjects: &rights::SUBJECTS, started_of: 10 });
+}
+
+fn compare_files(grammar: &Grammar) {
     if nats_server().is_none() {
         eprintln!("RINGBOLT_NATS_SERVER names no nats-server: nothing is compared");
         return;
@@ -45,15 +67,15 @@ fn files_are_valid_where_nats_server_takes_them_and_come_to_the_same() {
                 while let seed = next.fetch_add(1, Ordering::Relaxed)
                     && seed < last
                 {
-                    let text = make::file(seed);
+                    let text = (grammar.file)(seed);
                     std::fs::write(&file, &text).expect("writes");
                     let (taken, words) = verdict(nats_server().expect("it was there"), &file);
                     let (own, own_words) = verdict(ringbolt(), &file);
-                    let is_started = taken && (last - first == 1 || seed % STARTED_OF == 0);
+                    let is_started = taken && (last - first == 1 || seed % grammar.started_of == 0);
                     let is_alike = taken == own && digest(&words) == digest(&own_words);
                     let compared = match is_alike {
                         false => Err(format!("{words}\n-- {own_words}")),
-                        true if is_started => compare(&file, &text),
+                        true if is_started => compare(grammar, &file, &text),
                         true => Ok(0),
                     };
                     match compared {
@@ -71,16 +93,24 @@ fn files_are_valid_where_nats_server_takes_them_and_come_to_the_same() {
     let (valid, let_in) = (valid.into_inner(), let_in.into_inner());
     println!("{valid} of {} files are valid, and clients were let in {let_in} times", last - first);
     assert!(last - first < 100 || valid > (last - first) / 10, "most are wrong: {valid}");
-    assert!(last - first < 1000 || let_in as u64 > valid / STARTED_OF / 2, "nobody is let in: {let_in}");
+    assert!(
+        last - first < 1000 || let_in as u64 > valid / grammar.started_of / 2,
+        "nobody is let in: {let_in}"
+    );
 }
 
-/// How many were let in, or what differs.
-fn compare(file: &Path, text: &str) -> Result<usize, String> {
+fn claims_in(text: &str) -> Vec<Claim> {
     let said = make::said(text);
     let mut claims = vec![Claim::Nobody];
     for user in said.iter().chain(&["u0", "u1", "u2"]).filter(|_| text.contains("user")) {
         claims.extend(said.iter().map(|password| Claim::User((*user).to_owned(), (*password).to_owned())));
     }
+    claims
+}
+
+/// How many were let in, or what differs.
+fn compare(grammar: &Grammar, file: &Path, text: &str) -> Result<usize, String> {
+    let subjects: Vec<String> = grammar.subjects.iter().map(ToString::to_string).collect();
     let nats_server = || nats_server().expect("it was there");
-    effect::compare((&nats_server, file), (&ringbolt, file), &claims, &["a".to_owned()])
+    effect::compare((&nats_server, file), (&ringbolt, file), &(grammar.claims)(text), &subjects)
 }

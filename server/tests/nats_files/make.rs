@@ -118,11 +118,11 @@ const ODD: &[&str] = &[
 const SEPARATORS: &[&str] = &[": ", ":", " = ", "=", " ", "\n", " : "];
 const ENDS: &[&str] = &["\n", "\n", "\n\n", " # a comment\n", " // another\n", ";", ", ", " ; ", "\r\n"];
 
-fn pick<'a>(random: &mut Random, among: &[&'a str]) -> &'a str {
+pub fn pick<'a>(random: &mut Random, among: &[&'a str]) -> &'a str {
     among[random.below(among.len() as u32) as usize]
 }
 
-fn once_in(random: &mut Random, times: u32) -> bool {
+pub fn once_in(random: &mut Random, times: u32) -> bool {
     random.below(times) == 0
 }
 

@@ -1,8 +1,9 @@
 //! `authorization` and `accounts`: users, their proofs, permissions and accounts.
 
-use super::context::Context;
+use super::context::{Context, Single, parse_duration};
 use super::language::{Entry, Node, Value};
 use super::trade::Trade;
+use crate::config::ConfigError;
 use ringbolt_shard::access::{
     Access, Credential, GLOBAL_ACCOUNT, Permissions, Responses, Rule, Rules, Secret, User,
 };
@@ -35,27 +36,54 @@ pub(super) fn authorization(node: &Node, access: &mut Access, context: &mut Cont
             _ => context.unknown(entry),
         }
     }
-    // A password alone is nobody's.
-    let one = single.0.is_some();
-    if (one || single.1.is_some()) && token.is_some() {
+    if (single.0.is_some() || single.1.is_some()) && token.is_some() {
         context.wrong(&node.place, "there is either a user with a password or a token".to_owned());
     }
-    if (one || token.is_some()) && !users.is_empty() {
-        let message = "there is either one user or token, or a list of users".to_owned();
-        context.wrong(&node.place, message);
-    }
-    if one || token.is_some() {
-        context.alone = Some(node.place.clone());
-    }
-    if let Some(secret) = token {
-        users.push(User::new("", Credential::Token(Secret::new(&secret)), 0));
-    }
-    if let Some(name) = single.0 {
-        let credential = Credential::Password(Secret::new(&single.1.unwrap_or_default()));
-        users.push(User::new(&name, credential, 0));
-    }
-    give_default(&mut users, default_permissions);
+    give_default(&mut users, default_permissions.clone());
     access.add_users(users);
+    let (place, (user, password)) = (node.place.clone(), single);
+    context.single = Some(Single { place, user, password, token, permissions: default_permissions });
+}
+
+/// Adds the one user or token for all. A flag takes the place of its own entry of the file and of no other,
+/// and a token counts before a user.
+pub(super) fn single(access: &mut Access, context: &mut Context<'_>) {
+    let (flags, file) = (context.flags, context.single.as_ref());
+    let of = |flag: &Option<String>, entry: fn(&Single) -> &Option<String>| {
+        flag.clone().filter(|text| !text.is_empty()).or_else(|| entry(file?).clone())
+    };
+    let password = Secret::new(&of(&flags.password, |file| &file.password).unwrap_or_default());
+    let user = match (of(&flags.token, |file| &file.token), of(&flags.user, |file| &file.user)) {
+        (Some(token), _) => User::new("", Credential::Token(Secret::new(&token)), 0),
+        (None, Some(name)) => User::new(&name, Credential::Password(password), 0),
+        (None, None) => {
+            // As with a variable of the shell that was not set.
+            if access.users().is_empty()
+                && [&flags.user, &flags.password, &flags.token].iter().any(|flag| flag.is_some())
+            {
+                let message = "name neither a user nor a token: everyone is let in".to_owned();
+                context.warnings.push(ConfigError { key: "-user, -pass, -auth".to_owned(), message });
+            }
+            return;
+        }
+    };
+    if access.users().is_empty() {
+        access.add_user(User { permissions: file.and_then(|file| file.permissions.clone()), ..user });
+    } else if let Some(file) = file.filter(|file| file.user.is_some() || file.token.is_some()) {
+        let others = if access.users().iter().all(|user| user.account == 0) {
+            "a list of users"
+        } else {
+            "users of accounts"
+        };
+        context.wrong(&file.place.clone(), format!("there is either one user or token, or {others}"));
+    } else {
+        let (flag, list) = match user.credential {
+            Credential::Token(_) => ("-auth", &mut context.errors),
+            _ => ("-user", &mut context.warnings),
+        };
+        let message = "does not count beside the users of the file: remove it, or them".to_owned();
+        list.push(ConfigError { key: flag.to_owned(), message });
+    }
 }
 
 /// `accounts { NAME: { users: […] } }`: each is a space of subjects of its own.
@@ -157,7 +185,7 @@ fn user(node: &Node, account: u16, context: &mut Context<'_>) -> Option<User> {
 /// Whether a user may come by one of these ways of connecting, of which there is one here.
 fn comes_here_by(node: &Node, context: &mut Context<'_>) -> bool {
     const WAYS: [&str; 7] =
-        ["STANDARD", "WEBSOCKET", "LEAFNODE", "LEAFNODE_WS", "MQTT", "MQTT_WS", "INPROCESS"];
+        ["STANDARD", "WEBSOCKET", "LEAFNODE", "LEAFNODE_WS", "MQTT", "MQTT_WS", "IN_PROCESS"];
     let nodes = match &node.value {
         Value::List(nodes) => nodes.as_slice(),
         _ => std::slice::from_ref(node),
@@ -191,6 +219,10 @@ fn permissions(node: &Node, context: &mut Context<'_>) -> Permissions {
             }
             _ => context.unknown(entry),
         }
+    }
+    let Rules { allow, deny } = &permissions.publish;
+    if allow.iter().flatten().chain(deny).any(|rule| rule.group.is_some()) {
+        context.wrong(&node.place, "a rule about publishing names a subject, and no queue".to_owned());
     }
     if permissions.responses.is_some() && permissions.publish.allow.is_none() {
         // Answers are an exception from nothing else, then.
@@ -240,15 +272,22 @@ fn responses(node: &Node, context: &mut Context<'_>) -> Option<Responses> {
     let mut responses = RESPONSES_DEFAULT;
     for entry in context.block(node) {
         match entry.key.to_ascii_lowercase().as_str() {
-            "max" | "max_msgs" => {
-                let count = context.number(&entry.node);
-                responses.messages_max = u32::try_from(count).ok().filter(|&count| count > 0);
-            }
-            "expires" | "ttl" => {
-                responses.nanos_max = Some(context.seconds(&entry.node)).filter(|&nanos| nanos > 0);
-            }
+            // Of both, 0 is the default, and less is no limit.
+            "max" | "max_msgs" | "max_messages" | "max_responses" => match context.number(&entry.node) {
+                0 => {}
+                count => responses.messages_max = u32::try_from(count).ok(),
+            },
+            "expires" | "expiration" | "ttl" if is_negative(&entry.node) => responses.nanos_max = None,
+            "expires" | "expiration" | "ttl" => match context.seconds(&entry.node) {
+                0 => {}
+                nanos => responses.nanos_max = Some(nanos),
+            },
             _ => context.unknown(entry),
         }
     }
     Some(responses)
+}
+
+fn is_negative(time: &Node) -> bool {
+    matches!(&time.value, Value::Text(text) if text.strip_prefix('-').and_then(parse_duration) > Some(0))
 }

@@ -3,17 +3,29 @@
 use super::flags::Flags;
 use super::language::{Entry, Node, Place, Value};
 use crate::config::{ConfigError, Origin};
+use ringbolt_shard::access::Permissions;
 use std::collections::HashSet;
 
 const TIME_WANTED: &str = "takes a time: write 10s, 500ms or 2m";
+
+/// One user or token for all, as far as the file says one.
+pub(super) struct Single {
+    pub(super) place: Place,
+    pub(super) user: Option<String>,
+    pub(super) password: Option<String>,
+    pub(super) token: Option<String>,
+    pub(super) permissions: Option<Permissions>,
+}
 
 /// Collects settings and everything that is wrong.
 pub(super) struct Context<'f> {
     pub(super) flags: &'f Flags,
     /// Users of lists so far.
     pub(super) names: HashSet<String>,
-    /// Where a token is, or one user for all.
-    pub(super) alone: Option<Place>,
+    /// Of the block `authorization`, if there is one.
+    pub(super) single: Option<Single>,
+    /// Where `write_timeout` says `retry`, which counts whatever `write_deadline` is.
+    pub(super) retries: Option<Origin>,
     pub(super) settings: Vec<(&'static str, String, Origin)>,
     pub(super) errors: Vec<ConfigError>,
     /// What keeps no server from starting, and is no valid file to `-t`.

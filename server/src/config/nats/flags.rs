@@ -1,6 +1,5 @@
 //! The flags of nats-server: one dash or two, `=` or a blank before the value.
 
-use ringbolt_shard::access::{Access, Credential, Secret, User};
 use std::path::PathBuf;
 
 /// What the command line says.
@@ -207,20 +206,6 @@ impl Flags {
             _ => {}
         }
         Ok(())
-    }
-
-    /// Credentials on the command line stand for all others.
-    pub(super) fn apply(&self, access: &mut Access) {
-        let (name, credential) = match (&self.user, &self.token) {
-            (Some(user), _) => {
-                let password = self.password.as_deref().unwrap_or_default();
-                (user.clone(), Credential::Password(Secret::new(password)))
-            }
-            (None, Some(token)) => (String::new(), Credential::Token(Secret::new(token))),
-            (None, None) => return,
-        };
-        *access = Access::default();
-        access.add_user(User::new(&name, credential, 0));
     }
 }
 

@@ -6,6 +6,7 @@ mod context;
 pub mod flags;
 mod language;
 mod options;
+mod renaming;
 mod trade;
 
 pub use language::{Fault, Surroundings, ThisProcess};

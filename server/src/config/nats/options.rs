@@ -144,7 +144,8 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
     let mut context = Context {
         flags,
         names: HashSet::new(),
-        alone: None,
+        single: None,
+        retries: None,
         settings: Vec::new(),
         errors: Vec::new(),
         warnings: Vec::new(),
@@ -177,11 +178,13 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
     if let Some((name, place)) = no_auth_user {
         access.no_auth_user = access.users().iter().find(|user| user.name == name).map(|user| user.number);
         if access.no_auth_user.is_none() {
-            context.wrong(&place, format!("no_auth_user: there is no user '{name}'"));
+            context.wrong(&place, format!("no_auth_user: there is no user '{name}' in a list of users"));
         }
     }
     context.settle_users(&mut access, system_account);
-    flags.apply(&mut access);
+    context
+        .settings
+        .extend(context.retries.take().map(|from| ("send_stall_time_max", "24h".to_owned(), from)));
     context.listen(&listening);
     context.flags_over();
     let Context { settings, warnings, errors, .. } = context;
@@ -191,11 +194,7 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
 impl Context<'_> {
     /// What users of several parts of the file mean together.
     fn settle_users(&mut self, access: &mut Access, system_account: Option<(String, Place)>) {
-        if let Some(place) = self.alone.clone()
-            && access.users().iter().any(|user| user.account != 0)
-        {
-            self.wrong(&place, "there is either one user or token, or users of accounts".to_owned());
-        }
+        authorization::single(access, self);
         let known = |name: &str| access.accounts().iter().find(|account| account.name == name);
         if let Some((name, place)) = &system_account
             && *name != SYSTEM_ACCOUNT
@@ -206,9 +205,11 @@ impl Context<'_> {
         let system = system_account.as_ref().map_or(SYSTEM_ACCOUNT, |(name, _)| name);
         let system = known(system).map(|account| account.number);
         let of_system = |user: &User| Some(user.account) == system;
-        // Whoever only named who may watch the server lets everyone else in.
+        // Whoever only named who may watch the server lets everyone else in; not so who wrote a block
+        // `authorization`, be it an empty one (CVE-2023-47090), or `-user`.
         let only_system = access.accounts().len() == 2 && access.users().iter().all(of_system);
-        if only_system && access.required() && access.no_auth_user.is_none() {
+        let asks_all = self.single.is_some() || self.flags.user.is_some();
+        if only_system && !asks_all && access.required() && access.no_auth_user.is_none() {
             access.no_auth_user =
                 Some(access.add_user(User::new("", Credential::Password(Secret::new("")), 0)));
         }
@@ -284,7 +285,7 @@ impl Context<'_> {
             "write_deadline" => self.time_to("send_stall_time_max", entry),
             "write_timeout" => match self.text(node).as_deref() {
                 None | Some("default" | "close") => {}
-                Some("retry") => self.set("send_stall_time_max", "24h".to_owned(), entry),
+                Some("retry") => self.retries = Some(origin(entry)),
                 Some(_) => self.refuse(node, "takes default, close or retry"),
             },
             "ping_interval" => self.time_to("ping_interval", entry),

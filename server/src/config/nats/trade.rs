@@ -2,7 +2,7 @@
 
 use super::context::Context;
 use super::language::{Entry, Node, Place, Value};
-use ringbolt_protocol::subject::{Pattern, Subject};
+use super::renaming;
 use ringbolt_shard::access::links::circle;
 use ringbolt_shard::access::{Access, Account, Link, LinkKind, Mapping};
 
@@ -18,7 +18,7 @@ struct Export {
     account: u16,
     pattern: String,
     /// Names of the accounts it is for; everyone, if there are none.
-    only: Option<Vec<String>>,
+    only: Vec<String>,
 }
 
 struct Import {
@@ -34,7 +34,7 @@ struct Import {
 impl Trade {
     pub(super) fn exports(&mut self, account: u16, node: &Node, context: &mut Context<'_>) {
         for node in list(node, context) {
-            let (mut found, mut only) = (None, None);
+            let (mut found, mut only) = (None, Vec::new());
             for entry in context.block(node) {
                 match entry.key.to_ascii_lowercase().as_str() {
                     "stream" => found = context.text(&entry.node).map(|pattern| (LinkKind::Stream, pattern)),
@@ -43,7 +43,7 @@ impl Trade {
                     }
                     "accounts" => {
                         let nodes = list(&entry.node, context);
-                        only = Some(nodes.iter().filter_map(|node| context.text(node)).collect());
+                        only = nodes.iter().filter_map(|node| context.text(node)).collect();
                     }
                     // How many answers there are and how they are timed is not looked at.
                     "response" | "response_type" | "threshold" | "response_threshold" | "allow_trace" => {}
@@ -52,8 +52,14 @@ impl Trade {
                 }
             }
             match found {
-                Some((kind, pattern)) if Pattern::relaxed(pattern.as_bytes()).is_ok() => {
-                    self.exports.push(Export { kind, account, pattern, only });
+                Some((kind, pattern)) if renaming::pattern(&pattern).is_some() => {
+                    let same = |other: &&mut Export| {
+                        (other.kind, other.account, &other.pattern) == (kind, account, &pattern)
+                    };
+                    match self.exports.iter_mut().find(same) {
+                        Some(export) => export.only.append(&mut only),
+                        None => self.exports.push(Export { kind, account, pattern, only }),
+                    }
                 }
                 _ => {
                     context
@@ -65,15 +71,13 @@ impl Trade {
 
     pub(super) fn imports(&mut self, account: u16, node: &Node, context: &mut Context<'_>) {
         for node in list(node, context) {
-            let (mut found, mut mapping) = (None, Mapping::Same);
+            let (mut found, mut prefix, mut to) = (None, None, None);
             for entry in context.block(node) {
                 match entry.key.to_ascii_lowercase().as_str() {
                     "stream" => found = source(entry, context).map(|source| (LinkKind::Stream, source)),
                     "service" => found = source(entry, context).map(|source| (LinkKind::Service, source)),
-                    "prefix" => {
-                        mapping = context.text(&entry.node).map_or(Mapping::Same, Mapping::Prefix);
-                    }
-                    "to" => mapping = context.text(&entry.node).map_or(Mapping::Same, Mapping::To),
+                    "prefix" => prefix = context.text(&entry.node).filter(|text| !text.is_empty()),
+                    "to" => to = context.text(&entry.node).filter(|text| !text.is_empty()),
                     "share" | "allow_trace" => context.unsupported(entry),
                     _ => context.unknown(entry),
                 }
@@ -83,7 +87,37 @@ impl Trade {
                 context.wrong(&node.place, message);
                 continue;
             };
-            self.imports.push(Import { kind, account, place: node.place.clone(), from, subject, mapping });
+            // nats-server gives a service no prefix.
+            let mapping = match (prefix.filter(|_| kind == LinkKind::Stream), to) {
+                (None, None) => Ok(Mapping::Same),
+                (Some(prefix), None) => renaming::prefix(&prefix),
+                (None, Some(to)) if kind == LinkKind::Service && to.contains(' ') => {
+                    Err(format!("to: '{to}' is not a subject: leave its blanks out"))
+                }
+                (None, Some(to)) => renaming::numbered(kind, &subject, &to).map(Mapping::To),
+                (Some(_), Some(_)) => Err("an import has either prefix or to".to_owned()),
+            };
+            let place = node.place.clone();
+            match mapping {
+                Ok(mapping) => self.imports.push(Import { kind, account, place, from, subject, mapping }),
+                Err(message) => context.wrong(&place, message),
+            }
+        }
+    }
+
+    /// The export of that very subject decides. Without one, nats-server asks any that contains it: here all
+    /// of those must agree.
+    fn is_exported(&self, import: &Import, exporter: u16, importer: &str) -> bool {
+        let covers = |export: &&Export| {
+            (export.kind, export.account) == (import.kind, exporter)
+                && contains(&export.pattern, &import.subject)
+        };
+        let admits =
+            |export: &&Export| export.only.is_empty() || export.only.iter().any(|name| name == importer);
+        let covering: Vec<&Export> = self.exports.iter().filter(covers).collect();
+        match covering.iter().find(|export| export.pattern == import.subject) {
+            Some(export) => admits(export),
+            None => !covering.is_empty() && covering.iter().all(admits),
         }
     }
 
@@ -97,16 +131,8 @@ impl Trade {
                 context.wrong(&import.place, format!("there is no account '{}'", import.from));
                 continue;
             };
-            let importer = access.account(import.account).map(|account| &account.name);
-            let given = self.exports.iter().any(|export| {
-                (export.kind, export.account) == (import.kind, exporter)
-                    && contains(&export.pattern, &import.subject)
-                    && export
-                        .only
-                        .as_ref()
-                        .is_none_or(|only| importer.is_some_and(|name| only.contains(name)))
-            });
-            if !given {
+            let importer = access.account(import.account);
+            if !importer.is_some_and(|importer| self.is_exported(import, exporter, &importer.name)) {
                 let message =
                     format!("account '{}' does not export '{}' to this one", import.from, import.subject);
                 context.wrong(&import.place, message);
@@ -147,12 +173,8 @@ impl Import {
             // The other way: requests go to the exporter.
             LinkKind::Service => {
                 let (pattern, mapping) = match &self.mapping {
-                    Mapping::Same => (self.subject.clone(), Mapping::Same),
-                    Mapping::Prefix(prefix) => {
-                        let local = format!("{prefix}.{}", self.subject);
-                        (local, Mapping::To(self.subject.clone()))
-                    }
-                    Mapping::To(local) => (local.clone(), Mapping::To(self.subject.clone())),
+                    Mapping::To(local) => renaming::reversed(&self.subject, local),
+                    Mapping::Same | Mapping::Prefix(_) => (self.subject.clone(), Mapping::Same),
                 };
                 Link { kind, from: self.account, pattern, to: exporter, mapping }
             }
@@ -180,14 +202,18 @@ fn source(entry: &Entry, context: &mut Context<'_>) -> Option<(String, String)> 
             _ => context.unknown(part),
         }
     }
-    let subject = subject.filter(|subject| Pattern::relaxed(subject.as_bytes()).is_ok())?;
+    let subject = subject.filter(|subject| renaming::pattern(subject).is_some())?;
     Some((account?, subject))
 }
 
 /// Whether everything one pattern matches is matched by the other.
 fn contains(wide: &str, narrow: &str) -> bool {
-    match (Pattern::relaxed(wide.as_bytes()), Subject::relaxed(narrow.as_bytes())) {
-        (Ok(pattern), Ok(subject)) => pattern.matches(&subject),
-        _ => false,
+    let (mut wide, mut narrow) = (wide.split('.'), narrow.split('.'));
+    loop {
+        match (wide.next(), narrow.next()) {
+            (None, None) | (Some(">"), Some(_)) => return true,
+            (Some(own), Some(other)) if own == other || own == "*" && other != ">" => {}
+            _ => return false,
+        }
     }
 }

@@ -58,7 +58,8 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         return Parsed::Bad(413);
     }
     let method = match request.method {
-        Some("GET") => Method::Get,
+        // HAProxy checks by OPTIONS unless it is told otherwise, and nats-server answers it with the page.
+        Some("GET" | "OPTIONS") => Method::Get,
         Some("HEAD") => Method::Head,
         Some("POST") => Method::Post,
         _ => Method::Other,

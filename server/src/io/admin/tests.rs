@@ -80,6 +80,7 @@ fn dead_letters_are_not_for_pages_in_a_browser() {
     let header = "Ringbolt-Admin: test\r\n";
     assert!(request("POST /dead-letters/purge", header).starts_with("HTTP/1.1 400 "), "which?");
     assert!(request("POST /dead-letters/purge?all=1", header).starts_with("HTTP/1.1 503 "), "no shards here");
+    assert!(request("OPTIONS /metrics", "").starts_with("HTTP/1.1 200 "));
     assert!(request("POST /metrics", "").starts_with("HTTP/1.1 405 "));
     handle.stop();
 }
