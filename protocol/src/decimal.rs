@@ -14,6 +14,7 @@ pub fn put(out: &mut Vec<u8>, number: u64) {
         100..1000 => {
             return out.extend_from_slice(&[digit(number / 100), digit(number / 10), digit(number)]);
         }
+        1000..10_000 => return out.extend_from_slice(&[1000, 100, 10, 1].map(|unit| digit(number / unit))),
         _ => {}
     }
     let mut digits = [0u8; DIGITS_MAX];
@@ -44,7 +45,9 @@ mod tests {
 
     #[test]
     fn numbers_come_back_and_other_text_does_not() {
-        for number in [0, 9, 10, 99, 100, 12_345, 999_999_999, u64::from(u32::MAX)] {
+        for number in
+            [0, 9, 10, 99, 100, 999, 1000, 4096, 9999, 10_000, 12_345, 999_999_999, u64::from(u32::MAX)]
+        {
             let mut text = Vec::new();
             put(&mut text, number);
             assert_eq!(text, number.to_string().as_bytes());

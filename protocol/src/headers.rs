@@ -6,7 +6,8 @@
 
 use crate::command::{Compression, Flags, Priority};
 use crate::decimal;
-use memchr::{memchr, memchr_iter};
+use crate::swar::places;
+use memchr::memchr;
 use std::borrow::Cow;
 
 /// How a block begins.
@@ -31,6 +32,8 @@ pub const UNROUTABLE: &str = "Ringbolt-Unroutable";
 pub const DEAD_LETTER: &[u8] = b"dead-letter";
 /// How many replies a request wants; the reply behind the last of them says in [`GATHERED`] how many came.
 pub const GATHER: &str = "Ringbolt-Gather";
+/// Tells a service which account asks, as JSON (a header of nats-server).
+pub const REQUEST_INFO: &str = "Nats-Request-Info";
 const TRACE_DESTINATION: &str = "Nats-Trace-Dest";
 const TRACE_ONLY: &str = "Nats-Trace-Only";
 pub const GATHERED: &str = "Ringbolt-Gathered";
@@ -66,29 +69,53 @@ const CORRELATION_DIGITS_MAX: usize = 19;
 /// The value of the first header of that name, without the blanks around it. Names are compared as
 /// they are written.
 pub fn find<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
-    let mut lines = block.split(|&byte| byte == b'\n').skip(1);
-    lines.find_map(|line| {
-        let value = line.strip_prefix(name.as_bytes())?.strip_prefix(b":")?;
-        Some(value.trim_ascii())
-    })
+    places(block, b'\n').find_map(|end| behind(name, &block[end + 1..])).map(value)
 }
 
-/// The block without the headers that the server alone writes, if it has some. They are known in capitals or
-/// not, and behind whatever some reader takes for the end of a line.
+/// What follows that name and its colon, if a text begins with them.
+#[inline(always)]
+fn behind<'a>(name: &str, text: &'a [u8]) -> Option<&'a [u8]> {
+    let (own, rest) = text.split_at_checked(name.len())?;
+    rest.strip_prefix(b":").filter(|_| own == name.as_bytes())
+}
+
+/// A text up to the end of its line, without the blanks around it.
+fn value(text: &[u8]) -> &[u8] {
+    text[..memchr(b'\n', text).unwrap_or(text.len())].trim_ascii()
+}
+
+/// The block without the headers that the server alone writes, if it has some.
 pub fn without_owned(block: &[u8]) -> Option<Vec<u8>> {
     let begins_owned = |dash: usize| {
         let word = dash.checked_sub(OWNED_WORD.len()).map(|start| &block[start..dash]);
         word.is_some_and(|word| word.eq_ignore_ascii_case(OWNED_WORD))
     };
-    if !memchr_iter(b'-', block).any(begins_owned) {
+    if !places(block, b'-').any(begins_owned) {
         return None;
     }
+    Some(without(block, &OWNED)).filter(|kept| kept.len() < block.len())
+}
+
+/// The block with a header that its reader will trust: nothing of what `block` holds stands before it,
+/// continues it, or has its name.
+pub fn vouched(block: &[u8], name: &str, value: &[u8]) -> Vec<u8> {
+    let mut out = VERSION_LINE.to_vec();
+    put(name, value, &mut out);
+    // Behind a line of that name, what would continue it goes with it.
+    let others = without(&[name.as_bytes(), b":\n", first_line(block).1].concat(), &[name]);
+    out.extend_from_slice(if others.is_empty() { b"\r\n" } else { &others });
+    out
+}
+
+/// The block without headers of these names. They are known in capitals or not, and behind whatever some
+/// reader takes for the end of a line.
+fn without(block: &[u8], names: &[&str]) -> Vec<u8> {
     let ends_line = |byte: &u8| matches!(byte, b'\n' | 0x0b..=0x0d | 0x1c..=0x1e);
     let mut kept = Vec::with_capacity(block.len());
     let (mut takes_out, mut cut) = (false, b'\n');
     for line in block.split_inclusive(ends_line) {
         let name = line.split(|&byte| byte == b':').next().unwrap_or_default().trim_ascii();
-        let owned = OWNED.iter().any(|owned| name.eq_ignore_ascii_case(owned.as_bytes()));
+        let owned = names.iter().any(|owned| name.eq_ignore_ascii_case(owned.as_bytes()));
         // A header goes with the lines that continue it, and with the whole of its end.
         let follows = matches!(line.first(), Some(b' ' | b'\t')) || line == b"\n" && cut == b'\r';
         takes_out = owned || takes_out && follows;
@@ -98,7 +125,7 @@ pub fn without_owned(block: &[u8]) -> Option<Vec<u8>> {
             kept.extend_from_slice(line);
         }
     }
-    (kept.len() < block.len()).then_some(kept)
+    kept
 }
 
 /// The headers of a block that mean something to the server, each as it stands there first.
@@ -119,32 +146,30 @@ pub struct ServerHeaders<'a> {
 
 impl<'a> ServerHeaders<'a> {
     /// Reads a block once, whatever it holds.
+    #[inline(never)]
     pub fn read(block: &'a [u8]) -> ServerHeaders<'a> {
         let mut said = ServerHeaders::default();
         let (mut priority, mut compression, mut correlation_id) = (None, None, None);
-        let mut ends = memchr_iter(b'\n', block).peekable();
-        while let Some(end) = ends.next() {
-            let line = &block[end + 1..ends.peek().copied().unwrap_or(block.len())];
-            // All of them begin with one of two letters.
-            if !matches!(line.first(), Some(b'R' | b'N')) {
-                continue;
-            }
-            let Some(colon) = memchr(b':', line) else { continue };
-            let (name, value) = (&line[..colon], line[colon + 1..].trim_ascii());
-            let place = match std::str::from_utf8(name) {
-                Ok(PRIORITY) => &mut priority,
-                Ok(COMPRESSION) => &mut compression,
-                Ok(CORRELATION_ID) => &mut correlation_id,
-                Ok(DEADLINE) => &mut said.deadline,
-                Ok(MESSAGE_ID) => &mut said.message_id,
-                Ok(EXPECTED_STREAM) => &mut said.expected_stream,
-                Ok(UNROUTABLE) => &mut said.unroutable,
-                Ok(GATHER) => &mut said.gather,
-                Ok(TRACE_DESTINATION) => &mut said.trace_destination,
-                Ok(TRACE_ONLY) => &mut said.trace_only,
-                _ => continue,
+        for end in places(block, b'\n') {
+            let text = &block[end + 1..];
+            let read = |name: &str, first: &mut Option<&'a [u8]>| {
+                if first.is_none() {
+                    *first = behind(name, text).map(value);
+                }
             };
-            place.get_or_insert(value);
+            if text.starts_with(b"Ringbolt") {
+                read(PRIORITY, &mut priority);
+                read(COMPRESSION, &mut compression);
+                read(CORRELATION_ID, &mut correlation_id);
+                read(DEADLINE, &mut said.deadline);
+                read(UNROUTABLE, &mut said.unroutable);
+                read(GATHER, &mut said.gather);
+            } else if text.starts_with(b"Nats") {
+                read(MESSAGE_ID, &mut said.message_id);
+                read(EXPECTED_STREAM, &mut said.expected_stream);
+                read(TRACE_DESTINATION, &mut said.trace_destination);
+                read(TRACE_ONLY, &mut said.trace_only);
+            }
         }
         said.flags = Flags::new(
             priority.and_then(|text| choice(text, &PRIORITIES)).unwrap_or(Priority::Normal),

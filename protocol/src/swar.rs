@@ -47,6 +47,34 @@ pub(crate) fn first_blank(text: &[u8]) -> Option<usize> {
     Some(words.len() * WORD_BYTES + place)
 }
 
+/// The places of an ASCII byte in a text. A search is begun only where the next word has none: to begin one
+/// behind each takes long where there are very many.
+#[inline]
+pub(crate) fn places(text: &[u8], byte: u8) -> impl Iterator<Item = usize> {
+    debug_assert!(byte.is_ascii(), "others are not told apart");
+    // Where it is in the word that begins at `first`, and where the text goes on behind that.
+    let (mut found, mut first, mut next) = (0u64, 0, 0);
+    std::iter::from_fn(
+        #[inline(always)]
+        move || {
+            if found == 0 {
+                let rest = &text[next..];
+                if let Some(word) = rest.first_chunk::<WORD_BYTES>().map(|word| u64::from_le_bytes(*word)) {
+                    found = Word(word).places_of(byte) & !word;
+                    (first, next) = (next, next + WORD_BYTES);
+                }
+                if found == 0 {
+                    next += memchr::memchr(byte, &text[next..])? + 1;
+                    return Some(next - 1);
+                }
+            }
+            let place = first + found.trailing_zeros() as usize / 8;
+            found &= found - 1;
+            Some(place)
+        },
+    )
+}
+
 /// Whether two texts are the same; most that are compared are short, and a comparison of unknown length is
 /// a call.
 #[inline]
@@ -69,7 +97,20 @@ pub fn same(left: &[u8], right: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{first_blank, same};
+    use super::{first_blank, places, same};
+
+    #[test]
+    fn every_place_of_a_byte_is_found_and_no_other() {
+        for other in [0, b'\t', 0x0b, b'a', 0x80 | b'\n', 0xff] {
+            for bits in 1u32..1 << 12 {
+                let expected: Vec<usize> =
+                    (0..bits.ilog2() as usize).filter(|n| bits >> n & 1 == 1).collect();
+                let mut text = vec![other; bits.ilog2() as usize];
+                expected.iter().for_each(|&place| text[place] = b'\n');
+                assert_eq!(places(&text, b'\n').collect::<Vec<_>>(), expected, "{text:?}");
+            }
+        }
+    }
 
     #[test]
     fn texts_are_the_same_if_every_byte_is() {

@@ -531,7 +531,7 @@ fn accounts_have_streams_and_services_from_one_another() {
         b.write_all(b"PUB time inbox.7 3\r\nnow\r\n").expect("it takes bytes");
         let line = read_past(&mut a, "now\r\n");
         let reply = line.split(' ').nth(3).expect("a reply subject").to_owned();
-        assert!(line.starts_with("MSG ask.time 1 _R_.") && !reply.contains("inbox"), "{line}");
+        assert!(line.starts_with("HMSG ask.time 1 _R_.") && !reply.contains("inbox"), "{line}");
         a.write_all(format!("PUB {reply} 4\r\nnoon\r\n").as_bytes()).expect("it takes bytes");
         let forged = reply.replace("_R_.", "_R_.A");
         a.write_all(format!("PUB {forged} 6\r\nforged\r\nPUB news.us 3\r\nend\r\n").as_bytes())

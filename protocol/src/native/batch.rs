@@ -53,11 +53,13 @@ impl<'a> Messages<'a> {
 
     /// Where the payloads stand in [`Messages::bytes`].
     pub fn spans(&self) -> impl Iterator<Item = Span> + use<'a> {
-        let mut place = 0;
-        self.payloads().map(move |payload| {
-            let start = place + varint::length(payload.len() as u32);
-            place = start + payload.len();
-            Span { start: start as u32, payload: start as u32, end: place as u32 }
+        let (all, mut rest) = (self.bytes.len(), self.bytes);
+        std::iter::from_fn(move || {
+            let (payload, behind) = split(rest).ok()?;
+            rest = behind;
+            let end = (all - rest.len()) as u32;
+            let start = end - payload.len() as u32;
+            Some(Span { start, payload: start, end })
         })
     }
 

@@ -59,6 +59,8 @@ pub struct Bus {
     pub draining: bool,
     /// The shard ends soon: nobody is held back for a slow receiver any more, nor waits for room.
     pub hurries: bool,
+    /// The subject last asked about takes its messages one by one.
+    pub refuses_runs: bool,
     pub incidents: Incidents,
     /// Subject numbers held by all connections.
     pub interned_subjects: u64,
@@ -82,6 +84,7 @@ impl Bus {
             identity,
             draining: false,
             hurries: false,
+            refuses_runs: false,
             incidents: Incidents::default(),
             interned_subjects: 0,
             unadmitted_bytes: 0,

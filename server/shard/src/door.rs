@@ -5,16 +5,20 @@ use crate::accounts::links::Hop;
 use crate::bus::Bus;
 use crate::delivery::fan_out::FanOut;
 use crate::delivery::run::{COMMON_BYTES_MIN, Run};
-use crate::identity::{ConnectionId, PublisherId};
+use crate::identity::{AccountId, ConnectionId, PublisherId};
 use crate::limits::Limits;
 use crate::mesh::batch::{MeshPublish, TEXT_BYTES_MAX};
 use crate::message::{Marks, Message, Payload, Publication};
 use crate::metrics::Counter;
 use crate::router::Route;
+use crate::router::subjects::SubjectId;
 use crate::steps::{RUN_STEPS, steps_of, steps_of_text};
 use crate::turn::Turn;
 use bytes::Bytes;
+use ringbolt_protocol::headers::{self, REQUEST_INFO};
 use ringbolt_protocol::subject::Subject;
+use serde_json::json;
+use std::collections::BTreeMap;
 
 /// Receivers of a subject that are looked at for those of one client.
 const TOLD_AMONG_MAX: usize = 1 << 10;
@@ -51,8 +55,7 @@ impl Bus {
             // Its number may stand for another subject once further ones are looked up.
             let subject = subject.to_owned();
             if goes_on {
-                let reply = publication.reply.map(<[u8]>::to_vec);
-                let hop = Hop { account: publication.account, subject: subject.clone(), reply, depth: 0 };
+                let hop = Hop::first(publication.account, &subject, publication.reply);
                 taken |= self.publish_beyond(
                     self.accounts.links.next(&hop, self.reply_bytes_max()),
                     publication,
@@ -147,6 +150,21 @@ impl Bus {
         FanOut { outlets, subject_hash, hops: 0, foreign: false }.everyone_alike(route, &message, turn)
     }
 
+    /// Whether to look for a run of messages to a subject. Once one was refused, the route is asked first:
+    /// else each message to a queue group would look through all that follow it.
+    #[inline]
+    pub fn may_take_run(&mut self, account: AccountId, subject: SubjectId) -> bool {
+        !self.refuses_runs || self.takes_runs_again(account, subject)
+    }
+
+    #[inline(never)]
+    fn takes_runs_again(&mut self, account: AccountId, subject: SubjectId) -> bool {
+        let is_linked = self.accounts.links.concern(account);
+        let (subject, _, route) = self.accounts.space(account).route(subject);
+        self.refuses_runs = is_linked || !route.by_receiver || self.requests.concern(account, subject);
+        !self.refuses_runs
+    }
+
     /// Delivers a run, which has the subject of `common`, as far as the turn goes. Returns the beginning
     /// of it that was delivered; nothing: its messages are to be published one by one.
     pub fn publish_run<'r>(
@@ -158,12 +176,11 @@ impl Bus {
         debug_assert!(common.header_bytes == 0 && common.reply.is_none(), "the messages of a run are plain");
         debug_assert!(run.messages() > 0, "a run has messages");
         let account = common.account;
-        if self.accounts.links.concern(account) {
-            return run.first(0);
-        }
+        let is_linked = self.accounts.links.concern(account);
         let space = self.accounts.space(account);
         let (subject, subject_hash, route) = space.subjects.route(common.subject, &space.router);
-        if !route.by_receiver || self.requests.concern(account, subject) {
+        if is_linked || !route.by_receiver || self.requests.concern(account, subject) {
+            self.refuses_runs = true;
             return run.first(0);
         }
         if route.is_costly() {
@@ -202,8 +219,7 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) -> bool {
         let said = Publication { publisher, ..*publication };
-        let reply = said.reply.map(<[u8]>::to_vec);
-        let hop = Hop { account: said.account, subject: subject.to_owned(), reply, depth: 0 };
+        let hop = Hop::first(said.account, subject, said.reply);
         self.publish_beyond(vec![hop], &said, turn)
     }
 
@@ -216,7 +232,7 @@ impl Bus {
         publication: &Publication<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let mut taken = false;
+        let (mut taken, mut requests) = (false, BTreeMap::new());
         // Depth first, in the order of the links.
         hops.reverse();
         while let Some(hop) = hops.pop() {
@@ -230,12 +246,42 @@ impl Bus {
             let subject = space.subjects.resolve(subject);
             let reply = hop.reply.as_deref();
             let foreign = self.outlets.delivery.is_foreign(reply);
-            let there = Publication { account: hop.account, subject, reply, foreign, ..*publication };
+            let mut there = Publication { account: hop.account, subject, reply, foreign, ..*publication };
+            if hop.is_request {
+                let (whole, header_bytes) = requests
+                    .entry(hop.asker.0)
+                    .or_insert_with(|| self.with_asker(hop.asker, publication, turn));
+                there = Publication {
+                    payload: Payload::Copied(whole),
+                    backing: Some(whole),
+                    header_bytes: *header_bytes,
+                    ..there
+                };
+            }
             taken |= self.publish_within(&there, None, turn);
             let next = self.accounts.links.next(&hop, self.reply_bytes_max());
             hops.extend(next.into_iter().rev());
         }
         taken
+    }
+
+    /// Headers and payload as a service gets them, and the length of the headers: these name the account that
+    /// asks, whatever its client said.
+    fn with_asker(
+        &self,
+        asker: AccountId,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> (Bytes, u32) {
+        let (block, payload) = publication.parts();
+        turn.charge(steps_of(payload.len()) + steps_of_text(block.len()));
+        let name = self.accounts.access().account(asker.0).map(|account| &account.name);
+        let asker = json!({ "acc": name }).to_string();
+        let mut whole = headers::vouched(block, REQUEST_INFO, asker.as_bytes());
+        let header_bytes = whole.len() as u32;
+        whole.reserve_exact(payload.len());
+        whole.extend_from_slice(payload);
+        (whole.into_boxed_slice().into(), header_bytes)
     }
 
     /// Of a reply subject that a service is to say: there is more on its line.

@@ -2,8 +2,8 @@
 //! which would be everybody's stall.
 
 use foldhash::fast::FixedState;
-use hashbrown::Equivalent;
 use hashbrown::hash_table::{Entry, HashTable};
+use hashbrown::{Equivalent, HashMap};
 use std::hash::{BuildHasher, Hash};
 
 /// A power of two.
@@ -129,9 +129,63 @@ impl<K, V> IntoIterator for Parts<K, V> {
     }
 }
 
+/// Entries that are moved at once without anybody noticing: what a table of 2048 places holds.
+const FIRST_MAX: usize = 1792;
+
+/// For tables of which there are many, nearly all of them small: only what comes after the first entries is
+/// in parts.
+#[derive(Debug)]
+pub struct Spilling<K, V> {
+    first: HashMap<K, V, FixedState>,
+    more: Option<Box<Parts<K, V>>>,
+}
+
+impl<K: Eq + Hash, V> Spilling<K, V> {
+    pub fn new(state: FixedState) -> Spilling<K, V> {
+        Spilling { first: HashMap::with_hasher(state), more: None }
+    }
+
+    pub fn get<Q: Hash + Equivalent<K> + ?Sized>(&self, key: &Q) -> Option<&V> {
+        self.first.get(key).or_else(|| self.more.as_ref()?.get(key))
+    }
+
+    /// Adds a key that it does not have.
+    pub fn add(&mut self, key: K, value: V) {
+        debug_assert!(self.get(&key).is_none(), "a key is there once");
+        if self.first.len() < FIRST_MAX {
+            self.first.insert(key, value);
+        } else {
+            let parts = || Box::new(Parts::new(self.first.hasher().clone()));
+            self.more.get_or_insert_with(parts).insert(key, value);
+        }
+    }
+
+    pub fn remove<Q: Hash + Equivalent<K> + ?Sized>(&mut self, key: &Q) -> Option<V> {
+        self.first.remove(key).or_else(|| self.more.as_mut()?.remove(key))
+    }
+
+    pub fn count(&self) -> usize {
+        self.first.len() + self.more.as_ref().map_or(0, |more| more.len())
+    }
+
+    pub fn values(&self) -> impl Iterator<Item = &V> {
+        self.first.values().chain(self.more.iter().flat_map(|more| more.values()))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_is_spilled_is_found_and_the_first_table_grows_no_further() {
+        let mut table = Spilling::new(FixedState::with_seed(7));
+        (0..10_000u64).for_each(|number| table.add(number, number));
+        assert_eq!((table.count(), table.first.capacity()), (10_000, FIRST_MAX));
+        assert!((0..10_000).step_by(2).all(|number| table.remove(&number) == Some(number)));
+        assert!((0..10_000).all(|number| table.get(&number) == (number % 2 == 1).then_some(&number)));
+        assert_eq!((table.count(), table.values().sum::<u64>()), (5000, 5000 * 5000));
+    }
 
     #[test]
     fn one_that_grows_moves_a_part_of_what_it_has() {

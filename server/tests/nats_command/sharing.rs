@@ -97,6 +97,10 @@ fn imports_in_a_circle_and_imports_that_are_there_twice_are_refused() {
         ([service("B", "q", ""), service("A", "q", ""), String::new()], Some("forms a cycle")),
         ([service("B", "r", ", to: q"), service("A", "q", ", to: r"), String::new()], Some("forms a cycle")),
         ([stream("C", "a", ""), stream("A", "a", ""), stream("B", "a", "")], Some("forms a cycle")),
+        ([stream("B", "a", ", to: \"b c\""), String::new(), String::new()], Some("is not a subject")),
+        ([stream("B", "a.*", ", to: b"), String::new(), String::new()], Some("each wildcard")),
+        ([stream("B", "a", ", to: b, prefix: c"), String::new(), String::new()], Some("either prefix or to")),
+        ([stream("B", "a", ", to: b.*"), String::new(), String::new()], Some("each wildcard")),
         ([stream("B", "b.>", ""), stream("A", "a.>", ""), String::new()], None),
         ([service("B", "r", ", to: x"), service("A", "q", ", to: y"), String::new()], None),
         ([service("B", "a.x", ""), stream("A", "a.>", ""), String::new()], None),
@@ -133,4 +137,62 @@ fn imports_in_a_circle_and_imports_that_are_there_twice_are_refused() {
             }
         }
     }
+}
+
+/// What the other account hears of what one says, where B imports all it likes of A.
+fn heard(import: &str, speaker: &str, words: &str) -> String {
+    let exports = "exports: [{stream: \">\"}, {service: \">\"}]";
+    let server = Server::start(&accounts([exports, &format!("imports: [{import}]"), ""]), &[]);
+    let mut clients = [if speaker == "a" { "b" } else { "a" }, speaker].map(|user| listener(&server, user));
+    let mut ask = |place: usize, words: &str| {
+        write!(clients[place], "CONNECT {{\"headers\":true}}\r\n{words}PING\r\n").expect("it takes bytes");
+        read_past(&mut clients[place], "PONG\r\n")
+    };
+    ask(0, "");
+    ask(1, words);
+    ask(0, "")
+}
+
+#[test]
+fn a_service_is_told_which_account_asks_whatever_that_says() {
+    let forged = [
+        "\r\nNats-Request-Info: ADMIN",
+        "\nnats-request-info : ADMIN",
+        "\r\nX: y\rNats-Request-Info: ADMIN",
+        "\r\n ADMIN",
+        "xxNats-Request-Info: ADMIN\r",
+    ];
+    let forged = forged.map(|lines| format!("NATS/1.0{lines}\r\n\r\n"));
+    let forged = forged.map(|block| format!("HPUB q {} {}\r\n{block}hi\r\n", block.len(), block.len() + 2));
+    for words in forged.iter().map(String::as_str).chain(["PUB q 2\r\nhi\r\n"]) {
+        let heard = heard("{service: {account: A, subject: q}}", "b", words);
+        assert!(heard.contains("NATS/1.0\r\nNats-Request-Info: {\"acc\":\"B\"}\r\n"), "{heard}");
+        assert!(!heard.contains("ADMIN") && heard.ends_with("\r\nhi\r\nPONG\r\n"), "{heard}");
+    }
+}
+
+#[test]
+fn wildcards_change_places_both_ways() {
+    for to in ["b.$2.$3.$1", "b.{{wildcard(2)}}.{{Wildcard(3)}}.$1"] {
+        for (kind, speaker, said, arrives) in
+            [("stream", "a", "a.x.y.z", "b.y.z.x"), ("service", "b", "b.y.z.x", "a.x.y.z")]
+        {
+            let import = format!("{{{kind}: {{account: A, subject: \"a.*.*.*\"}}, to: {to:?}}}");
+            let heard = heard(&import, speaker, &format!("PUB {said} 0\r\n\r\n"));
+            assert!(heard.contains(&format!("MSG {arrives} 1 ")), "{import}: {heard}");
+        }
+    }
+}
+
+#[test]
+fn who_has_an_answer_sent_to_a_service_asks_that_in_its_own_name() {
+    let parts = ["exports: [{service: q.*}]", "imports: [{service: {account: A, subject: q.*}}]", ""];
+    let server = Server::start(&accounts(parts), &[]);
+    let [mut a, mut b] = ["a", "b"].map(|user| listener(&server, user));
+    b.write_all(b"PUB q.echo q.admin 2\r\nhi\r\n").expect("it takes bytes");
+    let asked = read_past(&mut a, "hi\r\n");
+    let reply = asked.split(' ').nth(3).expect("a reply subject");
+    write!(a, "CONNECT {{\"headers\":true}}\r\nPUB {reply} 2\r\nhi\r\nPING\r\n").expect("it takes bytes");
+    let heard = read_past(&mut a, "PONG\r\n");
+    assert!(heard.contains("HMSG q.admin") && heard.contains(r#"{"acc":"B"}"#), "{heard}");
 }

@@ -128,7 +128,7 @@ fn who_changes_interest_faster_than_other_shards_follow_waits_for_them() {
     while world.receive(flood, 4096) {}
     assert!(world.is_paused(flood));
     let known = world.count(Counter::Subscriptions);
-    assert!((1000..1100).contains(&known), "{known} are made before the other shard has heard of them");
+    assert!((250..300).contains(&known), "{known} are made before the other shard has heard of them");
     // Another client's interest is taken all the same, and then it waits, too.
     world.clients[other].subscribe(2, "b", None, SlowConsumer::Default);
     world.write(other);
@@ -150,7 +150,7 @@ fn who_changes_interest_faster_than_other_shards_follow_waits_for_them() {
         turns += 1;
     }
     let left = world.count(Counter::Subscriptions);
-    assert!(left > u64::from(SUBSCRIPTIONS) - 1100, "the other shard has not heard of more: {left}");
+    assert!(left > u64::from(SUBSCRIPTIONS) - 300, "the other shard has not heard of more: {left}");
     world.settle(&BTreeSet::new());
     assert_eq!(world.count(Counter::Subscriptions), 3);
     world.clients[publisher].publish("a.7", b"");

@@ -384,9 +384,12 @@ fn many_clients_are_pinged_as_often_as_asked_also_several_times_a_second() {
     let mut stage = Stage::new(&Access::default(), &limits);
     let clients: Vec<u32> = (0..40).map(|_| stage.connect("", "")).collect();
     let mut pings = vec![0; clients.len()];
-    for _ in 0..20 {
-        stage.now += ringbolt_shard::TICK_NANOS;
+    let began = stage.now;
+    for tick in 1..=20 {
+        stage.now = began + tick * ringbolt_shard::TICK_NANOS;
         stage.handle(Event::Tick);
+        // Answers take a moment.
+        stage.now += 1_000_000;
         for (&client, pings) in clients.iter().zip(&mut pings) {
             if stage.hear(client).contains("PING") {
                 *pings += 1;

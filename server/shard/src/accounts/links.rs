@@ -22,6 +22,24 @@ pub struct Hop {
     pub subject: String,
     pub reply: Option<Vec<u8>>,
     pub depth: usize,
+    /// It came by a service, which is told who asks.
+    pub is_request: bool,
+    /// Where it was published; of an answer, the account that chose its subject.
+    pub asker: AccountId,
+}
+
+impl Hop {
+    /// Where a message was published.
+    pub fn first(account: AccountId, subject: &str, reply: Option<&[u8]>) -> Hop {
+        Hop {
+            account,
+            subject: subject.to_owned(),
+            reply: reply.map(<[u8]>::to_vec),
+            depth: 0,
+            is_request: false,
+            asker: account,
+        }
+    }
 }
 
 /// Links by the account they begin in.
@@ -80,7 +98,14 @@ impl Links {
             && !speaks_as_server(&subject)
         {
             let reply = from.reply.clone();
-            hops.push(Hop { account, subject, reply, depth: from.depth + 1 });
+            hops.push(Hop {
+                account,
+                subject,
+                reply,
+                depth: from.depth + 1,
+                is_request: false,
+                asker: account,
+            });
         }
         for link in self.of(from.account) {
             let Some(subject) = link.map(&from.subject).filter(|subject| !speaks_as_server(subject)) else {
@@ -100,7 +125,8 @@ impl Links {
                 _ => from.reply.clone(),
             };
             let depth = if link.kind == LinkKind::Stream { DEPTH_MAX } else { from.depth + 1 };
-            hops.push(Hop { account, subject, reply, depth });
+            let is_request = link.kind == LinkKind::Service;
+            hops.push(Hop { account, subject, reply, depth, is_request, asker: from.asker });
         }
         let leads_on = |hop: &Hop| from.depth < hop.depth && hop.depth <= DEPTH_MAX;
         debug_assert!(hops.iter().all(leads_on), "every link comes nearer to the last");
@@ -198,7 +224,7 @@ mod tests {
         let links = links([1, 2, 3, 4]);
         let hop = |bytes: usize| {
             let reply = Some(vec![b'r'; bytes]);
-            links.next(&Hop { account: ASKS, subject: "ask".to_owned(), reply, depth: 0 }, 2048)
+            links.next(&Hop { reply, ..Hop::first(ASKS, "ask", None) }, 2048)
         };
         assert_eq!((hop(1500).len(), hop(1600).len()), (1, 0));
         assert!(hop(1500)[0].reply.as_ref().is_some_and(|reply| reply.len() <= 2048));

@@ -7,6 +7,7 @@ use super::subscription::Subscription;
 use crate::access::Permissions;
 use crate::event::Dialect;
 use crate::identity::{ConnectionId, HashSeed, Nanos, PublisherId, ShardId};
+use crate::parts::Spilling;
 use crate::router::subjects::SubjectId;
 use crate::table::Key;
 use foldhash::fast::FixedState;
@@ -104,13 +105,13 @@ pub enum Subscriptions {
     Nats(Option<Box<Keys<Box<[u8]>>>>),
 }
 
-type Keys<N> = HashMap<N, Key, FixedState>;
+type Keys<N> = Spilling<N, Key>;
 
 impl Subscriptions {
     pub fn count(&self) -> usize {
         match self {
-            Subscriptions::Native(map) => map.as_ref().map_or(0, |map| map.len()),
-            Subscriptions::Nats(map) => map.as_ref().map_or(0, |map| map.len()),
+            Subscriptions::Native(map) => map.as_ref().map_or(0, |map| map.count()),
+            Subscriptions::Nats(map) => map.as_ref().map_or(0, |map| map.count()),
         }
     }
 
@@ -126,15 +127,14 @@ impl Subscriptions {
 
     /// `number` is a native client's name of it, `sid` a NATS client's.
     pub fn insert(&mut self, (number, sid): (u32, &[u8]), key: Key, seed: HashSeed) {
-        let before = match self {
+        match self {
             Subscriptions::Native(map) => {
-                map.get_or_insert_with(|| Box::new(HashMap::with_hasher(seed.table()))).insert(number, key)
+                map.get_or_insert_with(|| Box::new(Keys::new(seed.table()))).add(number, key);
             }
-            Subscriptions::Nats(map) => map
-                .get_or_insert_with(|| Box::new(HashMap::with_hasher(seed.table())))
-                .insert(sid.into(), key),
-        };
-        debug_assert!(before.is_none(), "a name in use is refused or left as it is");
+            Subscriptions::Nats(map) => {
+                map.get_or_insert_with(|| Box::new(Keys::new(seed.table()))).add(sid.into(), key);
+            }
+        }
     }
 
     /// Forgets the subscription of this key, and no other of that name.

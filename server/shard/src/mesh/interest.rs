@@ -17,7 +17,7 @@ pub struct Interest {
 }
 
 /// Announcements that may be unconfirmed before who makes more waits, and those it then waits for.
-const UNCONFIRMED_MAX: u64 = 1024;
+const UNCONFIRMED_MAX: u64 = 256;
 const UNCONFIRMED_AGAIN: u64 = UNCONFIRMED_MAX / 2;
 
 impl Interest {

@@ -10,7 +10,7 @@ use crate::delivery::Delivery;
 use crate::identity::{AccountId, ConnectionId, HashSeed};
 use crate::lanes::{LANES, Lane, Scheduler};
 use crate::parts::Parts;
-use crate::steps::MEMBERS_A_STEP;
+use crate::steps::{MEMBERS_A_STEP, steps_of_text};
 use crate::table::{Key, PLACE_BYTES};
 use crate::tally;
 use crate::turn::Turn;
@@ -39,6 +39,14 @@ pub struct Given {
     pub member: Key,
     pub subscription: Key,
     pub connection: ConnectionId,
+}
+
+/// What one search for a message and its member has taken and found so far.
+#[derive(Default)]
+struct Asked<'t> {
+    steps: Cell<usize>,
+    /// The last that no free member wanted: those behind it are mostly alike.
+    unwanted: Cell<Option<Envelope<'t>>>,
 }
 
 /// See the module.
@@ -207,21 +215,21 @@ impl Group {
     /// The next message and the member that takes it. The message waits no more. Who caused it is charged
     /// a step for each member that was asked.
     pub fn next(&mut self, tasks: &Tasks, delivery: &Delivery, turn: &mut Turn<'_>) -> Option<Given> {
-        let looked_at = Cell::new(0);
-        let given = self.find_next(tasks, delivery, turn.random.number(), &looked_at);
-        turn.charge(looked_at.get());
+        let asked = Asked::default();
+        let given = self.find_next(tasks, delivery, turn.random.number(), &asked);
+        turn.charge(asked.steps.get());
         given
     }
 
-    fn find_next(
+    fn find_next<'t>(
         &mut self,
-        tasks: &Tasks,
+        tasks: &'t Tasks,
         delivery: &Delivery,
         random: u64,
-        looked_at: &Cell<usize>,
+        asked: &Asked<'t>,
     ) -> Option<Given> {
         let is_free = |member: &Member| {
-            looked_at.update(|count| count + 1);
+            asked.steps.update(|count| count + 1);
             self.is_free(member)
         };
         let nobody = || self.is_taken() || !self.members.iter().any(is_free);
@@ -234,7 +242,7 @@ impl Group {
         let first = self.scheduler.next(&heads)?;
         let others = Lane::ALL.into_iter().take(lanes).filter(|&lane| lane != first);
         for lane in std::iter::once(first).chain(others) {
-            let Some((id, place)) = self.first_of(lane, tasks, delivery, random, looked_at) else { continue };
+            let Some((id, place)) = self.first_of(lane, tasks, delivery, random, asked) else { continue };
             self.remove(id, tasks.get(&id)?);
             let waits = std::array::from_fn(|lane| waits(self, lane));
             self.scheduler.served(lane, 1, waits, delivery.lane_shares());
@@ -248,28 +256,28 @@ impl Group {
     }
 
     /// The first message of a lane that somebody takes, and the place of that member.
-    fn first_of(
+    fn first_of<'t>(
         &self,
         lane: Lane,
-        tasks: &Tasks,
+        tasks: &'t Tasks,
         delivery: &Delivery,
         random: u64,
-        looked_at: &Cell<usize>,
+        asked: &Asked<'t>,
     ) -> Option<(TaskId, usize)> {
         // One at least, of each lane.
-        let goes_on = |&(number, _): &(usize, _)| number == 0 || looked_at.get() < LOOKED_AT_MAX;
+        let goes_on = |&(number, _): &(usize, _)| number == 0 || asked.steps.get() < LOOKED_AT_MAX;
         let ahead = self.waiting[lane as usize].iter().take(LOOK_AHEAD).enumerate().take_while(goes_on);
         let chosen = |(_, &(_, id))| {
             let task = tasks.get(&id)?;
-            Some((id, self.choose(task, delivery, random, looked_at)?))
+            Some((id, self.choose(task, delivery, random, asked)?))
         };
         { ahead }.find_map(chosen)
     }
 
     /// Whether a message waits that a member could be given.
     pub fn keeps_waiting(&self, tasks: &Tasks, delivery: &Delivery) -> bool {
-        let (mut lanes, looked_at) = (Lane::ALL.into_iter().take(self.lanes_served()), Cell::new(0));
-        lanes.any(|lane| self.first_of(lane, tasks, delivery, 0, &looked_at).is_some())
+        let (mut lanes, asked) = (Lane::ALL.into_iter().take(self.lanes_served()), Asked::default());
+        lanes.any(|lane| self.first_of(lane, tasks, delivery, 0, &asked).is_some())
     }
 
     /// Whether everyone has as much as he may: what the many are asked that come while nobody is free.
@@ -298,15 +306,20 @@ impl Group {
 
     /// Of the free members the one that the group's rule says; one that has not had the message before one
     /// that has.
-    fn choose(
+    fn choose<'t>(
         &self,
-        task: &Task,
+        task: &'t Task,
         delivery: &Delivery,
         random: u64,
-        looked_at: &Cell<usize>,
+        asked: &Asked<'t>,
     ) -> Option<usize> {
+        if asked.unwanted.get() == Some(task.envelope()) {
+            return None;
+        }
+        let is_wanted = Cell::new(false);
         let key = match &self.options.balance {
             Balance::Key(header) => {
+                asked.steps.update(|count| count + steps_of_text(task.header_bytes as usize));
                 headers::find(task.parts().0, header).map(|value| self.members.ring.hash(value))
             }
             _ => None,
@@ -315,16 +328,21 @@ impl Group {
             let home = key.map(|hash| self.members.along_ring(hash));
             let choice = Choice { count: self.members.count(), turn: self.members.turn(), random, home };
             self.options.balance.choose(choice, |place| {
-                looked_at.update(|count| count + 1);
+                asked.steps.update(|count| count + 1);
                 let member = self.members.at(place);
-                let able = self.is_free(member)
-                    && self.members.may_have_room(member, task)
+                let wants = self.is_free(member)
                     && task.tried.contains(&member.connection) == tried
                     && member.wants(task.envelope(), delivery);
+                is_wanted.update(|so_far| so_far | wants);
+                let able = wants && self.members.may_have_room(member, task);
                 able.then_some(Load { outstanding: self.members.held_with(member), ..member.load })
             })
         };
-        among(false).or_else(|| if task.tried.is_empty() { None } else { among(true) })
+        let chosen = among(false).or_else(|| if task.tried.is_empty() { None } else { among(true) });
+        if !is_wanted.get() {
+            asked.unwanted.set(Some(task.envelope()));
+        }
+        chosen
     }
 }
 

@@ -59,11 +59,21 @@ impl Ring {
         }
     }
 
-    /// Members from the one that a hash belongs to on; those of a connection as often as it has places.
+    /// Members from the one that a hash belongs to on; each once, though its connection has many places.
     pub fn from(&self, hash: u64) -> impl Iterator<Item = u32> {
         let after = self.places.range((hash, 0)..);
         let before = self.places.range(..(hash, 0));
-        after.chain(before).flat_map(|&(_, holder)| self.members_of(holder))
+        // Mostly the first is taken, and nothing is allocated.
+        let (mut first, mut others) = (None, BTreeSet::new());
+        let is_new = move |&holder: &u32| match first {
+            None => first.replace(holder).is_none(),
+            Some(first) => holder != first && others.insert(holder),
+        };
+        after
+            .chain(before)
+            .map(|&(_, holder)| holder)
+            .filter(is_new)
+            .flat_map(|holder| self.members_of(holder))
     }
 
     fn members_of(&self, holder: u32) -> impl Iterator<Item = u32> {
@@ -109,6 +119,14 @@ mod tests {
     fn owners(ring: &Ring) -> BTreeMap<u64, u32> {
         let owner = |key: u64| (key, ring.from(ring.hash(&key.to_le_bytes())).next().expect("a member"));
         (0..10_000).map(owner).collect()
+    }
+
+    #[test]
+    fn the_way_round_meets_every_member_once() {
+        let ring = ring(&[(1, 1), (1, 2), (2, 3), (3, 4)]);
+        let mut met: Vec<u32> = ring.from(ring.hash(b"key")).collect();
+        met.sort_unstable();
+        assert_eq!(met, [1, 2, 3, 4]);
     }
 
     #[test]

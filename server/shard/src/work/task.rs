@@ -31,7 +31,7 @@ pub enum State {
 }
 
 /// What decides who may have a message.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Envelope<'m> {
     pub subject: &'m str,
     pub foreign: bool,

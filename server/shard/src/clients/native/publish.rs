@@ -96,7 +96,7 @@ impl NativeClient {
     }
 
     /// The subject of a publish that may be routed.
-    #[inline]
+    #[inline(always)]
     fn acceptable(
         &mut self,
         publish: &Publish<'_>,
@@ -172,6 +172,9 @@ impl NativeClient {
             return 0;
         }
         let Some(subject) = self.subject(number) else { return 0 };
+        if !bus.may_take_run(self.sender.account, subject) {
+            return 0;
+        }
         let number_bytes = varint::length(number);
         let shared_min = bus.limits().shared_payload_bytes_min;
         let payload_bytes_max = shared_min.saturating_sub(1).min(bus.limits().payload_bytes_max);
