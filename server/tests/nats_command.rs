@@ -15,6 +15,8 @@ mod options;
 mod reload;
 #[path = "nats_command/sharing.rs"]
 mod sharing;
+#[path = "nats_command/succession.rs"]
+mod succession;
 #[path = "nats_command/users.rs"]
 mod users;
 

@@ -6,6 +6,7 @@
 //! The callers (the server's edge and the load generator) stay free of unsafe code.
 
 mod address;
+mod adopt;
 mod allocator;
 mod buffers;
 mod completion;
@@ -14,20 +15,19 @@ mod descriptors;
 mod doorbell;
 mod memory;
 mod operations;
-mod reuse;
 mod ring;
 mod send;
 mod slot;
 mod token;
 
 pub use address::{Address, UNIX_PATH_BYTES_MAX};
-pub use allocator::give_memory_back;
+pub use adopt::adopt;
+pub use allocator::{collect_free_pages, purge_free_pages};
 pub use buffers::{BufferRingConfig, LentBuffer, ReceivedBuffer};
 pub use completion::{AcceptOutcome, Completion, ReceiveOutcome};
 pub use descriptors::{descriptor_limit, raise_descriptor_limit};
 pub use doorbell::Doorbell;
 pub use memory::{Region, RegionBacking};
-pub use reuse::reuse_address;
 pub use ring::{Ring, RingConfig, Wait};
 pub use send::Chunk;
 pub use slot::Slot;

@@ -6,7 +6,7 @@ use crate::buffers::BUFFER_GROUP;
 use crate::completion::{AcceptOutcome, Completion, ReceiveOutcome};
 use crate::connect::ConnectOperation;
 use crate::doorbell::Doorbell;
-use crate::ring::{Ring, kind_of};
+use crate::ring::{Ring, Wait, kind_of};
 use crate::send::{Chunk, SendOperation};
 use crate::slot::Slot;
 use crate::token::Kind;
@@ -55,12 +55,28 @@ impl Ring {
         self.cancel(Kind::Install.token(slot.0))
     }
 
-    /// Receives into provided buffers until end, error, cancellation or lack of buffers.
+    /// From now on [`Ring::receive`] ends by itself with the buffer that makes so many bytes. Returns whether
+    /// the kernel can do that: Linux 6.17 and newer. To be called before any other operation.
+    pub fn limit_receives(&mut self, bytes: u32) -> io::Result<bool> {
+        assert_eq!(self.in_flight, 0, "the only completion is that of the probe");
+        // An entry is judged before its socket is looked for, and there is none beyond the table.
+        self.receive_bytes_max = bytes;
+        self.receive(Slot(self.slots()))?;
+        while !self.turn(Wait::Block(None))? {}
+        let Some(Completion::Received { outcome: ReceiveOutcome::Failed(error), .. }) = self.next() else {
+            unreachable!("nothing is received without a socket");
+        };
+        let is_known = error.raw_os_error() == Some(libc::EBADF);
+        self.receive_bytes_max = if is_known { bytes } else { 0 };
+        Ok(is_known)
+    }
+
+    /// Receives into provided buffers until end, error, cancellation, lack of buffers, or the limit.
     pub fn receive(&mut self, slot: Slot) -> io::Result<()> {
         let receive = opcode::RecvMulti::new(types::Fixed(slot.0), BUFFER_GROUP)
             .build()
             .user_data(Kind::Receive.token(slot.0));
-        self.queue(&receive)
+        self.queue(&with_optlen(receive, self.receive_bytes_max))
     }
 
     /// Likewise, into one buffer.
@@ -256,6 +272,15 @@ impl Ring {
         }
         Completion::Sent { slot, bytes, error, chunks }
     }
+}
+
+/// Sets the field `optlen` of `struct io_uring_sqe` (io_uring_enter(2)), which the library has no word for.
+fn with_optlen(mut entry: squeue::Entry, optlen: u32) -> squeue::Entry {
+    const OFFSET: usize = 44;
+    const _: () = assert!(size_of::<squeue::Entry>() == 64);
+    // SAFETY: an entry is that struct, `repr(C)`; the field is an aligned `u32` in it, of any value.
+    unsafe { std::ptr::from_mut(&mut entry).byte_add(OFFSET).cast::<u32>().write(optlen) };
+    entry
 }
 
 /// The peer of a descriptor that was installed to learn it, and is closed again.

@@ -61,6 +61,8 @@ pub struct Ring {
     pub(crate) shutting: HashMap<Slot, Shutting>,
     /// Operations the kernel still holds.
     pub(crate) in_flight: usize,
+    /// Of one multishot receive; 0: no limit.
+    pub(crate) receive_bytes_max: u32,
     slots: u32,
     /// SINGLE_ISSUER: the ring stays with the thread that made it.
     _not_send: std::marker::PhantomData<*const ()>,
@@ -90,6 +92,7 @@ impl Ring {
             doorbell: None,
             shutting: HashMap::new(),
             in_flight: 0,
+            receive_bytes_max: 0,
             slots: config.slots,
             _not_send: std::marker::PhantomData,
         })

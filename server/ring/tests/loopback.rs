@@ -60,6 +60,33 @@ fn received_bytes_are_echoed_whole_through_owned_and_shared_chunks() {
 }
 
 #[test]
+fn a_receive_with_a_limit_leaves_the_rest_in_its_socket() {
+    let mut ring = ring(64, 256);
+    if !ring.limit_receives(1024).expect("a probe") {
+        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("Linux");
+        let version: Vec<u32> = release.split(['.', '-']).map_while(|number| number.parse().ok()).collect();
+        assert!(version < vec![6, 17], "{release} has the limit");
+        return println!("skipped: this kernel has no limit for receives");
+    }
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+    let (slot, mut client) = accept(&mut ring, &listener);
+    let sent: Vec<u8> = (0..8192u32).map(|n| (n % 251) as u8).collect();
+    client.write_all(&sent).expect("write");
+    for part in sent.chunks(1024) {
+        ring.receive(slot).expect("receive");
+        for (number, bytes) in part.chunks(256).enumerate() {
+            let Completion::Received { outcome: ReceiveOutcome::Data { buffer, armed }, .. } =
+                next(&mut ring)
+            else {
+                panic!("no data");
+            };
+            assert_eq!((ring.bytes(&buffer), armed), (bytes, number < 3));
+            ring.recycle(buffer);
+        }
+    }
+}
+
+#[test]
 fn running_out_of_buffers_loses_nothing() {
     let mut ring = ring(2, 256);
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");

@@ -35,6 +35,13 @@ impl Config {
         of_memory.min(self.outbox_bytes_max / 8)
     }
 
+    /// What clients have said that may wait: a few of them fill all buffers before they can be stopped.
+    fn deferred_bytes_max(&self, memory_bytes_max: usize) -> usize {
+        let all_buffers = (self.receive_buffers + 1) * self.receive_buffer_bytes;
+        let of_memory = all_buffers.clamp(memory_bytes_max / 8, memory_bytes_max / 4);
+        of_memory.max(DEFERRED_BUFFERS_MIN * self.receive_buffer_bytes)
+    }
+
     /// An eighth is for what is on its way between shards, and for what the allocator holds.
     fn memory_bytes_max_of_shard(&self) -> usize {
         self.memory_bytes_max / 8 * 7 / self.cores.len()
@@ -101,7 +108,7 @@ impl Config {
             work_bytes_max: self.work_bytes_max.min(memory_bytes_max / 8 * 3),
             memory_bytes_max,
             dead_letters_bytes_max: self.dead_letters_bytes_max.min(memory_bytes_max / 16),
-            deferred_bytes_max: (memory_bytes_max / 8).max(DEFERRED_BUFFERS_MIN * self.receive_buffer_bytes),
+            deferred_bytes_max: self.deferred_bytes_max(memory_bytes_max),
             gathered_bytes_max: memory_bytes_max / 8,
             gathered_bytes_min: GATHERED_BYTES_MIN,
             buffer_pool_max: BUFFER_POOL_MAX.min(memory_bytes_max / 16 / (2 * self.outbox_segment_bytes)),

@@ -1,5 +1,6 @@
 //! What tells others that the server runs, and where: pid file, ports files, lines in the log.
 
+use super::listener::is_abandoned;
 use crate::config::{Config, LogFormat};
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use ringbolt_shard::ServerIdentity;
@@ -54,10 +55,26 @@ pub fn announce(config: &Config, bound: &Bound, identity: &ServerIdentity) -> Re
     Ok(())
 }
 
-/// Removes what was written.
+/// The server has stopped, and cut so many connections.
+pub fn take_leave(config: &Config, left_open: usize) {
+    withdraw(config);
+    tracing::info!("stopped; {left_open} connections were cut");
+    if config.log_format == LogFormat::Nats {
+        tracing::info!("Server Exiting..");
+    }
+}
+
+/// Removes what was written, unless it is by now that of a server that was started meanwhile.
 pub fn withdraw(config: &Config) {
-    let files = [&config.pid_file, &config.ports_file, &config.native_unix];
-    let files = files.into_iter().flatten().cloned().chain(nats_ports_file(config));
+    // Both files end with the number of the process.
+    let is_own = |file: &&PathBuf| {
+        let text = std::fs::read_to_string(file).unwrap_or_default();
+        let last = text.rsplit(|letter: char| !letter.is_ascii_digit()).find(|digits| !digits.is_empty());
+        last == Some(&std::process::id().to_string())
+    };
+    let socket = config.native_unix.iter().filter(|path| is_abandoned(path));
+    let files = [&config.pid_file, &config.ports_file].into_iter().flatten().filter(is_own).chain(socket);
+    let files = files.cloned().chain(nats_ports_file(config));
     for file in files {
         // Ours to remove, and not worth failing an orderly stop for.
         let _ = std::fs::remove_file(file);

@@ -66,6 +66,8 @@ pub struct Connection {
     pub departure: Departure,
     /// The turn in which it last received something.
     pub fed_in: u64,
+    /// That filled a buffer: there is probably more.
+    pub filled_buffer: bool,
     /// It waits to be received from.
     pub queued: bool,
     /// Its place among the NATS clients of all shards.
@@ -86,6 +88,7 @@ impl Connection {
             ending: Ending::No,
             departure: Departure::Ordinary,
             fed_in: 0,
+            filled_buffer: false,
             queued: false,
             place: None,
         }

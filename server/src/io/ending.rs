@@ -186,7 +186,7 @@ impl Ending<'_> {
     fn drain(&self, signal: i32) -> (Stage, Instant) {
         let name = if signal == SIGINT { "SIGINT" } else { "SIGTERM" };
         let limit = Duration::from_nanos(self.limits.borrow().drain_nanos_max);
-        tracing::info!("{name}: draining, for at most {limit:?}");
+        tracing::info!("Initiating Shutdown... {name}: draining, for at most {limit:?}");
         self.admin.draining.store(true, Ordering::Relaxed);
         self.orders.drain.store(true, Ordering::Relaxed);
         (self.wake_all)();

@@ -118,8 +118,13 @@ pub fn obstacles(facts: &HostFacts, config: &Config) -> Vec<String> {
             io::ErrorKind::PermissionDenied => "grant CAP_NET_BIND_SERVICE, which ports below 1024 need",
             _ => "see whether the host has that kind of address",
         };
+        let of_nats = match *key {
+            "nats" => " (in the place of nats-server: -p)",
+            "admin" => " (in the place of nats-server: -m)",
+            _ => "",
+        };
         found.push(format!(
-            "{address} cannot be listened on ({error}): {cure}, or choose another with --{key}"
+            "{address} cannot be listened on ({error}): {cure}, or choose another with --{key}{of_nats}"
         ));
     }
     found

@@ -34,7 +34,7 @@ pub fn try_bind(address: SocketAddr) -> io::Result<()> {
     bind_socket(address, false).map(drop)
 }
 
-fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = bind_socket(address, true)?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())

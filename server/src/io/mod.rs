@@ -17,6 +17,7 @@ pub mod log;
 pub mod mesh;
 mod offload;
 pub mod platform;
+mod purge;
 mod run_error;
 mod shard_loop;
 mod sleeper;

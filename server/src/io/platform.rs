@@ -43,7 +43,7 @@ pub trait Ring {
     /// Answered by [`Completion::Peer`], also when it is cancelled.
     fn look_up_peer(&mut self, slot: Slot) -> io::Result<()>;
     fn cancel_look_up(&mut self, slot: Slot) -> io::Result<()>;
-    /// Receives until the end, an error, a cancellation or lack of buffers.
+    /// Receives until the end, an error, a cancellation, lack of buffers, or a limit of the platform.
     fn receive(&mut self, slot: Slot) -> io::Result<()>;
     /// Likewise, into one buffer.
     fn receive_once(&mut self, slot: Slot) -> io::Result<()>;

@@ -15,6 +15,7 @@ use super::log;
 use super::mesh::{self, Beds, MeshEnds};
 use super::metrics::SharedCounters;
 use super::offload::{self, OffloadEnd};
+use super::purge;
 use super::run_error::failed;
 use super::shard_loop::{Inquiry, Orders, Parts, ShardLoop};
 use super::verifier::Proven;
@@ -40,6 +41,8 @@ use std::sync::mpsc;
 const EXECUTOR_IO_MEMORY_BYTES: usize = 64 << 10;
 /// Slots beyond `connections_max`, so that one too many can be told so.
 const SLOTS_SPARE: u32 = 64;
+/// What is taken from a socket before the shard is asked whether it wants more: it may hold many megabytes.
+const RECEIVE_BYTES_MAX: usize = 512 << 10;
 /// Proofs of identity of one kind that may wait on a shard.
 const PROOFS_WAITING_MAX: usize = 1024;
 
@@ -70,6 +73,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let verifier = Arc::clone(proven);
     let offloads = offload::start(&beds, move |verification| verifier.check(verification))
         .map_err(|error| failed("threads for slow work", &error))?;
+    purge::start().map_err(|error| failed("the thread that gives memory back", &error))?;
     let captures = captures(config, limits.shards)?;
     let (report, reports) = mpsc::channel();
     let mut shards = Vec::new();
@@ -112,8 +116,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let ending = Ending { limits, orders: &orders, admin: &admin_state, proven, wake_all, reload, access };
     let left_open = ending.serve(shards, &mut signals)?;
     admin.into_iter().for_each(|admin| admin.stop());
-    announce::withdraw(config);
-    tracing::info!("stopped; {left_open} connections were cut");
+    announce::take_leave(config, left_open);
     Ok(())
 }
 
@@ -236,6 +239,7 @@ fn serve(seat: Seat) -> io::Result<usize> {
             hello_timeout_nanos: limits.hello_timeout_nanos,
             proofs_waiting_max: PROOFS_WAITING_MAX,
             send_steps: limits.turn_steps.into(),
+            receive_buffer_bytes: limits.receive_buffer_bytes as usize,
             capture,
             traced_payload_bytes_max: seat.traced_payload_bytes_max,
         };
@@ -257,16 +261,23 @@ fn serve(seat: Seat) -> io::Result<usize> {
 fn build_ring(limits: &Limits, huge_pages: bool) -> io::Result<Ring> {
     let wanted = limits.connections_max as u32 + SLOTS_SPARE;
     let slots = wanted.min(ringbolt_ring::descriptor_limit());
-    Ring::new(RingConfig {
-        entries: limits.ring_entries,
-        completion_entries: limits.ring_entries * 8,
-        slots,
-        buffers: BufferRingConfig {
-            buffer_bytes: limits.receive_buffer_bytes,
-            buffers: limits.receive_buffers,
-            huge_pages,
-        },
-    })
+    let with = |buffers| {
+        Ring::new(RingConfig {
+            entries: limits.ring_entries,
+            completion_entries: limits.ring_entries * 8,
+            slots,
+            buffers: BufferRingConfig { buffer_bytes: limits.receive_buffer_bytes, buffers, huge_pages },
+        })
+    };
+    let mut ring = with(limits.receive_buffers)?;
+    // Before Linux 6.17 one receive may fill all buffers, and who brings more than may wait is closed.
+    let may_wait = limits.deferred_bytes_max / limits.receive_buffer_bytes as usize - 1;
+    let at_once = RECEIVE_BYTES_MAX.min(limits.deferred_bytes_max / 2);
+    if ring.limit_receives(at_once as u32)? || usize::from(limits.receive_buffers) <= may_wait {
+        return Ok(ring);
+    }
+    drop(ring);
+    with(1 << may_wait.ilog2())
 }
 
 fn await_shards(reports: &mpsc::Receiver<Report>, count: usize, huge_pages: bool) -> Result<(), RunError> {

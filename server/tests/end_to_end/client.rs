@@ -80,7 +80,10 @@ impl Client {
 
     /// Connected, and nothing said.
     pub fn silent(address: &str) -> Client {
-        let stream = TcpStream::connect(address).expect("the server accepts");
+        Client::over_tcp(TcpStream::connect(address).expect("the server accepts"))
+    }
+
+    pub fn over_tcp(stream: TcpStream) -> Client {
         stream.set_nodelay(true).expect("an option");
         stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         Client::over(Stream::Tcp(stream))

@@ -3,7 +3,8 @@
 //!
 //! Each attack prints how long requests took, and the memory the server took; with
 //! `cargo test --release --package ringbolt-server --test hostile -- --nocapture --test-threads 1` these are
-//! the figures of docs/DELIVERY.md. Only an answer within a second is asserted, more on a busy machine.
+//! the figures of docs/results/attacks.md. Only an answer within a second is asserted, more on a busy
+//! machine.
 
 #[path = "../end_to_end/client.rs"]
 #[allow(dead_code, reason = "other tests use more of it")]

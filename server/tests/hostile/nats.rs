@@ -1,7 +1,8 @@
 //! A NATS client that says what an attack says, and reads or does not.
 
+use socket2::{Domain, Socket, Type};
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// Only a broken server takes this long to take or to answer something.
@@ -9,6 +10,15 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Who is not read from gives up.
 const PATIENCE_OF_DEAF: Duration = Duration::from_secs(2);
+
+/// A socket that takes little, from the start: one that takes back a window it has offered drops what comes,
+/// acknowledgements too, and can say no more itself.
+pub fn narrow(address: &str) -> TcpStream {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    socket.set_recv_buffer_size(4096).expect("a TCP socket");
+    socket.connect(&address.parse::<SocketAddr>().expect("an address").into()).expect("it listens");
+    socket.into()
+}
 
 pub struct Nats {
     stream: TcpStream,
@@ -22,7 +32,10 @@ impl Nats {
 
     /// As a user whose password is its name.
     pub fn connect_as(address: &str, user: Option<&str>) -> Nats {
-        let stream = TcpStream::connect(address).expect("it listens");
+        Nats::greet(TcpStream::connect(address).expect("it listens"), user)
+    }
+
+    fn greet(stream: TcpStream, user: Option<&str>) -> Nats {
         stream.set_nodelay(true).expect("a TCP socket");
         stream.set_read_timeout(Some(PATIENCE)).expect("a time");
         stream.set_write_timeout(Some(PATIENCE)).expect("a time");
@@ -36,8 +49,7 @@ impl Nats {
 
     /// One whose socket takes little that it does not read.
     pub fn connect_deaf(address: &str) -> Nats {
-        let nats = Nats::connect(address);
-        socket2::SockRef::from(&nats.stream).set_recv_buffer_size(4096).expect("a TCP socket");
+        let nats = Nats::greet(narrow(address), None);
         nats.stream.set_write_timeout(Some(PATIENCE_OF_DEAF)).expect("a time");
         nats
     }

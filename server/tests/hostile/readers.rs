@@ -2,7 +2,7 @@
 
 use crate::client::{Client, Got, publish_frame};
 use crate::memory::within_memory;
-use crate::nats::Nats;
+use crate::nats::{Nats, narrow};
 use crate::server::Server;
 use crate::victim::during;
 use crate::work::publish_for;
@@ -19,8 +19,8 @@ const LARGE_BYTES: usize = 60_000;
 
 /// A native client whose socket takes little, and that asks for drops.
 fn deaf(server: &Server, pattern: &str, policy: SlowConsumer) -> Client {
-    let mut client = server.connect();
-    socket2::SockRef::from(client.tcp()).set_recv_buffer_size(4096).expect("a TCP socket");
+    let mut client = Client::over_tcp(narrow(&server.native));
+    client.greet();
     client.subscribe_with(pattern, None, policy);
     client
 }

@@ -3,7 +3,10 @@
 use crate::nats::{Nats, PATIENCE};
 use crate::server::{Server, await_some};
 use std::fmt;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -24,20 +27,47 @@ static ATTACKING: Mutex<()> = Mutex::new(());
 /// After the attack, the server does next to nothing for this long.
 const REST: Duration = Duration::from_secs(1);
 
-/// How long requests took.
+/// How long requests took, and of each how long a shard had work but not its core meanwhile.
 #[derive(Default)]
-pub struct Times(Vec<Duration>);
+pub struct Times(Vec<(Duration, Duration)>);
 
 impl Times {
     fn p99(&self) -> Duration {
-        let mut sorted = self.0.clone();
-        sorted.sort_unstable();
-        sorted.get(sorted.len().saturating_sub(1) * 99 / 100).copied().unwrap_or_default()
+        p99(self.0.iter().map(|&(took, _)| took).collect())
+    }
+
+    /// About what it would be if attacker and victims had other cores than the server.
+    fn p99_on_own_cores(&self) -> Duration {
+        p99(self.0.iter().map(|&(took, preempted)| took.saturating_sub(preempted)).collect())
     }
 
     pub fn longest(&self) -> Duration {
-        self.0.iter().max().copied().unwrap_or_default()
+        self.0.iter().map(|&(took, _)| took).max().unwrap_or_default()
     }
+}
+
+fn p99(mut times: Vec<Duration>) -> Duration {
+    times.sort_unstable();
+    times.get(times.len().saturating_sub(1) * 99 / 100).copied().unwrap_or_default()
+}
+
+/// The scheduler's figures of each shard (Documentation/scheduler/sched-stats), where the kernel has them.
+fn schedstats(server: &Server) -> Vec<File> {
+    let threads = std::fs::read_dir(format!("/proc/{}/task", server.pid())).expect("it runs");
+    let is_shard = |thread: &PathBuf| {
+        std::fs::read_to_string(thread.join("comm")).is_ok_and(|name| name.contains("shard"))
+    };
+    let shards = threads.flatten().map(|thread| thread.path()).filter(is_shard);
+    shards.filter_map(|thread| File::open(thread.join("schedstat")).ok()).collect()
+}
+
+/// How long a thread has waited for a core so far.
+fn run_delay(schedstat: &File) -> Duration {
+    let mut text = [0; 64];
+    let bytes = schedstat.read_at(&mut text, 0).expect("the server runs");
+    let nanos =
+        String::from_utf8_lossy(&text[..bytes]).split(' ').nth(1).and_then(|nanos| nanos.parse().ok());
+    Duration::from_nanos(nanos.expect("a number"))
 }
 
 /// Memory the server took beyond what it had before the attack.
@@ -50,6 +80,7 @@ pub struct Taken {
 pub struct Victims {
     nats: Nats,
     number: u64,
+    shards: Vec<File>,
     answering: JoinHandle<()>,
 }
 
@@ -77,7 +108,12 @@ impl Victims {
         responder.sync();
         nats.say("SUB victim.inbox 1\r\n");
         nats.sync();
-        Victims { nats, number: 0, answering: thread::spawn(|| answer(responder)) }
+        Victims {
+            nats,
+            number: 0,
+            shards: schedstats(server),
+            answering: thread::spawn(|| answer(responder)),
+        }
     }
 
     fn ask(&mut self) -> Duration {
@@ -93,7 +129,10 @@ impl Victims {
             step_forward();
             let mut times = Times::default();
             while goes_on() {
-                times.0.push(self.ask());
+                let before: Vec<Duration> = self.shards.iter().map(run_delay).collect();
+                let took = self.ask();
+                let delays = self.shards.iter().zip(before).map(|(shard, before)| run_delay(shard) - before);
+                times.0.push((took, delays.max().unwrap_or_default()));
                 thread::sleep(PAUSE);
             }
             times
@@ -186,6 +225,7 @@ pub fn during_on<T>(server: Server, name: &str, attack: impl Fn(&Server) -> T + 
     let [before_mib, most_mib, after_mib] = [before, most, after].map(|bytes| bytes >> 20);
     println!("{name}: {noticed}; memory {before_mib} MiB, {most_mib} at most, {after_mib} after");
     println!("  and {worked:?} of work in the {left:?} after it; the host took the cores for {lent:?}");
+    println!("  P99 {:?} less what a shard waited for its core", noticed.attacked.p99_on_own_cores());
     let longest = noticed.attacked.longest();
     assert!(longest < ANSWERED_WITHIN.mul_f64(crowd()), "{name}: {longest:?}");
     assert_eq!(server.metric("ringbolt_subscriptions"), 2.0, "{name}: nothing is left of the attacker");

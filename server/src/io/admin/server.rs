@@ -14,7 +14,7 @@ use glommio::timer::{sleep, timeout};
 use glommio::{GlommioError, LocalExecutorBuilder, Placement, Task};
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -95,12 +95,9 @@ enum Phase {
 
 type Conversations = Rc<RefCell<Vec<Conversation>>>;
 
-/// As clients are listened for: IPv6 too, where no address is said.
+/// As clients are listened for: IPv6 too, and though connections of a server before this one linger.
 fn listen(address: SocketAddr) -> glommio::Result<(SocketAddr, TcpListener), ()> {
-    let everywhere = (address.ip() == Ipv4Addr::UNSPECIFIED)
-        .then(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, address.port())).ok())
-        .flatten();
-    let listener = everywhere.map_or_else(|| TcpListener::bind(address), Ok)?;
+    let listener: TcpListener = ringbolt_ring::adopt(crate::io::listener::bind(address)?.into());
     let port = listener.local_addr()?.port();
     Ok((SocketAddr::new(address.ip(), port), listener))
 }
@@ -134,12 +131,7 @@ async fn accept(
     let (mut failures, started) = (Seldom::new(FAILURES_REPORTED_EVERY), Instant::now());
     loop {
         let stream = match listener.accept().await {
-            Ok(stream) => {
-                // It lingers if this side closes first, and the next server wants the address at once.
-                // Without the option that one has to wait, which is not worth a connection.
-                let _ = ringbolt_ring::reuse_address(&stream);
-                stream
-            }
+            Ok(stream) => stream,
             Err(error) => {
                 if let Some(times) = failures.happened(started.elapsed()) {
                     tracing::warn!(%error, times, "the admin address accepts no connection");

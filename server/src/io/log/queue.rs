@@ -84,9 +84,9 @@ impl Output {
     }
 }
 
-/// Without waiting for the reader of a named pipe.
+/// Without waiting for the reader of a named pipe. A new file may get payloads, and is not for all.
 fn open(path: &PathBuf) -> io::Result<File> {
-    OpenOptions::new().create(true).append(true).custom_flags(libc::O_NONBLOCK).open(path)
+    OpenOptions::new().create(true).append(true).mode(0o640).custom_flags(libc::O_NONBLOCK).open(path)
 }
 
 /// An error comes with the bytes that were written before it.

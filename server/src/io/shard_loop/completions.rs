@@ -177,6 +177,7 @@ impl<P: Platform> ShardLoop<P> {
             return Ok(());
         };
         connection.fed_in = self.turns;
+        connection.filled_buffer = self.ring.bytes(&buffer).len() == self.receive_buffer_bytes;
         if !armed {
             connection.receiving = Receiving::Idle;
         }

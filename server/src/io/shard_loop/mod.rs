@@ -29,7 +29,7 @@ use super::trace::Traces;
 use super::wait::Waiter;
 use crate::capture::Recorder;
 use crate::config::WaitMode;
-use ringbolt_ring::{Chunk, Wait, give_memory_back};
+use ringbolt_ring::{Chunk, Wait, collect_free_pages};
 use ringbolt_shard::access::Verdict;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{ConnectionId, Effects, Event, Nanos, Shard, ShardId, TICK_NANOS};
@@ -83,7 +83,12 @@ pub struct ShardLoop<P: Platform> {
     send_steps: i64,
     links: Vec<ShardId>,
     rations: Rations,
+    receive_buffer_bytes: usize,
     turns: u64,
+    /// The last turn began with what had been put off.
+    went_on: bool,
+    /// Whose batches came first in the last turn.
+    heard_first: ShardId,
     /// Connections whose peers are or were looked up, in the order they were accepted, looked at every tick.
     opening: VecDeque<ConnectionId>,
     /// Connections that the kernel holds nothing of any more, which the shard is yet to be told.
@@ -124,6 +129,7 @@ pub struct Parts<P: Platform> {
     /// Proofs of identity of one kind that may wait.
     pub proofs_waiting_max: usize,
     pub send_steps: i64,
+    pub receive_buffer_bytes: usize,
     pub capture: Option<Box<Recorder>>,
     /// Of a payload in the log.
     pub traced_payload_bytes_max: usize,
@@ -171,7 +177,10 @@ impl<P: Platform> ShardLoop<P> {
             send_steps: parts.send_steps,
             links: Vec::new(),
             rations: Rations::default(),
+            receive_buffer_bytes: parts.receive_buffer_bytes,
             turns: 0,
+            went_on: false,
+            heard_first: 0,
             opening: VecDeque::new(),
             quiet: Vec::new(),
             ending: Vec::new(),
@@ -245,9 +254,11 @@ impl<P: Platform> ShardLoop<P> {
         // Orders come before batches: another shard may have taken settings that a batch of its presumes, and
         // they were published before it sent that.
         self.obey(now)?;
-        // Those who could not be heard in the last turn come before who speaks in this one.
         let mut worked = self.shard.is_behind() || self.shard.due().is_some_and(|due| due <= now);
-        if worked {
+        // What was put off has every other turn: what arrived during one is answered before the next. Behind
+        // sends that wait it would not be, and each of them would carry less.
+        self.went_on = worked && (!self.went_on || !self.send.is_empty());
+        if self.went_on {
             self.handle(now, Event::Continue)?;
         }
         worked |= self.completions(now)?;
@@ -273,16 +284,19 @@ impl<P: Platform> ShardLoop<P> {
     }
 
     fn inbound(&mut self, now: Nanos) -> io::Result<bool> {
-        let mut worked = false;
-        for from in 0..self.mesh.shards() {
-            let mut taken = 0;
-            // What a turn has no time for waits in the links, and one of each shard is taken in any case.
+        let (mut worked, shards) = (false, self.mesh.shards());
+        self.heard_first = (self.heard_first + 1) % shards;
+        for from in (self.heard_first..shards).chain(0..self.heard_first) {
+            let (mut taken, mut had_messages) = (0, false);
+            // What a turn has no time for waits in the links, and one of each shard is taken in any case. Of
+            // the first, one with messages: interest leaves before them, and there may be more each turn.
             while taken < BATCHES_A_TURN
-                && (taken == 0 || !self.shard.is_spent(now))
+                && (taken == 0 || !worked && !had_messages || !self.shard.is_spent(now))
                 && let Some(batch) = self.mesh.receive(from)
             {
                 self.handle(now, Event::Mesh(from, &batch))?;
                 taken += 1;
+                had_messages |= batch.messages() > 0;
             }
             if taken > 0 {
                 self.mesh.tell_of_room(from);
@@ -347,14 +361,14 @@ impl<P: Platform> ShardLoop<P> {
         self.connections.len()
     }
 
-    /// Once half of what was kept for clients has gone, the system has it back.
+    /// Once half of what was kept for clients has gone, the allocator has it back, and soon the system.
     fn give_memory_back(&mut self) {
         let kept = self.shard.memory_bytes();
         self.kept_most = self.kept_most.max(kept);
         // What connections had that ended is given back piece by piece, after it is counted no more.
         let has_gone = kept < self.kept_most / 2 && !self.shard.is_behind();
         if self.kept_most >= GIVEN_BACK_BYTES_MIN && has_gone {
-            give_memory_back();
+            collect_free_pages();
             self.kept_most = kept;
         }
     }

@@ -1,18 +1,27 @@
 //! Receives that take one buffer, in turn: those who wait longest first, and no more in a turn than there are
-//! buffers.
+//! buffers. Of those who fill their buffers a turn serves few, and the others of them step aside: who says
+//! little waits neither behind all of those, nor while all buffers are filled.
 
+use crate::io::connection::Connection;
 use ringbolt_shard::ConnectionId;
 use std::collections::VecDeque;
 
 /// Turns without a reason after which receives go on by themselves again.
 const RATIONED_TURNS: u64 = 64;
+/// Of those who fill their buffers, so many are received from in a turn.
+const BULK_A_TURN: usize = 16;
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Rations {
-    waiting: VecDeque<ConnectionId>,
+    /// Each with whether it filled its last buffer.
+    waiting: VecDeque<(ConnectionId, bool)>,
     /// Who received something in this turn and wants more: it comes after those who did not.
-    fed: Vec<ConnectionId>,
+    fed: Vec<(ConnectionId, bool)>,
+    /// Who had to step aside, and so has waited longer than all others.
+    aside: VecDeque<ConnectionId>,
+    /// How many more who fill their buffers this turn serves.
+    bulk_left: usize,
     /// The turn from which on there are none.
     until: u64,
 }
@@ -29,25 +38,41 @@ impl Rations {
     }
 
     /// A connection is to be received from in its turn.
-    pub fn ask(&mut self, id: ConnectionId, fed: bool) {
-        if fed {
-            self.fed.push(id);
+    pub fn ask(&mut self, connection: &Connection, turn: u64) {
+        let entry = (connection.id, connection.filled_buffer);
+        if connection.fed_in == turn {
+            self.fed.push(entry);
         } else {
-            self.waiting.push_back(id);
+            self.waiting.push_back(entry);
         }
     }
 
-    pub fn end_turn(&mut self) {
+    pub fn end_turn(&mut self, turn: u64) {
         self.waiting.extend(self.fed.drain(..));
+        self.bulk_left = BULK_A_TURN;
+        if !self.aside.is_empty() {
+            self.begin(turn);
+        }
     }
 
-    /// Who has waited longest.
+    /// Who has waited longest, of those whom this turn may still serve.
     pub fn next(&mut self) -> Option<ConnectionId> {
-        self.waiting.pop_front()
+        loop {
+            if self.bulk_left > 0
+                && let Some(id) = self.aside.pop_front()
+            {
+                self.bulk_left -= 1;
+                return Some(id);
+            }
+            match self.waiting.pop_front()? {
+                (id, true) => self.aside.push_back(id),
+                (id, false) => return Some(id),
+            }
+        }
     }
 
     /// Whether somebody waits.
     pub fn are_asked_for(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.waiting.is_empty() || !self.aside.is_empty()
     }
 }

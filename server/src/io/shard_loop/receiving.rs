@@ -1,7 +1,7 @@
 //! Who is received from, and how much at once.
 //!
-//! A receive goes on by itself, and may take every buffer there is. When they run out, or what was received
-//! takes much memory already, there are rations for a while.
+//! A receive goes on by itself, and a few of them may take every buffer there is. When they run out, or what
+//! was received takes much memory already, there are rations for a while.
 
 use super::super::connection::{Ending, Receiving};
 use super::ShardLoop;
@@ -24,7 +24,7 @@ impl<P: Platform> ShardLoop<P> {
             return self.ring.receive(slot);
         }
         if !std::mem::replace(&mut connection.queued, true) {
-            self.rations.ask(connection.id, connection.fed_in == self.turns);
+            self.rations.ask(connection, self.turns);
         }
         Ok(())
     }
@@ -58,7 +58,7 @@ impl<P: Platform> ShardLoop<P> {
         if self.shard.is_short_of_room() {
             self.rations.begin(self.turns);
         }
-        self.rations.end_turn();
+        self.rations.end_turn(self.turns);
         let mut free = self.ring.buffers_free();
         while free > 0
             && let Some(id) = self.rations.next()

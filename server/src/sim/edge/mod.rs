@@ -136,6 +136,7 @@ impl Server {
                 hello_timeout_nanos: limits.hello_timeout_nanos,
                 proofs_waiting_max: *proofs_waiting_max,
                 send_steps: limits.turn_steps.into(),
+                receive_buffer_bytes: limits.receive_buffer_bytes as usize,
                 capture: capture(header),
                 traced_payload_bytes_max: 0,
             };

@@ -1,5 +1,6 @@
 //! Who is read from when there are fewer buffers than senders.
 
+use super::drain::step;
 use ringbolt_server::config::WaitMode;
 use ringbolt_server::sim::edge::{NATS, Server, Shape, Whim};
 use ringbolt_server::sim::small_limits;
@@ -11,15 +12,14 @@ const BUFFERS: u16 = 2;
 const BUFFER_BYTES: usize = 64;
 const BUFFERS_EACH: usize = 20;
 
-/// Every sender has more to say than one buffer takes, all the time.
-#[test]
-fn senders_without_a_buffer_are_served_in_turn() {
-    let small = small_limits(1);
-    let limits = Limits { receive_buffers: BUFFERS, receive_buffer_bytes: BUFFER_BYTES as u32, ..small };
+/// A server with so many receive buffers, and its clients.
+fn crowd(buffers: u16, clients: usize) -> (Server, Vec<usize>) {
+    let small = Limits { connections_max: clients, nats_connections_max: clients, ..small_limits(1) };
+    let limits = Limits { receive_buffers: buffers, receive_buffer_bytes: BUFFER_BYTES as u32, ..small };
     let (access, wait) = (Access::default(), WaitMode::Efficient);
     let mut server =
-        Server::new(&Shape { limits, access, wait, slots: SENDERS, proofs_waiting_max: 1, seed: 1 });
-    let wires: Vec<usize> = (0..SENDERS).map(|_| server.connect(0, NATS)).collect();
+        Server::new(&Shape { limits, access, wait, slots: clients, proofs_waiting_max: 1, seed: 1 });
+    let wires: Vec<usize> = (0..clients).map(|_| server.connect(0, NATS)).collect();
     let settle = |server: &mut Server| {
         for _ in 0..100 {
             while let Some(&first) = server.moves(0).first() {
@@ -30,6 +30,13 @@ fn senders_without_a_buffer_are_served_in_turn() {
         }
     };
     settle(&mut server);
+    (server, wires)
+}
+
+/// Every sender has more to say than one buffer takes, all the time.
+#[test]
+fn senders_without_a_buffer_are_served_in_turn() {
+    let (mut server, wires) = crowd(BUFFERS, SENDERS);
     let said = "+OK\r\n".repeat(2 * SENDERS * BUFFERS_EACH * BUFFER_BYTES / 5);
     for &wire in &wires {
         server.network.borrow_mut().write(wire, said.as_bytes());
@@ -43,4 +50,26 @@ fn senders_without_a_buffer_are_served_in_turn() {
     let taken: Vec<usize> = wires.iter().map(|wire| taken(wire) / BUFFER_BYTES).collect();
     let fair = taken.iter().all(|buffers| buffers.abs_diff(BUFFERS_EACH) <= 2);
     assert!(fair, "buffers by sender: {taken:?}");
+}
+
+#[test]
+fn of_many_who_fill_buffers_a_turn_takes_few_and_who_says_little_is_not_behind_them() {
+    let (mut server, mut wires) = crowd(32, 200);
+    let modest = wires.pop().expect("there are some");
+    for &wire in &wires {
+        server.network.borrow_mut().write(wire, "+OK\r\n".repeat(2000).as_bytes());
+    }
+    (0..20).for_each(|_| step(&mut server, 0));
+    server.network.borrow_mut().read(modest, usize::MAX);
+    let unreceived = |server: &Server| -> usize {
+        wires.iter().map(|&wire| server.network.borrow().unreceived(wire)).sum()
+    };
+    // For longer than rations last without a reason.
+    for _ in 0..50 {
+        let before = unreceived(&server);
+        server.network.borrow_mut().write(modest, b"PING\r\n");
+        (0..2).for_each(|_| step(&mut server, 0));
+        assert_eq!(server.network.borrow_mut().read(modest, usize::MAX), b"PONG\r\n");
+        assert_eq!(before - unreceived(&server), 2 * 16 * BUFFER_BYTES);
+    }
 }

@@ -126,3 +126,38 @@ fn a_message_to_many_is_sent_to_some_in_a_turn_and_others_are_answered_between()
     }
     assert!(by_turn.iter().all(|&sends| sends <= 400 / 40 + 1), "{by_turn:?}");
 }
+
+#[test]
+fn what_arrives_while_others_are_gone_on_with_is_answered_before_more_of_that() {
+    let mut server = server(Limits { turn_steps: 400, client_steps: 40, ..small_limits(1) });
+    let modest = connect(&mut server, 0, "");
+    connect(&mut server, 0, &"PUB a r 0\r\n\r\n".repeat(5000));
+    settle(&mut server, 20);
+    read(&server, modest);
+    let before = server.count(Counter::MessagesIn);
+    let heard = (0..4).find_map(|_| {
+        step(&mut server, 0);
+        Some(server.count(Counter::MessagesIn)).filter(|&heard| heard > before)
+    });
+    server.network.borrow_mut().write(modest, b"PING\r\n");
+    step(&mut server, 0);
+    assert_eq!(Some(server.count(Counter::MessagesIn)), heard, "this turn is for what has arrived");
+    step(&mut server, 0);
+    assert_eq!(read(&server, modest), "PONG\r\n");
+    assert!(Some(server.count(Counter::MessagesIn)) > heard, "and the next for what waits");
+}
+
+/// Each word of interest takes more than a turn has.
+#[test]
+fn a_message_of_another_shard_does_not_wait_a_turn_for_each_word_of_interest_before_it() {
+    let mut server =
+        server(Limits { turn_steps: 40, client_steps: 40, mesh_ring_batches: 4, ..small_limits(2) });
+    connect(&mut server, 0, "SUB a 1\r\n");
+    settle(&mut server, 50);
+    for words in ["SUB b 1\r\n", "SUB c 1\r\n", "SUB d 1\r\n", "PUB a 0\r\n\r\n"] {
+        connect(&mut server, 1, words);
+        (0..30).for_each(|_| step(&mut server, 1));
+    }
+    step(&mut server, 0);
+    assert_eq!(server.count(Counter::MessagesOut), 1);
+}
