@@ -11,6 +11,8 @@ mod listening;
 mod log;
 #[path = "nats_command/options.rs"]
 mod options;
+#[path = "nats_command/probes.rs"]
+mod probes;
 #[path = "nats_command/reload.rs"]
 mod reload;
 #[path = "nats_command/sharing.rs"]
@@ -313,6 +315,7 @@ fn a_reload_changes_who_may_connect_and_a_wrong_file_changes_nothing() {
     for text in ["max_paylod: 1", "", "# port: 4222\n"] {
         std::fs::write(server.path("nats.conf"), text).expect("writes");
         server.tell("reload");
+        server.await_line("Failed to reload");
     }
     clients[1].write_all(b"PUB x 1\r\nx\r\nPUB y 1\r\ny\r\nPING\r\n").expect("it takes bytes");
     let answer = read_past(&mut clients[1], "PONG\r\n");

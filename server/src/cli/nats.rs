@@ -32,7 +32,7 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
         Err(errors) => return config_errors(&errors),
     };
     config.access = options.access;
-    config.file = ConfigFile { path: flags.config.clone(), digest: options.digest };
+    config.file = ConfigFile { path: flags.config.clone(), digest: options.digest, is_of_nats: true };
     if !options.settings.iter().any(|(key, ..)| *key == "name") {
         config.server_name.clear();
     }

@@ -26,6 +26,8 @@ pub struct ConfigFile {
     pub path: Option<PathBuf>,
     /// Of what it says, as nats-server makes it.
     pub digest: String,
+    /// File and flags are those of nats-server, whose place this one takes.
+    pub is_of_nats: bool,
 }
 
 /// Checked settings, ready to derive [`Limits`](ringbolt_shard::limits::Limits) from.

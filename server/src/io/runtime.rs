@@ -335,6 +335,7 @@ fn admin_state(
         cores: limits.shards,
         base_path: config.admin_base_path.clone(),
         origins: config.admin_origins.clone(),
+        health_is_readiness: config.file.is_of_nats,
         hosts: Hosts::new(&config.admin_hosts),
     };
     AdminState::new(

@@ -86,7 +86,7 @@ fn conversations() -> Vec<(String, Vec<String>, Option<Vec<String>>)> {
 }
 
 /// Ends with the test.
-struct Running(Child);
+pub(super) struct Running(pub(super) Child);
 
 impl Drop for Running {
     fn drop(&mut self) {

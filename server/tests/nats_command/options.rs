@@ -35,6 +35,9 @@ fn what_is_switched_off_is_no_reason_not_to_start() {
         "authorization { users: [{user: a, password: a, allowed_connection_types: [STANDARD, MQTT]}] }",
         "trace_headers: true\nlogtime_utc: true\nno_sublist_cache: true\nmax_closed_clients: 10",
         "no_fast_producer_stall: true\nno_sys_acc: true\nallow_non_tls: true\nno_header_support: true",
+        "authorization { timeout: \"-5s\" }",
+        "authorization { timeout: \"0s\" }",
+        "no_system_account: true",
         "write_timeout: default",
         "write_timeout: retry",
         "write_deadline: \"0s\"",
@@ -60,6 +63,7 @@ fn what_is_wrong_is_said_in_the_words_that_were_written() {
         ("port: 70000", &[], "ringbolt-server: port: '0.0.0.0:70000' is not an address"),
         ("http: 70000", &[], "ringbolt-server: http: '0.0.0.0:70000' is not an address"),
         ("port: 1", &["--user", "", "--pass", "a"], "everyone is let in"),
+        ("", &[], "says nothing"),
         ("", &["-p", "70000"], "ringbolt-server: -p: '0.0.0.0:70000' is not an address"),
     ] {
         let (_, words) = verdict(text, flags);
@@ -243,4 +247,33 @@ fn an_import_reaches_no_further_than_what_is_exported_to_its_account() {
             assert_eq!((taken, words.contains("does not export")), (is_valid, !is_valid), "{text}: {words}");
         }
     }
+}
+
+#[test]
+fn a_limit_of_0_is_the_default_and_less_is_the_most_there_is() {
+    let in_force = |text: &str, key: &str| {
+        let (_server, address) = monitored(text);
+        json(&address, "/varz")[key].as_u64().expect("a number")
+    };
+    for key in ["max_pending", "max_subscriptions", "max_control_line", "ping_max", "write_deadline"] {
+        assert_eq!(in_force(&format!("{key}: 0"), key), in_force("", key), "{key}");
+    }
+    for (key, written, meant) in [
+        ("max_pending", -1, 16 << 30),
+        ("max_subscriptions", -1, u32::MAX.into()),
+        ("max_control_line", -1, 32 << 10),
+        ("max_control_line", 256, 256),
+    ] {
+        assert_eq!(in_force(&format!("{key}: {written}"), key), meant, "{key}");
+    }
+}
+
+#[test]
+fn a_variable_may_stand_in_the_included_file_that_uses_it() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let file = folder.path().join("nats.conf");
+    std::fs::write(&file, "include limits.conf\n").expect("writes");
+    std::fs::write(folder.path().join("limits.conf"), "most: 777\nmax_payload: $most\n").expect("writes");
+    let info = Server::start("", &["-c", file.to_str().expect("UTF-8")]).converse("", "\r\n");
+    assert!(info.contains("\"max_payload\":777,"), "{info}");
 }

@@ -138,3 +138,11 @@ fn a_flag_takes_the_place_of_its_own_entry_and_of_no_other() {
         assert_eq!(claims.into_iter().filter(is_let_in).collect::<Vec<_>>(), [right], "{entries} {flags:?}");
     }
 }
+
+#[test]
+fn a_guest_that_may_come_only_by_websocket_does_not_come_here() {
+    let users = "users: [{user: a, allowed_connection_types: [WEBSOCKET]}]";
+    for block in [format!("authorization {{ {users} }}"), format!("accounts {{ $SYS {{ {users} }} }}")] {
+        assert!(!enters(&Server::start(&format!("{block}\nno_auth_user: a"), &[]), ""), "{block}");
+    }
+}

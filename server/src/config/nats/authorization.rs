@@ -23,11 +23,11 @@ pub(super) fn authorization(node: &Node, access: &mut Access, context: &mut Cont
             "pass" | "password" => single.1 = context.text(&entry.node).filter(|secret| !secret.is_empty()),
             "token" => token = context.text(&entry.node).filter(|secret| !secret.is_empty()),
             // None is the default.
-            "timeout" if matches!(entry.node.value, Value::Number(..=0)) => {}
-            "timeout" => {
-                let nanos = context.seconds(&entry.node);
-                context.set("hello_timeout", format!("{nanos}ns"), entry);
-            }
+            "timeout" if matches!(entry.node.value, Value::Number(..0)) || is_negative(&entry.node) => {}
+            "timeout" => match context.seconds(&entry.node) {
+                0 => {}
+                nanos => context.set("hello_timeout", format!("{nanos}ns"), entry),
+            },
             "users" => users.extend(self::users(&entry.node, 0, context)),
             "default_permissions" | "default_permission" | "permissions" => {
                 default_permissions = Some(permissions(&entry.node, context));
@@ -177,6 +177,9 @@ fn user(node: &Node, account: u16, context: &mut Context<'_>) -> Option<User> {
         };
         context.wrong(&node.place, message);
         return None;
+    }
+    if !comes_here {
+        context.barred.insert(name.clone());
     }
     let credential = if comes_here { credential } else { Credential::Password(Secret::none()) };
     Some(User { permissions: own_permissions, ..User::new(&name, credential, account) })

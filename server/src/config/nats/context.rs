@@ -22,6 +22,8 @@ pub(super) struct Context<'f> {
     pub(super) flags: &'f Flags,
     /// Users of lists so far.
     pub(super) names: HashSet<String>,
+    /// Those of them who may connect only in ways that there are not.
+    pub(super) barred: HashSet<String>,
     /// Of the block `authorization`, if there is one.
     pub(super) single: Option<Single>,
     /// Where `write_timeout` says `retry`, which counts whatever `write_deadline` is.

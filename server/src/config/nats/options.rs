@@ -144,6 +144,7 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
     let mut context = Context {
         flags,
         names: HashSet::new(),
+        barred: HashSet::new(),
         single: None,
         retries: None,
         settings: Vec::new(),
@@ -175,6 +176,7 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
             Err(fault) => context.wrong(&fault.place, fault.message),
         }
     }
+    let is_barred = no_auth_user.as_ref().is_some_and(|(name, _)| context.barred.contains(name));
     if let Some((name, place)) = no_auth_user {
         access.no_auth_user = access.users().iter().find(|user| user.name == name).map(|user| user.number);
         if access.no_auth_user.is_none() {
@@ -182,6 +184,7 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
         }
     }
     context.settle_users(&mut access, system_account);
+    access.no_auth_user.take_if(|_| is_barred);
     context
         .settings
         .extend(context.retries.take().map(|from| ("send_stall_time_max", "24h".to_owned(), from)));

@@ -16,6 +16,8 @@ pub struct ServerFacts {
     pub base_path: String,
     /// Pages elsewhere that may read these.
     pub origins: Vec<String>,
+    /// Probes that were made for nats-server ask `/healthz` whether clients may come.
+    pub health_is_readiness: bool,
     /// What monitoring may call this server.
     pub hosts: Hosts,
 }

@@ -133,7 +133,13 @@ impl AdminState {
 
     /// Status, content type and body of a path.
     pub(super) fn answer(&self, path: &str, pulse: &Pulse) -> Answer {
+        let accepts = self.ready.load(Ordering::Relaxed) && !self.draining.load(Ordering::Relaxed);
         match path {
+            "/healthz" if self.facts.health_is_readiness && !accepts => (
+                500,
+                JSON,
+                json!({"status": "error", "error": "failed to be ready for connections"}).to_string(),
+            ),
             "/healthz" => self.health(pulse),
             "/readyz" if self.draining.load(Ordering::Relaxed) => (503, TEXT, "draining\n".to_owned()),
             "/readyz" if self.ready.load(Ordering::Relaxed) => (200, TEXT, "ready\n".to_owned()),

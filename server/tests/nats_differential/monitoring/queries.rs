@@ -48,6 +48,7 @@ const CONNECTIONS: Choices = &[
     ("subs", &["1", "true", "detail", "false", "DETAIL", "more"]),
     ("user", &["ann", "bob", "eve", "nobody", ""]),
     ("acc", &["A", "B", "$G", "C"]),
+    ("filter_subject", &["a", "nobody.has"]),
     ("sort", &["cid", "start", "subs", "pending", "msgs_to", "msgs_from", "bytes_to", "bytes_from"]),
     ("sort", &["last", "idle", "uptime", "rtt", "stop", "reason", "CID", "x"]),
     ("limit", &["0", "1", "3", "-1", "x", "99999999999999999999", "%2b2"]),

@@ -65,3 +65,14 @@ fn who_goes_on_talking_after_an_error_is_cut_off_soon() {
     });
     assert!(milliseconds.is_some_and(|count| (100..400).contains(&count)), "after {milliseconds:?} ms");
 }
+
+#[test]
+fn who_is_silent_after_an_error_reads_the_end_right_behind_it() {
+    let (limits, access, wait) = (small_limits(1), Access::default(), WaitMode::Efficient);
+    let mut server = Server::new(&Shape { limits, access, wait, slots: 4, proofs_waiting_max: 1, seed: 1 });
+    let wire = connect(&mut server, 0, "NONSENSE\r\n");
+    (0..20).for_each(|_| step(&mut server, 0));
+    let mut network = server.network.borrow_mut();
+    assert!(network.read(wire, usize::MAX).ends_with(b"-ERR 'Unknown Protocol Operation'\r\n"));
+    assert!(network.wires[wire].server_ended, "within 20 ms");
+}
