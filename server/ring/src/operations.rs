@@ -126,7 +126,7 @@ impl Ring {
         self.queue(&connect)
     }
 
-    /// Ends both directions: receives report the end, sends fail.
+    /// Ends both directions: sends fail, and receives report the end, unless they miss it: cancel them too.
     pub fn shut_down(&mut self, slot: Slot) -> io::Result<()> {
         self.shut(slot, libc::SHUT_RDWR)
     }

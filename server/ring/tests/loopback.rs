@@ -86,6 +86,27 @@ fn a_receive_with_a_limit_leaves_the_rest_in_its_socket() {
     }
 }
 
+/// Without the cancel, Linux 7.3 reports the 40 buffers and then nothing.
+#[test]
+fn a_cancel_ends_a_receive_that_had_many_buffers_to_fill_before_a_reset() {
+    let mut ring = ring(64, 256);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+    let (slot, mut client) = accept(&mut ring, &listener);
+    ring.receive(slot).expect("receive");
+    // Who closes with something unread resets.
+    ring.send(slot, vec![Chunk::Owned(vec![0])]).expect("send");
+    assert!(matches!(next(&mut ring), Completion::Sent { .. }));
+    client.write_all(&[0; 40 * 256]).expect("write");
+    drop(client);
+    ring.turn(Wait::Poll).expect("turn");
+    ring.cancel_receive(slot).expect("cancel");
+    while let Completion::Received { outcome: ReceiveOutcome::Data { buffer, armed: true }, .. } =
+        next(&mut ring)
+    {
+        ring.recycle(buffer);
+    }
+}
+
 #[test]
 fn running_out_of_buffers_loses_nothing() {
     let mut ring = ring(2, 256);

@@ -43,6 +43,8 @@ const EXECUTOR_IO_MEMORY_BYTES: usize = 64 << 10;
 const SLOTS_SPARE: u32 = 64;
 /// What is taken from a socket before the shard is asked whether it wants more: it may hold many megabytes.
 const RECEIVE_BYTES_MAX: usize = 512 << 10;
+/// Likewise. Behind more than 32 buffers the kernel does not notice a reset.
+const RECEIVE_BUFFERS_MAX: usize = 16;
 /// Proofs of identity of one kind that may wait on a shard.
 const PROOFS_WAITING_MAX: usize = 1024;
 
@@ -272,7 +274,7 @@ fn build_ring(limits: &Limits, huge_pages: bool) -> io::Result<Ring> {
     let mut ring = with(limits.receive_buffers)?;
     // Before Linux 6.17 one receive may fill all buffers, and who brings more than may wait is closed.
     let may_wait = limits.deferred_bytes_max / limits.receive_buffer_bytes as usize - 1;
-    let at_once = RECEIVE_BYTES_MAX.min(limits.deferred_bytes_max / 2);
+    let at_once = RECEIVE_BYTES_MAX.min(RECEIVE_BUFFERS_MAX * limits.receive_buffer_bytes as usize);
     if ring.limit_receives(at_once as u32)? || usize::from(limits.receive_buffers) <= may_wait {
         return Ok(ring);
     }

@@ -40,8 +40,8 @@ impl<P: Platform> ShardLoop<P> {
                 }
                 Completion::Peer { slot, address } => self.looked_up(now, slot, address)?,
                 Completion::Closed { slot } => self.closed(slot),
-                // The reason for ringing is found where it was put; a shut-down socket reports the
-                // end of its receive by itself.
+                // The reason for ringing is found where it was put; what a shutdown ends is reported
+                // by itself.
                 Completion::Doorbell | Completion::ShutDown { .. } => {}
                 Completion::Connected { .. } => unreachable!("the server connects to nobody"),
             }

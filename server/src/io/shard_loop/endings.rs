@@ -1,6 +1,6 @@
 //! How a connection ends: flushed and lingering so that the peer reads our last words, or at once.
 
-use super::super::connection::{Ending, FLUSH_TIME_MAX, LINGER_TIME_MAX};
+use super::super::connection::{Ending, FLUSH_TIME_MAX, LINGER_TIME_MAX, Receiving};
 use super::ShardLoop;
 use crate::io::platform::{Platform, Ring};
 use ringbolt_ring::Slot;
@@ -36,6 +36,12 @@ impl<P: Platform> ShardLoop<P> {
         connection.ending = Ending::ShutDown;
         if !connection.is_quiet() {
             self.ring.shut_down(slot)?;
+        }
+        // A multishot receive that has more than 32 buffers to fill before it comes to the end may never
+        // report that end.
+        if connection.receiving != Receiving::Idle {
+            connection.receiving = Receiving::Cancelling;
+            self.ring.cancel_receive(slot)?;
         }
         self.advance_ending(now, slot)
     }

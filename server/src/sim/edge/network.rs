@@ -90,7 +90,8 @@ pub enum Whim {
     Plain,
     /// So many bytes at most; a multishot accept ends.
     Short(usize),
-    /// Accepts fail, multishot receives end, closes are reported late, peers have no address.
+    /// Accepts fail, multishot receives end, closes are reported late, peers have no address, a receive does
+    /// not notice a shutdown.
     Contrary,
 }
 
@@ -329,7 +330,7 @@ impl Network {
             Operation::ShutDown(slot, sides) => {
                 let socket = kernel.socket(slot);
                 socket.shut_writes = true;
-                socket.shut_reads |= sides == Sides::Both;
+                socket.shut_reads |= sides == Sides::Both && whim != Whim::Contrary;
                 self.wires[socket.wire].server_ended = true;
                 kernel.completions.push_back(Completion::ShutDown { slot });
             }

@@ -76,3 +76,20 @@ fn who_is_silent_after_an_error_reads_the_end_right_behind_it() {
     assert!(network.read(wire, usize::MAX).ends_with(b"-ERR 'Unknown Protocol Operation'\r\n"));
     assert!(network.wires[wire].server_ended, "within 20 ms");
 }
+
+#[test]
+fn a_connection_ends_though_its_receive_does_not_notice_the_shutdown() {
+    let (limits, access, wait) = (small_limits(1), Access::default(), WaitMode::Efficient);
+    let mut server = Server::new(&Shape { limits, access, wait, slots: 4, proofs_waiting_max: 1, seed: 1 });
+    connect(&mut server, 0, "NONSENSE\r\n");
+    (0..20).for_each(|_| step(&mut server, 0));
+    assert_eq!(server.connections(), 1, "it lingers");
+    for _ in 0..30 {
+        server.pass(ringbolt_shard::TICK_NANOS);
+        server.run(0);
+        while let Some(&first) = server.moves(0).first() {
+            server.take(0, first, Whim::Contrary);
+        }
+    }
+    assert_eq!(server.connections(), 0);
+}
