@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 /// After a second the allocator would do it by itself, on whichever thread frees something then.
-const PURGE_EVERY: Duration = Duration::from_millis(750);
+const PURGE_EVERY: Duration = Duration::from_millis(500);
 /// Where it shares a core with a shard, the shard comes first.
 const NICE: i32 = 19;
 
