@@ -5,6 +5,7 @@
 //! - [`headers`]: the block of headers in front of a payload, the same in both dialects.
 //! - [`native`]: the native dialect; `docs/PROTOCOL.md` describes it byte by byte.
 //! - [`nats`]: the NATS client protocol.
+//! - [`websocket`]: what carries both dialects to browsers.
 //! - [`swar`]: short texts looked at a word at a time.
 
 pub mod command;
@@ -17,3 +18,4 @@ pub mod nats;
 pub mod subject;
 pub mod swar;
 pub mod varint;
+pub mod websocket;

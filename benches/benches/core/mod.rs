@@ -74,6 +74,7 @@ impl Core {
             reply_key: [0; 4],
             unix_epoch_nanos: 0,
             nats: None,
+            websocket: None,
         };
         let shard = Shard::new(id, &limits, &Access::default(), identity, 1, 2);
         Core { shard, effects: Effects::default(), segments: Vec::new(), has_batches: false }

@@ -113,6 +113,12 @@ impl BufferRing {
         unsafe { std::slice::from_raw_parts(self.address(buffer.id), buffer.filled_bytes as usize) }
     }
 
+    pub(crate) fn bytes_mut(&mut self, buffer: &mut ReceivedBuffer) -> &mut [u8] {
+        // SAFETY: as above; both borrows are exclusive, and a `LentBuffer`, the other way to the bytes, has
+        // taken its `ReceivedBuffer` in.
+        unsafe { std::slice::from_raw_parts_mut(self.address(buffer.id), buffer.filled_bytes as usize) }
+    }
+
     pub(crate) fn keep(&self, buffer: ReceivedBuffer) -> LentBuffer {
         let offset = usize::from(buffer.id) * self.buffer_bytes as usize;
         LentBuffer { buffer, region: Arc::clone(&self.region), offset }

@@ -137,6 +137,12 @@ impl Ring {
         self.buffers.bytes(buffer)
     }
 
+    /// Received bytes, for who decodes them in place.
+    #[inline]
+    pub fn bytes_mut<'b>(&'b mut self, buffer: &'b mut ReceivedBuffer) -> &'b mut [u8] {
+        self.buffers.bytes_mut(buffer)
+    }
+
     /// Makes a received buffer part of a send; it comes back with the send's completion.
     pub fn lend(&self, buffer: ReceivedBuffer) -> Chunk {
         Chunk::Received(self.buffers.keep(buffer))

@@ -37,6 +37,8 @@ pub struct ServerIdentity {
     pub unix_epoch_nanos: u64,
     /// Host and port NATS clients are told.
     pub nats: Option<(String, u16)>,
+    /// Likewise those who come by WebSocket.
+    pub websocket: Option<(String, u16)>,
 }
 
 impl ServerIdentity {

@@ -2,13 +2,16 @@
 
 use crate::metrics::Counter;
 use ringbolt_protocol::native::control::CloseCode;
+use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum CloseReason {
     /// The client said or did so.
     Client,
     /// The socket failed.
     SocketError,
+    /// TLS did not come about, or could not go on.
+    Tls,
     /// What it sent is not its dialect.
     ProtocolError,
     /// It said that this side made an error.
@@ -44,6 +47,7 @@ impl CloseReason {
         match self {
             CloseReason::Client => "Client Closed",
             CloseReason::SocketError => "Read Error",
+            CloseReason::Tls => "TLS Handshake Failure",
             CloseReason::ProtocolError => "Protocol Violation",
             CloseReason::ClientError => "Parse Error",
             CloseReason::LineTooLong => "Maximum Control Line Exceeded",
@@ -65,6 +69,7 @@ impl CloseReason {
         match self {
             CloseReason::Client => Counter::ConnectionsClosedClient,
             CloseReason::SocketError => Counter::ConnectionsClosedError,
+            CloseReason::Tls => Counter::ConnectionsClosedTls,
             CloseReason::ProtocolError
             | CloseReason::ClientError
             | CloseReason::LineTooLong
@@ -86,6 +91,7 @@ impl CloseReason {
         match self {
             CloseReason::Client => (CloseCode::Normal, "closed by the client"),
             CloseReason::SocketError => (CloseCode::Normal, "the socket failed"),
+            CloseReason::Tls => (CloseCode::ProtocolError, "TLS could not go on"),
             CloseReason::ProtocolError
             | CloseReason::ClientError
             | CloseReason::LineTooLong
@@ -121,6 +127,7 @@ impl CloseReason {
             CloseReason::NoHeaders => Some("no responders requires headers support"),
             CloseReason::Client
             | CloseReason::SocketError
+            | CloseReason::Tls
             | CloseReason::ProtocolError
             | CloseReason::ClientError
             | CloseReason::SlowConsumer

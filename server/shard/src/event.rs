@@ -6,6 +6,7 @@ use crate::access::{Access, Verdict, Verification};
 use crate::closing::CloseReason;
 use crate::incidents::Incident;
 use crate::limits::Limits;
+use crate::secured::{Secured, Tls};
 use core::net::SocketAddr;
 use core::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,8 @@ use serde::{Deserialize, Serialize};
 pub enum Event<'a> {
     /// The edge accepted a connection.
     Opened(ConnectionId, Opening),
+    /// TLS protects the connection from here on: what comes and what leaves.
+    Secured(ConnectionId, &'a Secured),
     /// Bytes of a connection, in order, cut anywhere.
     Bytes(ConnectionId, &'a [u8]),
     /// The outcome of a verification that was asked for.
@@ -24,6 +27,9 @@ pub enum Event<'a> {
     Sent(ConnectionId),
     /// Some of their bytes have, the others are still under way.
     SentPart(ConnectionId),
+    /// The peer has ended, or what it sent cannot be understood: nothing more comes of it. What is queued for
+    /// it leaves before the connection is closed.
+    Left(ConnectionId, CloseReason),
     /// The edge has let go of the connection; its slot may come back under a new generation.
     Closed(ConnectionId, Departure),
     /// Fewer NATS clients may be connected from now on, and this one is too many.
@@ -65,6 +71,8 @@ pub enum Transport {
     Tcp,
     /// A socket of this host; it has no address.
     Unix,
+    /// Frames over TCP.
+    WebSocket,
 }
 
 /// What is known of a connection from the start.
@@ -79,6 +87,7 @@ pub struct Opening {
     /// What nobody can guess, for a client to sign.
     pub nonce: u128,
     pub room: Room,
+    pub tls: Tls,
 }
 
 /// Whether the server as a whole can hold one more connection.
@@ -96,6 +105,7 @@ impl Opening {
         age_nanos: 0,
         nonce: 0,
         room: Room::Free,
+        tls: Tls::None,
     };
 }
 
@@ -106,6 +116,8 @@ pub enum Departure {
     Ordinary,
     /// The socket failed.
     Failed,
+    /// What stands between the socket and the shard could not go on.
+    Layer(CloseReason),
 }
 
 impl Departure {
@@ -113,6 +125,7 @@ impl Departure {
         match self {
             Departure::Ordinary => CloseReason::Client,
             Departure::Failed => CloseReason::SocketError,
+            Departure::Layer(reason) => reason,
         }
     }
 }

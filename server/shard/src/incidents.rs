@@ -80,6 +80,7 @@ pub fn ending(reason: CloseReason) -> Option<(Severity, &'static str)> {
         | CloseReason::LineTooLong
         | CloseReason::PayloadTooLarge
         | CloseReason::Authorization
+        | CloseReason::Tls
         | CloseReason::SlowConsumer => None,
         // Nobody did wrong.
         CloseReason::Client | CloseReason::SocketError | CloseReason::Shutdown => None,

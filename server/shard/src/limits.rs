@@ -203,6 +203,11 @@ impl Limits {
         self.memory_bytes_max / 4
     }
 
+    /// What layers of connections may take beside this; nothing, where there are none.
+    pub fn layers_bytes_max(&self) -> usize {
+        self.memory_bytes_max / 7
+    }
+
     /// What each publisher may add to a link for which much waits.
     pub fn mesh_part_bytes(&self) -> usize {
         self.mesh_batch_bytes / 4

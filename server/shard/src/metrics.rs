@@ -60,6 +60,11 @@ counters! {
     ConnectionsClosedLimit: Counter "connections_closed" by "limit", "Connections closed.";
     ConnectionsClosedError: Counter "connections_closed" by "error", "Connections closed.";
     ConnectionsClosedAuthorization: Counter "connections_closed" by "authorization", "Connections closed.";
+    ConnectionsClosedTls: Counter "connections_closed" by "tls_handshake", "Connections closed.";
+    TlsHandshakes: Counter "tls_handshakes", "Connections that TLS protects, so far.";
+    TlsFailures: Counter "tls_failures",
+        "Connections closed because TLS did not come about, or could not go on.";
+    TlsHandshakesWaiting: Gauge "tls_handshakes_waiting", "Handshakes that wait for a turn.";
     Subscriptions: Gauge "subscriptions", "Subscriptions in force.";
     SubscriptionsMade: Counter "subscriptions_made", "Subscriptions made so far.";
     InternedSubjects: Gauge "interned_subjects", "Subject numbers held by connections.";

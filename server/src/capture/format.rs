@@ -6,7 +6,9 @@ use super::payloads::LEFT_OUT_BYTES_MAX;
 use super::payloads::Payloads;
 use ringbolt_shard::access::{Access, Verdict};
 use ringbolt_shard::limits::Limits;
-use ringbolt_shard::{ConnectionId, Departure, Nanos, Opening, ServerIdentity, Shard, ShardId};
+use ringbolt_shard::{
+    CloseReason, ConnectionId, Departure, Nanos, Opening, Secured, ServerIdentity, Shard, ShardId,
+};
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 use std::collections::HashMap;
@@ -17,7 +19,7 @@ use twox_hash::XxHash3_64;
 
 const MAGIC: &[u8; 16] = b"ringbolt-capture";
 /// Changed with every change of what stands in a file.
-const VERSION: u32 = 5;
+const VERSION: u32 = 6;
 pub const START_BYTES: usize = MAGIC.len() + 4;
 /// Kind, length, records, checksum.
 const BLOCK_HEAD_BYTES: usize = 1 + 4 + 4 + 8;
@@ -80,6 +82,8 @@ pub enum Entry<'a> {
     Batch(ShardId, Option<Digest>),
     ClockSet(u64),
     Excess(ConnectionId),
+    Secured(ConnectionId, Box<Secured>),
+    Left(ConnectionId, CloseReason),
 }
 
 /// A part of received bytes.

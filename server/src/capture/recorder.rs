@@ -152,6 +152,8 @@ impl Recorder {
             Event::Settings(access, limits) => self.settings(now, access, limits),
             Event::Verified(id, verdict) => self.record(now, &Entry::Verified(id, verdict)),
             Event::Excess(id) => self.record(now, &Entry::Excess(id)),
+            Event::Left(id, reason) => self.record(now, &Entry::Left(id, reason)),
+            Event::Secured(id, secured) => self.record(now, &Entry::Secured(id, Box::new(secured.clone()))),
             Event::Sent(id) => self.record(now, &Entry::Sent(id)),
             Event::SentPart(id) => self.record(now, &Entry::SentPart(id)),
             Event::MeshRoom(shard) => self.record(now, &Entry::MeshRoom(shard)),

@@ -146,6 +146,9 @@ impl Replay<'_> {
                 self.answers.opened(id, opening.dialect);
                 self.shard.handle(at, Event::Opened(id, opening), &mut self.effects);
             }
+            Entry::Secured(id, ref secured) => {
+                self.shard.handle(at, Event::Secured(id, secured), &mut self.effects);
+            }
             Entry::Closed(id, departure) => {
                 self.answers.closed(id);
                 self.shard.handle(at, Event::Closed(id, departure), &mut self.effects);
@@ -164,6 +167,7 @@ fn plain_event(entry: &Entry<'_>) -> Option<Event<'static>> {
     Some(match *entry {
         Entry::Verified(id, verdict) => Event::Verified(id, verdict),
         Entry::Excess(id) => Event::Excess(id),
+        Entry::Left(id, reason) => Event::Left(id, reason),
         Entry::Sent(id) => Event::Sent(id),
         Entry::SentPart(id) => Event::SentPart(id),
         Entry::MeshRoom(shard) => Event::MeshRoom(shard),

@@ -1,5 +1,6 @@
 //! The command line: flags from the table of settings, and the subcommands.
 
+mod dev_certs;
 mod dlq;
 mod nats;
 mod replay;
@@ -34,6 +35,7 @@ pub fn command() -> Command {
         .subcommand(Command::new("print-config").about("Prints every setting as TOML, with its origin"))
         .subcommand(Command::new("check-host").about("Says what keeps this host from running the server"))
         .subcommand(dlq::command())
+        .subcommand(dev_certs::command())
         .subcommand(replay::command())
         .subcommand(
             Command::new("nats")
@@ -73,6 +75,9 @@ pub fn main() -> ExitCode {
     if let Some(("replay", matches)) = matches.subcommand() {
         return replay::main(matches);
     }
+    if let Some(("dev-certs", matches)) = matches.subcommand() {
+        return dev_certs::main(matches);
+    }
     let (sources, errors) = sources(&matches);
     if matches.subcommand_name() == Some("print-config") {
         let told = say(&print_config(&sources));
@@ -94,7 +99,7 @@ pub fn main() -> ExitCode {
             let reload = || {
                 let (now, errors) = self::sources(&matches);
                 let (config, limits) = checked(&now, errors).map_err(|errors| sentence(&errors))?;
-                Ok(read.again(now, config, limits))
+                read.again(now, config, limits)
             };
             run(&config, &limits, &reload)
         }

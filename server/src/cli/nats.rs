@@ -26,21 +26,22 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
         Action::Signal(command, process) => return signal(command, process.as_deref()),
         Action::Run | Action::Test => {}
     }
-    let (sources, options, errors) = nats_config::sources(&flags);
+    let (sources, mut options, errors) = nats_config::sources(&flags);
     let (mut config, limits) = match checked(&sources, errors) {
         Ok(checked) => checked,
         Err(errors) => return config_errors(&errors),
     };
-    config.access = options.access;
-    config.file = ConfigFile { path: flags.config.clone(), digest: options.digest, is_of_nats: true };
+    config.file = ConfigFile { path: flags.config.clone(), digest: options.digest.clone(), is_of_nats: true };
     if !options.settings.iter().any(|(key, ..)| *key == "name") {
         config.server_name.clear();
     }
-    let warnings = &options.warnings;
+    let warnings = std::mem::take(&mut options.warnings);
+    let notes = std::mem::take(&mut options.notes);
+    options.complete(&mut config);
     if flags.action == Action::Test && !warnings.is_empty() {
-        return config_errors(warnings);
+        return config_errors(&warnings);
     }
-    warnings.iter().for_each(|warning| complain(warning.to_string()));
+    warnings.iter().chain(&notes).for_each(|warning| complain(warning.to_string()));
     if flags.action == Action::Test {
         let file = flags.config.as_deref().map_or("the flags".to_owned(), |path| path.display().to_string());
         let digest = &config.file.digest;
@@ -54,9 +55,9 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
             return Err("the configuration file says nothing: what was read before stays".to_owned());
         }
         let (mut config, limits) = checked(&now, errors).map_err(|errors| sentence(&errors))?;
-        config.access = options.access;
-        config.file.digest = options.digest;
-        Ok(read.again(now, config, limits))
+        config.file.digest.clone_from(&options.digest);
+        options.complete(&mut config);
+        read.again(now, config, limits)
     };
     run(&config, &limits, &reload)
 }

@@ -3,6 +3,7 @@
 use super::words::{EXIT_CONFIG, EXIT_HOST, complain, say};
 use crate::config::settings::{SETTINGS, Setting};
 use crate::config::{Config, ConfigError, Sources};
+use crate::io::tls::Terms;
 use crate::io::{Changed, Reload, Reloaded, host_check, log, runtime};
 use ringbolt_shard::limits::{Limits, RELOADABLE};
 use std::cell::RefCell;
@@ -16,6 +17,7 @@ pub(super) fn checked(
 ) -> Result<(Config, Limits), Vec<ConfigError>> {
     let derived = Config::from_sources(sources).and_then(|config| {
         let limits = config.limits().map_err(|error| vec![sources.place(error)])?;
+        config.tls.as_ref().map(Terms::load).transpose().map_err(|error| vec![sources.place(error)])?;
         Ok((config, limits))
     });
     match derived {
@@ -46,8 +48,15 @@ impl Read {
     }
 
     /// What changed, in the words of who changed it.
-    pub(super) fn again(&self, now: Sources, config: Config, limits: Limits) -> Reloaded {
-        let is_reloadable = |setting: &&Setting| setting.key == "log" || RELOADABLE.contains(&setting.key);
+    pub(super) fn again(&self, now: Sources, config: Config, limits: Limits) -> Result<Reloaded, String> {
+        let terms = config.tls.as_ref().map(Terms::load).transpose().map_err(|error| error.to_string())?;
+        // Listeners begin with TLS or without.
+        let has_tls = [&self.started, &now].iter().all(|sources| sources.value("tls_cert_file").is_some());
+        let is_reloadable = |setting: &&Setting| {
+            setting.key == "log"
+                || RELOADABLE.contains(&setting.key)
+                || has_tls && setting.key.starts_with("tls_") && setting.key != "tls_native"
+        };
         let (soon, later): (Vec<&Setting>, Vec<&Setting>) = SETTINGS.iter().partition(is_reloadable);
         let name = |before: &Sources, key: &str| {
             if IN_OTHER_WORDS.contains(&key) {
@@ -70,11 +79,12 @@ impl Read {
             later: later.map(|setting| name(&self.started, setting.key)).collect(),
             changed: Changed { access: config.access, limits },
             log: config.log,
+            terms,
             digest: config.file.digest,
         };
         drop(last);
         self.last.replace(now);
-        reloaded
+        Ok(reloaded)
     }
 }
 

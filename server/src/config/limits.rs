@@ -42,9 +42,11 @@ impl Config {
         of_memory.max(DEFERRED_BUFFERS_MIN * self.receive_buffer_bytes)
     }
 
-    /// An eighth is for what is on its way between shards, and for what the allocator holds.
+    /// An eighth is for what is on its way between shards, and for what the allocator holds; another one for
+    /// TLS and WebSocket, where there are any.
     fn memory_bytes_max_of_shard(&self) -> usize {
-        self.memory_bytes_max / 8 * 7 / self.cores.len()
+        let parts = if self.tls.is_some() || self.websocket.is_some() { 6 } else { 7 };
+        self.memory_bytes_max / 8 * parts / self.cores.len()
     }
 
     /// Derives and checks what no single setting can know. Messages of groups and dead letters stay when who

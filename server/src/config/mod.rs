@@ -8,12 +8,16 @@ mod memory;
 pub mod nats;
 mod parse;
 mod read;
+mod read_tls;
 pub mod settings;
 pub mod sources;
+mod tls;
 mod values;
+mod websocket;
 
 pub use cores::parse_cores;
 pub use error::ConfigError;
 pub use parse::allowed_cores;
 pub use sources::{Origin, Sources};
-pub use values::{Capture, Config, ConfigFile, LogFormat, TRACED, WaitMode};
+pub use tls::{ClientCertificates, HandshakeFirst, TlsSettings, TlsVersion};
+pub use values::{Capture, Config, ConfigFile, Cookies, LogFormat, TRACED, WaitMode, WebSocket};

@@ -8,6 +8,9 @@ use ringbolt_shard::limits::SlowConsumerPolicy;
 const WAIT_MODES: &[(&str, WaitMode)] =
     &[("latency", WaitMode::Latency), ("balanced", WaitMode::Balanced), ("efficient", WaitMode::Efficient)];
 
+const LOG_FORMATS: &[(&str, LogFormat)] =
+    &[("text", LogFormat::Text), ("json", LogFormat::Json), ("nats", LogFormat::Nats)];
+
 const YES_OR_NO: &[(&str, bool)] = &[("yes", true), ("no", false)];
 
 impl Config {
@@ -16,12 +19,10 @@ impl Config {
         let mut read = Reader::new(sources);
         let cores = read.cores();
         let [native, nats, admin] = ["native", "nats", "admin"].map(|key| read.optional_address(key));
-        read.apart(&[("native", native), ("nats", nats), ("admin", admin)]);
         let native_unix = read.socket_path("native_unix");
-        if native.is_none() && nats.is_none() && native_unix.is_none() {
-            let message = "nobody could connect: give native, nats or native_unix an address";
-            read.fail("native", message.to_owned());
-        }
+        let websocket = read.websocket(native.is_some() || native_unix.is_some());
+        let by_websocket = websocket.as_ref().map(|websocket| websocket.address);
+        read.reachable([native, nats, by_websocket, admin], native_unix.is_some());
         let config = Config {
             cores,
             wait: read.choice("wait", WAIT_MODES),
@@ -29,6 +30,8 @@ impl Config {
             native_unix,
             nats,
             nats_advertise: Some(read.text("nats_advertise")).filter(|text| !text.is_empty()),
+            websocket,
+            tls: read.tls(),
             admin,
             admin_hosts: read.hosts("admin_hosts"),
             admin_origins: read.origins("admin_origins"),
@@ -37,10 +40,7 @@ impl Config {
             server_name: read.name("name"),
             file: ConfigFile::default(),
             log: read.log_filter("log"),
-            log_format: read.choice(
-                "log_format",
-                &[("text", LogFormat::Text), ("json", LogFormat::Json), ("nats", LogFormat::Nats)],
-            ),
+            log_format: read.choice("log_format", LOG_FORMATS),
             log_file: read.path("log_file"),
             traced_payload_bytes_max: read.count("traced_payload_bytes_max", 0, 1 << 30),
             pid_file: read.path("pid_file"),

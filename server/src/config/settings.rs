@@ -72,6 +72,109 @@ pub const SETTINGS: &[Setting] = &[
         "",
         "HOST:PORT told to NATS clients as where to connect. Unset: the bound address.",
     ),
+    row(
+        "websocket",
+        "ADDR|off",
+        "off",
+        "Address of WebSocket clients, or off. They speak the NATS client protocol, or, unless that is off, \
+         the native one, with the subprotocol ringbolt or the path /native. Port 0: any free port.",
+    ),
+    row(
+        "websocket_advertise",
+        "ADDR",
+        "",
+        "HOST:PORT told to NATS clients as where to connect by WebSocket. Unset: the bound address.",
+    ),
+    row(
+        "websocket_origins",
+        "LIST",
+        "same",
+        "Whose pages in browsers may connect: same (as the address they connect to), https://HOST[:PORT], or \
+         *: any. With sites, same allows only those of them that are the same. A site that points its own \
+         name at this host passes as the same: naming sites is safer.",
+    ),
+    row(
+        "websocket_handshake_timeout",
+        "TIME",
+        "5s",
+        "Time a WebSocket client has from accept until its request is whole; hello_timeout is \
+         counted from accept as well.",
+    ),
+    row(
+        "tls_cert_file",
+        "LIST",
+        "",
+        "Certificates of this server, as PEM files with those that sign them; with several, what a \
+         client asks \
+         for decides. Unset: no TLS.",
+    ),
+    row(
+        "tls_key_file",
+        "LIST",
+        "",
+        "The private keys of these certificates, as PEM files in the same order.",
+    ),
+    row("tls_ca_file", "PATH", "", "Certificates of those who sign clients' certificates."),
+    row("tls_crl_file", "PATH", "", "Lists of certificates that these have revoked."),
+    row(
+        "tls_verify",
+        "WORD",
+        "no",
+        "Whether clients show a certificate: no, yes, or map, where it also says which user a NATS \
+         client is.",
+    ),
+    row(
+        "tls_pinned_keys",
+        "LIST",
+        "",
+        "SHA-256 of clients' public keys (SPKI) in hexadecimal; others are closed.",
+    ),
+    row("tls_timeout", "TIME", "2s", "Time from accept until the handshake is done."),
+    row(
+        "tls_min_version",
+        "VERSION",
+        "1.2",
+        "Oldest version for NATS clients, 1.2 or 1.3; native ones use 1.3.",
+    ),
+    row(
+        "tls_cipher_suites",
+        "LIST",
+        "",
+        "Cipher suites for TLS 1.2, the first preferred. Unset: all that are safe.",
+    ),
+    row(
+        "tls_curves",
+        "LIST",
+        "",
+        "Ways to agree on keys: X25519MLKEM768, SecP256r1MLKEM768, X25519, CurveP256, CurveP384. Unset: \
+         all but \
+         the second, in this order.",
+    ),
+    row(
+        "tls_handshake_first",
+        "WORD|TIME",
+        "no",
+        "Whether NATS clients begin TLS before they read INFO: no, yes, or those that do so within this time \
+         (auto: 50ms).",
+    ),
+    row(
+        "tls_nats",
+        "WORD",
+        "required",
+        "Whether NATS clients must use TLS, where there is a certificate: required or optional.",
+    ),
+    row(
+        "tls_native",
+        "WORD",
+        "required",
+        "Whether native clients use TLS, where there is a certificate: required or off.",
+    ),
+    row(
+        "tls_handshakes_per_second_max",
+        "N",
+        "0",
+        "NATS clients that may begin a handshake in a second; others are told so and closed. 0: any number.",
+    ),
     row("admin", "ADDR|off", "127.0.0.1:9090", "Address of health, metrics and monitoring pages, or off."),
     row(
         "admin_hosts",
@@ -206,7 +309,8 @@ pub const SETTINGS: &[Setting] = &[
         "SIZE",
         "auto",
         "Memory for all that the server keeps for clients; the shards have equal parts of seven eighths, and \
-         what is on its way between them the rest. `auto`: three quarters of the cgroup's memory.max, or \
+         what is on its way between them the rest. Where there is TLS or WebSocket, that takes an eighth \
+         of its own. `auto`: three quarters of the cgroup's memory.max, or \
          half of the machine's memory. Short of it, who holds much and takes nothing is closed, and lanes \
          are shed, the least important first. As it was at the start, cached routes of an account take a \
          sixteenth at most.",

@@ -1,6 +1,8 @@
 //! What the settings mean: checked values.
 
+use super::TlsSettings;
 use crate::capture::Payloads;
+use ringbolt_protocol::websocket::upgrade::Rules;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::{Shares, SlowConsumerPolicy};
 use std::net::SocketAddr;
@@ -40,6 +42,8 @@ pub struct Config {
     pub native_unix: Option<PathBuf>,
     pub nats: Option<SocketAddr>,
     pub nats_advertise: Option<String>,
+    pub websocket: Option<WebSocket>,
+    pub tls: Option<TlsSettings>,
     pub admin: Option<SocketAddr>,
     /// Names it may be asked by.
     pub admin_hosts: Vec<String>,
@@ -92,6 +96,31 @@ pub struct Config {
     pub memory_bytes_max: usize,
     pub dead_letters_bytes_max: usize,
     pub capture: Option<Capture>,
+}
+
+/// Checked settings of the WebSocket listener.
+#[derive(Clone, Debug)]
+pub struct WebSocket {
+    pub address: SocketAddr,
+    /// What clients are told to connect to instead.
+    pub advertise: Option<String>,
+    pub rules: Rules,
+    pub handshake_nanos_max: u64,
+    pub cookies: Cookies,
+}
+
+/// Names of the cookies that say who a NATS client is, where it does not say so itself.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Cookies {
+    pub user: Option<String>,
+    pub password: Option<String>,
+    pub token: Option<String>,
+}
+
+impl Cookies {
+    pub fn are_wanted(&self) -> bool {
+        *self != Cookies::default()
+    }
 }
 
 /// How shards record themselves.

@@ -1,7 +1,7 @@
 //! What tells others that the server runs, and where: pid file, ports files, lines in the log.
 
 use super::listener::is_abandoned;
-use crate::config::{Config, LogFormat};
+use crate::config::{Config, HandshakeFirst, LogFormat, WebSocket};
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use ringbolt_shard::ServerIdentity;
 use std::io;
@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 pub struct Bound {
     pub native: Option<SocketAddr>,
     pub nats: Option<SocketAddr>,
+    pub websocket: Option<SocketAddr>,
     pub admin: Option<SocketAddr>,
 }
 
@@ -32,14 +33,21 @@ pub fn write_pid(config: &Config) -> Result<(), String> {
 pub fn announce(config: &Config, bound: &Bound, identity: &ServerIdentity) -> Result<(), String> {
     let pid = std::process::id();
     if let Some(path) = &config.ports_file {
-        let (native, nats, admin) = (quoted(bound.native), quoted(bound.nats), quoted(bound.admin));
-        let text =
-            format!("{{\"native\": {native}, \"nats\": {nats}, \"admin\": {admin}, \"pid\": {pid}}}\n");
+        let [native, nats, websocket, admin] =
+            [bound.native, bound.nats, bound.websocket, bound.admin].map(quoted);
+        let text = format!(
+            "{{\"native\": {native}, \"nats\": {nats}, \"websocket\": {websocket}, \"admin\": {admin}, \
+             \"pid\": {pid}}}\n"
+        );
         written(path, write_whole(path, &text))?;
     }
     if let Some(path) = nats_ports_file(config) {
         let (nats, monitoring) = (urls("nats", bound.nats), urls("http", bound.admin));
-        let text = format!("{{\n  \"nats\": {nats},\n  \"monitoring\": {monitoring}\n}}\n");
+        let websocket = match bound.websocket {
+            Some(_) => format!(",\n  \"websocket\": {}", urls("ws", bound.websocket)),
+            None => String::new(),
+        };
+        let text = format!("{{\n  \"nats\": {nats},\n  \"monitoring\": {monitoring}{websocket}\n}}\n");
         if let Err(error) = write_whole(&path, &text) {
             // Whoever starts nats-server has it serve all the same.
             tracing::error!("Error writing ports file ({}): {error}", path.display());
@@ -48,9 +56,20 @@ pub fn announce(config: &Config, bound: &Bound, identity: &ServerIdentity) -> Re
     match config.log_format {
         LogFormat::Nats => nats_lines(config, bound, identity),
         LogFormat::Text | LogFormat::Json => {
-            let (native, nats, admin) = (or_off(bound.native), or_off(bound.nats), or_off(bound.admin));
-            tracing::info!(%native, %nats, %admin, cores = ?config.cores, wait = ?config.wait, "ready");
+            let [native, nats, websocket, admin] =
+                [bound.native, bound.nats, bound.websocket, bound.admin].map(or_off);
+            let (cores, wait) = (&config.cores, config.wait);
+            tracing::info!(%native, %nats, %websocket, %admin, ?cores, ?wait, "ready");
         }
+    }
+    if let Some(WebSocket { cookies, rules, .. }) = &config.websocket
+        && cookies.are_wanted()
+        && !rules.origins.are_restricted()
+    {
+        tracing::warn!(
+            "websocket: cookies say who clients are, and pages of every site may connect with them: set \
+             same_origin or allowed_origins"
+        );
     }
     Ok(())
 }
@@ -100,8 +119,22 @@ fn nats_lines(config: &Config, bound: &Bound, identity: &ServerIdentity) {
     if let Some(address) = bound.native {
         tracing::info!("Listening for native client connections on {address}");
     }
+    if let Some(address) = bound.websocket {
+        tracing::info!("Listening for websocket clients on ws://{address}");
+        tracing::warn!("Websocket not configured with TLS. DO NOT USE IN PRODUCTION!");
+    }
     if let Some(address) = bound.nats {
         tracing::info!("Listening for client connections on {address}");
+        if let Some(tls) = &config.tls {
+            if tls.first == HandshakeFirst::Always {
+                tracing::warn!(
+                    "Clients that are not using \"TLS Handshake First\" option will fail to connect"
+                );
+            }
+            let is_optional = tls.plain_allowed && tls.first != HandshakeFirst::Always;
+            let how = if is_optional { "available" } else { "required" };
+            tracing::info!("TLS {how} for client connections");
+        }
     }
     tracing::info!("Server is ready");
 }

@@ -61,6 +61,10 @@ pub struct Connection {
     pub receiving: Receiving,
     /// The shard wants bytes; false while it holds the publisher back.
     pub wanted: bool,
+    /// There is a layer between it and the shard.
+    pub layered: bool,
+    /// That has enough to do for now.
+    pub held: bool,
     pub sending: bool,
     pub ending: Ending,
     pub departure: Departure,
@@ -84,6 +88,8 @@ impl Connection {
             announced: false,
             receiving: Receiving::Idle,
             wanted: true,
+            layered: false,
+            held: false,
             sending: false,
             ending: Ending::No,
             departure: Departure::Ordinary,
@@ -108,7 +114,7 @@ impl Connection {
     /// Whether more is to be received, be it to be discarded.
     pub fn wants_more(&self) -> bool {
         let discarding = matches!(self.ending, Ending::Flushing { .. } | Ending::Lingering { .. });
-        (self.is_open() && self.wanted) || discarding
+        (self.is_open() && self.wanted && !self.held) || discarding
     }
 
     /// Whether the kernel holds nothing of this connection.

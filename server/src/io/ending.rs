@@ -5,6 +5,7 @@ use super::connection::{FLUSH_TIME_MAX, LINGER_TIME_MAX};
 use super::log;
 use super::run_error::{RunError, failed};
 use super::shard_loop::{Changed, Orders};
+use super::tls::Terms;
 use super::verifier::Proven;
 use glommio::ExecutorJoinHandle;
 use ringbolt_shard::access::Access;
@@ -32,6 +33,8 @@ pub type Reload<'r> = dyn Fn() -> Result<Reloaded, String> + 'r;
 pub struct Reloaded {
     pub changed: Changed,
     pub log: String,
+    /// What new connections are protected by.
+    pub terms: Option<Terms>,
     /// Settings that changed, and their values.
     pub soon: Vec<(String, String)>,
     /// Settings that changed and need a restart.
@@ -136,6 +139,11 @@ impl Ending<'_> {
                 return Err("the server is to end".to_owned());
             }
             reloaded.changed.access.succeed(&before)?;
+            // TLS that came or went does so at the next start, and until then so does what it stands for.
+            reloaded.changed.access.by_certificate &= self.admin.protection().is_some();
+            if reloaded.terms.is_none() {
+                reloaded.changed.access.by_certificate = before.by_certificate;
+            }
             let mut limits = self.limits.borrow().clone();
             limits.take_over(&reloaded.changed.limits);
             match limits.fault() {
@@ -155,6 +163,10 @@ impl Ending<'_> {
                 self.orders.change(reloaded.changed);
                 (self.wake_all)();
                 log::change_filter(&reloaded.log);
+                if let Some((protection, terms)) = self.admin.protection().zip(reloaded.terms) {
+                    terms.advise();
+                    protection.replace(terms);
+                }
                 for (key, value) in reloaded.soon {
                     tracing::info!("Reloaded: {key} = {value}");
                 }

@@ -178,7 +178,9 @@ fn ring_obstacle(facts: &HostFacts) -> Option<String> {
 /// What keeps a Unix socket from being bound at `path`. A file that is no socket is somebody's data:
 /// connecting to it is refused like to a socket nobody listens on, but it must not be replaced.
 fn try_addresses(config: &Config) -> Vec<Unbindable> {
-    let addresses = [("native", config.native), ("nats", config.nats), ("admin", config.admin)];
+    let websocket = config.websocket.as_ref().map(|websocket| websocket.address);
+    let addresses =
+        [("native", config.native), ("nats", config.nats), ("websocket", websocket), ("admin", config.admin)];
     let inet = addresses.into_iter().filter_map(|(key, address)| {
         let address = address?;
         let error = listener::try_bind(address).err()?;

@@ -78,6 +78,11 @@ impl Ring for LinuxRing {
     }
 
     #[inline]
+    fn bytes_mut<'b>(&'b mut self, buffer: &'b mut ReceivedBuffer) -> &'b mut [u8] {
+        self.ring.bytes_mut(buffer)
+    }
+
+    #[inline]
     fn recycle(&mut self, buffer: ReceivedBuffer) {
         self.ring.recycle(buffer);
     }

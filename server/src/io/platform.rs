@@ -33,6 +33,8 @@ pub trait Ring {
     fn next(&mut self) -> Option<Completion<Self::Buffer>>;
 
     fn bytes<'b>(&'b self, buffer: &'b Self::Buffer) -> &'b [u8];
+    /// Likewise, to be decoded in place.
+    fn bytes_mut<'b>(&'b mut self, buffer: &'b mut Self::Buffer) -> &'b mut [u8];
     fn recycle(&mut self, buffer: Self::Buffer);
     fn buffers_total(&self) -> u16;
     fn buffers_free(&self) -> u16;

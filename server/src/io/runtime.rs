@@ -9,6 +9,7 @@ use super::capture_file::CaptureFile;
 use super::clock::{Clock, unix_nanos};
 use super::connection::Listening;
 use super::ending::{Ending, Reload, SIGNALS, ShardThread};
+use super::layer::Wrap;
 use super::linux::{Linux, LinuxRing};
 use super::listener;
 use super::log;
@@ -18,7 +19,9 @@ use super::offload::{self, OffloadEnd};
 use super::purge;
 use super::run_error::failed;
 use super::shard_loop::{Inquiry, Orders, Parts, ShardLoop};
+use super::tls::{Protection, Terms};
 use super::verifier::Proven;
+use super::websocket;
 use crate::capture::{Header, Payloads, Recorder};
 use crate::config::{Config, WaitMode};
 use glommio::{LocalExecutorBuilder, Placement};
@@ -55,22 +58,24 @@ type Report = (ShardId, Result<(RegionBacking, bool), String>);
 pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), RunError> {
     // Before any thread: they inherit the handlers, and this thread reads them.
     let mut signals = Signals::new(SIGNALS).map_err(|error| failed("signals", &error))?;
-    let _ = ringbolt_ring::raise_descriptor_limit();
+    let protection = protection(config)?;
     let (listeners, mut bound) = bind(config, limits.shards)?;
     announce::write_pid(config).map_err(RunError)?;
     let orders = Arc::new(Orders::default());
     let counters: Vec<Arc<SharedCounters>> = (0..limits.shards).map(|_| Arc::default()).collect();
     let ends = mesh::connect(limits, Doorbell::new).map_err(|error| failed("mesh", &error))?;
-    let beds = Arc::clone(&ends[0].beds);
-    let seeds = Seeds::new();
-    let identity = identity(config, &seeds, bound.nats);
-    let inquirer = Inquirer { orders: Arc::clone(&orders), beds: Arc::clone(&beds) };
-    let admin_state = Arc::new(admin_state(config, limits, &identity, counters.clone(), inquirer));
-    let spawn_admin = |address| {
-        let failed = |error| failed(&format!("admin address {address}"), &error);
-        admin::spawn(address, Arc::clone(&admin_state)).map_err(failed)
-    };
-    let admin = config.admin.map(spawn_admin).transpose()?;
+    let (beds, seeds) = (Arc::clone(&ends[0].beds), Seeds::new());
+    let identity = identity(config, &seeds, &bound);
+    let admin_state = Arc::new(admin_state(
+        config,
+        limits,
+        &identity,
+        &bound,
+        counters.clone(),
+        Inquirer { orders: Arc::clone(&orders), beds: Arc::clone(&beds) },
+        protection.clone(),
+    ));
+    let admin = config.admin.map(|address| spawn_admin(address, &admin_state)).transpose()?;
     let proven = &Arc::new(Proven::default());
     let verifier = Arc::clone(proven);
     let offloads = offload::start(&beds, move |verification| verifier.check(verification))
@@ -87,6 +92,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
             listeners,
             offload,
             capture,
+            protection: protection.clone(),
             shared: Arc::clone(shared),
             orders: Arc::clone(&orders),
             report: report.clone(),
@@ -122,6 +128,19 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     Ok(())
 }
 
+/// What clients' connections are protected by, if the settings name a certificate.
+fn protection(config: &Config) -> Result<Option<Arc<Protection>>, RunError> {
+    let Some(settings) = &config.tls else { return Ok(None) };
+    let terms = Terms::load(settings).map_err(|error| RunError(error.to_string()))?;
+    terms.advise();
+    Ok(Some(Arc::new(Protection::new(terms))))
+}
+
+fn spawn_admin(address: SocketAddr, state: &Arc<AdminState>) -> Result<admin::AdminHandle, RunError> {
+    let failed = |error| failed(&format!("admin address {address}"), &error);
+    admin::spawn(address, Arc::clone(state)).map_err(failed)
+}
+
 /// The files that shards are recorded to, if that is wanted. They are made, and their writers started, here:
 /// threads of shards are pinned, and so would be theirs.
 fn captures(config: &Config, shards: usize) -> Result<Vec<Option<CaptureFile>>, RunError> {
@@ -133,30 +152,40 @@ fn captures(config: &Config, shards: usize) -> Result<Vec<Option<CaptureFile>>, 
     (0..shards as ShardId).map(create).collect()
 }
 
-type Listeners = Vec<(Listening, OwnedFd)>;
+/// Each with what makes the layers of its connections, if they have one.
+type Listeners = Vec<(Listening, (Option<Wrap>, OwnedFd))>;
 
 /// Listeners by shard, and the addresses that were bound.
 fn bind(config: &Config, shards: usize) -> Result<(Vec<Listeners>, Bound), RunError> {
+    let _ = ringbolt_ring::raise_descriptor_limit();
     let mut listeners: Vec<Listeners> = (0..shards).map(|_| Vec::new()).collect();
-    let mut bind_tcp = |dialect: Dialect, address: SocketAddr| {
-        let listening = |error: io::Error| failed(&format!("listening on {address}"), &error);
-        let (tcp, bound) = listener::bind_shared(address, shards).map_err(listening)?;
+    let mut bind_tcp = |listening: Listening, wrap: Option<Wrap>, address: SocketAddr| {
+        let in_vain = |error: io::Error| failed(&format!("listening on {address}"), &error);
+        let (tcp, bound) = listener::bind_shared(address, shards).map_err(in_vain)?;
         for (listeners, listener) in listeners.iter_mut().zip(tcp) {
-            listeners.push((Listening { dialect, transport: Transport::Tcp }, listener.into()));
+            listeners.push((listening, (wrap.clone(), listener.into())));
         }
         Ok(bound)
     };
-    let native = config.native.map(|address| bind_tcp(Dialect::Native, address)).transpose()?;
-    let nats = config.nats.map(|address| bind_tcp(Dialect::Nats, address)).transpose()?;
+    let plain = |dialect| Listening { dialect, transport: Transport::Tcp };
+    let native = config.native.map(|address| bind_tcp(plain(Dialect::Native), None, address)).transpose()?;
+    let nats = config.nats.map(|address| bind_tcp(plain(Dialect::Nats), None, address)).transpose()?;
+    let websocket = config.websocket.as_ref().map(|websocket| {
+        // What is spoken there each client says.
+        let listening = Listening { dialect: Dialect::Nats, transport: Transport::WebSocket };
+        let wrap = websocket::wrap(websocket, config.control_line_bytes_max);
+        bind_tcp(listening, Some(wrap), websocket.address)
+    });
+    let websocket = websocket.transpose()?;
     if let Some(path) = &config.native_unix {
         let unix = listener::bind_unix(path, shards)
             .map_err(|error| failed(&format!("listening on {}", path.display()), &error))?;
         let listening = Listening { dialect: Dialect::Native, transport: Transport::Unix };
         for (listeners, listener) in listeners.iter_mut().zip(unix) {
-            listeners.push((listening, listener));
+            listeners.push((listening, (None, listener)));
         }
     }
-    Ok((listeners, Bound { native, nats, admin: None }))
+    Ok((listeners, Bound { native, nats, websocket, admin: None }))
 }
 
 /// Everything one shard's thread is given.
@@ -166,6 +195,7 @@ struct Seat {
     listeners: Listeners,
     offload: OffloadEnd,
     capture: Option<CaptureFile>,
+    protection: Option<Arc<Protection>>,
     shared: Arc<SharedCounters>,
     orders: Arc<Orders>,
     report: mpsc::Sender<Report>,
@@ -226,13 +256,18 @@ fn serve(seat: Seat) -> io::Result<usize> {
         let huge = memory.0 == RegionBacking::HugePages;
         shard.counters_mut().set(Counter::MemoryHugePages, u64::from(huge));
         ring.listen_to(&seat.mesh.beds[usize::from(id)].doorbell)?;
-        let (listening, listeners) = seat.listeners.into_iter().unzip();
+        let (listening, listeners): (Vec<Listening>, Vec<_>) = seat.listeners.into_iter().unzip();
+        let (own, listeners): (Vec<Option<Wrap>>, _) = listeners.into_iter().unzip();
+        let protection = seat.protection.as_ref();
+        protection.iter().for_each(|protection| protection.warm_up());
+        let wraps = own.into_iter().zip(&listening);
         let parts = Parts::<Linux> {
             platform: Linux::new(clock),
             shard,
             ring: LinuxRing::new(ring, listeners),
             mesh: seat.mesh,
             offload: seat.offload,
+            wraps: wraps.map(|(own, listening)| own.or_else(|| wrap(*listening, protection))).collect(),
             listening,
             orders: seat.orders,
             shared: seat.shared,
@@ -258,6 +293,15 @@ fn serve(seat: Seat) -> io::Result<usize> {
             Ok(0)
         }
     }
+}
+
+/// What makes the layers of a listener's connections. Sockets of this host need none.
+fn wrap(listening: Listening, protection: Option<&Arc<Protection>>) -> Option<Wrap> {
+    let protection = protection.filter(|protection| match listening.dialect {
+        Dialect::Nats => true,
+        Dialect::Native => protection.terms().settings.native,
+    });
+    protection.filter(|_| listening.transport == Transport::Tcp).map(|found| found.wrap(listening.dialect))
 }
 
 fn build_ring(limits: &Limits, huge_pages: bool) -> io::Result<Ring> {
@@ -300,22 +344,28 @@ fn await_shards(reports: &mpsc::Receiver<Report>, count: usize, huge_pages: bool
     Ok(())
 }
 
-fn identity(config: &Config, seeds: &Seeds, nats: Option<SocketAddr>) -> ServerIdentity {
+fn identity(config: &Config, seeds: &Seeds, bound: &Bound) -> ServerIdentity {
     // 56 letters, like those of nats-server.
     let server_id = nkeys::KeyPair::new_server().public_key();
-    let advertised = config.nats_advertise.as_ref().map(|text| match text.rsplit_once(':') {
-        Some((host, port)) => (host.trim_matches(['[', ']']).to_owned(), port.parse().unwrap_or_default()),
-        None => (text.clone(), nats.map_or(0, |address| address.port())),
-    });
-    let bound = nats.map(|address| (address.ip().to_string(), address.port()));
+    let by_websocket = config.websocket.as_ref().and_then(|websocket| websocket.advertise.as_ref());
     ServerIdentity {
         server_name: if config.server_name.is_empty() { &server_id } else { &config.server_name }.clone(),
         server_id,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         reply_key: [0, 1, 2, 3].map(|part| seeds.state.hash_one(("reply key", part))),
         unix_epoch_nanos: unix_nanos(),
-        nats: advertised.or(bound),
+        nats: told(config.nats_advertise.as_ref(), bound.nats),
+        websocket: told(by_websocket, bound.websocket),
     }
+}
+
+/// Where clients are told to connect: to what is advertised, or to what was bound.
+fn told(advertised: Option<&String>, bound: Option<SocketAddr>) -> Option<(String, u16)> {
+    let advertised = advertised.map(|text| match text.rsplit_once(':') {
+        Some((host, port)) => (host.trim_matches(['[', ']']).to_owned(), port.parse().unwrap_or_default()),
+        None => (text.clone(), bound.map_or(0, |address| address.port())),
+    });
+    advertised.or_else(|| bound.map(|address| (address.ip().to_string(), address.port())))
 }
 
 /// What the admin address answers from.
@@ -323,8 +373,10 @@ fn admin_state(
     config: &Config,
     limits: &Limits,
     identity: &ServerIdentity,
+    bound: &Bound,
     counters: Vec<Arc<SharedCounters>>,
     inquirer: Inquirer,
+    protection: Option<Arc<Protection>>,
 ) -> AdminState {
     let (host, port) = identity.nats.clone().unwrap_or_default();
     let facts = ServerFacts {
@@ -332,6 +384,7 @@ fn admin_state(
         server_name: identity.server_name.clone(),
         host,
         port,
+        websocket: admin::websocket(config.websocket.as_ref().zip(bound.websocket)),
         monitor_host: config.admin.map(|address| address.ip().to_string()).unwrap_or_default(),
         monitor_port: config.admin.map_or(0, |address| address.port()),
         cores: limits.shards,
@@ -339,6 +392,7 @@ fn admin_state(
         origins: config.admin_origins.clone(),
         health_is_readiness: config.file.is_of_nats,
         hosts: Hosts::new(&config.admin_hosts),
+        protection,
     };
     AdminState::new(
         counters,

@@ -148,6 +148,7 @@ impl World {
             reply_key: [0; 4],
             unix_epoch_nanos: 0,
             nats: None,
+            websocket: None,
         };
         let shards = (0..count as ShardId)
             .map(|id| {

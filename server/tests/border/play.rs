@@ -52,6 +52,7 @@ impl Play {
             reply_key: [1; 4],
             unix_epoch_nanos: 0,
             nats: Some(("127.0.0.1".to_owned(), 4222)),
+            websocket: None,
         };
         let shard = |id| Shard::new(id, &limits, access, identity.clone(), 1, 2 + u64::from(id));
         let shards = (0..limits.shards as ShardId).map(shard).collect();

@@ -11,43 +11,85 @@ fn folder() -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/end_to_end/foreign")
 }
 
-#[test]
-fn nats_py_works_unchanged() {
+/// How the client connects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum By {
+    Tcp,
+    WebSocket,
+}
+
+/// The flows of nats-py, if there is a Python that has these modules.
+fn python(modules: &str) -> Option<Command> {
     let python = std::env::var_os("RINGBOLT_PYTHON").filter(|python| {
-        let asked = Command::new(python).args(["-c", "import nats"]).stderr(Stdio::null()).status();
+        let import = format!("import {modules}");
+        let asked = Command::new(python).args(["-c", &import]).stderr(Stdio::null()).status();
         asked.is_ok_and(|status| status.success())
     });
     let Some(python) = python else {
-        return eprintln!("RINGBOLT_PYTHON names no Python with nats-py: nothing is tested");
+        eprintln!("RINGBOLT_PYTHON names no Python with {modules}: nothing is tested");
+        return None;
     };
     let mut command = Command::new(python);
     command.arg(folder().join("flows.py"));
-    run(command);
+    Some(command)
+}
+
+#[test]
+fn nats_py_works_unchanged() {
+    let Some(command) = python("nats") else { return };
+    run(command, By::Tcp);
+}
+
+#[test]
+fn nats_py_works_unchanged_over_websocket() {
+    let Some(command) = python("nats, aiohttp") else { return };
+    run(command, By::WebSocket);
+}
+
+/// The flows of the client of npm, if there is this module.
+fn node(module: &str) -> Option<Command> {
+    let modules = std::env::var_os("RINGBOLT_NODE_MODULES");
+    if !modules.is_some_and(|modules| Path::new(&modules).join(module).exists()) {
+        eprintln!("RINGBOLT_NODE_MODULES names no modules with {module}: nothing is tested");
+        return None;
+    }
+    let mut command = Command::new("node");
+    command.arg(folder().join("flows.cjs"));
+    Some(command)
 }
 
 #[test]
 fn the_client_of_npm_works_unchanged() {
-    if std::env::var_os("RINGBOLT_NODE_MODULES").is_none() {
-        return eprintln!("RINGBOLT_NODE_MODULES names no modules: nothing is tested");
-    }
-    let mut command = Command::new("node");
-    command.arg(folder().join("flows.cjs"));
-    run(command);
+    let Some(command) = node("@nats-io/transport-node") else { return };
+    run(command, By::Tcp);
+}
+
+#[test]
+fn the_client_of_npm_works_unchanged_over_websocket() {
+    let Some(command) = node("ws") else { return };
+    run(command, By::WebSocket);
 }
 
 /// Runs a client's flows, and does what they ask of the servers.
-fn run(mut command: Command) {
-    let mut server = Some(Server::start(&[]));
+fn run(mut command: Command, by: By) {
+    let flags = ["--websocket", "127.0.0.1:0"];
+    let mut server = Some(Server::start(&flags));
     let settings = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(settings.path(), "authorization { users: [{user: ann, password: right}] }")
-        .expect("writes");
+    let text = "authorization { users: [{user: ann, password: right}] }\n\
+                websocket { listen: \"127.0.0.1:-1\", no_tls: true }";
+    std::fs::write(settings.path(), text).expect("writes");
     let mut with_users = NatsCommand::start(settings.path());
-    let slow = Server::start(&["--outbox-bytes-max", "2MiB"]);
-    let (nats, native) = {
+    let slow = Server::start(&[&flags[..], &["--outbox-bytes-max", "2MiB"]].concat());
+    let (nats, native, websocket) = {
         let server = server.as_ref().expect("started");
-        (server.nats.clone(), server.native.clone())
+        (server.nats.clone(), server.native.clone(), server.websocket.clone())
     };
-    let urls = [&nats, &with_users.address, &slow.nats].map(|address| format!("nats://{address}"));
+    let urls = match by {
+        By::Tcp => [&nats, &with_users.address, &slow.nats].map(|address| format!("nats://{address}")),
+        By::WebSocket => {
+            [&websocket, &with_users.websocket, &slow.websocket].map(|address| format!("ws://{address}"))
+        }
+    };
     command.args(urls).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut client = command.spawn().expect("the client starts");
     let mut answers = client.stdin.take().expect("piped");
@@ -57,7 +99,8 @@ fn run(mut command: Command) {
             "flood" => flood(&slow.nats),
             "restart" => {
                 drop(server.take());
-                server = Some(Server::start(&["--nats", &nats, "--native", &native]));
+                server =
+                    Some(Server::start(&["--nats", &nats, "--native", &native, "--websocket", &websocket]));
             }
             "lame duck" => server.as_ref().expect("started").signal("USR2"),
             "passed" => passed = true,
@@ -86,6 +129,7 @@ fn flood(address: &str) {
 struct NatsCommand {
     child: std::process::Child,
     address: String,
+    websocket: String,
 }
 
 impl NatsCommand {
@@ -94,11 +138,16 @@ impl NatsCommand {
         command.args(["nats", "-a", "127.0.0.1", "-p", "-1", "--shards", "1", "-c"]).arg(configuration);
         let mut child = command.stderr(Stdio::piped()).spawn().expect("it starts");
         let mut lines = BufReader::new(child.stderr.take().expect("piped")).lines().map_while(Result::ok);
-        let address = lines.find_map(|line| {
-            line.split_once("Listening for client connections on ").map(|(_, address)| address.to_owned())
-        });
+        let [websocket, address] =
+            ["Listening for websocket clients on ws://", "Listening for client connections on "].map(
+                |words| {
+                    let said =
+                        lines.find_map(|line| line.split_once(words).map(|(_, address)| address.to_owned()));
+                    said.expect("it says where it listens")
+                },
+            );
         std::thread::spawn(move || lines.for_each(drop));
-        NatsCommand { child, address: address.expect("it says where it listens") }
+        NatsCommand { child, address, websocket }
     }
 
     fn stop(&mut self) {

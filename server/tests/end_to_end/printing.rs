@@ -8,7 +8,9 @@ use std::process::{Command, Stdio};
 fn print<'a>(arguments: &[&'a str]) -> &'a str {
     let told = |stdout: Stdio| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
-        let output = command.env_clear().args(arguments).stdout(stdout).output().expect("it runs");
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        command.env_clear().current_dir(folder.path());
+        let output = command.args(arguments).stdout(stdout).output().expect("it runs");
         (output.status.code(), String::from_utf8(output.stderr).expect("UTF-8"))
     };
     let full = std::fs::File::options().write(true).open("/dev/full").expect("Linux has it");
@@ -39,6 +41,7 @@ fn what_cannot_be_printed_is_an_error_unless_nobody_reads_it() {
             &["help", "dlq"],
             &["check-config"],
             &["print-config"],
+            &["dev-certs", "."],
             &["check-host", "--native", "127.0.0.1:0", "--nats", "off", "--admin", "off"],
             &["nats", "-h"],
             &["nats", "-v"],

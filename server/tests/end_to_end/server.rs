@@ -14,6 +14,8 @@ pub struct Server {
     child: Child,
     pub native: String,
     pub nats: String,
+    /// Empty if it is off.
+    pub websocket: String,
     pub admin: String,
     _folder: tempfile::TempDir,
 }
@@ -43,10 +45,11 @@ impl Server {
         command.arg("--ports-file").arg(&ports).args(flags);
         let (child, text) = spawned(command, |_| Some(ports.clone()));
         let field = |name: &str| {
-            let from = text.find(name).expect("the field") + name.len() + 4;
-            text[from..].split('"').next().expect("a value").to_owned()
+            let value = text.split(&format!("\"{name}\": ")).nth(1).expect("the field");
+            value.strip_prefix('"').and_then(|value| value.split('"').next()).unwrap_or_default().to_owned()
         };
-        Server { native: field("native"), nats: field("nats"), admin: field("admin"), _folder: folder, child }
+        let [native, nats, websocket, admin] = ["native", "nats", "websocket", "admin"].map(field);
+        Server { native, nats, websocket, admin, _folder: folder, child }
     }
 
     /// In the place of nats-server, on free ports, without a native address.
@@ -72,8 +75,8 @@ impl Server {
             let from = text.find(scheme).expect("the URL") + scheme.len();
             text[from..].split('"').next().expect("an address").to_owned()
         };
-        let native = String::new();
-        Server { native, nats: url("nats://"), admin: url("http://"), _folder: folder, child }
+        let (native, websocket) = Default::default();
+        Server { native, nats: url("nats://"), websocket, admin: url("http://"), _folder: folder, child }
     }
 
     pub fn connect(&self) -> Client {

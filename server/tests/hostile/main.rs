@@ -20,5 +20,6 @@ mod readers;
 #[allow(dead_code, reason = "other tests use more of it")]
 mod server;
 mod siege;
+mod tls;
 mod victim;
 mod work;

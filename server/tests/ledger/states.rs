@@ -62,6 +62,7 @@ impl Bed {
             reply_key: [1; 4],
             unix_epoch_nanos: 0,
             nats: Some(("127.0.0.1".to_owned(), 4222)),
+            websocket: None,
         };
         let shard = Shard::new(0, &limits, &Access::default(), identity, 1, 2);
         Bed { shard, connections: 0, now: Nanos(1) }

@@ -79,7 +79,7 @@ fn each_part_that_is_not_served_is_named_and_can_be_let_be() {
         ("cluster", "cluster { port: 6222 }".to_owned()),
         ("leafnodes", "leafnodes { remotes: [{url: \"nats://a:7422\"}] }".to_owned()),
         ("tls", "tls {}".to_owned()),
-        ("websocket", "websocket { port: 80, no_tls: true }".to_owned()),
+        ("jwt_cookie", "websocket { port: 80, no_tls: true, jwt_cookie: a }".to_owned()),
         ("limits", format!("accounts {{ A {{ limits {{ max_conn: 4 }}, {user} }} }}")),
         ("mappings", format!("accounts {{ A {{ mappings {{ a: b }}, {user} }} }}")),
         ("latency", format!("accounts {{ A {{ exports: [{{service: a, latency: b}}], {user} }} }}")),
@@ -103,11 +103,31 @@ fn each_part_that_is_not_served_is_named_and_can_be_let_be() {
 }
 
 #[test]
+fn the_section_of_websocket_is_read_as_nats_server_does() {
+    let all = "listen: \"127.0.0.1:-1\", advertise: \"a:80\", no_tls: true, same_origin: true,
+        allowed_origins: [\"https://a\"], handshake_timeout: 2, compression: true, user_cookie: a,
+        pass_cookie: b, token_cookie: c, headers { X-A: \"b\" }";
+    for (keys, wrong) in [
+        (all, "compression is not supported yet: messages are not compressed"),
+        ("port: 80", "websocket requires TLS configuration"),
+        ("port: 80, no_tls: true, some_day: 1", "unknown field \"some_day\""),
+        ("port: 80, no_tls: true, headers { Upgrade: \"a\" }", "Upgrade is no header to be added"),
+        ("port: 80, no_tls: true, headers { A: \"b\\nc\" }", "A takes text on one line"),
+        ("port: 80, no_tls: true, allowed_origins: [\"a\"]", "'a' is no site"),
+        ("port: 4222, no_tls: true", "is also the nats address"),
+        // Without a port nothing of it counts.
+        ("compression: true", ""),
+    ] {
+        let (is_valid, words) = verdict(&format!("websocket {{ {keys} }}"), &[]);
+        assert!(is_valid == (wrong.is_empty() || keys == all) && words.contains(wrong), "{keys}: {words}");
+    }
+}
+
+#[test]
 fn flags_for_what_is_not_served_are_named_and_can_be_let_be() {
     for (ignored, flags) in [
         ("jetstream", &["-js", "-sd", "/data"][..]),
         ("jetstream", &["--jetstream", "--store_dir=/data"]),
-        ("tls", &["--tls", "--tlscert", "a.pem", "--tlskey", "b.pem"]),
         ("cluster", &["--cluster", "nats://0.0.0.0:6222", "--routes", "nats://a:6222"]),
     ] {
         let (code, _, stderr) = finished(&[&["-t"], flags].concat());

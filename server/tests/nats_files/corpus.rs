@@ -16,7 +16,7 @@ const SEEDS: [&str; 2] = [
     "SUAHICN64TYAC57C3VUNITMB2DGNZGLWCTRKLGPSNB5BHGV65KA4ECR3ZI",
 ];
 
-/// What ringbolt does not serve yet.
+/// What ringbolt does not serve yet, and TLS, whose certificates are not there.
 const NOT_SERVED: &[&str] = &[
     "auth_callout",
     "cluster",

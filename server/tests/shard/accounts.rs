@@ -39,6 +39,7 @@ impl Pair {
             reply_key: [0; 4],
             unix_epoch_nanos: 0,
             nats: None,
+            websocket: None,
         };
         let access = accounts(names);
         let shard = |id| Shard::new(id, &small_limits(2), &access, identity.clone(), 1, 2 + u64::from(id));

@@ -29,6 +29,7 @@ impl Stage {
             reply_key: [1; 4],
             unix_epoch_nanos: 0,
             nats: None,
+            websocket: None,
         };
         let shard = Shard::new(0, limits, access, identity, 1, 2);
         Stage { shard, sent: Vec::new(), closed: Vec::new(), now: 1 }

@@ -29,6 +29,7 @@ impl Play {
             reply_key: [0; 4],
             unix_epoch_nanos: 0,
             nats: Some(("127.0.0.1".to_owned(), 4222)),
+            websocket: None,
         };
         let shard = Shard::new(0, &limits, &Access::default(), identity, 1, 2);
         Play { shard, sent: Vec::new() }

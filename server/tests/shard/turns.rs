@@ -267,6 +267,7 @@ impl Lone {
             reply_key: [1; 4],
             unix_epoch_nanos: 0,
             nats: Some(("127.0.0.1".to_owned(), 4222)),
+            websocket: None,
         };
         Lone { shard: Shard::new(0, limits, access, identity, 1, 2), closed: 0 }
     }

@@ -1,12 +1,14 @@
 //! Who may connect, as whom, in which account, and what they may publish and subscribe to. Plain data:
 //! the settings fill it in, and the shards ask it.
 
+mod certificates;
 pub mod links;
 pub mod permissions;
 
 pub use links::{Link, LinkKind, Mapping};
 pub use permissions::{GroupName, Permissions, Responses, Rule, Rules};
 
+use crate::secured::CertificateNames;
 use ringbolt_protocol::nats::Connect;
 use ringbolt_protocol::nats::connect::Credentials;
 use serde::{Deserialize, Serialize};
@@ -31,6 +33,8 @@ pub struct Access {
     pub no_auth_user: Option<u32>,
     /// What accounts have from one another.
     pub links: Vec<Link>,
+    /// Clients are who their certificates say they are.
+    pub by_certificate: bool,
     given: Given,
 }
 
@@ -59,6 +63,19 @@ pub struct User {
     pub account: u16,
     /// Everything, if there are none.
     pub permissions: Option<Permissions>,
+    pub ways: Ways,
+}
+
+/// How a user may connect.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Ways {
+    pub websocket: bool,
+    /// Otherwise.
+    pub plain: bool,
+}
+
+impl Ways {
+    pub const ALL: Ways = Ways { websocket: true, plain: true };
 }
 
 /// How a user proves who it is.
@@ -78,12 +95,13 @@ pub enum Secret {
 
 impl User {
     pub fn new(name: &str, credential: Credential, account: u16) -> User {
-        User { number: 0, name: name.to_owned(), credential, account, permissions: None }
+        User { number: 0, name: name.to_owned(), credential, account, permissions: None, ways: Ways::ALL }
     }
 
-    /// Whether it is proven alike and in the same account.
+    /// Whether it is proven alike, comes by the same ways, and is in the same account.
     fn is_same(&self, other: &User) -> bool {
-        (&self.name, &self.credential, self.account) == (&other.name, &other.credential, other.account)
+        let who = |user: &User| (user.account, user.ways);
+        who(self) == who(other) && (&self.name, &self.credential) == (&other.name, &other.credential)
     }
 
     fn key(&self) -> (&str, bool) {
@@ -110,11 +128,6 @@ impl std::fmt::Debug for Credential {
 }
 
 impl Secret {
-    /// One that nobody can say.
-    pub fn none() -> Secret {
-        Secret::Bcrypt("*".to_owned())
-    }
-
     /// As it stands in a settings file.
     pub fn new(text: &str) -> Secret {
         let bcrypt = ["$2a$", "$2b$", "$2x$", "$2y$"].iter().any(|prefix| text.starts_with(prefix));
@@ -162,6 +175,7 @@ impl Default for Access {
             users: Vec::new(),
             no_auth_user: None,
             links: Vec::new(),
+            by_certificate: false,
             given: Given { accounts: 1, users: 0 },
         }
     }
@@ -297,6 +311,16 @@ impl Access {
         Ok(())
     }
 
+    /// The user that a client's certificate names; whoever has a password says it too.
+    pub fn claim_by_certificate(&self, options: &Connect, names: Option<&CertificateNames>) -> Claim {
+        match names.and_then(|names| self.user_of_certificate(names)) {
+            Some(User { credential: Credential::Password(secret), number, .. }) => {
+                check(secret, &options.credentials().pass, *number)
+            }
+            _ => Claim::Nobody,
+        }
+    }
+
     /// The user a client claims to be.
     pub fn claim(&self, options: &Connect, nonce: &str) -> Claim {
         let claimed = options.credentials();
@@ -326,6 +350,12 @@ impl Access {
         }
         Claim::Nobody
     }
+}
+
+/// Whether a client says who it is, and nothing that proves it.
+pub fn proves_nothing(options: &Connect) -> bool {
+    let Credentials { pass, auth_token, nkey, jwt, .. } = options.credentials();
+    !names_nobody(options) && [pass, auth_token, nkey, jwt].into_iter().all(String::is_empty)
 }
 
 /// Whether a client does not say who it is.

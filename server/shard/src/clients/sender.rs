@@ -1,11 +1,12 @@
 //! What the sending half of a connection is, whatever it speaks.
 
 use crate::bus::Bus;
-use crate::event::Opening;
+use crate::event::{Opening, Transport};
 use crate::identity::{AccountId, ConnectionId, Nanos};
 use crate::ledger::{Kind, Ledger, Ticket};
 use crate::limits::UNADMITTED_BYTES_MAX;
 use crate::metrics::Counter;
+use crate::secured::{Secured, Tls};
 use crate::turn::Turn;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -13,6 +14,9 @@ use std::collections::VecDeque;
 
 /// Bytes that each client may send before it is admitted, however many there are.
 const UNCOUNTED_BYTES: usize = 4096;
+
+/// Keys and state of one connection.
+const TLS_BYTES: usize = 3 << 10;
 
 /// How far a client has come in saying who it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,6 +35,10 @@ pub struct Sender {
     pub stage: Stage,
     pub account: AccountId,
     pub peer: Option<SocketAddr>,
+    pub transport: Transport,
+    /// What its listener wants of TLS, and what that is by now.
+    pub tls: Tls,
+    pub secured: Option<Box<Secured>>,
     pub opened_at: Nanos,
     /// From when it has time to say who it is.
     pub admitting_since: Nanos,
@@ -67,6 +75,9 @@ impl Sender {
             stage,
             account: AccountId::GLOBAL,
             peer: opening.peer,
+            transport: opening.transport,
+            tls: opening.tls,
+            secured: None,
             opened_at: now,
             admitting_since: now,
             received_at: now,
@@ -79,6 +90,16 @@ impl Sender {
             ticket: None,
             deferred: None,
         }
+    }
+
+    /// Whether nothing of it can be heard yet.
+    pub fn awaits_tls(&self) -> bool {
+        matches!(self.tls, Tls::Required(_)) && self.secured.is_none()
+    }
+
+    /// What TLS takes for it, roughly.
+    pub fn tls_bytes(&self) -> usize {
+        self.secured.as_ref().map_or(0, |secured| TLS_BYTES + secured.own_bytes())
     }
 
     #[inline]

@@ -97,9 +97,10 @@ impl Closed {
 
 /// What a report takes.
 fn bytes_of(report: &ConnectionReport) -> usize {
-    let ConnectionReport { name, lang, version, user, account, .. } = report;
+    let ConnectionReport { name, lang, version, user, account, secured, .. } = report;
     let texts = [name, lang, version, user, account].map(String::capacity);
-    size_of::<ConnectionReport>() + texts.iter().sum::<usize>()
+    let secured = secured.as_ref().map_or(0, |secured| secured.own_bytes());
+    size_of::<ConnectionReport>() + texts.iter().sum::<usize>() + secured
 }
 
 #[cfg(test)]
@@ -127,6 +128,8 @@ mod tests {
             user: String::new(),
             account: String::new(),
             subscriptions: 0,
+            transport: crate::event::Transport::Tcp,
+            secured: None,
         })
     }
 

@@ -2,8 +2,9 @@
 
 pub mod closed;
 
-use crate::event::Dialect;
+use crate::event::{Dialect, Transport};
 use crate::identity::{ConnectionId, PublisherId};
+use crate::secured::Secured;
 use core::net::SocketAddr;
 
 /// One connection at one moment; the last one, if it has ended. Times are Unix time in nanoseconds.
@@ -12,6 +13,7 @@ pub struct ConnectionReport {
     pub at: PublisherId,
     pub number: u64,
     pub dialect: Dialect,
+    pub transport: Transport,
     pub peer: Option<SocketAddr>,
     /// When it was opened, and when it last sent anything.
     pub opened: u64,
@@ -26,6 +28,7 @@ pub struct ConnectionReport {
     pub version: String,
     /// Who it is, or said that it was.
     pub user: String,
+    pub secured: Option<Box<Secured>>,
     /// The name of its account; nothing, if it was not let in.
     pub account: String,
     pub subscriptions: usize,

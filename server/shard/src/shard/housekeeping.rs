@@ -60,6 +60,10 @@ impl Members {
             let pending_bytes = receiver.outbox.held_bytes();
             return Some(Finding::Stalled(Cut::Stalled { time_max, pending_bytes }));
         }
+        if sender.awaits_tls() {
+            // The edge knows how long that may take.
+            return None;
+        }
         if sender.stage != Stage::Ready {
             let late = turn.now.since(sender.admitting_since) > limits.hello_timeout_nanos;
             // What it said may be what admits it.

@@ -31,6 +31,7 @@ use crate::metrics::{Counter, Counters};
 use crate::outcome::{Outcome, Outcomes};
 use crate::random::Random;
 use crate::reports::closed::Closed;
+use crate::secured::Secured;
 use crate::tally;
 use crate::turn::Turn;
 use crate::work::letters::LetterReport;
@@ -131,6 +132,11 @@ impl Shard {
             }
             Event::MeshRoom(shard) => members.bus.mesh_room(shard, turn),
             Event::Opened(id, opening) => members.open(id, &opening, turn),
+            Event::Secured(id, secured) => members.secured(id, secured, turn),
+            Event::Left(id, reason) => {
+                members.close_client(id, reason, turn);
+                members.pace.spend_at(now, turn.taken());
+            }
             Event::Closed(id, departure) => {
                 members.closed(id, departure, turn);
                 members.look_at_memory(turn);
@@ -208,6 +214,16 @@ impl Shard {
     /// Whether something that a connection has said waits: what ended it has not come yet.
     pub fn has_more_of(&self, id: ConnectionId) -> bool {
         self.members.clients.get(id).is_some_and(|client| client.sender().waits())
+    }
+
+    /// How long nothing of a send may leave before its connection is cut.
+    pub fn send_stall_nanos_max(&self) -> u64 {
+        self.members.bus.limits().send_stall_nanos_max
+    }
+
+    /// What layers of connections may take, in the edge.
+    pub fn layers_bytes_max(&self) -> usize {
+        self.members.bus.limits().layers_bytes_max()
     }
 
     /// Where a connection comes from, if that is known.
@@ -365,6 +381,21 @@ impl Members {
         debug_assert_eq!(client.dialect(), opening.dialect, "it is served in its dialect");
         self.bus.outlets.ledger.add(Kind::Connections, client.own_bytes());
         self.clients.insert(client);
+    }
+
+    /// The time to say who it is begins with the end of the handshake.
+    fn secured(&mut self, id: ConnectionId, secured: &Secured, turn: &mut Turn<'_>) {
+        let Some(client) = self.clients.get_mut(id) else { return };
+        let before = client.own_bytes();
+        let sender = client.sender_mut();
+        sender.admitting_since = turn.now;
+        sender.secured = Some(Box::new(secured.clone()));
+        self.bus.outlets.ledger.add(Kind::Connections, client.own_bytes());
+        self.bus.outlets.ledger.subtract(Kind::Connections, before);
+        turn.counters.add(Counter::TlsHandshakes, 1);
+        if let Client::Nats(client) = client {
+            client.begin_round_trip(turn.now);
+        }
     }
 
     fn closed(&mut self, id: ConnectionId, departure: Departure, turn: &mut Turn<'_>) {

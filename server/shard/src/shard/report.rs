@@ -88,11 +88,16 @@ impl Members {
         };
         let options = nats.map(|nats| &nats.options);
         let text = |of: fn(&Connect) -> &str| options.map(|options| of(options).to_owned());
+        // Whom a certificate names need not say who it is.
+        let mapped = nats.filter(|nats| nats.is_known_by_certificate(access));
+        let mapped = mapped.and_then(|nats| access.user(nats.user()?));
+        let mapped = mapped.map(|user| user.name.clone());
         let account = access.account(sender.account.0).filter(|_| sender.stage == Stage::Ready);
         Some(ConnectionReport {
             at: PublisherId { shard: self.bus.outlets.own, connection: id },
             number: nats.map_or(0, |nats| nats.number),
             dialect: client.dialect(),
+            transport: sender.transport,
             peer: sender.peer,
             opened: epoch + sender.opened_at.0,
             heard: epoch + sender.received_at.0,
@@ -108,7 +113,8 @@ impl Members {
             name: text(|options| &options.name).unwrap_or_default(),
             lang: text(|options| &options.lang).unwrap_or_default(),
             version: text(|options| &options.version).unwrap_or_default(),
-            user: text(|options| options.credentials().name()).unwrap_or_default(),
+            user: mapped.or_else(|| text(|options| options.credentials().name())).unwrap_or_default(),
+            secured: sender.secured.clone(),
             account: account.map(|account| account.name.clone()).unwrap_or_default(),
             subscriptions: receiver.subscriptions.count(),
         })

@@ -5,7 +5,7 @@ use super::language::{Entry, Node, Value};
 use super::trade::Trade;
 use crate::config::ConfigError;
 use ringbolt_shard::access::{
-    Access, Credential, GLOBAL_ACCOUNT, Permissions, Responses, Rule, Rules, Secret, User,
+    Access, Credential, GLOBAL_ACCOUNT, Permissions, Responses, Rule, Rules, Secret, User, Ways,
 };
 
 /// What nats-server takes for `allow_responses: true`.
@@ -142,7 +142,7 @@ fn users(node: &Node, account: u16, context: &mut Context<'_>) -> Vec<User> {
 
 fn user(node: &Node, account: u16, context: &mut Context<'_>) -> Option<User> {
     let (mut name, mut password, mut nkey, mut own_permissions) = (None, None, None, None);
-    let mut comes_here = true;
+    let mut ways = Ways::ALL;
     for entry in context.block(node) {
         match entry.key.to_ascii_lowercase().as_str() {
             "user" | "username" => name = context.text(&entry.node),
@@ -152,7 +152,7 @@ fn user(node: &Node, account: u16, context: &mut Context<'_>) -> Option<User> {
                 own_permissions = Some(permissions(&entry.node, context));
             }
             "allowed_connection_types" | "connection_types" | "clients" => {
-                comes_here = comes_here_by(&entry.node, context);
+                ways = ways_of(&entry.node, context);
             }
             _ => context.unknown(entry),
         }
@@ -178,33 +178,34 @@ fn user(node: &Node, account: u16, context: &mut Context<'_>) -> Option<User> {
         context.wrong(&node.place, message);
         return None;
     }
-    if !comes_here {
-        context.barred.insert(name.clone());
-    }
-    let credential = if comes_here { credential } else { Credential::Password(Secret::none()) };
-    Some(User { permissions: own_permissions, ..User::new(&name, credential, account) })
+    Some(User { permissions: own_permissions, ways, ..User::new(&name, credential, account) })
 }
 
-/// Whether a user may come by one of these ways of connecting, of which there is one here.
-fn comes_here_by(node: &Node, context: &mut Context<'_>) -> bool {
+/// By which of the ways of nats-server a user may come; there are two here.
+fn ways_of(node: &Node, context: &mut Context<'_>) -> Ways {
     const WAYS: [&str; 7] =
         ["STANDARD", "WEBSOCKET", "LEAFNODE", "LEAFNODE_WS", "MQTT", "MQTT_WS", "IN_PROCESS"];
     let nodes = match &node.value {
         Value::List(nodes) => nodes.as_slice(),
         _ => std::slice::from_ref(node),
     };
-    let mut comes_here = nodes.is_empty();
+    if nodes.is_empty() {
+        return Ways::ALL;
+    }
+    let mut ways = Ways { websocket: false, plain: false };
     for node in nodes {
         let Some(name) = context.text(node) else { continue };
         match WAYS.iter().position(|way| way.eq_ignore_ascii_case(&name)) {
-            Some(way) => comes_here |= way == 0,
+            Some(0) => ways.plain = true,
+            Some(1) => ways.websocket = true,
+            Some(_) => {}
             None => {
                 let known = WAYS.join(", ");
                 context.wrong(&node.place, format!("'{name}' is no way to connect: write one of {known}"));
             }
         }
     }
-    comes_here
+    ways
 }
 
 fn is_user_key(key: &str) -> bool {

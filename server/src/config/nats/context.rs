@@ -5,6 +5,7 @@ use super::language::{Entry, Node, Place, Value};
 use crate::config::{ConfigError, Origin};
 use ringbolt_shard::access::Permissions;
 use std::collections::HashSet;
+use std::net::{IpAddr, Ipv4Addr};
 
 const TIME_WANTED: &str = "takes a time: write 10s, 500ms or 2m";
 
@@ -22,8 +23,6 @@ pub(super) struct Context<'f> {
     pub(super) flags: &'f Flags,
     /// Users of lists so far.
     pub(super) names: HashSet<String>,
-    /// Those of them who may connect only in ways that there are not.
-    pub(super) barred: HashSet<String>,
     /// Of the block `authorization`, if there is one.
     pub(super) single: Option<Single>,
     /// Where `write_timeout` says `retry`, which counts whatever `write_deadline` is.
@@ -32,11 +31,40 @@ pub(super) struct Context<'f> {
     pub(super) errors: Vec<ConfigError>,
     /// What keeps no server from starting, and is no valid file to `-t`.
     pub(super) warnings: Vec<ConfigError>,
+    /// What is done otherwise than the file says, and is a valid file all the same.
+    pub(super) notes: Vec<ConfigError>,
 }
 
 impl Context<'_> {
     pub(super) fn set(&mut self, key: &'static str, value: String, entry: &Entry) {
         self.settings.push((key, value, origin(entry)));
+    }
+
+    /// Likewise, unless anything else says it.
+    pub(super) fn set_below(&mut self, key: &'static str, value: String, entry: &Entry) {
+        self.settings.insert(0, (key, value, origin(entry)));
+    }
+
+    /// Whether something was said of a setting so far.
+    pub(super) fn says(&self, key: &str) -> bool {
+        self.settings.iter().any(|(said, ..)| *said == key)
+    }
+
+    /// An empty text says nothing.
+    pub(super) fn text_to(&mut self, key: &'static str, entry: &Entry) {
+        if let Some(text) = self.text(&entry.node).filter(|text| !text.is_empty()) {
+            self.set(key, text, entry);
+        }
+    }
+
+    pub(super) fn flag(&mut self, node: &Node) -> bool {
+        match node.value {
+            Value::Bool(value) => value,
+            _ => {
+                self.refuse(node, "takes true or false");
+                false
+            }
+        }
     }
 
     /// Text: a secret that looks like a number or a switch is none, or its letters would be guessed.
@@ -121,7 +149,7 @@ impl Context<'_> {
         }
     }
 
-    fn is_let_be(&self, key: &str) -> bool {
+    pub(super) fn is_let_be(&self, key: &str) -> bool {
         self.flags.ignore.iter().any(|name| name.eq_ignore_ascii_case(key))
     }
 
@@ -135,13 +163,18 @@ impl Context<'_> {
         self.warnings.push(error(&node.place, format!("{} {is}", node.key)));
     }
 
+    /// Likewise, and its file is valid.
+    pub(super) fn note(&mut self, node: &Node, is: &str) {
+        self.notes.push(error(&node.place, format!("{} {is}", node.key)));
+    }
+
     pub(super) fn wrong(&mut self, place: &Place, message: String) {
         self.errors.push(error(place, message));
     }
 }
 
 /// Whether a part says itself that it is not wanted: by `false`, `disabled`, or with nothing in it.
-fn asks_for_nothing(entry: &Entry) -> bool {
+pub(super) fn asks_for_nothing(entry: &Entry) -> bool {
     let is = |names: &[&str], text: &str| names.iter().any(|name| name.eq_ignore_ascii_case(text));
     match &entry.node.value {
         Value::Bool(wanted) => !wanted,
@@ -157,8 +190,6 @@ fn asks_for_nothing(entry: &Entry) -> bool {
             };
             entries.iter().any(is_off)
         }
-        // With certificates or without, it asks for TLS.
-        Value::Block(_) if is(&["tls"], &entry.key) => false,
         // A name alone makes no cluster, and is no reason to listen.
         Value::Block(entries) => entries.iter().all(|entry| is(&["name"], &entry.key)),
         _ => false,
@@ -202,6 +233,17 @@ pub(super) fn of_flag(name: &str) -> Origin {
 
 pub(super) fn origin(entry: &Entry) -> Origin {
     Origin::Entry { key: entry.key.clone(), place: entry.place.to_string() }
+}
+
+/// A port below zero is any free one.
+pub(super) fn join(host: &str, port: i64) -> String {
+    let port = port.max(0);
+    match host.parse() {
+        Ok(IpAddr::V6(host)) => format!("[{host}]:{port}"),
+        Ok(IpAddr::V4(host)) => format!("{host}:{port}"),
+        Err(_) if host.is_empty() => format!("{}:{port}", Ipv4Addr::UNSPECIFIED),
+        Err(_) => format!("{host}:{port}"),
+    }
 }
 
 #[cfg(test)]

@@ -14,6 +14,9 @@ pub struct Flags {
     pub user: Option<String>,
     pub password: Option<String>,
     pub token: Option<String>,
+    /// There must be a certificate.
+    pub tls: bool,
+    pub tls_cert: Option<String>,
     /// What is logged beside the usual.
     pub debug: bool,
     pub trace: bool,
@@ -63,6 +66,11 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
     (&["user"], "USER", "User name clients must give"),
     (&["pass"], "PASSWORD", "Password clients must give"),
     (&["auth"], "TOKEN", "Token clients must give"),
+    (&["tls"], "", "Clients must use TLS; the certificate is named by a flag or in the file"),
+    (&["tlscert"], "FILE", "Certificate of the server, as PEM"),
+    (&["tlskey"], "FILE", "Its private key"),
+    (&["tlscacert"], "FILE", "Who signs clients' certificates"),
+    (&["tlsverify"], "", "Clients must show a certificate"),
     (
         &["sl", "signal"],
         "CMD[=PID]",
@@ -89,8 +97,6 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
 const NOT_SUPPORTED: &[(&[&str], bool, &str)] = &[
     (&["js", "jetstream"], false, "jetstream"),
     (&["sd", "store_dir"], true, "jetstream"),
-    (&["tls", "tlsverify"], false, "tls"),
-    (&["tlscert", "tlskey", "tlscacert"], true, "tls"),
     (&["ms", "https_port"], true, "https_port"),
     (
         &["routes", "cluster", "cluster_name", "no_advertise", "cluster_advertise", "connect_retries"],
@@ -180,6 +186,14 @@ impl Flags {
                 self.trace |= canonical.contains('V');
             }
             "max_traced_msg_len" if number(&value)? > 0 => setting("traced_payload_bytes_max", value),
+            "tls" => self.tls = true,
+            "tlscert" => {
+                setting("tls_cert_file", value.clone());
+                self.tls_cert = Some(value);
+            }
+            "tlskey" => setting("tls_key_file", value),
+            "tlscacert" => setting("tls_ca_file", value),
+            "tlsverify" => setting("tls_verify", "yes".to_owned()),
             "cores" => setting("cores", value),
             "shards" => setting("shards", value),
             "wait" => setting("wait", value),

@@ -7,13 +7,15 @@ pub mod flags;
 mod language;
 mod options;
 mod renaming;
+mod tls;
 mod trade;
+mod websocket;
 
 pub use language::{Fault, Surroundings, ThisProcess};
 pub use options::NatsOptions;
 
 use super::settings::Setting;
-use super::{ConfigError, Origin, Sources};
+use super::{Config, ConfigError, Origin, Sources};
 
 /// What nats-server does where nothing is said, and ringbolt does otherwise.
 const DEFAULTS: &[(&str, &str)] = &[
@@ -23,6 +25,7 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("log_format", "nats"),
     ("ping_interval", "2m"),
     ("hello_timeout", "2s"),
+    ("websocket_origins", "*"),
     ("subscriptions_max", "4294967295"),
 ];
 
@@ -37,6 +40,19 @@ pub fn sources(flags: &flags::Flags) -> (Sources, NatsOptions, Vec<ConfigError>)
         set(&mut sources, key, value.clone(), origin.clone());
     }
     (sources, options, errors)
+}
+
+impl NatsOptions {
+    /// Adds what has no settings to what they come to.
+    pub fn complete(self, config: &mut Config) {
+        config.admit(self.access);
+        if let Some(websocket) = &mut config.websocket {
+            websocket.cookies = self.websocket.cookies;
+            websocket.rules.headers = self.websocket.headers;
+            // It would let everyone in past the users of the file.
+            websocket.rules.native = false;
+        }
+    }
 }
 
 fn set(sources: &mut Sources, key: &str, value: String, origin: Origin) {

@@ -2,21 +2,25 @@
 
 use super::super::values::TRACED;
 use super::authorization;
-use super::context::{Context, of_flag, origin, parse_duration};
+use super::context::{Context, join, of_flag, origin, parse_duration};
 use super::flags::Flags;
 use super::language::{self, Entry, Node, Place, Surroundings, Value};
+use super::tls;
+use super::websocket::{self, WebSocketExtras};
 use crate::config::{ConfigError, Origin};
 use ringbolt_shard::access::{Access, Credential, Secret, User};
 use std::collections::HashSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 /// What a file and the flags say, in ringbolt's own settings.
 #[derive(Debug, Default)]
 pub struct NatsOptions {
     pub settings: Vec<(&'static str, String, Origin)>,
     pub access: Access,
+    pub websocket: WebSocketExtras,
     /// What a server starts in spite of.
     pub warnings: Vec<ConfigError>,
+    pub notes: Vec<ConfigError>,
     /// There is a file without entries: it may be about to be written.
     pub says_nothing: bool,
     /// Of what the file says, as nats-server makes it; empty without a file.
@@ -43,9 +47,6 @@ const SECTIONS_NOT_SUPPORTED: &[&str] = &[
     "resolver_pinned_accounts",
     "resolver_tls",
     "default_sentinel",
-    "tls",
-    "websocket",
-    "ws",
     "https",
     "https_port",
     "mappings",
@@ -76,7 +77,6 @@ const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("no_system_account", Kind::Switch),
     ("no_system", Kind::Switch),
     ("no_sys_acc", Kind::Switch),
-    ("allow_non_tls", Kind::Switch),
     ("prof_port", Kind::Number),
     ("prof_block_rate", Kind::Number),
     ("connect_error_reports", Kind::Number),
@@ -119,6 +119,7 @@ struct Listening {
     port: Option<i64>,
     monitor_host: Option<String>,
     monitor_port: Option<i64>,
+    websocket: WebSocketExtras,
     /// What said so last.
     host_origin: Option<Origin>,
     port_origin: Option<Origin>,
@@ -144,12 +145,12 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
     let mut context = Context {
         flags,
         names: HashSet::new(),
-        barred: HashSet::new(),
         single: None,
         retries: None,
         settings: Vec::new(),
         errors: Vec::new(),
         warnings: Vec::new(),
+        notes: Vec::new(),
     };
     let mut access = Access::default();
     let mut listening = Listening::default();
@@ -176,7 +177,6 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
             Err(fault) => context.wrong(&fault.place, fault.message),
         }
     }
-    let is_barred = no_auth_user.as_ref().is_some_and(|(name, _)| context.barred.contains(name));
     if let Some((name, place)) = no_auth_user {
         access.no_auth_user = access.users().iter().find(|user| user.name == name).map(|user| user.number);
         if access.no_auth_user.is_none() {
@@ -184,14 +184,19 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
         }
     }
     context.settle_users(&mut access, system_account);
-    access.no_auth_user.take_if(|_| is_barred);
     context
         .settings
         .extend(context.retries.take().map(|from| ("send_stall_time_max", "24h".to_owned(), from)));
     context.listen(&listening);
     context.flags_over();
-    let Context { settings, warnings, errors, .. } = context;
-    (NatsOptions { settings, access, warnings, says_nothing, digest }, errors)
+    if flags.tls && !context.says("tls_cert_file") {
+        let message =
+            "needs a certificate: -tlscert and -tlskey, or tls in the configuration file".to_owned();
+        context.errors.push(ConfigError { key: "-tls".to_owned(), message });
+    }
+    let Context { settings, warnings, notes, errors, .. } = context;
+    let websocket = listening.websocket;
+    (NatsOptions { settings, access, websocket, warnings, notes, says_nothing, digest }, errors)
 }
 
 impl Context<'_> {
@@ -267,8 +272,10 @@ impl Context<'_> {
                 let policy = if self.flag(node) { "disconnect" } else { "hold" };
                 self.set("slow_consumer", policy.to_owned(), entry);
             }
+            "tls" | "allow_non_tls" => tls::entry(entry, self),
             "authorization" => authorization::authorization(node, access, self),
             "accounts" => authorization::accounts(node, access, self),
+            "websocket" | "ws" => listening.websocket = websocket::websocket(entry, self),
             key if SECTIONS_NOT_SUPPORTED.contains(&key) => self.unsupported(entry),
             key => match WITHOUT_EFFECT.iter().find(|(name, _)| *name == key) {
                 Some((_, Kind::Switch)) => drop(self.flag(node)),
@@ -286,11 +293,7 @@ impl Context<'_> {
         let node = &entry.node;
         match key {
             "write_deadline" => self.time_to("send_stall_time_max", entry),
-            "write_timeout" => match self.text(node).as_deref() {
-                None | Some("default" | "close") => {}
-                Some("retry") => self.retries = Some(origin(entry)),
-                Some(_) => self.refuse(node, "takes default, close or retry"),
-            },
+            "write_timeout" => self.write_timeout(entry),
             "ping_interval" => self.time_to("ping_interval", entry),
             "lame_duck_duration" => self.lame_duck_time(entry),
             "lame_duck_grace_period" => match &node.value {
@@ -303,7 +306,7 @@ impl Context<'_> {
     }
 
     /// `host:port`, or a port alone.
-    fn address(&mut self, node: &Node, host: &mut Option<String>, port: &mut Option<i64>) {
+    pub(super) fn address(&mut self, node: &Node, host: &mut Option<String>, port: &mut Option<i64>) {
         if let Value::Number(number) = node.value {
             *port = Some(number);
             return;
@@ -360,14 +363,11 @@ impl Context<'_> {
     /// Flags win over the file.
     fn flags_over(&mut self) {
         for (key, value, flag) in &self.flags.settings {
+            if *key == "tls_verify" && self.says(key) {
+                // The file may ask for more: that a certificate says who it is.
+                continue;
+            }
             self.settings.push((key, value.clone(), of_flag(flag)));
-        }
-    }
-
-    /// An empty text says nothing.
-    fn text_to(&mut self, key: &'static str, entry: &Entry) {
-        if let Some(text) = self.text(&entry.node).filter(|text| !text.is_empty()) {
-            self.set(key, text, entry);
         }
     }
 
@@ -408,6 +408,15 @@ impl Context<'_> {
         }
     }
 
+    /// What happens to a client that is stuck.
+    fn write_timeout(&mut self, entry: &Entry) {
+        match self.text(&entry.node).as_deref() {
+            None | Some("default" | "close") => {}
+            Some("retry") => self.retries = Some(origin(entry)),
+            Some(_) => self.refuse(&entry.node, "takes default, close or retry"),
+        }
+    }
+
     fn lame_duck_time(&mut self, entry: &Entry) {
         let nanos = self.time_or_none(&entry.node);
         if nanos < LAME_DUCK_NANOS_MIN {
@@ -415,29 +424,8 @@ impl Context<'_> {
         }
         self.set_time("lame_duck_time", nanos, entry);
     }
-
-    fn flag(&mut self, node: &Node) -> bool {
-        match node.value {
-            Value::Bool(value) => value,
-            _ => {
-                self.refuse(node, "takes true or false");
-                false
-            }
-        }
-    }
 }
 
 fn is_address(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok()
-}
-
-/// A port below zero is any free one.
-fn join(host: &str, port: i64) -> String {
-    let port = port.max(0);
-    match host.parse() {
-        Ok(IpAddr::V6(host)) => format!("[{host}]:{port}"),
-        Ok(IpAddr::V4(host)) => format!("{host}:{port}"),
-        Err(_) if host.is_empty() => format!("{}:{port}", Ipv4Addr::UNSPECIFIED),
-        Err(_) => format!("{host}:{port}"),
-    }
 }

@@ -1,6 +1,9 @@
 //! What is known of the server from its start on.
 
 use super::hosts::Hosts;
+use crate::io::tls::Protection;
+use serde_json::Value;
+use std::sync::Arc;
 
 /// What the pages say that no shard knows, and that stays as it is.
 #[derive(Clone, Debug, Default)]
@@ -9,6 +12,8 @@ pub struct ServerFacts {
     pub server_name: String,
     pub host: String,
     pub port: u16,
+    /// What `/varz` says of the WebSocket listener.
+    pub websocket: Value,
     pub monitor_host: String,
     pub monitor_port: u16,
     pub cores: usize,
@@ -20,4 +25,6 @@ pub struct ServerFacts {
     pub health_is_readiness: bool,
     /// What monitoring may call this server.
     pub hosts: Hosts,
+    /// How clients' connections are protected, if they are.
+    pub protection: Option<Arc<Protection>>,
 }

@@ -20,5 +20,6 @@ mod usage;
 
 pub use facts::ServerFacts;
 pub use hosts::Hosts;
+pub use nats::websocket;
 pub use server::{AdminHandle, spawn};
 pub use state::{AdminState, Inquire};

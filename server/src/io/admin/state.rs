@@ -7,6 +7,7 @@ use super::settings::Settings;
 use super::usage::Usage;
 use crate::io::metrics::{ShardCollector, SharedCounters};
 use crate::io::shard_loop::Inquiry;
+use crate::io::tls::Protection;
 use prometheus_client::registry::Registry;
 use ringbolt_shard::ShardId;
 use ringbolt_shard::access::Access;
@@ -76,6 +77,11 @@ impl AdminState {
     /// Settings were read again.
     pub fn change(&self, access: &Access, limits: &Limits, digest: String) {
         self.settings().take_over(access, limits, digest);
+    }
+
+    /// What clients' connections are protected by, if they are.
+    pub fn protection(&self) -> Option<&Protection> {
+        self.facts.protection.as_deref()
     }
 
     pub(super) fn settings(&self) -> MutexGuard<'_, Settings> {

@@ -6,6 +6,8 @@ use crate::io::platform::Platform;
 use crate::io::trace::{Speaker, Traces};
 use ringbolt_shard::incidents::Severity;
 use ringbolt_shard::{CloseReason, ConnectionId, Departure, Shard};
+use std::net::SocketAddr;
+use std::time::Duration;
 
 /// Whether what clients say and are told is logged.
 #[inline]
@@ -46,6 +48,20 @@ impl<P: Platform> ShardLoop<P> {
 
     pub(super) fn log_closed(&self, id: ConnectionId, reason: CloseReason) {
         tracing::debug!("{} - Client connection closed: {}", self.shard.who(id), reason.name());
+    }
+
+    /// A layer of a connection could not go on. Strangers choose how often that is.
+    pub(super) fn log_fault(&mut self, id: ConnectionId, peer: Option<SocketAddr>, fault: &str) {
+        let who = match peer {
+            _ if self.shard.is_open(id) => self.shard.who(id),
+            Some(peer) => peer.to_string(),
+            None => "unix".to_owned(),
+        };
+        match self.layer_faults.happened(Duration::from_nanos(self.platform.now().0)) {
+            Some(times) if times > 1 => tracing::error!("{who} - {fault} ({times} such since the last line)"),
+            Some(_) => tracing::error!("{who} - {fault}"),
+            None => tracing::debug!("{who} - {fault}"),
+        }
     }
 
     /// The client left by itself, unless the shard had it go.

@@ -9,7 +9,7 @@ use crate::io::trace::Speaker;
 use ringbolt_ring::{AcceptOutcome, Chunk, Completion, ReceiveOutcome, Slot};
 use ringbolt_shard::delivery::Segment;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{ConnectionId, Departure, Dialect, Event, Nanos, Opening, Room, Transport};
+use ringbolt_shard::{ConnectionId, Departure, Dialect, Event, Nanos, Opening, Room, Tls, Transport};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -22,13 +22,18 @@ const EXCESS_AT_ONCE: usize = 256;
 impl<P: Platform> ShardLoop<P> {
     pub(super) fn completions(&mut self, now: Nanos) -> io::Result<bool> {
         let mut worked = false;
-        while let Some(completion) = self.ring.next() {
+        // What layers have no time for is left for the next turn, with all that came behind it.
+        while !self.layers.are_spent()
+            && let Some(completion) = self.ring.next()
+        {
             worked = true;
             match completion {
                 Completion::Received { slot, outcome } => self.received(now, slot, outcome)?,
                 Completion::Sent { slot, error, chunks, .. } => self.sent(now, slot, error, chunks)?,
                 Completion::SentPart { slot } => {
-                    if let Some(id) = self.connections.at(slot).map(|connection| connection.id) {
+                    if let Some(&mut Connection { id, layered, .. }) = self.connections.at(slot)
+                        && (!layered || self.layers.owe(id))
+                    {
                         self.handle(now, Event::SentPart(id))?;
                     }
                 }
@@ -56,14 +61,18 @@ impl<P: Platform> ShardLoop<P> {
                 self.closed(slot);
                 let listening = self.listening[listener as usize];
                 let connection = self.connections.open(slot, listening, now);
+                if let Some(wrap) = &self.wraps[listener as usize] {
+                    connection.layered = true;
+                    self.layers.insert(connection.id, wrap(now));
+                }
                 match listening.transport {
-                    Transport::Tcp => {
+                    Transport::Tcp | Transport::WebSocket => {
                         connection.looking_up = true;
                         self.opening.push_back(connection.id);
                         self.ring.look_up_peer(slot)
                     }
                     // It has no address.
-                    Transport::Unix => self.announce(now, slot, None),
+                    Transport::Unix => self.introduce(now, slot, None),
                 }
             }
             AcceptOutcome::Ended(error) => {
@@ -84,14 +93,28 @@ impl<P: Platform> ShardLoop<P> {
         connection.looking_up = false;
         // A listener of every address tells those of IPv4 as a part of IPv6.
         let peer = peer.map(|peer| SocketAddr::new(peer.ip().to_canonical(), peer.port()));
-        if connection.is_open() { self.announce(now, slot, peer) } else { self.advance_ending(now, slot) }
+        if connection.is_open() { self.introduce(now, slot, peer) } else { self.advance_ending(now, slot) }
+    }
+
+    /// Makes a connection known to the shard, or receives from it until its layer is open.
+    fn introduce(&mut self, now: Nanos, slot: Slot, peer: Option<SocketAddr>) -> io::Result<()> {
+        let Some(connection) = self.connections.at(slot) else { return Ok(()) };
+        if connection.layered && !self.layers.looked_up(connection.id, peer) {
+            return if self.obeyed.draining { self.shut_down(now, slot) } else { self.arm(slot) };
+        }
+        self.announce(now, slot, peer)
     }
 
     /// Makes a connection known to the shard.
-    fn announce(&mut self, now: Nanos, slot: Slot, peer: Option<SocketAddr>) -> io::Result<()> {
+    pub(super) fn announce(&mut self, now: Nanos, slot: Slot, peer: Option<SocketAddr>) -> io::Result<()> {
         let Some(connection) = self.connections.at(slot) else { return Ok(()) };
         let (id, age_nanos) = (connection.id, now.since(connection.accepted));
         let Listening { dialect, transport } = connection.listening;
+        let layered = connection.layered;
+        let tls = match layered {
+            true => self.layers.tls(id),
+            false => Tls::None,
+        };
         let nonce = self.platform.nonce();
         // Who is refused takes nobody's place until it has read so.
         let most = self.nats_connections_max;
@@ -100,7 +123,7 @@ impl<P: Platform> ShardLoop<P> {
         if let Some(connection) = self.connections.at(slot) {
             (connection.announced, connection.place) = (true, place);
         }
-        let opening = Opening { dialect, transport, peer, age_nanos, nonce, room };
+        let opening = Opening { dialect, transport, peer, age_nanos, nonce, room, tls };
         self.handle(now, Event::Opened(id, opening))?;
         self.log_opened(id);
         self.arm(slot)
@@ -183,14 +206,18 @@ impl<P: Platform> ShardLoop<P> {
         }
         if connection.is_open() {
             let id = connection.id;
-            let bytes = self.ring.bytes(&buffer);
-            let (shard, effects) = (&mut self.shard, &mut self.effects);
-            if is_traced() && connection.listening.dialect == Dialect::Nats {
-                trace(&mut self.traces, shard, id, Speaker::Client, bytes);
+            if connection.layered {
+                self.unpack(now, id, buffer)?;
+            } else {
+                let bytes = self.ring.bytes(&buffer);
+                let (shard, effects) = (&mut self.shard, &mut self.effects);
+                if is_traced() && connection.listening.dialect == Dialect::Nats {
+                    trace(&mut self.traces, shard, id, Speaker::Client, bytes);
+                }
+                decide(shard, &mut self.capture, now, Event::Bytes(id, bytes), effects);
+                self.ring.recycle(buffer);
+                self.apply(now)?;
             }
-            decide(shard, &mut self.capture, now, Event::Bytes(id, bytes), effects);
-            self.ring.recycle(buffer);
-            self.apply(now)?;
         } else {
             // At the end of all, peers have done no wrong, and are yet to get what the kernel holds for them.
             let is_ending = self.obeyed.leaving || self.obeyed.draining;
@@ -216,7 +243,7 @@ impl<P: Platform> ShardLoop<P> {
             if departure == Departure::Failed {
                 connection.departure = departure;
             }
-            if self.shard.has_more_of(connection.id) {
+            if connection.held || self.shard.has_more_of(connection.id) {
                 // What came before its end is handled first: received from again, it ends again.
                 return Ok(());
             }
@@ -235,6 +262,10 @@ impl<P: Platform> ShardLoop<P> {
         error: Option<io::Error>,
         mut chunks: Vec<Chunk>,
     ) -> io::Result<()> {
+        let layered = self.connections.at(slot).is_some_and(|connection| connection.layered);
+        if layered {
+            self.layers.take_back(&mut chunks);
+        }
         for chunk in chunks.drain(..) {
             self.shard.recycle(match chunk {
                 Chunk::Owned(bytes) => Segment::Copied(bytes),
@@ -254,7 +285,11 @@ impl<P: Platform> ShardLoop<P> {
             }
             return self.shut_down(now, slot);
         }
-        self.handle(now, Event::Sent(id))?;
+        if layered {
+            self.sent_layered(now, id)?;
+        } else {
+            self.handle(now, Event::Sent(id))?;
+        }
         self.advance_ending(now, slot)
     }
 
@@ -264,6 +299,9 @@ impl<P: Platform> ShardLoop<P> {
         }
         let Some(connection) = self.connections.remove(slot) else { return };
         self.traces.forget(connection.id);
+        if connection.layered {
+            self.layers.remove(slot);
+        }
         if let Some(place) = connection.place {
             self.orders.nats_clients.leave(place);
         }

@@ -41,7 +41,7 @@ impl<P: Platform> ShardLoop<P> {
             let (id, close, reason) = self.effects.close[place];
             self.log_closed(id, reason);
             match close {
-                Close::Flush => self.flush_then_close(now, id)?,
+                Close::Flush => self.flush_then_close(now, id, reason)?,
                 Close::Now => self.cut(now, id)?,
             }
         }
@@ -135,6 +135,9 @@ impl<P: Platform> ShardLoop<P> {
         {
             return Ok(0);
         }
+        if connection.layered {
+            return self.send_layered(now, id);
+        }
         let bytes = self.shard.take_segments(now, id, &mut self.segments);
         if let Some(recorder) = &mut self.capture {
             recorder.taken(now, id, &self.segments);
@@ -164,6 +167,9 @@ impl<P: Platform> ShardLoop<P> {
     fn resume(&mut self, id: ConnectionId) -> io::Result<()> {
         let Some(connection) = self.connections.get(id) else { return Ok(()) };
         connection.wanted = true;
+        if connection.layered {
+            self.layers.resume(id);
+        }
         self.arm(Slot(id.slot))
     }
 

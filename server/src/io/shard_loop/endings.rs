@@ -1,17 +1,25 @@
 //! How a connection ends: flushed and lingering so that the peer reads our last words, or at once.
 
-use super::super::connection::{Ending, FLUSH_TIME_MAX, LINGER_TIME_MAX, Receiving};
+use super::super::connection::{Connection, Ending, FLUSH_TIME_MAX, LINGER_TIME_MAX, Receiving};
 use super::ShardLoop;
 use crate::io::platform::{Platform, Ring};
 use ringbolt_ring::Slot;
-use ringbolt_shard::{ConnectionId, Event, Nanos};
+use ringbolt_shard::{CloseReason, ConnectionId, Event, Nanos};
 use std::io;
 
 impl<P: Platform> ShardLoop<P> {
-    pub(super) fn flush_then_close(&mut self, now: Nanos, id: ConnectionId) -> io::Result<()> {
+    pub(super) fn flush_then_close(
+        &mut self,
+        now: Nanos,
+        id: ConnectionId,
+        reason: CloseReason,
+    ) -> io::Result<()> {
         let Some(connection) = self.connections.get(id) else { return Ok(()) };
         if connection.ending != Ending::No {
             return Ok(());
+        }
+        if connection.layered {
+            self.layers.end(id, reason);
         }
         connection.ending = Ending::Flushing { until: Nanos(now.0 + FLUSH_TIME_MAX.as_nanos() as u64) };
         self.ending.push(id);
@@ -25,6 +33,17 @@ impl<P: Platform> ShardLoop<P> {
             return Ok(());
         }
         self.shut_down(now, Slot(id.slot))
+    }
+
+    /// Cuts connections that the shard does not know of, as their layers are not open yet: a drain would
+    /// wait for them in vain.
+    pub(super) fn cut_unknown(&mut self, now: Nanos) -> io::Result<()> {
+        let is_unknown = |connection: &&Connection| {
+            connection.is_open() && !connection.announced && !connection.looking_up
+        };
+        let unknown: Vec<ConnectionId> =
+            self.connections.iter().filter(is_unknown).map(|connection| connection.id).collect();
+        unknown.into_iter().try_for_each(|id| self.cut(now, id))
     }
 
     /// Shuts both sides; what the kernel holds ends soon, and then the socket is closed.
@@ -50,7 +69,10 @@ impl<P: Platform> ShardLoop<P> {
     pub(super) fn advance_ending(&mut self, now: Nanos, slot: Slot) -> io::Result<()> {
         let Some(connection) = self.connections.at(slot) else { return Ok(()) };
         match connection.ending {
-            Ending::Flushing { .. } if !connection.sending && self.shard.is_flushed(connection.id) => {
+            Ending::Flushing { .. } if !connection.sending => {
+                let (id, layered) = (connection.id, connection.layered);
+                let flushed = if layered { self.is_layer_flushed(id) } else { self.shard.is_flushed(id) };
+                let Some(connection) = self.connections.at(slot).filter(|_| flushed) else { return Ok(()) };
                 connection.ending =
                     Ending::Lingering { until: Nanos(now.0 + LINGER_TIME_MAX.as_nanos() as u64) };
                 self.ring.shut_down_writes(slot)

@@ -8,6 +8,8 @@ mod client_log;
 mod completions;
 mod effects;
 mod endings;
+mod layered;
+mod layers;
 mod obey;
 mod orders;
 mod proofs;
@@ -17,11 +19,13 @@ mod recorded;
 
 pub use orders::{Changed, Inquiry, Orders};
 
+use layers::Layers;
 use orders::Obeyed;
 use proofs::Proofs;
 use rations::Rations;
 
 use super::connection::{Connections, Listening};
+use super::layer::Wrap;
 use super::log::Seldom;
 use super::metrics::SharedCounters;
 use super::platform::{Mesh, Offload, Platform, Ring, WorkKind};
@@ -44,6 +48,7 @@ const PUBLISH_NANOS: u64 = 10_000_000;
 /// By so much the wall clock may differ from what a shard knows of it.
 const CLOCK_NANOS_MAX: u64 = 10_000_000;
 const FAILURES_REPORTED_EVERY: Duration = Duration::from_secs(10);
+const FAULTS_REPORTED_EVERY: Duration = Duration::from_secs(1);
 /// Batches taken from one other shard a turn, so that none starves the sockets.
 const BATCHES_A_TURN: usize = 64;
 
@@ -56,13 +61,17 @@ pub struct ShardLoop<P: Platform> {
     shard: Shard,
     ring: P::Ring,
     connections: Connections,
+    layers: Layers,
     mesh: P::Mesh,
     offload: P::Offload,
     /// Emptied when draining.
     listeners: Vec<Accepting>,
     accept_failures: Seldom,
+    layer_faults: Seldom,
     /// What is known of the connections of each listener.
     listening: Vec<Listening>,
+    /// What makes their layers, where they have one.
+    wraps: Vec<Option<Wrap>>,
     orders: Arc<Orders>,
     /// By kind.
     proofs: [Proofs; WorkKind::ALL.len()],
@@ -121,6 +130,8 @@ pub struct Parts<P: Platform> {
     pub mesh: P::Mesh,
     pub offload: P::Offload,
     pub listening: Vec<Listening>,
+    /// By listener, what makes the layers of its connections.
+    pub wraps: Vec<Option<Wrap>>,
     pub orders: Arc<Orders>,
     pub shared: Arc<SharedCounters>,
     pub wait: WaitMode,
@@ -158,11 +169,14 @@ impl<P: Platform> ShardLoop<P> {
             shard,
             ring,
             connections: Connections::default(),
+            layers: Layers::default(),
             mesh,
             offload,
             listeners: listening.iter().map(|_| Accepting { accepting: true }).collect(),
             listening,
+            wraps: parts.wraps,
             accept_failures: Seldom::new(FAILURES_REPORTED_EVERY),
+            layer_faults: Seldom::new(FAULTS_REPORTED_EVERY),
             orders: parts.orders,
             proofs: Default::default(),
             proofs_waiting_max: parts.proofs_waiting_max,
@@ -251,6 +265,7 @@ impl<P: Platform> ShardLoop<P> {
     /// One turn over everything that is there. Returns whether there was anything.
     fn turn(&mut self, now: Nanos) -> io::Result<bool> {
         self.turns += 1;
+        self.layers.spent_nanos = 0;
         // Orders come before batches: another shard may have taken settings that a batch of its presumes, and
         // they were published before it sent that.
         self.obey(now)?;
@@ -261,6 +276,8 @@ impl<P: Platform> ShardLoop<P> {
         if self.went_on {
             self.handle(now, Event::Continue)?;
         }
+        self.overdue_layers(now)?;
+        worked |= self.layers_go_on(now, false)?;
         worked |= self.completions(now)?;
         worked |= self.inbound(now)?;
         self.verified(now)?;
@@ -275,6 +292,9 @@ impl<P: Platform> ShardLoop<P> {
             self.publish_counters();
             self.give_memory_back();
             self.end_traces();
+        }
+        if !worked {
+            worked = self.layers_go_on(now, true)?;
         }
         worked |= self.tell_of_quiet(now)?;
         self.hand_out()?;
@@ -323,7 +343,8 @@ impl<P: Platform> ShardLoop<P> {
         self.publish_counters();
         let until_tick = TICK_NANOS.saturating_sub(now.since(self.ticked_at));
         let until_due = self.shard.due().map_or(until_tick, |due| due.since(now));
-        let until = until_tick.min(until_due).max(1);
+        let until_layer = self.layers.due().map_or(until_tick, |due| due.since(now));
+        let until = until_tick.min(until_due).min(until_layer).max(1);
         for &shard in &self.links {
             self.mesh.ask_for_room(shard);
         }
@@ -343,6 +364,7 @@ impl<P: Platform> ShardLoop<P> {
         let waits = self.shard.is_behind()
             || self.mesh.has_inbound()
             || self.offload.is_ready()
+            || self.layers.are_behind()
             || !self.unproven.is_empty()
             || !self.quiet.is_empty()
             || !self.send.is_empty()
@@ -378,6 +400,7 @@ impl<P: Platform> ShardLoop<P> {
         let free = u64::from(self.ring.buffers_free());
         let counters = self.shard.counters_mut();
         counters.set(Counter::ReceiveBuffersFree, free);
+        counters.set(Counter::TlsHandshakesWaiting, self.layers.heavy() as u64);
         for kind in WorkKind::ALL {
             let waiting = self.proofs[kind as usize].len() + self.offload.waiting(kind);
             counters.set(kind.waiting(), waiting as u64);

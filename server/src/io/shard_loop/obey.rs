@@ -39,6 +39,7 @@ impl<P: Platform> ShardLoop<P> {
             self.obeyed.draining = true;
             self.stop_accepting()?;
             self.handle(now, Event::Drain)?;
+            self.cut_unknown(now)?;
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use crate::capture::{Header, Payloads, Recorder, Refused, Sink};
 use crate::config::WaitMode;
 use crate::io::mesh::{self, Beds};
 use crate::io::platform::WorkKind;
-use crate::io::{Changed, Listening, Orders, Parts, ShardLoop, Step};
+use crate::io::{Changed, Listening, Orders, Parts, ShardLoop, Step, Wrap};
 use ringbolt_shard::access::{Access, Verdict, Verification};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
@@ -76,20 +76,29 @@ pub struct Server {
 
 impl Server {
     pub fn new(shape: &Shape) -> Server {
-        Server::with_captures(shape, |_| None)
+        Server::with_captures(shape, None, |_| None)
+    }
+
+    /// Connections have layers between them and the shards.
+    pub fn layered(shape: &Shape, wrap: Wrap) -> Server {
+        Server::with_captures(shape, Some(wrap), |_| None)
     }
 
     /// Shards that record themselves to files in memory.
     pub fn captured(shape: &Shape, payloads: Payloads, bytes_max: u64) -> (Server, Vec<File>) {
         let files: Vec<File> = (0..shape.limits.shards).map(|_| File::default()).collect();
-        let server = Server::with_captures(shape, |header| {
+        let server = Server::with_captures(shape, None, |header| {
             let file = files[usize::from(header.shard)].clone();
             Some(Box::new(Recorder::new(Header { payloads, ..header }, bytes_max, Box::new(file))))
         });
         (server, files)
     }
 
-    fn with_captures(shape: &Shape, capture: impl Fn(Header) -> Option<Box<Recorder>>) -> Server {
+    fn with_captures(
+        shape: &Shape,
+        wrap: Option<Wrap>,
+        capture: impl Fn(Header) -> Option<Box<Recorder>>,
+    ) -> Server {
         let Shape { limits, access, wait, slots, proofs_waiting_max, seed } = shape;
         let bell = || Ok(SimBell::default());
         let ends = mesh::connect(limits, bell).expect("nothing of the system's is asked for");
@@ -109,6 +118,7 @@ impl Server {
             reply_key: [seed ^ 1, seed ^ 2, 3, 4],
             unix_epoch_nanos: 0,
             nats: None,
+            websocket: None,
         };
         let seats = ends.into_iter().enumerate().map(|(id, ends)| {
             let offload = SimOffload::default();
@@ -129,6 +139,7 @@ impl Server {
                 mesh: SimMesh { ends, sabotage: Rc::clone(&sabotage), kept: VecDeque::new() },
                 offload: offload.clone(),
                 listening: LISTENERS.to_vec(),
+                wraps: vec![wrap.clone(); LISTENERS.len()],
                 orders: Arc::clone(&orders),
                 shared: Arc::default(),
                 wait: *wait,

@@ -72,6 +72,10 @@ impl Ring for SimRing {
         &buffer.0
     }
 
+    fn bytes_mut<'b>(&'b mut self, buffer: &'b mut Buffer) -> &'b mut [u8] {
+        &mut buffer.0
+    }
+
     fn recycle(&mut self, _buffer: Buffer) {
         self.kernel().buffers_free += 1;
     }

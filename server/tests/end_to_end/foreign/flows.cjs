@@ -4,8 +4,12 @@
 
 const assert = require("node:assert");
 const fs = require("node:fs");
-const { connect, headers, RequestError } = require(`${process.env.RINGBOLT_NODE_MODULES}/@nats-io/transport-node`);
+const modules = process.env.RINGBOLT_NODE_MODULES;
+const { headers, RequestError, ...client } = require(`${modules}/@nats-io/transport-node`);
 const [url, authUrl, slowUrl] = process.argv.slice(2);
+// Browsers have it, as does Node from 22 on.
+if (url.startsWith("ws:")) globalThis.WebSocket ??= require(`${modules}/ws`);
+const connect = url.startsWith("ws:") ? client.wsconnect : client.connect;
 const text = (message) => new TextDecoder().decode(message.data);
 
 // Has the server's side do something, and waits, reading nothing else.

@@ -132,6 +132,7 @@ fn header() -> Header {
             reply_key: [1; 4],
             unix_epoch_nanos: 0,
             nats: None,
+            websocket: None,
         },
         hash_seed: 3,
         random_seed: 4,

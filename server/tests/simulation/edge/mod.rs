@@ -11,6 +11,7 @@ mod drain;
 mod ending;
 mod fairness;
 mod hostile;
+mod layered;
 mod log;
 mod offload;
 mod opening;

@@ -56,7 +56,7 @@ impl NativeClient {
 
     /// Memory it takes, roughly, that says nothing and is sent nothing.
     pub fn own_bytes(&self) -> usize {
-        CONNECTION_BYTES + self.subjects.capacity() * NUMBER_BYTES
+        CONNECTION_BYTES + self.subjects.capacity() * NUMBER_BYTES + self.sender.tls_bytes()
     }
 
     /// The subject it gave a number.

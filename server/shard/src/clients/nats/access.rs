@@ -1,7 +1,7 @@
 //! Who a NATS client is, and what it may do.
 
 use super::{Judged, NatsClient};
-use crate::access::{Claim, NO_USER, Permissions, names_nobody};
+use crate::access::{Access, Claim, NO_USER, Permissions, names_nobody, proves_nothing};
 use crate::bus::Bus;
 use crate::clients::sender::Stage;
 use crate::delivery::replies::Replies;
@@ -19,8 +19,16 @@ use std::rc::Rc;
 impl NatsClient {
     /// Lets a client in that did not say who it is, if such ones have a user.
     pub(super) fn admit_unnamed(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
-        let Some(user) = bus.accounts.access().no_auth_user else { return false };
+        let access = bus.accounts.access();
+        let Some(user) = access.no_auth_user.filter(|_| !self.is_known_by_certificate(access)) else {
+            return false;
+        };
         self.become_user(user, bus, turn)
+    }
+
+    /// Whether its certificate says who it is. By WebSocket it has none.
+    pub fn is_known_by_certificate(&self, access: &Access) -> bool {
+        access.by_certificate && !self.comes_by_websocket()
     }
 
     /// Lets a client in by its options, refuses it, or has its proof checked.
@@ -29,7 +37,16 @@ impl NatsClient {
         if !access.required() {
             return true;
         }
-        match access.claim(&self.options, &self.nonce()) {
+        let claim = if self.is_known_by_certificate(access) {
+            let names = self.sender.secured.as_ref().and_then(|secured| secured.names.as_ref());
+            access.claim_by_certificate(&self.options, names)
+        } else if access.by_certificate && proves_nothing(&self.options) {
+            // Users who are known by certificate have no password that others would have to know.
+            Claim::Nobody
+        } else {
+            access.claim(&self.options, &self.nonce())
+        };
+        match claim {
             Claim::User(user) if self.become_user(user, bus, turn) => true,
             Claim::User(_) | Claim::Nobody => {
                 self.refuse_to_admit(bus, turn);
@@ -76,6 +93,10 @@ impl NatsClient {
     /// Makes a client that user. Returns whether it may be.
     fn become_user(&mut self, number: u32, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         let Some((account, permissions)) = bus.accounts.user(number) else { return false };
+        // Whoever comes in comes through here, also who names nobody.
+        if !self.comes_as_allowed(number, bus) {
+            return false;
+        }
         if bus.outlets.delivery.receivers.get(self.sender.id).is_none() {
             return false;
         }
@@ -96,6 +117,12 @@ impl NatsClient {
         true
     }
 
+    /// Whether that user may come the way that this client came.
+    fn comes_as_allowed(&self, number: u32, bus: &Bus) -> bool {
+        let ways = bus.accounts.access().user(number).map(|user| user.ways);
+        ways.is_some_and(|ways| if self.comes_by_websocket() { ways.websocket } else { ways.plain })
+    }
+
     /// It may answer by the rule of these permissions: what it might by one that is gone it may not any more.
     fn watch_by(&mut self, permissions: Option<&Rc<Permissions>>, bus: &mut Bus) {
         let seed = bus.outlets.seed;
@@ -112,7 +139,8 @@ impl NatsClient {
     /// Who may connect changed: from now on it does, and gets, nothing that it may not any more. What it has
     /// is judged later. The access of the accounts is the new one.
     pub fn change_access(&mut self, bus: &mut Bus) {
-        if names_nobody(&self.options) && self.sender.stage == Stage::Ready {
+        let is_unnamed = names_nobody(&self.options) && !self.is_known_by_certificate(bus.accounts.access());
+        if is_unnamed && self.sender.stage == Stage::Ready {
             self.stay_unnamed(bus);
         }
         let rights = bus.accounts.rights_of(self.user);
@@ -129,11 +157,13 @@ impl NatsClient {
         self.watch_by(self.permissions.clone().as_ref(), bus);
     }
 
-    /// Who names nobody is from now on whom such clients are, if that is in its account.
+    /// Who names nobody is from now on whom such clients are, if that is in its account and may come its way.
     fn stay_unnamed(&mut self, bus: &Bus) {
         let user = bus.accounts.access().no_auth_user;
         let account = user.map_or(Some(AccountId::GLOBAL), |user| Some(bus.accounts.user(user)?.0));
-        self.user = if account == Some(self.sender.account) { user } else { Some(NO_USER) };
+        let stays =
+            account == Some(self.sender.account) && user.is_none_or(|user| self.comes_as_allowed(user, bus));
+        self.user = if stays { user } else { Some(NO_USER) };
     }
 
     /// Ends what it has and may not have any more, as far as the turn goes; all of it, if it may not be here.

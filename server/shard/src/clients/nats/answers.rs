@@ -4,6 +4,7 @@ use super::NatsClient;
 use crate::bus::Bus;
 use crate::closing::CloseReason;
 use crate::incidents::{Severity, quoted};
+use crate::secured::{Shown, Tls};
 use crate::steps::{INFO_STEPS, REFUSAL_STEPS, steps_of_text};
 use crate::turn::Turn;
 use ringbolt_protocol::nats::connect::Credentials;
@@ -22,7 +23,8 @@ impl NatsClient {
     pub fn send_info(&self, leaving: bool, bus: &mut Bus, turn: &mut Turn<'_>) {
         let identity = &bus.identity;
         let access = bus.accounts.access();
-        let (host, port) = identity.nats.as_ref().map_or(("", 0), |(host, port)| (host.as_str(), *port));
+        let address = if self.comes_by_websocket() { &identity.websocket } else { &identity.nats };
+        let (host, port) = address.as_ref().map_or(("", 0), |(host, port)| (host.as_str(), *port));
         let client_ip = self.sender.peer.map(|peer| peer.ip().to_string()).unwrap_or_default();
         let nonce = if access.wants_nonce() { self.nonce() } else { String::new() };
         let info = Info {
@@ -39,6 +41,9 @@ impl NatsClient {
             client_ip: &client_ip,
             api_lvl: COMPATIBLE_API_LEVEL,
             ldm: leaving,
+            tls_required: matches!(self.sender.tls, Tls::Required(_)),
+            tls_verify: matches!(self.sender.tls, Tls::Required(Shown::Both) | Tls::Optional(Shown::Both)),
+            tls_available: matches!(self.sender.tls, Tls::Optional(_)),
             auth_required: access.required() && access.no_auth_user.is_none(),
             nonce: &nonce,
             ringbolt: &identity.version,

@@ -12,7 +12,7 @@ use super::sender::{Sender, Stage};
 use crate::access::Permissions;
 use crate::bus::Bus;
 use crate::delivery::receiver::Receiver;
-use crate::event::Opening;
+use crate::event::{Opening, Transport};
 use crate::identity::{ConnectionId, Nanos};
 use crate::incidents::Ration;
 use crate::router::subjects::SubjectId;
@@ -73,7 +73,7 @@ const CONNECTION_BYTES: usize = size_of::<Receiver>() + size_of::<NatsClient>() 
 impl NatsClient {
     /// Memory it takes, roughly, that says nothing and is sent nothing.
     pub fn own_bytes(&self) -> usize {
-        CONNECTION_BYTES + self.options.own_bytes()
+        CONNECTION_BYTES + self.options.own_bytes() + self.sender.tls_bytes()
     }
 
     pub fn new(id: ConnectionId, number: u64, opening: &Opening, bus: &Bus, now: Nanos) -> NatsClient {
@@ -130,6 +130,11 @@ impl NatsClient {
         self.round_trip.nanos
     }
 
+    /// What it is asked from here on is not answered later for a handshake.
+    pub fn begin_round_trip(&mut self, now: Nanos) {
+        self.round_trip.began = Some(now);
+    }
+
     /// It has answered.
     #[inline]
     fn end_round_trip(&mut self, now: Nanos) {
@@ -141,6 +146,10 @@ impl NatsClient {
     /// Whether it may publish to a subject.
     pub fn may_publish(&self, subject: &str) -> bool {
         self.permissions.as_ref().is_none_or(|permissions| permissions.may_publish(subject))
+    }
+
+    fn comes_by_websocket(&self) -> bool {
+        self.sender.transport == Transport::WebSocket
     }
 
     fn nonce(&self) -> String {

@@ -5,8 +5,10 @@ use super::super::state::{AdminState, Answer, TEXT};
 use super::connections::{Patterns, closed, open, patterns_of};
 use super::layout::shown;
 use super::time;
+use ringbolt_shard::Transport;
 use ringbolt_shard::access::GLOBAL_ACCOUNT;
 use ringbolt_shard::reports::{ConnectionReport, PatternReport};
+use ringbolt_shard::secured::PeerCertificate;
 use serde::Serialize;
 use std::cmp::{Ordering, Reverse};
 
@@ -53,6 +55,14 @@ struct Connection<'r> {
     lang: &'r str,
     #[serde(skip_serializing_if = "str::is_empty")]
     version: &'r str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    tls_version: &'r str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    tls_cipher_suite: &'r str,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    tls_peer_certs: &'r [PeerCertificate],
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    tls_first: bool,
     #[serde(skip_serializing_if = "str::is_empty")]
     authorized_user: &'r str,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -183,11 +193,12 @@ fn connection<'r>(
     let (brief, detailed) = if wanted.details { (&[][..], own) } else { (own, &[][..]) };
     let until = report.ended.map_or(now, |ended| ended.unix_nanos);
     let account = if report.account == GLOBAL_ACCOUNT { "" } else { report.account.as_str() };
+    let secured = report.secured.as_deref();
     let shown = |text: &'r str| if wanted.with_users { text } else { "" };
     Connection {
         cid: report.number,
         kind: "Client",
-        dialect: "nats",
+        dialect: if report.transport == Transport::WebSocket { "websocket" } else { "nats" },
         ip: report.peer.map(|peer| peer.ip().to_string()).unwrap_or_default(),
         port: report.peer.map_or(0, |peer| peer.port()),
         start: time::rfc3339(report.opened),
@@ -206,6 +217,10 @@ fn connection<'r>(
         name: &report.name,
         lang: &report.lang,
         version: &report.version,
+        tls_version: secured.map_or("", |secured| &secured.version),
+        tls_cipher_suite: secured.map_or("", |secured| &secured.cipher_suite),
+        tls_peer_certs: secured.filter(|_| wanted.with_users).map_or(&[], |secured| &secured.certificates),
+        tls_first: secured.is_some_and(|secured| secured.first),
         authorized_user: shown(&report.user),
         account: shown(account),
         subscriptions_list: brief.iter().map(|pattern| pattern.pattern.as_str()).collect(),

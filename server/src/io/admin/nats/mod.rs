@@ -14,6 +14,7 @@ use super::pages::PAGES;
 use super::query::Query;
 use super::state::{AdminState, Answer};
 use layout::shown;
+pub use varz::websocket;
 
 /// What probes ask for beyond the server's health; there is no JetStream here to be asked about.
 const HEALTH_SWITCHES: [&str; 5] =

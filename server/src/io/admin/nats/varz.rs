@@ -1,12 +1,18 @@
 //! `/varz`: the server.
 
+use super::super::facts::ServerFacts;
 use super::super::state::AdminState;
 use super::time;
+use crate::config::{ClientCertificates, WebSocket};
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
+use ringbolt_protocol::websocket::origin::Origin;
 use ringbolt_shard::metrics::Counter;
+use ringbolt_shard::{Dialect, Tls as Wanted};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::{Duration, UNIX_EPOCH};
 
 #[derive(Serialize)]
 pub(super) struct Page<'s> {
@@ -20,6 +26,8 @@ pub(super) struct Page<'s> {
     port: u16,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     auth_required: bool,
+    #[serde(flatten)]
+    tls: Tls,
     max_connections: usize,
     max_subscriptions: usize,
     ping_interval: u64,
@@ -36,9 +44,8 @@ pub(super) struct Page<'s> {
     gateway: Value,
     leaf: Value,
     mqtt: Value,
-    websocket: Value,
+    websocket: &'s Value,
     jetstream: Value,
-    tls_timeout: f64,
     write_deadline: u64,
     start: String,
     now: String,
@@ -71,6 +78,38 @@ pub(super) struct Page<'s> {
     stale_connection_stats: Value,
 }
 
+/// How clients' connections are protected.
+#[derive(Serialize)]
+struct Tls {
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    tls_required: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    tls_verify: bool,
+    tls_timeout: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tls_cert_not_after: Option<String>,
+}
+
+impl Tls {
+    fn new(facts: &ServerFacts) -> Tls {
+        let Some(terms) = facts.protection.as_ref().map(|protection| protection.terms()) else {
+            return Tls {
+                tls_required: false,
+                tls_verify: false,
+                tls_timeout: 2.0,
+                tls_cert_not_after: None,
+            };
+        };
+        let not_after = UNIX_EPOCH + Duration::from_secs(terms.not_after_seconds.max(0) as u64);
+        Tls {
+            tls_required: matches!(terms.wanted(Dialect::Nats), Wanted::Required(_)),
+            tls_verify: terms.settings.clients != ClientCertificates::Unasked,
+            tls_timeout: terms.settings.timeout_nanos as f64 / 1e9,
+            tls_cert_not_after: Some(humantime::format_rfc3339_seconds(not_after).to_string()),
+        }
+    }
+}
+
 /// A number of nats-server's that also counts other servers.
 fn of_clients(count: u64) -> Value {
     json!({ "clients": count, "routes": 0, "gateways": 0, "leafs": 0 })
@@ -95,6 +134,7 @@ pub(super) fn page<'s>(state: &'s AdminState) -> Page<'s> {
         host: &facts.host,
         port: facts.port,
         auth_required: settings.auth_required,
+        tls: Tls::new(facts),
         max_connections: settings.connections_max,
         max_subscriptions: settings.subscriptions_max,
         ping_interval: settings.ping_interval_nanos,
@@ -111,9 +151,8 @@ pub(super) fn page<'s>(state: &'s AdminState) -> Page<'s> {
         gateway: nothing(),
         leaf: nothing(),
         mqtt: nothing(),
-        websocket: nothing(),
+        websocket: &facts.websocket,
         jetstream: nothing(),
-        tls_timeout: 2.0,
         write_deadline: settings.write_deadline_nanos,
         start: time::rfc3339(started),
         now: time::rfc3339(now),
@@ -145,6 +184,24 @@ pub(super) fn page<'s>(state: &'s AdminState) -> Page<'s> {
         slow_consumer_stats: of_clients(slow_consumers),
         stale_connection_stats: of_clients(stale_connections),
     }
+}
+
+/// What the page says of the WebSocket listener; nothing, if there is none.
+pub fn websocket(listener: Option<(&WebSocket, SocketAddr)>) -> Value {
+    let Some((settings, bound)) = listener else { return json!({}) };
+    let origins = &settings.rules.origins;
+    let fields = json!({
+        "host": bound.ip(),
+        "port": bound.port(),
+        "advertise": settings.advertise,
+        "handshake_timeout": settings.handshake_nanos_max,
+        "no_tls": !settings.rules.secured,
+        "same_origin": origins.same,
+        "allowed_origins": origins.allowed.iter().map(Origin::to_string).collect::<Vec<_>>(),
+    });
+    let Value::Object(mut fields) = fields else { unreachable!("it was written as one") };
+    fields.retain(|_, value| !value.is_null() && *value != json!(false) && *value != json!([]));
+    Value::Object(fields)
 }
 
 /// Memory of this process (`VmRSS`, proc(5)).

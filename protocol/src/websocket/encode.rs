@@ -1,0 +1,98 @@
+//! What is sent: heads in front of bytes that lie somewhere already, and whole control frames.
+
+use super::{CONTROL_BYTES_MAX, HEAD_BYTES_MAX, Mask, Opcode};
+use std::ops::Deref;
+
+const LAST: u8 = 0x80;
+const MASKED: u8 = 0x80;
+/// What a reason that is too long ends with.
+const CUT: &str = "...";
+
+/// The head of a frame.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Head {
+    bytes: [u8; HEAD_BYTES_MAX],
+    length: u8,
+}
+
+/// What its head says of a frame.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Frame {
+    pub opcode: Opcode,
+    /// Its message ends with it.
+    pub last: bool,
+    /// What the payload is masked with; servers do not mask.
+    pub mask: Option<Mask>,
+    pub payload_bytes: usize,
+}
+
+impl Frame {
+    /// A message of a server in one frame.
+    pub fn message(payload_bytes: usize) -> Frame {
+        Frame { opcode: Opcode::Binary, last: true, mask: None, payload_bytes }
+    }
+
+    #[inline]
+    pub fn head(&self) -> Head {
+        let mut head = Head { bytes: [0; HEAD_BYTES_MAX], length: 0 };
+        let flags = if self.last { LAST } else { 0 };
+        let masked = if self.mask.is_some() { MASKED } else { 0 };
+        head.push(&[flags | self.opcode as u8]);
+        match self.payload_bytes {
+            short @ ..=125 => head.push(&[masked | short as u8]),
+            middling @ ..=0xffff => {
+                head.push(&[masked | 126]);
+                head.push(&(middling as u16).to_be_bytes());
+            }
+            long => {
+                head.push(&[masked | 127]);
+                head.push(&(long as u64).to_be_bytes());
+            }
+        }
+        if let Some(Mask(key)) = self.mask {
+            head.push(&key);
+        }
+        head
+    }
+}
+
+impl Head {
+    #[inline]
+    fn push(&mut self, bytes: &[u8]) {
+        let start = usize::from(self.length);
+        self.bytes[start..start + bytes.len()].copy_from_slice(bytes);
+        self.length += bytes.len() as u8;
+    }
+}
+
+impl Deref for Head {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        &self.bytes[..usize::from(self.length)]
+    }
+}
+
+/// Writes a whole ping, pong or close of a server; what is longer than 125 bytes is cut.
+pub fn control(out: &mut Vec<u8>, opcode: Opcode, payload: &[u8]) {
+    debug_assert!(opcode.is_control(), "messages are not copied");
+    let payload = &payload[..payload.len().min(CONTROL_BYTES_MAX)];
+    out.extend_from_slice(&Frame { opcode, ..Frame::message(payload.len()) }.head());
+    out.extend_from_slice(payload);
+}
+
+/// Writes a close with a reason, of which it takes 123 bytes.
+pub fn close(out: &mut Vec<u8>, code: u16, reason: &str) {
+    let room = CONTROL_BYTES_MAX - 2;
+    let mut payload = Vec::with_capacity(CONTROL_BYTES_MAX);
+    payload.extend_from_slice(&code.to_be_bytes());
+    if reason.len() <= room {
+        payload.extend_from_slice(reason.as_bytes());
+    } else {
+        let end = reason.floor_char_boundary(room - CUT.len());
+        payload.extend_from_slice(&reason.as_bytes()[..end]);
+        payload.extend_from_slice(CUT.as_bytes());
+    }
+    control(out, Opcode::Close, &payload);
+}

@@ -1,0 +1,55 @@
+//! What can be wrong with a peer's frames. Each ends the connection: nothing behind it may be believed.
+
+use std::fmt;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fault {
+    /// A client must mask, and this frame is not; or it is, where it must not be.
+    Masking,
+    /// Reserved bits are set, as by a compressed message: no extension is agreed on.
+    ReservedBits,
+    Opcode(u8),
+    /// The payload of a ping, pong or close is longer than 125 bytes.
+    ControlLength,
+    /// A ping, pong or close in several frames.
+    ControlFragment,
+    /// A message begins inside another.
+    MessageInside,
+    /// A message goes on that never began.
+    NoMessage,
+    /// A length with its highest bit set.
+    Length,
+    /// The payload of a close is a single byte.
+    CloseLength,
+    CloseCode(u16),
+    /// The reason in a close is not UTF-8.
+    CloseReason,
+    /// A message of text is not UTF-8.
+    Text,
+    /// Very many frames at once say next to nothing.
+    Chatter,
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Fault::Masking => formatter.write_str("frames of a client are masked, those of a server are not"),
+            Fault::ReservedBits => {
+                formatter.write_str("reserved bits are set, and no extension was agreed on")
+            }
+            Fault::Opcode(bits) => write!(formatter, "opcode {bits} is not defined"),
+            Fault::ControlLength => formatter.write_str("a control frame has at most 125 bytes"),
+            Fault::ControlFragment => formatter.write_str("a control frame is one frame"),
+            Fault::MessageInside => formatter.write_str("a message begins before the last one ended"),
+            Fault::NoMessage => formatter.write_str("a continuation of no message"),
+            Fault::Length => formatter.write_str("a frame of 2^63 bytes or more"),
+            Fault::CloseLength => formatter.write_str("a close has a code of two bytes or nothing"),
+            Fault::CloseCode(code) => write!(formatter, "close code {code} is not one to send"),
+            Fault::CloseReason => formatter.write_str("the reason of a close is not UTF-8"),
+            Fault::Text => formatter.write_str("a message of text is not UTF-8"),
+            Fault::Chatter => formatter.write_str("too many frames that say next to nothing"),
+        }
+    }
+}
+
+impl std::error::Error for Fault {}

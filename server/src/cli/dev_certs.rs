@@ -1,0 +1,92 @@
+//! `ringbolt-server dev-certs`: certificates to try TLS with.
+
+use super::words::{EXIT_HOST, complain, say};
+use clap::{Arg, ArgMatches, Command};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    KeyUsagePurpose, date_time_ymd,
+};
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+const LIFE: Duration = Duration::from_secs(365 * 24 * 3600);
+const NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+
+const HELP: &str = "\
+{about-with-newline}
+{usage-heading} ringbolt-server dev-certs DIR
+
+Writes ca.pem, server.pem, server-key.pem, client.pem and client-key.pem, good for localhost and a year. The
+key that signed them is not kept. Whoever has the other keys can be this server, or this client: they are for
+trials on one host.
+";
+
+pub fn command() -> Command {
+    Command::new("dev-certs")
+        .about("Writes certificates to try TLS with: of a server, a client, and who signed them")
+        .help_template(HELP)
+        .arg(Arg::new("directory").value_name("DIR").required(true))
+}
+
+pub fn main(matches: &ArgMatches) -> ExitCode {
+    let directory = Path::new(matches.get_one::<String>("directory").expect("clap requires it"));
+    let written = files().map_err(|error| error.to_string()).and_then(|files| {
+        std::fs::create_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
+        files.iter().try_for_each(|(name, text)| {
+            let path = directory.join(name);
+            write(&path, text).map_err(|error| format!("{}: {error}", path.display()))
+        })
+    });
+    if let Err(error) = written {
+        complain(error);
+        return ExitCode::from(EXIT_HOST);
+    }
+    let shown = |name: &str| directory.join(name).display().to_string();
+    let (ca, server, key) = (shown("ca.pem"), shown("server.pem"), shown("server-key.pem"));
+    say(&format!(
+        "ringbolt-server --tls-cert-file {server} --tls-key-file {key}\n\
+         clients trust {ca}; for tls_verify = yes it is the tls_ca_file too\n"
+    ))
+}
+
+fn files() -> Result<Vec<(&'static str, String)>, rcgen::Error> {
+    let mut ca = params("ringbolt development CA", &[])?;
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate()?)?;
+    let mut files = vec![("ca.pem", ca.pem())];
+    for (name, certificate, key_name, purpose) in [
+        ("localhost", "server.pem", "server-key.pem", ExtendedKeyUsagePurpose::ServerAuth),
+        ("client", "client.pem", "client-key.pem", ExtendedKeyUsagePurpose::ClientAuth),
+    ] {
+        let mut params = params(name, &NAMES)?;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![purpose];
+        params.use_authority_key_identifier_extension = true;
+        let key = KeyPair::generate()?;
+        files.push((certificate, params.signed_by(&key, &ca)?.pem()));
+        files.push((key_name, key.serialize_pem()));
+    }
+    Ok(files)
+}
+
+fn params(name: &str, hosts: &[&str]) -> Result<CertificateParams, rcgen::Error> {
+    let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
+    let mut params = CertificateParams::new(hosts)?;
+    params.distinguished_name.push(DnType::CommonName, name);
+    let now = date_time_ymd(1970, 1, 1) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    // Clocks differ.
+    params.not_before = now - Duration::from_secs(3600);
+    params.not_after = now + LIFE;
+    Ok(params)
+}
+
+/// For nobody else to read, and never in place of another file.
+fn write(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(text.as_bytes())
+}

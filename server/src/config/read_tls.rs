@@ -1,0 +1,109 @@
+//! The settings about TLS, from text to values.
+
+use super::parse::Reader;
+use super::{ClientCertificates, Config, HandshakeFirst, TlsSettings, TlsVersion};
+use ringbolt_shard::access::Access;
+use std::path::PathBuf;
+
+/// What nats-server waits for where `auto` stands.
+const AUTO_NANOS: u64 = 50_000_000;
+
+impl Config {
+    /// These may connect; by their certificates, if the settings say so.
+    pub fn admit(&mut self, access: Access) {
+        self.access = access;
+        self.access.by_certificate =
+            self.tls.as_ref().is_some_and(|tls| tls.clients == ClientCertificates::Mapped);
+    }
+}
+
+impl Reader<'_> {
+    /// Nothing without a certificate.
+    pub(super) fn tls(&mut self) -> Option<TlsSettings> {
+        let clients = self.choice(
+            "tls_verify",
+            &[
+                ("no", ClientCertificates::Unasked),
+                ("yes", ClientCertificates::Verified),
+                ("map", ClientCertificates::Mapped),
+            ],
+        );
+        let settings = TlsSettings {
+            certificates: self.certificates(),
+            ca_file: self.path("tls_ca_file"),
+            crl_file: self.path("tls_crl_file"),
+            clients,
+            timeout_nanos: self.duration("tls_timeout"),
+            version_min: self
+                .choice("tls_min_version", &[("1.2", TlsVersion::V12), ("1.3", TlsVersion::V13)]),
+            cipher_suites: self.list("tls_cipher_suites"),
+            curves: self.list("tls_curves"),
+            pinned_keys: self.digests("tls_pinned_keys"),
+            first: self.handshake_first("tls_handshake_first"),
+            plain_allowed: self.choice("tls_nats", &[("required", false), ("optional", true)]),
+            native: self.choice("tls_native", &[("required", true), ("off", false)]),
+            handshakes_a_second_max: self.count("tls_handshakes_per_second_max", 0, 1 << 30),
+        };
+        if settings.certificates.is_empty() {
+            let wanted = settings.clients != ClientCertificates::Unasked || settings.ca_file.is_some();
+            if wanted {
+                let message = "TLS needs a certificate of the server, and its key in tls_key_file";
+                self.fail("tls_cert_file", message.to_owned());
+            }
+            return None;
+        }
+        if settings.clients != ClientCertificates::Unasked && settings.ca_file.is_none() {
+            let message = "tls_verify needs to know who signs clients' certificates: name a file";
+            self.fail("tls_ca_file", message.to_owned());
+        }
+        Some(settings)
+    }
+
+    fn list(&self, key: &str) -> Vec<String> {
+        let text = self.text(key);
+        text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
+    }
+
+    fn certificates(&mut self) -> Vec<(PathBuf, PathBuf)> {
+        let [certificates, keys] = ["tls_cert_file", "tls_key_file"].map(|key| self.list(key));
+        if certificates.len() != keys.len() {
+            let message =
+                format!("{} keys for {} certificates: each has its own", keys.len(), certificates.len());
+            self.fail("tls_key_file", message);
+        }
+        certificates.into_iter().zip(keys).map(|(one, key)| (one.into(), key.into())).collect()
+    }
+
+    fn digests(&mut self, key: &str) -> Vec<[u8; 32]> {
+        let mut digests = Vec::new();
+        for text in self.list(key) {
+            match digest(&text) {
+                Some(digest) => digests.push(digest),
+                None => {
+                    self.fail(key, format!("'{text}' is no SHA-256 of a public key: write 64 hex digits"));
+                }
+            }
+        }
+        digests
+    }
+
+    fn handshake_first(&mut self, key: &str) -> HandshakeFirst {
+        match self.text(key).as_str() {
+            "no" => HandshakeFirst::Never,
+            "yes" => HandshakeFirst::Always,
+            "auto" => HandshakeFirst::For(AUTO_NANOS),
+            _ => HandshakeFirst::For(self.duration(key)),
+        }
+    }
+}
+
+fn digest(text: &str) -> Option<[u8; 32]> {
+    let mut digest = [0; 32];
+    if text.len() != 64 || !text.is_ascii() {
+        return None;
+    }
+    for (place, byte) in digest.iter_mut().enumerate() {
+        *byte = u8::from_str_radix(&text[2 * place..2 * place + 2], 16).ok()?;
+    }
+    Some(digest)
+}

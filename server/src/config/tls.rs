@@ -1,0 +1,56 @@
+//! The settings about TLS, as values.
+
+use std::path::PathBuf;
+
+/// How clients' connections are protected.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TlsSettings {
+    /// Each with its key. The first stands in where none fits the name that a client asks for.
+    pub certificates: Vec<(PathBuf, PathBuf)>,
+    /// Who signs clients' certificates.
+    pub ca_file: Option<PathBuf>,
+    pub crl_file: Option<PathBuf>,
+    pub clients: ClientCertificates,
+    /// From accept until the handshake is done.
+    pub timeout_nanos: u64,
+    /// Of NATS clients; native ones speak the newest.
+    pub version_min: TlsVersion,
+    /// Those of TLS 1.2; nothing: all that are safe.
+    pub cipher_suites: Vec<String>,
+    pub curves: Vec<String>,
+    /// SHA-256 of public keys of clients; nothing: any.
+    pub pinned_keys: Vec<[u8; 32]>,
+    pub first: HandshakeFirst,
+    /// NATS clients may do without.
+    pub plain_allowed: bool,
+    /// Whether native clients speak TLS too.
+    pub native: bool,
+    /// Of NATS clients, on the whole server; 0: any number.
+    pub handshakes_a_second_max: usize,
+}
+
+/// What is asked of clients.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ClientCertificates {
+    Unasked,
+    /// One that is signed by whom the server trusts.
+    Verified,
+    /// Likewise, and it says which user the client is.
+    Mapped,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TlsVersion {
+    V12,
+    V13,
+}
+
+/// Whether NATS clients begin with the handshake.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HandshakeFirst {
+    /// They read `INFO` before.
+    Never,
+    Always,
+    /// Those that say nothing for so many nanoseconds read `INFO` before.
+    For(u64),
+}

@@ -1,0 +1,59 @@
+//! How clients connect by WebSocket.
+
+use super::parse::Reader;
+use super::{Cookies, WebSocket};
+use ringbolt_protocol::websocket::origin::{Origin, Origins};
+use ringbolt_protocol::websocket::upgrade::Rules;
+use std::net::SocketAddr;
+
+impl Reader<'_> {
+    /// `native`: whether that is spoken elsewhere.
+    pub(super) fn websocket(&mut self, native: bool) -> Option<WebSocket> {
+        let address = self.optional_address("websocket");
+        let origins = self.sites("websocket_origins");
+        let handshake_nanos_max = self.duration("websocket_handshake_timeout");
+        let advertise = Some(self.text("websocket_advertise")).filter(|text| !text.is_empty());
+        let rules = Rules { origins, native, secured: false, headers: String::new() };
+        let cookies = Cookies::default();
+        Some(WebSocket { address: address?, advertise, rules, handshake_nanos_max, cookies })
+    }
+
+    /// Listeners have ports of their own, and somebody must be able to connect.
+    pub(super) fn reachable(
+        &mut self,
+        [native, nats, websocket, admin]: [Option<SocketAddr>; 4],
+        by_unix: bool,
+    ) {
+        self.apart(&[("native", native), ("nats", nats), ("websocket", websocket), ("admin", admin)]);
+        if native.or(nats).or(websocket).is_none() && !by_unix {
+            let message = "nobody could connect: give native, nats, native_unix or websocket an address";
+            self.fail("native", message.to_owned());
+        }
+    }
+
+    /// Whose pages may connect: `*`, or `same`, sites, or both, which restrict each other.
+    fn sites(&mut self, key: &str) -> Origins {
+        let text = self.text(key);
+        let mut origins = Origins::default();
+        let names: Vec<&str> = text.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
+        if names == ["*"] {
+            return origins;
+        }
+        if names.is_empty() {
+            self.fail(key, "is empty: write *, same, or https://example.org".to_owned());
+        }
+        for name in names {
+            match Origin::parse(name) {
+                _ if name == "same" => origins.same = true,
+                Some(origin) => origins.allowed.push(origin),
+                None => {
+                    self.fail(
+                        key,
+                        format!("'{name}' is no site: write https://example.org, same, or * alone"),
+                    );
+                }
+            }
+        }
+        origins
+    }
+}

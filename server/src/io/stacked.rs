@@ -1,0 +1,159 @@
+//! One layer inside another, as WebSocket in TLS: the inner one takes what the outer one unpacked.
+
+use super::layer::{Layer, Next, Unpacked, Wrap};
+use ringbolt_shard::{CloseReason, Nanos, Tls};
+use std::sync::Arc;
+
+/// Has connections of a listener go through both.
+pub fn stack(outer: Wrap, inner: Wrap) -> Wrap {
+    Arc::new(move |accepted| {
+        let (outer, inner) = (outer(accepted), inner(accepted));
+        Box::new(Stacked { outer, inner, outer_ended: None, said: Unpacked::default(), packed: Vec::new() })
+    })
+}
+
+#[derive(Debug)]
+struct Stacked {
+    outer: Box<dyn Layer>,
+    inner: Box<dyn Layer>,
+    /// What came before that is yet to be made something of.
+    outer_ended: Option<Next>,
+    /// By the inner layer; empty between two calls.
+    said: Unpacked,
+    packed: Vec<u8>,
+}
+
+impl Stacked {
+    /// Hands what the inner layer packed to the outer one, if that can take it.
+    fn pack_again(&mut self, into: &mut Vec<u8>) {
+        if !self.packed.is_empty() && self.outer.is_open() {
+            self.outer.pack(&[&self.packed], into);
+        }
+        self.packed.clear();
+    }
+}
+
+impl Layer for Stacked {
+    fn unpack(&mut self, now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
+        let outer = match self.outer_ended {
+            Some(next) => next,
+            None => self.outer.unpack(now, received, into),
+        };
+        let mut plain = std::mem::take(&mut into.plain);
+        let inner = self.inner.unpack(now, &mut plain, &mut self.said);
+        plain.clear();
+        into.plain = std::mem::replace(&mut self.said.plain, plain);
+        into.dialect = self.said.dialect.take();
+        std::mem::swap(&mut self.packed, &mut self.said.answer);
+        self.pack_again(&mut into.answer);
+        match (outer, inner) {
+            (Next::End | Next::Failure(_), Next::Turn | Next::HeavyTurn) => {
+                self.outer_ended = Some(outer);
+                inner
+            }
+            (Next::Peer, _) | (_, Next::End | Next::Failure(_)) => inner,
+            _ => outer,
+        }
+    }
+
+    fn is_open(&self) -> bool {
+        self.outer.is_open() && self.inner.is_open()
+    }
+
+    fn pack(&mut self, parts: &[&[u8]], into: &mut Vec<u8>) {
+        self.inner.pack(parts, &mut self.packed);
+        self.pack_again(into);
+    }
+
+    fn close(&mut self, reason: CloseReason, into: &mut Vec<u8>) {
+        self.inner.close(reason, &mut self.packed);
+        self.pack_again(into);
+        self.outer.close(reason, into);
+    }
+
+    fn deadline(&self) -> Option<Nanos> {
+        let both = [self.outer.deadline(), self.inner.deadline()];
+        both.into_iter().flatten().min()
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.outer.held_bytes() + self.inner.held_bytes()
+    }
+
+    fn tls(&self) -> Tls {
+        self.outer.tls()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Turns every byte by a number, is open after its first byte, and ends with a zero.
+    #[derive(Debug)]
+    struct Turning {
+        by: u8,
+        open: bool,
+    }
+
+    impl Layer for Turning {
+        fn unpack(&mut self, _now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
+            let mut next = Next::Peer;
+            for byte in received.iter().map(|byte| byte.wrapping_sub(self.by)) {
+                match byte {
+                    0 => next = Next::End,
+                    b'?' => into.answer.push(b'!'.wrapping_add(self.by)),
+                    _ if self.open => into.plain.push(byte),
+                    _ => self.open = true,
+                }
+            }
+            next
+        }
+
+        fn is_open(&self) -> bool {
+            self.open
+        }
+
+        fn pack(&mut self, parts: &[&[u8]], into: &mut Vec<u8>) {
+            into.extend(parts.concat().iter().map(|byte| byte.wrapping_add(self.by)));
+        }
+
+        fn close(&mut self, _reason: CloseReason, into: &mut Vec<u8>) {
+            into.push(self.by);
+        }
+
+        fn deadline(&self) -> Option<Nanos> {
+            (!self.open).then_some(Nanos(self.by.into()))
+        }
+
+        fn held_bytes(&self) -> usize {
+            0
+        }
+    }
+
+    #[test]
+    fn what_is_packed_twice_is_unpacked_twice() {
+        let wrap = |by| -> Wrap { Arc::new(move |_| Box::new(Turning { by, open: false })) };
+        let mut both = stack(wrap(1), wrap(10))(Nanos(0));
+        assert_eq!((both.deadline(), both.is_open()), (Some(Nanos(1)), false));
+        // What the outer layer is told, then what the inner one is.
+        let mut hear = |bytes: &[u8], by: u8| {
+            let mut received: Vec<u8> = bytes.iter().map(|byte| byte.wrapping_add(by)).collect();
+            let mut unpacked = Unpacked::default();
+            let next = both.unpack(Nanos(0), &mut received, &mut unpacked);
+            (next, unpacked.plain, unpacked.answer, both.deadline())
+        };
+        let none = Vec::new;
+        assert_eq!(hear(b"x", 1), (Next::Peer, none(), none(), Some(Nanos(10))));
+        assert_eq!(hear(b"x", 11), (Next::Peer, none(), none(), None));
+        assert_eq!(hear(b"hello", 11), (Next::Peer, b"hello".to_vec(), none(), None));
+        // Each answers its own peer: the inner one through the outer.
+        assert_eq!(hear(b"?", 1), (Next::Peer, none(), vec![b'!' + 1], None));
+        assert_eq!(hear(b"?", 11), (Next::Peer, none(), vec![b'!' + 11], None));
+        assert_eq!(hear(b"bye\0", 11), (Next::End, b"bye".to_vec(), none(), None));
+        let mut out = Vec::new();
+        both.pack(&[b"a", b"b"], &mut out);
+        both.close(CloseReason::Client, &mut out);
+        assert_eq!(out, [b'a' + 11, b'b' + 11, 11, 1]);
+    }
+}

@@ -1,0 +1,266 @@
+//! TLS as a layer of a connection: when it begins, how long that may take, and what comes instead of it.
+
+use super::engine::{Engine, Progress};
+use super::peer;
+use super::terms::Terms;
+use crate::config::{ClientCertificates, HandshakeFirst};
+use crate::io::layer::{Layer, Next, Unpacked};
+use ringbolt_shard::{CloseReason, Dialect, Nanos, Secured, Tls};
+use std::sync::Arc;
+
+/// What every record of TLS begins with while its handshake lasts.
+const HANDSHAKE: u8 = 0x16;
+/// Of a record that is cut so much comes in time, or its peer has gone.
+const RECORD_NANOS_MAX: u64 = 10_000_000_000;
+const RECORD_BYTES_MIN: usize = 1024;
+
+/// Who comes too often reads this after the first words of the server.
+pub const THROTTLED: &[u8] = b"-ERR 'Connection throttling is active. Please try again later.'\r\n";
+
+#[derive(Debug)]
+enum Stage {
+    /// The peer has said nothing, and has been told nothing.
+    Silent,
+    /// The peer has said nothing, and is told in clear what the server is.
+    Greeting,
+    Handshaking(Box<Engine>),
+    Protected(Box<Engine>),
+    /// The peer speaks without TLS, and may.
+    Plain,
+    /// It is told that it comes too often, and closed.
+    Throttled,
+    Over,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct TlsLayer {
+    terms: Arc<Terms>,
+    dialect: Dialect,
+    accepted: Nanos,
+    stage: Stage,
+    /// The peer began before it was told anything.
+    first: bool,
+    /// It was told something, if it comes too often.
+    told: bool,
+    /// Since when a record has been cut, or since it went on, and what came of it after that.
+    cut_at: Option<Nanos>,
+    cut_bytes: usize,
+}
+
+impl TlsLayer {
+    pub fn new(terms: Arc<Terms>, dialect: Dialect, accepted: Nanos, throttled: bool) -> TlsLayer {
+        let greets = dialect == Dialect::Nats && terms.settings.first == HandshakeFirst::Never;
+        let stage = match (throttled, greets) {
+            (true, _) => Stage::Throttled,
+            (false, true) => Stage::Greeting,
+            (false, false) => Stage::Silent,
+        };
+        TlsLayer {
+            terms,
+            dialect,
+            accepted,
+            stage,
+            first: false,
+            told: dialect == Dialect::Native,
+            cut_at: None,
+            cut_bytes: 0,
+        }
+    }
+
+    /// Until when the handshake is to be done.
+    fn secured_by(&self) -> Nanos {
+        Nanos(self.accepted.0 + self.terms.settings.timeout_nanos)
+    }
+
+    /// When a silent peer is told in clear what the server is, if it is.
+    fn greeted_at(&self) -> Option<Nanos> {
+        match self.terms.settings.first {
+            HandshakeFirst::For(nanos) if self.dialect == Dialect::Nats => {
+                Some(Nanos(self.accepted.0 + nanos))
+            }
+            _ => None,
+        }
+    }
+
+    fn asks(&self) -> bool {
+        self.terms.settings.clients != ClientCertificates::Unasked
+    }
+
+    fn may_be_plain(&self) -> bool {
+        matches!(self.terms.wanted(self.dialect), Tls::Optional(_))
+    }
+
+    /// Whoever is not let in has said nothing.
+    fn fail(&mut self, words: impl Into<String>, into: &mut Unpacked) -> Next {
+        into.plain.clear();
+        self.stage = Stage::Over;
+        into.fault = Some(format!("TLS handshake error: {}", words.into()));
+        Next::Failure(CloseReason::Tls)
+    }
+
+    /// The peer has said nothing so far.
+    fn wait(&mut self, now: Nanos, into: &mut Unpacked) -> Next {
+        if matches!(self.stage, Stage::Silent) && self.greeted_at().is_some_and(|at| at <= now) {
+            self.stage = Stage::Greeting;
+        }
+        if now >= self.secured_by() && !self.may_be_plain() {
+            return self.fail("nothing came in time", into);
+        }
+        Next::Peer
+    }
+
+    /// The first bytes of the peer say whether it is TLS that it speaks.
+    fn begin(&mut self, now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
+        self.first = matches!(self.stage, Stage::Silent);
+        if received[0] == HANDSHAKE {
+            match Engine::new(self.terms.config(self.dialect), self.asks()) {
+                Ok(engine) => self.stage = Stage::Handshaking(Box::new(engine)),
+                Err(error) => return self.fail(error.to_string(), into),
+            }
+            return self.unpack(now, received, into);
+        }
+        if self.may_be_plain() {
+            self.stage = Stage::Plain;
+            return self.unpack(now, received, into);
+        }
+        self.fail("first record does not look like a TLS handshake", into)
+    }
+
+    fn handshake(&mut self, now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
+        if now >= self.secured_by() {
+            return self.fail("it took too long", into);
+        }
+        let asks = self.asks();
+        let Stage::Handshaking(engine) = &mut self.stage else { return Next::Peer };
+        let is_heavy = asks || engine.is_to_agree();
+        let fed = if !received.is_empty() && is_heavy {
+            match engine.keep(received) {
+                // Keys are agreed on and certificates verified in a turn that has time for it.
+                Ok(is_whole) => return if is_whole { Next::HeavyTurn } else { Next::Peer },
+                Err(error) => Err(error),
+            }
+        } else {
+            engine.feed(received, &mut into.plain, &mut into.answer)
+        };
+        match fed {
+            Err(error) => self.fail(error.to_string(), into),
+            Ok(Progress::Handshaking) => Next::Peer,
+            Ok(progress) => self.finish(now, progress, into),
+        }
+    }
+
+    /// The handshake is done.
+    fn finish(&mut self, now: Nanos, progress: Progress, into: &mut Unpacked) -> Next {
+        let Stage::Handshaking(engine) = std::mem::replace(&mut self.stage, Stage::Over) else {
+            return Next::Peer;
+        };
+        let certificates = engine.peer_certificates();
+        if !self.terms.is_pinned(certificates) {
+            return self.fail("certificate not pinned", into);
+        }
+        let is_mapped = self.terms.settings.clients == ClientCertificates::Mapped;
+        into.secured = Some(Box::new(Secured {
+            version: engine.version().to_owned(),
+            cipher_suite: engine.cipher_suite(),
+            first: self.first,
+            certificates: certificates.iter().filter_map(peer::describe).collect(),
+            names: certificates.first().filter(|_| is_mapped).map(peer::names),
+        }));
+        self.stage = Stage::Protected(engine);
+        self.after(now, progress)
+    }
+
+    fn after(&mut self, now: Nanos, progress: Progress) -> Next {
+        let Stage::Protected(engine) = &self.stage else { return Next::Peer };
+        self.cut_at = if engine.is_cut() { self.cut_at.or(Some(now)) } else { None };
+        if progress == Progress::Ended { Next::End } else { Next::Peer }
+    }
+}
+
+impl Layer for TlsLayer {
+    fn unpack(&mut self, now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
+        match &mut self.stage {
+            Stage::Silent | Stage::Greeting if received.is_empty() => self.wait(now, into),
+            Stage::Silent | Stage::Greeting => self.begin(now, received, into),
+            Stage::Handshaking(_) => self.handshake(now, received, into),
+            Stage::Plain => {
+                into.plain.extend_from_slice(received);
+                Next::Peer
+            }
+            Stage::Protected(engine) => {
+                let is_late = self.cut_at.is_some_and(|at| now.since(at) > RECORD_NANOS_MAX);
+                if engine.is_exhausted() || is_late && received.is_empty() {
+                    return Next::Failure(CloseReason::Tls);
+                }
+                let before = into.plain.len();
+                self.cut_bytes += received.len();
+                if self.cut_bytes >= RECORD_BYTES_MIN {
+                    (self.cut_at, self.cut_bytes) = (None, 0);
+                }
+                match engine.feed(received, &mut into.plain, &mut into.answer) {
+                    Ok(progress) => {
+                        if into.plain.len() > before {
+                            self.cut_at = None;
+                        }
+                        self.after(now, progress)
+                    }
+                    Err(error) => {
+                        self.stage = Stage::Over;
+                        into.fault = Some(format!("TLS error: {error}"));
+                        Next::Failure(CloseReason::Tls)
+                    }
+                }
+            }
+            Stage::Throttled => Next::Failure(CloseReason::ConnectionsMax),
+            Stage::Over => Next::Failure(CloseReason::Tls),
+        }
+    }
+
+    fn is_open(&self) -> bool {
+        match self.stage {
+            Stage::Greeting | Stage::Protected(_) | Stage::Plain | Stage::Throttled => true,
+            Stage::Silent | Stage::Handshaking(_) | Stage::Over => false,
+        }
+    }
+
+    fn pack(&mut self, parts: &[&[u8]], into: &mut Vec<u8>) {
+        self.told = true;
+        match &mut self.stage {
+            Stage::Protected(engine) => engine.seal(parts, into),
+            _ => parts.iter().for_each(|part| into.extend_from_slice(part)),
+        }
+    }
+
+    fn close(&mut self, _reason: CloseReason, into: &mut Vec<u8>) {
+        match &mut self.stage {
+            Stage::Protected(engine) => engine.close(into),
+            Stage::Throttled => into.extend_from_slice(THROTTLED),
+            _ => {}
+        }
+    }
+
+    fn deadline(&self) -> Option<Nanos> {
+        match &self.stage {
+            Stage::Silent => Some(self.greeted_at().unwrap_or(self.secured_by())),
+            Stage::Greeting if self.may_be_plain() => None,
+            Stage::Greeting | Stage::Handshaking(_) => Some(self.secured_by()),
+            Stage::Protected(engine) if engine.is_exhausted() => Some(self.accepted),
+            Stage::Protected(_) => self.cut_at.map(|at| Nanos(at.0 + RECORD_NANOS_MAX + 1)),
+            // What it is told first is what clients expect first.
+            Stage::Throttled => self.told.then_some(self.accepted),
+            Stage::Plain | Stage::Over => None,
+        }
+    }
+
+    fn held_bytes(&self) -> usize {
+        match &self.stage {
+            Stage::Handshaking(engine) | Stage::Protected(engine) => engine.held_bytes(),
+            _ => 0,
+        }
+    }
+
+    fn tls(&self) -> Tls {
+        self.terms.wanted(self.dialect)
+    }
+}

@@ -1,0 +1,130 @@
+//! Who a NATS client is by its cookies, told in its name: they fill what its `CONNECT` leaves empty.
+
+use crate::config::Cookies;
+use ringbolt_protocol::websocket::upgrade::Request;
+use ringbolt_shard::Nanos;
+use serde_json::{Map, Value};
+
+const VERB: &[u8] = b"CONNECT ";
+const LINE_END: &[u8] = b"\r\n";
+
+/// What the cookies of a request say, until the first line of the client has come.
+#[derive(Debug)]
+pub(super) struct Claims {
+    said: Vec<(&'static str, String)>,
+    line: Vec<u8>,
+    /// When that must be whole, once it has begun.
+    pub until: Option<Nanos>,
+    /// A first line that is longer is passed on as it is: the shard refuses it.
+    line_bytes_max: usize,
+}
+
+impl Claims {
+    pub fn held_bytes(&self) -> usize {
+        self.line.capacity()
+    }
+
+    /// `arguments_bytes_max`: what the shard takes behind the verb of a line.
+    pub fn new(cookies: &Cookies, request: &Request<'_>, arguments_bytes_max: usize) -> Option<Box<Claims>> {
+        let line_bytes_max = VERB.len() + arguments_bytes_max + LINE_END.len();
+        let names = [("user", &cookies.user), ("pass", &cookies.password), ("auth_token", &cookies.token)];
+        let said = names.into_iter().filter_map(|(field, name)| {
+            let value = request.cookie(name.as_deref()?)?;
+            Some((field, value.to_owned()))
+        });
+        let said: Vec<_> = said.collect();
+        (!said.is_empty()).then(|| Box::new(Claims { said, line: Vec::new(), until: None, line_bytes_max }))
+    }
+
+    /// Takes the next bytes of the client, of a line that must be whole by `until` if it begins now. Returns
+    /// whether its first line was passed on, with what it lacked, and nothing is left to be done.
+    pub fn introduce(&mut self, until: Nanos, bytes: &[u8], into: &mut Vec<u8>) -> bool {
+        let end = bytes.iter().position(|&byte| byte == b'\n').map(|place| place + 1);
+        let (line, behind) = bytes.split_at(end.unwrap_or(bytes.len()));
+        self.line.extend_from_slice(line);
+        if end.is_none() && self.line.len() <= self.line_bytes_max {
+            self.until = self.until.or((!self.line.is_empty()).then_some(until));
+            return false;
+        }
+        match self.filled() {
+            Some(options) => {
+                into.extend_from_slice(VERB);
+                into.extend_from_slice(options.to_string().as_bytes());
+                into.extend_from_slice(LINE_END);
+            }
+            None => into.extend_from_slice(&self.line),
+        }
+        into.extend_from_slice(behind);
+        true
+    }
+
+    /// The options of the `CONNECT` that the first line is, with what it lacked.
+    fn filled(&self) -> Option<Value> {
+        let (verb, options) = self.line.split_at_checked(VERB.len())?;
+        if !verb.eq_ignore_ascii_case(VERB) {
+            return None;
+        }
+        let mut options: Map<String, Value> = serde_json::from_slice(options).ok()?;
+        for (field, value) in &self.said {
+            let is_said = |(name, value): (&String, &Value)| {
+                let is_empty = value.is_null() || value.as_str() == Some("");
+                name.eq_ignore_ascii_case(field) && !is_empty
+            };
+            if !options.iter().any(is_said) {
+                options.retain(|name, _| !name.eq_ignore_ascii_case(field));
+                options.insert((*field).to_owned(), value.clone().into());
+            }
+        }
+        Some(Value::Object(options))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LINE_BYTES_MAX: usize = 4096;
+
+    fn introduced(pieces: &[&str]) -> (String, bool) {
+        let cookies = Cookies {
+            user: Some("who".to_owned()),
+            password: Some("secret".to_owned()),
+            token: Some("none".to_owned()),
+        };
+        let head = "GET / HTTP/1.1\r\nCookie: who=ann; secret=s3cret\r\n\r\n";
+        let request = Request::parse(head.as_bytes()).expect("a request");
+        let mut claims = Claims::new(&cookies, &request, LINE_BYTES_MAX).expect("it has cookies");
+        let mut plain = Vec::new();
+        let mut done = false;
+        for piece in pieces {
+            assert!(!done, "nothing is left to be done");
+            done = claims.introduce(Nanos(1), piece.as_bytes(), &mut plain);
+        }
+        (String::from_utf8(plain).expect("text"), done)
+    }
+
+    #[test]
+    fn cookies_fill_what_a_client_does_not_say_itself() {
+        let filled = "CONNECT {\"pass\":\"s3cret\",\"user\":\"ann\",\"verbose\":false}\r\nPING\r\n";
+        for pieces in [
+            &["CONNECT {\"verbose\":false}\r\nPING\r\n"][..],
+            &["CONNECT {\"verb", "ose\":false,\"user\":\"\"}\r", "\nPING\r\n"],
+        ] {
+            assert_eq!(introduced(pieces), (filled.to_owned(), true));
+        }
+        let own = "connect {\"user\":\"bob\",\"pass\":\"b\"}\r\n";
+        assert!(introduced(&[own]).0.contains("\"user\":\"bob\"") && introduced(&[own]).0.contains("\"b\""));
+        for as_it_is in ["PING\r\n", "CONNECT nonsense\r\n", "\n"] {
+            assert_eq!(introduced(&[as_it_is]), (as_it_is.to_owned(), true));
+        }
+        assert_eq!(introduced(&["CONNECT {"]), (String::new(), false));
+    }
+
+    #[test]
+    fn no_more_is_kept_than_a_line_may_have() {
+        let begun = format!("CONNECT {{{}", " ".repeat(2 * LINE_BYTES_MAX));
+        let (kept, longer) = begun.split_at(VERB.len() + LINE_BYTES_MAX + LINE_END.len());
+        assert_eq!(introduced(&[kept]), (String::new(), false));
+        assert_eq!(introduced(&[kept, longer]), (begun.clone(), true));
+    }
+}

@@ -1,0 +1,111 @@
+//! TLS for NATS clients as nats-server does it: the same clients come in, and the others see the same errors.
+//!
+//! `RINGBOLT_NATS_SERVER` names the nats-server to compare with and `RINGBOLT_PYTHON` a Python that has
+//! nats-py; without them nothing is compared, and the tests say so.
+
+mod certificates;
+mod reload;
+mod servers;
+
+use certificates::Certificates;
+use servers::{Server, nats_server, python, ringbolt};
+use std::path::Path;
+use std::process::Command;
+use std::thread;
+
+const TLS: &str = "cert_file: server.pem, key_file: server.key";
+const MUTUAL: &str = "cert_file: server.pem, key_file: server.key, ca_file: ca.pem";
+
+/// What the clients of `clients.py` see, a line each.
+fn seen(server: &Server, folder: &Path, greets: &str) -> String {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nats_tls/clients.py");
+    let mut command = Command::new(python().expect("it was there"));
+    command.arg(script).args([&server.port(), &server.monitoring_port(), greets]).current_dir(folder);
+    let output = command.output().expect("Python runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("text")
+}
+
+/// Both servers run with this configuration, and clients see the same.
+fn compare(name: &str, configuration: &str) {
+    if nats_server().is_none() || python().is_none() {
+        return eprintln!("RINGBOLT_NATS_SERVER or RINGBOLT_PYTHON is not set: nothing is compared");
+    }
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let pins = Certificates::write(folder.path()).client_pin;
+    let configuration = configuration.replace("PIN", &pins);
+    std::fs::write(folder.path().join("nats.conf"), &configuration).expect("writes");
+    let greets = if configuration.contains("handshake_first") { "later" } else { "at once" };
+    let seen_on = |command: Command| {
+        let server = Server::start(command, folder.path());
+        seen(&server, folder.path(), greets)
+    };
+    // Clients mostly wait: for what does not come.
+    let (theirs, ours) = thread::scope(|scope| {
+        let theirs = scope.spawn(|| seen_on(nats_server().expect("it was there")));
+        let ours = seen_on(ringbolt());
+        (theirs.join().expect("nats-server serves"), ours)
+    });
+    // The one alert that may differ, of TLS 1.2: docs/NATS.md.
+    let theirs = theirs.replace("SSLV3_ALERT_HANDSHAKE_FAILURE", "TLSV13_ALERT_CERTIFICATE_REQUIRED");
+    assert!(theirs.lines().any(|line| line.ends_with(" in")), "somebody comes in:\n{theirs}");
+    let differing = theirs.lines().zip(ours.lines()).filter(|(theirs, ours)| theirs != ours);
+    let differing: String =
+        differing.map(|(theirs, ours)| format!("nats-server: {theirs}\nringbolt:    {ours}\n")).collect();
+    assert!(theirs == ours, "{name}\n{differing}");
+}
+
+/// Likewise, each by itself.
+fn compare_all(all: &[(&str, String)]) {
+    thread::scope(|scope| {
+        all.iter().for_each(|(name, configuration)| drop(scope.spawn(move || compare(name, configuration))));
+    });
+}
+
+#[test]
+fn info_comes_in_clear_and_all_else_protected() {
+    compare("plain", &format!("tls {{ {TLS} }}"));
+}
+
+#[test]
+fn clients_show_certificates_that_the_server_trusts() {
+    compare("verify", &format!("tls {{ {MUTUAL}, verify: true }}"));
+}
+
+#[test]
+fn clients_are_who_their_certificates_say() {
+    let users = r#"authorization { users: [
+        { user: "ann@example.org", permissions: { publish: "ann.>" } }
+        { user: "CN=bob,O=Example", permissions: { publish: "bob.>" } }
+    ] }"#;
+    compare("map", &format!("tls {{ {MUTUAL}, verify_and_map: true }}\n{users}"));
+}
+
+#[test]
+fn only_pinned_keys_come_in() {
+    compare("pins", &format!("tls {{ {MUTUAL}, verify: true, pinned_certs: [\"PIN\"] }}"));
+}
+
+#[test]
+fn clients_may_do_without_where_that_is_allowed() {
+    compare("allow_non_tls", &format!("tls {{ {TLS} }}\nallow_non_tls: true"));
+}
+
+#[test]
+fn the_handshake_may_come_first() {
+    compare_all(&[
+        ("first", format!("tls {{ {TLS}, handshake_first: true }}")),
+        // `auto` is 50 ms, which clients on a busy machine may miss.
+        ("time", format!("tls {{ {TLS}, handshake_first: \"900ms\" }}")),
+    ]);
+}
+
+#[test]
+fn old_versions_may_be_refused_and_groups_be_chosen() {
+    let suites = "cipher_suites: [TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384]";
+    compare_all(&[
+        ("1.3", format!("tls {{ {TLS}, min_version: \"1.3\" }}")),
+        ("curves", format!("tls {{ {TLS}, curve_preferences: [CurveP256] }}")),
+        ("suites", format!("tls {{ {TLS}, {suites} }}")),
+    ]);
+}

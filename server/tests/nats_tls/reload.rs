@@ -1,0 +1,37 @@
+//! New certificates are for new clients; the others stay.
+
+use super::certificates::Certificates;
+use super::servers::{Server, python, ringbolt};
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+#[test]
+fn certificates_are_read_again_and_nobody_is_dropped() {
+    let Some(python) = python() else {
+        return eprintln!("RINGBOLT_PYTHON is not set: nothing is tested");
+    };
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let path = |name: &str| folder.path().join(name);
+    Certificates::write(folder.path());
+    std::fs::write(path("nats.conf"), "tls { cert_file: server.pem, key_file: server.key }").expect("writes");
+    let server = Server::start(ringbolt(), folder.path());
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nats_tls/reload.py");
+    let mut client = Command::new(python);
+    client.arg(script).arg(server.port()).current_dir(folder.path());
+    let mut client = client.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("Python runs");
+    let mut lines = BufReader::new(client.stdout.take().expect("piped")).lines();
+    let mut input = client.stdin.take().expect("piped");
+    let mut heard = || lines.next().expect("a line").expect("text");
+    assert_eq!(heard(), "server");
+    // One that is no certificate changes nothing.
+    std::fs::copy(path("next.pem"), path("server.pem")).expect("copies");
+    server.reload();
+    input.write_all(b"\n").expect("writes");
+    assert_eq!(heard(), "server", "the key is of another certificate: what was there stays");
+    std::fs::copy(path("next.key"), path("server.key")).expect("copies");
+    server.reload();
+    input.write_all(b"\n").expect("writes");
+    assert_eq!(heard(), "next");
+    assert!(client.wait().expect("a child").success(), "the first client was served all the time");
+}

@@ -1,0 +1,10 @@
+//! WebSocket through the real server, and beside nats-server where `RINGBOLT_NATS_SERVER` names one.
+
+mod answers;
+mod client;
+mod frames;
+mod hostile;
+mod native;
+mod people;
+mod requests;
+mod servers;

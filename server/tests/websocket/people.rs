@@ -1,0 +1,102 @@
+//! Who may come by WebSocket, and how a page says who its user is.
+
+use crate::client::{Client, Heard};
+use crate::servers::{Server, section};
+use rcgen::{CertifiedKey, generate_simple_self_signed};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+const USERS: &str = "authorization { users: [
+    {user: browser, password: p, allowed_connection_types: [WEBSOCKET]},
+    {user: backend, password: p, allowed_connection_types: [STANDARD]},
+    {user: anywhere, password: p},
+] }\n";
+
+fn options(user: &str) -> String {
+    format!("{{\"verbose\":false,\"user\":\"{user}\",\"pass\":\"p\"}}")
+}
+
+fn enters(server: &Server, lines: &str, options: &str) -> bool {
+    let mut client = Client::admitted(server.websocket, lines, options);
+    client.say("PING\r\n");
+    client.hear() == Heard::Message("PONG\r\n".to_owned())
+}
+
+fn enters_plainly(server: &Server, options: &str) -> bool {
+    let mut stream = TcpStream::connect(server.nats).expect("it accepts");
+    write!(stream, "CONNECT {options}\r\nPING\r\n").expect("it takes bytes");
+    let mut text = Vec::new();
+    let mut bytes = [0; 1000];
+    while !text.windows(5).any(|words| words == b"PONG\r" || words == b"-ERR ") {
+        match stream.read(&mut bytes) {
+            Ok(0) | Err(_) => return false,
+            Ok(count) => text.extend_from_slice(&bytes[..count]),
+        }
+    }
+    text.ends_with(b"PONG\r\n")
+}
+
+#[test]
+fn each_user_comes_by_its_ways() {
+    for server in Server::both(&(section("") + USERS)) {
+        let users = ["browser", "backend", "anywhere"].map(options);
+        assert_eq!(users.each_ref().map(|user| enters(&server, "", user)), [true, false, true]);
+        assert_eq!(users.each_ref().map(|user| enters_plainly(&server, user)), [false, true, true]);
+    }
+}
+
+/// nats-server 2026-24: who named nobody was let in past what its user may not.
+#[test]
+fn who_names_nobody_comes_by_the_ways_of_its_user_too() {
+    for (user, by_websocket) in [("browser", true), ("backend", false)] {
+        let file = format!("{}{USERS}no_auth_user: {user}\n", section(""));
+        for server in Server::both(&file) {
+            assert_eq!(enters(&server, "", "{\"verbose\":false}"), by_websocket, "{user}");
+            assert_eq!(enters_plainly(&server, "{\"verbose\":false}"), !by_websocket, "{user}");
+            // Without a CONNECT at all.
+            let mut client = Client::connect(server.websocket);
+            client.hear();
+            client.say("PING\r\n");
+            let is_in = client.hear() == Heard::Message("PONG\r\n".to_owned());
+            assert_eq!(is_in, by_websocket, "{user}");
+        }
+    }
+}
+
+#[test]
+fn cookies_say_who_a_client_is_that_does_not_say_it_itself() {
+    let keys = "same_origin: true, user_cookie: who, pass_cookie: secret";
+    for server in Server::both(&(section(keys) + USERS)) {
+        let quiet = "{\"verbose\":false}";
+        assert!(enters(&server, "Cookie: who=browser; secret=p\r\n", quiet));
+        assert!(!enters(&server, "Cookie: who=browser; secret=q\r\n", quiet));
+        assert!(!enters(&server, "Cookie: who=backend; secret=p\r\n", quiet));
+        assert!(!enters(&server, "", quiet));
+        assert!(enters(&server, "Cookie: who=nobody; secret=q\r\n", &options("browser")));
+    }
+}
+
+/// There are no certificates of clients here: who has one elsewhere says who it is.
+#[test]
+fn passwords_let_in_where_certificates_do_so_elsewhere() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let CertifiedKey { cert, signing_key } =
+        generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+    let [certificate, key] = ["server.pem", "server.key"].map(|name| folder.path().join(name));
+    std::fs::write(&certificate, cert.pem()).expect("writes");
+    std::fs::write(&key, signing_key.serialize_pem()).expect("writes");
+    let files = format!("cert_file: {certificate:?}, key_file: {key:?}, ca_file: {certificate:?}");
+    let tls = format!("tls {{ {files}, verify_and_map: true }}");
+    for (guest, is_guest_in) in [("", false), ("no_auth_user: anywhere", true)] {
+        for server in Server::both(&format!("{}{USERS}{tls}\n{guest}\n", section(""))) {
+            assert!(enters(&server, "", &options("browser")) && !enters(&server, "", &options("backend")));
+            let wrong = options("browser").replace("\"p\"", "\"q\"");
+            assert!(!enters(&server, "", &wrong));
+            assert_eq!(enters(&server, "", "{\"verbose\":false}"), is_guest_in, "{guest}");
+        }
+    }
+    // Whom a certificate names has no password, and knowing its name is not enough.
+    let known = "authorization { users: [{user: \"CN=ann\"}] }\n";
+    let server = Server::ringbolt(&format!("{}{known}{tls}\n", section("")));
+    assert!(!enters(&server, "", "{\"verbose\":false,\"user\":\"CN=ann\"}"));
+}
