@@ -109,7 +109,13 @@ fn once(trial: &Trial, variant: &Variant, reporter: &mut Reporter) -> Result<Run
         Server::Ringbolt { dialect, flags } => {
             trial.workload.dialect = *dialect;
             let door = Door::of(*dialect, trial.server.unix && *dialect == Dialect::Native)?;
-            ServerProcess::ringbolt(&find_ringbolt()?, &trial.server.cores, flags, door)?
+            ServerProcess::ringbolt(
+                &find_ringbolt()?,
+                &trial.server.cores,
+                flags,
+                door,
+                &trial.workload.transport,
+            )?
         }
         Server::Command { dialect, address, line } => {
             trial.workload.dialect = *dialect;

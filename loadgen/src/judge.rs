@@ -189,7 +189,7 @@ fn summary(workload: &Workload, address: &Address) -> WorkloadSummary {
     WorkloadSummary {
         kind: workload.kind.name().to_owned(),
         dialect: workload.dialect,
-        address: address.to_string(),
+        address: format!("{}{address}", workload.transport.scheme()),
         connections: workload.connections(),
         publishers: workload.publishers,
         subscribers: workload.subscribers,

@@ -3,6 +3,7 @@
 use crate::dialect::Dialect;
 use crate::interrupts::{self, Guard};
 use crate::parse::parse_cores;
+use crate::transport::Transport;
 use ringbolt_ring::Address;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -65,7 +66,11 @@ impl ServerProcess {
         cores: &str,
         flags: &[String],
         door: Door,
+        transport: &Transport,
     ) -> Result<ServerProcess, String> {
+        if door == Door::NativeUnix && !transport.is_plain() {
+            return Err("--unix goes with neither TLS nor WebSocket".to_owned());
+        }
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let ports_file = std::env::temp_dir().join(format!("ringbolt-{}-{number}.ports", std::process::id()));
@@ -78,11 +83,28 @@ impl ServerProcess {
         if door == Door::NativeUnix {
             command.arg("--native-unix").arg(&socket);
         }
+        if transport.websocket {
+            command.args(["--websocket", "127.0.0.1:0"]);
+        }
+        if let Some(tls) = &transport.tls
+            && let Some(made) = &tls.certificate
+        {
+            for flag in ["--tls-cert-file", "--tls-key-file", "--tls-ca-file"] {
+                command.arg(flag).arg(&made.path);
+            }
+            command.args(tls.first.then_some("--tls-handshake-first=yes"));
+            // It keeps to its cores, unless its flags say otherwise: the others are the generator's.
+            command.env("RINGBOLT_TLS_HANDSHAKE_THREADS", "0");
+        }
         let child = start(command, &[]).map_err(|error| {
             format!("cannot start {} ({error}): build it with `cargo build --release`", program.display())
         })?;
         let mut server = ServerProcess::new(child, Address::Unix(socket), Some(ports_file.clone()));
-        let key = if door == Door::Nats { "nats" } else { "native" };
+        let key = match door {
+            _ if transport.websocket => "websocket",
+            Door::Nats => "nats",
+            Door::Native | Door::NativeUnix => "native",
+        };
         let tcp = server.await_until(|| read_port(&ports_file, key))?;
         if door != Door::NativeUnix {
             server.address = tcp.into();

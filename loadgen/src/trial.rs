@@ -1,11 +1,13 @@
 //! One run: which server is driven, with what workload, and what it must hold.
 
 use crate::check::check;
+use crate::dialect::Dialect;
 use crate::judge::judge;
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::server_process::{Door, ServerProcess, find_ringbolt};
 use crate::targets::Target;
+use crate::transport::Transport;
 use crate::workload::Workload;
 use crate::{engine, find_max};
 use ringbolt_ring::Address;
@@ -27,6 +29,23 @@ pub struct ServerPlan {
     pub cores: String,
 }
 
+impl ServerPlan {
+    /// The server if it had to be started, where it listens, and the process that is measured.
+    pub fn reach(
+        &self,
+        dialect: Dialect,
+        transport: &Transport,
+    ) -> Result<(Option<ServerProcess>, Address, Option<u32>), String> {
+        if let Some(address) = &self.address {
+            return Ok((None, address.clone(), self.pid));
+        }
+        let door = Door::of(dialect, self.unix)?;
+        let server = ServerProcess::ringbolt(&find_ringbolt()?, &self.cores, &self.flags, door, transport)?;
+        let (address, pid) = (server.address.clone(), self.pid.or(Some(server.pid())));
+        Ok((Some(server), address, pid))
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Trial {
     pub server: ServerPlan,
@@ -42,17 +61,7 @@ impl Trial {
     /// Against the server that is named, or started.
     pub fn measure(&self, reporter: &mut Reporter) -> Result<RunResult, String> {
         check(&self.workload)?;
-        let plan = &self.server;
-        let (server, address) = match &plan.address {
-            Some(address) => (None, address.clone()),
-            None => {
-                let door = Door::of(self.workload.dialect, plan.unix)?;
-                let server = ServerProcess::ringbolt(&find_ringbolt()?, &plan.cores, &plan.flags, door)?;
-                let address = server.address.clone();
-                (Some(server), address)
-            }
-        };
-        let pid = plan.pid.or(server.as_ref().map(ServerProcess::pid));
+        let (_server, address, pid) = self.server.reach(self.workload.dialect, &self.workload.transport)?;
         if self.find_max {
             let slo = self.slo.ok_or("--find-max wants the objective: --slo 1ms")?;
             return find_max::search(&self.workload, &address, slo.as_nanos() as u64, pid, reporter);

@@ -1,6 +1,7 @@
 //! What is run: roles, subjects, sizes, pacing; and the plan of connections that follows.
 
 use crate::dialect::Dialect;
+use crate::transport::Transport;
 use ringbolt_protocol::command::Priority;
 use std::fmt;
 use std::str::FromStr;
@@ -199,6 +200,7 @@ pub struct Workload {
     pub prefix: String,
     pub kind: Kind,
     pub dialect: Dialect,
+    pub transport: Transport,
     pub publishers: u32,
     pub subscribers: u32,
     /// Of the subscribers, the last so many never read.
@@ -382,6 +384,7 @@ mod tests {
             prefix: "rb".into(),
             kind: Kind::PubSub,
             dialect: Dialect::Native,
+            transport: Transport::default(),
             publishers,
             subscribers,
             stalled: 0,

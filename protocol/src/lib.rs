@@ -6,6 +6,7 @@
 //! - [`native`]: the native dialect; `docs/PROTOCOL.md` describes it byte by byte.
 //! - [`nats`]: the NATS client protocol.
 //! - [`websocket`]: what carries both dialects to browsers.
+//! - [`proxy`]: what a proxy says of its client before all else.
 //! - [`swar`]: short texts looked at a word at a time.
 
 pub mod command;
@@ -15,6 +16,7 @@ pub mod headers;
 pub mod limits;
 pub mod native;
 pub mod nats;
+pub mod proxy;
 pub mod subject;
 pub mod swar;
 pub mod varint;

@@ -5,7 +5,9 @@
 
 use ringbolt_server::config::settings::SETTINGS;
 use ringbolt_server::config::{Config, Sources};
+use ringbolt_server::io::admin::Safety;
 use ringbolt_server::io::metrics::ShardCollector;
+use ringbolt_server::io::tls::{Protections, Renewal};
 use ringbolt_shard::metrics::{Counter, Kind};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -87,6 +89,7 @@ fn the_example_file_is_valid() {
 fn every_metric_the_page_names_exists() {
     let mut registry = prometheus_client::registry::Registry::with_prefix("ringbolt");
     registry.register_collector(Box::new(ShardCollector::new(vec![Default::default()])));
+    registry.register_collector(Box::new(Safety { protections: protections(), ..Safety::default() }));
     let mut scrape = String::new();
     prometheus_client::encoding::text::encode(&mut scrape, &registry).expect("encodes");
     let page = page();
@@ -102,4 +105,15 @@ fn every_metric_the_page_names_exists() {
         named += 1;
     }
     assert!(named > Counter::COUNT, "the table and the runbook name metrics");
+}
+
+/// Some metrics are there only with a certificate.
+fn protections() -> Protections {
+    let made = rcgen::generate_simple_self_signed([]).expect("a certificate");
+    let (file, mut sources) = (tempfile::NamedTempFile::new().expect("a file"), Sources::defaults());
+    std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem()).expect("writes");
+    sources
+        .add_toml(&format!("tls_cert_file = {0:?}\ntls_key_file = {0:?}", file.path()), file.path())
+        .expect("TOML");
+    Protections::new(Renewal::load(&Config::from_sources(&sources).expect("settings").tls).expect("terms"))
 }

@@ -72,7 +72,7 @@ const CONFINED: &[(&[&str], &[&str])] = &[
     // The settings ask it how long a path to a socket may be; the simulator speaks in its completions.
     (&["server/src/io/", "server/src/config/", "server/src/sim/edge/"], &["ringbolt_ring"]),
     (&["server/ring/"], &["io_uring"]),
-    (&["server/src/io/tls/"], &["rustls", "x509_parser"]),
+    (&["server/src/io/tls/"], &["rustls", "webpki", "x509_parser"]),
 ];
 
 /// Where flags are read; below they are plain values. A dialect is named in flags and in variants alike.

@@ -1,14 +1,17 @@
 //! The command line: its flags become plain values here, and nothing below knows of them.
 
 mod commands;
+mod crowd;
 mod delivery;
 mod run;
+mod transport;
 
 use crate::progress::Reporter;
 use crate::words::{heed, say, status, tell};
 use crate::{ab, compare, demo, interrupts, limit, output, peers, validate};
 use clap::{Parser, Subcommand};
 use commands::{AbArgs, CompareArgs, DemoArgs, LimitArgs, PeersArgs, ValidateArgs};
+use crowd::CrowdArgs;
 use run::{RunArgs, read};
 use std::process::ExitCode;
 
@@ -43,6 +46,8 @@ enum Sub {
     Peers(PeersArgs),
     /// Runs workloads whose figures are known in advance, and says which were reached.
     Validate(ValidateArgs),
+    /// Connects many clients that only subscribe: storms of handshakes, idle crowds, slow-loris.
+    Crowd(CrowdArgs),
     /// Relays bytes between connections without looking at them: the bound of any server.
     Limit(LimitArgs),
 }
@@ -62,6 +67,7 @@ pub fn main() -> ExitCode {
         Some(Sub::Compare(args)) => Ok(compare::run(&args.plan())),
         Some(Sub::Ab(args)) => ab::run(&args.plan()?),
         Some(Sub::Demo(args)) => demo::run(&args.plan(), read),
+        Some(Sub::Crowd(args)) => crate::crowd::run(&args.plan()?),
         Some(Sub::Limit(args)) => limit::run(&args.plan()?),
         Some(Sub::Peers(args)) => peers::run(&args.plan()?, read),
         Some(Sub::Validate(args)) => validate::run(&args.plan()?, read),

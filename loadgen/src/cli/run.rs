@@ -1,6 +1,7 @@
 //! The flags of one run, and the trial they describe.
 
 use super::delivery::DeliveryArgs;
+use super::transport::TransportArgs;
 use crate::dialect::Dialect;
 use crate::parse::{parse_cores, parse_pace, parse_prefix, parse_ramp, parse_share, parse_time};
 use crate::targets::Target;
@@ -49,8 +50,8 @@ pub struct RunArgs {
     /// Server to drive; starts ringbolt-server itself if unset
     #[arg(long, value_name = "HOST:PORT|unix:PATH", help_heading = "Server")]
     pub address: Option<String>,
-    #[arg(long, value_enum, default_value = "native", help_heading = "Server")]
-    pub dialect: Dialect,
+    #[command(flatten)]
+    pub transport: TransportArgs,
     /// Report CPU time and memory of this process
     #[arg(long, value_name = "PID", help_heading = "Server")]
     pub server_pid: Option<u32>,
@@ -215,7 +216,11 @@ impl RunArgs {
     pub fn trial(&self) -> Result<Trial, String> {
         Ok(Trial {
             server: ServerPlan {
-                address: self.address.as_deref().map(|text| resolve(text, self.dialect)).transpose()?,
+                address: self
+                    .address
+                    .as_deref()
+                    .map(|text| resolve(text, self.transport.dialect()))
+                    .transpose()?,
                 pid: self.server_pid,
                 unix: self.unix,
                 flags: words(&self.server_flags),
@@ -248,7 +253,8 @@ impl RunArgs {
             name: args.name.clone().unwrap_or_else(|| kind.name().to_owned()),
             prefix: args.prefix.clone(),
             kind,
-            dialect: args.dialect,
+            dialect: args.transport.dialect(),
+            transport: args.transport.transport(args.address.as_deref())?,
             publishers: args.publishers,
             subscribers: args.subscribers,
             stalled: args.stalled,

@@ -1,6 +1,7 @@
 //! One connection of a driver: its bytes on the way out, its unfinished bytes on the way in.
 
 use super::roles::Role;
+use crate::transport::Wire;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stage {
@@ -16,6 +17,7 @@ pub struct Connection {
     pub role: Role,
     pub stage: Stage,
     pub outbound: Vec<u8>,
+    pub wire: Option<Box<Wire>>,
     pub sending: bool,
     pub receiving: bool,
     /// Listed for the flush at the end of the turn.
@@ -30,6 +32,7 @@ impl Connection {
             role,
             stage: Stage::Connecting,
             outbound: Vec::new(),
+            wire: None,
             sending: false,
             receiving: false,
             dirty: false,

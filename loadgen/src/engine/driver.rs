@@ -245,8 +245,8 @@ impl Driver {
 
     fn complete(&mut self, completion: Completion, now: u64) -> io::Result<()> {
         match completion {
-            Completion::Received { slot, outcome: ReceiveOutcome::Data { buffer, armed } } => {
-                self.state.receive(slot.0, self.ring.bytes(&buffer), now);
+            Completion::Received { slot, outcome: ReceiveOutcome::Data { mut buffer, armed } } => {
+                self.state.receive(slot.0, self.ring.bytes_mut(&mut buffer), now);
                 self.ring.recycle(buffer);
                 if !armed && !self.has_stalled(slot) {
                     self.ring.receive(slot)?;
@@ -294,6 +294,7 @@ impl Driver {
                 let connection = &mut self.state.connections[slot.0 as usize];
                 connection.stage = Stage::Connecting;
                 connection.partial.clear();
+                connection.wire = None;
                 if let Role::Churner(churner) = &mut connection.role {
                     churner.intended = 0;
                 }
@@ -324,7 +325,7 @@ impl Driver {
         connection.sending = false;
         if error.is_some() || connection.stage == Stage::Gone {
             self.lost(slot, error)?;
-        } else if !connection.outbound.is_empty() {
+        } else if !connection.outbound.is_empty() || connection.wire.is_some() {
             self.state.mark(slot.0);
         }
         Ok(())
@@ -474,16 +475,22 @@ impl Driver {
             let index = self.state.dirty[place];
             let connection = &mut self.state.connections[index as usize];
             connection.dirty = false;
-            if connection.sending || connection.outbound.is_empty() || connection.stage == Stage::Gone {
+            if connection.sending || connection.stage == Stage::Gone {
                 continue;
             }
-            let fresh = self.idle_buffers.pop().map(|mut buffer| {
-                buffer.clear();
-                buffer
-            });
-            let bytes = std::mem::replace(&mut connection.outbound, fresh.unwrap_or_default());
+            let (mut bytes, gathered) =
+                (self.idle_buffers.pop().unwrap_or_default(), connection.outbound.len());
+            bytes.clear();
+            match &mut connection.wire {
+                Some(wire) => wire.pack(&mut connection.outbound, &mut bytes),
+                None => std::mem::swap(&mut connection.outbound, &mut bytes),
+            }
+            self.state.backlog_bytes -= gathered - connection.outbound.len();
+            if bytes.is_empty() {
+                self.idle_buffers.push(bytes);
+                continue;
+            }
             connection.sending = true;
-            self.state.backlog_bytes -= bytes.len();
             let mut chunks = self.idle_chunks.pop().unwrap_or_default();
             chunks.push(Chunk::Owned(bytes));
             self.ring.send(Slot(index), chunks).map_err(|error| format!("io_uring: {error}"))?;

@@ -46,6 +46,8 @@ pub struct State {
     pub finished: Vec<u32>,
     /// Bytes gathered and not handed to the kernel.
     pub backlog_bytes: usize,
+    /// What a wire has made of the last bytes.
+    plain: Vec<u8>,
     pub ready: usize,
     pub failure: Option<String>,
     pub(super) random: u64,
@@ -81,6 +83,7 @@ impl State {
             stalling: Vec::new(),
             finished: Vec::new(),
             backlog_bytes: 0,
+            plain: Vec::new(),
             ready: 0,
             failure: None,
             random: 0x1234_5678_9abc_def1,
@@ -101,6 +104,7 @@ impl State {
     pub fn greet(&mut self, index: u32) {
         let connection = &mut self.connections[index as usize];
         connection.stage = Stage::Preparing;
+        connection.wire = self.workload.transport.wire(self.dialect);
         let out = &mut connection.outbound;
         if self.dialect == Dialect::Raw {
             connection.role.hello().put(out);
@@ -215,7 +219,23 @@ impl State {
 
     /// Takes received bytes, cut anywhere.
     #[inline]
-    pub fn receive(&mut self, index: u32, bytes: &[u8], now: u64) {
+    pub fn receive(&mut self, index: u32, bytes: &mut [u8], now: u64) {
+        let Some(wire) = &mut self.connections[index as usize].wire else {
+            return self.hear(index, bytes, now);
+        };
+        let mut plain = std::mem::take(&mut self.plain);
+        match wire.unpack(bytes, &mut plain) {
+            Ok(()) => self.hear(index, &plain, now),
+            Err(error) => self.fail(error),
+        }
+        self.plain = plain;
+        // The wire may have something to answer.
+        self.mark(index);
+    }
+
+    /// Takes bytes of the dialect, cut anywhere.
+    #[inline]
+    fn hear(&mut self, index: u32, bytes: &[u8], now: u64) {
         let mut rest = bytes;
         if !self.connections[index as usize].partial.is_empty() {
             match self.finish_partial(index, rest, now) {

@@ -106,7 +106,7 @@ fn measure(plan: &Plan, read: Read, row: &'static Row, reporter: &Reporter) -> R
     trial.workload.duration = plan.duration;
     trial.workload.driver_cores = plan.driver_cores.clone();
     trial.server.cores = plan.server_cores.clone();
-    let systems = plan.programs.systems(row);
+    let systems = plan.programs.systems(row, &trial.workload.transport);
     let mut runs: Vec<Vec<Run>> = systems.iter().map(|_| Vec::new()).collect();
     let mut broken: Vec<Vec<String>> = systems.iter().map(|_| Vec::new()).collect();
     'rounds: for round in 0..plan.rounds {
@@ -151,9 +151,10 @@ struct Run {
 }
 
 fn once(trial: &Trial, system: &System) -> Result<Run, String> {
-    let server = system.start(&trial.server.cores, &std::env::temp_dir())?;
-    let resident_bytes_at_start = ProcessUsage::read(server.pid()).ok().map(|usage| usage.resident_bytes);
     let mut trial = trial.clone();
+    trial.workload.transport = system.transport(&trial.workload.transport);
+    let server = system.start(&trial.server.cores, &std::env::temp_dir(), &trial.workload.transport)?;
+    let resident_bytes_at_start = ProcessUsage::read(server.pid()).ok().map(|usage| usage.resident_bytes);
     trial.workload.name = system.label();
     (trial.workload.dialect, trial.workload.batch) = (system.dialect(), system.batch());
     let result = trial.measure_at(&server.address, Some(server.pid()), &mut Reporter::new(true))?;

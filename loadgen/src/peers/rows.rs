@@ -15,6 +15,8 @@ pub enum Waits {
     Balanced,
     /// Also with `latency`, which never sleeps.
     Both,
+    /// With `efficient`: a shard that waits for the generator's TLS would count its spinning.
+    Efficient,
 }
 
 /// What is compared with nats-server in a row.
@@ -110,6 +112,36 @@ pub const ROWS: &[Row] = &[
     row("idle", "8 002 connections with a subscription each, 10 msg/s among them",
         "-p 2 -s 8000 -k 8000 --payload 64 --rate 10",
         Waits::Balanced, Speaks { requests: false, relayed: false }, Figure::Memory),
+    row("tls-128", "TLS, 1 to 1, 128 B, 1 MiB in flight",
+        "--tls -p 1 -s 1 --payload 128 --closed --window 8192",
+        Waits::Efficient, Speaks { requests: false, relayed: true }, Figure::Cpu),
+    row("tls-128-deep", "TLS, 1 to 1, 128 B, 32 MiB in flight",
+        "--tls -p 1 -s 1 --payload 128 --closed --window 225000",
+        Waits::Efficient, Speaks { requests: false, relayed: true }, Figure::Cpu),
+    row("tls-1k", "TLS, 1 to 1, 1 KiB",
+        "--tls -p 1 -s 1 --payload 1024 --closed --window 1024",
+        Waits::Efficient, Speaks { requests: false, relayed: true }, Figure::Cpu),
+    row("tls-16k", "TLS, 1 to 1, 16 KiB",
+        "--tls -p 1 -s 1 --payload 16384 --closed --window 64",
+        Waits::Efficient, Speaks { requests: false, relayed: true }, Figure::Cpu),
+    row("tls-fanout", "TLS, 1 to 16, 128 B",
+        "--tls --workload fanout -s 16 --payload 128 --closed --window 1024",
+        Waits::Efficient, Speaks { requests: false, relayed: true }, Figure::Cpu),
+    row("tls-100k", "TLS, 100 000 msg/s, 8 to 8, 128 B, open loop",
+        "--tls -p 8 -s 8 --payload 128 --rate 100k",
+        Waits::Efficient, Speaks { requests: false, relayed: true }, Figure::Cpu),
+    row("tls-request", "TLS, request and reply, 64 B, one pair",
+        "--tls --workload request -p 1 -s 1 --payload 64 --closed",
+        Waits::Balanced, Speaks { requests: true, relayed: true }, Figure::P50),
+    row("tls-connect", "TLS, full handshake, subscribe, first message, 16 at a time",
+        "--tls --workload churn -p 16 --closed",
+        Waits::Efficient, Speaks { requests: true, relayed: true }, Figure::Cpu),
+    row("ws-128", "WebSocket, 1 to 1, 128 B, 1 MiB in flight",
+        "--dialect ws+nats -p 1 -s 1 --payload 128 --closed --window 8192",
+        Waits::Efficient, Speaks { requests: false, relayed: true }, Figure::Cpu),
+    row("ws-128-deep", "WebSocket, 1 to 1, 128 B, 32 MiB in flight",
+        "--dialect ws+nats -p 1 -s 1 --payload 128 --closed --window 225000",
+        Waits::Efficient, Speaks { requests: false, relayed: true }, Figure::Cpu),
 ];
 
 /// What counts in a row; `None` if there is none of that name.

@@ -3,6 +3,7 @@
 use super::rows::{Row, Waits};
 use crate::dialect::Dialect;
 use crate::server_process::{Door, ServerProcess, find_ringbolt};
+use crate::transport::Transport;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
@@ -17,6 +18,10 @@ pub enum System {
     },
     /// In the native dialect, with batches of this many messages.
     Batches(u32),
+    /// In the NATS dialect, without the TLS or WebSocket of its row.
+    Plain {
+        wait: &'static str,
+    },
     Nats(PathBuf),
     Redis(PathBuf),
     Mosquitto(PathBuf),
@@ -35,11 +40,23 @@ pub struct Programs {
 
 impl Programs {
     /// Those that can take part in a row; the first is what the others are compared with.
-    pub fn systems(&self, row: &Row) -> Vec<System> {
+    pub fn systems(&self, row: &Row, transport: &Transport) -> Vec<System> {
         let mut systems = Vec::new();
         systems.extend(self.nats_server.clone().map(System::Nats));
-        let waits: &[&'static str] =
-            if row.waits == Waits::Both { &["balanced", "latency"] } else { &["balanced"] };
+        let waits: &[&'static str] = match row.waits {
+            Waits::Balanced => &["balanced"],
+            Waits::Both => &["balanced", "latency"],
+            Waits::Efficient => &["efficient"],
+        };
+        if !transport.is_plain() {
+            let (dialect, wait) = (Dialect::Nats, waits[0]);
+            systems.extend([
+                System::Ringbolt { dialect, wait },
+                System::Plain { wait },
+                System::Limit { spin: false },
+            ]);
+            return systems;
+        }
         for &wait in waits {
             for dialect in [Dialect::Nats, Dialect::Native] {
                 systems.push(System::Ringbolt { dialect, wait });
@@ -68,6 +85,7 @@ impl System {
             System::Ringbolt { dialect: Dialect::Nats, wait } => format!("ringbolt, NATS, {wait}"),
             System::Ringbolt { wait, .. } => format!("ringbolt, native, {wait}"),
             System::Batches(count) => format!("ringbolt, native, {count} a frame"),
+            System::Plain { .. } => "ringbolt, NATS, plain TCP".to_owned(),
             System::Nats(_) => "nats-server".to_owned(),
             System::Redis(_) => "Redis".to_owned(),
             System::Mosquitto(_) => "Mosquitto".to_owned(),
@@ -85,41 +103,61 @@ impl System {
         match self {
             System::Ringbolt { dialect, .. } => *dialect,
             System::Batches(_) => Dialect::Native,
-            System::Nats(_) => Dialect::Nats,
+            System::Nats(_) | System::Plain { .. } => Dialect::Nats,
             System::Redis(_) => Dialect::Redis,
             System::Mosquitto(_) => Dialect::Mqtt,
             System::Limit { .. } => Dialect::Raw,
         }
     }
 
+    /// What it is reached by in a row that has this one.
+    pub fn transport(&self, of_row: &Transport) -> Transport {
+        if matches!(self, System::Plain { .. } | System::Limit { .. }) {
+            Transport::default()
+        } else {
+            of_row.clone()
+        }
+    }
+
     /// Starts it on `cores`. Bounds of peers are lifted where they would drop messages.
-    pub fn start(&self, cores: &str, folder: &Path) -> Result<ServerProcess, String> {
+    pub fn start(&self, cores: &str, folder: &Path, transport: &Transport) -> Result<ServerProcess, String> {
         let address = free_address()?;
         let port = address.port().to_string();
         let words: Vec<String> = match self {
-            System::Ringbolt { dialect, wait } => {
+            System::Ringbolt { wait, .. } | System::Plain { wait } => {
+                let door = Door::of(self.dialect(), false)?;
                 let flags = ["--wait".to_owned(), (*wait).to_owned()];
-                return ServerProcess::ringbolt(&find_ringbolt()?, cores, &flags, Door::of(*dialect, false)?);
+                return ServerProcess::ringbolt(&find_ringbolt()?, cores, &flags, door, transport);
             }
             System::Batches(_) => {
                 let native = System::Ringbolt { dialect: Dialect::Native, wait: "balanced" };
-                return native.start(cores, folder);
+                return native.start(cores, folder, transport);
             }
-            System::Nats(program) => words(program, &["-a", "127.0.0.1", "-p", &port]),
+            System::Nats(program) if transport.is_plain() => {
+                words(program, &["-a", "127.0.0.1", "-p", &port])
+            }
+            System::Nats(program) => {
+                let made = transport.tls.as_ref().and_then(|tls| tls.certificate.as_ref());
+                let tls = made.map_or("no_tls: true".to_owned(), |made| {
+                    format!("tls {{ cert_file: {0:?}, key_file: {0:?} }}", made.path)
+                });
+                let mut text = format!("listen: \"{address}\"\n{tls}\n");
+                if transport.websocket {
+                    text = format!("listen: \"127.0.0.1:-1\"\nwebsocket {{\n{text}}}\n");
+                }
+                with_file(program, &folder.join("ringbolt-peer-nats.conf"), &text)?
+            }
             System::Redis(program) => {
                 let quiet = ["--bind", "127.0.0.1", "--port", &port, "--save", "", "--appendonly", "no"];
                 let unbounded = ["--client-output-buffer-limit", "pubsub 0 0 0"];
                 words(program, &[&quiet[..], &unbounded].concat())
             }
             System::Mosquitto(program) => {
-                let file = folder.join("mosquitto.conf");
                 let text = format!(
                     "listener {port} 127.0.0.1\nallow_anonymous true\nmax_queued_messages 0\n\
                      max_inflight_messages 0\nset_tcp_nodelay true\nlog_dest none\n"
                 );
-                std::fs::write(&file, text)
-                    .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
-                words(program, &["-c", &file.to_string_lossy()])
+                with_file(program, &folder.join("mosquitto.conf"), &text)?
             }
             System::Limit { spin } => {
                 let own =
@@ -132,6 +170,11 @@ impl System {
         };
         ServerProcess::command(&words, cores, address)
     }
+}
+
+fn with_file(program: &Path, file: &Path, text: &str) -> Result<Vec<String>, String> {
+    std::fs::write(file, text).map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+    Ok(words(program, &["-c", &file.to_string_lossy()]))
 }
 
 fn words(program: &Path, arguments: &[&str]) -> Vec<String> {

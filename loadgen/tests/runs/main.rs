@@ -9,4 +9,5 @@ mod peers;
 mod printing;
 mod support;
 mod third_party;
+mod transports;
 mod workloads;

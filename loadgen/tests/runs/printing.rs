@@ -43,8 +43,9 @@ fn what_cannot_be_printed_is_an_error_unless_nobody_reads_it() {
     let kept = [&run[..], &["-o", out]].concat();
     assert_eq!(loadgen(&kept).code, Some(0));
     let ab = [&["ab", "--b=--wait efficient", "--rounds", "1"], &run[..]].concat();
+    let crowd = ["crowd", "-n", "2", "--hold", "1ms"];
     for arguments in
-        [&["--help"][..], &["--version"], &["peers", "--list"], &["compare", out, out], &kept, &ab]
+        [&["--help"][..], &["--version"], &["peers", "--list"], &["compare", out, out], &kept, &ab, &crowd]
     {
         print(arguments, &[0]);
     }

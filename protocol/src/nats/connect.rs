@@ -27,7 +27,7 @@ pub struct Connect {
 }
 
 /// Who a client says it is, and how it proves that.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Default)]
 pub struct Credentials {
     pub user: String,
     pub pass: String,
@@ -36,6 +36,13 @@ pub struct Credentials {
     pub sig: String,
     pub jwt: String,
     pub account: String,
+}
+
+/// Secrets stay out of logs.
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
+    }
 }
 
 impl Credentials {

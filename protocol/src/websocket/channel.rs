@@ -1,6 +1,7 @@
 //! A server's end of a connection behind its upgrade: messages in, bytes of the dialect out in frames; pings
 //! and closes are answered here.
 
+use super::deflate::{Deflate, Inflation};
 use super::encode::{self, Frame};
 use super::frame::{Control, Data, Decoder, Masking, Step};
 use super::text::Utf8;
@@ -18,6 +19,16 @@ const PONGS_BYTES_MAX: usize = 2048;
 const SAYING_BYTES_MIN: usize = 6;
 /// So many of them, and control frames, may come before this side answers.
 const CHATTER_MAX: u16 = 1024;
+/// The most that is inflated between two calls of [`Channel::answer`].
+pub const STEP_BYTES_MAX: usize = 48 << 10;
+/// Work after which no more is begun until then, in inflated bytes; what a compressed byte counts, and a
+/// call.
+const WORK_MAX: usize = 32 << 10;
+const WORK_A_BYTE: usize = 8;
+const WORK_A_CALL: usize = 128;
+/// Before admission so many bytes may be inflated, and so many more for each compressed one.
+const UNADMITTED_BYTES: usize = 64 << 10;
+const UNADMITTED_RATIO: usize = 100;
 
 #[derive(Debug)]
 pub struct Channel {
@@ -31,6 +42,12 @@ pub struct Channel {
     /// Some clients read `INFO` and the first `PONG` as messages of their own.
     greets: bool,
     has_closed: bool,
+    compresses: bool,
+    inflation: Option<Box<Inflation>>,
+    /// Of inflating, since the last answer.
+    work: usize,
+    /// Bytes that may still be inflated, until the client is admitted.
+    allowance: Option<usize>,
 }
 
 /// Why nothing more is heard of a client.
@@ -56,20 +73,85 @@ impl Channel {
         let masking = if upgrade.unmasked { Masking::Refused } else { Masking::Required };
         let browser = upgrade.browser;
         Channel {
-            decoder: Decoder::new(masking),
+            decoder: Decoder::new(masking).with_compression(upgrade.compression),
             utf8: Utf8::default(),
             pongs: Vec::new(),
             chatter: 0,
             message_bytes_max: if browser { BROWSER_MESSAGE_BYTES_MAX } else { MESSAGE_BYTES_MAX },
             greets: upgrade.subprotocol == Subprotocol::Nats,
             has_closed: false,
+            compresses: upgrade.compression,
+            inflation: None,
+            work: 0,
+            allowance: Some(UNADMITTED_BYTES),
         }
     }
 
-    /// The next bytes of a message, unmasked where they lie, and cut off the front of `input`. `None` when
-    /// all of it is used up.
+    /// The client is known: it may compress as well as it can.
+    pub fn admit(&mut self) {
+        self.allowance = None;
+    }
+
+    /// The next bytes of a message, unmasked where they lie or inflated, and cut off the front of `input`.
+    /// `None` when all of it is used up, or the channel [is behind](Channel::is_behind).
     #[inline]
-    pub fn next<'i>(&mut self, input: &mut &'i mut [u8]) -> Result<Option<Data<'i>>, End> {
+    pub fn next<'d, 'i: 'd>(
+        &mut self,
+        input: &mut &'i mut [u8],
+        deflate: &'d mut Deflate,
+    ) -> Result<Option<Data<'d>>, End> {
+        if !self.is_behind() {
+            let Some(data) = self.next_of_frame(input)? else { return Ok(None) };
+            if !self.decoder.is_compressed() {
+                return self.checked(data).map(Some).map_err(End::Fault);
+            }
+            self.inflation.get_or_insert_with(|| Box::new(deflate.begin(data.opcode))).push(&data);
+        }
+        (self.work < WORK_MAX).then(|| self.inflate(deflate)).transpose().map_err(End::Fault)
+    }
+
+    /// Whether there is more to inflate. It goes on after [`Channel::answer`], with what was left of the
+    /// input.
+    #[inline]
+    pub fn is_behind(&self) -> bool {
+        self.inflation.as_ref().is_some_and(|inflation| inflation.goes_on)
+    }
+
+    pub fn compresses(&self) -> bool {
+        self.compresses
+    }
+
+    /// Memory for a compressed message that has begun.
+    pub fn held_bytes(&self) -> usize {
+        self.inflation.as_ref().map_or(0, |inflation| inflation.held_bytes())
+    }
+
+    fn inflate<'d>(&mut self, deflate: &'d mut Deflate) -> Result<Data<'d>, Fault> {
+        let mut inflation = self.inflation.take().expect("it is behind");
+        let (step, opcode) = (deflate.step(&mut inflation)?, inflation.opcode);
+        self.work += WORK_A_CALL + WORK_A_BYTE * step.input_bytes + step.output_bytes;
+        if let Some(allowance) = &mut self.allowance {
+            let earned = *allowance + UNADMITTED_RATIO * step.input_bytes;
+            *allowance = earned.checked_sub(step.output_bytes).ok_or(Fault::Ratio)?;
+        }
+        if step.last {
+            deflate.end(*inflation);
+        } else {
+            self.inflation = Some(inflation);
+        }
+        self.checked(Data { opcode, bytes: deflate.inflated(&step), last: step.last })
+    }
+
+    #[inline]
+    fn checked<'d>(&mut self, data: Data<'d>) -> Result<Data<'d>, Fault> {
+        if data.opcode == Opcode::Text {
+            self.utf8.check(data.bytes, data.last)?;
+        }
+        Ok(data)
+    }
+
+    #[inline]
+    fn next_of_frame<'i>(&mut self, input: &mut &'i mut [u8]) -> Result<Option<Data<'i>>, End> {
         loop {
             let Some(step) = self.decoder.next(input).map_err(End::Fault)? else { return Ok(None) };
             let says = matches!(&step, Step::Data(data) if data.bytes.len() >= SAYING_BYTES_MIN);
@@ -78,12 +160,7 @@ impl Channel {
                 return Err(End::Fault(Fault::Chatter));
             }
             match step {
-                Step::Data(data) => {
-                    if data.opcode == Opcode::Text {
-                        self.utf8.check(data.bytes, data.last).map_err(End::Fault)?;
-                    }
-                    return Ok(Some(data));
-                }
+                Step::Data(data) => return Ok(Some(data)),
                 Step::Ping(ping) => self.pong(&ping),
                 Step::Pong(_) => {}
                 Step::Close(payload) => {
@@ -101,7 +178,7 @@ impl Channel {
 
     /// Writes the answers to pings, if there were some. To be called after each read.
     pub fn answer(&mut self, out: &mut Vec<u8>) {
-        self.chatter = 0;
+        (self.chatter, self.work) = (0, 0);
         if self.has_answers() {
             let pongs = std::mem::take(&mut self.pongs);
             out.extend_from_slice(if self.has_closed { &[] } else { &pongs });
@@ -118,19 +195,28 @@ impl Channel {
     }
 
     /// Writes bytes of the dialect, in as many messages as it takes, behind the answers to pings.
-    pub fn pack(&mut self, parts: &[&[u8]], out: &mut Vec<u8>) {
+    pub fn pack(&mut self, parts: &[&[u8]], deflate: &mut Deflate, out: &mut Vec<u8>) {
         self.answer(out);
         if self.has_closed {
             return;
         }
-        if self.greets {
-            return self.greet(&parts.concat(), out);
+        if !self.greets && !self.compresses {
+            return pack(parts, self.message_bytes_max, out);
         }
-        pack(parts, self.message_bytes_max, out);
+        // Each in one frame: Safari fails on compressed fragments.
+        for message in self.greet(&parts.concat(), out).chunks(self.message_bytes_max) {
+            match self.compresses.then(|| deflate.compress(message)).flatten() {
+                Some(payload) => {
+                    out.extend_from_slice(&Frame::message(payload.len()).head().compressed());
+                    out.extend_from_slice(payload);
+                }
+                None => pack(&[message], self.message_bytes_max, out),
+            }
+        }
     }
 
-    /// Writes each line as a message, until it has written a PONG.
-    fn greet(&mut self, mut rest: &[u8], out: &mut Vec<u8>) {
+    /// Writes each line as a message, until it has written a PONG. Returns what is left.
+    fn greet<'b>(&mut self, mut rest: &'b [u8], out: &mut Vec<u8>) -> &'b [u8] {
         while self.greets
             && let Some(end) = rest.iter().position(|&byte| byte == b'\n')
             && !rest.starts_with(b"MSG ")
@@ -142,7 +228,7 @@ impl Channel {
             rest = behind;
         }
         self.greets &= rest.is_empty();
-        pack(&[rest], self.message_bytes_max, out);
+        rest
     }
 
     /// Writes this side's close, after which it says nothing; the first counts.

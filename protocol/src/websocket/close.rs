@@ -38,6 +38,7 @@ impl Fault {
         match self {
             Fault::CloseReason | Fault::Text => NOT_TEXT,
             Fault::Chatter => POLICY,
+            Fault::Ratio => TOO_LARGE,
             _ => PROTOCOL_ERROR,
         }
     }

@@ -1,10 +1,9 @@
 //! What is sent: heads in front of bytes that lie somewhere already, and whole control frames.
 
+use super::opcode::{COMPRESSED, LAST, MASKED};
 use super::{CONTROL_BYTES_MAX, HEAD_BYTES_MAX, Mask, Opcode};
 use std::ops::Deref;
 
-const LAST: u8 = 0x80;
-const MASKED: u8 = 0x80;
 /// What a reason that is too long ends with.
 const CUT: &str = "...";
 
@@ -57,6 +56,12 @@ impl Frame {
 }
 
 impl Head {
+    /// Of the first frame of a compressed message.
+    pub fn compressed(mut self) -> Head {
+        self.bytes[0] |= COMPRESSED;
+        self
+    }
+
     #[inline]
     fn push(&mut self, bytes: &[u8]) {
         let start = usize::from(self.length);

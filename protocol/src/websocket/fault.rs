@@ -6,7 +6,7 @@ use std::fmt;
 pub enum Fault {
     /// A client must mask, and this frame is not; or it is, where it must not be.
     Masking,
-    /// Reserved bits are set, as by a compressed message: no extension is agreed on.
+    /// Reserved bits are set that no extension gives a meaning.
     ReservedBits,
     Opcode(u8),
     /// The payload of a ping, pong or close is longer than 125 bytes.
@@ -28,6 +28,10 @@ pub enum Fault {
     Text,
     /// Very many frames at once say next to nothing.
     Chatter,
+    /// A compressed message cannot be inflated.
+    Deflate,
+    /// A peer that was not admitted has made very much of very little.
+    Ratio,
 }
 
 impl fmt::Display for Fault {
@@ -47,6 +51,8 @@ impl fmt::Display for Fault {
             Fault::CloseCode(code) => write!(formatter, "close code {code} is not one to send"),
             Fault::CloseReason => formatter.write_str("the reason of a close is not UTF-8"),
             Fault::Text => formatter.write_str("a message of text is not UTF-8"),
+            Fault::Deflate => formatter.write_str("a compressed message is damaged"),
+            Fault::Ratio => formatter.write_str("too much is inflated before admission"),
             Fault::Chatter => formatter.write_str("too many frames that say next to nothing"),
         }
     }

@@ -3,12 +3,11 @@
 //! What a frame claims to be long costs nothing: of a frame that is not whole, the decoder keeps its head, or
 //! the up to 125 bytes of a control frame.
 
+use super::opcode::{COMPRESSED, LAST, MASKED};
 use super::{CONTROL_BYTES_MAX, Fault, HEAD_BYTES_MAX, Mask, Opcode, close};
 use std::ops::Deref;
 
-const LAST: u8 = 0x80;
 const RESERVED: u8 = 0x70;
-const MASKED: u8 = 0x80;
 
 /// Who masks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,6 +33,9 @@ pub struct Decoder {
     message: Option<Opcode>,
     /// The message ends with this frame.
     last: bool,
+    /// Messages may be compressed; the last one that began is.
+    compression: bool,
+    compressed: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,7 +95,19 @@ impl Decoder {
             masking,
             message: None,
             last: false,
+            compression: false,
+            compressed: false,
         }
+    }
+
+    /// Whether permessage-deflate was agreed on.
+    pub fn with_compression(self, compression: bool) -> Decoder {
+        Decoder { compression, ..self }
+    }
+
+    /// Whether the last [`Data`] is of a compressed message.
+    pub fn is_compressed(&self) -> bool {
+        self.compressed
     }
 
     /// The next step, if `input` has one; it is cut off the front of that. `None` when all input is used up.
@@ -149,7 +163,8 @@ impl Decoder {
         let [first, second, ..] = self.head;
         let opcode = Opcode::from_bits(first & 0x0f).ok_or(Fault::Opcode(first & 0x0f))?;
         let begins = matches!(opcode, Opcode::Text | Opcode::Binary);
-        if first & RESERVED != 0 {
+        let meant = if begins && self.compression { COMPRESSED } else { 0 };
+        if first & RESERVED & !meant != 0 {
             return Err(Fault::ReservedBits);
         }
         if (second & MASKED != 0) != (self.masking == Masking::Required) {
@@ -191,6 +206,7 @@ impl Decoder {
         }
         if opcode != Opcode::Continuation {
             self.message = Some(opcode);
+            self.compressed = first & COMPRESSED != 0;
         }
         self.last = first & LAST != 0;
         self.place = Place::Data;

@@ -5,10 +5,12 @@
 //! - [`encode`]: heads in front of bytes that exist already, pongs and closes.
 //! - [`close`]: codes that a connection ends with.
 //! - [`text`]: messages of text, checked piece by piece.
+//! - [`deflate`]: compressed messages, inflated in steps.
 //! - [`channel`]: all of these together, as a server needs them.
 
 pub mod channel;
 pub mod close;
+pub mod deflate;
 pub mod encode;
 pub mod fault;
 pub mod frame;
@@ -19,6 +21,7 @@ pub mod text;
 pub mod upgrade;
 
 pub use channel::{Channel, End};
+pub use deflate::Deflate;
 pub use fault::Fault;
 pub use frame::{Control, Data, Decoder, Masking, Step};
 pub use mask::Mask;

@@ -28,3 +28,9 @@ impl Opcode {
         self as u8 >= Opcode::Close as u8
     }
 }
+
+/// Bits of the first byte of a frame: its message ends with it; it begins a compressed one.
+pub(super) const LAST: u8 = 0x80;
+pub(super) const COMPRESSED: u8 = 0x40;
+/// Of the second.
+pub(super) const MASKED: u8 = 0x80;

@@ -1,8 +1,10 @@
 //! The request that begins a connection, judged as nats-server does, and its answers.
 
+use super::deflate;
 use super::origin::Origins;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use core::net::{IpAddr, SocketAddr};
 use httparse::Header;
 use std::fmt;
 
@@ -13,6 +15,8 @@ pub const HEADERS_MAX: usize = 64;
 /// Behind the key of a client, what its answer is the hash of.
 const KEY_END: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const KEY_BYTES: usize = 16;
+/// Proxies behind one another.
+const HOPS_MAX: usize = 16;
 
 /// What a client speaks behind the upgrade.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,6 +44,8 @@ pub struct Rules {
     pub native: bool,
     /// Connections are encrypted: a page of the same host has `https` then.
     pub secured: bool,
+    /// Offers of permessage-deflate are taken.
+    pub compression: bool,
     /// Lines that every answer has, each with its end.
     pub headers: String,
 }
@@ -47,7 +53,7 @@ pub struct Rules {
 /// The head of a request.
 #[derive(Debug)]
 pub struct Request<'h> {
-    method: &'h str,
+    pub method: &'h str,
     /// Without what stands behind a question mark.
     pub path: &'h str,
     headers: [Header<'h>; HEADERS_MAX],
@@ -64,6 +70,8 @@ pub struct Upgrade {
     pub unmasked: bool,
     /// It is a browser: messages should be short.
     pub browser: bool,
+    /// Messages may be compressed, both ways.
+    pub compression: bool,
     accept: [u8; 28],
 }
 
@@ -155,6 +163,19 @@ impl<'h> Request<'h> {
         self.elements(name).any(|other| other.eq_ignore_ascii_case(element))
     }
 
+    /// The hops of `X-Forwarded-For`, the nearest first, up to one that is no address. Each was written by
+    /// the one before it, and is worth as much as that one.
+    pub fn forwarded_for(&self) -> Vec<IpAddr> {
+        // By bytes: a client could otherwise spoil the line that its proxy adds to.
+        let hops: Vec<&[u8]> =
+            self.lines("X-Forwarded-For").flat_map(|line| line.split(|&byte| byte == b',')).collect();
+        let address = |hop: &[u8]| {
+            let hop = std::str::from_utf8(hop.trim_ascii()).ok()?;
+            hop.parse().or_else(|_| hop.parse::<SocketAddr>().map(|hop| hop.ip())).ok()
+        };
+        hops.into_iter().rev().take(HOPS_MAX).map_while(address).collect()
+    }
+
     /// The value of a cookie.
     pub fn cookie(&self, name: &str) -> Option<&'h str> {
         let lines = self.lines("Cookie").filter_map(|line| std::str::from_utf8(line).ok());
@@ -203,6 +224,8 @@ impl<'h> Request<'h> {
             names_subprotocol: offered.is_some(),
             unmasked: self.value("Nats-No-Masking") == Some("true"),
             browser: self.value("User-Agent").is_some_and(|agent| agent.starts_with("Mozilla/")),
+            compression: rules.compression
+                && self.elements("Sec-WebSocket-Extensions").any(deflate::is_acceptable),
             accept: accept(key),
         })
     }
@@ -230,6 +253,9 @@ impl Upgrade {
             out.extend_from_slice(b"Sec-WebSocket-Protocol: ");
             out.extend_from_slice(self.subprotocol.name().as_bytes());
             out.extend_from_slice(b"\r\n");
+        }
+        if self.compression {
+            out.extend_from_slice(format!("Sec-WebSocket-Extensions: {}\r\n", deflate::AGREED).as_bytes());
         }
         if self.unmasked {
             out.extend_from_slice(b"Nats-No-Masking: true\r\n");

@@ -10,10 +10,10 @@ pub fn check(input: &[u8]) -> bool {
     let Ok(Some(length)) = whole else { return false };
     assert!(length <= REQUEST_BYTES_MAX);
     let Ok(request) = Request::parse(&input[..length]) else { return false };
-    let _ = request.cookie("session");
+    let _ = (request.cookie("session"), request.forwarded_for());
     let origins = Origins { same: true, allowed: Vec::from_iter(Origin::parse("https://example.com")) };
     let strict = Rules { origins, ..Rules::default() };
-    let open = Rules { native: true, ..Rules::default() };
+    let open = Rules { native: true, compression: true, ..Rules::default() };
     if request.judge(&strict).is_ok() {
         assert!(request.judge(&open).is_ok(), "fewer rules admit no fewer");
     }

@@ -3,7 +3,7 @@
 use super::frame;
 use super::websocket_frames::{Heard, hear};
 use ringbolt_protocol::websocket::upgrade::{Request, Rules, Upgrade};
-use ringbolt_protocol::websocket::{Channel, End, Fault, Masking, Opcode, close};
+use ringbolt_protocol::websocket::{Channel, Deflate, End, Fault, Masking, Opcode, close};
 
 pub fn upgrade(lines: &str) -> Upgrade {
     let head = format!(
@@ -25,7 +25,7 @@ fn payloads(bytes: &[u8]) -> Vec<Vec<u8>> {
 fn feed(channel: &mut Channel, mut bytes: Vec<u8>) -> (Vec<u8>, Option<End>) {
     let (mut rest, mut heard) = (&mut bytes[..], Vec::new());
     loop {
-        match channel.next(&mut rest) {
+        match channel.next(&mut rest, &mut Deflate::default()) {
             Ok(Some(data)) => heard.extend_from_slice(data.bytes),
             Ok(None) => return (heard, None),
             Err(end) => return (heard, Some(end)),
@@ -38,14 +38,18 @@ fn feed(channel: &mut Channel, mut bytes: Vec<u8>) -> (Vec<u8>, Option<End>) {
 fn info_and_the_first_pong_are_messages_of_their_own() {
     let mut channel = Channel::new(&upgrade(""));
     let mut out = Vec::new();
-    channel.pack(&[b"INFO {}\r\n"], &mut out);
-    channel.pack(&[b"+OK\r\nPO", b"NG\r\nMSG a 1 1\r\nx\r\n", b"PONG\r\nPONG\r\n"], &mut out);
+    channel.pack(&[b"INFO {}\r\n"], &mut Deflate::default(), &mut out);
+    channel.pack(
+        &[b"+OK\r\nPO", b"NG\r\nMSG a 1 1\r\nx\r\n", b"PONG\r\nPONG\r\n"],
+        &mut Deflate::default(),
+        &mut out,
+    );
     let messages = payloads(&out);
     let expected: [&[u8]; 4] =
         [b"INFO {}\r\n", b"+OK\r\n", b"PONG\r\n", b"MSG a 1 1\r\nx\r\nPONG\r\nPONG\r\n"];
     assert_eq!(messages, expected);
     out.clear();
-    channel.pack(&[b"PONG\r\n", b"PONG\r\n"], &mut out);
+    channel.pack(&[b"PONG\r\n", b"PONG\r\n"], &mut Deflate::default(), &mut out);
     assert_eq!(payloads(&out).len(), 1);
 }
 
@@ -57,7 +61,7 @@ fn messages_are_short_for_browsers_and_bounded_for_all() {
         let native = format!("{lines}Sec-WebSocket-Protocol: ringbolt\r\n");
         for lines in [lines, &native] {
             let mut out = Vec::new();
-            Channel::new(&upgrade(lines)).pack(&segments, &mut out);
+            Channel::new(&upgrade(lines)).pack(&segments, &mut Deflate::default(), &mut out);
             let messages = payloads(&out);
             assert!(messages.iter().all(|message| message.len() <= most), "{lines}");
             assert!(messages.concat() == bytes, "{lines}");
@@ -124,7 +128,7 @@ fn a_close_is_answered_with_its_code_and_ends_all() {
         assert_eq!((&heard[..], end), (&b"last words"[..], Some(End::Closed(code))));
         let mut out = Vec::new();
         channel.end(end.unwrap(), &mut out);
-        channel.pack(&[b"nothing more"], &mut out);
+        channel.pack(&[b"nothing more"], &mut Deflate::default(), &mut out);
         channel.close(close::NORMAL, "", &mut out);
         assert_eq!(hear([&out[..]], Masking::Refused), [answer]);
     }

@@ -4,9 +4,12 @@
 mod websocket_frames;
 #[path = "../checks/websocket_head.rs"]
 mod websocket_head;
+#[path = "../checks/websocket_inflate.rs"]
+mod websocket_inflate;
 
 mod bugs;
 mod channel;
+mod deflate;
 mod frames;
 mod upgrade;
 

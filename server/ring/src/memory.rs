@@ -53,6 +53,8 @@ impl Region {
                 (start, mapped, RegionBacking::Pages)
             }
         };
+        // SAFETY: advice on our own fresh mapping. What peers said, passwords too, belongs in no core dump.
+        unsafe { libc::madvise(start.as_ptr().cast(), mapped, libc::MADV_DONTDUMP) };
         for page in (0..mapped).step_by(PAGE_BYTES) {
             // SAFETY: inside the mapping, which nobody else knows yet.
             unsafe { start.as_ptr().add(page).write_volatile(0) };

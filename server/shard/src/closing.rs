@@ -36,6 +36,8 @@ pub enum CloseReason {
     Memory,
     /// There is no room for another connection.
     ConnectionsMax,
+    /// Too many wait to be admitted, or its address has tried too often: it may come again later.
+    Throttled,
     /// It sent more than it was allowed at once.
     PayloadTooLarge,
     Shutdown,
@@ -60,6 +62,7 @@ impl CloseReason {
             CloseReason::UnadmittedBytes => "Maximum Unauthenticated Bytes Exceeded",
             CloseReason::Memory => "Memory Needed By Others",
             CloseReason::ConnectionsMax => "Maximum Connections Exceeded",
+            CloseReason::Throttled => "Connection Throttled",
             CloseReason::PayloadTooLarge => "Maximum Message Payload Exceeded",
             CloseReason::Shutdown => "Server Shutdown",
         }
@@ -81,7 +84,9 @@ impl CloseReason {
             CloseReason::Authorization => Counter::ConnectionsClosedAuthorization,
             CloseReason::UnadmittedBytes => Counter::ConnectionsClosedUnadmittedBytes,
             CloseReason::Memory => Counter::ConnectionsClosedMemory,
-            CloseReason::ConnectionsMax | CloseReason::PayloadTooLarge => Counter::ConnectionsClosedLimit,
+            CloseReason::ConnectionsMax | CloseReason::Throttled | CloseReason::PayloadTooLarge => {
+                Counter::ConnectionsClosedLimit
+            }
             CloseReason::Shutdown => Counter::ConnectionsClosedShutdown,
         }
     }
@@ -106,17 +111,17 @@ impl CloseReason {
             }
             CloseReason::Memory => (CloseCode::Limit, "others need the memory that it holds"),
             CloseReason::ConnectionsMax => (CloseCode::Limit, "this shard has reached connections_max"),
+            CloseReason::Throttled => (CloseCode::Limit, "too many come at once: try again later"),
             CloseReason::PayloadTooLarge => (CloseCode::Limit, "the payload exceeds payload_bytes_max"),
             CloseReason::Shutdown => (CloseCode::ShuttingDown, "the server is shutting down"),
         }
     }
 
     /// The error that a NATS client reads, that of nats-server where it has one; nothing where it just
-    /// closes.
+    /// closes, or has no such reason: at words that they do not know, nats.go and nats-py never connect
+    /// again.
     pub fn nats(self) -> Option<&'static str> {
         match self {
-            CloseReason::UnadmittedBytes => Some("maximum bytes of unauthenticated connections exceeded"),
-            CloseReason::Memory => Some("Memory Needed By Others"),
             CloseReason::ConnectionsMax => Some("maximum connections exceeded"),
             CloseReason::AdmissionTimeout => Some("Authentication Timeout"),
             CloseReason::Stale => Some("Stale Connection"),
@@ -131,6 +136,9 @@ impl CloseReason {
             | CloseReason::ProtocolError
             | CloseReason::ClientError
             | CloseReason::SlowConsumer
+            | CloseReason::UnadmittedBytes
+            | CloseReason::Memory
+            | CloseReason::Throttled
             | CloseReason::Shutdown => None,
         }
     }

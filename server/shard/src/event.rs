@@ -2,6 +2,7 @@
 
 use super::identity::{ConnectionId, ShardId};
 use super::mesh::MeshBatch;
+pub use crate::access::Transport;
 use crate::access::{Access, Verdict, Verification};
 use crate::closing::CloseReason;
 use crate::incidents::Incident;
@@ -27,7 +28,7 @@ pub enum Event<'a> {
     Sent(ConnectionId),
     /// Some of their bytes have, the others are still under way.
     SentPart(ConnectionId),
-    /// The peer has ended, or what it sent cannot be understood: nothing more comes of it. What is queued for
+    /// The peer has ended, or the edge cannot go on with it: nothing more comes of it. What is queued for
     /// it leaves before the connection is closed.
     Left(ConnectionId, CloseReason),
     /// The edge has let go of the connection; its slot may come back under a new generation.
@@ -63,16 +64,6 @@ pub enum Event<'a> {
 pub enum Dialect {
     Native,
     Nats,
-}
-
-/// What carries the bytes of a connection; its listener says so.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Transport {
-    Tcp,
-    /// A socket of this host; it has no address.
-    Unix,
-    /// Frames over TCP.
-    WebSocket,
 }
 
 /// What is known of a connection from the start.

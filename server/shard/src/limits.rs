@@ -117,6 +117,9 @@ pub struct Limits {
     pub piece_steps: u32,
     pub hello_timeout_nanos: u64,
     pub ping_interval_nanos: u64,
+    /// Of WebSocket clients, where they have their own.
+    pub websocket_hello_timeout_nanos: Option<u64>,
+    pub websocket_ping_interval_nanos: Option<u64>,
     pub ping_outstanding_max: u8,
     pub drain_nanos_max: u64,
     pub lame_duck_grace_nanos: u64,
@@ -205,7 +208,7 @@ impl Limits {
 
     /// What layers of connections may take beside this; nothing, where there are none.
     pub fn layers_bytes_max(&self) -> usize {
-        self.memory_bytes_max / 7
+        self.memory_bytes_max / 6
     }
 
     /// What each publisher may add to a link for which much waits.

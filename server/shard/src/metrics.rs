@@ -61,6 +61,23 @@ counters! {
     ConnectionsClosedError: Counter "connections_closed" by "error", "Connections closed.";
     ConnectionsClosedAuthorization: Counter "connections_closed" by "authorization", "Connections closed.";
     ConnectionsClosedTls: Counter "connections_closed" by "tls_handshake", "Connections closed.";
+    LimitedRate: Counter "limited" by "rate",
+        "Connections closed at the gate, by the limit that they met.";
+    LimitedAddressRate: Counter "limited" by "address_rate",
+        "Connections closed at the gate, by the limit that they met.";
+    LimitedAddressConnections: Counter "limited" by "address_connections",
+        "Connections closed at the gate, by the limit that they met.";
+    LimitedAddressUnadmitted: Counter "limited" by "address_unadmitted",
+        "Connections closed at the gate, by the limit that they met.";
+    LimitedAddressFailures: Counter "limited" by "address_failures",
+        "Connections closed at the gate, by the limit that they met.";
+    LimitedUnadmitted: Counter "limited" by "unadmitted",
+        "Connections closed at the gate, by the limit that they met.";
+    LimitedProxyHeader: Counter "limited" by "proxy_header",
+        "Connections closed at the gate, by the limit that they met.";
+    Unadmitted: Gauge "unadmitted_connections", "Connections of limited addresses that are not admitted yet.";
+    LayersBytes: Gauge "layers_bytes",
+        "Memory for what TLS and WebSocket have received in part, or are sending.";
     TlsHandshakes: Counter "tls_handshakes", "Connections that TLS protects, so far.";
     TlsFailures: Counter "tls_failures",
         "Connections closed because TLS did not come about, or could not go on.";

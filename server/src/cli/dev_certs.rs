@@ -4,7 +4,7 @@ use super::words::{EXIT_HOST, complain, say};
 use clap::{Arg, ArgMatches, Command};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -57,7 +57,7 @@ fn files() -> Result<Vec<(&'static str, String)>, rcgen::Error> {
     let mut ca = params("ringbolt development CA", &[])?;
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate()?)?;
+    let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)?;
     let mut files = vec![("ca.pem", ca.pem())];
     for (name, certificate, key_name, purpose) in [
         ("localhost", "server.pem", "server-key.pem", ExtendedKeyUsagePurpose::ServerAuth),
@@ -67,7 +67,7 @@ fn files() -> Result<Vec<(&'static str, String)>, rcgen::Error> {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![purpose];
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         files.push((certificate, params.signed_by(&key, &ca)?.pem()));
         files.push((key_name, key.serialize_pem()));
     }

@@ -1,13 +1,16 @@
 //! `ringbolt-server dlq`: the dead letters of a running server, over its admin address.
 
 use super::words::{EXIT_HOST, complain, say};
+use crate::config::{AdminToken, Config, Listener};
+use crate::io::admin::local_socket;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 use ringbolt_protocol::headers::one_line;
 use serde_json::Value;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
+use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -24,6 +27,7 @@ pub fn command() -> Command {
     };
     Command::new("dlq")
         .about("Shows, replays and purges the dead letters of a running server, over its --admin address")
+        .after_help("Run it on the server's host: as root, as the server's user, or with --admin-token-file.")
         .subcommand_required(true)
         .subcommand(Command::new("list").about("One line a letter, the oldest of each shard first"))
         .subcommand(Command::new("show").about("All of a letter").arg(id().required(true)))
@@ -31,15 +35,11 @@ pub fn command() -> Command {
         .subcommand(some("purge", "Throws letters away"))
 }
 
-pub fn main(matches: &ArgMatches, admin: Option<SocketAddr>) -> ExitCode {
+pub fn main(matches: &ArgMatches, config: &Config) -> ExitCode {
     let Some((name, matches)) = matches.subcommand().and_then(|(_, below)| below.subcommand()) else {
         unreachable!("clap wants one of them");
     };
-    let done = match admin {
-        None => Err("the admin address is off: name it with --admin".to_owned()),
-        Some(address) => run(name, matches, address),
-    };
-    match done {
+    match run(name, matches, config) {
         Ok(text) => say(&text),
         Err(error) => {
             complain(error);
@@ -48,34 +48,82 @@ pub fn main(matches: &ArgMatches, admin: Option<SocketAddr>) -> ExitCode {
     }
 }
 
-fn run(name: &str, matches: &ArgMatches, address: SocketAddr) -> Result<String, String> {
+fn run(name: &str, matches: &ArgMatches, config: &Config) -> Result<String, String> {
     let which = || match matches.get_one::<String>("id") {
         Some(id) => format!("id={id}"),
         None => "all=1".to_owned(),
     };
     match name {
-        "list" => ask(address, "GET", "/dead-letters").map(|letters| list(&letters)),
-        "show" => ask(address, "GET", &format!("/dead-letters?{}", which())).map(|letter| show(&letter)),
+        "list" => ask(config, "GET", "/dead-letters").map(|letters| list(&letters)),
+        "show" => ask(config, "GET", &format!("/dead-letters?{}", which())).map(|letter| show(&letter)),
         _ => {
-            let answer = ask(address, "POST", &format!("/dead-letters/{name}?{}", which()))?;
+            let answer = ask(config, "POST", &format!("/dead-letters/{name}?{}", which()))?;
             let word = if name == "replay" { "replayed" } else { "purged" };
             Ok(format!("{} {word}\n", answer["count"]))
         }
     }
 }
 
-fn ask(address: SocketAddr, method: &str, target: &str) -> Result<Value, String> {
-    let failed = |error: std::io::Error| format!("{address}: {error}: is the server running there?");
+/// The local socket of the server at that address, if it is on this host.
+fn connect_locally(address: SocketAddr) -> Option<UnixStream> {
+    let everywhere = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+    let hosts =
+        [address.ip()].into_iter().chain(everywhere.into_iter().filter(|_| address.ip().is_loopback()));
+    let mut names = hosts.flat_map(|host| local_socket(SocketAddr::new(host, address.port())));
+    names.find_map(|name| UnixStream::connect_addr(&name).ok().filter(|stream| is_of_server(stream, address)))
+}
+
+/// Anyone may take the name of a local socket: its other end must be of a user who listens at that address.
+fn is_of_server(stream: &UnixStream, address: SocketAddr) -> bool {
+    const LISTEN: &str = "0A";
+    let Ok(peer) = rustix::net::sockopt::socket_peercred(stream) else { return false };
+    let (port, user) = (format!(":{:04X}", address.port()), peer.uid.as_raw().to_string());
+    let is_its = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        matches!(fields[..], [_, own, _, LISTEN, _, _, _, uid, ..] if own.ends_with(&port) && uid == user)
+    };
+    let mut tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(std::fs::read_to_string);
+    let is_here = UdpSocket::bind((address.ip(), 0)).is_ok();
+    is_here && tables.any(|table| table.lines().any(is_its))
+}
+
+fn converse(mut stream: impl Read + Write, head: &str) -> io::Result<Vec<u8>> {
+    stream.write_all(format!("{head}Ringbolt-Admin: dlq\r\nConnection: close\r\n\r\n").as_bytes())?;
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer).map(|_| answer)
+}
+
+/// The answer to the first lines of a request: by the local socket, or over TCP with the token.
+fn exchange(config: &Config, address: SocketAddr, mut head: String) -> Result<Vec<u8>, String> {
+    let failed = |error: io::Error| format!("{address}: {error}: is the server running there?");
+    if let Some(stream) = connect_locally(address) {
+        stream.set_read_timeout(Some(ANSWER_TIME_MAX)).map_err(failed)?;
+        match converse(stream, &head) {
+            // Who is no operator is closed unheard.
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) => {}
+            answer => return answer.map_err(failed),
+        }
+    }
+    if !address.ip().is_loopback() || config.tls.contains_key(&Listener::Admin) {
+        let cure = "run this on the server's host as root or its user, or ask /dead-letters with curl";
+        return Err(format!("{address}: dlq speaks no TLS, and sends no token to other hosts: {cure}"));
+    }
+    if let Some(token) = &config.security.admin_token {
+        head += &format!("Authorization: Bearer {}\r\n", *AdminToken::read(&token.file)?);
+    }
+    let stream = TcpStream::connect_timeout(&address, ANSWER_TIME_MAX).map_err(failed)?;
+    stream.set_read_timeout(Some(ANSWER_TIME_MAX)).map_err(failed)?;
+    converse(stream, &head).map_err(failed)
+}
+
+fn ask(config: &Config, method: &str, target: &str) -> Result<Value, String> {
+    let address = config.admin.ok_or("the admin address is off: name it with --admin")?;
     if target.bytes().any(|byte| byte <= b' ' || byte >= 0x7f) {
         return Err("a letter's name is SHARD-NUMBER".to_owned());
     }
-    let mut stream = TcpStream::connect_timeout(&address, ANSWER_TIME_MAX).map_err(failed)?;
-    stream.set_read_timeout(Some(ANSWER_TIME_MAX)).map_err(failed)?;
-    let head = format!("{method} {target} HTTP/1.1\r\nHost: {address}\r\n");
-    let head = format!("{head}Ringbolt-Admin: dlq\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
-    stream.write_all(head.as_bytes()).map_err(failed)?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).map_err(failed)?;
+    let head = format!("{method} {target} HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\n");
+    let answer = exchange(config, address, head)?;
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let Ok(httparse::Status::Complete(head_bytes)) = response.parse(&answer) else {

@@ -8,9 +8,9 @@ mod start;
 mod words;
 
 use crate::config::settings::{SETTINGS, Setting};
-use crate::config::{ConfigError, Origin, Sources};
+use crate::config::{Config, ConfigError, Listener, Origin, Sources};
 use clap::{Arg, ArgMatches, Command};
-use start::{Read, check_host, checked, config_errors, run, sentence};
+use start::{Read, check_host, checked, config_errors, run, secured, sentence};
 use std::path::Path;
 use std::process::ExitCode;
 use words::{complain, printed, say};
@@ -89,19 +89,35 @@ pub fn main() -> ExitCode {
         Ok(checked) => checked,
         Err(errors) => return config_errors(&errors),
     };
+    if matches.subcommand_name() == Some("dlq") {
+        return dlq::main(&matches, &config);
+    }
+    if let Err(errors) = secured(&sources, &config, &config) {
+        return config_errors(&errors);
+    }
     match matches.subcommand_name() {
         Some("print-config") => ExitCode::SUCCESS,
-        Some("check-config") => say("the configuration is valid\n"),
+        Some("check-config") => say(&format!("the configuration is valid\n{}", limited(&sources, &config))),
         Some("check-host") => check_host(&config, true),
-        Some("dlq") => dlq::main(&matches, config.admin),
         _ => {
-            let read = Read::at_start(sources);
+            let read = Read::at_start(sources, &config);
             let reload = || {
                 let (now, errors) = self::sources(&matches);
                 let (config, limits) = checked(&now, errors).map_err(|errors| sentence(&errors))?;
                 read.again(now, config, limits)
             };
             run(&config, &limits, &reload)
+        }
+    }
+}
+
+/// Whom the limits by address hold for, where other hosts may come.
+fn limited(sources: &Sources, config: &Config) -> String {
+    match sources.value("trusted_addresses").unwrap_or_default() {
+        _ if Listener::ALL.into_iter().all(|listener| config.exposed(listener).is_none()) => String::new(),
+        _ if config.security.gate.trusted.is_everyone() => "limits by address are off\n".to_owned(),
+        trusted => {
+            format!("limits by address are on; not for proxies, nor for trusted_addresses: {trusted}\n")
         }
     }
 }

@@ -1,10 +1,11 @@
 //! `ringbolt-server nats`: what spawns nats-server can spawn this.
 
-use super::start::{Read, checked, config_errors, run, sentence};
+use super::start::{Read, checked, config_errors, run, secured, sentence};
 use super::words::{EXIT_CONFIG, EXIT_HOST, complain, say};
 use crate::config::ConfigFile;
-use crate::config::nats::flags::{self, Action};
-use crate::config::nats::{self as nats_config};
+use crate::config::nats::flags::{self, Action, Flags};
+use crate::config::nats::{self as nats_config, ThisProcess};
+use crate::io::secrets;
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use rustix::process::{Pid, Signal, kill_process};
 use std::process::ExitCode;
@@ -24,9 +25,10 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
         }
         Action::Help => return say(&flags::help()),
         Action::Signal(command, process) => return signal(command, process.as_deref()),
-        Action::Run | Action::Test => {}
+        Action::Run => hide_secrets(&flags),
+        Action::Test => {}
     }
-    let (sources, mut options, errors) = nats_config::sources(&flags);
+    let (sources, mut options, errors) = nats_config::sources(&flags, &ThisProcess);
     let (mut config, limits) = match checked(&sources, errors) {
         Ok(checked) => checked,
         Err(errors) => return config_errors(&errors),
@@ -36,21 +38,23 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
         config.server_name.clear();
     }
     let warnings = std::mem::take(&mut options.warnings);
-    let notes = std::mem::take(&mut options.notes);
     options.complete(&mut config);
+    if let Err(errors) = secured(&sources, &config, &config) {
+        return config_errors(&errors);
+    }
     if flags.action == Action::Test && !warnings.is_empty() {
         return config_errors(&warnings);
     }
-    warnings.iter().chain(&notes).for_each(|warning| complain(warning.to_string()));
+    warnings.iter().for_each(|warning| complain(warning.to_string()));
     if flags.action == Action::Test {
         let file = flags.config.as_deref().map_or("the flags".to_owned(), |path| path.display().to_string());
         let digest = &config.file.digest;
         let digest = if digest.is_empty() { "" } else { &format!(" ({digest})") };
         return say(&format!("ringbolt-server: configuration {file} is valid{digest}\n"));
     }
-    let read = Read::at_start(sources);
+    let read = Read::at_start(sources, &config);
     let reload = || {
-        let (now, options, errors) = nats_config::sources(&flags);
+        let (now, options, errors) = nats_config::sources(&flags, &ThisProcess);
         if options.says_nothing {
             return Err("the configuration file says nothing: what was read before stays".to_owned());
         }
@@ -60,6 +64,17 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
         read.again(now, config, limits)
     };
     run(&config, &limits, &reload)
+}
+
+/// Every user of the host can read a command line.
+fn hide_secrets(flags: &Flags) {
+    let values: Vec<&str> =
+        [&flags.password, &flags.token].into_iter().flatten().map(String::as_str).collect();
+    if !values.is_empty() {
+        let seen =
+            if secrets::hide_arguments(&values).is_ok() { "while the server starts" } else { "with ps" };
+        complain(format_args!("-pass, -auth: other users can read it {seen}: a configuration file is safer"));
+    }
 }
 
 fn signal(command: &str, process: Option<&str>) -> ExitCode {

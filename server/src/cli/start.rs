@@ -2,8 +2,8 @@
 
 use super::words::{EXIT_CONFIG, EXIT_HOST, complain, say};
 use crate::config::settings::{SETTINGS, Setting};
-use crate::config::{Config, ConfigError, Sources};
-use crate::io::tls::Terms;
+use crate::config::{Config, ConfigError, Listener, Sources};
+use crate::io::tls::Renewal;
 use crate::io::{Changed, Reload, Reloaded, host_check, log, runtime};
 use ringbolt_shard::limits::{Limits, RELOADABLE};
 use std::cell::RefCell;
@@ -17,7 +17,6 @@ pub(super) fn checked(
 ) -> Result<(Config, Limits), Vec<ConfigError>> {
     let derived = Config::from_sources(sources).and_then(|config| {
         let limits = config.limits().map_err(|error| vec![sources.place(error)])?;
-        config.tls.as_ref().map(Terms::load).transpose().map_err(|error| vec![sources.place(error)])?;
         Ok((config, limits))
     });
     match derived {
@@ -28,6 +27,42 @@ pub(super) fn checked(
     Err(errors)
 }
 
+/// Reads the files of TLS, and checks what only the whole of the settings shows. `listening`: what the server
+/// began with.
+pub(super) fn secured(
+    sources: &Sources,
+    config: &Config,
+    listening: &Config,
+) -> Result<Renewal, Vec<ConfigError>> {
+    let wrong = |key: &str, message: &str| {
+        Err(vec![ConfigError { key: key.to_owned(), message: message.to_owned() }])
+    };
+    // Users may rely on it: one who is known by certificate has no password.
+    if !config.tls.keys().eq(listening.tls.keys()) {
+        return wrong("tls", "a listener gains or loses it only by a restart");
+    }
+    if listening.websocket.is_some() && config.websocket.is_none() {
+        return wrong("websocket", "ends only by a restart: it would go on without its users");
+    }
+    if config.access.by_certificate != listening.access.by_certificate {
+        return wrong("verify_and_map", "changes only by a restart: clients were admitted the other way");
+    }
+    if cfg!(feature = "fips") && !config.access.users().iter().all(|user| user.credential.is_plain()) {
+        return wrong(
+            "users",
+            "this build is for FIPS 140-3, and checks neither bcrypt nor nkeys: use certificates",
+        );
+    }
+    if !listening.file.is_of_nats {
+        config.check_exposure(listening)?;
+    }
+    Renewal::load(&config.tls).map_err(|(listener, error)| {
+        let own =
+            sources.websocket_tls.as_deref().filter(|_| listener == Listener::WebSocket).unwrap_or(sources);
+        vec![own.blame(own.place(error))]
+    })
+}
+
 pub(super) fn config_errors(errors: &[ConfigError]) -> ExitCode {
     errors.iter().for_each(complain);
     ExitCode::from(EXIT_CONFIG)
@@ -36,26 +71,28 @@ pub(super) fn config_errors(errors: &[ConfigError]) -> ExitCode {
 /// Settings whose values are not those that stand in a file of nats-server, and that go by their own names.
 const IN_OTHER_WORDS: [&str; 2] = ["log", "slow_consumer"];
 
+/// Settings `tls_…` that only a start reads.
+const TLS_AT_START: [&str; 2] = ["tls_watch", "tls_handshake_threads"];
+
 /// What a server was started with, and what was read since.
 pub(super) struct Read {
+    listening: Config,
     started: Sources,
     last: RefCell<Sources>,
 }
 
 impl Read {
-    pub(super) fn at_start(sources: Sources) -> Read {
-        Read { last: RefCell::new(sources.clone()), started: sources }
+    pub(super) fn at_start(sources: Sources, config: &Config) -> Read {
+        Read { listening: config.clone(), last: RefCell::new(sources.clone()), started: sources }
     }
 
     /// What changed, in the words of who changed it.
     pub(super) fn again(&self, now: Sources, config: Config, limits: Limits) -> Result<Reloaded, String> {
-        let terms = config.tls.as_ref().map(Terms::load).transpose().map_err(|error| error.to_string())?;
-        // Listeners begin with TLS or without.
-        let has_tls = [&self.started, &now].iter().all(|sources| sources.value("tls_cert_file").is_some());
+        let renewal = secured(&now, &config, &self.listening).map_err(|errors| sentence(&errors))?;
         let is_reloadable = |setting: &&Setting| {
-            setting.key == "log"
+            ["log", "open", "admin_token_file"].contains(&setting.key)
                 || RELOADABLE.contains(&setting.key)
-                || has_tls && setting.key.starts_with("tls_") && setting.key != "tls_native"
+                || setting.key.starts_with("tls_") && !TLS_AT_START.contains(&setting.key)
         };
         let (soon, later): (Vec<&Setting>, Vec<&Setting>) = SETTINGS.iter().partition(is_reloadable);
         let name = |before: &Sources, key: &str| {
@@ -77,10 +114,9 @@ impl Read {
                 })
                 .collect(),
             later: later.map(|setting| name(&self.started, setting.key)).collect(),
-            changed: Changed { access: config.access, limits },
-            log: config.log,
-            terms,
-            digest: config.file.digest,
+            changed: Changed { access: config.access.clone(), limits },
+            config,
+            renewal,
         };
         drop(last);
         self.last.replace(now);

@@ -45,7 +45,7 @@ impl Config {
     /// An eighth is for what is on its way between shards, and for what the allocator holds; another one for
     /// TLS and WebSocket, where there are any.
     fn memory_bytes_max_of_shard(&self) -> usize {
-        let parts = if self.tls.is_some() || self.websocket.is_some() { 6 } else { 7 };
+        let parts = if self.tls.is_empty() && self.websocket.is_none() { 7 } else { 6 };
         self.memory_bytes_max / 8 * parts / self.cores.len()
     }
 
@@ -101,6 +101,8 @@ impl Config {
             ring_entries: RING_ENTRIES,
             hello_timeout_nanos: self.hello_timeout_nanos,
             ping_interval_nanos: self.ping_interval_nanos,
+            websocket_hello_timeout_nanos: self.websocket.as_ref().and_then(|own| own.hello_timeout_nanos),
+            websocket_ping_interval_nanos: self.websocket.as_ref().and_then(|own| own.ping_interval_nanos),
             ping_outstanding_max: self.ping_outstanding_max as u8,
             drain_nanos_max: self.drain_nanos_max,
             lame_duck_grace_nanos: self.lame_duck_grace_nanos,

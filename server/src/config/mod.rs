@@ -3,12 +3,16 @@
 
 mod cores;
 mod error;
+mod exposure;
 mod limits;
+mod listener;
 mod memory;
 pub mod nats;
 mod parse;
 mod read;
+mod read_security;
 mod read_tls;
+mod security;
 pub mod settings;
 pub mod sources;
 mod tls;
@@ -17,7 +21,10 @@ mod websocket;
 
 pub use cores::parse_cores;
 pub use error::ConfigError;
+pub use exposure::Exposure;
+pub use listener::Listener;
 pub use parse::allowed_cores;
+pub use security::{AdminToken, GateSettings, Networks, Security};
 pub use sources::{Origin, Sources};
 pub use tls::{ClientCertificates, HandshakeFirst, TlsSettings, TlsVersion};
 pub use values::{Capture, Config, ConfigFile, Cookies, LogFormat, TRACED, WaitMode, WebSocket};

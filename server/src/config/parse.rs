@@ -10,6 +10,8 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use tracing_subscriber::EnvFilter;
 
+pub(super) const YES_OR_NO: &[(&str, bool)] = &[("yes", true), ("no", false)];
+
 const NAME_BYTES_MAX: usize = 128;
 const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// Times beyond this are typing errors, and sums of times below it cannot overflow.
@@ -32,6 +34,25 @@ impl<'s> Reader<'s> {
 
     pub(super) fn text(&self, key: &str) -> String {
         self.value(key).unwrap_or("").to_owned()
+    }
+
+    /// Whether it was set, be it to nothing: as by a variable of the shell that was not.
+    pub(super) fn is_said(&self, key: &str) -> bool {
+        self.sources.get(key).is_some()
+    }
+
+    pub(super) fn list(&self, key: &str) -> Vec<String> {
+        let text = self.text(key);
+        text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
+    }
+
+    /// Reads the settings that WebSocket has of TLS, if it has its own.
+    pub(super) fn of_websocket<T>(&mut self, read: impl FnOnce(&mut Reader<'s>) -> Option<T>) -> Option<T> {
+        let sources = self.sources.websocket_tls.as_deref()?;
+        let mut own = Reader::new(sources);
+        let value = read(&mut own);
+        self.errors.extend(own.errors.into_iter().map(|error| sources.blame(error)));
+        value
     }
 
     /// A name that fits the control frame it is sent in.
@@ -212,9 +233,7 @@ impl<'s> Reader<'s> {
 
     /// Names of hosts, without ports.
     pub(super) fn hosts(&mut self, key: &str) -> Vec<String> {
-        let text = self.value(key).unwrap_or("").to_owned();
-        let hosts: Vec<String> =
-            text.split(',').map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect();
+        let hosts = self.list(key);
         let part_of_name = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
         for name in hosts.iter().filter(|name| *name != "*" && !name.chars().all(part_of_name)) {
             self.fail(key, format!("'{name}' is no name of a host: write example.org,db.example.org, or *"));
@@ -224,9 +243,7 @@ impl<'s> Reader<'s> {
 
     /// Origins of pages, as browsers write them.
     pub(super) fn origins(&mut self, key: &str) -> Vec<String> {
-        let text = self.value(key).unwrap_or("").to_owned();
-        let origins: Vec<String> =
-            text.split(',').map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect();
+        let origins = self.list(key);
         let is_origin = |text: &str| {
             let host = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"));
             host.is_some_and(|host| {

@@ -1,6 +1,6 @@
 //! From the text of every setting to checked values, key by key.
 
-use super::parse::Reader;
+use super::parse::{Reader, YES_OR_NO};
 use super::{Config, ConfigError, ConfigFile, LogFormat, Sources, WaitMode};
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::SlowConsumerPolicy;
@@ -11,16 +11,14 @@ const WAIT_MODES: &[(&str, WaitMode)] =
 const LOG_FORMATS: &[(&str, LogFormat)] =
     &[("text", LogFormat::Text), ("json", LogFormat::Json), ("nats", LogFormat::Nats)];
 
-const YES_OR_NO: &[(&str, bool)] = &[("yes", true), ("no", false)];
-
 impl Config {
     /// Reads every setting; reports all that are wrong, not only the first.
     pub fn from_sources(sources: &Sources) -> Result<Config, Vec<ConfigError>> {
         let mut read = Reader::new(sources);
-        let cores = read.cores();
+        let (cores, tls) = (read.cores(), read.tls());
         let [native, nats, admin] = ["native", "nats", "admin"].map(|key| read.optional_address(key));
         let native_unix = read.socket_path("native_unix");
-        let websocket = read.websocket(native.is_some() || native_unix.is_some());
+        let websocket = read.websocket(native.is_some() || native_unix.is_some(), &tls);
         let by_websocket = websocket.as_ref().map(|websocket| websocket.address);
         read.reachable([native, nats, by_websocket, admin], native_unix.is_some());
         let config = Config {
@@ -31,7 +29,8 @@ impl Config {
             nats,
             nats_advertise: Some(read.text("nats_advertise")).filter(|text| !text.is_empty()),
             websocket,
-            tls: read.tls(),
+            tls,
+            security: read.security(),
             admin,
             admin_hosts: read.hosts("admin_hosts"),
             admin_origins: read.origins("admin_origins"),

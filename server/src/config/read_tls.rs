@@ -1,25 +1,58 @@
 //! The settings about TLS, from text to values.
 
 use super::parse::Reader;
-use super::{ClientCertificates, Config, HandshakeFirst, TlsSettings, TlsVersion};
-use ringbolt_shard::access::Access;
+use super::{ClientCertificates, Config, HandshakeFirst, Listener, TlsSettings, TlsVersion};
+use ringbolt_shard::access::{Access, Ways};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// What nats-server waits for where `auto` stands.
 const AUTO_NANOS: u64 = 50_000_000;
+/// Never h2, which a browser would choose.
+const HTTP: &str = "http/1.1";
+const NATIVE: &str = "ringbolt/1";
 
 impl Config {
     /// These may connect; by their certificates, if the settings say so.
     pub fn admit(&mut self, access: Access) {
+        let maps =
+            |listener| self.tls.get(&listener).is_some_and(|tls| tls.clients == ClientCertificates::Mapped);
         self.access = access;
         self.access.by_certificate =
-            self.tls.as_ref().is_some_and(|tls| tls.clients == ClientCertificates::Mapped);
+            Ways { websocket: maps(Listener::WebSocket), plain: maps(Listener::Nats) };
     }
 }
 
 impl Reader<'_> {
+    /// Of each listener that is on, and has it.
+    pub(super) fn tls(&mut self) -> BTreeMap<Listener, TlsSettings> {
+        let (common, own) = (self.tls_of_nats(), self.of_websocket(Reader::tls_of_nats));
+        if common.is_none() && self.text("tls_admin") == "required" {
+            self.fail("tls_admin", "needs a certificate of the server, and its key".to_owned());
+        }
+        let asks = common.iter().chain(&own).any(|tls| tls.clients != ClientCertificates::Unasked);
+        if !asks && self.path("tls_crl_file").is_some() {
+            self.fail(
+                "tls_crl_file",
+                "keeps nobody out unless clients show certificates: see tls_verify".to_owned(),
+            );
+        }
+        let [native, websocket, admin] = ["tls_native", "tls_websocket", "tls_admin"].map(|key| {
+            let is_required = self.choice(key, &[("required", true), ("off", false)]);
+            common.as_ref().filter(|_| is_required)
+        });
+        let native = native.map(|tls| TlsSettings { version_min: TlsVersion::V13, ..tls.speaking(NATIVE) });
+        let websocket = own.as_ref().or(websocket).map(|tls| tls.speaking(HTTP));
+        // Probes have no certificates.
+        let (clients, pinned_keys) = (ClientCertificates::Unasked, Vec::new());
+        let admin = admin.map(|tls| TlsSettings { clients, pinned_keys, ..tls.speaking(HTTP) });
+        let all = Listener::ALL.into_iter().zip([native, common, websocket, admin]);
+        let on = all.filter(|(listener, _)| self.text(listener.key()) != "off");
+        on.filter_map(|(listener, tls)| Some((listener, tls?))).collect()
+    }
+
     /// Nothing without a certificate.
-    pub(super) fn tls(&mut self) -> Option<TlsSettings> {
+    fn tls_of_nats(&mut self) -> Option<TlsSettings> {
         let clients = self.choice(
             "tls_verify",
             &[
@@ -41,11 +74,14 @@ impl Reader<'_> {
             pinned_keys: self.digests("tls_pinned_keys"),
             first: self.handshake_first("tls_handshake_first"),
             plain_allowed: self.choice("tls_nats", &[("required", false), ("optional", true)]),
-            native: self.choice("tls_native", &[("required", true), ("off", false)]),
+            protocol: None,
             handshakes_a_second_max: self.count("tls_handshakes_per_second_max", 0, 1 << 30),
         };
         if settings.certificates.is_empty() {
-            let wanted = settings.clients != ClientCertificates::Unasked || settings.ca_file.is_some();
+            let wanted = settings.clients != ClientCertificates::Unasked
+                || !settings.pinned_keys.is_empty()
+                || settings.ca_file.is_some()
+                || self.is_said("tls_cert_file");
             if wanted {
                 let message = "TLS needs a certificate of the server, and its key in tls_key_file";
                 self.fail("tls_cert_file", message.to_owned());
@@ -57,11 +93,6 @@ impl Reader<'_> {
             self.fail("tls_ca_file", message.to_owned());
         }
         Some(settings)
-    }
-
-    fn list(&self, key: &str) -> Vec<String> {
-        let text = self.text(key);
-        text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
     }
 
     fn certificates(&mut self) -> Vec<(PathBuf, PathBuf)> {

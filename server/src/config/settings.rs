@@ -101,12 +101,36 @@ pub const SETTINGS: &[Setting] = &[
          counted from accept as well.",
     ),
     row(
+        "websocket_hello_timeout",
+        "TIME",
+        "",
+        "hello_timeout of WebSocket clients. Unset: as that of others.",
+    ),
+    row(
+        "websocket_ping_interval",
+        "TIME",
+        "",
+        "ping_interval of WebSocket clients. Unset: as that of others.",
+    ),
+    row(
+        "websocket_compression",
+        "yes|no",
+        "no",
+        "Whether messages are compressed for WebSocket clients that offer permessage-deflate.",
+    ),
+    row(
+        "websocket_demo",
+        "yes|no",
+        "no",
+        "Whether the WebSocket address serves the client for browsers at /ringbolt.js, and a page that \
+         uses it at /demo.",
+    ),
+    row(
         "tls_cert_file",
         "LIST",
         "",
         "Certificates of this server, as PEM files with those that sign them; with several, what a \
-         client asks \
-         for decides. Unset: no TLS.",
+         client asks for decides. Unset: no TLS.",
     ),
     row(
         "tls_key_file",
@@ -129,12 +153,12 @@ pub const SETTINGS: &[Setting] = &[
         "",
         "SHA-256 of clients' public keys (SPKI) in hexadecimal; others are closed.",
     ),
-    row("tls_timeout", "TIME", "2s", "Time from accept until the handshake is done."),
+    row("tls_timeout", "TIME", "5s", "Time from accept until the handshake is done."),
     row(
         "tls_min_version",
         "VERSION",
         "1.2",
-        "Oldest version for NATS clients, 1.2 or 1.3; native ones use 1.3.",
+        "Oldest version, 1.2 or 1.3; the native address takes 1.3 only.",
     ),
     row(
         "tls_cipher_suites",
@@ -147,8 +171,7 @@ pub const SETTINGS: &[Setting] = &[
         "LIST",
         "",
         "Ways to agree on keys: X25519MLKEM768, SecP256r1MLKEM768, X25519, CurveP256, CurveP384. Unset: \
-         all but \
-         the second, in this order.",
+         all but the second, in this order.",
     ),
     row(
         "tls_handshake_first",
@@ -170,12 +193,117 @@ pub const SETTINGS: &[Setting] = &[
         "Whether native clients use TLS, where there is a certificate: required or off.",
     ),
     row(
+        "tls_websocket",
+        "WORD",
+        "required",
+        "Whether WebSocket clients use TLS, where there is a certificate: required or off.",
+    ),
+    row(
+        "tls_admin",
+        "WORD",
+        "off",
+        "Whether the admin address uses TLS: required or off. It asks for no certificates.",
+    ),
+    row(
+        "tls_watch",
+        "TIME|off",
+        "10s",
+        "How often the files of TLS are looked at, to be read again if they changed. SIGHUP reads them \
+         too.",
+    ),
+    row(
+        "tls_handshake_threads",
+        "N|auto",
+        "auto",
+        "Threads for handshakes; 0: the shards do them. auto: one for each core without a shard, 4 at \
+         most.",
+    ),
+    row(
         "tls_handshakes_per_second_max",
         "N",
         "0",
         "NATS clients that may begin a handshake in a second; others are told so and closed. 0: any number.",
     ),
+    row(
+        "open",
+        "yes|no",
+        "no",
+        "Whether other hosts may connect without saying who they are. Otherwise an address beyond loopback \
+         needs tls_verify.",
+    ),
+    row(
+        "core_dumps",
+        "yes|no",
+        "no",
+        "Whether a server that holds keys, passwords or tokens may dump core, and be traced or profiled by \
+         its own user.",
+    ),
+    row(
+        "proxy_trusted",
+        "LIST",
+        "",
+        "Addresses and networks of proxies: what they say in PROXY headers and X-Forwarded-For is \
+         believed.",
+    ),
+    row(
+        "proxy_protocol",
+        "LIST",
+        "",
+        "Where these proxies begin with a PROXY header of version 1 or 2: native, nats, websocket.",
+    ),
+    row(
+        "trusted_addresses",
+        "LIST",
+        "127.0.0.0/8,::1",
+        "Addresses and networks that connections_per_second_max and the limits address_… do not hold for; \
+         *: all; or none.",
+    ),
+    row(
+        "connections_per_second_max",
+        "N",
+        "5000",
+        "New connections a second of all other addresses together; those of ten seconds may come at once. \
+         0: any number.",
+    ),
+    row(
+        "address_connections_max",
+        "N",
+        "1024",
+        "Connections of one address. For IPv6 that is a /64, and a /48 has 16 times as much of each limit. \
+         0: any number.",
+    ),
+    row(
+        "address_connections_per_second_max",
+        "N",
+        "100",
+        "New connections a second of one address; those of ten seconds may come at once. 0: any number.",
+    ),
+    row(
+        "address_unadmitted_max",
+        "N",
+        "64",
+        "Connections of one address that are in a handshake or yet to say who they are. 0: any number.",
+    ),
+    row(
+        "address_failures_per_minute_max",
+        "N",
+        "10",
+        "Wrong credentials a minute from one address; beyond that, none of it are checked. 0: any number.",
+    ),
+    row(
+        "address_requests_per_second_max",
+        "N",
+        "50",
+        "Requests a second of one address to the admin address; others are answered 429. 0: any number.",
+    ),
     row("admin", "ADDR|off", "127.0.0.1:9090", "Address of health, metrics and monitoring pages, or off."),
+    row(
+        "admin_token_file",
+        "PATH",
+        "",
+        "File with the bearer token that dead letters need over TCP; all pages but probes do, where other \
+         hosts reach the admin address.",
+    ),
     row(
         "admin_hosts",
         "LIST",

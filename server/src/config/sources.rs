@@ -36,6 +36,8 @@ impl fmt::Display for Origin {
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     values: BTreeMap<&'static str, (String, Origin)>,
+    /// The settings `tls_…` once more: in a file of nats-server WebSocket has its own.
+    pub websocket_tls: Option<Box<Sources>>,
 }
 
 impl Sources {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-/// How clients' connections are protected.
+/// How the connections of one listener are protected.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TlsSettings {
     /// Each with its key. The first stands in where none fits the name that a client asks for.
@@ -13,7 +13,6 @@ pub struct TlsSettings {
     pub clients: ClientCertificates,
     /// From accept until the handshake is done.
     pub timeout_nanos: u64,
-    /// Of NATS clients; native ones speak the newest.
     pub version_min: TlsVersion,
     /// Those of TLS 1.2; nothing: all that are safe.
     pub cipher_suites: Vec<String>,
@@ -23,10 +22,28 @@ pub struct TlsSettings {
     pub first: HandshakeFirst,
     /// NATS clients may do without.
     pub plain_allowed: bool,
-    /// Whether native clients speak TLS too.
-    pub native: bool,
+    /// What is spoken inside, for clients that ask (ALPN).
+    pub protocol: Option<&'static str>,
     /// Of NATS clients, on the whole server; 0: any number.
     pub handshakes_a_second_max: usize,
+}
+
+impl TlsSettings {
+    /// Whether clients may do without.
+    pub fn is_optional(&self) -> bool {
+        self.plain_allowed && self.first != HandshakeFirst::Always
+    }
+
+    pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
+        let own = self.certificates.iter().flat_map(|(certificate, key)| [certificate, key]);
+        own.chain(&self.ca_file).chain(&self.crl_file)
+    }
+
+    /// For a listener whose clients have no words before the handshake.
+    pub fn speaking(&self, protocol: &'static str) -> TlsSettings {
+        let (first, protocol) = (HandshakeFirst::Always, Some(protocol));
+        TlsSettings { first, protocol, handshakes_a_second_max: 0, ..self.clone() }
+    }
 }
 
 /// What is asked of clients.

@@ -1,10 +1,11 @@
 //! What the settings mean: checked values.
 
-use super::TlsSettings;
+use super::{Listener, Security, TlsSettings};
 use crate::capture::Payloads;
 use ringbolt_protocol::websocket::upgrade::Rules;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::{Shares, SlowConsumerPolicy};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -43,7 +44,9 @@ pub struct Config {
     pub nats: Option<SocketAddr>,
     pub nats_advertise: Option<String>,
     pub websocket: Option<WebSocket>,
-    pub tls: Option<TlsSettings>,
+    /// Of the listeners that have it.
+    pub tls: BTreeMap<Listener, TlsSettings>,
+    pub security: Security,
     pub admin: Option<SocketAddr>,
     /// Names it may be asked by.
     pub admin_hosts: Vec<String>,
@@ -106,7 +109,12 @@ pub struct WebSocket {
     pub advertise: Option<String>,
     pub rules: Rules,
     pub handshake_nanos_max: u64,
+    /// Where they differ from those of other clients.
+    pub hello_timeout_nanos: Option<u64>,
+    pub ping_interval_nanos: Option<u64>,
     pub cookies: Cookies,
+    /// The client for browsers and its page are served.
+    pub demo: bool,
 }
 
 /// Names of the cookies that say who a NATS client is, where it does not say so itself.

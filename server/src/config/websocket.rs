@@ -1,21 +1,46 @@
 //! How clients connect by WebSocket.
 
-use super::parse::Reader;
-use super::{Cookies, WebSocket};
+use super::parse::{Reader, YES_OR_NO};
+use super::{Cookies, Listener, TlsSettings, WebSocket};
 use ringbolt_protocol::websocket::origin::{Origin, Origins};
 use ringbolt_protocol::websocket::upgrade::Rules;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 impl Reader<'_> {
     /// `native`: whether that is spoken elsewhere.
-    pub(super) fn websocket(&mut self, native: bool) -> Option<WebSocket> {
+    pub(super) fn websocket(
+        &mut self,
+        native: bool,
+        tls: &BTreeMap<Listener, TlsSettings>,
+    ) -> Option<WebSocket> {
         let address = self.optional_address("websocket");
         let origins = self.sites("websocket_origins");
         let handshake_nanos_max = self.duration("websocket_handshake_timeout");
         let advertise = Some(self.text("websocket_advertise")).filter(|text| !text.is_empty());
-        let rules = Rules { origins, native, secured: false, headers: String::new() };
-        let cookies = Cookies::default();
-        Some(WebSocket { address: address?, advertise, rules, handshake_nanos_max, cookies })
+        let [compression, demo] =
+            ["websocket_compression", "websocket_demo"].map(|key| self.choice(key, YES_OR_NO));
+        if demo && !(native && address.is_some()) {
+            self.fail(
+                "websocket_demo",
+                "needs the native protocol and websocket: give both an address".to_owned(),
+            );
+        }
+        let [hello_timeout_nanos, ping_interval_nanos] =
+            ["websocket_hello_timeout", "websocket_ping_interval"]
+                .map(|key| (!self.text(key).is_empty()).then(|| self.duration(key)));
+        let secured = tls.contains_key(&Listener::WebSocket);
+        let rules = Rules { origins, native, secured, compression, headers: String::new() };
+        Some(WebSocket {
+            address: address?,
+            advertise,
+            rules,
+            handshake_nanos_max,
+            hello_timeout_nanos,
+            ping_interval_nanos,
+            cookies: Cookies::default(),
+            demo,
+        })
     }
 
     /// Listeners have ports of their own, and somebody must be able to connect.

@@ -1,7 +1,7 @@
 //! What tells others that the server runs, and where: pid file, ports files, lines in the log.
 
 use super::listener::is_abandoned;
-use crate::config::{Config, HandshakeFirst, LogFormat, WebSocket};
+use crate::config::{Config, HandshakeFirst, Listener, LogFormat, WebSocket};
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use ringbolt_shard::ServerIdentity;
 use std::io;
@@ -42,9 +42,14 @@ pub fn announce(config: &Config, bound: &Bound, identity: &ServerIdentity) -> Re
         written(path, write_whole(path, &text))?;
     }
     if let Some(path) = nats_ports_file(config) {
-        let (nats, monitoring) = (urls("nats", bound.nats), urls("http", bound.admin));
+        let (nats, monitoring) = (
+            urls(scheme(config, Listener::Nats), bound.nats),
+            urls(scheme(config, Listener::Admin), bound.admin),
+        );
         let websocket = match bound.websocket {
-            Some(_) => format!(",\n  \"websocket\": {}", urls("ws", bound.websocket)),
+            Some(_) => {
+                format!(",\n  \"websocket\": {}", urls(scheme(config, Listener::WebSocket), bound.websocket))
+            }
             None => String::new(),
         };
         let text = format!("{{\n  \"nats\": {nats},\n  \"monitoring\": {monitoring}{websocket}\n}}\n");
@@ -61,6 +66,14 @@ pub fn announce(config: &Config, bound: &Bound, identity: &ServerIdentity) -> Re
             let (cores, wait) = (&config.cores, config.wait);
             tracing::info!(%native, %nats, %websocket, %admin, ?cores, ?wait, "ready");
         }
+    }
+    if let Some((WebSocket { demo: true, rules, .. }, address)) =
+        config.websocket.as_ref().zip(bound.websocket)
+    {
+        tracing::info!(
+            "the demo page is at {}://{address}/demo",
+            if rules.secured { "https" } else { "http" }
+        );
     }
     if let Some(WebSocket { cookies, rules, .. }) = &config.websocket
         && cookies.are_wanted()
@@ -114,29 +127,42 @@ fn nats_lines(config: &Config, bound: &Bound, identity: &ServerIdentity) {
         tracing::info!("Using configuration file: {} ({})", path.display(), config.file.digest);
     }
     if let Some(address) = bound.admin {
-        tracing::info!("Starting http monitor on {address}");
+        tracing::info!("Starting {} monitor on {address}", scheme(config, Listener::Admin));
     }
     if let Some(address) = bound.native {
         tracing::info!("Listening for native client connections on {address}");
     }
     if let Some(address) = bound.websocket {
-        tracing::info!("Listening for websocket clients on ws://{address}");
-        tracing::warn!("Websocket not configured with TLS. DO NOT USE IN PRODUCTION!");
+        tracing::info!(
+            "Listening for websocket clients on {}://{address}",
+            scheme(config, Listener::WebSocket)
+        );
+        if !config.tls.contains_key(&Listener::WebSocket) {
+            tracing::warn!("Websocket not configured with TLS. DO NOT USE IN PRODUCTION!");
+        }
     }
     if let Some(address) = bound.nats {
         tracing::info!("Listening for client connections on {address}");
-        if let Some(tls) = &config.tls {
+        if let Some(tls) = config.tls.get(&Listener::Nats) {
             if tls.first == HandshakeFirst::Always {
                 tracing::warn!(
                     "Clients that are not using \"TLS Handshake First\" option will fail to connect"
                 );
             }
-            let is_optional = tls.plain_allowed && tls.first != HandshakeFirst::Always;
-            let how = if is_optional { "available" } else { "required" };
+            let how = if tls.is_optional() { "available" } else { "required" };
             tracing::info!("TLS {how} for client connections");
         }
     }
     tracing::info!("Server is ready");
+}
+
+fn scheme(config: &Config, listener: Listener) -> &'static str {
+    let (plain, secured) = match listener {
+        Listener::Native | Listener::Nats => ("nats", "tls"),
+        Listener::WebSocket => ("ws", "wss"),
+        Listener::Admin => ("http", "https"),
+    };
+    if config.tls.get(&listener).is_some_and(|tls| !tls.is_optional()) { secured } else { plain }
 }
 
 /// A JSON list of the URLs at which a listener is reached.

@@ -1,5 +1,6 @@
 //! A connection as the edge sees it: which operations the kernel holds, and how far its end has come.
 
+use super::layer::Wrap;
 use ringbolt_ring::Slot;
 use ringbolt_shard::{ConnectionId, Departure, Dialect, Nanos, Transport};
 use std::time::Duration;
@@ -18,6 +19,28 @@ pub const TOLD_AFTER: Duration = Duration::from_millis(100);
 pub struct Listening {
     pub dialect: Dialect,
     pub transport: Transport,
+}
+
+/// A listener, as the loops know it.
+#[derive(Clone)]
+pub struct Entrance {
+    pub listening: Listening,
+    /// What makes the layers of its connections, if they have one.
+    pub wrap: Option<Wrap>,
+    /// Proxies begin with a header here.
+    pub proxied: bool,
+    /// Only this host reaches it.
+    pub is_local: bool,
+}
+
+/// What the gate still wants of a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Arrival {
+    /// The header of its proxy.
+    Header,
+    /// To hear that it was admitted.
+    Unadmitted,
+    Done,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,6 +76,9 @@ pub enum Ending {
 pub struct Connection {
     pub id: ConnectionId,
     pub listening: Listening,
+    /// The number of its listener.
+    pub entrance: u8,
+    pub arrival: Arrival,
     pub accepted: Nanos,
     /// The kernel looks its peer up; the shard does not know of it yet.
     pub looking_up: bool,
@@ -79,10 +105,12 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn new(id: ConnectionId, listening: Listening, accepted: Nanos) -> Connection {
+    pub fn new(id: ConnectionId, entrance: u8, listening: Listening, accepted: Nanos) -> Connection {
         Connection {
             id,
             listening,
+            entrance,
+            arrival: Arrival::Done,
             accepted,
             looking_up: false,
             announced: false,
@@ -139,7 +167,7 @@ pub struct Connections {
 }
 
 impl Connections {
-    pub fn open(&mut self, slot: Slot, listening: Listening, now: Nanos) -> &mut Connection {
+    pub fn open(&mut self, slot: Slot, entrance: u8, listening: Listening, now: Nanos) -> &mut Connection {
         let index = slot.0 as usize;
         if self.slots.len() <= index {
             self.slots.resize(index + 1, None);
@@ -148,7 +176,7 @@ impl Connections {
         self.generation = self.generation.wrapping_add(1);
         let id = ConnectionId { slot: slot.0, generation: self.generation };
         self.count += 1;
-        self.slots[index].insert(Connection::new(id, listening, now))
+        self.slots[index].insert(Connection::new(id, entrance, listening, now))
     }
 
     pub fn remove(&mut self, slot: Slot) -> Option<Connection> {

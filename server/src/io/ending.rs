@@ -4,9 +4,11 @@ use super::admin::AdminState;
 use super::connection::{FLUSH_TIME_MAX, LINGER_TIME_MAX};
 use super::log;
 use super::run_error::{RunError, failed};
+use super::secrets;
 use super::shard_loop::{Changed, Orders};
-use super::tls::Terms;
+use super::tls::Renewal;
 use super::verifier::Proven;
+use crate::config::{Config, Exposure};
 use glommio::ExecutorJoinHandle;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;
@@ -32,15 +34,12 @@ pub type Reload<'r> = dyn Fn() -> Result<Reloaded, String> + 'r;
 #[derive(Debug)]
 pub struct Reloaded {
     pub changed: Changed,
-    pub log: String,
-    /// What new connections are protected by.
-    pub terms: Option<Terms>,
+    pub config: Config,
+    pub renewal: Renewal,
     /// Settings that changed, and their values.
     pub soon: Vec<(String, String)>,
     /// Settings that changed and need a restart.
     pub later: Vec<String>,
-    /// See [`ConfigFile`](crate::config::ConfigFile).
-    pub digest: String,
 }
 
 /// How far the end has come.
@@ -55,6 +54,8 @@ enum Stage {
 
 /// What it takes to end.
 pub(super) struct Ending<'e> {
+    /// What the server began with.
+    pub config: &'e Config,
     pub orders: &'e Orders,
     pub admin: &'e AdminState,
     pub proven: &'e Proven,
@@ -139,11 +140,6 @@ impl Ending<'_> {
                 return Err("the server is to end".to_owned());
             }
             reloaded.changed.access.succeed(&before)?;
-            // TLS that came or went does so at the next start, and until then so does what it stands for.
-            reloaded.changed.access.by_certificate &= self.admin.protection().is_some();
-            if reloaded.terms.is_none() {
-                reloaded.changed.access.by_certificate = before.by_certificate;
-            }
             let mut limits = self.limits.borrow().clone();
             limits.take_over(&reloaded.changed.limits);
             match limits.fault() {
@@ -158,22 +154,20 @@ impl Ending<'_> {
                 self.access.borrow_mut().clone_from(&reloaded.changed.access);
                 *self.limits.borrow_mut() = limits;
                 self.proven.keep_for(&reloaded.changed.access);
-                let digest = reloaded.digest.clone();
+                let digest = reloaded.config.file.digest.clone();
                 self.admin.change(&reloaded.changed.access, &reloaded.changed.limits, digest);
+                secure(&reloaded.config, self.config, self.admin);
+                self.admin.protections().renew(reloaded.renewal);
                 self.orders.change(reloaded.changed);
                 (self.wake_all)();
-                log::change_filter(&reloaded.log);
-                if let Some((protection, terms)) = self.admin.protection().zip(reloaded.terms) {
-                    terms.advise();
-                    protection.replace(terms);
-                }
+                log::change_filter(&reloaded.config.log);
                 for (key, value) in reloaded.soon {
                     tracing::info!("Reloaded: {key} = {value}");
                 }
                 for key in reloaded.later {
                     tracing::warn!("Reload: {key} changed, and takes effect at the next start only");
                 }
-                match reloaded.digest.as_str() {
+                match reloaded.config.file.digest.as_str() {
                     "" => tracing::info!("Reloaded server configuration"),
                     digest => tracing::info!("Reloaded server configuration ({digest})"),
                 }
@@ -210,6 +204,27 @@ impl Ending<'_> {
         (self.wake_all)();
         (Stage::Stopping, Instant::now() + STOP_TIME_MAX)
     }
+}
+
+/// Puts in force what settings say of secrets and operators, and warns of what they leave unsafe.
+pub(super) fn secure(config: &Config, listening: &Config, admin: &AdminState) {
+    if config.has_secrets() && listening.security.core_dumps {
+        tracing::warn!("core_dumps: a core dump of this server holds its keys and passwords");
+    } else if config.has_secrets()
+        && let Err(error) = secrets::seal()
+    {
+        tracing::warn!("core dumps cannot be switched off: {error}");
+    }
+    let mut open = Vec::new();
+    for (listener, address, exposure) in config.exposures(listening) {
+        let key = listener.key();
+        match exposure {
+            Exposure::Open => tracing::warn!("{key}: {address} is open to anyone who can reach it"),
+            Exposure::Clear => tracing::warn!("{key}: {address} takes credentials without TLS"),
+        }
+        open.extend((exposure == Exposure::Open).then_some(listener));
+    }
+    admin.secure(config.security.admin_token.clone(), &open);
 }
 
 pub(super) type ShardThread = ExecutorJoinHandle<io::Result<usize>>;

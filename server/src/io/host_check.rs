@@ -1,7 +1,7 @@
 //! Whether this host can run the server, asked before anything starts: each obstacle is one sentence
 //! with its cure.
 
-use crate::config::Config;
+use crate::config::{Config, Listener};
 use crate::io::listener;
 use ringbolt_ring::{BufferRingConfig, Ring, RingConfig};
 use std::io;
@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 /// The oldest kernel with every ring feature the server is built on (`DEFER_TASKRUN`: 6.1).
 const KERNEL_MIN: (u32, u32) = (6, 1);
+/// The oldest that tells where a connection on a ring comes from (`IORING_OP_FIXED_FD_INSTALL`).
+const KERNEL_WITH_PEERS: (u32, u32) = (6, 8);
 /// glommio locks this much for its rings (docs/decisions/0002).
 const MEMLOCK_BYTES_MIN: u64 = 512 << 10;
 /// Descriptors beside connections, which are direct and need none.
@@ -75,7 +77,7 @@ pub fn obstacles(facts: &HostFacts, config: &Config) -> Vec<String> {
             "the kernel is {}, and {major}.{minor} is the oldest that works: boot a newer one",
             facts.kernel
         ));
-    } else if let Some(obstacle) = ring_obstacle(facts) {
+    } else if let Some(obstacle) = ring_obstacle(facts).or_else(|| gate_obstacle(facts, config)) {
         found.push(obstacle);
     }
     if facts.memlock_bytes < MEMLOCK_BYTES_MIN {
@@ -134,6 +136,19 @@ fn join(cores: &[usize]) -> String {
     cores.iter().map(usize::to_string).collect::<Vec<_>>().join(", ")
 }
 
+fn gate_obstacle(facts: &HostFacts, config: &Config) -> Option<String> {
+    let gate = &config.security.gate;
+    let is_exposed = Listener::OF_CLIENTS.into_iter().any(|listener| config.exposed(listener).is_some());
+    let needs_peers = is_exposed && !gate.trusted.is_everyone() || !gate.proxies.is_empty();
+    let (major, minor) = KERNEL_WITH_PEERS;
+    (needs_peers && kernel_version(&facts.kernel)? < KERNEL_WITH_PEERS).then(|| {
+        format!(
+            "kernels before {major}.{minor} do not tell where a client comes from: boot a newer one, or set \
+             trusted_addresses to * and name no proxies"
+        )
+    })
+}
+
 fn ring_obstacle(facts: &HostFacts) -> Option<String> {
     match (facts.io_uring_disabled, facts.ring_error) {
         (_, None) => None,
@@ -178,11 +193,8 @@ fn ring_obstacle(facts: &HostFacts) -> Option<String> {
 /// What keeps a Unix socket from being bound at `path`. A file that is no socket is somebody's data:
 /// connecting to it is refused like to a socket nobody listens on, but it must not be replaced.
 fn try_addresses(config: &Config) -> Vec<Unbindable> {
-    let websocket = config.websocket.as_ref().map(|websocket| websocket.address);
-    let addresses =
-        [("native", config.native), ("nats", config.nats), ("websocket", websocket), ("admin", config.admin)];
-    let inet = addresses.into_iter().filter_map(|(key, address)| {
-        let address = address?;
+    let inet = Listener::ALL.into_iter().filter_map(|which| {
+        let (key, address) = (which.key(), config.address_of(which)?);
         let error = listener::try_bind(address).err()?;
         Some((key, address.to_string(), error.kind(), error.to_string()))
     });

@@ -3,15 +3,16 @@
 
 use ringbolt_shard::{CloseReason, Dialect, Nanos, Secured, Tls};
 use std::fmt::Debug;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Makes the layer of a connection that was accepted then. By listener; called by every shard.
 pub type Wrap = Arc<dyn Fn(Nanos) -> Box<dyn Layer> + Send + Sync>;
 
 /// See the module. What it holds for its peer is bounded by the layer itself.
-pub trait Layer: Debug {
+pub trait Layer: Debug + Send {
     /// Takes what the peer sent, which may be cut anywhere; nothing, if its deadline has passed or it asked
-    /// for another turn. It may write to `received`.
+    /// for another turn, and never anything else before it has had that. It may write to `received`.
     fn unpack(&mut self, now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next;
 
     /// Whether what the shard sends can be packed. A connection of which the shard does not know yet is made
@@ -34,6 +35,47 @@ pub trait Layer: Debug {
     fn tls(&self) -> Tls {
         Tls::None
     }
+
+    /// What it packs in a turn, where that takes long.
+    fn pack_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+
+    /// The shard has admitted its peer.
+    fn admit(&mut self) {}
+
+    /// Whether what its peer has shown is not enough any more: TLS was renewed since.
+    fn is_revoked(&self) -> bool {
+        false
+    }
+}
+
+/// Stands in for a layer that another thread has, or that was given up.
+#[derive(Debug)]
+pub struct Absent;
+
+impl Layer for Absent {
+    fn unpack(&mut self, _now: Nanos, _received: &mut [u8], _into: &mut Unpacked) -> Next {
+        unreachable!("it has no deadline, and is in no line")
+    }
+
+    fn is_open(&self) -> bool {
+        false
+    }
+
+    fn pack(&mut self, _parts: &[&[u8]], _into: &mut Vec<u8>) {
+        unreachable!("it is not open")
+    }
+
+    fn close(&mut self, _reason: CloseReason, _into: &mut Vec<u8>) {}
+
+    fn deadline(&self) -> Option<Nanos> {
+        None
+    }
+
+    fn held_bytes(&self) -> usize {
+        0
+    }
 }
 
 /// What a layer made of what its peer sent.
@@ -45,6 +87,8 @@ pub struct Unpacked {
     pub answer: Vec<u8>,
     /// What is spoken inside, if the peer had the choice; known before [`Layer::is_open`].
     pub dialect: Option<Dialect>,
+    /// Whom the peer claims to speak for, the nearest first; likewise.
+    pub hops: Vec<IpAddr>,
     /// TLS protects what comes and leaves from here on.
     pub secured: Option<Box<Secured>>,
     /// What whoever runs the server is told, if it failed.

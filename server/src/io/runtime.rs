@@ -7,11 +7,11 @@ use super::admin::{self, AdminState, Hosts, Inquire, ServerFacts};
 use super::announce::{self, Bound};
 use super::capture_file::CaptureFile;
 use super::clock::{Clock, unix_nanos};
-use super::connection::Listening;
-use super::ending::{Ending, Reload, SIGNALS, ShardThread};
-use super::layer::Wrap;
+use super::ending::{Ending, Reload, SIGNALS, ShardThread, secure};
+use super::entrances::{self, Entrances};
+use super::gate::Gate;
+use super::handshakes::{self, Handshakes};
 use super::linux::{Linux, LinuxRing};
-use super::listener;
 use super::log;
 use super::mesh::{self, Beds, MeshEnds};
 use super::metrics::SharedCounters;
@@ -19,23 +19,21 @@ use super::offload::{self, OffloadEnd};
 use super::purge;
 use super::run_error::failed;
 use super::shard_loop::{Inquiry, Orders, Parts, ShardLoop};
-use super::tls::{Protection, Terms};
+use super::tls::{Protections, Renewal};
 use super::verifier::Proven;
-use super::websocket;
 use crate::capture::{Header, Payloads, Recorder};
-use crate::config::{Config, WaitMode};
+use crate::config::{Config, Listener, WaitMode};
 use glommio::{LocalExecutorBuilder, Placement};
 use ringbolt_ring::{BufferRingConfig, Doorbell, RegionBacking, Ring, RingConfig};
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{Dialect, ServerIdentity, ShardId, Transport};
+use ringbolt_shard::{ServerIdentity, ShardId};
 use signal_hook::iterator::Signals;
 use std::cell::RefCell;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
@@ -58,29 +56,22 @@ type Report = (ShardId, Result<(RegionBacking, bool), String>);
 pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), RunError> {
     // Before any thread: they inherit the handlers, and this thread reads them.
     let mut signals = Signals::new(SIGNALS).map_err(|error| failed("signals", &error))?;
-    let protection = protection(config)?;
-    let (listeners, mut bound) = bind(config, limits.shards)?;
+    let protections = protections(config)?;
+    let (listeners, mut bound) = entrances::bind(config, &protections)?;
     announce::write_pid(config).map_err(RunError)?;
     let orders = Arc::new(Orders::default());
     let counters: Vec<Arc<SharedCounters>> = (0..limits.shards).map(|_| Arc::default()).collect();
     let ends = mesh::connect(limits, Doorbell::new).map_err(|error| failed("mesh", &error))?;
     let (beds, seeds) = (Arc::clone(&ends[0].beds), Seeds::new());
     let identity = identity(config, &seeds, &bound);
-    let admin_state = Arc::new(admin_state(
-        config,
-        limits,
-        &identity,
-        &bound,
-        counters.clone(),
-        Inquirer { orders: Arc::clone(&orders), beds: Arc::clone(&beds) },
-        protection.clone(),
-    ));
+    let inquirer = Inquirer { orders: Arc::clone(&orders), beds: Arc::clone(&beds) };
+    let facts = facts(config, &identity, &bound, &protections);
+    let gate = Arc::clone(&facts.gate);
+    let admin_state = admin_state(config, limits, facts, &counters, inquirer);
     let admin = config.admin.map(|address| spawn_admin(address, &admin_state)).transpose()?;
     let proven = &Arc::new(Proven::default());
-    let verifier = Arc::clone(proven);
-    let offloads = offload::start(&beds, move |verification| verifier.check(verification))
-        .map_err(|error| failed("threads for slow work", &error))?;
-    purge::start().map_err(|error| failed("the thread that gives memory back", &error))?;
+    let (offloads, handshakes) = start_threads(config, &beds, proven, &protections)?;
+    let mut handshakes = handshakes.into_iter();
     let captures = captures(config, limits.shards)?;
     let (report, reports) = mpsc::channel();
     let mut shards = Vec::new();
@@ -92,7 +83,9 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
             listeners,
             offload,
             capture,
-            protection: protection.clone(),
+            gate: Arc::clone(&gate),
+            protections: protections.clone(),
+            handshakes: handshakes.next(),
             shared: Arc::clone(shared),
             orders: Arc::clone(&orders),
             report: report.clone(),
@@ -121,19 +114,33 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     announce::announce(config, &bound, &identity).map_err(RunError)?;
 
     let (access, limits) = (RefCell::new(config.access.clone()), RefCell::new(limits.clone()));
-    let ending = Ending { limits, orders: &orders, admin: &admin_state, proven, wake_all, reload, access };
+    let orders = &*orders;
+    let ending = Ending { config, limits, orders, admin: &admin_state, proven, wake_all, reload, access };
     let left_open = ending.serve(shards, &mut signals)?;
     admin.into_iter().for_each(|admin| admin.stop());
     announce::take_leave(config, left_open);
     Ok(())
 }
 
-/// What clients' connections are protected by, if the settings name a certificate.
-fn protection(config: &Config) -> Result<Option<Arc<Protection>>, RunError> {
-    let Some(settings) = &config.tls else { return Ok(None) };
-    let terms = Terms::load(settings).map_err(|error| RunError(error.to_string()))?;
-    terms.advise();
-    Ok(Some(Arc::new(Protection::new(terms))))
+fn protections(config: &Config) -> Result<Protections, RunError> {
+    Renewal::load(&config.tls).map(Protections::new).map_err(|(_, error)| RunError(error.to_string()))
+}
+
+/// Starts the threads that work for the shards. Returns the ends of each shard.
+fn start_threads(
+    config: &Config,
+    beds: &Beds<Doorbell>,
+    proven: &Arc<Proven>,
+    protections: &Protections,
+) -> Result<(Vec<OffloadEnd>, Vec<Handshakes>), RunError> {
+    let verifier = Arc::clone(proven);
+    let offloads = offload::start(beds, move |verification| verifier.check(verification))
+        .map_err(|error| failed("threads for slow work", &error))?;
+    let handshakes = handshakes::start(config, beds, protections)
+        .map_err(|error| failed("tls_handshake_threads", &error))?;
+    protections.watch(config.security.tls_watch).map_err(|error| failed("tls_watch", &error))?;
+    purge::start().map_err(|error| failed("the thread that gives memory back", &error))?;
+    Ok((offloads, handshakes))
 }
 
 fn spawn_admin(address: SocketAddr, state: &Arc<AdminState>) -> Result<admin::AdminHandle, RunError> {
@@ -152,50 +159,16 @@ fn captures(config: &Config, shards: usize) -> Result<Vec<Option<CaptureFile>>, 
     (0..shards as ShardId).map(create).collect()
 }
 
-/// Each with what makes the layers of its connections, if they have one.
-type Listeners = Vec<(Listening, (Option<Wrap>, OwnedFd))>;
-
-/// Listeners by shard, and the addresses that were bound.
-fn bind(config: &Config, shards: usize) -> Result<(Vec<Listeners>, Bound), RunError> {
-    let _ = ringbolt_ring::raise_descriptor_limit();
-    let mut listeners: Vec<Listeners> = (0..shards).map(|_| Vec::new()).collect();
-    let mut bind_tcp = |listening: Listening, wrap: Option<Wrap>, address: SocketAddr| {
-        let in_vain = |error: io::Error| failed(&format!("listening on {address}"), &error);
-        let (tcp, bound) = listener::bind_shared(address, shards).map_err(in_vain)?;
-        for (listeners, listener) in listeners.iter_mut().zip(tcp) {
-            listeners.push((listening, (wrap.clone(), listener.into())));
-        }
-        Ok(bound)
-    };
-    let plain = |dialect| Listening { dialect, transport: Transport::Tcp };
-    let native = config.native.map(|address| bind_tcp(plain(Dialect::Native), None, address)).transpose()?;
-    let nats = config.nats.map(|address| bind_tcp(plain(Dialect::Nats), None, address)).transpose()?;
-    let websocket = config.websocket.as_ref().map(|websocket| {
-        // What is spoken there each client says.
-        let listening = Listening { dialect: Dialect::Nats, transport: Transport::WebSocket };
-        let wrap = websocket::wrap(websocket, config.control_line_bytes_max);
-        bind_tcp(listening, Some(wrap), websocket.address)
-    });
-    let websocket = websocket.transpose()?;
-    if let Some(path) = &config.native_unix {
-        let unix = listener::bind_unix(path, shards)
-            .map_err(|error| failed(&format!("listening on {}", path.display()), &error))?;
-        let listening = Listening { dialect: Dialect::Native, transport: Transport::Unix };
-        for (listeners, listener) in listeners.iter_mut().zip(unix) {
-            listeners.push((listening, (None, listener)));
-        }
-    }
-    Ok((listeners, Bound { native, nats, websocket, admin: None }))
-}
-
 /// Everything one shard's thread is given.
 struct Seat {
     id: ShardId,
     mesh: MeshEnds<Doorbell>,
-    listeners: Listeners,
+    listeners: Entrances,
     offload: OffloadEnd,
     capture: Option<CaptureFile>,
-    protection: Option<Arc<Protection>>,
+    gate: Arc<Gate>,
+    protections: Protections,
+    handshakes: Option<Handshakes>,
     shared: Arc<SharedCounters>,
     orders: Arc<Orders>,
     report: mpsc::Sender<Report>,
@@ -256,19 +229,19 @@ fn serve(seat: Seat) -> io::Result<usize> {
         let huge = memory.0 == RegionBacking::HugePages;
         shard.counters_mut().set(Counter::MemoryHugePages, u64::from(huge));
         ring.listen_to(&seat.mesh.beds[usize::from(id)].doorbell)?;
-        let (listening, listeners): (Vec<Listening>, Vec<_>) = seat.listeners.into_iter().unzip();
-        let (own, listeners): (Vec<Option<Wrap>>, _) = listeners.into_iter().unzip();
-        let protection = seat.protection.as_ref();
-        protection.iter().for_each(|protection| protection.warm_up());
-        let wraps = own.into_iter().zip(&listening);
+        let (entrances, listeners) = seat.listeners.into_iter().unzip();
+        seat.protections.warm_up();
         let parts = Parts::<Linux> {
             platform: Linux::new(clock),
             shard,
             ring: LinuxRing::new(ring, listeners),
             mesh: seat.mesh,
             offload: seat.offload,
-            wraps: wraps.map(|(own, listening)| own.or_else(|| wrap(*listening, protection))).collect(),
-            listening,
+            entrances,
+            gate: seat.gate,
+            protections: seat.protections,
+            handshakes: seat.handshakes,
+            connections_max: limits.connections_max.min(ringbolt_ring::descriptor_limit() as usize),
             orders: seat.orders,
             shared: seat.shared,
             wait: seat.wait,
@@ -293,15 +266,6 @@ fn serve(seat: Seat) -> io::Result<usize> {
             Ok(0)
         }
     }
-}
-
-/// What makes the layers of a listener's connections. Sockets of this host need none.
-fn wrap(listening: Listening, protection: Option<&Arc<Protection>>) -> Option<Wrap> {
-    let protection = protection.filter(|protection| match listening.dialect {
-        Dialect::Nats => true,
-        Dialect::Native => protection.terms().settings.native,
-    });
-    protection.filter(|_| listening.transport == Transport::Tcp).map(|found| found.wrap(listening.dialect))
 }
 
 fn build_ring(limits: &Limits, huge_pages: bool) -> io::Result<Ring> {
@@ -368,18 +332,14 @@ fn told(advertised: Option<&String>, bound: Option<SocketAddr>) -> Option<(Strin
     advertised.or_else(|| bound.map(|address| (address.ip().to_string(), address.port())))
 }
 
-/// What the admin address answers from.
-fn admin_state(
+fn facts(
     config: &Config,
-    limits: &Limits,
     identity: &ServerIdentity,
     bound: &Bound,
-    counters: Vec<Arc<SharedCounters>>,
-    inquirer: Inquirer,
-    protection: Option<Arc<Protection>>,
-) -> AdminState {
+    protections: &Protections,
+) -> ServerFacts {
     let (host, port) = identity.nats.clone().unwrap_or_default();
-    let facts = ServerFacts {
+    ServerFacts {
         server_id: identity.server_id.clone(),
         server_name: identity.server_name.clone(),
         host,
@@ -387,21 +347,29 @@ fn admin_state(
         websocket: admin::websocket(config.websocket.as_ref().zip(bound.websocket)),
         monitor_host: config.admin.map(|address| address.ip().to_string()).unwrap_or_default(),
         monitor_port: config.admin.map_or(0, |address| address.port()),
-        cores: limits.shards,
+        cores: config.cores.len(),
         base_path: config.admin_base_path.clone(),
         origins: config.admin_origins.clone(),
         health_is_readiness: config.file.is_of_nats,
         hosts: Hosts::new(&config.admin_hosts),
-        protection,
-    };
-    AdminState::new(
-        counters,
-        facts,
-        &config.access,
-        limits,
-        config.file.digest.clone(),
-        Some(Box::new(inquirer)),
-    )
+        is_exposed: config.exposed(Listener::Admin).is_some(),
+        gate: Arc::new(Gate::new(config.security.gate.clone())),
+        protections: protections.clone(),
+    }
+}
+
+/// What the admin address answers from.
+fn admin_state(
+    config: &Config,
+    limits: &Limits,
+    facts: ServerFacts,
+    counters: &[Arc<SharedCounters>],
+    inquirer: Inquirer,
+) -> Arc<AdminState> {
+    let (counters, digest) = (counters.to_vec(), config.file.digest.clone());
+    let state = AdminState::new(counters, facts, &config.access, limits, digest, Some(Box::new(inquirer)));
+    secure(config, config, &state);
+    Arc::new(state)
 }
 
 /// Carries questions of the admin thread to the shards.

@@ -2,13 +2,19 @@
 
 use super::layer::{Layer, Next, Unpacked, Wrap};
 use ringbolt_shard::{CloseReason, Nanos, Tls};
+use std::cell::Cell;
 use std::sync::Arc;
+
+thread_local! {
+    /// For what lies between two layers during a call: an idle connection keeps no buffer.
+    static BETWEEN: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// Has connections of a listener go through both.
 pub fn stack(outer: Wrap, inner: Wrap) -> Wrap {
     Arc::new(move |accepted| {
         let (outer, inner) = (outer(accepted), inner(accepted));
-        Box::new(Stacked { outer, inner, outer_ended: None, said: Unpacked::default(), packed: Vec::new() })
+        Box::new(Stacked { outer, inner, outer_ended: None })
     })
 }
 
@@ -18,34 +24,33 @@ struct Stacked {
     inner: Box<dyn Layer>,
     /// What came before that is yet to be made something of.
     outer_ended: Option<Next>,
-    /// By the inner layer; empty between two calls.
-    said: Unpacked,
-    packed: Vec<u8>,
 }
 
 impl Stacked {
-    /// Hands what the inner layer packed to the outer one, if that can take it.
-    fn pack_again(&mut self, into: &mut Vec<u8>) {
-        if !self.packed.is_empty() && self.outer.is_open() {
-            self.outer.pack(&[&self.packed], into);
+    /// Hands what the inner layer writes to the outer one, if that can take it.
+    fn pack_again(&mut self, into: &mut Vec<u8>, write: impl FnOnce(&mut dyn Layer, &mut Vec<u8>)) {
+        let mut between = BETWEEN.take();
+        between.clear();
+        write(&mut *self.inner, &mut between);
+        if !between.is_empty() && self.outer.is_open() {
+            self.outer.pack(&[&between], into);
         }
-        self.packed.clear();
+        BETWEEN.set(between);
     }
 }
 
 impl Layer for Stacked {
     fn unpack(&mut self, now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
-        let outer = match self.outer_ended {
-            Some(next) => next,
-            None => self.outer.unpack(now, received, into),
-        };
-        let mut plain = std::mem::take(&mut into.plain);
-        let inner = self.inner.unpack(now, &mut plain, &mut self.said);
-        plain.clear();
-        into.plain = std::mem::replace(&mut self.said.plain, plain);
-        into.dialect = self.said.dialect.take();
-        std::mem::swap(&mut self.packed, &mut self.said.answer);
-        self.pack_again(&mut into.answer);
+        let plain = std::mem::replace(&mut into.plain, BETWEEN.take());
+        into.plain.clear();
+        let outer = self.outer_ended.unwrap_or_else(|| self.outer.unpack(now, received, into));
+        let (mut between, answered) = (std::mem::replace(&mut into.plain, plain), into.answer.len());
+        let inner = self.inner.unpack(now, &mut between, into);
+        BETWEEN.set(between);
+        if into.answer.len() > answered {
+            let answer = into.answer.split_off(answered);
+            self.pack_again(&mut into.answer, |_, between| between.extend(answer));
+        }
         match (outer, inner) {
             (Next::End | Next::Failure(_), Next::Turn | Next::HeavyTurn) => {
                 self.outer_ended = Some(outer);
@@ -61,13 +66,11 @@ impl Layer for Stacked {
     }
 
     fn pack(&mut self, parts: &[&[u8]], into: &mut Vec<u8>) {
-        self.inner.pack(parts, &mut self.packed);
-        self.pack_again(into);
+        self.pack_again(into, |inner, between| inner.pack(parts, between));
     }
 
     fn close(&mut self, reason: CloseReason, into: &mut Vec<u8>) {
-        self.inner.close(reason, &mut self.packed);
-        self.pack_again(into);
+        self.pack_again(into, |inner, between| inner.close(reason, between));
         self.outer.close(reason, into);
     }
 
@@ -82,6 +85,19 @@ impl Layer for Stacked {
 
     fn tls(&self) -> Tls {
         self.outer.tls()
+    }
+
+    fn pack_bytes_max(&self) -> usize {
+        self.outer.pack_bytes_max().min(self.inner.pack_bytes_max())
+    }
+
+    fn admit(&mut self) {
+        self.outer.admit();
+        self.inner.admit();
+    }
+
+    fn is_revoked(&self) -> bool {
+        self.outer.is_revoked()
     }
 }
 

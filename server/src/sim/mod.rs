@@ -54,6 +54,8 @@ pub fn small_limits(shards: usize) -> Limits {
         piece_steps: u32::MAX,
         hello_timeout_nanos: 5_000_000_000,
         ping_interval_nanos: 30_000_000_000,
+        websocket_hello_timeout_nanos: None,
+        websocket_ping_interval_nanos: None,
         ping_outstanding_max: 2,
         drain_nanos_max: 10_000_000_000,
         lame_duck_grace_nanos: 1_000_000_000,

@@ -1,9 +1,9 @@
 //! Sends back what WebSocket clients say, by the codec and the ring of the server, for test suites that want
 //! an echo. `cargo run --example websocket_echo 127.0.0.1:9001`
 
-use ringbolt_protocol::websocket::Channel;
 use ringbolt_protocol::websocket::encode::Frame;
 use ringbolt_protocol::websocket::upgrade::{HeadEnd, Refusal, Request, Rules};
+use ringbolt_protocol::websocket::{Channel, Deflate};
 use ringbolt_ring::{
     AcceptOutcome, BufferRingConfig, Chunk, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait,
 };
@@ -29,7 +29,7 @@ struct Client {
 }
 
 impl Client {
-    fn hear(&mut self, mut bytes: &mut [u8]) {
+    fn hear(&mut self, mut bytes: &mut [u8], deflate: &mut Deflate) {
         let Some(channel) = &mut self.channel else {
             self.head.extend_from_slice(bytes);
             match self.request() {
@@ -42,15 +42,24 @@ impl Client {
             return;
         };
         let end = loop {
-            match channel.next(&mut bytes) {
+            match channel.next(&mut bytes, deflate) {
                 Ok(Some(data)) => {
                     // Pings that came before are answered before.
                     channel.answer(&mut self.out);
                     self.message.extend_from_slice(data.bytes);
                     if data.last {
-                        let frame = Frame { opcode: data.opcode, ..Frame::message(self.message.len()) };
-                        self.out.extend_from_slice(&frame.head());
-                        self.out.append(&mut self.message);
+                        let opcode = data.opcode;
+                        let compressed =
+                            channel.compresses().then(|| deflate.compress(&self.message)).flatten();
+                        let payload = compressed.unwrap_or(&self.message);
+                        let head = Frame { opcode, ..Frame::message(payload.len()) }.head();
+                        self.out.extend_from_slice(&if compressed.is_some() {
+                            head.compressed()
+                        } else {
+                            head
+                        });
+                        self.out.extend_from_slice(payload);
+                        self.message.clear();
                     }
                 }
                 Ok(None) => return channel.answer(&mut self.out),
@@ -64,21 +73,25 @@ impl Client {
 
     fn request(&mut self) -> Result<Option<Channel>, Refusal> {
         let Some(length) = self.head_end.find(&self.head)? else { return Ok(None) };
-        let rules = Rules::default();
+        let rules = Rules { compression: true, ..Rules::default() };
         let upgrade = Request::parse(&self.head[..length])?.judge(&rules)?;
         upgrade.answer(&rules, &mut self.out);
-        Ok(Some(Channel::new(&upgrade)))
+        let mut channel = Channel::new(&upgrade);
+        channel.admit();
+        Ok(Some(channel))
     }
 }
 
 fn main() -> io::Result<()> {
     let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:9001".to_owned());
     let listener = TcpListener::bind(address)?;
+    socket2::SockRef::from(&listener).set_tcp_nodelay(true)?;
     writeln!(io::stdout(), "{}", listener.local_addr()?)?;
     let buffers = BufferRingConfig { buffer_bytes: 32 << 10, buffers: 64, huge_pages: false };
     let mut ring = Ring::new(RingConfig { entries: 256, completion_entries: 1024, slots: 256, buffers })?;
     ring.accept(0, listener.as_fd())?;
     let mut clients: HashMap<Slot, Client> = HashMap::new();
+    let mut deflate = Deflate::default();
     loop {
         ring.turn(Wait::Block(None))?;
         while let Some(completion) = ring.next() {
@@ -93,7 +106,7 @@ fn main() -> io::Result<()> {
                 }
                 Completion::Received { slot, outcome: ReceiveOutcome::Data { mut buffer, armed } } => {
                     if let Some(client) = clients.get_mut(&slot).filter(|client| !client.ends) {
-                        client.hear(ring.bytes_mut(&mut buffer));
+                        client.hear(ring.bytes_mut(&mut buffer), &mut deflate);
                     }
                     ring.recycle(buffer);
                     if !armed {

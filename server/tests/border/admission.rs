@@ -68,7 +68,7 @@ fn what_all_say_before_they_are_admitted_is_bounded_and_others_are_served() {
     // What is too much costs the one who said it; a HELLO or CONNECT has room, in whatever pieces it comes.
     let late = newcomer(&mut play);
     assert_eq!(play.reason(late), Some(CloseReason::UnadmittedBytes));
-    assert!(play.hear(late).ends_with("-ERR 'maximum bytes of unauthenticated connections exceeded'\n"));
+    assert!(!play.hear(late).contains("-ERR"), "at words that it does not know it would never come again");
     let slow = play.open(0, Dialect::Nats);
     let native = play.open(0, Dialect::Native);
     let mut hello = SimClient::default();
@@ -197,12 +197,12 @@ fn rights_that_were_taken_back_while_a_proof_is_checked_are_gone_at_once() {
 }
 
 #[test]
-fn who_says_too_much_while_a_proof_is_checked_is_told_why_it_is_closed() {
+fn who_says_too_much_while_a_proof_is_checked_is_closed_without_a_word() {
     let mut play = play();
     let client = play.open(0, Dialect::Nats);
     play.say(client, connect_as("slow").as_bytes());
     play.hear(client);
     play.say(client, &b"PONG\r\n".repeat(1 << 18));
-    assert!(play.hear(client).contains("maximum bytes of unauthenticated connections exceeded"));
+    assert_eq!(play.hear(client), "");
     assert_eq!(play.reason(client), Some(CloseReason::UnadmittedBytes));
 }

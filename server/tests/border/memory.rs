@@ -69,7 +69,7 @@ fn who_does_not_go_on_with_a_large_message_is_closed_when_others_wait() {
     play.pass(SECOND / 2);
     // A byte now and then is no way to keep others waiting.
     assert_eq!([quiet, slow].map(|client| play.reason(client)), [Some(CloseReason::Memory); 2]);
-    assert!(play.hear(quiet).ends_with("-ERR 'Memory Needed By Others'\n"));
+    assert!(!play.hear(quiet).contains("-ERR"), "at words that it does not know it would never come again");
     assert!(!play.is_held_back(waits));
 }
 

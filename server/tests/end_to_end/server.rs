@@ -72,7 +72,8 @@ impl Server {
         };
         let (child, text) = spawned(command, name);
         let url = |scheme: &str| {
-            let from = text.find(scheme).expect("the URL") + scheme.len();
+            let from = text.find(scheme).or(text.find("tls://")).expect("the URL");
+            let from = from + text[from..].find("//").expect("a scheme") + 2;
             text[from..].split('"').next().expect("an address").to_owned()
         };
         let (native, websocket) = Default::default();

@@ -7,9 +7,10 @@ use crate::nats_words::NatsWords;
 use crate::server::{PATIENCE, Server, await_some};
 use crate::settings;
 use crate::words::{Manner, once_in, pick};
+use ringbolt_server::io::admin::local_socket;
 use ringbolt_shard::random::Random;
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -173,7 +174,8 @@ fn administrate(kind: Kind, server: &Server, file: &Path, over: &AtomicBool) {
                 "POST /dead-letters/replay?id=0-1",
             ],
         );
-        let mut stream = TcpStream::connect(&server.admin).expect("the admin address answers");
+        let local = local_socket(server.admin.parse().expect("an address")).expect("a name");
+        let mut stream = UnixStream::connect_addr(&local).expect("the admin address answers");
         write!(stream, "{request} HTTP/1.1\r\nRingbolt-Admin: 1\r\nConnection: close\r\n\r\n")
             .expect("writes");
         let mut answer = Vec::new();

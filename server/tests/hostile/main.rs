@@ -22,4 +22,8 @@ mod server;
 mod siege;
 mod tls;
 mod victim;
+mod websocket;
+#[path = "../websocket/client.rs"]
+#[allow(dead_code, reason = "other tests use more of it")]
+mod websocket_client;
 mod work;

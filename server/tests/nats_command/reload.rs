@@ -106,7 +106,11 @@ fn monitoring_shows_what_is_in_force_and_names_accounts() {
     };
     await_some("the account on its shard", joined);
     server.converse(&format!("{hello}{publish}PING\r\n"), "PONG\r\n");
-    assert_eq!(json(&address, "/dead-letters")[0]["account"], "B");
+    let show = |id| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+        command.args(["dlq", "--admin", &address, "show", id]).output().expect("it runs").stdout
+    };
+    assert!(String::from_utf8_lossy(&["0-0", "1-0"].map(show).concat()).contains("account     B\n"));
 }
 
 #[test]

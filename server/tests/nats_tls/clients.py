@@ -1,5 +1,6 @@
 """Clients of all kinds, one after the other: who comes in, and what the others see. Run by main.rs, in a folder with
-their certificates: clients.py PORT MONITORING_PORT GREETS, which says whether INFO comes "at once" or "later"."""
+their certificates: clients.py PORT MONITORING_PORT WEBSOCKET_PORT GREETS, which says whether
+INFO comes "at once" or "later"."""
 
 import asyncio
 import json
@@ -10,7 +11,7 @@ import urllib.request
 
 import nats
 
-PORT, MONITORING_PORT, GREETS = sys.argv[1:4]
+PORT, MONITORING_PORT, WEBSOCKET_PORT, GREETS = sys.argv[1:5]
 ADDRESS = ("127.0.0.1", int(PORT))
 
 
@@ -23,7 +24,7 @@ def context(ca="ca.pem", own=None, version=None):
     return made
 
 
-async def connect(tls=None, first=False, **options):
+async def connect(tls=None, first=False, url=None, **options):
     """Whether nats-py comes in. What it says of why not is chance: what it writes may meet a closed socket before it
     reads the alert."""
 
@@ -35,9 +36,10 @@ async def connect(tls=None, first=False, **options):
         options |= {"tls": tls, "tls_hostname": options.pop("host", "localhost"), "tls_handshake_first": first}
     try:
         client = await nats.connect(
-            f"{scheme}://127.0.0.1:{PORT}",
+            url or f"{scheme}://127.0.0.1:{PORT}",
             allow_reconnect=False,
-            max_reconnect_attempts=0,
+            max_reconnect_attempts=1,
+            reconnect_time_wait=0.01,
             connect_timeout=5,
             error_cb=note,
             **options,
@@ -123,8 +125,19 @@ def alert(tls, host="localhost"):
             return shown(error)
 
 
+def alert_by_websocket(tls):
+    """Likewise."""
+    with socket.create_connection(("127.0.0.1", int(WEBSOCKET_PORT)), 5) as stream:
+        try:
+            with tls.wrap_socket(stream, server_hostname="localhost") as inside:
+                inside.settimeout(1)
+                return read(inside)[1]
+        except OSError as error:
+            return shown(error)
+
+
 def watched(path):
-    with urllib.request.urlopen(f"http://127.0.0.1:{MONITORING_PORT}{path}") as answer:
+    with urllib.request.urlopen(f"https://127.0.0.1:{MONITORING_PORT}{path}", context=context()) as answer:
         return json.load(answer)
 
 
@@ -154,6 +167,10 @@ async def main():
         "eve, whom nobody knows": connect(context(own="eve")),
         "ann of old": connect(context(own="old")),
         "nobody": connect(context(own="nobody")),
+        **{
+            f"{own} by WebSocket": connect(context(own=own), url=f"wss://127.0.0.1:{WEBSOCKET_PORT}")
+            for own in (None, "ann", "eve", "old")
+        },
     }
     if GREETS == "later":
         # Otherwise it is chance whether INFO is there before the handshake.
@@ -166,8 +183,10 @@ async def main():
         "no trust": context(ca="other-ca.pem"),
         **{own: context(own=own) for own in ("ann", "bob", "eve", "old", "nobody")},
     }
-    for name, tls in contexts.items():
-        print(f"alert for {name}: {alert(tls)}", flush=True)
+    for way in (alert, alert_by_websocket):
+        alerts = await asyncio.gather(*(asyncio.to_thread(way, tls) for tls in contexts.values()))
+        for name, told in zip(contexts, alerts):
+            print(f"{way.__name__} for {name}: {told}", flush=True)
     print("alert for another host:", alert(context(), "example.org"))
     hello = ssl.MemoryBIO()
     inside = context().wrap_bio(ssl.MemoryBIO(), hello, server_hostname="localhost")

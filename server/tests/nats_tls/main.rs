@@ -5,6 +5,7 @@
 
 mod certificates;
 mod reload;
+mod rust;
 mod servers;
 
 use certificates::Certificates;
@@ -16,24 +17,34 @@ use std::thread;
 const TLS: &str = "cert_file: server.pem, key_file: server.key";
 const MUTUAL: &str = "cert_file: server.pem, key_file: server.key, ca_file: ca.pem";
 
-/// What the clients of `clients.py` see, a line each.
+/// What the clients of Python, npm and Rust see, a line each.
 fn seen(server: &Server, folder: &Path, greets: &str) -> String {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nats_tls/clients.py");
-    let mut command = Command::new(python().expect("it was there"));
-    command.arg(script).args([&server.port(), &server.monitoring_port(), greets]).current_dir(folder);
-    let output = command.output().expect("Python runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
+    let run = |mut command: Command, script: &str, arguments: &[&str]| {
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nats_tls").join(script);
+        let output = command.arg(script).args(arguments).current_dir(folder).output().expect("it runs");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).expect("text")
+    };
+    let [port, monitoring, websocket] = ["nats", "monitoring", "websocket"].map(|key| server.port_of(key));
+    let python = Command::new(python().expect("it was there"));
+    let mut lines = run(python, "clients.py", &[&port, &monitoring, &websocket, greets]);
+    match std::env::var_os("RINGBOLT_NODE_MODULES") {
+        Some(_) => lines += &run(Command::new("node"), "clients.cjs", &[&port, &websocket, greets]),
+        None => eprintln!("RINGBOLT_NODE_MODULES names no modules: the client of npm is not compared"),
+    }
+    lines + &rust::seen(&port, folder, greets == "later")
 }
 
-/// Both servers run with this configuration, and clients see the same.
+/// Both servers run with this configuration, and with its first line for WebSocket too. Clients see the same.
 fn compare(name: &str, configuration: &str) {
     if nats_server().is_none() || python().is_none() {
         return eprintln!("RINGBOLT_NATS_SERVER or RINGBOLT_PYTHON is not set: nothing is compared");
     }
     let folder = tempfile::tempdir().expect("a temporary directory");
     let pins = Certificates::write(folder.path()).client_pin;
-    let configuration = configuration.replace("PIN", &pins);
+    let tls = configuration.lines().next().expect("a block");
+    let configuration =
+        format!("{configuration}\nwebsocket {{ listen: \"127.0.0.1:-1\"\n{tls} }}").replace("PIN", &pins);
     std::fs::write(folder.path().join("nats.conf"), &configuration).expect("writes");
     let greets = if configuration.contains("handshake_first") { "later" } else { "at once" };
     let seen_on = |command: Command| {
@@ -48,6 +59,7 @@ fn compare(name: &str, configuration: &str) {
     });
     // The one alert that may differ, of TLS 1.2: docs/NATS.md.
     let theirs = theirs.replace("SSLV3_ALERT_HANDSHAKE_FAILURE", "TLSV13_ALERT_CERTIFICATE_REQUIRED");
+    eprintln!("{name}:\n{ours}");
     assert!(theirs.lines().any(|line| line.ends_with(" in")), "somebody comes in:\n{theirs}");
     let differing = theirs.lines().zip(ours.lines()).filter(|(theirs, ours)| theirs != ours);
     let differing: String =

@@ -18,7 +18,7 @@ fn certificates_are_read_again_and_nobody_is_dropped() {
     let server = Server::start(ringbolt(), folder.path());
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nats_tls/reload.py");
     let mut client = Command::new(python);
-    client.arg(script).arg(server.port()).current_dir(folder.path());
+    client.arg(script).arg(server.port_of("nats")).current_dir(folder.path());
     let mut client = client.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("Python runs");
     let mut lines = BufReader::new(client.stdout.take().expect("piped")).lines();
     let mut input = client.stdin.take().expect("piped");

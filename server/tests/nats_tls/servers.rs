@@ -31,7 +31,7 @@ pub fn ringbolt() -> Command {
 
 impl Server {
     pub fn start(mut command: Command, folder: &Path) -> Server {
-        command.args(["-a", "127.0.0.1", "-p", "-1", "-m", "-1", "-c", "nats.conf", "-l", "log"]);
+        command.args(["-a", "127.0.0.1", "-p", "-1", "-ms", "-1", "-c", "nats.conf", "-l", "log"]);
         command.arg("--ports_file_dir").arg(folder).current_dir(folder);
         let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the server starts");
         let path = folder.join(format!("nats-server_{}.ports", child.id()));
@@ -47,18 +47,10 @@ impl Server {
         server
     }
 
-    fn port_of(&self, key: &str) -> String {
+    pub fn port_of(&self, key: &str) -> String {
         let list = self.ports.split(&format!("\"{key}\"")).nth(1).and_then(|rest| rest.split(']').next());
         let url = list.and_then(|list| list.split('"').nth(1)).expect("an address");
         url.rsplit(':').next().expect("a port").to_owned()
-    }
-
-    pub fn port(&self) -> String {
-        self.port_of("nats")
-    }
-
-    pub fn monitoring_port(&self) -> String {
-        self.port_of("monitoring")
     }
 
     /// Has it read its files again, and waits until it has, or says that it cannot.

@@ -44,10 +44,10 @@ fn clients_of_both_kinds_hear_each_other() {
     }
 }
 
-/// Browsers offer it always, and files of nats-server often ask for it.
+/// Browsers offer it always.
 #[test]
-fn who_offers_compression_is_served_without() {
-    let server = Server::ringbolt(&section("compression: true"));
+fn who_offers_compression_is_served_without_where_it_is_off() {
+    let server = Server::ringbolt(&section(""));
     let offer = "Sec-WebSocket-Extensions: permessage-deflate; client_max_window_bits\r\n";
     let mut client = Client::admitted(server.websocket, offer, QUIET);
     client.say("SUB a 1\r\nPUB a 5\r\nhello\r\n");

@@ -27,6 +27,8 @@ pub struct Client {
     decoder: Decoder,
     /// Read and not decoded.
     rest: Vec<u8>,
+    /// Behind the first read.
+    pub read_bytes: usize,
 }
 
 /// A frame as a client sends it.
@@ -36,6 +38,24 @@ pub fn frame(opcode: Opcode, last: bool, payload: &[u8]) -> Vec<u8> {
     bytes.extend_from_slice(payload);
     MASK.clone().apply(&mut bytes[head.len()..]);
     bytes
+}
+
+/// A compressed message in one frame.
+pub fn compressed(message: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::DeflateEncoder::new(Vec::new(), flate2::Compression::default());
+    encoder.write_all(message).and_then(|()| encoder.flush()).expect("a vector takes everything");
+    let payload = encoder.get_ref().strip_suffix(b"\0\0\xff\xff").expect("it was flushed");
+    let mut bytes = frame(Opcode::Binary, true, payload);
+    bytes[0] |= 0x40;
+    bytes
+}
+
+fn inflated(payload: &[u8]) -> Vec<u8> {
+    let (whole, mut message) = ([payload, b"\0\0\xff\xff\x03\0"].concat(), Vec::new());
+    flate2::read::DeflateDecoder::new(&whole[..])
+        .read_to_end(&mut message)
+        .expect("a server compresses well");
+    message
 }
 
 /// Connects, says this, and returns the head of the answer and what stands behind it.
@@ -68,7 +88,12 @@ impl Client {
     pub fn connect_with(address: SocketAddr, lines: &str) -> Client {
         let (stream, head, rest) = ask(address, format!("{REQUEST}{lines}\r\n").as_bytes());
         assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
-        Client { stream, decoder: Decoder::new(Masking::Refused), rest }
+        Client {
+            stream,
+            decoder: Decoder::new(Masking::Refused).with_compression(head.contains("deflate")),
+            rest,
+            read_bytes: 0,
+        }
     }
 
     /// A client that is past `INFO` and has said these options.
@@ -101,6 +126,9 @@ impl Client {
             let heard = match step {
                 Some(Step::Data(data)) => {
                     message.extend_from_slice(data.bytes);
+                    if data.last && self.decoder.is_compressed() {
+                        message = inflated(&message);
+                    }
                     data.last.then(|| {
                         Heard::Message(std::mem::take(&mut message).into_iter().map(char::from).collect())
                     })
@@ -118,6 +146,7 @@ impl Client {
                         Ok(0) | Err(_) => return Heard::End,
                         Ok(count) => self.rest = bytes[..count].to_vec(),
                     }
+                    self.read_bytes += self.rest.len();
                     continue;
                 }
             };

@@ -1,7 +1,9 @@
 //! WebSocket through the real server, and beside nats-server where `RINGBOLT_NATS_SERVER` names one.
 
 mod answers;
+mod browser;
 mod client;
+mod compression;
 mod frames;
 mod hostile;
 mod native;

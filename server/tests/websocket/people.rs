@@ -76,7 +76,7 @@ fn cookies_say_who_a_client_is_that_does_not_say_it_itself() {
     }
 }
 
-/// There are no certificates of clients here: who has one elsewhere says who it is.
+/// Who has a certificate for one listener says who it is at the other.
 #[test]
 fn passwords_let_in_where_certificates_do_so_elsewhere() {
     let folder = tempfile::tempdir().expect("a temporary directory");
@@ -98,5 +98,45 @@ fn passwords_let_in_where_certificates_do_so_elsewhere() {
     // Whom a certificate names has no password, and knowing its name is not enough.
     let known = "authorization { users: [{user: \"CN=ann\"}] }\n";
     let server = Server::ringbolt(&format!("{}{known}{tls}\n", section("")));
-    assert!(!enters(&server, "", "{\"verbose\":false,\"user\":\"CN=ann\"}"));
+    let reversed = Server::ringbolt(&(section(&tls) + known));
+    for beside in ["", ",\"auth_token\":\"x\"", ",\"jwt\":\"x\""] {
+        let by_name = format!("{{\"verbose\":false,\"user\":\"CN=ann\"{beside}}}");
+        assert!(!enters(&server, "", &by_name) && !enters_plainly(&reversed, &by_name), "{by_name}");
+    }
+}
+
+#[test]
+fn the_section_may_have_a_user_or_token_of_its_own() {
+    let token = "{\"verbose\":false,\"auth_token\":\"t\"}".to_owned();
+    let claims = ["{\"verbose\":false}".to_owned(), options("web"), options("all"), token];
+    for (own, others, by_websocket, plainly) in [
+        ("user: web, password: p", "", [false, true, false, false], [true; 4]),
+        (
+            "user: web, password: p",
+            "user: all, password: p",
+            [false, true, false, false],
+            [false, false, true, false],
+        ),
+        ("token: t", "token: other", [false, false, false, true], [false; 4]),
+        ("timeout: 9", "user: all, password: p", [false, false, true, false], [false, false, true, false]),
+    ] {
+        let file = section(&format!("authorization {{ {own} }}")) + &format!("authorization {{ {others} }}");
+        for server in Server::both(&file) {
+            assert_eq!(claims.each_ref().map(|claim| enters(&server, "", claim)), by_websocket, "{file}");
+            assert_eq!(claims.each_ref().map(|claim| enters_plainly(&server, claim)), plainly, "{file}");
+        }
+    }
+}
+
+#[test]
+fn the_section_may_have_a_guest_and_times_of_its_own() {
+    for server in Server::both(&(section("no_auth_user: anywhere, ping_interval: \"300ms\"") + USERS)) {
+        assert!(!enters_plainly(&server, "{\"verbose\":false}"));
+        Client::admitted(server.websocket, "", "{\"verbose\":false}")
+            .hear_past("-ERR 'Stale Connection'\r\n");
+    }
+    let file = section("authorization { timeout: 0.3 }") + "authorization { token: t, timeout: 3600 }";
+    for server in Server::both(&file) {
+        Client::connect(server.websocket).hear_past("-ERR 'Authentication Timeout'\r\n");
+    }
 }

@@ -68,7 +68,7 @@ impl Server {
         command.arg(folder.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let child = command.spawn().expect("the server starts");
         let ports = await_ports(&folder.path().join(format!("nats-server_{}.ports", child.id())));
-        let [websocket, nats, admin] = [&["ws"][..], &["nats", "tls"], &["http"]].map(|schemes| {
+        let [websocket, nats, admin] = [&["ws", "wss"][..], &["nats", "tls"], &["http"]].map(|schemes| {
             let address = schemes.iter().find_map(|scheme| ports.split(&format!("\"{scheme}://")).nth(1));
             let address = address.expect("it listens").split('"').next();
             address.expect("an address").parse().expect("an address")

@@ -1,19 +1,20 @@
 //! Which user a client's certificate stands for, by the rules of nats-server.
 
-use super::{Access, User};
+use super::{Access, Transport, User};
 use crate::secured::{CertificateNames, Subject};
 
 impl Access {
     /// The user that a certificate names: by its other names first, then by its subject, as it is written or
     /// in any order.
-    pub fn user_of_certificate(&self, names: &CertificateNames) -> Option<&User> {
-        let named = |name: &String| self.users().iter().find(|user| user.name == *name);
+    pub fn user_of_certificate(&self, names: &CertificateNames, transport: Transport) -> Option<&User> {
+        let users = || self.users.iter().filter(|user| user.ways.has(transport));
+        let named = |name: &String| users().find(|user| user.name == *name);
         if let Some(user) = names.alternatives.iter().find_map(named) {
             return Some(user);
         }
         let subject = names.subject.as_ref()?;
         let known = || {
-            let subjects = self.users().iter().map(|user| (user, parse_subject(&user.name)));
+            let subjects = users().map(|user| (user, parse_subject(&user.name)));
             subjects.filter_map(|(user, subject)| Some((user, subject?)))
         };
         let same = |other: &Subject| {
@@ -47,38 +48,34 @@ fn is_same_set(one: &[(String, String)], other: &[(String, String)]) -> bool {
 /// A distinguished name as text (RFC 4514): `CN=orders,OU=shop+L=Ulm,O=Example`.
 fn parse_subject(text: &str) -> Option<Subject> {
     let mut subject = vec![Vec::new()];
-    let (mut key, mut value) = (None, String::new());
-    let mut letters = text.chars().peekable();
+    let (mut key, mut value, mut rest) = (None, Vec::new(), text.as_bytes());
     // Blanks at the end of a value count if they are escaped.
     let mut escaped_bytes = 0;
+    let take = |value: &mut Vec<u8>, escaped_bytes: &mut usize| {
+        value.truncate(value.trim_ascii_end().len().max(std::mem::take(escaped_bytes)));
+        String::from_utf8(std::mem::take(value)).ok()
+    };
     loop {
-        let letter = letters.next();
-        match letter {
-            Some('=') if key.is_none() => key = Some(std::mem::take(&mut value).trim().to_owned()),
-            None | Some(',' | ';' | '+') => {
-                let end = value.trim_end().len().max(escaped_bytes);
-                let found = value[..end].to_owned();
-                subject.last_mut()?.push((key.take().filter(|key: &String| !key.is_empty())?, found));
-                (value, escaped_bytes) = (String::new(), 0);
-                match letter {
+        match rest.split_off_first() {
+            Some(b'=') if key.is_none() => key = Some(take(&mut value, &mut escaped_bytes)?),
+            end @ (None | Some(b',' | b';' | b'+')) => {
+                let key = key.take().filter(|key| !key.is_empty())?;
+                subject.last_mut()?.push((key, take(&mut value, &mut escaped_bytes)?));
+                match end {
                     None => return Some(subject),
-                    Some('+') => {}
+                    Some(b'+') => {}
                     Some(_) => subject.push(Vec::new()),
                 }
             }
-            Some('\\') => {
-                let escaped = letters.next()?;
-                match (escaped.to_digit(16), letters.peek().and_then(|next| next.to_digit(16))) {
-                    (Some(high), Some(low)) => {
-                        letters.next();
-                        value.push(char::from((high << 4 | low) as u8));
-                    }
-                    _ => value.push(escaped),
-                }
-                escaped_bytes = value.len();
+            Some(b'\\') => {
+                let digit = |place: usize| char::from(*rest.get(place)?).to_digit(16);
+                let pair = digit(0).zip(digit(1)).map(|(high, low)| ((high << 4 | low) as u8, 2));
+                let (byte, length) = pair.unwrap_or((*rest.first()?, 1));
+                value.push(byte);
+                (rest, escaped_bytes) = (&rest[length..], value.len());
             }
-            Some(' ') if value.is_empty() => {}
-            Some(letter) => value.push(letter),
+            Some(b' ') if value.is_empty() => {}
+            Some(&byte) => value.push(byte),
         }
     }
 }
@@ -99,7 +96,7 @@ mod tests {
     fn found(users: &[&str], alternatives: &[&str], subject: &str) -> Option<String> {
         let alternatives = alternatives.iter().map(|name| (*name).to_owned()).collect();
         let names = CertificateNames { alternatives, subject: parse_subject(subject) };
-        access(users).user_of_certificate(&names).map(|user| user.name.clone())
+        access(users).user_of_certificate(&names, Transport::Tcp).map(|user| user.name.clone())
     }
 
     #[test]
@@ -112,6 +109,7 @@ mod tests {
             (&["O=x,CN=ann", "CN=ann,O=x"], &[], "CN=ann,O=x", Some("CN=ann,O=x")),
             (&["OU=b+CN=a,O=x"], &[], "CN=a+OU=b,O=x", Some("OU=b+CN=a,O=x")),
             (&["CN=a\\,b"], &[], "CN=a\\2cb", Some("CN=a\\,b")),
+            (&["CORP\\svc=a", "CN=J\\C3\\BCrgen"], &[], "CN=Jürgen", Some("CN=J\\C3\\BCrgen")),
             // Once each: twice the same is not two.
             (&["CN=a,CN=b"], &[], "CN=a,CN=a", None),
             (&["CN=a,CN=a"], &[], "CN=a,CN=b", None),

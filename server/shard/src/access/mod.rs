@@ -4,9 +4,11 @@
 mod certificates;
 pub mod links;
 pub mod permissions;
+mod ways;
 
 pub use links::{Link, LinkKind, Mapping};
 pub use permissions::{GroupName, Permissions, Responses, Rule, Rules};
+pub use ways::{Transport, Ways};
 
 use crate::secured::CertificateNames;
 use ringbolt_protocol::nats::Connect;
@@ -31,10 +33,14 @@ pub struct Access {
     users: Vec<User>,
     /// Number of the user a NATS client is that names none.
     pub no_auth_user: Option<u32>,
+    /// Likewise by WebSocket, where that is another one.
+    pub websocket_no_auth_user: Option<u32>,
+    /// Only WebSocket has a user: who comes otherwise need not say who it is.
+    plain_is_open: bool,
     /// What accounts have from one another.
     pub links: Vec<Link>,
-    /// Clients are who their certificates say they are.
-    pub by_certificate: bool,
+    /// Where clients are who their certificates say they are.
+    pub by_certificate: Ways,
     given: Given,
 }
 
@@ -66,18 +72,6 @@ pub struct User {
     pub ways: Ways,
 }
 
-/// How a user may connect.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Ways {
-    pub websocket: bool,
-    /// Otherwise.
-    pub plain: bool,
-}
-
-impl Ways {
-    pub const ALL: Ways = Ways { websocket: true, plain: true };
-}
-
 /// How a user proves who it is.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Credential {
@@ -104,8 +98,8 @@ impl User {
         who(self) == who(other) && (&self.name, &self.credential) == (&other.name, &other.credential)
     }
 
-    fn key(&self) -> (&str, bool) {
-        (&self.name, self.credential == Credential::Nkey)
+    fn key(&self) -> (&str, bool, Ways) {
+        (&self.name, self.credential == Credential::Nkey, self.ways)
     }
 }
 
@@ -175,7 +169,9 @@ impl Default for Access {
             users: Vec::new(),
             no_auth_user: None,
             links: Vec::new(),
-            by_certificate: false,
+            websocket_no_auth_user: None,
+            plain_is_open: false,
+            by_certificate: Ways::NONE,
             given: Given { accounts: 1, users: 0 },
         }
     }
@@ -197,9 +193,33 @@ impl Access {
         hidden
     }
 
-    /// Whether clients must say who they are.
-    pub fn required(&self) -> bool {
-        !self.users.is_empty()
+    /// Whether clients that come so must be some user.
+    pub fn required(&self, transport: Transport) -> bool {
+        !self.users.is_empty() && (transport == Transport::WebSocket || !self.plain_is_open)
+    }
+
+    /// The user that they are if they name none.
+    pub fn unnamed(&self, transport: Transport) -> Option<u32> {
+        self.websocket_no_auth_user.filter(|_| transport == Transport::WebSocket).or(self.no_auth_user)
+    }
+
+    /// Whether each of them must say who it is.
+    pub fn asks_everyone(&self, transport: Transport) -> bool {
+        self.required(transport) && self.unnamed(transport).is_none()
+    }
+
+    /// Whether clients that are here may stay as they are, if that takes the place of this.
+    pub fn has_same_users(&self, other: &Access) -> bool {
+        let unnamed =
+            |access: &Access| (access.no_auth_user, access.websocket_no_auth_user, access.plain_is_open);
+        self.users == other.users && unnamed(self) == unnamed(other)
+    }
+
+    /// Adds the one user who may come by WebSocket, and in no other way.
+    pub fn reserve_websocket_for(&mut self, user: User) {
+        self.plain_is_open = self.users.is_empty();
+        self.users.iter_mut().for_each(|other| other.ways.websocket = false);
+        self.add_user(User { ways: Ways { websocket: true, plain: false }, ..user });
     }
 
     /// Whether some prove it by signing a nonce.
@@ -295,15 +315,17 @@ impl Access {
             (link.from, link.to) = (renumbered[&link.from], renumbered[&link.to]);
         });
         let known: BTreeMap<_, &User> = before.users.iter().map(|user| (user.key(), user)).collect();
-        let mut unnamed = None;
+        let mut numbers = BTreeMap::new();
         for user in &mut self.users {
             user.account = renumbered[&user.account];
             let same = known.get(&user.key()).filter(|other| other.is_same(user));
             let number = same.map_or_else(|| next_user(&mut given), |same| same.number);
-            unnamed = unnamed.or((self.no_auth_user == Some(user.number)).then_some(number));
+            numbers.insert(user.number, number);
             user.number = number;
         }
-        self.no_auth_user = unnamed;
+        for unnamed in [&mut self.no_auth_user, &mut self.websocket_no_auth_user] {
+            *unnamed = unnamed.and_then(|number| numbers.get(&number).copied());
+        }
         self.accounts.sort_unstable_by_key(|account| account.number);
         self.users.sort_unstable_by_key(|user| user.number);
         assert!(self.accounts.windows(2).all(|pair| pair[0].number < pair[1].number), "each has its number");
@@ -312,8 +334,13 @@ impl Access {
     }
 
     /// The user that a client's certificate names; whoever has a password says it too.
-    pub fn claim_by_certificate(&self, options: &Connect, names: Option<&CertificateNames>) -> Claim {
-        match names.and_then(|names| self.user_of_certificate(names)) {
+    pub fn claim_by_certificate(
+        &self,
+        options: &Connect,
+        names: Option<&CertificateNames>,
+        transport: Transport,
+    ) -> Claim {
+        match names.and_then(|names| self.user_of_certificate(names, transport)) {
             Some(User { credential: Credential::Password(secret), number, .. }) => {
                 check(secret, &options.credentials().pass, *number)
             }
@@ -322,10 +349,10 @@ impl Access {
     }
 
     /// The user a client claims to be.
-    pub fn claim(&self, options: &Connect, nonce: &str) -> Claim {
+    pub fn claim(&self, options: &Connect, nonce: &str, transport: Transport) -> Claim {
         let claimed = options.credentials();
         if names_nobody(options) {
-            return self.no_auth_user.map_or(Claim::Nobody, Claim::User);
+            return self.unnamed(transport).map_or(Claim::Nobody, Claim::User);
         }
         if !claimed.nkey.is_empty() {
             let signed = |user: &User| user.credential == Credential::Nkey && user.name == claimed.nkey;
@@ -336,10 +363,14 @@ impl Access {
                 Verification::Signature { public_key, nonce, signature: claimed.sig.clone() },
             );
         }
-        for user in &self.users {
+        for user in self.users.iter().filter(|user| user.ways.has(transport)) {
             let claim = match &user.credential {
                 Credential::Token(secret) if !claimed.auth_token.is_empty() => {
                     check(secret, &claimed.auth_token, user.number)
+                }
+                // Users who are known by certificate have no password that others would have to know.
+                Credential::Password(_) if claimed.pass.is_empty() && self.by_certificate != Ways::NONE => {
+                    continue;
                 }
                 Credential::Password(secret) if user.name == claimed.user && !user.name.is_empty() => {
                     check(secret, &claimed.pass, user.number)
@@ -350,12 +381,6 @@ impl Access {
         }
         Claim::Nobody
     }
-}
-
-/// Whether a client says who it is, and nothing that proves it.
-pub fn proves_nothing(options: &Connect) -> bool {
-    let Credentials { pass, auth_token, nkey, jwt, .. } = options.credentials();
-    !names_nobody(options) && [pass, auth_token, nkey, jwt].into_iter().all(String::is_empty)
 }
 
 /// Whether a client does not say who it is.
@@ -413,7 +438,7 @@ mod tests {
         let mut options = Connect::default();
         options.merge(json.as_bytes()).expect("options");
         let guest = Some(5);
-        Access { no_auth_user: guest, ..access() }.claim(&options, "nonce")
+        Access { no_auth_user: guest, ..access() }.claim(&options, "nonce", Transport::Tcp)
     }
 
     #[test]

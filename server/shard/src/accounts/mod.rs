@@ -3,7 +3,7 @@
 pub mod links;
 pub mod space;
 
-use crate::access::{Access, Permissions, User};
+use crate::access::{Access, Permissions, Transport, User};
 use crate::identity::{AccountId, HashSeed};
 use crate::limits::Limits;
 use links::Links;
@@ -88,16 +88,16 @@ impl Accounts {
     }
 
     /// What a client may do that is that user, or that named none.
-    pub fn rights_of(&self, user: Option<u32>) -> Option<&Rc<Permissions>> {
-        if !self.admits(user) {
+    pub fn rights_of(&self, user: Option<u32>, transport: Transport) -> Option<&Rc<Permissions>> {
+        if !self.admits(user, transport) {
             return Some(&self.nothing);
         }
         self.permissions[self.access.place_of_user(user?)?].as_ref()
     }
 
     /// Whether a client may be here that is that user, or that named none.
-    pub fn admits(&self, user: Option<u32>) -> bool {
-        user.map_or(!self.access.required(), |number| self.access.place_of_user(number).is_some())
+    pub fn admits(&self, user: Option<u32>, transport: Transport) -> bool {
+        user.map_or(!self.access.required(transport), |number| self.access.place_of_user(number).is_some())
     }
 
     /// Takes over who there is from now on. Clients of accounts that went must leave them before

@@ -4,6 +4,7 @@ use super::Members;
 use crate::clients::Client;
 use crate::clients::sender::Stage;
 use crate::closing::CloseReason;
+use crate::event::Transport;
 use crate::identity::{ConnectionId, TICK_NANOS};
 use crate::incidents::Cut;
 use crate::turn::Turn;
@@ -60,19 +61,22 @@ impl Members {
             let pending_bytes = receiver.outbox.held_bytes();
             return Some(Finding::Stalled(Cut::Stalled { time_max, pending_bytes }));
         }
+        let own = |nanos: Option<u64>| nanos.filter(|_| sender.transport == Transport::WebSocket);
+        let hello_timeout = own(limits.websocket_hello_timeout_nanos).unwrap_or(limits.hello_timeout_nanos);
+        let ping_interval = own(limits.websocket_ping_interval_nanos).unwrap_or(limits.ping_interval_nanos);
         if sender.awaits_tls() {
             // The edge knows how long that may take.
             return None;
         }
         if sender.stage != Stage::Ready {
-            let late = turn.now.since(sender.admitting_since) > limits.hello_timeout_nanos;
+            let late = turn.now.since(sender.admitting_since) > hello_timeout;
             // What it said may be what admits it.
             return (late && !sender.waits()).then_some(Finding::Over(CloseReason::AdmissionTimeout));
         }
         // A further ping is due an interval after the last.
-        let ping_due = limits.ping_interval_nanos * (u64::from(sender.pings_outstanding) + 1);
+        let ping_due = ping_interval * (u64::from(sender.pings_outstanding) + 1);
         // With the tick that is nearest to it: the answer to the last one came just after a tick.
-        let silent = turn.now.since(sender.received_at) + TICK_NANOS.min(limits.ping_interval_nanos) / 2;
+        let silent = turn.now.since(sender.received_at) + TICK_NANOS.min(ping_interval) / 2;
         if silent < ping_due || receiver.pauses > 0 || sender.waits() {
             return None;
         }

@@ -37,7 +37,7 @@ impl Members {
     /// Who may connect changed: those who still may go on with what they may from now on.
     fn change_access(&mut self, access: &Access) {
         let before = self.bus.accounts.change(access);
-        if (before.users(), before.no_auth_user) != (access.users(), access.no_auth_user) {
+        if !before.has_same_users(access) {
             for client in self.clients.iter_mut_from(0) {
                 if let Client::Nats(client) = client {
                     client.change_access(&mut self.bus);

@@ -14,6 +14,17 @@ impl Shard {
         self.members.bus.outlets.delivery.is_open(id)
     }
 
+    /// Whether it is past its handshake, and has said who it is where it must.
+    pub fn is_admitted(&self, id: ConnectionId) -> bool {
+        let sender = self.members.clients.get(id).map(Client::sender);
+        sender.is_some_and(|sender| sender.stage == Stage::Ready && !sender.awaits_tls())
+    }
+
+    /// Whether settings have changed what it may, and it has not passed that: it is closed for no guess.
+    pub fn has_new_rights(&self, id: ConnectionId) -> bool {
+        matches!(self.members.clients.get(id), Some(Client::Nats(client)) if client.has_new_rights())
+    }
+
     /// Its address and number, what it calls itself, and its account and user as far as they are known:
     /// `192.0.2.1:4711 - cid:5 - "v2.1:python3:orders" - "$G/user:joe"`.
     pub fn who(&self, id: ConnectionId) -> String {

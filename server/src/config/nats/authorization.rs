@@ -1,7 +1,7 @@
 //! `authorization` and `accounts`: users, their proofs, permissions and accounts.
 
 use super::context::{Context, Single, parse_duration};
-use super::language::{Entry, Node, Value};
+use super::language::{Entry, Node, Place, Value};
 use super::trade::Trade;
 use crate::config::ConfigError;
 use ringbolt_shard::access::{
@@ -84,6 +84,19 @@ pub(super) fn single(access: &mut Access, context: &mut Context<'_>) {
         let message = "does not count beside the users of the file: remove it, or them".to_owned();
         list.push(ConfigError { key: flag.to_owned(), message });
     }
+}
+
+/// The user of a list that `no_auth_user` names.
+pub(super) fn unnamed(
+    (name, place): &(String, Place),
+    access: &Access,
+    context: &mut Context<'_>,
+) -> Option<u32> {
+    let user = access.users().iter().find(|user| user.name == *name && context.names.contains(name));
+    if user.is_none() {
+        context.wrong(place, format!("no_auth_user: there is no user '{name}' in a list of users"));
+    }
+    user.map(|user| user.number)
 }
 
 /// `accounts { NAME: { users: […] } }`: each is a space of subjects of its own.
@@ -192,7 +205,7 @@ fn ways_of(node: &Node, context: &mut Context<'_>) -> Ways {
     if nodes.is_empty() {
         return Ways::ALL;
     }
-    let mut ways = Ways { websocket: false, plain: false };
+    let mut ways = Ways::NONE;
     for node in nodes {
         let Some(name) = context.text(node) else { continue };
         match WAYS.iter().position(|way| way.eq_ignore_ascii_case(&name)) {

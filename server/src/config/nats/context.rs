@@ -31,8 +31,6 @@ pub(super) struct Context<'f> {
     pub(super) errors: Vec<ConfigError>,
     /// What keeps no server from starting, and is no valid file to `-t`.
     pub(super) warnings: Vec<ConfigError>,
-    /// What is done otherwise than the file says, and is a valid file all the same.
-    pub(super) notes: Vec<ConfigError>,
 }
 
 impl Context<'_> {
@@ -161,11 +159,6 @@ impl Context<'_> {
     /// Likewise, but a server starts with it.
     pub(super) fn doubt(&mut self, node: &Node, is: &str) {
         self.warnings.push(error(&node.place, format!("{} {is}", node.key)));
-    }
-
-    /// Likewise, and its file is valid.
-    pub(super) fn note(&mut self, node: &Node, is: &str) {
-        self.notes.push(error(&node.place, format!("{} {is}", node.key)));
     }
 
     pub(super) fn wrong(&mut self, place: &Place, message: String) {

@@ -1,14 +1,17 @@
 //! The flags of nats-server: one dash or two, `=` or a blank before the value.
 
+use crate::config::settings::Setting;
 use std::path::PathBuf;
 
 /// What the command line says.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Default)]
+#[cfg_attr(test, derive(Debug))]
 pub struct Flags {
     pub config: Option<PathBuf>,
     pub host: Option<String>,
     pub port: Option<i64>,
     pub monitor_port: Option<i64>,
+    pub secure_monitor_port: Option<i64>,
     /// Settings of ringbolt, and the flag each came from.
     pub settings: Vec<(&'static str, String, String)>,
     pub user: Option<String>,
@@ -45,6 +48,7 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
     (&["n", "name", "server_name"], "NAME", "Name of the server"),
     (&["client_advertise"], "ADDR", "Address told to clients instead of the bound one"),
     (&["m", "http_port", "monitor_port"], "PORT", "Port for monitoring; off by default"),
+    (&["ms", "https_port"], "PORT", "Likewise, over TLS with the certificate of the server"),
     (&["c", "config"], "FILE", "Configuration file in the language of nats.conf"),
     (&["ignore"], "LIST", "Sections of the file to start without, like jetstream,cluster"),
     (&["t"], "", "Test the configuration and exit"),
@@ -86,6 +90,17 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
         "LIST",
         "ringbolt: pages in browsers that may read monitoring: https://HOST; *: any",
     ),
+    (
+        &["admin_token_file"],
+        "PATH",
+        "ringbolt: bearer token for dead letters, and monitoring beyond loopback",
+    ),
+    (&["proxy_trusted"], "LIST", "ringbolt: networks of proxies, for proxy_protocol and X-Forwarded-For"),
+    (&["trusted_addresses"], "LIST", "ringbolt: networks that are not limited by address (default *: all)"),
+    (&["tls_crl_file"], "PATH", "ringbolt: lists of clients' certificates that were revoked"),
+    (&["tls_watch"], "TIME|off", "ringbolt: how often to look for new certificates (default off)"),
+    (&["tls_handshake_threads"], "N|auto", "ringbolt: threads for handshakes (default auto: on free cores)"),
+    (&["core_dumps"], "yes|no", "ringbolt: whether a server with secrets may dump core (default no)"),
     (&["capture_directory"], "PATH", "ringbolt: folder that each shard records itself to, for bug reports"),
     (&["capture_bytes_max"], "SIZE", "ringbolt: length of a shard's capture (default 1GiB)"),
     (&["capture_payloads"], "WORD", "ringbolt: lengths (default), or kept for payloads too"),
@@ -97,7 +112,6 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
 const NOT_SUPPORTED: &[(&[&str], bool, &str)] = &[
     (&["js", "jetstream"], false, "jetstream"),
     (&["sd", "store_dir"], true, "jetstream"),
-    (&["ms", "https_port"], true, "https_port"),
     (
         &["routes", "cluster", "cluster_name", "no_advertise", "cluster_advertise", "connect_retries"],
         true,
@@ -175,6 +189,7 @@ impl Flags {
             "a" => self.host = Some(value),
             "p" => self.port = Some(number(&value)?),
             "m" => self.monitor_port = Some(number(&value)?),
+            "ms" => self.secure_monitor_port = Some(number(&value)?),
             "c" => self.config = Some(value.into()),
             "n" => setting("name", value),
             "client_advertise" => setting("nats_advertise", value),
@@ -194,15 +209,6 @@ impl Flags {
             "tlskey" => setting("tls_key_file", value),
             "tlscacert" => setting("tls_ca_file", value),
             "tlsverify" => setting("tls_verify", "yes".to_owned()),
-            "cores" => setting("cores", value),
-            "shards" => setting("shards", value),
-            "wait" => setting("wait", value),
-            "native" => setting("native", value),
-            "admin_hosts" => setting("admin_hosts", value),
-            "admin_origins" => setting("admin_origins", value),
-            "capture_directory" => setting("capture_directory", value),
-            "capture_bytes_max" => setting("capture_bytes_max", value),
-            "capture_payloads" => setting("capture_payloads", value),
             "ignore" => self.ignore.extend(value.split(',').map(|name| name.trim().to_owned())),
             "user" => self.user = Some(value),
             "pass" => self.password = Some(value),
@@ -217,7 +223,8 @@ impl Flags {
                 };
                 self.action = Action::Signal(command, process);
             }
-            _ => {}
+            // Those of ringbolt have the names of their settings.
+            own => self.settings.extend(Setting::find(own).map(|own| (own.key, value, name.to_owned()))),
         }
         Ok(())
     }

@@ -26,18 +26,29 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("ping_interval", "2m"),
     ("hello_timeout", "2s"),
     ("websocket_origins", "*"),
+    ("tls_websocket", "off"),
+    ("tls_timeout", "2s"),
+    ("tls_watch", "off"),
+    ("trusted_addresses", "*"),
     ("subscriptions_max", "4294967295"),
 ];
 
 /// The settings of a server started in the words of nats-server; everything that is wrong.
-pub fn sources(flags: &flags::Flags) -> (Sources, NatsOptions, Vec<ConfigError>) {
+pub fn sources(
+    flags: &flags::Flags,
+    surroundings: &dyn Surroundings,
+) -> (Sources, NatsOptions, Vec<ConfigError>) {
     let mut sources = Sources::defaults();
     for &(key, value) in DEFAULTS {
         set(&mut sources, key, value.to_owned(), Origin::Default);
     }
-    let (options, errors) = options::read(flags, &ThisProcess);
+    let (options, errors) = options::read(flags, surroundings);
     for (key, value, origin) in &options.settings {
         set(&mut sources, key, value.clone(), origin.clone());
+    }
+    for (key, value, origin) in &options.websocket.tls {
+        let own = sources.websocket_tls.get_or_insert_with(|| Box::new(Sources::defaults()));
+        set(own, key, value.clone(), origin.clone());
     }
     (sources, options, errors)
 }

@@ -20,7 +20,6 @@ pub struct NatsOptions {
     pub websocket: WebSocketExtras,
     /// What a server starts in spite of.
     pub warnings: Vec<ConfigError>,
-    pub notes: Vec<ConfigError>,
     /// There is a file without entries: it may be about to be written.
     pub says_nothing: bool,
     /// Of what the file says, as nats-server makes it; empty without a file.
@@ -47,8 +46,6 @@ const SECTIONS_NOT_SUPPORTED: &[&str] = &[
     "resolver_pinned_accounts",
     "resolver_tls",
     "default_sentinel",
-    "https",
-    "https_port",
     "mappings",
     "maps",
     "trusted_keys",
@@ -58,7 +55,6 @@ const SECTIONS_NOT_SUPPORTED: &[&str] = &[
     "ocsp",
     "ocsp_cache",
     "proxies",
-    "proxy_protocol",
 ];
 /// What changes nothing a client sees here, and what it takes.
 const WITHOUT_EFFECT: &[(&str, Kind)] = &[
@@ -119,6 +115,7 @@ struct Listening {
     port: Option<i64>,
     monitor_host: Option<String>,
     monitor_port: Option<i64>,
+    secure_monitor_port: Option<i64>,
     websocket: WebSocketExtras,
     /// What said so last.
     host_origin: Option<Origin>,
@@ -134,7 +131,7 @@ impl Listening {
             "listen" => (self.host_origin, self.port_origin) = (origin.clone(), origin),
             "host" | "net" => self.host_origin = origin,
             "port" => self.port_origin = origin,
-            "http" | "http_port" | "monitor_port" => self.monitor_origin = origin,
+            "http" | "http_port" | "monitor_port" | "https" | "https_port" => self.monitor_origin = origin,
             "debug" | "trace" => self.log_origin = origin,
             _ => {}
         }
@@ -150,7 +147,6 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
         settings: Vec::new(),
         errors: Vec::new(),
         warnings: Vec::new(),
-        notes: Vec::new(),
     };
     let mut access = Access::default();
     let mut listening = Listening::default();
@@ -177,13 +173,10 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
             Err(fault) => context.wrong(&fault.place, fault.message),
         }
     }
-    if let Some((name, place)) = no_auth_user {
-        access.no_auth_user = access.users().iter().find(|user| user.name == name).map(|user| user.number);
-        if access.no_auth_user.is_none() {
-            context.wrong(&place, format!("no_auth_user: there is no user '{name}' in a list of users"));
-        }
-    }
+    access.no_auth_user =
+        no_auth_user.and_then(|named| authorization::unnamed(&named, &access, &mut context));
     context.settle_users(&mut access, system_account);
+    listening.websocket.settle_users(&mut access, &mut context);
     context
         .settings
         .extend(context.retries.take().map(|from| ("send_stall_time_max", "24h".to_owned(), from)));
@@ -194,9 +187,9 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
             "needs a certificate: -tlscert and -tlskey, or tls in the configuration file".to_owned();
         context.errors.push(ConfigError { key: "-tls".to_owned(), message });
     }
-    let Context { settings, warnings, notes, errors, .. } = context;
+    let Context { settings, warnings, errors, .. } = context;
     let websocket = listening.websocket;
-    (NatsOptions { settings, access, websocket, warnings, notes, says_nothing, digest }, errors)
+    (NatsOptions { settings, access, websocket, warnings, says_nothing, digest }, errors)
 }
 
 impl Context<'_> {
@@ -217,7 +210,7 @@ impl Context<'_> {
         // `authorization`, be it an empty one (CVE-2023-47090), or `-user`.
         let only_system = access.accounts().len() == 2 && access.users().iter().all(of_system);
         let asks_all = self.single.is_some() || self.flags.user.is_some();
-        if only_system && !asks_all && access.required() && access.no_auth_user.is_none() {
+        if only_system && !asks_all && !access.users().is_empty() && access.no_auth_user.is_none() {
             access.no_auth_user =
                 Some(access.add_user(User::new("", Credential::Password(Secret::new("")), 0)));
         }
@@ -228,11 +221,7 @@ impl Context<'_> {
         let key = entry.key.to_ascii_lowercase();
         listening.remember(&key, entry);
         match key.as_str() {
-            "listen" => self.address(node, &mut listening.host, &mut listening.port),
-            "host" | "net" => listening.host = self.text(node),
-            "port" => listening.port = Some(self.number(node)),
-            "http" => self.address(node, &mut listening.monitor_host, &mut listening.monitor_port),
-            "http_port" | "monitor_port" => listening.monitor_port = Some(self.number(node)),
+            key if self.address_entry(key, entry, listening) => {}
             "http_base_path" => self.text_to("admin_base_path", entry),
             "server_name" if matches!(&node.value, Value::Text(name) if name.contains(' ')) => {
                 self.refuse(node, "takes a name without blanks");
@@ -286,6 +275,27 @@ impl Context<'_> {
                 None => self.unknown(entry),
             },
         }
+    }
+
+    /// Takes a key that says where or how clients and tools connect. Returns whether it is one.
+    fn address_entry(&mut self, key: &str, entry: &Entry, listening: &mut Listening) -> bool {
+        let node = &entry.node;
+        match key {
+            "listen" => self.address(node, &mut listening.host, &mut listening.port),
+            "host" | "net" => listening.host = self.text(node),
+            "port" => listening.port = Some(self.number(node)),
+            "http" => self.address(node, &mut listening.monitor_host, &mut listening.monitor_port),
+            "http_port" | "monitor_port" => listening.monitor_port = Some(self.number(node)),
+            "https" | "https_port" | "proxy_protocol" if self.is_let_be(key) => {}
+            "https" => self.address(node, &mut listening.monitor_host, &mut listening.secure_monitor_port),
+            "https_port" => listening.secure_monitor_port = Some(self.number(node)),
+            "proxy_protocol" => {
+                let listeners = if self.flag(node) { "nats" } else { "" };
+                self.set("proxy_protocol", listeners.to_owned(), entry);
+            }
+            _ => return false,
+        }
+        true
     }
 
     /// Takes a key whose value is a time, or says how long something lasts. Returns whether it is one.
@@ -352,10 +362,17 @@ impl Context<'_> {
         } else if debug {
             self.settings.push(("log", level.to_owned(), from));
         }
-        if let Some(port) = said(flags.monitor_port, listening.monitor_port) {
+        let plain = said(flags.monitor_port, listening.monitor_port);
+        let secure = said(flags.secure_monitor_port, listening.secure_monitor_port);
+        if plain.is_some() && secure.is_some() {
+            let message = "monitoring has one port: remove http_port, or this".to_owned();
+            self.errors.push(ConfigError { key: "https_port".to_owned(), message });
+        }
+        if let Some(port) = plain.or(secure) {
             let host = listening.monitor_host.clone().unwrap_or(host);
             let flag = flags.monitor_port.filter(|&port| port != 0).map(|_| "m");
-            let from = origin(flag, &listening.monitor_origin);
+            let from = origin(flag.or(flags.secure_monitor_port.map(|_| "ms")), &listening.monitor_origin);
+            self.settings.extend(secure.map(|_| ("tls_admin", "required".to_owned(), from.clone())));
             self.settings.push(("admin", join(&host, port), from));
         }
     }

@@ -1,7 +1,8 @@
 //! `tls { … }`: how clients' connections are protected.
 
-use super::context::Context;
+use super::context::{Context, of_flag};
 use super::language::{Entry, Node, Value};
+use crate::config::Origin;
 
 /// Handshake and authentication together: nats-server adds a second for the latter.
 const ADMISSION_EXTRA_NANOS: u64 = 1_000_000_000;
@@ -11,14 +12,25 @@ const TIMEOUT_NANOS: u64 = 2_000_000_000;
 pub(super) fn entry(entry: &Entry, context: &mut Context<'_>) {
     if entry.key.eq_ignore_ascii_case("tls") {
         if !context.is_let_be(&entry.key) {
-            tls(entry, context);
+            tls(entry, context.flags.tls_cert.is_some(), context);
         }
     } else if context.flag(&entry.node) {
         context.set("tls_nats", "optional".to_owned(), entry);
     }
 }
 
-fn tls(entry: &Entry, context: &mut Context<'_>) {
+/// The settings of a block within another, which leaves those of clients as they are.
+pub(super) fn apart(entry: &Entry, context: &mut Context<'_>) -> Vec<(&'static str, String, Origin)> {
+    let others = std::mem::take(&mut context.settings);
+    tls(entry, false, context);
+    // Who was revoked must not come in by the other listener.
+    let lists = context.flags.settings.iter().filter(|(key, ..)| *key == "tls_crl_file");
+    context.settings.extend(lists.map(|(key, path, flag)| (*key, path.clone(), of_flag(flag))));
+    std::mem::replace(&mut context.settings, others)
+}
+
+/// `has_certificate`: by the flags.
+fn tls(entry: &Entry, has_certificate: bool, context: &mut Context<'_>) {
     let mut pairs = Vec::new();
     let (mut certificate, mut key) = (None, None);
     let mut timeout_nanos = TIMEOUT_NANOS;
@@ -63,7 +75,7 @@ fn tls(entry: &Entry, context: &mut Context<'_>) {
         (None, Some(_)) => context.refuse(&entry.node, "has a key_file and no cert_file"),
     }
     if pairs.is_empty() {
-        if context.flags.tls_cert.is_none() {
+        if !has_certificate {
             context.refuse(&entry.node, "needs a cert_file and a key_file");
         }
         return;
@@ -72,7 +84,7 @@ fn tls(entry: &Entry, context: &mut Context<'_>) {
     context.set("tls_cert_file", certificates.join(","), entry);
     context.set("tls_key_file", keys.join(","), entry);
     // What `authorization` says counts more, wherever it stands.
-    let nanos = timeout_nanos + ADMISSION_EXTRA_NANOS;
+    let nanos = timeout_nanos.saturating_add(ADMISSION_EXTRA_NANOS);
     context.set_below("hello_timeout", format!("{nanos}ns"), entry);
 }
 

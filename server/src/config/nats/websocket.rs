@@ -1,9 +1,11 @@
 //! `websocket { … }`: where browsers connect, and whose pages may.
 
 use super::context::{Context, asks_for_nothing, join};
-use super::language::{Entry, Node, Value};
-use crate::config::Cookies;
+use super::language::{Entry, Node, Place, Value};
+use super::{authorization, tls};
+use crate::config::{self, Cookies};
 use ringbolt_protocol::websocket::origin::Origin;
+use ringbolt_shard::access::{Access, Credential, Secret, User};
 use std::fmt::Write;
 
 /// What of the section has no setting of its own.
@@ -12,6 +14,29 @@ pub struct WebSocketExtras {
     pub cookies: Cookies,
     /// Lines of the answer to a request, each with its end.
     pub headers: String,
+    /// What its own block `tls` sets.
+    pub tls: Vec<(&'static str, String, config::Origin)>,
+    /// The one user or token of its own block `authorization`.
+    user: Option<(User, Place)>,
+    no_auth_user: Option<(String, Place)>,
+}
+
+impl WebSocketExtras {
+    /// Adds who may come by WebSocket, once all other users are known.
+    pub(super) fn settle_users(&mut self, access: &mut Access, context: &mut Context<'_>) {
+        access.websocket_no_auth_user =
+            self.no_auth_user.as_ref().and_then(|named| authorization::unnamed(named, access, context));
+        match self.user.take() {
+            Some((_, place)) if !context.names.is_empty() => {
+                context.wrong(
+                    &place,
+                    "websocket has either one user or token, or the users of lists".to_owned(),
+                );
+            }
+            Some((user, _)) => access.reserve_websocket_for(user),
+            None => {}
+        }
+    }
 }
 
 /// Headers that the answer has anyway.
@@ -34,7 +59,7 @@ pub(super) fn websocket(section: &Entry, context: &mut Context<'_>) -> WebSocket
             "no_tls" => no_tls = context.flag(node),
             "tls" => {
                 has_tls = true;
-                context.unsupported(entry);
+                extras.tls = tls::apart(entry, context);
             }
             "same_origin" if context.flag(node) => origins.push("same".to_owned()),
             "same_origin" => {}
@@ -42,23 +67,24 @@ pub(super) fn websocket(section: &Entry, context: &mut Context<'_>) -> WebSocket
             | "origin" => {
                 origins.extend(sites(node, context));
             }
-            "handshake_timeout" => {
-                let nanos = context.seconds(node);
-                if nanos > 0 {
-                    context.set("websocket_handshake_timeout", format!("{nanos}ns"), entry);
-                }
-            }
+            "handshake_timeout" => time_to("websocket_handshake_timeout", entry, context),
+            "ping_interval" => time_to("websocket_ping_interval", entry, context),
             "compress" | "compression" => {
-                if context.flag(node) && !context.is_let_be(&entry.key) {
-                    context.note(node, "is not supported yet: messages are not compressed");
-                }
+                let word = if context.flag(node) { "yes" } else { "no" };
+                context.set("websocket_compression", word.to_owned(), entry);
             }
-            "user_cookie" => extras.cookies.user = cookie(node, context),
-            "pass_cookie" => extras.cookies.password = cookie(node, context),
-            "token_cookie" => extras.cookies.token = cookie(node, context),
+            "user_cookie" => extras.cookies.user = some_text(node, context),
+            "pass_cookie" => extras.cookies.password = some_text(node, context),
+            "token_cookie" => extras.cookies.token = some_text(node, context),
             "headers" => extras.headers = headers(node, context),
-            "jwt_cookie" | "authorization" | "authentication" | "no_auth_user" | "ping_interval" => {
-                context.unsupported(entry);
+            "authorization" | "authentication" => {
+                extras.user = user(node, context).zip(Some(entry.place.clone()));
+            }
+            "no_auth_user" => extras.no_auth_user = some_text(node, context).zip(Some(entry.place.clone())),
+            "jwt_cookie" => {
+                if some_text(node, context).is_some() {
+                    context.unsupported(entry);
+                }
             }
             _ => context.unknown(entry),
         }
@@ -76,7 +102,33 @@ pub(super) fn websocket(section: &Entry, context: &mut Context<'_>) -> WebSocket
     extras
 }
 
-fn cookie(node: &Node, context: &mut Context<'_>) -> Option<String> {
+/// 0 is the default.
+fn time_to(key: &'static str, entry: &Entry, context: &mut Context<'_>) {
+    let nanos = context.seconds(&entry.node);
+    if nanos > 0 {
+        context.set(key, format!("{nanos}ns"), entry);
+    }
+}
+
+/// `authorization { … }` of the section. A token counts before a user.
+fn user(node: &Node, context: &mut Context<'_>) -> Option<User> {
+    let (mut name, mut password, mut token) = (None, None, None);
+    for entry in context.block(node) {
+        match entry.key.to_ascii_lowercase().as_str() {
+            "user" | "username" => name = some_text(&entry.node, context),
+            "pass" | "password" => password = some_text(&entry.node, context),
+            "token" => token = some_text(&entry.node, context),
+            "timeout" => time_to("websocket_hello_timeout", entry, context),
+            _ => context.unknown(entry),
+        }
+    }
+    Some(match token {
+        Some(token) => User::new("", Credential::Token(Secret::new(&token)), 0),
+        None => User::new(&name?, Credential::Password(Secret::new(&password.unwrap_or_default())), 0),
+    })
+}
+
+fn some_text(node: &Node, context: &mut Context<'_>) -> Option<String> {
     context.text(node).filter(|name| !name.is_empty())
 }
 
@@ -103,7 +155,7 @@ fn headers(node: &Node, context: &mut Context<'_>) -> String {
         let name = entry.key.to_ascii_lowercase();
         let is_taken = HEADERS_TAKEN.contains(&&*name) || name.starts_with("sec-websocket-");
         let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
-        if is_taken || !name.bytes().all(is_token) {
+        if is_taken || name.is_empty() || !name.bytes().all(is_token) {
             context.wrong(&entry.place, format!("{} is no header to be added", entry.key));
         } else if value.chars().any(char::is_control) {
             context.wrong(&entry.place, format!("{} takes text on one line", entry.key));

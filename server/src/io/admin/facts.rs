@@ -1,7 +1,8 @@
 //! What is known of the server from its start on.
 
 use super::hosts::Hosts;
-use crate::io::tls::Protection;
+use crate::io::gate::Gate;
+use crate::io::tls::Protections;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -25,6 +26,8 @@ pub struct ServerFacts {
     pub health_is_readiness: bool,
     /// What monitoring may call this server.
     pub hosts: Hosts,
-    /// How clients' connections are protected, if they are.
-    pub protection: Option<Arc<Protection>>,
+    /// Other hosts reach the admin address.
+    pub is_exposed: bool,
+    pub gate: Arc<Gate>,
+    pub protections: Protections,
 }

@@ -3,28 +3,36 @@
 /// A request's head may not be longer.
 pub(super) const HEAD_BYTES_MAX: usize = 8192;
 const HEADERS_MAX: usize = 64;
+const BEARER: &[u8] = b"Bearer ";
 
 /// What a buffer that may hold a request means.
-#[derive(PartialEq, Eq, Debug)]
+#[derive(PartialEq, Eq)]
+#[cfg_attr(test, derive(Debug))]
 pub(super) enum Parsed {
     /// More bytes are needed.
     Incomplete,
-    Request {
-        method: Method,
-        path: String,
-        query: String,
-        keep_alive: bool,
-        head_bytes: usize,
-        /// The name it was sent to, if it names one.
-        host: Option<Vec<u8>>,
-        /// The page in a browser that asks.
-        origin: Option<String>,
-        /// It may come from a page in a browser: it lacks a header that pages may not set unasked, or has
-        /// one that only browsers send.
-        from_a_page: bool,
-    },
+    Request(Request),
     /// Answer with this status and close.
     Bad(u16),
+}
+
+#[derive(PartialEq, Eq)]
+#[cfg_attr(test, derive(Debug))]
+pub(super) struct Request {
+    pub method: Method,
+    pub path: String,
+    pub query: String,
+    pub keep_alive: bool,
+    pub head_bytes: usize,
+    /// The name it was sent to, if it names one.
+    pub host: Option<Vec<u8>>,
+    /// The page in a browser that asks.
+    pub origin: Option<String>,
+    /// It may come from a page in a browser: it lacks a header that pages may not set unasked, or has
+    /// one that only browsers send.
+    pub from_a_page: bool,
+    /// The token that it shows (RFC 6750).
+    pub bearer: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,7 +94,20 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         || value("origin").is_some()
         || value("sec-fetch-site").is_some_and(|site| site != b"none");
     let origin = value("origin").and_then(|origin| String::from_utf8(origin.to_vec()).ok());
-    Parsed::Request { method, path, query, keep_alive, head_bytes, host, origin, from_a_page }
+    let shown = value("authorization").and_then(|shown| shown.split_at_checked(BEARER.len()));
+    let bearer = shown.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(BEARER));
+    let bearer = bearer.map(|(_, token)| token.trim_ascii().to_vec());
+    Parsed::Request(Request {
+        method,
+        path,
+        query,
+        keep_alive,
+        head_bytes,
+        host,
+        origin,
+        from_a_page,
+        bearer,
+    })
 }
 
 pub(super) fn response(
@@ -98,16 +119,23 @@ pub(super) fn response(
     let reason = match status {
         200 => "OK",
         400 => "Bad Request",
+        401 => "Unauthorized",
         403 => "Forbidden",
         404 => "Not Found",
         405 => "Method Not Allowed",
         413 => "Content Too Large",
         421 => "Misdirected Request",
+        429 => "Too Many Requests",
         431 => "Request Header Fields Too Large",
         503 => "Service Unavailable",
         _ => "Internal Server Error",
     };
-    let allow = if *status == 405 { "Allow: GET, HEAD\r\n" } else { "" };
+    let hint = match status {
+        401 => "WWW-Authenticate: Bearer\r\n",
+        405 => "Allow: GET, HEAD\r\n",
+        429 => "Retry-After: 1\r\n",
+        _ => "",
+    };
     // Caches would show one page what another may read.
     let origin = allowed_origin
         .map(|origin| format!("Access-Control-Allow-Origin: {origin}\r\nVary: Origin\r\n"))
@@ -116,7 +144,7 @@ pub(super) fn response(
     let length = body.len();
     let mut response = format!(
         "HTTP/1.1 {status} {reason}\r\nContent-Type: {content_type}\r\nContent-Length: {length}\r\n\
-         {allow}{origin}Connection: {connection}\r\n\r\n"
+         {hint}{origin}Connection: {connection}\r\n\r\n"
     )
     .into_bytes();
     if method != Method::Head {
@@ -138,15 +166,24 @@ mod tests {
         }
         let (path, query, host) = ("/metrics".to_owned(), "x=1".to_owned(), Some(b"a".to_vec()));
         let (method, keep_alive, origin, from_a_page) = (Method::Get, false, None, true);
-        let whole =
-            Parsed::Request { method, path, query, keep_alive, head_bytes, host, origin, from_a_page };
+        let whole = Parsed::Request(Request {
+            method,
+            path,
+            query,
+            keep_alive,
+            head_bytes,
+            host,
+            origin,
+            from_a_page,
+            bearer: None,
+        });
         assert_eq!(parse(request), whole);
     }
 
     #[test]
     fn a_target_may_name_the_server_too() {
         let parsed = parse(b"GET http://a:8222/varz?x=1 HTTP/1.1\r\nHost: a\r\n\r\n");
-        let Parsed::Request { path, query, .. } = parsed else { panic!("{parsed:?}") };
+        let Parsed::Request(Request { path, query, .. }) = parsed else { panic!("{parsed:?}") };
         assert_eq!((path.as_str(), query.as_str()), ("/varz", "x=1"));
     }
 
@@ -159,7 +196,10 @@ mod tests {
             ("HTTP/1.0\r\nconnection: keep-alive\r\n", true),
         ] {
             let parsed = parse(format!("GET / {line}\r\n").as_bytes());
-            assert!(matches!(parsed, Parsed::Request { keep_alive, .. } if keep_alive == kept), "{line}");
+            assert!(
+                matches!(parsed, Parsed::Request(Request { keep_alive, .. }) if keep_alive == kept),
+                "{line}"
+            );
         }
     }
 

@@ -3,6 +3,7 @@
 //! It reads what the shards copied out, and asks them for the rest; it never touches them.
 
 mod ask;
+mod callers;
 mod facts;
 mod hosts;
 mod http;
@@ -11,15 +12,19 @@ mod nats;
 mod pages;
 mod pulse;
 mod query;
+mod safety;
 mod server;
 mod settings;
 mod state;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod wire;
 
+pub use callers::local_socket;
 pub use facts::ServerFacts;
 pub use hosts::Hosts;
 pub use nats::websocket;
+pub use safety::Safety;
 pub use server::{AdminHandle, spawn};
 pub use state::{AdminState, Inquire};

@@ -1,20 +1,23 @@
 //! The admin listener on its glommio executor.
 
 use super::ask::REQUEST_TIME_MAX;
-use super::http::{self, Method, Parsed};
+use super::callers::{Caller, Guard, SAID_TO_ANYBODY, is_operator, local_socket};
+use super::http::{self, Method, Parsed, Request};
 use super::letters;
 use super::nats;
 use super::pulse::Pulse;
 use super::query::Query;
-use super::state::{AdminState, TEXT};
+use super::state::{AdminState, Answer, TEXT};
+use super::wire::Wire;
+use crate::config::Listener;
 use crate::io::log::Seldom;
-use futures_lite::{AsyncReadExt, AsyncWriteExt};
-use glommio::net::{TcpListener, TcpStream};
+use glommio::net::{TcpListener, UnixStream};
 use glommio::timer::{sleep, timeout};
 use glommio::{GlommioError, LocalExecutorBuilder, Placement, Task};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::SocketAddr;
+use std::os::unix::net::UnixListener;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,8 +27,6 @@ use std::time::{Duration, Instant};
 pub(super) const CONNECTIONS_MAX: usize = 64;
 /// After so long a connection is closed with its next answer, however often it asks.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(300);
-/// Probes of load balancers may call the server anything: these pages show nothing.
-const SAID_TO_ANYBODY: [&str; 2] = ["/healthz", "/readyz"];
 const FAILURES_REPORTED_EVERY: Duration = Duration::from_secs(10);
 /// glommio 0.9 may park with a task runnable; a timer bounds how long (docs/decisions/0002).
 const HEARTBEAT: Duration = Duration::from_millis(50);
@@ -66,8 +67,13 @@ pub fn spawn(address: SocketAddr, state: Arc<AdminState>) -> io::Result<AdminHan
         executor.run(async move {
             match listen(address) {
                 Ok((address, listener)) => {
+                    let local = listen_locally(address).inspect_err(|error| {
+                        tracing::warn!(
+                            "the local socket of the admin address is tried again and again: {error}"
+                        );
+                    });
                     let _ = bound.send(Ok(address));
-                    serve(listener, served).await;
+                    serve(listener, address, local.ok(), served).await;
                 }
                 Err(error) => drop(bound.send(Err(into_io(error)))),
             }
@@ -80,6 +86,7 @@ pub fn spawn(address: SocketAddr, state: Arc<AdminState>) -> io::Result<AdminHan
 
 /// A connection being answered.
 struct Conversation {
+    caller: Caller,
     phase: Rc<Cell<Phase>>,
     task: Task<()>,
 }
@@ -93,7 +100,13 @@ enum Phase {
     Ended,
 }
 
-type Conversations = Rc<RefCell<Vec<Conversation>>>;
+/// What the tasks of the thread share.
+struct Desk {
+    state: Arc<AdminState>,
+    pulse: RefCell<Pulse>,
+    guard: RefCell<Guard>,
+    conversations: RefCell<Vec<Conversation>>,
+}
 
 /// As clients are listened for: IPv6 too, and though connections of a server before this one linger.
 fn listen(address: SocketAddr) -> glommio::Result<(SocketAddr, TcpListener), ()> {
@@ -102,32 +115,41 @@ fn listen(address: SocketAddr) -> glommio::Result<(SocketAddr, TcpListener), ()>
     Ok((SocketAddr::new(address.ip(), port), listener))
 }
 
-async fn serve(listener: TcpListener, state: Arc<AdminState>) {
-    let pulse = Rc::new(RefCell::new(state.pulse()));
-    let conversations = Conversations::default();
-    let accepting = glommio::spawn_local(accept(
-        listener,
-        Arc::clone(&state),
-        Rc::clone(&pulse),
-        Rc::clone(&conversations),
-    ));
-    while !state.stop.load(Ordering::Relaxed) {
-        state.observe(&mut pulse.borrow_mut());
+fn listen_locally(admin: SocketAddr) -> io::Result<UnixListener> {
+    let listener = UnixListener::bind_addr(&local_socket(admin)?)?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
+}
+
+async fn serve(
+    listener: TcpListener,
+    address: SocketAddr,
+    mut local: Option<UnixListener>,
+    state: Arc<AdminState>,
+) {
+    let (pulse, guard) = (RefCell::new(state.pulse()), RefCell::new(Guard::new()));
+    let desk = Rc::new(Desk { state, pulse, guard, conversations: RefCell::default() });
+    let accepting = glommio::spawn_local(accept(listener, Rc::clone(&desk)));
+    while !desk.state.stop.load(Ordering::Relaxed) {
+        desk.state.observe(&mut desk.pulse.borrow_mut());
+        // The server before this one may have had its name.
+        local = local.or_else(|| listen_locally(address).ok());
+        // Not accepted by the executor, whose streams do not say who is at their other end.
+        let waiting = local.iter().flat_map(UnixListener::incoming).map_while(Result::ok);
+        for stream in waiting.take(CONNECTIONS_MAX).filter(is_operator) {
+            let stream: UnixStream = ringbolt_ring::adopt(stream.into());
+            begin(&desk, Wire::new(stream, None), Caller::Operator).await;
+        }
         sleep(HEARTBEAT).await;
     }
     accepting.cancel().await;
-    let open = conversations.take();
-    for conversation in open {
+    for conversation in desk.conversations.take() {
         conversation.task.cancel().await;
     }
 }
 
-async fn accept(
-    listener: TcpListener,
-    state: Arc<AdminState>,
-    pulse: Rc<RefCell<Pulse>>,
-    conversations: Conversations,
-) {
+async fn accept(listener: TcpListener, desk: Rc<Desk>) {
+    let wrap = desk.state.protections().wrap(Listener::Admin);
     let (mut failures, started) = (Seldom::new(FAILURES_REPORTED_EVERY), Instant::now());
     loop {
         let stream = match listener.accept().await {
@@ -141,39 +163,51 @@ async fn accept(
                 continue;
             }
         };
-        conversations.borrow_mut().retain(|conversation| conversation.phase.get() != Phase::Ended);
-        let evicted = make_room(&mut conversations.borrow_mut());
-        if let Some(evicted) = evicted {
-            evicted.task.cancel().await;
+        // Without one it has gone.
+        if let Ok(address) = stream.peer_addr().map(|peer| peer.ip().to_canonical())
+            && (wrap.is_none() || desk.guard.borrow_mut().takes(&desk.state, address))
+        {
+            let _slower_without = stream.set_nodelay(true);
+            begin(&desk, Wire::new(stream, wrap.as_ref()), Caller::At(address)).await;
         }
-        let phase = Rc::new(Cell::new(Phase::Waiting(Instant::now())));
-        let (state, pulse, now) = (Arc::clone(&state), Rc::clone(&pulse), Rc::clone(&phase));
-        let task = glommio::spawn_local(async move {
-            converse(stream, &state, &pulse, &now).await;
-            now.set(Phase::Ended);
-        });
-        conversations.borrow_mut().push(Conversation { phase, task });
+        glommio::yield_if_needed().await;
     }
 }
 
-/// Takes the connection out that has waited longest for its client, if there is no room for another: who
-/// comes now is answered whatever the others do.
+async fn begin(desk: &Rc<Desk>, wire: Wire, caller: Caller) {
+    let evicted = make_room(&mut desk.conversations.borrow_mut());
+    let phase = Rc::new(Cell::new(Phase::Waiting(Instant::now())));
+    let (shared, now) = (Rc::clone(desk), Rc::clone(&phase));
+    let task = glommio::spawn_local(async move {
+        converse(wire, caller, &shared, &now).await;
+        now.set(Phase::Ended);
+    });
+    desk.conversations.borrow_mut().push(Conversation { caller, phase, task });
+    if let Some(evicted) = evicted {
+        evicted.task.cancel().await;
+    }
+}
+
+/// If there is no room for another connection, takes one out of the caller that has most: that which has
+/// waited longest. Who comes now is answered whatever the others do.
 fn make_room(conversations: &mut Vec<Conversation>) -> Option<Conversation> {
+    conversations.retain(|conversation| conversation.phase.get() != Phase::Ended);
     if conversations.len() < CONNECTIONS_MAX {
         return None;
     }
-    let phases =
-        conversations.iter().enumerate().map(|(place, conversation)| (conversation.phase.get(), place));
-    let (_, place) = phases.min()?;
+    let of_others =
+        |one: &Conversation| conversations.iter().filter(|other| other.caller != one.caller).count();
+    let (place, _) =
+        conversations.iter().enumerate().min_by_key(|(_, one)| (of_others(one), one.phase.get()))?;
     Some(conversations.swap_remove(place))
 }
 
-async fn converse(mut stream: TcpStream, state: &AdminState, pulse: &RefCell<Pulse>, phase: &Cell<Phase>) {
+async fn converse(mut wire: Wire, caller: Caller, desk: &Desk, phase: &Cell<Phase>) {
     let mut buffer = Vec::new();
     let opened = Instant::now();
     loop {
         phase.set(Phase::Waiting(Instant::now()));
-        let request = read_request(&mut stream, &mut buffer).await;
+        let request = read_request(&mut wire, &mut buffer).await;
         phase.set(Phase::Answering(Instant::now()));
         let (answer, keep_alive) = match request {
             Parsed::Incomplete => return,
@@ -181,41 +215,23 @@ async fn converse(mut stream: TcpStream, state: &AdminState, pulse: &RefCell<Pul
                 let answer = (status, "text/plain", format!("status {status}\n"));
                 (http::response(&answer, Method::Get, false, None), false)
             }
-            Parsed::Request { method: Method::Other, .. } => {
+            Parsed::Request(Request { method: Method::Other, .. }) => {
                 let answer = (405, "text/plain", "only GET, HEAD and POST\n".to_owned());
                 (http::response(&answer, Method::Get, false, None), false)
             }
-            Parsed::Request { method, path, query, keep_alive, head_bytes, host, origin, from_a_page } => {
-                buffer.drain(..head_bytes);
-                let query = Query(&query);
-                let keep_alive = keep_alive && opened.elapsed() < CONNECTION_TIME_MAX;
-                let elsewhere = host.is_some_and(|host| !state.facts.hosts.admit(&host));
-                let path = within(&state.facts.base_path, &path);
-                state.requests.count(path);
-                let answer = match (method, path) {
-                    (_, path) if elsewhere && !SAID_TO_ANYBODY.contains(&path) => {
-                        (421, TEXT, "this server has another name: see the setting admin_hosts\n".to_owned())
-                    }
-                    (_, path) if path.starts_with(letters::PATH) && from_a_page => {
-                        (403, TEXT, "not from a page: send the header Ringbolt-Admin\n".to_owned())
-                    }
-                    (Method::Get, letters::PATH) => letters::list(state, &query).await,
-                    (Method::Post, letters::REPLAY) => letters::replay(state, &query).await,
-                    (Method::Post, letters::PURGE) => letters::purge(state, &query).await,
-                    (Method::Post, _) => (405, TEXT, "only GET and HEAD\n".to_owned()),
-                    (_, path) => match nats::page(state, path, &query).await {
-                        Some(answer) => answer,
-                        None => state.answer(path, &pulse.borrow()),
-                    },
-                };
-                let origins = &state.facts.origins;
-                let is_allowed = |allowed: &&String| *allowed == "*" || Some(*allowed) == origin.as_ref();
-                let allowed = origins.iter().find(is_allowed).map(String::as_str);
-                (http::response(&answer, method, keep_alive, allowed), keep_alive)
+            Parsed::Request(request) => {
+                buffer.drain(..request.head_bytes);
+                let answer = answer(&request, caller, desk).await;
+                let keep_alive =
+                    request.keep_alive && answer.0 != 429 && opened.elapsed() < CONNECTION_TIME_MAX;
+                let is_allowed =
+                    |allowed: &&String| *allowed == "*" || Some(*allowed) == request.origin.as_ref();
+                let allowed = desk.state.facts.origins.iter().find(is_allowed).map(String::as_str);
+                (http::response(&answer, request.method, keep_alive, allowed), keep_alive)
             }
         };
         let written = timeout(REQUEST_TIME_MAX, async {
-            stream.write_all(&answer).await.map_err(GlommioError::<()>::from)
+            wire.write(&answer, !keep_alive).await.map_err(GlommioError::<()>::from)
         });
         if written.await.is_err() || !keep_alive {
             return;
@@ -223,21 +239,45 @@ async fn converse(mut stream: TcpStream, state: &AdminState, pulse: &RefCell<Pul
     }
 }
 
+async fn answer(request: &Request, caller: Caller, desk: &Desk) -> Answer {
+    let (state, query) = (&*desk.state, Query(&request.query));
+    let path = within(&state.facts.base_path, &request.path);
+    state.requests.count(path);
+    let elsewhere = request.host.as_ref().is_some_and(|host| !state.facts.hosts.admit(host));
+    if elsewhere && !SAID_TO_ANYBODY.contains(&path) {
+        return (421, TEXT, "this server has another name: see the setting admin_hosts\n".to_owned());
+    }
+    if path.starts_with(letters::PATH) && request.from_a_page {
+        return (403, TEXT, "not from a page: send the header Ringbolt-Admin\n".to_owned());
+    }
+    if let Some(refusal) = desk.guard.borrow_mut().refusal(state, caller, path, request.bearer.as_deref()) {
+        return refusal;
+    }
+    match (request.method, path) {
+        (Method::Get, letters::PATH) => letters::list(state, &query).await,
+        (Method::Post, letters::REPLAY) => letters::replay(state, &query).await,
+        (Method::Post, letters::PURGE) => letters::purge(state, &query).await,
+        (Method::Post, _) => (405, TEXT, "only GET and HEAD\n".to_owned()),
+        _ => {
+            nats::page(state, path, &query).await.unwrap_or_else(|| state.answer(path, &desk.pulse.borrow()))
+        }
+    }
+}
+
 /// The next request in `buffer`; `Incomplete` if the client went away or took too long.
-async fn read_request(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> Parsed {
+async fn read_request(wire: &mut Wire, buffer: &mut Vec<u8>) -> Parsed {
     let deadline = Instant::now() + REQUEST_TIME_MAX;
-    let mut chunk = [0; 2048];
     loop {
+        // Who always has more to say would never wait.
+        glommio::yield_if_needed().await;
         match http::parse(buffer) {
             Parsed::Incomplete => {}
             parsed => return parsed,
         }
-        let read = timeout(deadline.saturating_duration_since(Instant::now()), async {
-            stream.read(&mut chunk).await.map_err(GlommioError::<()>::from)
-        });
-        match read.await {
-            Ok(bytes) if bytes > 0 => buffer.extend_from_slice(&chunk[..bytes]),
-            _ => return Parsed::Incomplete,
+        let Some(left) = deadline.checked_duration_since(Instant::now()) else { return Parsed::Incomplete };
+        let read = timeout(left, async { wire.read(buffer).await.map_err(GlommioError::<()>::from) });
+        if !read.await.unwrap_or(false) {
+            return Parsed::Incomplete;
         }
     }
 }

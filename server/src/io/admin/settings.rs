@@ -1,6 +1,6 @@
 //! What the admin address says of settings that are read again while the server runs.
 
-use ringbolt_shard::access::Access;
+use ringbolt_shard::access::{Access, Transport};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::reports::closed::Past;
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ impl Settings {
         Settings {
             loaded: SystemTime::now(),
             digest,
-            auth_required: access.required(),
+            auth_required: access.required(Transport::Tcp),
             connections_max: limits.nats_connections_max,
             subscriptions_max: limits.subscriptions_max,
             payload_bytes_max: limits.payload_bytes_max,

@@ -3,11 +3,13 @@
 use super::facts::ServerFacts;
 use super::pages::Requests;
 use super::pulse::Pulse;
+use super::safety::Safety;
 use super::settings::Settings;
 use super::usage::Usage;
+use crate::config::{AdminToken, Listener};
 use crate::io::metrics::{ShardCollector, SharedCounters};
 use crate::io::shard_loop::Inquiry;
-use crate::io::tls::Protection;
+use crate::io::tls::Protections;
 use prometheus_client::registry::Registry;
 use ringbolt_shard::ShardId;
 use ringbolt_shard::access::Access;
@@ -46,6 +48,8 @@ pub struct AdminState {
     pub(super) stop: AtomicBool,
     pub(super) requests: Requests,
     usage: Mutex<Usage>,
+    token: Mutex<Option<AdminToken>>,
+    pub(super) safety: Arc<Safety>,
 }
 
 impl AdminState {
@@ -59,7 +63,11 @@ impl AdminState {
     ) -> AdminState {
         let mut registry = Registry::with_prefix("ringbolt");
         registry.register_collector(Box::new(ShardCollector::new(counters.clone())));
+        let safety = Arc::new(Safety { protections: facts.protections.clone(), ..Safety::default() });
+        registry.register_collector(Box::new(Arc::clone(&safety)));
         AdminState {
+            safety,
+            token: Mutex::default(),
             registry,
             counters,
             facts,
@@ -79,9 +87,20 @@ impl AdminState {
         self.settings().take_over(access, limits, digest);
     }
 
-    /// What clients' connections are protected by, if they are.
-    pub fn protection(&self) -> Option<&Protection> {
-        self.facts.protection.as_deref()
+    /// What operators show from now on, and the listeners that are open to anyone.
+    pub fn secure(&self, token: Option<AdminToken>, open: &[Listener]) {
+        *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
+        for (listener, is_open) in Listener::ALL.iter().zip(&self.safety.open) {
+            is_open.store(open.contains(listener), Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn token(&self) -> Option<AdminToken> {
+        self.token.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub fn protections(&self) -> &Protections {
+        &self.facts.protections
     }
 
     pub(super) fn settings(&self) -> MutexGuard<'_, Settings> {

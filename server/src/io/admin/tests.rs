@@ -2,7 +2,7 @@
 
 use super::pulse::{Pulse, SILENCE_MAX};
 use super::{AdminHandle, AdminState, ServerFacts, spawn};
-use crate::config::{Config, Sources};
+use crate::config::{AdminToken, Config, Listener, Sources};
 use crate::io::metrics::SharedCounters;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::metrics::{Counter, Counters};
@@ -62,7 +62,8 @@ fn ready_only_between_start_and_drain() {
 
 #[test]
 fn dead_letters_are_not_for_pages_in_a_browser() {
-    let (handle, _, _) = start();
+    let (handle, state, _) = start();
+    state.secure(token(), &[]);
     let request = |line: &str, header: &str| {
         ask(
             &handle,
@@ -77,7 +78,7 @@ fn dead_letters_are_not_for_pages_in_a_browser() {
         let header = format!("Ringbolt-Admin: test\r\n{header}");
         assert!(request("POST /dead-letters/purge?all=1", &header).starts_with("HTTP/1.1 403 "), "{header}");
     }
-    let header = "Ringbolt-Admin: test\r\n";
+    let header = "Ringbolt-Admin: test\r\nAuthorization: Bearer 0123456789abcdefghijklmn\r\n";
     assert!(request("POST /dead-letters/purge", header).starts_with("HTTP/1.1 400 "), "which?");
     assert!(request("POST /dead-letters/purge?all=1", header).starts_with("HTTP/1.1 503 "), "no shards here");
     assert!(request("OPTIONS /metrics", "").starts_with("HTTP/1.1 200 "));
@@ -236,4 +237,27 @@ fn what_an_account_has_had_never_becomes_less() {
         let Past { traffic, .. } = settings.account_had(name, now);
         assert_eq!((traffic.messages_in, traffic.bytes_out), said);
     }
+}
+
+#[test]
+fn where_other_hosts_reach_it_a_token_guards_all_but_probes() {
+    let mut state = state_of(Arc::default());
+    state.facts.is_exposed = true;
+    let state = Arc::new(state);
+    let handle = spawn(SocketAddr::from(([127, 0, 0, 1], 0)), Arc::clone(&state)).expect("a free port");
+    state.secure(None, &[Listener::Admin]);
+    assert!(get(&handle, "/metrics").contains("ringbolt_listener_open{listener=\"admin\"} 1\n"));
+    state.secure(token(), &[]);
+    for (path, status) in [("/metrics", "401"), ("/varz", "401"), ("/", "401"), ("/healthz", "200")] {
+        assert_eq!(&get(&handle, path)[9..12], status, "{path}");
+    }
+    let request = b"GET /varz HTTP/1.0\r\nauthorization: bearer 0123456789abcdefghijklmn\r\n\r\n";
+    assert!(ask(&handle, request).starts_with("HTTP/1.1 200 "));
+    handle.stop();
+}
+
+fn token() -> Option<AdminToken> {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, "0123456789abcdefghijklmn").expect("writes");
+    AdminToken::load(file.path().to_owned()).ok()
 }

@@ -1,12 +1,11 @@
 //! What the log says of clients: a line each, in the words of nats-server where it has some.
 
-use super::ShardLoop;
 use crate::config::TRACED;
-use crate::io::platform::Platform;
+use crate::io::log::Seldom;
 use crate::io::trace::{Speaker, Traces};
-use ringbolt_shard::incidents::Severity;
-use ringbolt_shard::{CloseReason, ConnectionId, Departure, Shard};
-use std::net::SocketAddr;
+use ringbolt_shard::incidents::{Incident, Severity};
+use ringbolt_shard::{CloseReason, ConnectionId, Departure, Nanos, Shard};
+use std::fmt::Arguments;
 use std::time::Duration;
 
 /// Whether what clients say and are told is logged.
@@ -24,50 +23,34 @@ pub(super) fn trace(traces: &mut Traces, shard: &Shard, id: ConnectionId, speake
     });
 }
 
-impl<P: Platform> ShardLoop<P> {
-    /// Forgets what was heard of operations that no line will be of.
-    pub(super) fn end_traces(&mut self) {
-        if !is_traced() {
-            self.traces.forget_all();
-        }
+pub(super) fn log_incident(shard: &Shard, incident: &Incident) {
+    let who = incident.connection.map(|id| shard.who(id) + " - ").unwrap_or_default();
+    match incident.severity {
+        Severity::Error => tracing::error!("{who}{}", incident.words),
+        Severity::Notice => tracing::info!("{who}{}", incident.words),
     }
+}
 
-    pub(super) fn log_incidents(&mut self) {
-        for incident in self.effects.incidents.drain(..) {
-            let who = incident.connection.map(|id| self.shard.who(id) + " - ").unwrap_or_default();
-            match incident.severity {
-                Severity::Error => tracing::error!("{who}{}", incident.words),
-                Severity::Notice => tracing::info!("{who}{}", incident.words),
-            }
-        }
+pub(super) fn log_opened(shard: &Shard, id: ConnectionId) {
+    tracing::debug!("{} - Client connection created", shard.who(id));
+}
+
+pub(super) fn log_closed(shard: &Shard, id: ConnectionId, reason: CloseReason) {
+    tracing::debug!("{} - Client connection closed: {}", shard.who(id), reason.name());
+}
+
+/// The client left by itself, unless the shard had it go.
+pub(super) fn log_departure(shard: &Shard, id: ConnectionId, departure: Departure) {
+    if tracing::enabled!(tracing::Level::DEBUG) && shard.is_open(id) {
+        log_closed(shard, id, departure.reason());
     }
+}
 
-    pub(super) fn log_opened(&self, id: ConnectionId) {
-        tracing::debug!("{} - Client connection created", self.shard.who(id));
-    }
-
-    pub(super) fn log_closed(&self, id: ConnectionId, reason: CloseReason) {
-        tracing::debug!("{} - Client connection closed: {}", self.shard.who(id), reason.name());
-    }
-
-    /// A layer of a connection could not go on. Strangers choose how often that is.
-    pub(super) fn log_fault(&mut self, id: ConnectionId, peer: Option<SocketAddr>, fault: &str) {
-        let who = match peer {
-            _ if self.shard.is_open(id) => self.shard.who(id),
-            Some(peer) => peer.to_string(),
-            None => "unix".to_owned(),
-        };
-        match self.layer_faults.happened(Duration::from_nanos(self.platform.now().0)) {
-            Some(times) if times > 1 => tracing::error!("{who} - {fault} ({times} such since the last line)"),
-            Some(_) => tracing::error!("{who} - {fault}"),
-            None => tracing::debug!("{who} - {fault}"),
-        }
-    }
-
-    /// The client left by itself, unless the shard had it go.
-    pub(super) fn log_departure(&self, id: ConnectionId, departure: Departure) {
-        if tracing::enabled!(tracing::Level::DEBUG) && self.shard.is_open(id) {
-            self.log_closed(id, departure.reason());
-        }
+/// Of something that happens as often as strangers choose.
+pub(super) fn log_seldom(seldom: &mut Seldom, now: Nanos, words: Arguments<'_>) {
+    match seldom.happened(Duration::from_nanos(now.0)) {
+        Some(times) if times > 1 => tracing::error!("{words} ({times} such since the last line)"),
+        Some(_) => tracing::error!("{words}"),
+        None => tracing::debug!("{words}"),
     }
 }

@@ -1,15 +1,16 @@
 //! What the shard decided, done.
 
-use super::super::connection::{Ending, Receiving};
+use super::super::connection::{Arrival, Ending, Receiving};
 use super::ShardLoop;
-use super::client_log::{is_traced, trace};
+use super::client_log::{is_traced, log_closed, log_incident, trace};
 use super::recorded::decide;
+use crate::io::gate::Deed;
 use crate::io::platform::{Mesh, Offload, Platform, READY_MAX, Ring, WorkKind};
 use crate::io::trace::Speaker;
 use ringbolt_ring::{Chunk, Slot};
 use ringbolt_shard::delivery::Segment;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{Close, ConnectionId, Dialect, Event, Nanos, Receive};
+use ringbolt_shard::{Close, CloseReason, ConnectionId, Dialect, Event, Nanos, Receive};
 use std::io;
 
 /// Steps that a send takes beside its bytes, and bytes that are sent in a step.
@@ -30,7 +31,7 @@ impl<P: Platform> ShardLoop<P> {
         if self.effects.is_empty() {
             return Ok(());
         }
-        self.log_incidents();
+        self.effects.incidents.iter().for_each(|incident| log_incident(&self.shard, incident));
         for place in 0..self.effects.receive.len() {
             match self.effects.receive[place] {
                 (id, Receive::Pause) => self.pause(id)?,
@@ -39,7 +40,13 @@ impl<P: Platform> ShardLoop<P> {
         }
         for place in 0..self.effects.close.len() {
             let (id, close, reason) = self.effects.close[place];
-            self.log_closed(id, reason);
+            log_closed(&self.shard, id, reason);
+            if reason == CloseReason::Authorization
+                && !self.shard.has_new_rights(id)
+                && let Some(pass) = self.strangers.passes.get(&id)
+            {
+                self.strangers.gate.count(pass.address, Deed::Failure, now);
+            }
             match close {
                 Close::Flush => self.flush_then_close(now, id, reason)?,
                 Close::Now => self.cut(now, id)?,
@@ -118,7 +125,9 @@ impl<P: Platform> ShardLoop<P> {
     pub(super) fn send_outboxes(&mut self, now: Nanos) -> io::Result<()> {
         // Of very many, those announced last wait for the next turn: a send takes the kernel microseconds.
         let mut left = self.send_steps;
+        self.layers.spent_nanos = 0;
         while left > 0
+            && !self.layers.are_spent()
             && let Some(id) = self.send.pop_front()
         {
             left -= send_steps(self.send_outbox(now, id)?);
@@ -169,6 +178,10 @@ impl<P: Platform> ShardLoop<P> {
         connection.wanted = true;
         if connection.layered {
             self.layers.resume(id);
+        }
+        if connection.layered || connection.arrival == Arrival::Unadmitted {
+            // What had waited, or was being verified, may have admitted it.
+            self.note_admission(id);
         }
         self.arm(Slot(id.slot))
     }

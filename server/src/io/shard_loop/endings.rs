@@ -2,6 +2,7 @@
 
 use super::super::connection::{Connection, Ending, FLUSH_TIME_MAX, LINGER_TIME_MAX, Receiving};
 use super::ShardLoop;
+use super::client_log::log_departure;
 use crate::io::platform::{Platform, Ring};
 use ringbolt_ring::Slot;
 use ringbolt_shard::{CloseReason, ConnectionId, Event, Nanos};
@@ -97,7 +98,7 @@ impl<P: Platform> ShardLoop<P> {
         while let Some(id) = self.quiet.pop() {
             let Some(connection) = self.connections.get(id) else { continue };
             let departure = connection.departure;
-            self.log_departure(id, departure);
+            log_departure(&self.shard, id, departure);
             self.handle(now, Event::Closed(id, departure))?;
         }
         Ok(some)

@@ -1,16 +1,17 @@
 //! Connections that have a layer between their sockets and the shard.
 
-use super::super::connection::Receiving;
-use super::super::layer::Next;
+use super::super::layer::{Next, Unpacked};
 use super::ShardLoop;
-use super::client_log::{is_traced, trace};
+use super::client_log::{is_traced, log_seldom, trace};
+use crate::io::handshakes::Handshakes;
 use crate::io::platform::{Platform, Ring};
 use crate::io::trace::Speaker;
-use ringbolt_ring::{Chunk, Slot};
+use ringbolt_ring::{Chunk, Slot, Wait};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{CloseReason, ConnectionId, Departure, Dialect, Event, Nanos};
 use smallvec::SmallVec;
 use std::io;
+use std::net::SocketAddr;
 
 /// Answers of a layer that its peer does not take.
 const ANSWERS_BYTES_MAX: usize = 64 << 10;
@@ -24,84 +25,118 @@ impl<P: Platform> ShardLoop<P> {
         now: Nanos,
         id: ConnectionId,
         mut buffer: <P::Ring as Ring>::Buffer,
+        from: usize,
     ) -> io::Result<()> {
-        let Some(layered) = self.layers.slots.get_mut(id.slot as usize).and_then(Option::as_deref_mut) else {
-            self.ring.recycle(buffer);
-            return Ok(());
-        };
-        let received = self.ring.bytes_mut(&mut buffer);
         let began = self.platform.now();
-        let next = match layered.ended {
-            // It goes on after its end, which was not taken notice of yet.
-            true => Next::End,
-            false => layered.layer.unpack(now, received, &mut self.layers.unpacked),
-        };
+        let next = self.layers.receive(now, id, &mut self.ring.bytes_mut(&mut buffer)[from..]);
         self.layers.spent_nanos += self.platform.now().since(began);
         self.ring.recycle(buffer);
-        self.unpacked(now, id, next)
+        if let Some(next) = next {
+            return self.unpacked(now, id, next);
+        }
+        self.hold(id, true)?;
+        self.end_multishot(Slot(id.slot))?;
+        self.weigh(now, id, 0)
     }
 
     /// A layer goes on without its peer.
     fn go_on(&mut self, now: Nanos, id: ConnectionId) -> io::Result<()> {
-        if !self.connections.get(id).is_some_and(|connection| connection.is_open()) {
+        if !self.is_open(id) {
             return Ok(());
         }
-        let Some(layered) = self.layers.slots.get_mut(id.slot as usize).and_then(Option::as_deref_mut) else {
-            return Ok(());
-        };
-        let next = match layered.ended {
-            true => Next::End,
-            false => layered.layer.unpack(now, &mut [], &mut self.layers.unpacked),
-        };
-        self.unpacked(now, id, next)
+        let began = self.platform.now();
+        let next = self.layers.go_on(now, id);
+        self.layers.spent_nanos += self.platform.now().since(began);
+        next.map_or(Ok(()), |next| self.unpacked(now, id, next))
+    }
+
+    fn is_open(&mut self, id: ConnectionId) -> bool {
+        self.connections.get(id).is_some_and(|connection| connection.is_open())
+    }
+
+    /// Counts what a connection holds, and cuts the idlest holders while all hold too much.
+    fn weigh(&mut self, now: Nanos, id: ConnectionId, made_bytes: usize) -> io::Result<()> {
+        self.layers.weigh(now, id, made_bytes);
+        while let Some(idlest) = self.layers.shed(now) {
+            self.cut_for(now, idlest, CloseReason::Memory)?;
+        }
+        Ok(())
     }
 
     /// Does what a layer wants done.
-    fn unpacked(&mut self, now: Nanos, id: ConnectionId, mut next: Next) -> io::Result<()> {
-        if self.layers.weigh(id, self.shard.layers_bytes_max()) {
-            next = Next::Failure(CloseReason::Memory);
-        }
-        let slot = Slot(id.slot);
+    fn unpacked(&mut self, now: Nanos, id: ConnectionId, next: Next) -> io::Result<()> {
         let mut unpacked = std::mem::take(&mut self.layers.unpacked);
-        let Some(layered) = self.layers.get(id) else { return Ok(()) };
+        if let Some(fault) = unpacked.fault.take() {
+            self.log_fault(now, id, &fault);
+        }
+        if !unpacked.hops.is_empty() && !self.pass_gate_again(now, id, &mut unpacked)? {
+            return Ok(());
+        }
+        let Some((layered, connection)) = self.layers.get(id).zip(self.connections.get(id)) else {
+            return Ok(());
+        };
+        // Neither new users nor another thread may let it in under old terms of TLS.
+        if (!layered.admitted || unpacked.secured.is_some()) && layered.layer.is_revoked() {
+            return self.cut_for(now, id, CloseReason::Authorization);
+        }
         let (is_open, peer) = (layered.layer.is_open(), layered.peer);
         let was_open = std::mem::replace(&mut layered.was_open, is_open);
-        let opens = is_open && !was_open;
+        layered.behind = matches!(next, Next::Turn | Next::HeavyTurn);
         layered.packed.append(&mut unpacked.answer);
-        let answers = layered.packed.len();
+        layered.secured = unpacked.secured.take().or(layered.secured.take());
+        let (answers, secured) = (layered.packed.len(), layered.secured.take_if(|_| is_open));
+        let dialect = unpacked.dialect.take().unwrap_or(connection.listening.dialect);
+        connection.listening.dialect = dialect;
+        let is_stranger = !layered.admitted;
+        if is_open && !connection.announced {
+            self.announce(now, Slot(id.slot), peer)?;
+        }
         self.layers.note_deadline(id);
-        let Some(connection) = self.connections.get(id) else { return Ok(()) };
-        if let Some(dialect) = unpacked.dialect.take() {
-            connection.listening.dialect = dialect;
-        }
-        let dialect = connection.listening.dialect;
-        if is_open && !connection.announced && !connection.looking_up {
-            self.announce(now, slot, peer)?;
-        }
-        if let Some(secured) = unpacked.secured.take() {
+        if let Some(secured) = secured {
             self.handle(now, Event::Secured(id, &secured))?;
         }
-        if let Some(fault) = unpacked.fault.take() {
-            self.log_fault(id, peer, &fault);
-        }
-        if answers > 0 || opens {
+        if answers > 0 || is_open && !was_open {
             // What the shard announced before it could be packed was not taken.
             self.send.push_back(id);
         }
-        if !unpacked.plain.is_empty() {
+        let made_bytes = unpacked.plain.len();
+        if made_bytes > 0 {
             if is_traced() && dialect == Dialect::Nats {
                 trace(&mut self.traces, &self.shard, id, Speaker::Client, &unpacked.plain);
             }
             self.handle(now, Event::Bytes(id, &unpacked.plain))?;
             unpacked.plain.clear();
         }
+        if is_stranger {
+            self.note_admission(id);
+        }
         self.layers.unpacked = unpacked;
         if answers > ANSWERS_BYTES_MAX {
-            return self.cut_stuck(now, id);
+            return self.cut_for(now, id, CloseReason::SlowConsumer);
         }
+        self.wait_for(now, id, next)?;
+        self.weigh(now, id, made_bytes)
+    }
+
+    /// If its peer is a proxy, a connection is from now on that of the client it names. Returns whether it
+    /// stays.
+    #[cold]
+    fn pass_gate_again(&mut self, now: Nanos, id: ConnectionId, unpacked: &mut Unpacked) -> io::Result<bool> {
+        let hops = std::mem::take(&mut unpacked.hops);
+        let Some(peer) = self.layers.get(id).and_then(|layered| layered.peer.as_mut()) else {
+            return Ok(true);
+        };
+        let Some(client) = self.strangers.gate.client_of(peer.ip(), &hops) else { return Ok(true) };
+        *peer = SocketAddr::new(client, peer.port());
+        self.pass_gate(now, id, client)
+    }
+
+    fn wait_for(&mut self, now: Nanos, id: ConnectionId, next: Next) -> io::Result<()> {
         match next {
-            Next::Peer => self.hold(id, false),
-            Next::Turn | Next::HeavyTurn => {
+            Next::Peer if !self.layers.get(id).is_some_and(|layered| layered.has_more()) => {
+                self.hold(id, false)
+            }
+            Next::Peer | Next::Turn | Next::HeavyTurn => {
                 self.layers.line_up(id, next == Next::HeavyTurn);
                 self.hold(id, true)
             }
@@ -119,20 +154,10 @@ impl<P: Platform> ShardLoop<P> {
         }
     }
 
-    /// Receives nothing from a peer while its layer has enough to do, and again after that.
+    /// Begins no receive while a layer has enough to do. One that is armed is ended only if it brings more.
     fn hold(&mut self, id: ConnectionId, held: bool) -> io::Result<()> {
         let Some(connection) = self.connections.get(id) else { return Ok(()) };
-        if std::mem::replace(&mut connection.held, held) == held {
-            return Ok(());
-        }
-        if !held {
-            return self.arm(Slot(id.slot));
-        }
-        if connection.receiving == Receiving::Armed && connection.is_open() {
-            connection.receiving = Receiving::Cancelling;
-            self.ring.cancel_receive(Slot(id.slot))?;
-        }
-        Ok(())
+        if std::mem::replace(&mut connection.held, held) && !held { self.arm(Slot(id.slot)) } else { Ok(()) }
     }
 
     /// The peer has ended within its layer. What it said before is handled first.
@@ -176,7 +201,9 @@ impl<P: Platform> ShardLoop<P> {
             if layered.taken.is_empty() {
                 self.take_for_layer(now, id);
             }
+            let began = self.platform.now();
             self.pack(id);
+            self.layers.spent_nanos += self.platform.now().since(began);
         }
         let Some(layered) = self.layers.get(id) else { return Ok(0) };
         let packed = std::mem::take(&mut layered.packed);
@@ -212,29 +239,18 @@ impl<P: Platform> ShardLoop<P> {
             }
         }
         self.shard.counters_mut().add(Counter::BytesOut, bytes as u64);
-        if let Some(layered) = self.layers.get(id) {
-            layered.taken.extend(self.segments.drain(..));
-            layered.owes = bytes > 0;
+        if let Some(layered) = self.layers.get(id).filter(|_| bytes > 0) {
+            (layered.taken, layered.owes) = (std::mem::take(&mut self.segments).into(), true);
         }
     }
 
     /// Packs the next of what was taken.
     fn pack(&mut self, id: ConnectionId) {
-        let pack_bytes = self.layers.pack_bytes(self.shard.layers_bytes_max());
-        let buffer = self.layers.idle_buffers.pop();
-        let Some(layered) = self.layers.get(id) else { return };
-        if layered.taken.is_empty() {
-            self.layers.idle_buffers.extend(buffer);
-            return;
-        }
-        if layered.packed.capacity() == 0 {
-            layered.packed = buffer.unwrap_or_default();
-        } else {
-            self.layers.idle_buffers.extend(buffer);
-        }
-        let Some(layered) = self.layers.get(id) else { return };
+        let pack_bytes = self.layers.pack_bytes();
+        let Some(layered) = self.layers.for_packing(id) else { return };
         let mut parts = SmallVec::<[&[u8]; 16]>::new();
-        let (mut left, mut skip, mut whole) = (pack_bytes, layered.begun_bytes, 0);
+        let (mut left, mut skip, mut whole) =
+            (pack_bytes.min(layered.layer.pack_bytes_max()), layered.begun_bytes, 0);
         for segment in &layered.taken {
             let rest = &segment.bytes()[skip..];
             let part = &rest[..rest.len().min(left)];
@@ -254,6 +270,10 @@ impl<P: Platform> ShardLoop<P> {
         layered.begun_bytes = skip;
         for segment in layered.taken.drain(..whole) {
             self.shard.recycle(segment);
+        }
+        if layered.taken.is_empty() {
+            // An idle connection keeps no list: the next take has it.
+            self.segments = std::mem::take(&mut layered.taken).into();
         }
         self.layers.note_deadline(id);
     }
@@ -275,29 +295,57 @@ impl<P: Platform> ShardLoop<P> {
         }
     }
 
-    /// Layers that wait for a turn have one. Returns whether there were some.
-    pub(super) fn layers_go_on(&mut self, now: Nanos, idle: bool) -> io::Result<bool> {
-        if !self.layers.are_behind() {
-            return Ok(false);
+    /// Layers that wait for a turn have one, as far as time goes. Returns whether there were some.
+    pub(super) fn layers_go_on(&mut self, now: Nanos) -> io::Result<bool> {
+        let steps = self.layers.handshakes.as_mut().map(Handshakes::take_back).unwrap_or_default();
+        let worked = !steps.is_empty() || !self.layers.further.is_empty();
+        for step in steps {
+            let is_open = self.is_open(step.id);
+            let Some(layered) = self.layers.get(step.id).filter(|_| is_open) else { continue };
+            (layered.layer, layered.in_line) = (step.layer, false);
+            let own = std::mem::replace(&mut self.layers.unpacked, step.unpacked);
+            self.unpacked(now, step.id, step.next)?;
+            self.layers.unpacked = own;
         }
-        let mut worked = false;
         for _ in 0..self.layers.further.len() {
             let Some(id) = self.layers.further.pop_front() else { break };
             self.called(id);
-            self.go_on(now, id)?;
-            worked = true;
+            // Whom the shard holds back is lined up again when it is resumed.
+            if self.connections.get(id).is_some_and(|connection| connection.wanted) {
+                self.go_on(now, id)?;
+            }
+            if self.layers.are_spent() {
+                break;
+            }
         }
-        if (idle || now >= self.layers.heavy_at)
+        Ok(worked)
+    }
+
+    /// Hands heavy steps to the threads for them, or takes one if the shard is idle or owes them their share.
+    /// Returns whether it did.
+    pub(super) fn heavy_step(&mut self, now: Nanos, idle: bool) -> io::Result<bool> {
+        let has_time = idle || now >= self.layers.heavy_at;
+        while self.layers.handshakes.as_ref().map_or(has_time, Handshakes::has_room)
             && let Some(id) = self.layers.next_heavy()
         {
+            if !self.is_open(id) {
+                continue;
+            }
+            if self.layers.handshakes.is_some() {
+                self.layers.hand_over(now, id);
+                continue;
+            }
+            // What is ready leaves first: nothing waits for two such steps.
+            self.send_links(now)?;
+            self.send_outboxes(now)?;
+            self.ring.turn(Wait::Poll)?;
             self.called(id);
             let began = self.platform.now();
             self.go_on(now, id)?;
-            let took = self.platform.now().since(began);
-            self.layers.heavy_at = Nanos(began.0 + HEAVY_SHARE * took);
-            worked = true;
+            self.layers.heavy_at = Nanos(began.0 + HEAVY_SHARE * self.platform.now().since(began));
+            return Ok(true);
         }
-        Ok(worked)
+        Ok(false)
     }
 
     fn called(&mut self, id: ConnectionId) {
@@ -306,12 +354,26 @@ impl<P: Platform> ShardLoop<P> {
         }
     }
 
-    /// Cuts a connection whose peer does not take what its layer answers.
-    fn cut_stuck(&mut self, now: Nanos, id: ConnectionId) -> io::Result<()> {
+    /// Cuts the next of those whose certificates hold no more: what is queued for them is not theirs any
+    /// more.
+    pub(super) fn close_revoked(&mut self, now: Nanos) -> io::Result<()> {
+        self.layers.revoked().into_iter().try_for_each(|id| self.cut_for(now, id, CloseReason::Authorization))
+    }
+
+    fn cut_for(&mut self, now: Nanos, id: ConnectionId, reason: CloseReason) -> io::Result<()> {
         if let Some(connection) = self.connections.get(id).filter(|connection| connection.is_open()) {
-            connection.departure = Departure::Layer(CloseReason::SlowConsumer);
+            connection.departure = Departure::Layer(reason);
+            self.log_fault(now, id, reason.name());
         }
         self.cut(now, id)
+    }
+
+    fn log_fault(&mut self, now: Nanos, id: ConnectionId, fault: &str) {
+        let who = match self.layers.get(id).and_then(|layered| layered.peer) {
+            Some(peer) if !self.shard.is_open(id) => peer.to_string(),
+            _ => self.shard.who(id),
+        };
+        log_seldom(&mut self.layer_faults, now, format_args!("{who} - {fault}"));
     }
 
     /// Calls the layers whose deadlines have passed.
@@ -325,7 +387,9 @@ impl<P: Platform> ShardLoop<P> {
             let Some(layered) = self.layers.get(id) else { continue };
             layered.timed = false;
             match layered.deadline() {
-                _ if layered.stuck_at.is_some_and(|at| at <= now) => self.cut_stuck(now, id)?,
+                _ if layered.stuck_at.is_some_and(|at| at <= now) => {
+                    self.cut_for(now, id, CloseReason::SlowConsumer)?;
+                }
                 Some(deadline) if deadline <= now => self.go_on(now, id)?,
                 _ => self.layers.note_deadline(id),
             }

@@ -1,22 +1,27 @@
 //! The layers of a shard's connections, and what lies between them and their sockets.
 
-use super::super::layer::{Layer, Unpacked};
+use super::super::layer::{Absent, Layer, Next, Unpacked};
+use crate::io::handshakes::Handshakes;
+use crate::io::tls::Protections;
 use ringbolt_ring::{Chunk, Slot};
 use ringbolt_shard::delivery::Segment;
-use ringbolt_shard::{CloseReason, ConnectionId, Nanos, Tls};
-use std::collections::VecDeque;
+use ringbolt_shard::{CloseReason, ConnectionId, Nanos, Secured, Tls};
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
-/// Buffers for packed bytes that are kept for the next ones, and what each may hold.
+/// Buffers for packed bytes that are kept for the next ones.
 const IDLE_BUFFERS_MAX: usize = 64;
-const IDLE_BUFFER_BYTES_MAX: usize = 512 << 10;
 /// Bytes that are packed at once: they take memory of their own until they have left.
 const PACKED_AT_ONCE_MIN: usize = 4 << 10;
 const PACKED_AT_ONCE_MAX: usize = 256 << 10;
-/// So much of what its peer sent each layer may hold, whatever others do: the first words of a handshake.
-const HELD_BYTES_MIN: usize = 4 << 10;
-/// So much of a turn they may take before what else came is left for the next one.
-const TURN_NANOS: u64 = 500_000;
+/// Who makes so much of what it holds is no idle holder.
+const PROGRESS_BYTES_MIN: usize = 1 << 10;
+/// So much of a turn they may take for what comes, and as much for what leaves.
+const TURN_NANOS: u64 = 250_000;
+/// What is no longer is unpacked at once in any case: a request waits behind no stream.
+const SHORT_BYTES_MAX: usize = 1 << 10;
+/// Connections whose certificates are looked at with a tick, after a renewal.
+const RECHECKED_AT_ONCE: usize = 1024;
 /// Of so many that wait for a heavy step the last one comes first: the others would be too late.
 const HEAVY_IN_ORDER_MAX: usize = 64;
 /// All deadlines are looked at, and no more often than this.
@@ -29,6 +34,14 @@ pub(super) struct Layered {
     pub layer: Box<dyn Layer>,
     /// Known before the shard knows of the connection.
     pub peer: Option<SocketAddr>,
+    pub secured: Option<Box<Secured>>,
+    /// Received while its layer was behind, or layers had no time.
+    backlog: VecDeque<Box<[u8]>>,
+    backlog_bytes: usize,
+    /// Its layer has asked for a turn.
+    pub behind: bool,
+    /// Its layer knows that the shard has admitted it.
+    pub admitted: bool,
     /// Packed, to leave with the next send.
     pub packed: Vec<u8>,
     /// Taken from the outbox and not packed, or only so many bytes of the first.
@@ -48,26 +61,67 @@ pub(super) struct Layered {
     pub ended: bool,
     /// What the shard sends could be packed when that was looked at last.
     pub was_open: bool,
-    /// What its layer held when that was looked at last.
-    pub held_bytes: usize,
-    /// It is in one of the lines of `Layers`.
+    /// What it held when that was looked at last, and since when it has made nothing of that.
+    held_bytes: usize,
+    held_since: Nanos,
+    /// It is in one of the lines of `Layers`, or another thread has its layer.
     pub in_line: bool,
     pub timed: bool,
 }
 
 impl Layered {
+    /// Whether something of its peer's is yet to be unpacked.
+    pub fn has_more(&self) -> bool {
+        self.behind || !self.backlog.is_empty()
+    }
+
+    fn unpack(&mut self, now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
+        // What comes after its end is nobody's concern.
+        if self.ended { Next::End } else { self.layer.unpack(now, received, into) }
+    }
+
     /// When something is to be done although nothing comes.
     pub fn deadline(&self) -> Option<Nanos> {
         self.layer.deadline().into_iter().chain(self.stuck_at).min()
     }
 }
 
+/// Who holds something that was sent in part, or waits; the idlest first.
+#[derive(Debug, Default)]
+struct Holders {
+    bytes: usize,
+    idlest: BTreeSet<(Nanos, ConnectionId)>,
+}
+
+impl Holders {
+    fn add(&mut self, layered: &Layered) {
+        if layered.held_bytes > 0 {
+            self.bytes += layered.held_bytes;
+            self.idlest.insert((layered.held_since, layered.id));
+        }
+    }
+
+    fn remove(&mut self, layered: &Layered) {
+        if layered.held_bytes > 0 {
+            self.bytes -= layered.held_bytes;
+            assert!(self.idlest.remove(&(layered.held_since, layered.id)), "it was added as it is");
+        }
+    }
+}
+
 /// The layers of a shard's connections.
 #[derive(Debug, Default)]
 pub(super) struct Layers {
-    pub slots: Vec<Option<Box<Layered>>>,
+    /// What all may take: half for what came in part, half for what was packed.
+    pub bytes_max: usize,
+    pub handshakes: Option<Handshakes>,
+    protections: Protections,
+    /// The renewal that certificates are judged by, and below which slot that is yet to be done.
+    rechecked: (u64, usize),
+    slots: Vec<Option<Box<Layered>>>,
     pub unpacked: Unpacked,
-    pub idle_buffers: Vec<Vec<u8>>,
+    idle_buffers: Vec<Vec<u8>>,
+    idle_bytes: usize,
     /// Those that wait for a later turn, and those that wait for one with time for a heavy step.
     pub further: VecDeque<ConnectionId>,
     pub heavy: VecDeque<ConnectionId>,
@@ -78,8 +132,10 @@ pub(super) struct Layers {
     pub due: Option<Nanos>,
     /// When they were looked at last.
     pub looked_at: Nanos,
-    /// What all hold of what their peers sent in part.
-    pub held_bytes: usize,
+    /// Strangers, and those who were admitted.
+    holders: [Holders; 2],
+    /// What may be received before anybody can be stopped.
+    burst_bytes: usize,
     /// What was packed and has not left.
     pub packed_bytes: usize,
     /// Time that this turn has spent in layers.
@@ -87,7 +143,16 @@ pub(super) struct Layers {
 }
 
 impl Layers {
-    pub fn insert(&mut self, id: ConnectionId, layer: Box<dyn Layer>) {
+    pub fn new(
+        bytes_max: usize,
+        burst_bytes: usize,
+        protections: Protections,
+        handshakes: Option<Handshakes>,
+    ) -> Layers {
+        Layers { bytes_max, burst_bytes, protections, handshakes, ..Layers::default() }
+    }
+
+    pub fn insert(&mut self, id: ConnectionId, layer: Box<dyn Layer>, peer: Option<SocketAddr>) {
         let index = id.slot as usize;
         if self.slots.len() <= index {
             self.slots.resize_with(index + 1, || None);
@@ -95,7 +160,12 @@ impl Layers {
         self.slots[index] = Some(Box::new(Layered {
             id,
             layer,
-            peer: None,
+            peer,
+            secured: None,
+            backlog: VecDeque::new(),
+            backlog_bytes: 0,
+            behind: false,
+            admitted: false,
             packed: Vec::new(),
             taken: VecDeque::new(),
             begun_bytes: 0,
@@ -106,6 +176,7 @@ impl Layers {
             closed: false,
             ended: false,
             held_bytes: 0,
+            held_since: Nanos(0),
             was_open: false,
             in_line: false,
             timed: false,
@@ -115,7 +186,7 @@ impl Layers {
 
     pub fn remove(&mut self, slot: Slot) {
         if let Some(layered) = self.slots.get_mut(slot.0 as usize).and_then(Option::take) {
-            self.held_bytes -= layered.held_bytes;
+            self.holders[usize::from(layered.admitted)].remove(&layered);
         }
     }
 
@@ -124,18 +195,103 @@ impl Layers {
         self.spent_nanos >= TURN_NANOS
     }
 
-    /// Counts what a layer holds now. Returns whether it is too much: others would have no room.
-    pub fn weigh(&mut self, id: ConnectionId, bytes_max: usize) -> bool {
-        let Some(layered) = self.get(id) else { return false };
-        let held = layered.layer.held_bytes();
-        let before = std::mem::replace(&mut layered.held_bytes, held);
-        self.held_bytes = self.held_bytes + held - before;
-        held > HELD_BYTES_MIN && self.held_bytes > bytes_max / 2
+    /// Whether less is to be received.
+    pub fn are_short_of_room(&self) -> bool {
+        self.held_bytes() > self.bytes_max / 8
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.held_bytes() + self.packed_bytes
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.holders[0].bytes + self.holders[1].bytes
+    }
+
+    fn held_bytes_max(&self) -> usize {
+        (self.bytes_max / 2).max(self.bytes_max / 8 + self.burst_bytes)
+    }
+
+    /// The shard has admitted a connection.
+    pub fn admit(&mut self, id: ConnectionId) {
+        let Some(layered) = self.slots.get_mut(id.slot as usize).and_then(Option::as_deref_mut) else {
+            return;
+        };
+        self.holders[usize::from(layered.admitted)].remove(layered);
+        layered.admitted = true;
+        layered.layer.admit();
+        self.holders[1].add(layered);
+    }
+
+    /// Has a layer unpack what came. `None`: that waits for a turn.
+    pub fn receive(&mut self, now: Nanos, id: ConnectionId, received: &mut [u8]) -> Option<Next> {
+        // Nobody is cut to save time: short of room there are rations, which bound a turn too.
+        let has_no_time = self.are_spent()
+            && received.len() > SHORT_BYTES_MAX
+            && self.held_bytes() < self.held_bytes_max() / 4 * 3;
+        let layered = self.slots.get_mut(id.slot as usize)?.as_deref_mut()?;
+        let waits = layered.has_more();
+        if !waits && !has_no_time {
+            return Some(layered.unpack(now, received, &mut self.unpacked));
+        }
+        layered.backlog.push_back(Box::from(&*received));
+        layered.backlog_bytes += received.len();
+        if !waits {
+            self.line_up(id, false);
+        }
+        None
+    }
+
+    /// Has a layer go on with what it has, or with the next that waited.
+    pub fn go_on(&mut self, now: Nanos, id: ConnectionId) -> Option<Next> {
+        let layered = self.slots.get_mut(id.slot as usize)?.as_deref_mut()?;
+        let mut waited = if layered.behind { None } else { layered.backlog.pop_front() }.unwrap_or_default();
+        layered.backlog_bytes -= waited.len();
+        Some(layered.unpack(now, &mut waited, &mut self.unpacked))
+    }
+
+    /// Counts what a connection holds, now that it has made so many bytes for the shard.
+    pub fn weigh(&mut self, now: Nanos, id: ConnectionId, made_bytes: usize) {
+        let Some(layered) = self.slots.get_mut(id.slot as usize).and_then(Option::as_deref_mut) else {
+            return;
+        };
+        let holders = &mut self.holders[usize::from(layered.admitted)];
+        holders.remove(layered);
+        if layered.held_bytes == 0 || made_bytes >= PROGRESS_BYTES_MIN {
+            layered.held_since = now;
+        }
+        layered.held_bytes = layered.layer.held_bytes() + layered.backlog_bytes;
+        holders.add(layered);
+    }
+
+    /// While all hold too much: takes what the idlest holder has, which is to be cut. Strangers are sure of
+    /// an eighth, so that new clients can come, and the others of the rest.
+    pub fn shed(&mut self, now: Nanos) -> Option<ConnectionId> {
+        let ([strangers, admitted], most) = (&self.holders, self.held_bytes_max());
+        let those = if strangers.bytes > most / 8 { strangers } else { admitted };
+        let &(_, id) = those.idlest.first().filter(|_| self.held_bytes() > most)?;
+        let layered = self.get(id).expect("holders are there");
+        (layered.layer, layered.backlog, layered.backlog_bytes) = (Box::new(Absent), VecDeque::new(), 0);
+        self.weigh(now, id, 0);
+        Some(id)
+    }
+
+    /// The next of those whose certificates hold no more since TLS was renewed.
+    pub fn revoked(&mut self) -> Vec<ConnectionId> {
+        let renewals = self.protections.renewals();
+        // One round is finished before the next begins: renewals may follow each other closely.
+        if self.rechecked.1 == 0 && self.rechecked.0 != renewals {
+            self.rechecked = (renewals, self.slots.len());
+        }
+        let below = self.rechecked.1;
+        self.rechecked.1 = below.saturating_sub(RECHECKED_AT_ONCE);
+        let next = self.slots[self.rechecked.1..below].iter().flatten();
+        next.filter(|layered| layered.layer.is_revoked()).map(|layered| layered.id).collect()
     }
 
     /// How much is packed at once: less, the more waits for peers that do not take it.
-    pub fn pack_bytes(&self, bytes_max: usize) -> usize {
-        let left = (bytes_max / 2).saturating_sub(self.packed_bytes);
+    pub fn pack_bytes(&self) -> usize {
+        let left = (self.bytes_max / 2).saturating_sub(self.packed_bytes + self.idle_bytes);
         (left / 8).clamp(PACKED_AT_ONCE_MIN, PACKED_AT_ONCE_MAX)
     }
 
@@ -157,14 +313,10 @@ impl Layers {
 
     /// Whether somebody waits for a turn.
     pub fn are_behind(&self) -> bool {
-        !self.further.is_empty() || !self.heavy.is_empty()
-    }
-
-    /// Notes where a connection comes from. Returns whether the shard may know of it.
-    pub fn looked_up(&mut self, id: ConnectionId, peer: Option<SocketAddr>) -> bool {
-        let Some(layered) = self.get(id) else { return true };
-        layered.peer = peer;
-        layered.layer.is_open()
+        let threads = self.handshakes.as_ref();
+        !self.further.is_empty()
+            || !self.heavy.is_empty() && threads.is_none_or(Handshakes::has_room)
+            || threads.is_some_and(Handshakes::is_ready)
     }
 
     #[inline]
@@ -172,12 +324,25 @@ impl Layers {
         self.slots.get_mut(id.slot as usize)?.as_deref_mut().filter(|layered| layered.id == id)
     }
 
+    /// A connection with a buffer to pack into, if it has taken something.
+    pub fn for_packing(&mut self, id: ConnectionId) -> Option<&mut Layered> {
+        let layered =
+            self.slots.get_mut(id.slot as usize)?.as_deref_mut().filter(|it| !it.taken.is_empty())?;
+        if layered.packed.capacity() == 0 {
+            layered.packed = self.idle_buffers.pop().unwrap_or_default();
+            self.idle_bytes -= layered.packed.capacity();
+        }
+        Some(layered)
+    }
+
     /// Keeps the buffers of packed bytes that have left.
     pub fn take_back(&mut self, chunks: &mut Vec<Chunk>) {
         for chunk in chunks.drain(..) {
             let Chunk::Owned(mut bytes) = chunk else { continue };
             self.packed_bytes -= bytes.capacity();
-            if self.idle_buffers.len() < IDLE_BUFFERS_MAX && bytes.capacity() <= IDLE_BUFFER_BYTES_MAX {
+            let fits = self.idle_bytes + bytes.capacity() <= self.bytes_max / 8;
+            if fits && self.idle_buffers.len() < IDLE_BUFFERS_MAX {
+                self.idle_bytes += bytes.capacity();
                 bytes.clear();
                 self.idle_buffers.push(bytes);
             }
@@ -206,6 +371,12 @@ impl Layers {
         }
     }
 
+    /// Has another thread take the heavy step of a layer.
+    pub fn hand_over(&mut self, now: Nanos, id: ConnectionId) {
+        let layer = std::mem::replace(&mut self.get(id).expect("it was in line").layer, Box::new(Absent));
+        self.handshakes.as_mut().expect("there are threads").hand_over(now, id, layer);
+    }
+
     /// Those that wait for a turn with time for a heavy step.
     pub fn heavy(&self) -> usize {
         self.heavy.len()
@@ -224,10 +395,10 @@ impl Layers {
         layered.alone |= !layered.layer.is_open();
     }
 
-    /// The shard wants to hear a connection again. If its peer has ended, that is taken notice of in a turn
+    /// The shard wants to hear a connection again. What waited for that, also its end, comes in a turn
     /// of its own: the shard is not told anything while what it decided is being done.
     pub fn resume(&mut self, id: ConnectionId) {
-        if self.get(id).is_some_and(|layered| layered.ended) {
+        if self.get(id).is_some_and(|layered| layered.ended || layered.has_more()) {
             self.line_up(id, false);
         }
     }
@@ -243,7 +414,6 @@ impl Layers {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::layer::Next;
     use super::*;
 
     /// Holds so many bytes.
@@ -273,18 +443,49 @@ mod tests {
     }
 
     #[test]
-    fn who_holds_much_is_too_much_once_there_is_no_room_and_gives_it_back_when_gone() {
-        let mut layers = Layers::default();
-        let mut add = |slot: u32, bytes: usize| {
-            let id = ConnectionId { slot, generation: 1 };
-            layers.insert(id, Box::new(Holder(bytes)));
-            layers.weigh(id, 100_000)
-        };
-        assert_eq!([add(0, 40_000), add(1, 9_000)], [false, false]);
-        assert_eq!([add(2, 4_000), add(3, 5_000)], [false, true], "a little is held by everyone");
-        assert_eq!(layers.held_bytes, 58_000);
+    fn the_idlest_holders_go_once_there_is_no_room_and_never_who_came_last() {
+        let mut layers = Layers { bytes_max: 100_000, ..Layers::default() };
+        let id = |slot: u32| ConnectionId { slot, generation: 1 };
+        for (slot, bytes) in (0..).zip([20_000, 4_000, 20_000, 15_000]) {
+            assert_eq!(layers.shed(Nanos(0)), None);
+            layers.insert(id(slot), Box::new(Holder(bytes)), None);
+            layers.weigh(Nanos(slot.into()), id(slot), 0);
+        }
+        layers.weigh(Nanos(9), id(0), PROGRESS_BYTES_MIN);
+        layers.weigh(Nanos(9), id(1), 1);
+        assert_eq!([(); 3].map(|()| layers.shed(Nanos(9))), [Some(id(1)), Some(id(2)), None]);
         (0..4).for_each(|slot| layers.remove(Slot(slot)));
-        assert_eq!(layers.held_bytes, 0);
+        assert_eq!((layers.bytes(), layers.holders[0].idlest.len()), (0, 0));
+    }
+
+    #[test]
+    fn strangers_and_admitted_clients_do_not_crowd_each_other_out() {
+        for first_is_admitted in [true, false] {
+            let mut layers = Layers { bytes_max: 100_000, ..Layers::default() };
+            for slot in 0..100 {
+                let id = ConnectionId { slot, generation: 1 };
+                layers.insert(id, Box::new(Holder(5_000)), None);
+                layers.weigh(Nanos(slot.into()), id, 0);
+                if (slot == 0) == first_is_admitted {
+                    layers.admit(id);
+                }
+                assert_eq!(layers.shed(Nanos(0)).map(|id| id.slot), (slot >= 10).then(|| slot - 9));
+            }
+        }
+    }
+
+    #[test]
+    fn when_time_is_up_streams_wait_in_order_and_requests_do_not() {
+        let mut layers = Layers { spent_nanos: TURN_NANOS, bytes_max: 1 << 20, ..Layers::default() };
+        let [stream, asker] = [0, 1].map(|slot| ConnectionId { slot, generation: 1 });
+        [stream, asker].into_iter().for_each(|id| layers.insert(id, Box::new(Holder(0)), None));
+        assert_eq!(layers.receive(Nanos(0), stream, &mut [0; 5000]), None);
+        assert_eq!(layers.receive(Nanos(0), stream, &mut [0; 10]), None);
+        assert_eq!(layers.receive(Nanos(0), asker, &mut [0; 10]), Some(Next::Peer));
+        assert_eq!(layers.further, [stream]);
+        layers.go_on(Nanos(0), stream);
+        layers.weigh(Nanos(0), stream, 0);
+        assert_eq!(layers.bytes(), 10);
     }
 
     #[test]
@@ -292,7 +493,7 @@ mod tests {
         let mut layers = Layers::default();
         let id = |slot: u32| ConnectionId { slot, generation: 1 };
         for slot in 0..100 {
-            layers.insert(id(slot), Box::new(Holder(0)));
+            layers.insert(id(slot), Box::new(Holder(0)), None);
             layers.line_up(id(slot), true);
         }
         layers.remove(Slot(99));
@@ -305,12 +506,12 @@ mod tests {
 
     #[test]
     fn less_is_packed_at_once_the_more_waits_and_what_has_left_makes_room() {
-        let mut layers = Layers::default();
-        assert_eq!(layers.pack_bytes(64 << 20), PACKED_AT_ONCE_MAX);
+        let mut layers = Layers { bytes_max: 64 << 20, ..Layers::default() };
+        assert_eq!(layers.pack_bytes(), PACKED_AT_ONCE_MAX);
         layers.packed_bytes = (32 << 20) - (512 << 10);
-        assert_eq!(layers.pack_bytes(64 << 20), 64 << 10);
+        assert_eq!(layers.pack_bytes(), 64 << 10);
         layers.packed_bytes = 40 << 20;
-        assert_eq!(layers.pack_bytes(64 << 20), PACKED_AT_ONCE_MIN);
+        assert_eq!(layers.pack_bytes(), PACKED_AT_ONCE_MIN);
         let mut chunks = vec![Chunk::Owned(Vec::with_capacity(40 << 20))];
         layers.take_back(&mut chunks);
         assert_eq!(layers.packed_bytes, 0);

@@ -4,6 +4,7 @@
 //! once a connection and once a link. The loop waits on its own ring only: whatever must wake it
 //! arrives there, other threads through the doorbell.
 
+mod arrivals;
 mod client_log;
 mod completions;
 mod effects;
@@ -16,6 +17,7 @@ mod proofs;
 mod rations;
 mod receiving;
 mod recorded;
+mod strangers;
 
 pub use orders::{Changed, Inquiry, Orders};
 
@@ -23,20 +25,22 @@ use layers::Layers;
 use orders::Obeyed;
 use proofs::Proofs;
 use rations::Rations;
+use strangers::Strangers;
 
-use super::connection::{Connections, Listening};
-use super::layer::Wrap;
+use super::connection::{Connections, Entrance};
+use super::gate::Gate;
+use super::handshakes::Handshakes;
 use super::log::Seldom;
 use super::metrics::SharedCounters;
 use super::platform::{Mesh, Offload, Platform, Ring, WorkKind};
+use super::tls::Protections;
 use super::trace::Traces;
 use super::wait::Waiter;
 use crate::capture::Recorder;
 use crate::config::WaitMode;
 use ringbolt_ring::{Chunk, Wait, collect_free_pages};
-use ringbolt_shard::access::Verdict;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{ConnectionId, Effects, Event, Nanos, Shard, ShardId, TICK_NANOS};
+use ringbolt_shard::{CloseReason, ConnectionId, Effects, Event, Nanos, Shard, ShardId, TICK_NANOS};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
@@ -68,10 +72,11 @@ pub struct ShardLoop<P: Platform> {
     listeners: Vec<Accepting>,
     accept_failures: Seldom,
     layer_faults: Seldom,
-    /// What is known of the connections of each listener.
-    listening: Vec<Listening>,
-    /// What makes their layers, where they have one.
-    wraps: Vec<Option<Wrap>>,
+    refusals: Seldom,
+    entrances: Vec<Entrance>,
+    strangers: Strangers,
+    /// Of this shard, as far as its ring has slots for them.
+    connections_max: usize,
     orders: Arc<Orders>,
     /// By kind.
     proofs: [Proofs; WorkKind::ALL.len()],
@@ -122,16 +127,19 @@ struct Accepting {
     accepting: bool,
 }
 
-/// What a loop is started with. The ring knows the listeners by their places in `listening`.
+/// What a loop is started with. The ring knows the listeners by their places in `entrances`.
 pub struct Parts<P: Platform> {
     pub platform: P,
     pub shard: Shard,
     pub ring: P::Ring,
     pub mesh: P::Mesh,
     pub offload: P::Offload,
-    pub listening: Vec<Listening>,
-    /// By listener, what makes the layers of its connections.
-    pub wraps: Vec<Option<Wrap>>,
+    pub entrances: Vec<Entrance>,
+    pub gate: Arc<Gate>,
+    pub protections: Protections,
+    /// Without them heavy steps are the shard's own.
+    pub handshakes: Option<Handshakes>,
+    pub connections_max: usize,
     pub orders: Arc<Orders>,
     pub shared: Arc<SharedCounters>,
     pub wait: WaitMode,
@@ -159,22 +167,26 @@ pub enum Step {
 
 impl<P: Platform> ShardLoop<P> {
     pub fn new(parts: Parts<P>) -> io::Result<ShardLoop<P>> {
-        let Parts { platform, mut shard, mut ring, mesh, offload, listening, .. } = parts;
-        for listener in 0..listening.len() as u32 {
+        let Parts { platform, mut shard, mut ring, mesh, offload, entrances, .. } = parts;
+        for listener in 0..entrances.len() as u32 {
             ring.accept(listener)?;
         }
         shard.counters_mut().set(Counter::ReceiveBuffers, u64::from(ring.buffers_total()));
+        let burst_bytes = usize::from(ring.buffers_total()) * parts.receive_buffer_bytes;
+        let layers = Layers::new(shard.layers_bytes_max(), burst_bytes, parts.protections, parts.handshakes);
         Ok(ShardLoop {
             platform,
             shard,
             ring,
             connections: Connections::default(),
-            layers: Layers::default(),
+            layers,
             mesh,
             offload,
-            listeners: listening.iter().map(|_| Accepting { accepting: true }).collect(),
-            listening,
-            wraps: parts.wraps,
+            listeners: entrances.iter().map(|_| Accepting { accepting: true }).collect(),
+            entrances,
+            strangers: Strangers { gate: parts.gate, ..Strangers::default() },
+            connections_max: parts.connections_max,
+            refusals: Seldom::new(FAULTS_REPORTED_EVERY),
             accept_failures: Seldom::new(FAILURES_REPORTED_EVERY),
             layer_faults: Seldom::new(FAULTS_REPORTED_EVERY),
             orders: parts.orders,
@@ -277,7 +289,7 @@ impl<P: Platform> ShardLoop<P> {
             self.handle(now, Event::Continue)?;
         }
         self.overdue_layers(now)?;
-        worked |= self.layers_go_on(now, false)?;
+        worked |= self.layers.are_behind() && self.layers_go_on(now)?;
         worked |= self.completions(now)?;
         worked |= self.inbound(now)?;
         self.verified(now)?;
@@ -291,10 +303,13 @@ impl<P: Platform> ShardLoop<P> {
             self.accept_again()?;
             self.publish_counters();
             self.give_memory_back();
-            self.end_traces();
+            self.close_revoked(now)?;
+            if !client_log::is_traced() {
+                self.traces.forget_all();
+            }
         }
-        if !worked {
-            worked = self.layers_go_on(now, true)?;
+        if self.layers.heavy() > 0 {
+            worked |= self.heavy_step(now, !worked)?;
         }
         worked |= self.tell_of_quiet(now)?;
         self.hand_out()?;
@@ -328,11 +343,14 @@ impl<P: Platform> ShardLoop<P> {
 
     fn verified(&mut self, now: Nanos) -> io::Result<()> {
         while let Some(id) = self.unproven.pop() {
-            self.handle(now, Event::Verified(id, Verdict::Unproven))?;
+            self.handle(now, Event::Left(id, CloseReason::Throttled))?;
         }
         if self.offload.is_ready() {
             while let Some((id, verdict)) = self.offload.outcome() {
-                self.handle(now, Event::Verified(id, verdict))?;
+                if !self.close_if_barred(now, id)? {
+                    self.handle(now, Event::Verified(id, verdict))?;
+                    self.note_admission(id);
+                }
             }
         }
         self.hand_proofs_over();
@@ -385,7 +403,7 @@ impl<P: Platform> ShardLoop<P> {
 
     /// Once half of what was kept for clients has gone, the allocator has it back, and soon the system.
     fn give_memory_back(&mut self) {
-        let kept = self.shard.memory_bytes();
+        let kept = self.shard.memory_bytes() + self.layers.bytes();
         self.kept_most = self.kept_most.max(kept);
         // What connections had that ended is given back piece by piece, after it is counted no more.
         let has_gone = kept < self.kept_most / 2 && !self.shard.is_behind();
@@ -401,6 +419,8 @@ impl<P: Platform> ShardLoop<P> {
         let counters = self.shard.counters_mut();
         counters.set(Counter::ReceiveBuffersFree, free);
         counters.set(Counter::TlsHandshakesWaiting, self.layers.heavy() as u64);
+        counters.set(Counter::Unadmitted, self.strangers.unadmitted.len() as u64);
+        counters.set(Counter::LayersBytes, self.layers.bytes() as u64);
         for kind in WorkKind::ALL {
             let waiting = self.proofs[kind as usize].len() + self.offload.waiting(kind);
             counters.set(kind.waiting(), waiting as u64);

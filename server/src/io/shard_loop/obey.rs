@@ -23,6 +23,7 @@ impl<P: Platform> ShardLoop<P> {
                 self.nats_connections_max = changed.limits.nats_connections_max;
                 self.hello_timeout_nanos = changed.limits.hello_timeout_nanos;
                 self.handle(now, Event::Settings(&changed.access, &changed.limits))?;
+                self.layers.bytes_max = self.shard.layers_bytes_max();
             }
         }
         let asked = self.orders.inquiries_asked.load(Ordering::Acquire);

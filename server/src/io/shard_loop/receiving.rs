@@ -55,7 +55,7 @@ impl<P: Platform> ShardLoop<P> {
 
     /// Receives from those whose turn it is; all buffers of this turn are back by now.
     pub(super) fn hand_out(&mut self) -> io::Result<()> {
-        if self.shard.is_short_of_room() {
+        if self.shard.is_short_of_room() || self.layers.are_short_of_room() {
             self.rations.begin(self.turns);
         }
         self.rations.end_turn(self.turns);

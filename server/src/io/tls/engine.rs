@@ -17,8 +17,8 @@ const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 /// A handshake message in several records: a chain of certificates may take so much, others take less.
 const CHAIN_BYTES_MAX: usize = (64 << 10) + RECORD_BYTES_MAX;
 const MESSAGE_BYTES_MAX: usize = (16 << 10) + RECORD_BYTES_MAX;
-/// Records that say nothing, in what is opened at once: who sends more keeps the server busy.
-const EMPTY_RECORDS_MAX: usize = 8;
+/// rustls may read all that is kept again with each record: so often, were it as long as it may be.
+const REREADS_MAX: usize = 4;
 /// A record takes as long as copying so much: shorter parts share one.
 const OWN_RECORD_BYTES_MIN: usize = 4 << 10;
 /// What a record takes beside its payload, and what may leave before the first.
@@ -36,6 +36,8 @@ pub struct Engine {
     /// The beginning of a record.
     cut: Vec<u8>,
     kept_bytes_max: usize,
+    /// Left over by each opening since nothing was.
+    reread_bytes: usize,
     /// It can seal nothing any more.
     exhausted: bool,
 }
@@ -61,7 +63,7 @@ impl Engine {
         let connection = UnbufferedServerConnection::new(Arc::clone(config))?;
         let kept_bytes_max = if asks { CHAIN_BYTES_MAX } else { MESSAGE_BYTES_MAX };
         let (kept, cut) = (Vec::new(), Vec::new());
-        Ok(Engine { connection, kept, waits: false, cut, kept_bytes_max, exhausted: false })
+        Ok(Engine { connection, kept, waits: false, cut, kept_bytes_max, reread_bytes: 0, exhausted: false })
     }
 
     /// Keeps what came until it is fed. Returns whether there is a whole record.
@@ -126,13 +128,17 @@ impl Engine {
     }
 
     /// Whether something has come in part.
-    pub fn is_cut(&self) -> bool {
+    fn is_cut(&self) -> bool {
         !self.kept.is_empty() || !self.cut.is_empty()
     }
 
     /// What that takes.
     pub fn held_bytes(&self) -> usize {
         self.kept.capacity() + self.cut.capacity()
+    }
+
+    pub fn is_handshaking(&self) -> bool {
+        self.connection.is_handshaking()
     }
 
     /// Whether keys are yet to be agreed on, which takes long.
@@ -208,9 +214,13 @@ impl Engine {
         let (opened, progress) = open(&mut self.connection, &mut self.kept, plain, answer)?;
         if opened == self.kept.len() {
             // Most connections are idle, and keep no memory for it.
-            self.kept = Vec::new();
+            (self.kept, self.reread_bytes) = (Vec::new(), 0);
         } else {
             self.kept.drain(..opened);
+            self.reread_bytes += self.kept.len();
+        }
+        if self.reread_bytes > REREADS_MAX * self.kept_bytes_max {
+            return Err(Error::General("too many records that complete nothing".to_owned()));
         }
         Ok(progress)
     }
@@ -269,7 +279,7 @@ fn open(
     plain: &mut Vec<u8>,
     answer: &mut Vec<u8>,
 ) -> Result<(usize, Progress), Error> {
-    let (mut opened, mut empty) = (0, 0);
+    let mut opened = 0;
     loop {
         let UnbufferedStatus { mut discard, state } = connection.process_tls_records(&mut received[opened..]);
         let progress = match state {
@@ -277,7 +287,6 @@ fn open(
                 while let Some(record) = traffic.next_record() {
                     let record = record?;
                     plain.extend_from_slice(record.payload);
-                    empty += usize::from(record.payload.is_empty());
                     discard += record.discard;
                 }
                 None
@@ -302,9 +311,6 @@ fn open(
             }
         };
         opened += discard;
-        if empty > EMPTY_RECORDS_MAX {
-            return Err(Error::General("too many empty records".to_owned()));
-        }
         if let Some(progress) = progress {
             return Ok((opened, progress));
         }

@@ -1,18 +1,18 @@
 //! TLS as a layer of a connection: when it begins, how long that may take, and what comes instead of it.
 
 use super::engine::{Engine, Progress};
-use super::peer;
+use super::peer::{self, Fingerprint};
+use super::protection::Protection;
 use super::terms::Terms;
 use crate::config::{ClientCertificates, HandshakeFirst};
 use crate::io::layer::{Layer, Next, Unpacked};
-use ringbolt_shard::{CloseReason, Dialect, Nanos, Secured, Tls};
+use ringbolt_shard::{CloseReason, Nanos, Secured, Tls};
 use std::sync::Arc;
 
 /// What every record of TLS begins with while its handshake lasts.
 const HANDSHAKE: u8 = 0x16;
-/// Of a record that is cut so much comes in time, or its peer has gone.
-const RECORD_NANOS_MAX: u64 = 10_000_000_000;
-const RECORD_BYTES_MIN: usize = 1024;
+/// What the library keeps during one, roughly.
+const HANDSHAKE_BYTES: usize = 6 << 10;
 
 /// Who comes too often reads this after the first words of the server.
 pub const THROTTLED: &[u8] = b"-ERR 'Connection throttling is active. Please try again later.'\r\n";
@@ -35,50 +35,50 @@ enum Stage {
 /// See the module.
 #[derive(Debug)]
 pub struct TlsLayer {
+    protection: Arc<Protection>,
+    /// Those that it began with.
     terms: Arc<Terms>,
-    dialect: Dialect,
     accepted: Nanos,
     stage: Stage,
     /// The peer began before it was told anything.
     first: bool,
     /// It was told something, if it comes too often.
     told: bool,
-    /// Since when a record has been cut, or since it went on, and what came of it after that.
-    cut_at: Option<Nanos>,
-    cut_bytes: usize,
+    admitted: bool,
+    /// Of the peer's certificate.
+    shown: Option<Box<Fingerprint>>,
 }
 
 impl TlsLayer {
-    pub fn new(terms: Arc<Terms>, dialect: Dialect, accepted: Nanos, throttled: bool) -> TlsLayer {
-        let greets = dialect == Dialect::Nats && terms.settings.first == HandshakeFirst::Never;
-        let stage = match (throttled, greets) {
-            (true, _) => Stage::Throttled,
-            (false, true) => Stage::Greeting,
-            (false, false) => Stage::Silent,
+    pub fn new(protection: Arc<Protection>, accepted: Nanos) -> TlsLayer {
+        let terms = protection.terms();
+        let stage = match terms.settings.first {
+            _ if !protection.takes_one_more(terms.settings.handshakes_a_second_max) => Stage::Throttled,
+            HandshakeFirst::Never => Stage::Greeting,
+            HandshakeFirst::Always | HandshakeFirst::For(_) => Stage::Silent,
         };
         TlsLayer {
+            protection,
             terms,
-            dialect,
             accepted,
             stage,
             first: false,
-            told: dialect == Dialect::Native,
-            cut_at: None,
-            cut_bytes: 0,
+            told: false,
+            admitted: false,
+            shown: None,
         }
     }
 
     /// Until when the handshake is to be done.
     fn secured_by(&self) -> Nanos {
-        Nanos(self.accepted.0 + self.terms.settings.timeout_nanos)
+        let began = self.greeted_at().filter(|_| !self.first).unwrap_or(self.accepted);
+        Nanos(began.0 + self.terms.settings.timeout_nanos)
     }
 
     /// When a silent peer is told in clear what the server is, if it is.
     fn greeted_at(&self) -> Option<Nanos> {
         match self.terms.settings.first {
-            HandshakeFirst::For(nanos) if self.dialect == Dialect::Nats => {
-                Some(Nanos(self.accepted.0 + nanos))
-            }
+            HandshakeFirst::For(nanos) => Some(Nanos(self.accepted.0 + nanos)),
             _ => None,
         }
     }
@@ -88,7 +88,7 @@ impl TlsLayer {
     }
 
     fn may_be_plain(&self) -> bool {
-        matches!(self.terms.wanted(self.dialect), Tls::Optional(_))
+        self.terms.settings.is_optional()
     }
 
     /// Whoever is not let in has said nothing.
@@ -114,13 +114,13 @@ impl TlsLayer {
     fn begin(&mut self, now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
         self.first = matches!(self.stage, Stage::Silent);
         if received[0] == HANDSHAKE {
-            match Engine::new(self.terms.config(self.dialect), self.asks()) {
+            match Engine::new(&self.terms.config, self.asks()) {
                 Ok(engine) => self.stage = Stage::Handshaking(Box::new(engine)),
                 Err(error) => return self.fail(error.to_string(), into),
             }
             return self.unpack(now, received, into);
         }
-        if self.may_be_plain() {
+        if self.may_be_plain() && self.protection.terms().settings.is_optional() {
             self.stage = Stage::Plain;
             return self.unpack(now, received, into);
         }
@@ -146,18 +146,20 @@ impl TlsLayer {
         match fed {
             Err(error) => self.fail(error.to_string(), into),
             Ok(Progress::Handshaking) => Next::Peer,
-            Ok(progress) => self.finish(now, progress, into),
+            Ok(Progress::Ended) if engine.is_handshaking() => self.fail("the peer gave up", into),
+            Ok(progress) => self.finish(progress, into),
         }
     }
 
     /// The handshake is done.
-    fn finish(&mut self, now: Nanos, progress: Progress, into: &mut Unpacked) -> Next {
+    fn finish(&mut self, progress: Progress, into: &mut Unpacked) -> Next {
         let Stage::Handshaking(engine) = std::mem::replace(&mut self.stage, Stage::Over) else {
             return Next::Peer;
         };
         let certificates = engine.peer_certificates();
-        if !self.terms.is_pinned(certificates) {
-            return self.fail("certificate not pinned", into);
+        self.shown = peer::fingerprint(certificates).map(Box::new);
+        if let Some(objection) = self.objection() {
+            return self.fail(objection, into);
         }
         let is_mapped = self.terms.settings.clients == ClientCertificates::Mapped;
         into.secured = Some(Box::new(Secured {
@@ -168,14 +170,20 @@ impl TlsLayer {
             names: certificates.first().filter(|_| is_mapped).map(peer::names),
         }));
         self.stage = Stage::Protected(engine);
-        self.after(now, progress)
+        after(progress)
     }
 
-    fn after(&mut self, now: Nanos, progress: Progress) -> Next {
-        let Stage::Protected(engine) = &self.stage else { return Next::Peer };
-        self.cut_at = if engine.is_cut() { self.cut_at.or(Some(now)) } else { None };
-        if progress == Progress::Ended { Next::End } else { Next::Peer }
+    /// By the terms that are in force now. Who was admitted without a certificate stays, as with nats-server.
+    fn objection(&self) -> Option<&'static str> {
+        let terms = self.protection.terms();
+        let lacks_one =
+            !self.admitted && self.shown.is_none() && terms.settings.clients != ClientCertificates::Unasked;
+        terms.objection(self.shown.as_deref()).or(lacks_one.then_some("certificate required"))
     }
+}
+
+fn after(progress: Progress) -> Next {
+    if progress == Progress::Ended { Next::End } else { Next::Peer }
 }
 
 impl Layer for TlsLayer {
@@ -188,30 +196,15 @@ impl Layer for TlsLayer {
                 into.plain.extend_from_slice(received);
                 Next::Peer
             }
-            Stage::Protected(engine) => {
-                let is_late = self.cut_at.is_some_and(|at| now.since(at) > RECORD_NANOS_MAX);
-                if engine.is_exhausted() || is_late && received.is_empty() {
-                    return Next::Failure(CloseReason::Tls);
+            Stage::Protected(engine) if engine.is_exhausted() => Next::Failure(CloseReason::Tls),
+            Stage::Protected(engine) => match engine.feed(received, &mut into.plain, &mut into.answer) {
+                Ok(progress) => after(progress),
+                Err(error) => {
+                    self.stage = Stage::Over;
+                    into.fault = Some(format!("TLS error: {error}"));
+                    Next::Failure(CloseReason::Tls)
                 }
-                let before = into.plain.len();
-                self.cut_bytes += received.len();
-                if self.cut_bytes >= RECORD_BYTES_MIN {
-                    (self.cut_at, self.cut_bytes) = (None, 0);
-                }
-                match engine.feed(received, &mut into.plain, &mut into.answer) {
-                    Ok(progress) => {
-                        if into.plain.len() > before {
-                            self.cut_at = None;
-                        }
-                        self.after(now, progress)
-                    }
-                    Err(error) => {
-                        self.stage = Stage::Over;
-                        into.fault = Some(format!("TLS error: {error}"));
-                        Next::Failure(CloseReason::Tls)
-                    }
-                }
-            }
+            },
             Stage::Throttled => Next::Failure(CloseReason::ConnectionsMax),
             Stage::Over => Next::Failure(CloseReason::Tls),
         }
@@ -219,7 +212,8 @@ impl Layer for TlsLayer {
 
     fn is_open(&self) -> bool {
         match self.stage {
-            Stage::Greeting | Stage::Protected(_) | Stage::Plain | Stage::Throttled => true,
+            Stage::Greeting | Stage::Protected(_) | Stage::Plain => true,
+            Stage::Throttled => self.terms.settings.first != HandshakeFirst::Always,
             Stage::Silent | Stage::Handshaking(_) | Stage::Over => false,
         }
     }
@@ -228,14 +222,17 @@ impl Layer for TlsLayer {
         self.told = true;
         match &mut self.stage {
             Stage::Protected(engine) => engine.seal(parts, into),
-            _ => parts.iter().for_each(|part| into.extend_from_slice(part)),
+            Stage::Greeting | Stage::Plain | Stage::Throttled => {
+                parts.iter().for_each(|part| into.extend_from_slice(part));
+            }
+            Stage::Silent | Stage::Handshaking(_) | Stage::Over => unreachable!("it is not open"),
         }
     }
 
     fn close(&mut self, _reason: CloseReason, into: &mut Vec<u8>) {
         match &mut self.stage {
             Stage::Protected(engine) => engine.close(into),
-            Stage::Throttled => into.extend_from_slice(THROTTLED),
+            Stage::Throttled if self.told => into.extend_from_slice(THROTTLED),
             _ => {}
         }
     }
@@ -246,21 +243,34 @@ impl Layer for TlsLayer {
             Stage::Greeting if self.may_be_plain() => None,
             Stage::Greeting | Stage::Handshaking(_) => Some(self.secured_by()),
             Stage::Protected(engine) if engine.is_exhausted() => Some(self.accepted),
-            Stage::Protected(_) => self.cut_at.map(|at| Nanos(at.0 + RECORD_NANOS_MAX + 1)),
             // What it is told first is what clients expect first.
-            Stage::Throttled => self.told.then_some(self.accepted),
-            Stage::Plain | Stage::Over => None,
+            Stage::Throttled => (self.told || !self.is_open()).then_some(self.accepted),
+            // Who completes no record answers no ping either.
+            Stage::Protected(_) | Stage::Plain | Stage::Over => None,
         }
     }
 
     fn held_bytes(&self) -> usize {
         match &self.stage {
-            Stage::Handshaking(engine) | Stage::Protected(engine) => engine.held_bytes(),
+            Stage::Handshaking(engine) => HANDSHAKE_BYTES + engine.held_bytes(),
+            Stage::Protected(engine) => engine.held_bytes(),
             _ => 0,
         }
     }
 
     fn tls(&self) -> Tls {
-        self.terms.wanted(self.dialect)
+        self.terms.wanted()
+    }
+
+    fn is_revoked(&self) -> bool {
+        match self.stage {
+            Stage::Protected(_) => self.objection().is_some(),
+            Stage::Plain => !self.admitted && !self.protection.terms().settings.is_optional(),
+            _ => false,
+        }
+    }
+
+    fn admit(&mut self) {
+        self.admitted = true;
     }
 }

@@ -7,6 +7,7 @@ use rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
+use x509_parser::revocation_list::CertificateRevocationList;
 use x509_parser::x509::X509Name;
 
 /// Attributes of a name that have short ones of their own.
@@ -37,10 +38,29 @@ pub fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// SHA-256 of the public key of a certificate, as it is pinned.
-pub fn key_digest(certificate: &CertificateDer<'_>) -> Option<[u8; 32]> {
-    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
-    Some(sha256(certificate.public_key().raw))
+/// What a certificate is pinned and revoked by, as SHA-256.
+#[derive(Debug)]
+pub struct Fingerprint {
+    pub key: [u8; 32],
+    /// Of issuer and serial number: its own, and of those that came with it.
+    pub issues: Vec<[u8; 32]>,
+}
+
+pub fn fingerprint(chain: &[CertificateDer<'_>]) -> Option<Fingerprint> {
+    let (_, own) = X509Certificate::from_der(chain.first()?).ok()?;
+    let all = chain.iter().flat_map(|one| X509Certificate::from_der(one));
+    let issues = all.map(|(_, one)| issue(one.issuer(), one.raw_serial())).collect();
+    Some(Fingerprint { key: sha256(own.public_key().raw), issues })
+}
+
+/// The certificates of a list, as in [`Fingerprint::issues`].
+pub fn revoked(list: &[u8]) -> Option<Vec<[u8; 32]>> {
+    let (_, list) = CertificateRevocationList::from_der(list).ok()?;
+    Some(list.iter_revoked_certificates().map(|one| issue(list.issuer(), one.raw_serial())).collect())
+}
+
+fn issue(issuer: &X509Name<'_>, serial: &[u8]) -> [u8; 32] {
+    sha256(&[issuer.as_raw(), serial].concat())
 }
 
 /// Seconds of Unix time until which a certificate holds.

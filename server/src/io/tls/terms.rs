@@ -1,8 +1,9 @@
 //! What the settings about TLS come to: certificates, keys and whom to trust, read and checked as a whole.
 
-use super::peer;
-use crate::config::{ClientCertificates, ConfigError, HandshakeFirst, TlsSettings, TlsVersion};
-use ringbolt_shard::{Dialect, Shown, Tls};
+use super::authorities::Authorities;
+use super::peer::{self, Fingerprint};
+use crate::config::{ClientCertificates, ConfigError, TlsSettings, TlsVersion};
+use ringbolt_shard::{Shown, Tls};
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
@@ -16,12 +17,13 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{
     CipherSuite, NamedGroup, RootCertStore, ServerConfig, SignatureAlgorithm, SupportedCipherSuite,
 };
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
+use zeroize::Zeroizing;
 
-/// What native clients speak inside, if they say so beforehand.
-const NATIVE_PROTOCOL: &[u8] = b"ringbolt/1";
 /// Before its certificate ends, whoever runs the server is told of it.
 const ENDS_SOON_SECONDS: i64 = 14 * 24 * 3600;
 
@@ -47,94 +49,114 @@ const CURVES: [(&str, NamedGroup); 5] = [
     ("CurveP384", NamedGroup::secp384r1),
 ];
 
+/// What changes when a file is written or replaced: its inode, length and times.
+type Stamp = Option<(u64, u64, i64, i64)>;
+
 /// See the module.
 #[derive(Debug)]
 pub struct Terms {
-    nats: Arc<ServerConfig>,
-    native: Arc<ServerConfig>,
-    /// Digests of public keys, one of which the client has to have; none: any.
-    pins: Vec<[u8; 32]>,
+    pub(super) config: Arc<ServerConfig>,
     pub settings: TlsSettings,
     /// Unix time at which the first of the certificates ends.
     pub not_after_seconds: i64,
+    /// What is not wrong, and might be better.
+    pub(super) advice: Vec<String>,
+    /// Of its files, before they were read.
+    pub(super) stamps: Vec<Stamp>,
+    revoked: BTreeSet<[u8; 32]>,
 }
 
 impl Terms {
     /// Reads the files that the settings name.
     pub fn load(settings: &TlsSettings) -> Result<Terms, ConfigError> {
-        let provider = Arc::new(provider(settings)?);
+        let (stamps, mut advice, mut revoked) = (stamps(settings), Vec::new(), BTreeSet::new());
+        let provider = Arc::new(provider(settings, &mut advice)?);
         let mut keys = Vec::new();
         for (certificate, key) in &settings.certificates {
-            keys.push(Arc::new(certified_key(certificate, key, &provider)?));
+            let certified = certified_key(certificate, key, &provider)?;
+            advise(&certified, certificate, key, &mut advice);
+            keys.push(Arc::new(certified));
         }
-        let ends = keys.iter().filter_map(|key| peer::not_after(key.end_entity_cert().ok()?));
-        let not_after_seconds = ends.min().unwrap_or_default();
+        let not_after_seconds = keys.iter().filter_map(|key| not_after(key)).min().unwrap_or_default();
         let verifier = match settings.clients {
             ClientCertificates::Unasked => WebPkiClientVerifier::no_client_auth(),
-            ClientCertificates::Verified | ClientCertificates::Mapped => verifier(settings, &provider)?,
+            ClientCertificates::Verified | ClientCertificates::Mapped => {
+                verifier(settings, &provider, &mut revoked)?
+            }
         };
-        let resolver = Arc::new(Resolver { keys });
-        let config = |version: TlsVersion, protocols: &[&[u8]]| {
-            let versions = match version {
-                TlsVersion::V12 => &[&TLS13, &TLS12][..],
-                TlsVersion::V13 => &[&TLS13],
-            };
-            let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
-                .with_protocol_versions(versions)
-                .map_err(|error| wrong("tls_cipher_suites", error.to_string()))?;
-            let mut config =
-                builder.with_client_cert_verifier(Arc::clone(&verifier)).with_cert_resolver(resolver.clone());
-            config.ignore_client_order = true;
-            config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
-            // A session that is taken up again is not verified again.
-            config.session_storage = Arc::new(NoServerSessionStorage {});
-            config.send_tls13_tickets = 0;
-            Ok(Arc::new(config))
+        let versions = match settings.version_min {
+            TlsVersion::V12 => &[&TLS13, &TLS12][..],
+            TlsVersion::V13 => &[&TLS13],
         };
-        Ok(Terms {
-            nats: config(settings.version_min, &[])?,
-            native: config(TlsVersion::V13, &[NATIVE_PROTOCOL])?,
-            pins: settings.pinned_keys.clone(),
-            settings: settings.clone(),
-            not_after_seconds,
-        })
-    }
-
-    pub(super) fn config(&self, dialect: Dialect) -> &Arc<ServerConfig> {
-        match dialect {
-            Dialect::Nats => &self.nats,
-            Dialect::Native => &self.native,
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(versions)
+            .map_err(|error| wrong("tls_cipher_suites", error.to_string()))?
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::new(Resolver { keys }));
+        config.ignore_client_order = true;
+        config.alpn_protocols = settings.protocol.into_iter().map(Vec::from).collect();
+        // A session that is taken up again is not verified again.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        if cfg!(feature = "fips") && !config.fips() {
+            return Err(wrong(
+                "tls_cert_file",
+                "this build is for FIPS 140-3, and its module is not ready".to_owned(),
+            ));
         }
+        let (config, settings) = (Arc::new(config), settings.clone());
+        Ok(Terms { config, settings, not_after_seconds, advice, stamps, revoked })
     }
 
-    /// What a listener of a dialect wants of its clients.
-    pub fn wanted(&self, dialect: Dialect) -> Tls {
+    /// What its listener wants of clients.
+    pub fn wanted(&self) -> Tls {
         let shown = match self.settings.clients {
             ClientCertificates::Unasked => Shown::Server,
             ClientCertificates::Verified | ClientCertificates::Mapped => Shown::Both,
         };
-        let is_optional = dialect == Dialect::Nats
-            && self.settings.plain_allowed
-            && self.settings.first != HandshakeFirst::Always;
-        if is_optional { Tls::Optional(shown) } else { Tls::Required(shown) }
+        if self.settings.is_optional() { Tls::Optional(shown) } else { Tls::Required(shown) }
     }
 
-    /// Whether a client that shows these certificates may come in.
-    pub(super) fn is_pinned(&self, certificates: &[CertificateDer<'_>]) -> bool {
-        let digest = || peer::key_digest(certificates.first()?);
-        self.pins.is_empty() || digest().is_some_and(|digest| self.pins.contains(&digest))
-    }
-
-    /// Says what is not wrong, and might be better.
-    pub fn advise(&self) {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs() as i64);
-        if self.not_after_seconds < now {
-            tracing::warn!("tls_cert_file: a certificate has expired: clients will refuse it");
-        } else if self.not_after_seconds < now + ENDS_SOON_SECONDS {
-            let days = (self.not_after_seconds - now) / (24 * 3600);
-            tracing::warn!("tls_cert_file: a certificate expires in {days} days");
+    /// Why a client may not be here that has shown this certificate, or none.
+    pub(super) fn objection(&self, shown: Option<&Fingerprint>) -> Option<&'static str> {
+        let pins = &self.settings.pinned_keys;
+        if !pins.is_empty() && shown.is_none_or(|shown| !pins.contains(&shown.key)) {
+            return Some("certificate not pinned");
         }
+        shown?.issues.iter().any(|issue| self.revoked.contains(issue)).then_some("certificate revoked")
     }
+}
+
+pub(super) fn stamps(settings: &TlsSettings) -> Vec<Stamp> {
+    let stamp = |file: std::fs::Metadata| (file.ino(), file.len(), file.ctime(), file.ctime_nsec());
+    settings.files().map(|path| path.metadata().ok().map(stamp)).collect()
+}
+
+fn not_after(key: &CertifiedKey) -> Option<i64> {
+    peer::not_after(key.end_entity_cert().ok()?)
+}
+
+fn advise(certified: &CertifiedKey, certificate: &Path, key: &Path, advice: &mut Vec<String>) {
+    let mut say = |path: &Path, words: &str| advice.push(format!("{}: {words}", path.display()));
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs() as i64);
+    match not_after(certified).map(|end| end - now) {
+        Some(..0) => say(certificate, "the certificate has expired: clients will refuse it"),
+        Some(left @ ..ENDS_SOON_SECONDS) => {
+            say(certificate, &format!("the certificate expires in {} days", left / (24 * 3600)));
+        }
+        _ => {}
+    }
+    if certified.key.algorithm() == SignatureAlgorithm::RSA {
+        say(key, "handshakes with an RSA key take three times as long as with ECDSA P-256");
+    }
+    if key.metadata().is_ok_and(|file| file.mode() & 0o004 != 0) {
+        say(key, "every user of this host may read this key: chmod o-r");
+    }
+}
+
+/// Whether this build uses what FIPS 140-3 approves, or does not.
+fn is_allowed(approved: bool) -> bool {
+    approved || !cfg!(feature = "fips")
 }
 
 /// Chooses among certificates by the name that a client asks for.
@@ -159,14 +181,16 @@ impl ResolvesServerCert for Resolver {
     }
 }
 
-fn provider(settings: &TlsSettings) -> Result<CryptoProvider, ConfigError> {
+fn provider(settings: &TlsSettings, advice: &mut Vec<String>) -> Result<CryptoProvider, ConfigError> {
     let all = aws_lc_rs::ALL_CIPHER_SUITES;
-    let known = |suite: &CipherSuite| all.iter().find(|known| known.suite() == *suite).copied();
+    let known = |suite: &CipherSuite| {
+        all.iter().find(|known| known.suite() == *suite && is_allowed(known.fips())).copied()
+    };
     let mut cipher_suites: Vec<SupportedCipherSuite> = CIPHER_SUITES.iter().filter_map(known).collect();
     if !settings.cipher_suites.is_empty() {
         // Those of TLS 1.3 are not to be chosen among.
         let older: Vec<SupportedCipherSuite> =
-            chosen("tls_cipher_suites", &settings.cipher_suites, |name| {
+            chosen("tls_cipher_suites", &settings.cipher_suites, advice, |name| {
                 let is_named = |suite: &&SupportedCipherSuite| suite.suite().as_str() == Some(name);
                 cipher_suites.iter().find(is_named).copied()
             })?;
@@ -175,22 +199,29 @@ fn provider(settings: &TlsSettings) -> Result<CryptoProvider, ConfigError> {
     }
     let mut provider = CryptoProvider { cipher_suites, ..aws_lc_rs::default_provider() };
     if !settings.curves.is_empty() {
-        provider.kx_groups = chosen("tls_curves", &settings.curves, |name| {
+        provider.kx_groups = chosen("tls_curves", &settings.curves, advice, |name| {
             let (_, group) = CURVES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name))?;
             let all: &[&'static dyn SupportedKxGroup] = aws_lc_rs::ALL_KX_GROUPS;
-            all.iter().find(|known| known.name() == *group).copied()
+            all.iter().find(|known| known.name() == *group && is_allowed(known.fips())).copied()
         })?;
     }
     Ok(provider)
 }
 
 /// Those of a list that there are here; at least one.
-fn chosen<T>(key: &str, names: &[String], find: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, ConfigError> {
+fn chosen<T>(
+    key: &str,
+    names: &[String],
+    advice: &mut Vec<String>,
+    find: impl Fn(&str) -> Option<T>,
+) -> Result<Vec<T>, ConfigError> {
     let mut found = Vec::new();
     for name in names {
         match find(name) {
             Some(one) => found.push(one),
-            None => tracing::warn!("{key}: {name} is left out: it is old and unsafe, or not known here"),
+            None => {
+                advice.push(format!("{key}: {name} is left out: it is old and unsafe, or not known here"));
+            }
         }
     }
     if found.is_empty() {
@@ -206,33 +237,31 @@ fn certified_key(
 ) -> Result<CertifiedKey, ConfigError> {
     let chain = certificates("tls_cert_file", certificate)?;
     let in_key = |message: String| wrong("tls_key_file", format!("{}: {message}", key.display()));
-    let der = PrivateKeyDer::from_pem_slice(&read("tls_key_file", key)?)
+    let der = PrivateKeyDer::from_pem_slice(&Zeroizing::new(read("tls_key_file", key)?))
         .map_err(|_| in_key("there is no private key in it, in PEM".to_owned()))?;
-    let certified = CertifiedKey::from_der(chain, der, provider).map_err(|error| match error {
+    CertifiedKey::from_der(chain, der, provider).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             in_key(format!("it is not the key of {}", certificate.display()))
         }
         error => in_key(error.to_string()),
-    })?;
-    if certified.key.algorithm() == SignatureAlgorithm::RSA {
-        let path = certificate.display();
-        tracing::info!("{path}: handshakes with an RSA key take three times as long as with ECDSA P-256");
-    }
-    Ok(certified)
+    })
 }
 
 fn verifier(
     settings: &TlsSettings,
     provider: &Arc<CryptoProvider>,
+    revoked: &mut BTreeSet<[u8; 32]>,
 ) -> Result<Arc<dyn ClientCertVerifier>, ConfigError> {
     let Some(path) = &settings.ca_file else {
         return Err(wrong("tls_ca_file", "clients' certificates are verified by it: name a file".to_owned()));
     };
     let mut roots = RootCertStore::empty();
-    for certificate in certificates("tls_ca_file", path)? {
+    let trusted = certificates("tls_ca_file", path)?;
+    for certificate in &trusted {
         let unfit = |error| wrong("tls_ca_file", format!("{}: {error}", path.display()));
-        roots.add(certificate).map_err(unfit)?;
+        roots.add(certificate.clone()).map_err(unfit)?;
     }
+    let anchors = roots.roots.clone();
     let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider));
     if let Some(path) = &settings.crl_file {
         let pem = read("tls_crl_file", path)?;
@@ -244,9 +273,14 @@ fn verifier(
                 format!("{}: there is no list of revoked certificates in it, in PEM", path.display()),
             )
         })?;
-        builder = builder.with_crls(lists).only_check_end_entity_revocation();
+        for list in &lists {
+            let damaged = || wrong("tls_crl_file", format!("{}: a list in it is damaged", path.display()));
+            revoked.extend(peer::revoked(list).ok_or_else(damaged)?);
+        }
+        builder = builder.with_crls(lists);
     }
-    builder.build().map_err(|error| wrong("tls_crl_file", error.to_string()))
+    let inner = builder.build().map_err(|error| wrong("tls_crl_file", error.to_string()))?;
+    Ok(Arc::new(Authorities::new(inner, provider.signature_verification_algorithms.all, trusted, anchors)))
 }
 
 fn certificates(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, ConfigError> {

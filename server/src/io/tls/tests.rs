@@ -1,6 +1,7 @@
 //! Whatever a peer sends, and however it is cut, the layer makes the same of it.
 
 use super::layer::{THROTTLED, TlsLayer};
+use super::protection::Protection;
 use super::terms::Terms;
 use crate::config::{ClientCertificates, HandshakeFirst, TlsSettings, TlsVersion};
 use crate::io::layer::{Layer, Next, Unpacked};
@@ -9,7 +10,7 @@ use rcgen::{
     IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
     generate_simple_self_signed,
 };
-use ringbolt_shard::{CloseReason, Dialect, Nanos};
+use ringbolt_shard::{CloseReason, Nanos};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::version::{TLS12, TLS13};
@@ -23,7 +24,7 @@ const WORDS: &[u8] = b"CONNECT {}\r\nPING\r\n";
 
 /// A server's terms, and what its clients trust.
 struct Setting {
-    terms: Arc<Terms>,
+    protection: Arc<Protection>,
     roots: RootCertStore,
     _folder: tempfile::TempDir,
 }
@@ -47,14 +48,14 @@ fn setting(change: impl FnOnce(&mut TlsSettings)) -> Setting {
         pinned_keys: Vec::new(),
         first: HandshakeFirst::Never,
         plain_allowed: false,
-        native: true,
+        protocol: None,
         handshakes_a_second_max: 0,
     };
     change(&mut settings);
     let mut roots = RootCertStore::empty();
     roots.add(read(&certificate)).expect("one to trust");
-    let terms = Arc::new(Terms::load(&settings).expect("terms"));
-    Setting { terms, roots, _folder: folder }
+    let protection = Arc::new(Protection::new(Terms::load(&settings).expect("terms")));
+    Setting { protection, roots, _folder: folder }
 }
 
 fn read(path: &Path) -> CertificateDer<'static> {
@@ -62,8 +63,8 @@ fn read(path: &Path) -> CertificateDer<'static> {
 }
 
 impl Setting {
-    fn layer(&self, dialect: Dialect) -> TlsLayer {
-        TlsLayer::new(Arc::clone(&self.terms), dialect, Nanos(0), false)
+    fn layer(&self) -> TlsLayer {
+        TlsLayer::new(Arc::clone(&self.protection), Nanos(0))
     }
 
     fn client(&self, version: &'static SupportedProtocolVersion, protocols: &[&[u8]]) -> ClientConnection {
@@ -130,7 +131,7 @@ fn talk(
     version: &'static SupportedProtocolVersion,
     cut: impl Fn(&[u8]) -> Vec<Vec<u8>>,
 ) -> (Vec<u8>, TlsLayer, ClientConnection) {
-    let (mut layer, mut client) = (setting.layer(Dialect::Nats), setting.client(version, &[]));
+    let (mut layer, mut client) = (setting.layer(), setting.client(version, &[]));
     let (mut plain, mut secured) = (Vec::new(), 0);
     client.writer().write_all(WORDS).expect("it takes some before the handshake");
     for _ in 0..8 {
@@ -216,7 +217,7 @@ fn what_is_no_tls_is_closed_without_a_word_and_never_heard() {
     let hello = said(&mut setting.client(&TLS13, &[]));
     let injected = [b"CONNECT {}\r\n".to_vec(), hello].concat();
     for words in [&b"CONNECT {}\r\n"[..], b"GET / HTTP/1.1\r\n\r\n", &[0x80, 0x2e, 1, 0, 2], &injected] {
-        let (mut layer, mut into) = (setting.layer(Dialect::Nats), Unpacked::default());
+        let (mut layer, mut into) = (setting.layer(), Unpacked::default());
         assert_eq!(hear(&mut layer, Nanos(1), words, &mut into), Next::Failure(CloseReason::Tls));
         layer.close(CloseReason::Tls, &mut into.answer);
         assert!(into.plain.is_empty() && into.answer.is_empty() && into.fault.is_some());
@@ -229,7 +230,7 @@ fn a_peer_whose_handshake_or_record_is_wrong_is_told_by_an_alert() {
     let setting = setting(|_| {});
     // A record of a handshake whose message is none.
     let mut into = Unpacked::default();
-    let mut layer = setting.layer(Dialect::Nats);
+    let mut layer = setting.layer();
     let wrong = [0x16, 3, 1, 0, 5, 77, 0, 0, 1, 0];
     assert_eq!(hear(&mut layer, Nanos(1), &wrong, &mut into), Next::Failure(CloseReason::Tls));
     assert_eq!(into.answer[0], 0x15, "an alert");
@@ -249,7 +250,7 @@ fn whoever_is_silent_or_slow_is_closed_in_time() {
     let setting = setting(|_| {});
     let hello = said(&mut setting.client(&TLS13, &[]));
     for bytes in [&[][..], &hello[..100]] {
-        let (mut layer, mut into) = (setting.layer(Dialect::Nats), Unpacked::default());
+        let (mut layer, mut into) = (setting.layer(), Unpacked::default());
         if !bytes.is_empty() {
             assert_eq!(hear(&mut layer, Nanos(1), bytes, &mut into), Next::Peer);
         }
@@ -257,35 +258,63 @@ fn whoever_is_silent_or_slow_is_closed_in_time() {
         let next = hear(&mut layer, Nanos(2 * SECOND), &[], &mut into);
         assert_eq!(next, Next::Failure(CloseReason::Tls));
     }
-    // The rest of a record does not come.
-    let (_, mut layer, mut client) = talk(&setting, &TLS13, whole);
-    assert_eq!(layer.deadline(), None);
-    client.writer().write_all(b"PING\r\n").expect("little");
-    let mut into = Unpacked::default();
-    assert_eq!(hear(&mut layer, Nanos(SECOND), &said(&mut client)[..7], &mut into), Next::Peer);
-    let deadline = layer.deadline().expect("a record is cut");
-    assert_eq!(hear(&mut layer, deadline, &[], &mut into), Next::Failure(CloseReason::Tls));
 }
 
-/// 16 KiB at 1 KiB in nine seconds, by a link that is as slow as that.
+/// The shard may hold a publisher back for as long as it likes, and every other buffer ends within a record.
 #[test]
-fn a_record_may_take_its_time_as_long_as_it_goes_on() {
-    let setting = setting(|_| {});
-    let (_, mut layer, mut client) = talk(&setting, &TLS13, whole);
+fn a_record_that_is_cut_takes_what_came_of_it_and_may_wait() {
+    let (_, mut layer, mut client) = talk(&setting(|_| {}), &TLS13, whole);
     client.writer().write_all(&[b'x'; 16 << 10]).expect("a record");
-    let (mut into, mut now) = (Unpacked::default(), 0);
-    for part in said(&mut client).chunks(64) {
-        now += 9 * SECOND / 16;
-        assert!(layer.deadline().is_none_or(|deadline| deadline > Nanos(now)), "{now}");
-        assert_eq!(hear(&mut layer, Nanos(now), part, &mut into), Next::Peer);
+    let (record, mut into) = (said(&mut client), Unpacked::default());
+    assert_eq!(hear(&mut layer, Nanos(1), &record[..7], &mut into), Next::Peer);
+    assert!(layer.deadline().is_none() && (7..64).contains(&layer.held_bytes()));
+    assert_eq!(hear(&mut layer, Nanos(99 * SECOND), &record[7..], &mut into), Next::Peer);
+    assert_eq!((into.plain.len(), layer.held_bytes()), (16 << 10, 0));
+}
+
+#[test]
+fn words_in_clear_behind_a_client_hello_are_never_heard() {
+    let setting = setting(|_| {});
+    let as_a_record = [&[0x17, 3, 3, 0, WORDS.len() as u8], WORDS].concat();
+    for (version, words) in [(&TLS13, WORDS), (&TLS12, WORDS), (&TLS13, &as_a_record), (&TLS12, &as_a_record)]
+    {
+        let (mut layer, mut client, mut into) =
+            (setting.layer(), setting.client(version, &[]), Unpacked::default());
+        hear(&mut layer, Nanos(1), &[&said(&mut client), words].concat(), &mut into);
+        let _refused = told(&mut client, &into.answer);
+        hear(&mut layer, Nanos(1), &said(&mut client), &mut into);
+        assert_eq!(hear(&mut layer, Nanos(2 * SECOND), &[], &mut into), Next::Failure(CloseReason::Tls));
+        assert!(into.plain.is_empty() && into.secured.is_none());
     }
-    assert_eq!(into.plain.len(), 16 << 10);
+}
+
+/// RUSTSEC-2024-0336.
+#[test]
+fn who_says_goodbye_within_its_handshake_is_never_taken_for_secured() {
+    let setting = setting(|_| {});
+    for version in [&TLS13, &TLS12] {
+        let (mut layer, mut into) = (setting.layer(), Unpacked::default());
+        hear(&mut layer, Nanos(1), &said(&mut setting.client(version, &[])), &mut into);
+        hear(&mut layer, Nanos(1), &[0x15, 3, 3, 0, 2, 1, 0], &mut into);
+        assert!(!layer.is_open() && into.secured.is_none());
+    }
+}
+
+/// NATS advisory 2026-01: a session that is taken up again is not verified again.
+#[test]
+fn no_session_can_be_taken_up_again() {
+    let setting = setting(|_| {});
+    assert_eq!(talk(&setting, &TLS13, whole).2.tls13_tickets_received(), 0);
+    let config = &setting.protection.terms().config;
+    assert!(
+        !config.ticketer.enabled() && !config.session_storage.can_cache() && config.max_early_data_size == 0
+    );
 }
 
 #[test]
 fn a_client_that_may_do_without_is_heard_either_way() {
     let setting = setting(|settings| settings.plain_allowed = true);
-    let (mut layer, mut into) = (setting.layer(Dialect::Nats), Unpacked::default());
+    let (mut layer, mut into) = (setting.layer(), Unpacked::default());
     assert!(layer.is_open() && layer.deadline().is_none());
     assert_eq!(hear(&mut layer, Nanos(9 * SECOND), WORDS, &mut into), Next::Peer);
     assert_eq!(into.plain, WORDS);
@@ -297,22 +326,22 @@ fn a_client_that_may_do_without_is_heard_either_way() {
 #[test]
 fn who_begins_with_the_handshake_is_told_nothing_before_and_others_in_time() {
     let always = setting(|settings| settings.first = HandshakeFirst::Always);
-    assert!(!always.layer(Dialect::Nats).is_open());
+    assert!(!always.layer().is_open());
     assert_eq!(talk(&always, &TLS13, whole).0, WORDS);
     let auto = setting(|settings| settings.first = HandshakeFirst::For(SECOND / 20));
-    let (mut layer, mut into) = (auto.layer(Dialect::Nats), Unpacked::default());
+    let (mut layer, mut into) = (auto.layer(), Unpacked::default());
     let deadline = layer.deadline().expect("it waits for a while");
     assert!(!layer.is_open() && deadline == Nanos(SECOND / 20));
     assert_eq!(hear(&mut layer, deadline, &[], &mut into), Next::Peer);
-    assert!(layer.is_open() && layer.deadline() == Some(Nanos(2 * SECOND)));
+    assert!(layer.is_open() && layer.deadline() == Some(Nanos(deadline.0 + 2 * SECOND)));
 }
 
 #[test]
 fn a_native_client_speaks_its_own_protocol_inside_or_says_nothing_of_it() {
-    let setting = setting(|_| {});
+    let setting = setting(|settings| *settings = settings.speaking("ringbolt/1"));
     for (protocols, fits) in [(&[][..], true), (&[&b"ringbolt/1"[..]], true), (&[&b"http/1.1"[..]], false)] {
         let mut client = setting.client(&TLS13, protocols);
-        let (mut layer, mut into) = (setting.layer(Dialect::Native), Unpacked::default());
+        let (mut layer, mut into) = (setting.layer(), Unpacked::default());
         assert!(!layer.is_open(), "TLS comes first");
         let next = hear(&mut layer, Nanos(1), &said(&mut client), &mut into);
         assert_eq!(next == Next::Peer, fits, "{protocols:?}");
@@ -339,7 +368,8 @@ fn both_sides_say_when_they_end() {
 #[test]
 fn who_comes_too_often_reads_why() {
     let setting = setting(|settings| settings.handshakes_a_second_max = 1);
-    let mut layer = TlsLayer::new(Arc::clone(&setting.terms), Dialect::Nats, Nanos(5), true);
+    let mut layer =
+        (0..2).map(|_| setting.layer()).max_by_key(|layer| layer.deadline().is_none()).expect("two");
     let mut out = Vec::new();
     assert!(layer.is_open());
     layer.pack(&[b"INFO {}\r\n"], &mut out);
@@ -353,7 +383,7 @@ fn who_comes_too_often_reads_why() {
 #[test]
 fn a_message_in_two_records_is_waited_for_whatever_it_says() {
     let setting = setting(|_| {});
-    let (mut layer, mut client) = (setting.layer(Dialect::Nats), setting.client(&TLS12, &[]));
+    let (mut layer, mut client) = (setting.layer(), setting.client(&TLS12, &[]));
     let mut into = Unpacked::default();
     assert_eq!(hear(&mut layer, Nanos(1), &said(&mut client), &mut into), Next::Peer);
     let parts: [&[u8]; 3] = [
@@ -370,7 +400,7 @@ fn a_message_in_two_records_is_waited_for_whatever_it_says() {
 #[test]
 fn who_is_not_pinned_has_said_nothing_also_in_its_last_flight() {
     let setting = setting(|settings| settings.pinned_keys = vec![[7; 32]]);
-    let (mut layer, mut client) = (setting.layer(Dialect::Nats), setting.client(&TLS13, &[]));
+    let (mut layer, mut client) = (setting.layer(), setting.client(&TLS13, &[]));
     client.writer().write_all(WORDS).expect("it takes some before the handshake");
     let mut into = Unpacked::default();
     while !matches!(hear(&mut layer, Nanos(1), &said(&mut client), &mut into), Next::Failure(_)) {
@@ -418,7 +448,7 @@ fn a_revoked_certificate_does_not_come_in_and_others_do() {
         let certificate = params.signed_by(&key, &ca).expect("a certificate");
         let own = PrivateKeyDer::from_pem_slice(key.serialize_pem().as_bytes()).expect("a key");
         let mut client = setting.client_with(&TLS13, &[], Some((certificate.der().clone(), own)));
-        let (mut layer, mut into) = (setting.layer(Dialect::Nats), Unpacked::default());
+        let (mut layer, mut into) = (setting.layer(), Unpacked::default());
         assert_eq!(hear(&mut layer, Nanos(1), &said(&mut client), &mut into), Next::Peer);
         told(&mut client, &std::mem::take(&mut into.answer)).expect("its flight");
         let next = hear(&mut layer, Nanos(1), &said(&mut client), &mut into);
@@ -429,4 +459,15 @@ fn a_revoked_certificate_does_not_come_in_and_others_do() {
             assert_eq!(alert, rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRevoked));
         }
     }
+}
+
+#[test]
+fn who_comes_too_often_reads_nothing_in_clear_where_the_handshake_is_first() {
+    let setting =
+        setting(|settings| (settings.handshakes_a_second_max, settings.first) = (1, HandshakeFirst::Always));
+    let mut layer = (0..3).map(|_| setting.layer()).min_by_key(TlsLayer::deadline).expect("three");
+    let mut into = Unpacked::default();
+    assert_eq!(layer.unpack(Nanos(0), &mut [], &mut into), Next::Failure(CloseReason::ConnectionsMax));
+    layer.close(CloseReason::ConnectionsMax, &mut into.answer);
+    assert!(!layer.is_open() && into.answer.is_empty());
 }

@@ -9,7 +9,6 @@ const VERB: &[u8] = b"CONNECT ";
 const LINE_END: &[u8] = b"\r\n";
 
 /// What the cookies of a request say, until the first line of the client has come.
-#[derive(Debug)]
 pub(super) struct Claims {
     said: Vec<(&'static str, String)>,
     line: Vec<u8>,
@@ -19,9 +18,16 @@ pub(super) struct Claims {
     line_bytes_max: usize,
 }
 
+/// Secrets stay out of logs.
+impl std::fmt::Debug for Claims {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Claims")
+    }
+}
+
 impl Claims {
     pub fn held_bytes(&self) -> usize {
-        self.line.capacity()
+        self.line.capacity() + self.said.iter().map(|(_, value)| value.len()).sum::<usize>()
     }
 
     /// `arguments_bytes_max`: what the shard takes behind the verb of a line.

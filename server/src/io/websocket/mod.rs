@@ -1,6 +1,7 @@
 //! WebSocket between a socket and a shard: the request first, then frames.
 
 mod claims;
+mod demo;
 
 use super::layer::{Layer, Next, Unpacked, Wrap};
 use crate::config::Cookies;
@@ -9,9 +10,17 @@ use claims::Claims;
 use ringbolt_protocol::websocket::upgrade::{
     HeadEnd, REQUEST_BYTES_MAX, Refusal, Request, Rules, Subprotocol,
 };
-use ringbolt_protocol::websocket::{Channel, End, close};
+use ringbolt_protocol::websocket::{Channel, Deflate, End, close};
 use ringbolt_shard::{CloseReason, Dialect, Nanos};
+use std::cell::RefCell;
 use std::sync::Arc;
+
+/// Compressed for one connection in a turn: up to 10 ns a byte.
+const COMPRESSED_BYTES_MAX: usize = 32 << 10;
+
+thread_local! {
+    static DEFLATE: RefCell<Deflate> = RefCell::default();
+}
 
 /// Makes the layers of a listener's connections.
 pub fn wrap(settings: &Settings, line_bytes_max: usize) -> Wrap {
@@ -20,6 +29,7 @@ pub fn wrap(settings: &Settings, line_bytes_max: usize) -> Wrap {
         cookies: settings.cookies.clone(),
         handshake_nanos_max: settings.handshake_nanos_max,
         line_bytes_max,
+        demo: settings.demo,
     });
     Arc::new(move |accepted| Box::new(WebSocket::new(Arc::clone(&terms), accepted)))
 }
@@ -32,6 +42,7 @@ struct Terms {
     handshake_nanos_max: u64,
     /// Of a NATS client, as when the server started.
     line_bytes_max: usize,
+    demo: bool,
 }
 
 #[derive(Debug)]
@@ -62,12 +73,23 @@ enum Stage {
 struct Open {
     channel: Channel,
     claims: Option<Box<Claims>>,
+    /// Frames behind one that is being inflated.
+    rest: Vec<u8>,
 }
 
 impl Open {
     /// Hands on what a client says; `until`: when a first line that begins now must be whole.
-    fn hear(&mut self, until: Nanos, mut input: &mut [u8], plain: &mut Vec<u8>) -> Result<(), End> {
-        while let Some(data) = self.channel.next(&mut input)? {
+    fn hear(
+        &mut self,
+        until: Nanos,
+        received: &mut [u8],
+        deflate: &mut Deflate,
+        plain: &mut Vec<u8>,
+    ) -> Result<(), End> {
+        let mut rest = std::mem::take(&mut self.rest);
+        assert!(rest.is_empty() || received.is_empty(), "who asked for a turn is given nothing before");
+        let mut input = if rest.is_empty() { received } else { &mut rest };
+        while let Some(data) = self.channel.next(&mut input, deflate)? {
             match &mut self.claims {
                 None => plain.extend_from_slice(data.bytes),
                 Some(claims) => {
@@ -77,6 +99,7 @@ impl Open {
                 }
             }
         }
+        self.rest = input.to_vec();
         Ok(())
     }
 }
@@ -88,8 +111,13 @@ impl WebSocket {
     }
 
     /// Answers the request at the start of `head`, of that length.
-    fn upgrade(&mut self, head: &[u8], length: usize, into: &mut Unpacked) -> Result<(), Refusal> {
+    fn upgrade(&mut self, head: &[u8], length: usize, into: &mut Unpacked) -> Result<Next, Refusal> {
         let request = Request::parse(&head[..length])?;
+        if let Some(answer) = self.terms.demo.then(|| demo::answer(&request)).flatten() {
+            into.answer.extend_from_slice(answer.as_bytes());
+            self.stage = Stage::Over;
+            return Ok(Next::End);
+        }
         let upgrade = request.judge(&self.terms.rules)?;
         if length < head.len() {
             return Err(Refusal::Early);
@@ -101,10 +129,10 @@ impl WebSocket {
             }
             Subprotocol::Native => (Dialect::Native, None),
         };
-        into.dialect = Some(dialect);
+        (into.dialect, into.hops) = (Some(dialect), request.forwarded_for());
         let channel = Channel::new(&upgrade);
-        self.stage = Stage::Open(Open { channel, claims });
-        Ok(())
+        self.stage = Stage::Open(Open { channel, claims, rest: Vec::new() });
+        Ok(Next::Peer)
     }
 
     fn request(&mut self, received: &[u8], into: &mut Unpacked) -> Next {
@@ -120,11 +148,19 @@ impl WebSocket {
             }
             Err(refusal) => Err(refusal),
         };
-        let Err(refusal) = answered else { return Next::Peer };
-        tracing::debug!("websocket handshake error: {refusal}");
-        refusal.answer(&mut into.answer);
-        self.stage = Stage::Over;
-        Next::Failure(CloseReason::ProtocolError)
+        answered.unwrap_or_else(|refusal| {
+            into.fault = Some(format!("websocket handshake error: {refusal}"));
+            refusal.answer(&mut into.answer);
+            self.stage = Stage::Over;
+            Next::Failure(CloseReason::ProtocolError)
+        })
+    }
+
+    fn channel(&self) -> Option<&Channel> {
+        match &self.stage {
+            Stage::Open(Open { channel, .. }) | Stage::Ended { channel, .. } => Some(channel),
+            Stage::Requesting { .. } | Stage::Over => None,
+        }
     }
 
     fn end(&mut self, end: End) -> Next {
@@ -143,6 +179,7 @@ impl Layer for WebSocket {
         let is_late = self.deadline().is_some_and(|until| now >= until);
         let open = match &mut self.stage {
             Stage::Requesting { .. } if is_late => {
+                into.fault = Some("websocket handshake error: the request did not come in time".to_owned());
                 self.stage = Stage::Over;
                 return Next::Failure(CloseReason::AdmissionTimeout);
             }
@@ -155,9 +192,10 @@ impl Layer for WebSocket {
             Stage::Ended { .. } | Stage::Over => return Next::End,
         };
         let until = Nanos(now.0 + self.terms.handshake_nanos_max);
-        let heard = open.hear(until, received, &mut into.plain);
+        let heard = DEFLATE.with_borrow_mut(|deflate| open.hear(until, received, deflate, &mut into.plain));
         open.channel.answer(&mut into.answer);
         match heard {
+            Ok(()) if open.channel.is_behind() => Next::Turn,
             Ok(()) => Next::Peer,
             Err(end) => self.end(end),
         }
@@ -165,14 +203,24 @@ impl Layer for WebSocket {
 
     fn is_open(&self) -> bool {
         // Who has closed still reads what it was sent before that.
-        matches!(self.stage, Stage::Open(_) | Stage::Ended { .. })
+        self.channel().is_some()
     }
 
     fn pack(&mut self, parts: &[&[u8]], into: &mut Vec<u8>) {
         let (Stage::Open(Open { channel, .. }) | Stage::Ended { channel, .. }) = &mut self.stage else {
             return;
         };
-        channel.pack(parts, into);
+        DEFLATE.with_borrow_mut(|deflate| channel.pack(parts, deflate, into));
+    }
+
+    fn pack_bytes_max(&self) -> usize {
+        if self.channel().is_some_and(Channel::compresses) { COMPRESSED_BYTES_MAX } else { usize::MAX }
+    }
+
+    fn admit(&mut self) {
+        if let Stage::Open(open) = &mut self.stage {
+            open.channel.admit();
+        }
     }
 
     fn close(&mut self, reason: CloseReason, into: &mut Vec<u8>) {
@@ -186,8 +234,13 @@ impl Layer for WebSocket {
     fn held_bytes(&self) -> usize {
         match &self.stage {
             Stage::Requesting { head, .. } => head.capacity(),
-            Stage::Open(open) => open.claims.as_ref().map_or(0, |claims| claims.held_bytes()),
-            Stage::Ended { .. } | Stage::Over => 0,
+            Stage::Open(Open { channel, claims, rest }) => {
+                channel.held_bytes()
+                    + rest.capacity()
+                    + claims.as_ref().map_or(0, |claims| claims.held_bytes())
+            }
+            Stage::Ended { channel, .. } => channel.held_bytes(),
+            Stage::Over => 0,
         }
     }
 
@@ -216,6 +269,7 @@ fn code_of(reason: CloseReason) -> u16 {
         | CloseReason::Authorization
         | CloseReason::UnadmittedBytes
         | CloseReason::Memory
+        | CloseReason::Throttled
         | CloseReason::ConnectionsMax => close::POLICY,
         CloseReason::NoHeaders => close::INTERNAL,
     }

@@ -14,7 +14,8 @@ use crate::capture::{Header, Payloads, Recorder, Refused, Sink};
 use crate::config::WaitMode;
 use crate::io::mesh::{self, Beds};
 use crate::io::platform::WorkKind;
-use crate::io::{Changed, Listening, Orders, Parts, ShardLoop, Step, Wrap};
+use crate::io::tls::Protections;
+use crate::io::{Changed, Entrance, Listening, Orders, Parts, ShardLoop, Step, Wrap};
 use ringbolt_shard::access::{Access, Verdict, Verification};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
@@ -100,6 +101,9 @@ impl Server {
         capture: impl Fn(Header) -> Option<Box<Recorder>>,
     ) -> Server {
         let Shape { limits, access, wait, slots, proofs_waiting_max, seed } = shape;
+        let entrance =
+            |listening| Entrance { listening, wrap: wrap.clone(), proxied: false, is_local: false };
+        let gate = Arc::default();
         let bell = || Ok(SimBell::default());
         let ends = mesh::connect(limits, bell).expect("nothing of the system's is asked for");
         let beds = Arc::clone(&ends[0].beds);
@@ -138,8 +142,12 @@ impl Server {
                 ring: SimRing { network: Rc::clone(&network), shard: id },
                 mesh: SimMesh { ends, sabotage: Rc::clone(&sabotage), kept: VecDeque::new() },
                 offload: offload.clone(),
-                listening: LISTENERS.to_vec(),
-                wraps: vec![wrap.clone(); LISTENERS.len()],
+                entrances: LISTENERS.map(entrance).to_vec(),
+                gate: Arc::clone(&gate),
+                protections: Protections::default(),
+                handshakes: None,
+                // Nobody has to make room.
+                connections_max: usize::MAX,
                 orders: Arc::clone(&orders),
                 shared: Arc::default(),
                 wait: *wait,

@@ -107,7 +107,8 @@ fn who_finds_no_room_is_refused_and_the_others_are_served() {
     let mut server = server(1);
     let first: Vec<usize> = (0..=READY_MAX).map(|_| join(&mut server, BY_PASSWORD)).collect();
     let late = join(&mut server, BY_PASSWORD);
-    assert_eq!(heard(&server, late), "-ERR 'Authorization Violation'\r\n");
+    assert_eq!(heard(&server, late), "", "clients give up for good at two errors of authorization");
+    assert!(server.network.borrow().wires[late].server_ended);
     let by_key = join(&mut server, BY_KEY);
     let counts = [Counter::OffloadRefusedPasswordHash, Counter::OffloadRefusedSignature]
         .map(|counter| server.count(counter));

@@ -1,7 +1,7 @@
 //! Who a NATS client is, and what it may do.
 
 use super::{Judged, NatsClient};
-use crate::access::{Access, Claim, NO_USER, Permissions, names_nobody, proves_nothing};
+use crate::access::{Access, Claim, NO_USER, Permissions, names_nobody};
 use crate::bus::Bus;
 use crate::clients::sender::Stage;
 use crate::delivery::replies::Replies;
@@ -20,31 +20,30 @@ impl NatsClient {
     /// Lets a client in that did not say who it is, if such ones have a user.
     pub(super) fn admit_unnamed(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         let access = bus.accounts.access();
-        let Some(user) = access.no_auth_user.filter(|_| !self.is_known_by_certificate(access)) else {
+        let Some(user) =
+            access.unnamed(self.sender.transport).filter(|_| !self.is_known_by_certificate(access))
+        else {
             return false;
         };
         self.become_user(user, bus, turn)
     }
 
-    /// Whether its certificate says who it is. By WebSocket it has none.
+    /// Whether its certificate says who it is.
     pub fn is_known_by_certificate(&self, access: &Access) -> bool {
-        access.by_certificate && !self.comes_by_websocket()
+        access.by_certificate.has(self.sender.transport)
     }
 
     /// Lets a client in by its options, refuses it, or has its proof checked.
     pub(super) fn authenticate(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         let access = bus.accounts.access();
-        if !access.required() {
+        if !access.required(self.sender.transport) {
             return true;
         }
         let claim = if self.is_known_by_certificate(access) {
             let names = self.sender.secured.as_ref().and_then(|secured| secured.names.as_ref());
-            access.claim_by_certificate(&self.options, names)
-        } else if access.by_certificate && proves_nothing(&self.options) {
-            // Users who are known by certificate have no password that others would have to know.
-            Claim::Nobody
+            access.claim_by_certificate(&self.options, names, self.sender.transport)
         } else {
-            access.claim(&self.options, &self.nonce())
+            access.claim(&self.options, &self.nonce(), self.sender.transport)
         };
         match claim {
             Claim::User(user) if self.become_user(user, bus, turn) => true,
@@ -120,7 +119,7 @@ impl NatsClient {
     /// Whether that user may come the way that this client came.
     fn comes_as_allowed(&self, number: u32, bus: &Bus) -> bool {
         let ways = bus.accounts.access().user(number).map(|user| user.ways);
-        ways.is_some_and(|ways| if self.comes_by_websocket() { ways.websocket } else { ways.plain })
+        ways.is_some_and(|ways| ways.has(self.sender.transport))
     }
 
     /// It may answer by the rule of these permissions: what it might by one that is gone it may not any more.
@@ -143,7 +142,7 @@ impl NatsClient {
         if is_unnamed && self.sender.stage == Stage::Ready {
             self.stay_unnamed(bus);
         }
-        let rights = bus.accounts.rights_of(self.user);
+        let rights = bus.accounts.rights_of(self.user, self.sender.transport);
         let is_same = match (rights, &self.permissions) {
             (Some(rights), Some(known)) => Rc::ptr_eq(rights, known),
             (rights, known) => rights.is_none() && known.is_none(),
@@ -159,7 +158,7 @@ impl NatsClient {
 
     /// Who names nobody is from now on whom such clients are, if that is in its account and may come its way.
     fn stay_unnamed(&mut self, bus: &Bus) {
-        let user = bus.accounts.access().no_auth_user;
+        let user = bus.accounts.access().unnamed(self.sender.transport);
         let account = user.map_or(Some(AccountId::GLOBAL), |user| Some(bus.accounts.user(user)?.0));
         let stays =
             account == Some(self.sender.account) && user.is_none_or(|user| self.comes_as_allowed(user, bus));
@@ -175,7 +174,7 @@ impl NatsClient {
         let receiver = bus.outlets.delivery.receivers.get(self.sender.id);
         let Some(receiver) = receiver.filter(|receiver| receiver.open) else { return true };
         let count = receiver.subscriptions.count();
-        if self.sender.stage == Stage::Ready && !bus.accounts.admits(self.user) {
+        if self.sender.stage == Stage::Ready && !bus.accounts.admits(self.user, self.sender.transport) {
             turn.charge(CLOSE_STEPS + count);
             self.refuse_to_admit(bus, turn);
             return true;

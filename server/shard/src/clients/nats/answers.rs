@@ -43,8 +43,9 @@ impl NatsClient {
             ldm: leaving,
             tls_required: matches!(self.sender.tls, Tls::Required(_)),
             tls_verify: matches!(self.sender.tls, Tls::Required(Shown::Both) | Tls::Optional(Shown::Both)),
-            tls_available: matches!(self.sender.tls, Tls::Optional(_)),
-            auth_required: access.required() && access.no_auth_user.is_none(),
+            tls_available: matches!(self.sender.tls, Tls::Optional(_))
+                || self.comes_by_websocket() && self.sender.tls != Tls::None,
+            auth_required: access.asks_everyone(self.sender.transport),
             nonce: &nonce,
             ringbolt: &identity.version,
             ..Info::default()

@@ -79,7 +79,11 @@ impl NatsClient {
     pub fn new(id: ConnectionId, number: u64, opening: &Opening, bus: &Bus, now: Nanos) -> NatsClient {
         let limits = bus.limits();
         // Who need not say who it is may speak at once.
-        let stage = if bus.accounts.access().required() { Stage::AwaitingHello } else { Stage::Ready };
+        let stage = if bus.accounts.access().required(opening.transport) {
+            Stage::AwaitingHello
+        } else {
+            Stage::Ready
+        };
         NatsClient {
             sender: Sender::new(id, stage, opening, now),
             number,
@@ -141,6 +145,10 @@ impl NatsClient {
         if let Some(began) = self.round_trip.began.take() {
             self.round_trip.nanos = now.since(began).max(1);
         }
+    }
+
+    pub fn has_new_rights(&self) -> bool {
+        self.judged != Judged::All
     }
 
     /// Whether it may publish to a subject.

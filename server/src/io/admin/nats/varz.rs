@@ -3,11 +3,10 @@
 use super::super::facts::ServerFacts;
 use super::super::state::AdminState;
 use super::time;
-use crate::config::{ClientCertificates, WebSocket};
+use crate::config::{ClientCertificates, Listener, WebSocket};
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use ringbolt_protocol::websocket::origin::Origin;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{Dialect, Tls as Wanted};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -92,7 +91,7 @@ struct Tls {
 
 impl Tls {
     fn new(facts: &ServerFacts) -> Tls {
-        let Some(terms) = facts.protection.as_ref().map(|protection| protection.terms()) else {
+        let Some(terms) = facts.protections.terms(Listener::Nats) else {
             return Tls {
                 tls_required: false,
                 tls_verify: false,
@@ -102,12 +101,17 @@ impl Tls {
         };
         let not_after = UNIX_EPOCH + Duration::from_secs(terms.not_after_seconds.max(0) as u64);
         Tls {
-            tls_required: matches!(terms.wanted(Dialect::Nats), Wanted::Required(_)),
+            tls_required: !terms.settings.is_optional(),
             tls_verify: terms.settings.clients != ClientCertificates::Unasked,
             tls_timeout: terms.settings.timeout_nanos as f64 / 1e9,
             tls_cert_not_after: Some(humantime::format_rfc3339_seconds(not_after).to_string()),
         }
     }
+}
+
+/// That of monitoring with TLS, or without; 0 for the one that there is not.
+fn monitor_port(facts: &ServerFacts, secured: bool) -> u16 {
+    if facts.protections.terms(Listener::Admin).is_some() == secured { facts.monitor_port } else { 0 }
 }
 
 /// A number of nats-server's that also counts other servers.
@@ -140,9 +144,9 @@ pub(super) fn page<'s>(state: &'s AdminState) -> Page<'s> {
         ping_interval: settings.ping_interval_nanos,
         ping_max: settings.ping_outstanding_max,
         http_host: &facts.monitor_host,
-        http_port: facts.monitor_port,
+        http_port: monitor_port(facts, false),
         http_base_path: &facts.base_path,
-        https_port: 0,
+        https_port: monitor_port(facts, true),
         auth_timeout: settings.auth_timeout_nanos as f64 / 1e9,
         max_control_line: settings.control_line_bytes_max,
         max_payload: settings.payload_bytes_max,
@@ -196,6 +200,8 @@ pub fn websocket(listener: Option<(&WebSocket, SocketAddr)>) -> Value {
         "advertise": settings.advertise,
         "handshake_timeout": settings.handshake_nanos_max,
         "no_tls": !settings.rules.secured,
+        "compression": settings.rules.compression,
+        "auth_timeout": settings.hello_timeout_nanos.map(|nanos| nanos as f64 / 1e9),
         "same_origin": origins.same,
         "allowed_origins": origins.allowed.iter().map(Origin::to_string).collect::<Vec<_>>(),
     });

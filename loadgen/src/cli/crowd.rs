@@ -1,0 +1,62 @@
+//! The flags of `crowd`.
+
+use super::run::{resolve, words};
+use super::transport::TransportArgs;
+use crate::crowd::Plan;
+use crate::parse::parse_time;
+use crate::trial::ServerPlan;
+use clap::{Args, value_parser};
+use std::time::Duration;
+
+#[derive(Args, Debug)]
+pub struct CrowdArgs {
+    /// Clients in all
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 10_000)]
+    #[arg(value_parser = value_parser!(u32).range(1..=1_000_000))]
+    clients: u32,
+    /// Clients that are on their way in at once; as many as --clients make a storm
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = value_parser!(u32).range(1..))]
+    at_once: u32,
+    /// How long they stay, idle, once all are in
+    #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "2s")]
+    hold: Duration,
+    /// Slow-loris: all come at once and send one byte in this time; passes if the server closes them all
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["at_once", "hold"])]
+    trickle: Option<Duration>,
+    /// Give up when nobody was admitted or closed for so long
+    #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "30s")]
+    patience: Duration,
+    /// Server to drive; starts ringbolt-server itself, on core 0, if unset
+    #[arg(long, value_name = "HOST:PORT", help_heading = "Server")]
+    address: Option<String>,
+    /// Report CPU time and memory of this process
+    #[arg(long, value_name = "PID", help_heading = "Server")]
+    server_pid: Option<u32>,
+    /// Flags for the server it starts, as one string
+    #[arg(long, value_name = "FLAGS", allow_hyphen_values = true, help_heading = "Server")]
+    server_flags: Option<String>,
+    #[command(flatten)]
+    transport: TransportArgs,
+}
+
+impl CrowdArgs {
+    pub fn plan(&self) -> Result<Plan, String> {
+        let dialect = self.transport.dialect();
+        Ok(Plan {
+            server: ServerPlan {
+                address: self.address.as_deref().map(|text| resolve(text, dialect)).transpose()?,
+                pid: self.server_pid,
+                unix: false,
+                flags: self.server_flags.as_deref().map(words).unwrap_or_default(),
+                cores: "0".to_owned(),
+            },
+            dialect,
+            transport: self.transport.transport(self.address.as_deref())?,
+            clients: self.clients,
+            at_once: if self.trickle.is_some() { self.clients } else { self.at_once },
+            hold: if self.trickle.is_some() { Duration::ZERO } else { self.hold },
+            trickle: self.trickle,
+            patience: self.patience,
+        })
+    }
+}

@@ -1,0 +1,61 @@
+//! The flags that say what is spoken, and what carries it.
+
+use crate::dialect::Dialect;
+use crate::transport::{Tls, Transport};
+use clap::builder::{PossibleValue, PossibleValuesParser};
+use clap::{Args, ValueEnum};
+use std::path::PathBuf;
+
+#[derive(Args, Clone, Debug)]
+pub struct TransportArgs {
+    /// What is spoken
+    #[arg(long, value_parser = dialects(), default_value = "native", help_heading = "Server")]
+    dialect: String,
+    /// Use TLS; a server that it starts is given certificates
+    #[arg(long, help_heading = "TLS")]
+    tls: bool,
+    /// Likewise, and begin with the handshake, before a NATS server's INFO
+    #[arg(long, help_heading = "TLS")]
+    tls_first: bool,
+    /// Who signed the certificate of the server, as PEM; implies --tls
+    #[arg(long, value_name = "FILE", help_heading = "TLS")]
+    ca: Option<PathBuf>,
+    /// Certificate to show to the server, as PEM
+    #[arg(long, value_name = "FILE", requires_all = ["key", "ca"], help_heading = "TLS")]
+    cert: Option<PathBuf>,
+    /// Its private key
+    #[arg(long, value_name = "FILE", requires = "cert", help_heading = "TLS")]
+    key: Option<PathBuf>,
+}
+
+fn dialects() -> PossibleValuesParser {
+    let carried = [
+        ("ws+native", "The native protocol by WebSocket"),
+        ("ws+nats", "The NATS protocol by WebSocket"),
+        ("wss+native", "ws+native with --tls"),
+        ("wss+nats", "ws+nats with --tls"),
+    ];
+    let plain = Dialect::value_variants().iter().filter_map(ValueEnum::to_possible_value);
+    PossibleValuesParser::new(plain.chain(carried.map(|(name, help)| PossibleValue::new(name).help(help))))
+}
+
+impl TransportArgs {
+    pub fn dialect(&self) -> Dialect {
+        self.dialect.rsplit('+').next().and_then(Dialect::named).expect("clap has checked it")
+    }
+
+    /// `address`: as it was written, unless the server is to be started.
+    pub fn transport(&self, address: Option<&str>) -> Result<Transport, String> {
+        let host = address.unwrap_or("localhost");
+        let name = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_matches(['[', ']']);
+        let is_secured = self.tls || self.tls_first || self.dialect.starts_with("wss+");
+        let mut tls = match (&self.ca, address) {
+            (Some(ca), _) => Some(Tls::new(name, ca, self.cert.as_deref().zip(self.key.as_deref()))?),
+            (None, _) if !is_secured => None,
+            (None, Some(_)) => return Err("--ca: who signed the certificate of that server?".to_owned()),
+            (None, None) => Some(Tls::for_own_server()?),
+        };
+        tls.iter_mut().for_each(|tls| tls.first = self.tls_first);
+        Ok(Transport { tls, websocket: self.dialect.contains('+'), host: host.to_owned() })
+    }
+}

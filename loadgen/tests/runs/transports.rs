@@ -1,0 +1,77 @@
+//! TLS and WebSocket, and crowds that come by them.
+
+use crate::support::{WHATEVER_RATE, loadgen, server_program, short_run};
+use ringbolt_loadgen::server_process::{Door, ServerProcess};
+use ringbolt_loadgen::transport::{Tls, Transport};
+
+const TRANSPORTS: [(&[&str], &str); 5] = [
+    (&["--dialect", "nats", "--tls"], "tls://"),
+    (&["--dialect", "nats", "--tls-first"], "tls://"),
+    (&["--tls"], "tls://"),
+    (&["--dialect", "ws+nats"], "ws://"),
+    (&["--dialect", "wss+native"], "wss://"),
+];
+
+#[test]
+fn every_message_arrives_by_every_transport() {
+    for (flags, scheme) in TRANSPORTS {
+        for workload in ["--payload 16..70000 --window 32 -p 2 -s 2", "--workload churn -p 4"] {
+            let workload: Vec<&str> = workload.split(' ').collect();
+            let (run, finished) = short_run(&[flags, &workload, &["--closed"], &WHATEVER_RATE].concat());
+            assert!(run.verdict.pass && run.counts.delivered > 0, "{flags:?}: {}", finished.stdout);
+            assert!(run.workload.address.starts_with(scheme), "{}", run.workload.address);
+        }
+    }
+}
+
+#[test]
+fn a_storm_is_admitted_by_the_shard_or_by_threads() {
+    for threads in 0..3 {
+        let server = format!("--tls-verify yes --tls-timeout 1m --tls-handshake-threads {threads}");
+        let storm =
+            ["crowd", "--tls", "-n", "300", "--at-once", "300", "--hold", "10ms", "--server-flags", &server];
+        let finished = loadgen(&storm);
+        assert!(
+            finished.code == Some(0) && finished.stdout.contains("admitted  300,"),
+            "{}",
+            finished.stdout
+        );
+    }
+}
+
+#[test]
+fn a_crowd_that_is_not_admitted_fails_and_says_why() {
+    let finished =
+        loadgen(&["crowd", "-n", "20", "--hold", "10ms", "--server-flags", "--connections-max 10"]);
+    assert!(finished.code == Some(1) && finished.stdout.contains("connections_max"), "{}", finished.stdout);
+}
+
+#[test]
+fn a_slow_loris_passes_if_it_is_closed_and_only_then() {
+    let loris = ["crowd", "-n", "50", "--trickle", "200ms", "--server-flags"];
+    let strict = "--tls-timeout 500ms --hello-timeout 500ms --websocket-handshake-timeout 500ms";
+    for (flags, _) in TRANSPORTS {
+        let finished = loadgen(&[&loris[..], &[strict], flags].concat());
+        assert!(finished.code == Some(0) && finished.stdout.contains("closed    50,"), "{}", finished.stdout);
+    }
+    assert_eq!(loadgen(&[&loris[..], &["--hello-timeout 1m", "--patience", "1s"]].concat()).code, Some(1));
+}
+
+#[test]
+fn a_server_is_not_trusted_without_knowing_who_signed_it() {
+    let finished = loadgen(&["--tls", "--address", "127.0.0.1:1"]);
+    assert!(finished.code == Some(2) && finished.stderr.contains("--ca"), "{}", finished.stderr);
+}
+
+/// RUSTSEC-2023-0027: `INFO` names the host of the certificate, and comes in clear.
+#[test]
+fn a_server_is_known_by_the_name_that_was_dialled() {
+    let tls = Tls::for_own_server().expect("a certificate");
+    let own = tls.certificate.as_ref().expect("it has one").path.display().to_string();
+    let transport = Transport { tls: Some(tls), ..Transport::default() };
+    let flags = ["--nats-advertise=localhost:1".to_owned()];
+    let server =
+        ServerProcess::ringbolt(server_program(), "0", &flags, Door::Nats, &transport).expect("it runs");
+    let finished = loadgen(&["--dialect", "nats", "--ca", &own, "--address", &server.address.to_string()]);
+    assert!(finished.stderr.contains("not valid for name \"127.0.0.1\""), "{}", finished.stderr);
+}

@@ -1,0 +1,30 @@
+//! The ways by which clients come.
+
+use serde::{Deserialize, Serialize};
+
+/// What carries the bytes of a connection; its listener says so.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Transport {
+    Tcp,
+    /// A socket of this host; it has no address.
+    Unix,
+    /// Frames over TCP.
+    WebSocket,
+}
+
+/// Some transports, as nats-server tells them apart.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Ways {
+    pub websocket: bool,
+    /// Otherwise.
+    pub plain: bool,
+}
+
+impl Ways {
+    pub const ALL: Ways = Ways { websocket: true, plain: true };
+    pub const NONE: Ways = Ways { websocket: false, plain: false };
+
+    pub fn has(self, transport: Transport) -> bool {
+        if transport == Transport::WebSocket { self.websocket } else { self.plain }
+    }
+}

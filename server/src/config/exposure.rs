@@ -1,0 +1,73 @@
+//! What other hosts can reach, and whether they must say who they are.
+
+use super::{ClientCertificates, Config, ConfigError, Listener};
+use ringbolt_shard::Transport;
+use std::net::SocketAddr;
+
+/// What is unsafe about a listener that other hosts can reach.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Exposure {
+    /// Anyone may come.
+    Open,
+    /// Credentials are asked for, and may come in clear.
+    Clear,
+}
+
+impl Config {
+    pub fn address_of(&self, listener: Listener) -> Option<SocketAddr> {
+        match listener {
+            Listener::Native => self.native,
+            Listener::Nats => self.nats,
+            Listener::WebSocket => self.websocket.as_ref().map(|websocket| websocket.address),
+            Listener::Admin => self.admin,
+        }
+    }
+
+    /// The address of a listener, if other hosts can reach it.
+    pub fn exposed(&self, listener: Listener) -> Option<SocketAddr> {
+        self.address_of(listener).filter(|address| !address.ip().to_canonical().is_loopback())
+    }
+
+    /// What is unsafe, and where. `listening`: what the server began with, since listeners stay where they
+    /// are.
+    pub fn exposures(&self, listening: &Config) -> Vec<(Listener, SocketAddr, Exposure)> {
+        let of = |listener| Some((listener, listening.exposed(listener)?, self.exposure(listener)?));
+        Listener::ALL.into_iter().filter_map(of).collect()
+    }
+
+    /// What a server does not run with, unless it stands in for nats-server, which does.
+    pub fn check_exposure(&self, listening: &Config) -> Result<(), Vec<ConfigError>> {
+        let refusal = |(listener, address, exposure): (Listener, SocketAddr, Exposure)| {
+            let cure = match (exposure, listener) {
+                (Exposure::Clear, _) => return None,
+                (_, Listener::Admin) => "set admin_token_file, or listen on 127.0.0.1",
+                _ if self.security.open => return None,
+                _ => "require TLS with tls_verify = yes, listen on 127.0.0.1, or say open = yes",
+            };
+            let message = format!("{address} would be open to anyone who can reach it: {cure}");
+            Some(ConfigError { key: listener.key().to_owned(), message })
+        };
+        let errors: Vec<ConfigError> = self.exposures(listening).into_iter().filter_map(refusal).collect();
+        if errors.is_empty() { Ok(()) } else { Err(errors) }
+    }
+
+    /// Whether keys, passwords or tokens pass through the memory of the server.
+    pub fn has_secrets(&self) -> bool {
+        !self.tls.is_empty() || !self.access.users().is_empty() || self.security.admin_token.is_some()
+    }
+
+    fn exposure(&self, listener: Listener) -> Option<Exposure> {
+        let tls = self.tls.get(&listener).filter(|tls| !tls.is_optional());
+        let asks = match listener {
+            Listener::Native => false,
+            Listener::Nats => self.access.asks_everyone(Transport::Tcp),
+            Listener::WebSocket => self.access.asks_everyone(Transport::WebSocket),
+            Listener::Admin => self.security.admin_token.is_some(),
+        };
+        match tls {
+            Some(tls) if asks || tls.clients != ClientCertificates::Unasked => None,
+            None if asks => Some(Exposure::Clear),
+            _ => Some(Exposure::Open),
+        }
+    }
+}

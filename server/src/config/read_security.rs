@@ -1,0 +1,60 @@
+//! The settings about strangers, from text to values.
+
+use super::parse::{Reader, YES_OR_NO};
+use super::{AdminToken, GateSettings, Listener, Networks, Security};
+use std::time::Duration;
+
+impl Reader<'_> {
+    pub(super) fn security(&mut self) -> Security {
+        let token = self.path("admin_token_file").map(AdminToken::load);
+        let (threads, watch) = ("tls_handshake_threads", "tls_watch");
+        Security {
+            open: self.choice("open", YES_OR_NO),
+            core_dumps: self.choice("core_dumps", YES_OR_NO),
+            admin_token: token.and_then(|token| token.map_err(|why| self.fail("admin_token_file", why)).ok()),
+            gate: self.gate(),
+            handshake_threads: (self.text(threads) != "auto").then(|| self.count(threads, 0, 64)),
+            tls_watch: (self.text(watch) != "off").then(|| Duration::from_nanos(self.duration(watch))),
+        }
+    }
+
+    fn gate(&mut self) -> GateSettings {
+        let (trusted, proxies) = (self.networks("trusted_addresses"), self.networks("proxy_trusted"));
+        let proxy_protocol = self.listeners("proxy_protocol");
+        if !proxy_protocol.is_empty() && proxies.is_empty() {
+            let message = "anyone could claim any address: name the proxies with proxy_trusted (in the place \
+                           of nats-server: -proxy_trusted 10.0.0.0/8)";
+            self.fail("proxy_protocol", message.to_owned());
+        }
+        let mut limit = |key| self.count(key, 0, 10_000_000);
+        GateSettings {
+            trusted,
+            proxies,
+            proxy_protocol,
+            connections_a_second_max: limit("connections_per_second_max"),
+            address_connections_max: limit("address_connections_max"),
+            address_connections_a_second_max: limit("address_connections_per_second_max"),
+            address_unadmitted_max: limit("address_unadmitted_max"),
+            address_failures_a_minute_max: limit("address_failures_per_minute_max"),
+            address_requests_a_second_max: limit("address_requests_per_second_max"),
+        }
+    }
+
+    fn networks(&mut self, key: &str) -> Networks {
+        Networks::parse(&self.text(key)).unwrap_or_else(|wrong| {
+            self.fail(key, format!("'{wrong}' is no network: write 10.0.0.0/8,::1, or * or none alone"));
+            Networks::default()
+        })
+    }
+
+    fn listeners(&mut self, key: &str) -> Vec<Listener> {
+        let mut listeners = Vec::new();
+        for name in self.list(key) {
+            match Listener::OF_CLIENTS.into_iter().find(|listener| listener.key() == name) {
+                Some(listener) => listeners.push(listener),
+                None => self.fail(key, format!("'{name}' is not one of native, nats, websocket")),
+            }
+        }
+        listeners
+    }
+}

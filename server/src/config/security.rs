@@ -1,0 +1,107 @@
+//! The settings about strangers, as values: who is limited, who is believed, what is kept from them.
+
+use super::listener::Listener;
+use ipnet::IpNet;
+use sha2::{Digest, Sha256};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use zeroize::Zeroizing;
+
+/// 128 bits in base64.
+const TOKEN_BYTES_MIN: usize = 22;
+
+#[derive(Clone, Debug)]
+pub struct Security {
+    /// Other hosts may connect without saying who they are.
+    pub open: bool,
+    pub core_dumps: bool,
+    pub admin_token: Option<AdminToken>,
+    pub gate: GateSettings,
+    /// `None`: as many as there are cores without a shard.
+    pub handshake_threads: Option<usize>,
+    /// How often the files of TLS are looked at.
+    pub tls_watch: Option<Duration>,
+}
+
+/// What is known of the token of operators.
+#[derive(Clone, Debug)]
+pub struct AdminToken {
+    pub file: PathBuf,
+    digest: [u8; 32],
+}
+
+/// Limits by address; 0 is none.
+#[derive(Clone, Default, Debug)]
+pub struct GateSettings {
+    /// No limit holds for them.
+    pub trusted: Networks,
+    /// What they say of their clients is believed.
+    pub proxies: Networks,
+    /// Where these begin with a header of the PROXY protocol.
+    pub proxy_protocol: Vec<Listener>,
+    pub connections_a_second_max: usize,
+    pub address_connections_max: usize,
+    pub address_connections_a_second_max: usize,
+    pub address_unadmitted_max: usize,
+    pub address_failures_a_minute_max: usize,
+    pub address_requests_a_second_max: usize,
+}
+
+#[derive(Clone, Default, Debug)]
+pub struct Networks(Vec<IpNet>);
+
+impl Networks {
+    /// `10.0.0.0/8,::1`, `*` or `none`. An error is the part that is wrong.
+    pub fn parse(text: &str) -> Result<Networks, &str> {
+        let text = match text {
+            "*" => "0.0.0.0/0,::/0",
+            "none" => "",
+            list => list,
+        };
+        let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+        let network = |part| {
+            let alone = || str::parse(part).map(|address: IpAddr| IpNet::from(address.to_canonical()));
+            str::parse::<IpNet>(part).or_else(|_| alone()).map_err(|_| part)
+        };
+        parts.map(network).collect::<Result<_, _>>().map(Networks)
+    }
+
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.0.iter().any(|network| network.contains(&address.to_canonical()))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn is_everyone(&self) -> bool {
+        let is_all = |of_v4| self.0.iter().any(|net| net.prefix_len() == 0 && net.addr().is_ipv4() == of_v4);
+        is_all(true) && is_all(false)
+    }
+}
+
+impl AdminToken {
+    pub fn load(file: PathBuf) -> Result<AdminToken, String> {
+        Ok(AdminToken { digest: Sha256::digest(AdminToken::read(&file)?).into(), file })
+    }
+
+    /// The token itself, for who is to show it.
+    pub fn read(file: &Path) -> Result<Zeroizing<String>, String> {
+        let text = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
+        let token = Zeroizing::new(Zeroizing::new(text).trim().to_owned());
+        if token.len() < TOKEN_BYTES_MIN || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(format!(
+                "{}: a token is one word of {TOKEN_BYTES_MIN} letters or more: make one with \
+                 `openssl rand -hex 32`",
+                file.display()
+            ));
+        }
+        Ok(token)
+    }
+
+    /// How long this takes tells of a digest, and so nothing of the token.
+    pub fn is(&self, shown: &[u8]) -> bool {
+        self.digest == <[u8; 32]>::from(Sha256::digest(shown))
+    }
+}

@@ -1,0 +1,56 @@
+//! Metrics about what protects the server, which no shard knows.
+
+use crate::config::Listener;
+use crate::io::tls::Protections;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+#[derive(Default, Debug)]
+pub struct Safety {
+    pub protections: Protections,
+    /// By listener.
+    pub open: [AtomicBool; Listener::ALL.len()],
+    pub refused: AtomicU64,
+}
+
+impl Collector for Safety {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
+        let open = self.open.each_ref().map(|open| Some(open.load(Ordering::Relaxed).into()));
+        let ends = Listener::ALL.map(|listener| Some(self.protections.terms(listener)?.not_after_seconds));
+        for (name, help, values) in [
+            ("listener_open", "1 if other hosts may come without saying who they are", open),
+            ("tls_certificate_not_after_seconds", "When the first certificate expires, Unix time", ends),
+        ] {
+            let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for (listener, value) in Listener::ALL.into_iter().zip(values) {
+                let Some(value) = value else { continue };
+                ConstGauge::<i64>::new(value)
+                    .encode(metric.encode_family(&[("listener", listener.key())])?)?;
+            }
+        }
+        for (name, help, count) in [
+            (
+                "tls_watch_failures",
+                "Times changed files of TLS could not be used",
+                self.protections.failures(),
+            ),
+            (
+                "admin_refused",
+                "Requests refused for their token or rate",
+                self.refused.load(Ordering::Relaxed),
+            ),
+        ] {
+            ConstCounter::new(count).encode(encoder.encode_descriptor(
+                name,
+                help,
+                None,
+                MetricType::Counter,
+            )?)?;
+        }
+        Ok(())
+    }
+}

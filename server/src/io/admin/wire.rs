@@ -1,0 +1,59 @@
+//! A connection to the admin address, with TLS or without.
+
+use crate::io::layer::{Layer, Next, Unpacked, Wrap};
+use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use ringbolt_shard::{CloseReason, Nanos};
+use std::io;
+
+/// Sealed at once: a page may have megabytes.
+const PACKED_BYTES_MAX: usize = 64 << 10;
+/// Time stands still for its layer: whoever reads has a deadline of its own.
+const NOW: Nanos = Nanos(0);
+
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+
+pub(super) struct Wire {
+    stream: Box<dyn Stream>,
+    layer: Option<Box<dyn Layer>>,
+}
+
+impl Wire {
+    pub fn new(stream: impl Stream + 'static, wrap: Option<&Wrap>) -> Wire {
+        Wire { stream: Box::new(stream), layer: wrap.map(|wrap| wrap(NOW)) }
+    }
+
+    /// Adds what the next bytes say, which may be nothing. Returns whether more may come.
+    pub async fn read(&mut self, into: &mut Vec<u8>) -> io::Result<bool> {
+        let mut chunk = [0; 2048];
+        let length = self.stream.read(&mut chunk).await?;
+        let Some(layer) = self.layer.as_mut().filter(|_| length > 0) else {
+            into.extend_from_slice(&chunk[..length]);
+            return Ok(length > 0);
+        };
+        let mut unpacked = Unpacked::default();
+        let mut next = layer.unpack(NOW, &mut chunk[..length], &mut unpacked);
+        while matches!(next, Next::Turn | Next::HeavyTurn) {
+            next = layer.unpack(NOW, &mut [], &mut unpacked);
+        }
+        self.stream.write_all(&unpacked.answer).await?;
+        into.extend_from_slice(&unpacked.plain);
+        // A request may come together with the end.
+        Ok(next == Next::Peer || next == Next::End && !unpacked.plain.is_empty())
+    }
+
+    pub async fn write(&mut self, bytes: &[u8], is_last: bool) -> io::Result<()> {
+        let Some(layer) = &mut self.layer else { return self.stream.write_all(bytes).await };
+        let mut packed = Vec::new();
+        for part in bytes.chunks(PACKED_BYTES_MAX) {
+            layer.pack(&[part], &mut packed);
+            self.stream.write_all(&packed).await?;
+            packed.clear();
+        }
+        if is_last {
+            layer.close(CloseReason::Client, &mut packed);
+        }
+        self.stream.write_all(&packed).await
+    }
+}

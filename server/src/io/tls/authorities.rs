@@ -1,0 +1,116 @@
+//! Who may sign clients' certificates. rustls takes of a trusted certificate only its name and key, and of
+//! none its key usage; nats-server holds each to what it says of itself, and files rely on that.
+
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
+use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
+
+/// Refuses some of what `inner` accepts.
+#[derive(Debug)]
+pub struct Authorities {
+    inner: Arc<dyn ClientCertVerifier>,
+    algorithms: &'static [&'static dyn SignatureVerificationAlgorithm],
+    /// These three in one order.
+    trusted: Vec<CertificateDer<'static>>,
+    anchors: Vec<TrustAnchor<'static>>,
+    powers: Vec<Option<Power>>,
+}
+
+/// How far a certificate may sign those of clients.
+#[derive(Debug)]
+struct Power {
+    unix_seconds: RangeInclusive<i64>,
+    intermediates_max: usize,
+}
+
+impl Power {
+    /// `None`: not at all.
+    fn of(certificate: &[u8]) -> Option<Power> {
+        let (_, own) = X509Certificate::from_der(certificate).ok()?;
+        let constraints = own.basic_constraints().ok()?.map(|found| found.value);
+        let may_sign = constraints.map_or(own.version() != X509Version::V3, |constraints| constraints.ca)
+            && own.key_usage().ok()?.is_none_or(|usage| usage.value.key_cert_sign())
+            && own.extended_key_usage().ok()?.is_none_or(|usage| usage.value.any || usage.value.client_auth);
+        may_sign.then(|| Power {
+            unix_seconds: own.validity().not_before.timestamp()..=own.validity().not_after.timestamp(),
+            intermediates_max: constraints.and_then(|it| it.path_len_constraint).unwrap_or(u32::MAX) as usize,
+        })
+    }
+}
+
+impl Authorities {
+    pub fn new(
+        inner: Arc<dyn ClientCertVerifier>,
+        algorithms: &'static [&'static dyn SignatureVerificationAlgorithm],
+        trusted: Vec<CertificateDer<'static>>,
+        anchors: Vec<TrustAnchor<'static>>,
+    ) -> Authorities {
+        assert_eq!(trusted.len(), anchors.len(), "each anchor was made of a certificate");
+        let powers = trusted.iter().map(|certificate| Power::of(certificate)).collect();
+        Authorities { inner, algorithms, trusted, anchors, powers }
+    }
+}
+
+impl ClientCertVerifier for Authorities {
+    fn verify_client_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = self.inner.verify_client_cert(own, intermediates, now)?;
+        let reaches = |power: &Option<Power>, below: usize| {
+            let power = power.as_ref().filter(|power| power.unix_seconds.contains(&(now.as_secs() as i64)));
+            power.is_some_and(|power| below <= power.intermediates_max)
+        };
+        let is_any_path_good = self.powers.iter().all(|power| reaches(power, intermediates.len()))
+            && intermediates.iter().all(|one| Power::of(one).is_some());
+        if is_any_path_good || self.trusted.iter().any(|trusted| **trusted == **own) {
+            return Ok(verified);
+        }
+        let is_good = |path: &VerifiedPath<'_>| {
+            let below = path.intermediate_certificates().count();
+            let mut all = self.anchors.iter().zip(&self.powers);
+            let is_good = all.any(|(anchor, power)| anchor == path.anchor() && reaches(power, below))
+                && path.intermediate_certificates().all(|one| Power::of(&one.der()).is_some());
+            is_good.then_some(()).ok_or(webpki::Error::UnknownIssuer)
+        };
+        let (anchors, usage) = (&self.anchors, KeyUsage::client_auth());
+        let has_one = EndEntityCert::try_from(own).is_ok_and(|own| {
+            own.verify_for_usage(self.algorithms, anchors, intermediates, now, usage, None, Some(&is_good))
+                .is_ok()
+        });
+        has_one.then_some(verified).ok_or(CertificateError::UnknownIssuer.into())
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.inner.root_hint_subjects()
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.inner.verify_tls12_signature(message, certificate, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.inner.verify_tls13_signature(message, certificate, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.inner.supported_verify_schemes()
+    }
+}

@@ -1,0 +1,166 @@
+//! Certificates and their lists change while the server runs.
+
+use crate::peers::{Authority, HELLO, UPGRADE, ask, drop_in, from, is_served, server};
+use crate::server::{Server, await_some};
+use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose};
+use rustls::NamedGroup;
+use std::io::Write;
+
+#[test]
+fn new_files_are_noticed_and_wrong_ones_change_nothing() {
+    let authority = Authority::new();
+    let server = server(&format!("{} --tls-watch 20ms", authority.flags()));
+    let connect = |host| authority.secure(from(1, &server.nats), "ann", host);
+    let mut first = connect("localhost");
+    assert!(is_served(&mut first));
+    let group = first.conn.negotiated_key_exchange_group().map(|group| group.name());
+    assert_eq!(group, Some(NamedGroup::X25519MLKEM768));
+    authority.write("localhost", "half a file");
+    let metrics = || ask(&mut from(1, &server.admin), "GET /metrics HTTP/1.0\r\n\r\n", "");
+    await_some("a failure", || (!metrics().contains("tls_watch_failures_total 0")).then_some(()));
+    assert!(is_served(&mut connect("localhost")) && !is_served(&mut connect("renamed")));
+    authority.issue("localhost", "renamed");
+    await_some("the new certificate", || is_served(&mut connect("renamed")).then_some(()));
+    assert!(is_served(&mut first));
+}
+
+#[test]
+fn who_is_revoked_is_cut_and_all_others_stay() {
+    let authority = Authority::new();
+    authority.revoke("nobody");
+    let list = authority.path("crl");
+    let server =
+        server(&format!("{} --tls-verify yes --tls-watch off --tls-crl-file {list}", authority.flags()));
+    let connect = |own, address| authority.secure(from(1, address), own, "localhost");
+    let [mut ann, mut bob] = ["ann", "bob"].map(|own| connect(own, &server.nats));
+    let mut in_a_browser = connect("bob", &server.websocket);
+    assert!(is_served(&mut ann) && is_served(&mut bob));
+    assert!(ask(&mut in_a_browser, format!("{UPGRADE}\r\n"), "}").contains("INFO"));
+    // It is accepted under the old list.
+    let mut hesitant = connect("bob", &server.nats);
+    authority.revoke("bob");
+    server.signal("HUP");
+    assert_eq!([ask(&mut bob, "", ""), ask(&mut in_a_browser, "", "")], ["", ""]);
+    assert!(!is_served(&mut hesitant) && !is_served(&mut connect("bob", &server.nats)));
+    assert!(is_served(&mut ann) && is_served(&mut connect("ann", &server.nats)));
+}
+
+#[test]
+fn a_client_is_shown_the_certificate_of_the_name_that_it_asks_for() {
+    let authority = Authority::new();
+    let both = format!("{},{}", authority.path("localhost"), authority.path("bob"));
+    let server = server(&format!("--tls-cert-file {both} --tls-key-file {both} --tls-handshake-first auto"));
+    let answers = |host| {
+        let mut stream = authority.secure(from(1, &server.websocket), "ann", host);
+        ask(&mut stream, format!("{UPGRADE}\r\n"), "}").contains("INFO")
+    };
+    assert_eq!(["localhost", "bob", "ann"].map(answers), [true, true, false]);
+}
+
+/// A server of one file, and what has it read another and waits for these words. `OWN` stands for its files.
+fn changing<'f>(files: &'f Authority, first: &str) -> (Server, impl Fn(&Server, &str, &str) + use<'f>) {
+    let [file, log, own, ca] = ["nats.conf", "log", "localhost", "ca"].map(|name| files.path(name));
+    let own = format!("cert_file: {own:?}, key_file: {own:?}, ca_file: {ca:?}");
+    files.write("nats.conf", &first.replace("OWN", &own));
+    let server = drop_in(&format!("-c {file} -l {log} -trusted_addresses 127.0.0.1"));
+    (server, move |server: &Server, next: &str, words: &str| {
+        files.write("nats.conf", &next.replace("OWN", &own));
+        server.signal("HUP");
+        await_some(words, || std::fs::read_to_string(&log).ok().filter(|log| log.contains(words)));
+    })
+}
+
+/// The listener would stay as it is, and its users would be gone.
+#[test]
+fn what_only_a_restart_could_make_safe_is_not_reloaded() {
+    let websocket = "websocket { listen: \"127.0.0.1:-1\", no_tls: true, authorization { token: t } }";
+    for (first, next) in [
+        ("authorization { token: t }", "tls { OWN, verify: true }"),
+        (websocket, "debug: false"),
+        ("tls { OWN, verify: true }", "tls { OWN, verify_and_map: true }"),
+    ] {
+        let files = Authority::new();
+        let (server, reload) = changing(&files, first);
+        reload(&server, next, "only by a restart");
+    }
+}
+
+#[test]
+fn nobody_slips_in_between_passwords_and_certificates() {
+    let files = Authority::new();
+    let first = "tls { OWN }\nallow_non_tls: true\nauthorization { token: t, timeout: 60 }";
+    let (server, reload) = changing(&files, first);
+    let [mut silent, mut plain, secured] = [(); 3].map(|()| {
+        let mut stream = from(2, &server.nats);
+        ask(&mut stream, "", "\r\n");
+        stream
+    });
+    let mut secured = files.secure(secured, "ann", "localhost");
+    secured.flush().and(plain.write_all(b"C")).expect("both are taken");
+    reload(&server, "tls { OWN, verify: true }", "Reloaded server");
+    assert!(!is_served(&mut secured) && !is_served(&mut silent));
+    assert_eq!(ask(&mut plain, &HELLO[1..], "PONG"), "");
+}
+
+#[test]
+fn a_new_password_is_no_guess_of_those_who_had_the_old_one() {
+    let files = Authority::new();
+    let (server, reload) = changing(&files, "authorization { token: old }");
+    let login = |token: &str| {
+        let mut stream = from(2, &server.nats);
+        assert!(ask(&mut stream, format!("CONNECT {{\"auth_token\":{token:?}}}\r\n"), "+OK").contains("+OK"));
+        stream
+    };
+    let mut fleet = [(); 30].map(|()| login("old"));
+    reload(&server, "authorization { token: new }", "Reloaded server");
+    assert!(fleet.iter_mut().all(|stream| ask(stream, "", "").contains("Authorization Violation")));
+    login("new");
+}
+
+#[test]
+fn who_is_signed_by_a_revoked_authority_is_revoked() {
+    let root = Authority::new();
+    let below = Authority::under(Some(&root), |_| {});
+    root.write("ann", &(below.read("ann") + &below.read("ca")));
+    let revoke = |name| {
+        root.revoke(name);
+        below.revoke("nobody");
+        root.write("both", &(root.read("crl") + &below.read("crl")));
+    };
+    revoke("nobody");
+    let flags = format!("--tls-verify yes --tls-watch 20ms --tls-crl-file {}", root.path("both"));
+    let server = server(&format!("{flags} {}", root.flags()));
+    let connect = |own| root.secure(from(1, &server.nats), own, "localhost");
+    let mut ann = connect("ann");
+    assert!(is_served(&mut ann));
+    revoke("below");
+    assert_eq!(ask(&mut ann, "", ""), "");
+    assert!(!is_served(&mut connect("ann")) && is_served(&mut connect("bob")));
+}
+
+/// As with nats-server. The first client is signed by the root, the second by an authority below it.
+#[test]
+fn an_authority_is_held_to_what_it_says_of_itself() {
+    type Change = fn(&mut CertificateParams);
+    let (none, signs_nothing): (Change, Change) =
+        (|_| {}, |it| it.key_usages = vec![KeyUsagePurpose::CrlSign]);
+    let rows: [(Change, Change, [bool; 2]); 7] = [
+        (none, none, [true, true]),
+        (none, signs_nothing, [true, false]),
+        (|it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)), none, [true, false]),
+        (signs_nothing, none, [false; 2]),
+        (|it| it.is_ca = IsCa::ExplicitNoCa, none, [false; 2]),
+        (|it| it.not_after = rcgen::date_time_ymd(2020, 1, 1), none, [false; 2]),
+        (|it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth], none, [false; 2]),
+    ];
+    for (row, (of_root, of_below, [first, second])) in rows.into_iter().enumerate() {
+        let (root, namesake) = (Authority::under(None, of_root), Authority::new());
+        let below = Authority::under(Some(&root), of_below);
+        root.write("bob", &(below.read("bob") + &below.read("ca")));
+        root.write("other", &namesake.read("ann"));
+        root.write("ca", &(root.read("ca") + &namesake.read("ca")));
+        let server = server(&format!("--shards 1 --tls-verify yes {}", root.flags()));
+        let enters = |own| is_served(&mut root.secure(from(1, &server.nats), own, "localhost"));
+        assert_eq!(["ann", "bob", "other"].map(enters), [first, second, true], "{row}");
+    }
+}
