@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 
 /// On loopback so many come from one address: it has some 28 000 ports, and the last are slow to find.
 const CLIENTS_AN_ADDRESS: u32 = 5_000;
-/// Sockets made before what has happened is looked at again.
-const OPENED_AT_ONCE: u32 = 64;
+/// Sockets that are made, and completions that are taken, in turn.
+const IN_A_ROW: u32 = 64;
 const SLEEP_MAX: Duration = Duration::from_millis(10);
 
 pub struct Plan {
@@ -111,11 +111,11 @@ impl Crowd<'_> {
                 return Ok(());
             }
             let opened = self.clients.len() as u32;
-            let wanted =
-                self.settled.saturating_add(plan.at_once).min(plan.clients).min(opened + OPENED_AT_ONCE);
+            let wanted = self.settled.saturating_add(plan.at_once).min(plan.clients).min(opened + IN_A_ROW);
             (opened..wanted).try_for_each(|number| self.open(number))?;
             self.ring.turn(if wanted > opened { Wait::Poll } else { Wait::Block(Some(SLEEP_MAX)) })?;
-            while let Some(completion) = self.ring.next() {
+            for _ in 0..IN_A_ROW {
+                let Some(completion) = self.ring.next() else { break };
                 if let Some(slot) = self.complete(completion)?.filter(|_| plan.trickle.is_none()) {
                     self.send(slot, usize::MAX)?;
                 }
@@ -153,7 +153,8 @@ impl Crowd<'_> {
             busy: true,
         });
         self.ring.install(Slot(number), socket.into())?;
-        self.ring.connect(Slot(number), &self.address.into())
+        self.ring.connect(Slot(number), &self.address.into())?;
+        self.submit()
     }
 
     /// Returns who may have something to send now.
@@ -204,7 +205,13 @@ impl Crowd<'_> {
         }
         client.busy = true;
         let rest = client.packed.split_off(bytes_max.min(client.packed.len()));
-        self.ring.send(slot, vec![Chunk::Owned(std::mem::replace(&mut client.packed, rest))])
+        self.ring.send(slot, vec![Chunk::Owned(std::mem::replace(&mut client.packed, rest))])?;
+        self.submit()
+    }
+
+    /// At once: no client waits for another, and a server on this core for no long call of the kernel.
+    fn submit(&mut self) -> io::Result<()> {
+        self.ring.turn(Wait::Poll).map(drop)
     }
 }
 

@@ -53,8 +53,7 @@ pub fn search(
         if interrupts::caught() {
             return cut_short(holds, run);
         }
-        let run = run?;
-        if run.verdict.pass {
+        if let Some(run) = held(run)? {
             holds = Some(run);
         } else {
             fails = Some(rate);
@@ -68,7 +67,7 @@ pub fn search(
                     if interrupts::caught() {
                         return cut_short(holds, run);
                     }
-                    if !run?.verdict.pass {
+                    if held(run)?.is_none() {
                         break;
                     }
                     confirmed += 1;
@@ -95,4 +94,12 @@ fn cut_short(holds: Option<RunResult>, last: Result<RunResult, String>) -> Resul
     let Some(mut best) = holds else { return last };
     best.interrupt("interrupted before a higher rate was ruled out".to_owned());
     Ok(best)
+}
+
+/// The run, if its rate held. One that the server could not even take did not, and ends no search.
+fn held(run: Result<RunResult, String>) -> Result<Option<RunResult>, String> {
+    match run {
+        Err(error) if error.starts_with(engine::TOO_SLOW) => Ok(None),
+        run => Ok(Some(run?).filter(|run| run.verdict.pass)),
+    }
 }

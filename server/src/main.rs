@@ -1,10 +1,11 @@
 //! `ringbolt-server`: reads the configuration, checks the host, runs.
 
 use ringbolt_server::cli;
+use ringbolt_server::io::Allocator;
 use std::process::ExitCode;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     cli::main()

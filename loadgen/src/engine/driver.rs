@@ -23,6 +23,8 @@ const CONNECTS_MAX: usize = 128;
 const GATHER_BYTES: usize = 128 << 10;
 /// Bytes an open loop may hold back when the server takes none.
 const BACKLOG_BYTES_MAX: usize = 512 << 20;
+/// What a run fails with beyond that.
+pub const TOO_SLOW: &str = "the server takes bytes too slowly";
 /// Barriers that share a window, so that a publisher need not stop for one.
 const SINK_BARRIERS: u64 = 8;
 /// Messages generated before time is read again.
@@ -383,8 +385,7 @@ impl Driver {
                 }
                 if self.state.backlog_bytes > BACKLOG_BYTES_MAX {
                     let bound = BACKLOG_BYTES_MAX >> 20;
-                    self.state
-                        .fail(format!("the server takes bytes too slowly: {bound} MiB wait to be sent"));
+                    self.state.fail(format!("{TOO_SLOW}: {bound} MiB wait to be sent"));
                 }
                 self.pacer = Some(pacer);
                 worked

@@ -19,6 +19,7 @@ use crate::progress::Reporter;
 use crate::sequence::Spread;
 use crate::workload::{Pacing, Role, Workload};
 use driver::Driver;
+pub use driver::TOO_SLOW;
 use names::Names;
 use pacer::Pacer;
 use recorder::{Recorder, Window};

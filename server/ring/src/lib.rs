@@ -22,7 +22,7 @@ mod token;
 
 pub use address::{Address, UNIX_PATH_BYTES_MAX};
 pub use adopt::adopt;
-pub use allocator::{collect_free_pages, purge_free_pages};
+pub use allocator::{Allocator, collect_free_pages, purge_free_pages};
 pub use buffers::{BufferRingConfig, LentBuffer, ReceivedBuffer};
 pub use completion::{AcceptOutcome, Completion, ReceiveOutcome};
 pub use descriptors::{descriptor_limit, raise_descriptor_limit};

@@ -36,4 +36,5 @@ mod websocket;
 pub use connection::{Entrance, Listening};
 pub use ending::{Reload, Reloaded};
 pub use layer::{Layer, Next, Unpacked, Wrap};
+pub use ringbolt_ring::Allocator;
 pub use shard_loop::{Changed, Orders, Parts, ShardLoop, Step};

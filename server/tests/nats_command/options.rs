@@ -108,7 +108,10 @@ fn the_section_of_websocket_is_read_as_nats_server_does() {
         allowed_origins: [\"https://a\"], handshake_timeout: 2, compression: true, user_cookie: a,
         pass_cookie: b, token_cookie: c, headers { X-A: \"b\" }";
     for (keys, wrong) in [
-        (all, "compression is not supported yet: messages are not compressed"),
+        (all, ""),
+        ("port: 80, no_tls: true, jwt_cookie: a", "jwt_cookie is not supported yet"),
+        ("port: 80, no_tls: true, no_auth_user: a", "there is no user 'a'"),
+        ("port: 80, tls { cert_file: nowhere, key_file: nowhere }", "nowhere: No such file"),
         ("port: 80", "websocket requires TLS configuration"),
         ("port: 80, no_tls: true, some_day: 1", "unknown field \"some_day\""),
         ("port: 80, no_tls: true, headers { Upgrade: \"a\" }", "Upgrade is no header to be added"),
@@ -119,7 +122,7 @@ fn the_section_of_websocket_is_read_as_nats_server_does() {
         ("compression: true", ""),
     ] {
         let (is_valid, words) = verdict(&format!("websocket {{ {keys} }}"), &[]);
-        assert!(is_valid == (wrong.is_empty() || keys == all) && words.contains(wrong), "{keys}: {words}");
+        assert!(is_valid == wrong.is_empty() && words.contains(wrong), "{keys}: {words}");
     }
 }
 

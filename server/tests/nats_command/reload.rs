@@ -110,7 +110,7 @@ fn monitoring_shows_what_is_in_force_and_names_accounts() {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
         command.args(["dlq", "--admin", &address, "show", id]).output().expect("it runs").stdout
     };
-    assert!(String::from_utf8_lossy(&["0-0", "1-0"].map(show).concat()).contains("account     B\n"));
+    assert!(String::from_utf8_lossy(&["0-1", "1-1"].map(show).concat()).contains("account     B\n"));
 }
 
 #[test]

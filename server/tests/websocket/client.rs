@@ -42,9 +42,10 @@ pub fn frame(opcode: Opcode, last: bool, payload: &[u8]) -> Vec<u8> {
 
 /// A compressed message in one frame.
 pub fn compressed(message: &[u8]) -> Vec<u8> {
-    let mut encoder = flate2::write::DeflateEncoder::new(Vec::new(), flate2::Compression::default());
-    encoder.write_all(message).and_then(|()| encoder.flush()).expect("a vector takes everything");
-    let payload = encoder.get_ref().strip_suffix(b"\0\0\xff\xff").expect("it was flushed");
+    let mut compressor = flate2::Compress::new(flate2::Compression::default(), false);
+    let mut flushed = Vec::with_capacity(message.len() + 1000);
+    compressor.compress_vec(message, &mut flushed, flate2::FlushCompress::Sync).expect("there is room");
+    let payload = flushed.strip_suffix(b"\0\0\xff\xff").expect("it was flushed");
     let mut bytes = frame(Opcode::Binary, true, payload);
     bytes[0] |= 0x40;
     bytes

@@ -11,12 +11,13 @@ use crate::turn::Turn;
 use bytes::Bytes;
 use core::net::SocketAddr;
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 /// Bytes that each client may send before it is admitted, however many there are.
 const UNCOUNTED_BYTES: usize = 4096;
 
 /// Keys and state of one connection.
-const TLS_BYTES: usize = 3 << 10;
+const TLS_BYTES: usize = 3700;
 
 /// How far a client has come in saying who it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +39,7 @@ pub struct Sender {
     pub transport: Transport,
     /// What its listener wants of TLS, and what that is by now.
     pub tls: Tls,
-    pub secured: Option<Box<Secured>>,
+    pub secured: Option<Rc<Secured>>,
     pub opened_at: Nanos,
     /// From when it has time to say who it is.
     pub admitting_since: Nanos,

@@ -64,6 +64,8 @@ pub(crate) struct Members {
     teardowns: BTreeMap<ConnectionId, Teardown>,
     news: Option<News>,
     closed: Closed,
+    /// Most handshakes find the same: their connections share it.
+    last_secured: Rc<Secured>,
     /// When connections were looked at last, and the slot that is next.
     pub scanned_at: Nanos,
     scanned: usize,
@@ -92,6 +94,7 @@ impl Shard {
                 teardowns: BTreeMap::new(),
                 news: None,
                 closed: Closed::default(),
+                last_secured: Rc::default(),
                 scanned_at: Nanos(0),
                 scanned: 0,
             },
@@ -389,7 +392,10 @@ impl Members {
         let before = client.own_bytes();
         let sender = client.sender_mut();
         sender.admitting_since = turn.now;
-        sender.secured = Some(Box::new(secured.clone()));
+        if *self.last_secured != *secured {
+            self.last_secured = Rc::new(secured.clone());
+        }
+        sender.secured = Some(Rc::clone(&self.last_secured));
         self.bus.outlets.ledger.add(Kind::Connections, client.own_bytes());
         self.bus.outlets.ledger.subtract(Kind::Connections, before);
         turn.counters.add(Counter::TlsHandshakes, 1);

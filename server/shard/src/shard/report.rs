@@ -114,7 +114,7 @@ impl Members {
             lang: text(|options| &options.lang).unwrap_or_default(),
             version: text(|options| &options.version).unwrap_or_default(),
             user: mapped.or_else(|| text(|options| options.credentials().name())).unwrap_or_default(),
-            secured: sender.secured.clone(),
+            secured: sender.secured.as_deref().cloned().map(Box::new),
             account: account.map(|account| account.name.clone()).unwrap_or_default(),
             subscriptions: receiver.subscriptions.count(),
         })

@@ -17,6 +17,8 @@ use std::time::Duration;
 /// Who is refused learns so only after this time, so that a client in a loop is slow. So many may wait.
 const REFUSAL_NANOS: u64 = 100_000_000;
 const REFUSALS_WAITING_MAX: usize = 32;
+/// Connections with layers that are begun in a turn: a fleet comes at once, and others would wait for all.
+const ARRIVALS_A_TURN: usize = 2;
 /// What connections count as whose peers the kernel cannot tell any more, as after a reset.
 const UNKNOWN: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
@@ -32,7 +34,11 @@ impl<P: Platform> ShardLoop<P> {
                     Transport::Tcp | Transport::WebSocket => {
                         connection.looking_up = true;
                         self.opening.push_back(connection.id);
-                        self.ring.look_up_peer(slot)
+                        if self.entrances[listener as usize].wrap.is_none() {
+                            return self.ring.look_up_peer(slot);
+                        }
+                        self.strangers.arrived.push_back(connection.id);
+                        Ok(())
                     }
                     // It has no address.
                     Transport::Unix => self.introduce(now, slot, None),
@@ -49,6 +55,19 @@ impl<P: Platform> ShardLoop<P> {
                 Ok(())
             }
         }
+    }
+
+    /// Begins with the next of those who have arrived: with more, the more wait, lest a flood fill all
+    /// places.
+    pub(super) fn take_arrivals(&mut self, now: Nanos) -> io::Result<()> {
+        for _ in 0..ARRIVALS_A_TURN + self.strangers.arrived.len() * 64 / self.connections_max {
+            let Some(id) = self.strangers.arrived.pop_front() else { break };
+            match self.connections.get(id).is_some_and(|connection| connection.is_open()) {
+                true => self.ring.look_up_peer(Slot(id.slot))?,
+                false => self.looked_up(now, Slot(id.slot), None)?,
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn looked_up(&mut self, now: Nanos, slot: Slot, peer: Option<SocketAddr>) -> io::Result<()> {
@@ -121,7 +140,7 @@ impl<P: Platform> ShardLoop<P> {
             connection.layered = true;
             let layer = wrap(now);
             let is_open = layer.is_open();
-            self.layers.insert(id, layer, peer);
+            self.layers.insert(id, layer, peer.filter(|_| !is_open));
             if !is_open {
                 return if self.obeyed.draining { self.shut_down(now, slot) } else { self.arm(slot) };
             }

@@ -34,8 +34,10 @@ impl<P: Platform> ShardLoop<P> {
         if let Some(next) = next {
             return self.unpacked(now, id, next);
         }
+        if self.connections.get(id).is_some_and(|connection| connection.held || connection.filled_buffer) {
+            self.end_multishot(Slot(id.slot))?;
+        }
         self.hold(id, true)?;
-        self.end_multishot(Slot(id.slot))?;
         self.weigh(now, id, 0)
     }
 
@@ -79,7 +81,7 @@ impl<P: Platform> ShardLoop<P> {
         if (!layered.admitted || unpacked.secured.is_some()) && layered.layer.is_revoked() {
             return self.cut_for(now, id, CloseReason::Authorization);
         }
-        let (is_open, peer) = (layered.layer.is_open(), layered.peer);
+        let is_open = layered.layer.is_open();
         let was_open = std::mem::replace(&mut layered.was_open, is_open);
         layered.behind = matches!(next, Next::Turn | Next::HeavyTurn);
         layered.packed.append(&mut unpacked.answer);
@@ -89,6 +91,7 @@ impl<P: Platform> ShardLoop<P> {
         connection.listening.dialect = dialect;
         let is_stranger = !layered.admitted;
         if is_open && !connection.announced {
+            let peer = layered.peer.take().map(|peer| *peer);
             self.announce(now, Slot(id.slot), peer)?;
         }
         self.layers.note_deadline(id);
@@ -123,7 +126,7 @@ impl<P: Platform> ShardLoop<P> {
     #[cold]
     fn pass_gate_again(&mut self, now: Nanos, id: ConnectionId, unpacked: &mut Unpacked) -> io::Result<bool> {
         let hops = std::mem::take(&mut unpacked.hops);
-        let Some(peer) = self.layers.get(id).and_then(|layered| layered.peer.as_mut()) else {
+        let Some(peer) = self.layers.get(id).and_then(|layered| layered.peer.as_deref_mut()) else {
             return Ok(true);
         };
         let Some(client) = self.strangers.gate.client_of(peer.ip(), &hops) else { return Ok(true) };
@@ -298,7 +301,7 @@ impl<P: Platform> ShardLoop<P> {
     /// Layers that wait for a turn have one, as far as time goes. Returns whether there were some.
     pub(super) fn layers_go_on(&mut self, now: Nanos) -> io::Result<bool> {
         let steps = self.layers.handshakes.as_mut().map(Handshakes::take_back).unwrap_or_default();
-        let worked = !steps.is_empty() || !self.layers.further.is_empty();
+        let mut worked = !steps.is_empty() || !self.layers.further.is_empty();
         for step in steps {
             let is_open = self.is_open(step.id);
             let Some(layered) = self.layers.get(step.id).filter(|_| is_open) else { continue };
@@ -309,16 +312,26 @@ impl<P: Platform> ShardLoop<P> {
         }
         for _ in 0..self.layers.further.len() {
             let Some(id) = self.layers.further.pop_front() else { break };
-            self.called(id);
-            // Whom the shard holds back is lined up again when it is resumed.
-            if self.connections.get(id).is_some_and(|connection| connection.wanted) {
-                self.go_on(now, id)?;
-            }
+            self.take_turn(now, id)?;
             if self.layers.are_spent() {
                 break;
             }
         }
+        while let Some(id) = self.layers.next_stranger() {
+            self.take_turn(now, id)?;
+            worked = true;
+        }
         Ok(worked)
+    }
+
+    fn take_turn(&mut self, now: Nanos, id: ConnectionId) -> io::Result<()> {
+        self.called(id);
+        // Whom the shard holds back is lined up again when it is resumed.
+        if self.connections.get(id).is_some_and(|connection| connection.wanted) {
+            self.go_on(now, id)
+        } else {
+            Ok(())
+        }
     }
 
     /// Hands heavy steps to the threads for them, or takes one if the shard is idle or owes them their share.
@@ -369,9 +382,9 @@ impl<P: Platform> ShardLoop<P> {
     }
 
     fn log_fault(&mut self, now: Nanos, id: ConnectionId, fault: &str) {
-        let who = match self.layers.get(id).and_then(|layered| layered.peer) {
-            Some(peer) if !self.shard.is_open(id) => peer.to_string(),
-            _ => self.shard.who(id),
+        let who = match self.layers.get(id).and_then(|layered| layered.peer.as_ref()) {
+            Some(peer) => peer.to_string(),
+            None => self.shard.who(id),
         };
         log_seldom(&mut self.layer_faults, now, format_args!("{who} - {fault}"));
     }

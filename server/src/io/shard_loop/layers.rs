@@ -20,6 +20,8 @@ const PROGRESS_BYTES_MIN: usize = 1 << 10;
 const TURN_NANOS: u64 = 250_000;
 /// What is no longer is unpacked at once in any case: a request waits behind no stream.
 const SHORT_BYTES_MAX: usize = 1 << 10;
+/// Reads of those who are not admitted, in a turn: the end of a handshake and its answer take 30 µs.
+const STRANGERS_A_TURN: u8 = 2;
 /// Connections whose certificates are looked at with a tick, after a renewal.
 const RECHECKED_AT_ONCE: usize = 1024;
 /// Of so many that wait for a heavy step the last one comes first: the others would be too late.
@@ -32,12 +34,10 @@ const LOOK_NANOS: u64 = 5_000_000;
 pub(super) struct Layered {
     pub id: ConnectionId,
     pub layer: Box<dyn Layer>,
-    /// Known before the shard knows of the connection.
-    pub peer: Option<SocketAddr>,
+    /// Kept until the shard is told of them.
+    pub peer: Option<Box<SocketAddr>>,
     pub secured: Option<Box<Secured>>,
-    /// Received while its layer was behind, or layers had no time.
-    backlog: VecDeque<Box<[u8]>>,
-    backlog_bytes: usize,
+    backlog: Option<Box<Backlog>>,
     /// Its layer has asked for a turn.
     pub behind: bool,
     /// Its layer knows that the shard has admitted it.
@@ -69,10 +69,19 @@ pub(super) struct Layered {
     pub timed: bool,
 }
 
+const _: () = assert!(size_of::<Layered>() <= 160, "most connections are idle");
+
+/// What was received while a layer was behind, or layers had no time; never nothing.
+#[derive(Debug, Default)]
+struct Backlog {
+    reads: VecDeque<Box<[u8]>>,
+    bytes: usize,
+}
+
 impl Layered {
     /// Whether something of its peer's is yet to be unpacked.
     pub fn has_more(&self) -> bool {
-        self.behind || !self.backlog.is_empty()
+        self.behind || self.backlog.is_some()
     }
 
     fn unpack(&mut self, now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
@@ -122,8 +131,9 @@ pub(super) struct Layers {
     pub unpacked: Unpacked,
     idle_buffers: Vec<Vec<u8>>,
     idle_bytes: usize,
-    /// Those that wait for a later turn, and those that wait for one with time for a heavy step.
+    /// Who waits for a later turn: admitted clients, strangers, and those with a heavy step.
     pub further: VecDeque<ConnectionId>,
+    strangers: VecDeque<ConnectionId>,
     pub heavy: VecDeque<ConnectionId>,
     /// When the shard has time for the next heavy step, whatever else it does.
     pub heavy_at: Nanos,
@@ -140,6 +150,7 @@ pub(super) struct Layers {
     pub packed_bytes: usize,
     /// Time that this turn has spent in layers.
     pub spent_nanos: u64,
+    strangers_heard: u8,
 }
 
 impl Layers {
@@ -160,10 +171,9 @@ impl Layers {
         self.slots[index] = Some(Box::new(Layered {
             id,
             layer,
-            peer,
+            peer: peer.map(Box::new),
             secured: None,
-            backlog: VecDeque::new(),
-            backlog_bytes: 0,
+            backlog: None,
             behind: false,
             admitted: false,
             packed: Vec::new(),
@@ -188,6 +198,23 @@ impl Layers {
         if let Some(layered) = self.slots.get_mut(slot.0 as usize).and_then(Option::take) {
             self.holders[usize::from(layered.admitted)].remove(&layered);
         }
+    }
+
+    #[inline]
+    pub fn begin_turn(&mut self) {
+        (self.spent_nanos, self.strangers_heard) = (0, 0);
+    }
+
+    /// The next stranger that this turn has time for. Those who have gone are none.
+    pub fn next_stranger(&mut self) -> Option<ConnectionId> {
+        while self.strangers_heard < STRANGERS_A_TURN {
+            let id = self.strangers.pop_front()?;
+            if self.get(id).is_some() {
+                self.strangers_heard += 1;
+                return Some(id);
+            }
+        }
+        None
     }
 
     /// Whether what is left of a turn is not theirs.
@@ -231,11 +258,14 @@ impl Layers {
             && self.held_bytes() < self.held_bytes_max() / 4 * 3;
         let layered = self.slots.get_mut(id.slot as usize)?.as_deref_mut()?;
         let waits = layered.has_more();
-        if !waits && !has_no_time {
+        let is_too_many = !layered.admitted && self.strangers_heard == STRANGERS_A_TURN;
+        if !waits && !has_no_time && !is_too_many {
+            self.strangers_heard += u8::from(!layered.admitted);
             return Some(layered.unpack(now, received, &mut self.unpacked));
         }
-        layered.backlog.push_back(Box::from(&*received));
-        layered.backlog_bytes += received.len();
+        let backlog = layered.backlog.get_or_insert_default();
+        backlog.reads.push_back(Box::from(&*received));
+        backlog.bytes += received.len();
         if !waits {
             self.line_up(id, false);
         }
@@ -245,8 +275,12 @@ impl Layers {
     /// Has a layer go on with what it has, or with the next that waited.
     pub fn go_on(&mut self, now: Nanos, id: ConnectionId) -> Option<Next> {
         let layered = self.slots.get_mut(id.slot as usize)?.as_deref_mut()?;
-        let mut waited = if layered.behind { None } else { layered.backlog.pop_front() }.unwrap_or_default();
-        layered.backlog_bytes -= waited.len();
+        let mut waited = Box::default();
+        if let Some(mut backlog) = layered.backlog.take_if(|_| !layered.behind) {
+            waited = backlog.reads.pop_front().expect("it is never empty");
+            backlog.bytes -= waited.len();
+            layered.backlog = Some(backlog).filter(|backlog| !backlog.reads.is_empty());
+        }
         Some(layered.unpack(now, &mut waited, &mut self.unpacked))
     }
 
@@ -260,7 +294,7 @@ impl Layers {
         if layered.held_bytes == 0 || made_bytes >= PROGRESS_BYTES_MIN {
             layered.held_since = now;
         }
-        layered.held_bytes = layered.layer.held_bytes() + layered.backlog_bytes;
+        layered.held_bytes = layered.layer.held_bytes() + layered.backlog.as_ref().map_or(0, |it| it.bytes);
         holders.add(layered);
     }
 
@@ -271,7 +305,7 @@ impl Layers {
         let those = if strangers.bytes > most / 8 { strangers } else { admitted };
         let &(_, id) = those.idlest.first().filter(|_| self.held_bytes() > most)?;
         let layered = self.get(id).expect("holders are there");
-        (layered.layer, layered.backlog, layered.backlog_bytes) = (Box::new(Absent), VecDeque::new(), 0);
+        (layered.layer, layered.backlog) = (Box::new(Absent), None);
         self.weigh(now, id, 0);
         Some(id)
     }
@@ -315,6 +349,7 @@ impl Layers {
     pub fn are_behind(&self) -> bool {
         let threads = self.handshakes.as_ref();
         !self.further.is_empty()
+            || !self.strangers.is_empty()
             || !self.heavy.is_empty() && threads.is_none_or(Handshakes::has_room)
             || threads.is_some_and(Handshakes::is_ready)
     }
@@ -407,7 +442,11 @@ impl Layers {
     pub fn line_up(&mut self, id: ConnectionId, heavy: bool) {
         let Some(layered) = self.get(id) else { return };
         if !std::mem::replace(&mut layered.in_line, true) {
-            if heavy { self.heavy.push_back(id) } else { self.further.push_back(id) }
+            match layered.admitted {
+                _ if heavy => self.heavy.push_back(id),
+                true => self.further.push_back(id),
+                false => self.strangers.push_back(id),
+            }
         }
     }
 }
@@ -479,6 +518,7 @@ mod tests {
         let mut layers = Layers { spent_nanos: TURN_NANOS, bytes_max: 1 << 20, ..Layers::default() };
         let [stream, asker] = [0, 1].map(|slot| ConnectionId { slot, generation: 1 });
         [stream, asker].into_iter().for_each(|id| layers.insert(id, Box::new(Holder(0)), None));
+        [stream, asker].into_iter().for_each(|id| layers.admit(id));
         assert_eq!(layers.receive(Nanos(0), stream, &mut [0; 5000]), None);
         assert_eq!(layers.receive(Nanos(0), stream, &mut [0; 10]), None);
         assert_eq!(layers.receive(Nanos(0), asker, &mut [0; 10]), Some(Next::Peer));
@@ -486,6 +526,20 @@ mod tests {
         layers.go_on(Nanos(0), stream);
         layers.weigh(Nanos(0), stream, 0);
         assert_eq!(layers.bytes(), 10);
+    }
+
+    #[test]
+    fn a_burst_of_strangers_is_heard_a_few_a_turn_in_order() {
+        let mut layers = Layers::default();
+        for slot in 0..6 {
+            let id = ConnectionId { slot, generation: 1 };
+            layers.insert(id, Box::new(Holder(0)), None);
+            assert_eq!(layers.receive(Nanos(0), id, &mut [0]).is_some(), slot < 2);
+        }
+        layers.remove(Slot(3));
+        layers.begin_turn();
+        assert_eq!([(); 3].map(|()| layers.next_stranger().map(|id| id.slot)), [Some(2), Some(4), None]);
+        assert!(layers.are_behind());
     }
 
     #[test]

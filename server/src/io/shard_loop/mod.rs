@@ -277,7 +277,7 @@ impl<P: Platform> ShardLoop<P> {
     /// One turn over everything that is there. Returns whether there was anything.
     fn turn(&mut self, now: Nanos) -> io::Result<bool> {
         self.turns += 1;
-        self.layers.spent_nanos = 0;
+        self.layers.begin_turn();
         // Orders come before batches: another shard may have taken settings that a batch of its presumes, and
         // they were published before it sent that.
         self.obey(now)?;
@@ -291,6 +291,10 @@ impl<P: Platform> ShardLoop<P> {
         self.overdue_layers(now)?;
         worked |= self.layers.are_behind() && self.layers_go_on(now)?;
         worked |= self.completions(now)?;
+        if !self.strangers.arrived.is_empty() {
+            self.take_arrivals(now)?;
+            worked = true;
+        }
         worked |= self.inbound(now)?;
         self.verified(now)?;
         if now.since(self.ticked_at) >= TICK_NANOS {
@@ -383,6 +387,7 @@ impl<P: Platform> ShardLoop<P> {
             || self.mesh.has_inbound()
             || self.offload.is_ready()
             || self.layers.are_behind()
+            || !self.strangers.arrived.is_empty()
             || !self.unproven.is_empty()
             || !self.quiet.is_empty()
             || !self.send.is_empty()
