@@ -113,13 +113,13 @@ impl Authority {
     }
 
     pub fn issue(&self, file: &str, name: &str) {
+        self.certify(file, name, &KeyPair::generate().expect("a key"));
+    }
+
+    pub fn certify(&self, file: &str, name: &str, key: &KeyPair) {
         let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
         params.serial_number = Some(Vec::from(name).into());
-        let key = KeyPair::generate().expect("a key");
-        self.write(
-            file,
-            &(params.signed_by(&key, &self.issuer).expect("signs").pem() + &key.serialize_pem()),
-        );
+        self.write(file, &(params.signed_by(key, &self.issuer).expect("signs").pem() + &key.serialize_pem()));
     }
 
     /// Writes the file `crl`.
@@ -144,6 +144,12 @@ impl Authority {
         format!("--tls-cert-file {own} --tls-key-file {own} --tls-ca-file {ca} --tls-handshake-first yes")
     }
 
+    pub fn roots(&self) -> RootCertStore {
+        let mut roots = RootCertStore::empty();
+        roots.add(self.issuer.der().clone()).expect("one to trust");
+        roots
+    }
+
     /// A client that is `own`, and looks for `host`.
     pub fn secure(
         &self,
@@ -151,11 +157,9 @@ impl Authority {
         own: &str,
         host: &'static str,
     ) -> StreamOwned<ClientConnection, TcpStream> {
-        let mut roots = RootCertStore::empty();
-        roots.add(self.issuer.der().clone()).expect("one to trust");
         let chain = CertificateDer::pem_file_iter(self.path(own)).expect("a file").flatten().collect();
         let key = PrivateKeyDer::from_pem_file(self.path(own)).expect("a key");
-        let config = ClientConfig::builder().with_root_certificates(roots);
+        let config = ClientConfig::builder().with_root_certificates(self.roots());
         let config = config.with_client_auth_cert(chain, key).expect("they match");
         let client = ClientConnection::new(config.into(), host.try_into().expect("a name"));
         StreamOwned::new(client.expect("a client"), stream)

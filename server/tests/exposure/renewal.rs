@@ -2,8 +2,17 @@
 
 use crate::peers::{Authority, HELLO, UPGRADE, ask, drop_in, from, is_served, server};
 use crate::server::{Server, await_some};
-use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose};
-use rustls::NamedGroup;
+use rcgen::{
+    BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
+    PKCS_RSA_SHA256,
+};
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::cipher_suite::{
+    TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+};
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::version::TLS12;
+use rustls::{ClientConfig, ClientConnection, NamedGroup, StreamOwned};
 use std::io::Write;
 
 #[test]
@@ -55,6 +64,22 @@ fn a_client_is_shown_the_certificate_of_the_name_that_it_asks_for() {
         ask(&mut stream, format!("{UPGRADE}\r\n"), "}").contains("INFO")
     };
     assert_eq!(["localhost", "bob", "ann"].map(answers), [true, true, false]);
+}
+
+#[test]
+fn a_client_is_shown_a_certificate_whose_signatures_it_can_check() {
+    let authority = Authority::new();
+    authority.certify("rsa", "localhost", &KeyPair::generate_for(&PKCS_RSA_SHA256).expect("a key"));
+    let both = format!("{},{}", authority.path("localhost"), authority.path("rsa"));
+    let server = server(&format!("--tls-cert-file {both} --tls-key-file {both} --tls-handshake-first yes"));
+    for suite in [TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256] {
+        let provider = CryptoProvider { cipher_suites: vec![suite], ..default_provider() };
+        let config = ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(&[&TLS12]);
+        let config = config.expect("its version").with_root_certificates(authority.roots());
+        let name = "localhost".try_into().expect("a name");
+        let client = ClientConnection::new(config.with_no_client_auth().into(), name).expect("a client");
+        assert!(is_served(&mut StreamOwned::new(client, from(1, &server.nats))), "{suite:?}");
+    }
 }
 
 /// A server of one file, and what has it read another and waits for these words. `OWN` stands for its files.

@@ -159,7 +159,7 @@ fn is_allowed(approved: bool) -> bool {
     approved || !cfg!(feature = "fips")
 }
 
-/// Chooses among certificates by the name that a client asks for.
+/// Chooses among certificates by the name that a client asks for and the signatures it can check.
 #[derive(Debug)]
 struct Resolver {
     keys: Vec<Arc<CertifiedKey>>,
@@ -169,12 +169,11 @@ impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().and_then(|name| ServerName::try_from(name).ok());
         let fits = |key: &&Arc<CertifiedKey>| {
-            let certificate =
-                key.end_entity_cert().ok().and_then(|der| ParsedCertificate::try_from(der).ok());
-            let name = name.as_ref();
-            certificate
-                .zip(name)
-                .is_some_and(|(certificate, name)| verify_server_name(&certificate, name).is_ok())
+            let has_name = |name| {
+                let certificate = key.end_entity_cert().and_then(ParsedCertificate::try_from);
+                certificate.is_ok_and(|certificate| verify_server_name(&certificate, name).is_ok())
+            };
+            key.key.choose_scheme(hello.signature_schemes()).is_some() && name.as_ref().is_none_or(has_name)
         };
         let named = if self.keys.len() > 1 { self.keys.iter().find(fits) } else { None };
         named.or(self.keys.first()).cloned()
