@@ -192,6 +192,7 @@ impl Outbox {
     }
 
     /// Whole frames that were written elsewhere.
+    #[inline(always)]
     pub fn push(&mut self, frames: Segment, pool: &mut BufferPool) {
         debug_assert!(!frames.frames().is_empty(), "frames are whole, and some");
         if self.queue.capacity() == 0 {
