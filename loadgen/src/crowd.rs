@@ -73,9 +73,11 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     let (clients, plain) = (Vec::new(), Vec::new());
     let mut crowd =
         Crowd { plan, address, ring, clients, settled: 0, settled_at: began, first_fault: None, plain };
-    crowd.gather().map_err(|error| format!("{address}: {error}"))?;
+    let failed = |error| format!("{address}: {error}");
+    crowd.gather(Duration::ZERO).map_err(failed)?;
     let (scheme, took) = (plan.transport.scheme(), crowd.settled_at - began);
     say(format_args!("{} clients of {scheme}{address} in {took:.2?}\n", plan.clients));
+    crowd.gather(plan.hold).map_err(failed)?;
     let admitted = say_times("admitted", crowd.clients.iter().filter_map(|client| client.admitted).collect());
     let closed = say_times("closed", crowd.clients.iter().filter_map(|client| client.closed).collect());
     crowd.first_fault.iter().for_each(|fault| say(format_args!("  the first: {fault}\n")));
@@ -103,10 +105,11 @@ fn say_times(what: &str, mut times: Vec<Duration>) -> u32 {
 }
 
 impl Crowd<'_> {
-    fn gather(&mut self) -> io::Result<()> {
+    /// Until all have been in or out for `hold`, or patience ends.
+    fn gather(&mut self, hold: Duration) -> io::Result<()> {
         let (plan, mut trickled_at) = (self.plan, Instant::now());
         loop {
-            let time = if self.settled == plan.clients { plan.hold } else { plan.patience };
+            let time = if self.settled == plan.clients { hold } else { plan.patience };
             if self.settled_at.elapsed() >= time || interrupts::caught() {
                 return Ok(());
             }
