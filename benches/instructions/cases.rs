@@ -5,6 +5,7 @@ use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_protocol::native::encode;
 use ringbolt_shard::ConnectionId;
+use ringbolt_shard::access::{Access, Credential, Permissions, Rule, Rules, User};
 use ringbolt_shard::metrics::Counter;
 
 /// One round of a case is what is said again and again.
@@ -20,26 +21,38 @@ pub struct Case {
 type Make = fn() -> Case;
 
 pub const CASES: &[(&str, Make)] = &[
-    ("nats publish, nobody, 16 B", || nats(0, 64, |_| "orders.eu".into(), 16)),
-    ("nats 1 to 1, one subject, 16 B", || nats(1, 64, |_| "orders.eu".into(), 16)),
-    ("nats 1 to 1, one subject, 1 KiB", || nats(1, 16, |_| "orders.eu".into(), 1024)),
-    ("nats 1 to 1, subjects in turn, 16 B", || nats(1, 64, |n| format!("orders.{}", n % 8), 16)),
-    ("nats 1 to 1, one message at a time, 16 B", || nats(1, 1, |_| "orders.eu".into(), 16)),
-    ("nats 1 to 16, one subject, 128 B", || nats(16, 64, |_| "orders.eu".into(), 128)),
+    ("nats publish, nobody, 16 B", || nats(Core::new(), 0, 64, |_| "orders.eu".into(), 16)),
+    ("nats 1 to 1, one subject, 16 B", || nats(Core::new(), 1, 64, |_| "orders.eu".into(), 16)),
+    ("nats 1 to 1, one subject, 1 KiB", || nats(Core::new(), 1, 16, |_| "orders.eu".into(), 1024)),
+    ("nats 1 to 1, subjects in turn, 16 B", || in_turn(Core::new())),
+    ("nats 1 to 1, one message at a time, 16 B", || nats(Core::new(), 1, 1, |_| "orders.eu".into(), 16)),
+    ("nats 1 to 16, one subject, 128 B", || nats(Core::new(), 16, 64, |_| "orders.eu".into(), 128)),
     ("nats 1 to 16, 1 KiB of headers, 128 B", headers),
-    ("nats 1 to 1000, one subject, 128 B", || nats(1000, 16, |_| "orders.eu".into(), 128)),
+    ("nats 1 to 1000, one subject, 128 B", || nats(Core::new(), 1000, 16, |_| "orders.eu".into(), 128)),
     ("nats 10000 wildcards, subjects in turn, 16 B", wildcards),
-    ("nats request, 64 B", request),
+    ("nats request, 64 B", || request(Core::new())),
     ("nats queue group of 8, one subject, 16 B", queue_group),
     ("nats acknowledging group of 4, 64 B", acknowledging_group),
     ("nats to another shard, 128 B", || sending(nats_pair())),
     ("nats from another shard, 128 B", || receiving(nats_pair())),
-    ("native 1 to 1, one subject, 16 B", || native(1, 64, 16)),
-    ("native 1 to 1, one message at a time, 16 B", || native(1, 1, 16)),
-    ("native 1 to 16, one subject, 128 B", || native(16, 64, 128)),
+    ("native 1 to 1, one subject, 16 B", || native(Core::new(), 1, 64, 16)),
+    ("native 1 to 1, one message at a time, 16 B", || native(Core::new(), 1, 1, 16)),
+    ("native 1 to 16, one subject, 128 B", || native(Core::new(), 16, 64, 128)),
     ("native batch of 256, 1 to 1, 16 B", batch),
     ("native to another shard, 128 B", || sending(native_pair())),
     ("native from another shard, 128 B", || receiving(native_pair())),
+    ("permitted: nats one subject", || nats(permitted("admin.>"), 1, 64, |_| "orders.eu".into(), 16)),
+    ("permitted: nats subjects in turn", || in_turn(permitted("admin.>"))),
+    ("permitted: nats one message at a time", || {
+        nats(permitted("admin.>"), 1, 1, |_| "orders.eu".into(), 16)
+    }),
+    ("permitted: nats request", || request(permitted("admin.>"))),
+    ("permitted: native one subject", || native(permitted("admin.>"), 1, 64, 16)),
+    ("permitted: native one message at a time", || native(permitted("admin.>"), 1, 1, 16)),
+    ("denial within a wildcard: nats one subject", || {
+        nats(permitted("orders.secret"), 1, 64, |_| "orders.eu".into(), 16)
+    }),
+    ("denial within a wildcard: nats subjects in turn", || in_turn(permitted("orders.secret"))),
 ];
 
 impl Case {
@@ -66,14 +79,34 @@ impl Case {
     }
 }
 
+/// Its clients have six rules that allow and two that deny, to publish and to subscribe alike.
+fn permitted(denied: &str) -> Core {
+    let list = |texts: &[&str]| texts.iter().map(|text| Rule::parse(text).expect("a rule")).collect();
+    let allow = Some(list(&["billing.*.due", "events.>", "stock.*", "_INBOX.>", "service", "orders.>"]));
+    let rules = Rules { allow, deny: list(&["events.internal.>", denied]) };
+    let permissions = Some(Permissions { publish: rules.clone(), subscribe: rules, responses: None });
+    let mut access = Access::default();
+    access.no_auth_user = Some(access.add_user(User { permissions, ..User::new("a", Credential::Nkey, 0) }));
+    Core::of(0, 1, &access)
+}
+
+fn in_turn(core: Core) -> Case {
+    nats(core, 1, 64, |n| format!("orders.{}", n % 8), 16)
+}
+
 fn publishes(messages: u64, subject: impl Fn(u64) -> String, payload_bytes: usize) -> Vec<u8> {
     let payload = "x".repeat(payload_bytes);
     let publish = |n| format!("PUB {} {payload_bytes}\r\n{payload}\r\n", subject(n));
     (0..messages).map(publish).collect::<String>().into()
 }
 
-fn nats(receivers: u32, messages: u64, subject: impl Fn(u64) -> String, payload_bytes: usize) -> Case {
-    let mut core = Core::new();
+fn nats(
+    mut core: Core,
+    receivers: u32,
+    messages: u64,
+    subject: impl Fn(u64) -> String,
+    payload_bytes: usize,
+) -> Case {
     let publisher = core.connect_nats(0, "");
     for slot in 1..=receivers {
         core.connect_nats(slot, "SUB orders.* 1\r\n");
@@ -120,8 +153,7 @@ fn wildcards() -> Case {
     Case::says(core, publisher, input, PATTERNS)
 }
 
-fn request() -> Case {
-    let mut core = Core::new();
+fn request(mut core: Core) -> Case {
     let publisher = core.connect_nats(0, "SUB _INBOX.a.* 1\r\n");
     core.connect_nats(1, "SUB service q 1\r\n");
     let input = format!("PUB service _INBOX.a.7 64\r\n{}\r\n", "x".repeat(64));
@@ -239,8 +271,7 @@ fn native_publishes(messages: u64, payload_bytes: usize) -> Vec<u8> {
     input
 }
 
-fn native(receivers: u32, messages: u64, payload_bytes: usize) -> Case {
-    let mut core = Core::new();
+fn native(mut core: Core, receivers: u32, messages: u64, payload_bytes: usize) -> Case {
     let publisher = core.connect(0, false, false);
     for slot in 1..=receivers {
         core.connect(slot, true, false);

@@ -51,9 +51,10 @@ pub const DELIVERED: &str = "Ringbolt-Delivered";
 pub const ERROR: &str = "Ringbolt-Error";
 
 /// Headers that the server alone writes: what a client says in them is taken out.
-const OWNED: [&str; 9] = [DELIVERIES, REPLY, SUBJECT, REASON, CLASS, ACCEPTED, DELIVERED, ERROR, GATHERED];
-/// How each of them begins, before its first dash.
-const OWNED_WORD: &[u8] = b"ringbolt";
+const OWNED: [&str; 10] =
+    [DELIVERIES, REPLY, SUBJECT, REASON, CLASS, ACCEPTED, DELIVERED, ERROR, GATHERED, REQUEST_INFO];
+/// One of these stands before a dash in each of them. They end alike.
+const OWNED_WORDS: [&[u8]; 2] = [b"ringbolt", b"nats-request"];
 
 const PRIORITIES: [(&str, Priority); 5] = [
     ("normal", Priority::Normal),
@@ -87,8 +88,8 @@ fn value(text: &[u8]) -> &[u8] {
 /// The block without the headers that the server alone writes, if it has some.
 pub fn without_owned(block: &[u8]) -> Option<Vec<u8>> {
     let begins_owned = |dash: usize| {
-        let word = dash.checked_sub(OWNED_WORD.len()).map(|start| &block[start..dash]);
-        word.is_some_and(|word| word.eq_ignore_ascii_case(OWNED_WORD))
+        let is_there = |word: &&[u8]| block[dash.saturating_sub(word.len())..dash].eq_ignore_ascii_case(word);
+        matches!(block[..dash], [.., b't' | b'T']) && OWNED_WORDS.iter().any(is_there)
     };
     if !places(block, b'-').any(begins_owned) {
         return None;

@@ -14,6 +14,8 @@ pub const PAYLOAD_BYTES_MAX_DEFAULT: usize = 1 << 20;
 pub const FRAME_BODY_BYTES_CEILING: u32 = 65 << 20;
 /// Body of a control frame.
 pub const CONTROL_BODY_BYTES_MAX: u32 = 4096;
+/// Likewise of a PROOF, which may hold a JWT.
+pub const PROOF_BODY_BYTES_MAX: u32 = 16 << 10;
 /// Most messages of a batch.
 pub const BATCH_MESSAGES_MAX: u32 = 1024;
 /// Longest encoding of a varint.

@@ -57,12 +57,12 @@ fn every_hex_example_is_a_golden_vector() {
         assert_eq!(&bytes, golden, "{name}");
         types_shown.insert(bytes[2]);
     }
-    assert_eq!(types_shown.len(), 17, "an example of every frame type");
+    assert_eq!(types_shown.len(), 20, "an example of every frame type");
 }
 
 #[test]
 fn frame_types_have_their_numbers() {
-    let here: Vec<_> = (1..=17u8)
+    let here: Vec<_> = (1..=20u8)
         .map(|number| (u16::from(number), format!("{:?}", FrameType::from_number(number)).to_uppercase()))
         .collect();
     let documented: Vec<_> = numbered("Transport and frames")
@@ -73,7 +73,7 @@ fn frame_types_have_their_numbers() {
         .map(|(number, name)| (number, format!("SOME({})", name.replace('_', ""))))
         .collect();
     assert_eq!(documented, here);
-    assert!(FrameType::from_number(18).is_none());
+    assert!(FrameType::from_number(21).is_none());
 }
 
 #[test]
@@ -81,14 +81,14 @@ fn codes_have_their_numbers() {
     let refusals = numbered("11 REFUSAL (server → client)");
     let refusals: Vec<_> =
         refusals.into_iter().filter(|(_, name)| name.starts_with(char::is_uppercase)).collect();
-    assert_eq!(refusals.len(), 16);
+    assert_eq!(refusals.len(), 17);
     for (number, name) in refusals {
         assert_eq!(format!("{:?}", RefusalCode::from_number(number)), name);
     }
     let closes = numbered("14 CLOSE (both)");
     let closes: Vec<_> =
         closes.into_iter().filter(|(_, name)| name.starts_with(char::is_uppercase)).collect();
-    assert_eq!(closes.len(), 7);
+    assert_eq!(closes.len(), 12);
     for (number, name) in closes {
         assert_eq!(format!("{:?}", CloseCode::from_number(number)), name);
     }
@@ -160,6 +160,7 @@ fn limits_are_those_of_the_code() {
         format!("no server allows more than {}", limits::FRAME_BODY_BYTES_CEILING),
         format!("of any other frame {}.", limits::CONTROL_BODY_BYTES_MAX),
         format!("body of a control frame | {} bytes", limits::CONTROL_BODY_BYTES_MAX),
+        format!("that of a PROOF {}", limits::PROOF_BODY_BYTES_MAX),
         format!("It has 1 to {} bytes", limits::VARINT_BYTES_MAX),
         format!("1 to {} bytes of UTF-8: 1 to {} tokens", limits::SUBJECT_BYTES_MAX, limits::TOKENS_MAX),
         format!("{} bytes, {} tokens", limits::SUBJECT_BYTES_MAX, limits::TOKENS_MAX),

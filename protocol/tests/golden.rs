@@ -159,20 +159,15 @@ fn client_controls() -> Vec<(&'static str, Control<'static>)> {
         slow_consumer: SlowConsumer::PausePublisher,
         ..subscribe
     };
-    let hello = Hello {
-        correlation_id: 1,
-        version_min: 1,
-        version_max: 1,
-        name: "sensor-7",
-        library: "example 1.0",
-        batches: false,
-        flow: false,
-    };
+    let hello = Hello { correlation_id: 1, name: "sensor-7", library: "example 1.0", ..Hello::PLAIN };
     let unsubscribe = Unsubscribe { correlation_id: 3, id: 1, deliveries_max: 0 };
     vec![
         ("hello", Control::Hello(hello)),
         ("hello.batches", Control::Hello(Hello { batches: true, ..hello })),
         ("hello.flow", Control::Hello(Hello { flow: true, ..hello })),
+        ("hello.authenticate", Control::Hello(Hello { authenticate: true, ..hello })),
+        ("proof.password", Control::Proof(Proof { user: "ann", password: "secret", ..Proof::default() })),
+        ("renew", Control::Renew(Renew { correlation_id: 6 })),
         ("subscribe", Control::Subscribe(subscribe)),
         ("subscribe.queue_group", Control::Subscribe(queue_group)),
         ("unsubscribe", Control::Unsubscribe(unsubscribe)),
@@ -199,6 +194,9 @@ fn server_controls() -> Vec<(&'static str, Control<'static>)> {
         subscriptions_max: 65_536,
         interned_subjects_max: 4096,
         ping_interval_millis: 30_000,
+        account: "",
+        user: "",
+        expires_unix_millis: 0,
     };
     let refusal = Refusal {
         correlation_id: CORRELATION_ID,
@@ -210,6 +208,23 @@ fn server_controls() -> Vec<(&'static str, Control<'static>)> {
     let stale = Close { correlation_id: 0, code: CloseCode::Stale, message: "two pings unanswered" };
     vec![
         ("welcome", Control::Welcome(welcome)),
+        (
+            "welcome.user",
+            Control::Welcome(Welcome {
+                account: "shop",
+                user: "ann",
+                expires_unix_millis: 1_800_000_000_000,
+                ..welcome
+            }),
+        ),
+        (
+            "challenge",
+            Control::Challenge(Challenge {
+                correlation_id: 1,
+                server_id: "5f0c",
+                nonce: "00112233445566778899aabbccddeeff",
+            }),
+        ),
         ("subscribed", Control::Subscribed(Subscribed { correlation_id: 2, id: 1 })),
         ("unsubscribed", Control::Unsubscribed(Unsubscribed { correlation_id: 3, id: 1 })),
         ("interned", Control::Interned(Interned { correlation_id: 4, id: 300 })),
@@ -275,7 +290,7 @@ fn golden_bytes_decode_to_their_frame() {
 fn every_frame_type_has_a_vector() {
     let seen: std::collections::HashSet<u8> =
         vectors::all().iter().map(|(_, bytes)| peek_frame(bytes).expect("a whole header").0 as u8).collect();
-    for number in 1..=17 {
+    for number in 1..=20 {
         assert!(seen.contains(&number), "frame type {number} has no vector");
     }
 }

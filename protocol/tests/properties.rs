@@ -133,7 +133,16 @@ impl Table {
             1 => {
                 let [version_min, version_max] = self.small;
                 let (batches, flow) = (self.numbers[0] % 2 == 1, self.numbers[1] % 2 == 1);
-                let hello = Hello { correlation_id, version_min, version_max, name, library, batches, flow };
+                let hello = Hello {
+                    correlation_id,
+                    version_min,
+                    version_max,
+                    name,
+                    library,
+                    batches,
+                    flow,
+                    ..Hello::PLAIN
+                };
                 Control::Hello(hello)
             }
             2 => self.welcome(),
@@ -185,6 +194,9 @@ impl Table {
             subscriptions_max: third as u32,
             interned_subjects_max: (third >> 16) as u32,
             ping_interval_millis: (third >> 32) as u32,
+            account: "",
+            user: "",
+            expires_unix_millis: 0,
         })
     }
 }

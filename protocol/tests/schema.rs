@@ -99,7 +99,7 @@ fn schema_and_generated_code_have_the_same_tables_fields_and_numbers() {
     let schema = shape_of_schema();
     assert_eq!(schema, shape_of_generated());
     let count = |start: &str| schema.iter().filter(|line| line.starts_with(start)).count();
-    assert_eq!((count("enum "), count("table ")), (3, 13), "the whole schema was read");
+    assert_eq!((count("enum "), count("table ")), (3, 16), "the whole schema was read");
 }
 
 /// The crate's own enums repeat the schema's numbers, because they must be exhaustive.
@@ -131,7 +131,7 @@ fn the_codes_of_the_crate_are_those_of_the_schema() {
         assert_eq!((here.as_str(), back), (name, number), "{enumeration}");
         values += 1;
     }
-    assert_eq!(values, 5 + 17 + 8);
+    assert_eq!(values, 5 + 18 + 13);
 }
 
 /// Needs flatc of the right version, in PATH or named by RINGBOLT_FLATC; without it the structural

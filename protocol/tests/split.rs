@@ -4,7 +4,9 @@
 mod vectors;
 
 use ringbolt_protocol::error::DecodeError;
-use ringbolt_protocol::limits::{CONTROL_BODY_BYTES_MAX, FRAME_BODY_BYTES_CEILING, HEADER_BYTES};
+use ringbolt_protocol::limits::{
+    CONTROL_BODY_BYTES_MAX, FRAME_BODY_BYTES_CEILING, HEADER_BYTES, PROOF_BODY_BYTES_MAX,
+};
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::peek_frame;
 
@@ -87,8 +89,11 @@ fn bytes_behind_a_frame_change_nothing() {
 #[test]
 fn wild_lengths_are_rejected_from_the_header_alone() {
     for (name, bytes) in vectors::all() {
-        let control = !matches!(bytes[2], 9 | 10 | 15 | 16);
-        let body_bytes_max = if control { CONTROL_BODY_BYTES_MAX } else { LIMITS.body_bytes_max };
+        let body_bytes_max = match bytes[2] {
+            9 | 10 | 15 | 16 => LIMITS.body_bytes_max,
+            19 => PROOF_BODY_BYTES_MAX,
+            _ => CONTROL_BODY_BYTES_MAX,
+        };
         for body_bytes in [body_bytes_max + 1, FRAME_BODY_BYTES_CEILING, 1 << 31, u32::MAX] {
             let mut header = bytes[..HEADER_BYTES].to_vec();
             header[4..8].copy_from_slice(&body_bytes.to_le_bytes());

@@ -3,6 +3,8 @@
 //! Dependencies point one way: `capture ← config ← io ← {cli, sim}`; only `io` knows sockets, threads and
 //! clocks.
 
+pub mod audit;
+pub mod authority;
 pub mod capture;
 pub mod cli;
 pub mod config;

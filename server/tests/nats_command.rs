@@ -303,7 +303,7 @@ fn a_reload_changes_who_may_connect_and_a_wrong_file_changes_nothing() {
     std::fs::write(server.path("nats.conf"), users(restricted)).expect("writes");
     server.tell("reload");
     assert!(read_past(&mut clients[0], "").ends_with("-ERR 'Authorization Violation'\r\n"));
-    let violation = "-ERR 'Permissions Violation for Subscription to \"bob\"'\r\n";
+    let violation = "-ERR 'Permissions Violation for Subscription to \"bob\" (sid \"1\")'\r\n";
     assert_eq!(read_past(&mut clients[1], "\r\n"), violation);
     // Limits change too.
     std::fs::write(server.path("nats.conf"), users(restricted).replace("1MB", "1KB")).expect("writes");

@@ -47,11 +47,13 @@ const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
 /// Modules of the server and those each may name, lowest first. Siblings never name each other.
 const SERVER_LAYERS: &[(&str, &[&str])] = &[
     ("capture", &[]),
-    ("config", &["capture"]),
-    ("io", &["capture", "config"]),
+    ("authority", &[]),
+    ("audit", &["authority"]),
+    ("config", &["authority", "capture"]),
+    ("io", &["audit", "authority", "capture", "config"]),
     // It runs the loops of the edge over a platform of its own.
     ("sim", &["capture", "config", "io"]),
-    ("cli", &["capture", "config", "io"]),
+    ("cli", &["audit", "authority", "capture", "config", "io"]),
 ];
 
 /// Our own packages and those each may depend on, tests aside.

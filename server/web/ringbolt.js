@@ -4,6 +4,8 @@
  * @typedef {string | ArrayBuffer | ArrayBufferView} Payload A string is sent as UTF-8.
  * @typedef {"critical" | "high" | "normal" | "low" | "background"} Lane
  * @typedef {Object<string, string | string[]>} MessageHeaders An array where a name is repeated.
+ * @typedef {{user?: string, password?: string, token?: string, nkey?: string, jwt?: string,
+ *   signature?: string}} Credentials
  * @typedef {{headers?: MessageHeaders, lane?: Lane}} SendOptions
  * @typedef {{subject: string, data: Uint8Array, text(): string, headers: MessageHeaders, lane: Lane,
  *   compression: "none" | "lz4" | "zstd", reply?: string,
@@ -12,9 +14,9 @@
  *   delay?: number, error?: RingboltError}} Status `delay`: milliseconds until `server` is tried.
  */
 
-const [MAGIC, VERSION, HEADER_BYTES, CONTROL_BYTES_MAX] = [0xcf, 1, 24, 4096];
+const [MAGIC, VERSION, HEADER_BYTES, CONTROL_BYTES_MAX, PROOF_BYTES_MAX] = [0xcf, 1, 24, 4096, 16384];
 const [HELLO, WELCOME, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE, UNSUBSCRIBED] = [1, 2, 3, 4, 5, 6];
-const [PUBLISH, DELIVER, REFUSAL, PING, PONG, CLOSE] = [9, 10, 11, 12, 13, 14];
+const [PUBLISH, DELIVER, REFUSAL, PING, PONG, CLOSE, CHALLENGE, PROOF] = [9, 10, 11, 12, 13, 14, 18, 19];
 const [INTERNED, REPLY, HEADERS] = [0x20, 0x40, 0x80];
 const [CLOSE_NORMAL, CLOSE_PROTOCOL_ERROR] = [1, 3];
 const LANES = ["normal", "critical", "high", "low", "background"];
@@ -23,7 +25,7 @@ const REFUSALS = [
   "Internal", "InvalidSubject", "InvalidPattern", "UnknownInternedSubject", "PayloadTooLarge",
   "SubscriptionLimit", "InternLimit", "DuplicateSubscription", "UnknownSubscription", "NoResponders",
   "ShuttingDown", "UnsupportedVersion", "ConnectionLimit", "NotReady", "Internal", "Overloaded",
-  "NotPermitted",
+  "NotPermitted", "RateLimited",
 ];
 const DEFAULTS = {
   timeout: 5000, pingInterval: 10000, reconnectDelay: 250, reconnectDelayMax: 10000, bufferBytesMax: 8 << 20,
@@ -124,7 +126,7 @@ function encodeFrame(type, flags, correlation, parts) {
 // are little-endian, so a narrower one reads the same.
 function encodeControl(type, fields = [], correlation = 0n) {
   const align = (offset) => (offset + 3) & ~3;
-  const body = new Uint8Array(CONTROL_BYTES_MAX);
+  const body = new Uint8Array(type === PROOF ? PROOF_BYTES_MAX : CONTROL_BYTES_MAX);
   const [view, table] = [viewOf(body), align(8 + 2 * fields.length)];
   let end = table + 4 + 4 * fields.length;
   view.setUint32(0, table, true);
@@ -140,8 +142,18 @@ function encodeControl(type, fields = [], correlation = 0n) {
     const { written } = encoder.encodeInto(value, body.subarray(end + 4));
     view.setUint32(end, written, true);
     end = align(end + 4 + written + 1);
+    need(end <= body.length, `more than ${body.length} bytes`);
   }
   return encodeFrame(type, 0, correlation, [body.subarray(0, end)]);
+}
+
+async function encodeProof(credentials, challenge) {
+  const [context, server, nonce] = ["ringbolt auth v1", ...[0, 1].map(challenge.text)].map(encodePayload);
+  const message = join([context, [0xff], server, [0xff], nonce]);
+  const names = ["user", "password", "token", "nkey", "jwt", "signature"];
+  const shown = typeof credentials === "function" ? await credentials(message) : credentials;
+  checkOptions(shown, names);
+  return encodeControl(PROOF, names.map((name) => `${shown[name] ?? ""}`));
 }
 
 // Readers of fields by id. An offset that leaves the body throws.
@@ -188,6 +200,8 @@ function decodeDeliver(flags, body) {
  * @param {object} options Times are in milliseconds.
  * @param {string | string[]} options.servers `ws://` or `wss://` addresses, tried in this order.
  * @param {string} [options.name] Of this client, for people.
+ * @param {Credentials | ((challenge: Uint8Array) => Promise<Credentials>)} [options.credentials] A function
+ *   is called for each connection, with what a signature is to be of.
  * @param {(status: Status) => void} [options.onStatus] Without it, errors go to the console.
  * @param {number} [options.timeout=5000] For one attempt to connect, a request, a flush, and closing.
  * @param {number} [options.pingInterval=10000] Two to three of these in silence mean that a server is dead.
@@ -197,9 +211,9 @@ function decodeDeliver(flags, body) {
  * @returns {Promise<Client>}
  */
 export async function connect(options) {
-  checkOptions(options, ["servers", "name", "onStatus", ...Object.keys(DEFAULTS)]);
-  const { name = "", onStatus = ({ error }) => error && console.error(error) } = options;
-  const settings = { servers: [options.servers ?? []].flat(), name, onStatus };
+  checkOptions(options, ["servers", "name", "credentials", "onStatus", ...Object.keys(DEFAULTS)]);
+  const { name = "", credentials, onStatus = ({ error }) => error && console.error(error) } = options;
+  const settings = { servers: [options.servers ?? []].flat(), name, credentials, onStatus };
   need(settings.servers.length, "servers must name at least one address");
   for (const server of settings.servers) need(/^wss?:\/\/./.test(server), `${server} is no ws(s):// address`);
   need(typeof name === "string" && name.length <= 255, "name must be a string of at most 255 characters");
@@ -285,6 +299,7 @@ class Client {
    */
   async request(subject, payload, options = {}) {
     const { timeout } = checkOptions(options, ["headers", "lane", "timeout"]);
+    need(!this.#link?.hasNoInbox, "requests need the right to subscribe to _INBOX.>", "NotPermitted");
     const send = (id) => this.#publish(subject, payload, { ...options, reply: this.#inbox + id }, id);
     return this.#ask(`the request to ${subject}`, send, timeout);
   }
@@ -381,7 +396,7 @@ class Client {
   #emit = (status) => queueMicrotask(() => this.#settings.onStatus(status));
 
   #dial() {
-    const { servers, name, timeout } = this.#settings;
+    const { servers, name, credentials, timeout } = this.#settings;
     const link = { url: servers[this.#turn], chunks: [], received: 0, wanted: HEADER_BYTES, silence: 0 };
     this.#link = link;
     try {
@@ -391,7 +406,8 @@ class Client {
     }
     link.deadline = setTimeout(() => this.#lose(`not connected in ${timeout} ms`), timeout);
     link.socket.binaryType = "arraybuffer";
-    link.socket.onopen = () => link.socket.send(encodeControl(HELLO, [1, VERSION, name, "ringbolt.js"]));
+    const hello = [1, VERSION, name, "ringbolt.js", false, false, Boolean(credentials)];
+    link.socket.onopen = () => link.socket.send(encodeControl(HELLO, hello));
     link.socket.onclose = ({ code }) => this.#lose(`the WebSocket was closed with code ${code}`);
     link.socket.onmessage = ({ data }) => {
       try {
@@ -439,9 +455,13 @@ class Client {
   }
 
   #obey(link, type, table, correlation) {
-    if (type === WELCOME && !link.server) {
+    if (type === CHALLENGE) {
+      const fail = (error) => this.#link === link && this.#lose(`no credentials: ${error?.message}`);
+      encodeProof(this.#settings.credentials, table).then((frame) => link.socket.send(frame), fail);
+    } else if (type === WELCOME) {
       link.server = { name: table.text(2), version: table.text(3), payloadBytesMax: table.u32(7) };
-      link.frameBytesMax = table.u32(6);
+      link.frameBytesMax = Math.max(link.frameBytesMax ?? 0, table.u32(6));
+      if (link.restoring) return void (this.#server = Object.freeze({ url: link.url, ...link.server }));
       link.restoring = new Set(this.#subscriptions.keys());
       for (const id of link.restoring) this.#announce(id);
     } else if (type === SUBSCRIBED) {
@@ -462,8 +482,10 @@ class Client {
       const subscription = this.#subscriptions.get(id);
       const again = () => this.#link === link && this.#announce(id);
       if (code === "Overloaded") return void setTimeout(again, OVERLOADED_DELAY);
-      if (subscription?.isInbox) return this.#lose(reason);
-      if (this.#subscriptions.delete(id)) {
+      if (subscription?.isInbox) {
+        if (code !== "NotPermitted") return this.#lose(reason);
+        link.hasNoInbox = true;
+      } else if (this.#subscriptions.delete(id)) {
         const error = new RingboltError(code, `not subscribed to ${subscription.pattern}: ${reason}`);
         subscription.reject(error);
         this.#fail(error);

@@ -20,11 +20,11 @@ impl Core {
     /// With limits that no benchmark reaches.
     #[allow(clippy::new_without_default, reason = "a whole shard is no default of anything")]
     pub fn new() -> Core {
-        Core::of(0, 1)
+        Core::of(0, 1, &Access::default())
     }
 
     /// The shard with number `id` of `shards`.
-    fn of(id: ShardId, shards: usize) -> Core {
+    pub fn of(id: ShardId, shards: usize, access: &Access) -> Core {
         let limits = Limits {
             shards,
             connections_max: 4096,
@@ -62,6 +62,7 @@ impl Core {
             client_steps: u32::MAX,
             piece_steps: u32::MAX,
             lane_shares: Shares::default(),
+            rates: Default::default(),
             work_bytes_max: 8 << 20,
             memory_bytes_max: 1 << 30,
             deferred_bytes_max: 1 << 27,
@@ -78,13 +79,13 @@ impl Core {
             nats: None,
             websocket: None,
         };
-        let shard = Shard::new(id, &limits, &Access::default(), identity, 1, 2);
+        let shard = Shard::new(id, &limits, access, identity, 1, 2);
         Core { shard, effects: Effects::default(), segments: Vec::new(), has_batches: false }
     }
 
     /// The two shards of a server, which have yet to [`Core::meet`].
     pub fn pair() -> [Core; 2] {
-        [Core::of(0, 2), Core::of(1, 2)]
+        [0, 1].map(|id| Core::of(id, 2, &Access::default()))
     }
 
     /// Both shards hear everything that the other one has for them.
@@ -157,7 +158,8 @@ impl Core {
         self.handle(Event::Opened(id, Opening::NATIVE));
         let (version_min, version_max, correlation_id) = (1, 1, 0);
         let (name, library, flow) = ("", "", false);
-        let hello = Hello { correlation_id, version_min, version_max, name, library, batches, flow };
+        let hello =
+            Hello { correlation_id, version_min, version_max, name, library, batches, flow, ..Hello::PLAIN };
         let mut says = Vec::new();
         encode_control(&Control::Hello(hello), &mut says);
         let intern = Intern { correlation_id, id: 1, subject: "orders.eu" };

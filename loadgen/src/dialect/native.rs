@@ -13,13 +13,10 @@ const LIMITS: DecodeLimits = DecodeLimits { body_bytes_max: FRAME_BODY_BYTES_CEI
 
 pub(super) fn greet(out: &mut Vec<u8>) {
     let hello = Hello {
-        correlation_id: 0,
-        version_min: 1,
-        version_max: 1,
         name: "ringbolt-loadgen",
         library: concat!("ringbolt-loadgen ", env!("CARGO_PKG_VERSION")),
         batches: true,
-        flow: false,
+        ..Hello::PLAIN
     };
     encode_control(&Control::Hello(hello), out);
 }

@@ -1,7 +1,7 @@
 //! Control frames: FlatBuffers tables, verified, as plain borrowed structs.
 
 use super::generated::ringbolt::control as table;
-use super::header::{FrameType, Header};
+use super::header::{FrameType, Header, VERSION};
 use crate::command::Flags;
 use crate::error::DecodeError;
 use crate::limits::CONTROL_BODY_BYTES_MAX;
@@ -35,14 +35,15 @@ codes! {
         None = 0, InvalidSubject = 1, InvalidPattern = 2, UnknownInternedSubject = 3, PayloadTooLarge = 4,
         SubscriptionLimit = 5, InternLimit = 6, DuplicateSubscription = 7, UnknownSubscription = 8,
         NoResponders = 9, ShuttingDown = 10, UnsupportedVersion = 11, ConnectionLimit = 12, NotReady = 13,
-        Internal = 14, Overloaded = 15, NotPermitted = 16,
+        Internal = 14, Overloaded = 15, NotPermitted = 16, RateLimited = 17,
     }
 }
 codes! {
     /// Why a connection is closed.
     CloseCode: u16 {
         None = 0, Normal = 1, ShuttingDown = 2, ProtocolError = 3, SlowConsumer = 4, Stale = 5,
-        HelloTimeout = 6, Limit = 7,
+        HelloTimeout = 6, Limit = 7, Unauthorized = 8, Expired = 9, Revoked = 10,
+        RateLimited = 11, Kicked = 12,
     }
 }
 
@@ -64,6 +65,7 @@ messages! {
     Interned { id: u32, }
     Ping {}
     Pong {}
+    Renew {}
     Flow { paused: bool, }
 }
 
@@ -78,6 +80,56 @@ pub struct Hello<'a> {
     pub batches: bool,
     /// The client takes FLOW.
     pub flow: bool,
+    /// The client has credentials, and wants a CHALLENGE.
+    pub authenticate: bool,
+}
+
+impl Hello<'_> {
+    /// Of a client of this version that says nothing else.
+    pub const PLAIN: Hello<'static> = Hello {
+        correlation_id: 0,
+        version_min: VERSION,
+        version_max: VERSION,
+        name: "",
+        library: "",
+        batches: false,
+        flow: false,
+        authenticate: false,
+    };
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Challenge<'a> {
+    pub correlation_id: u64,
+    pub server_id: &'a str,
+    pub nonce: &'a str,
+}
+
+impl Challenge<'_> {
+    /// What an nkey signs. It is not UTF-8, so no NATS server can pass it off as its nonce.
+    pub fn message(&self) -> Vec<u8> {
+        [b"ringbolt auth v1\xff", self.server_id.as_bytes(), b"\xff", self.nonce.as_bytes()].concat()
+    }
+}
+
+/// Credentials; those that a client does not have are empty.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub struct Proof<'a> {
+    pub correlation_id: u64,
+    pub user: &'a str,
+    pub password: &'a str,
+    pub token: &'a str,
+    pub nkey: &'a str,
+    pub jwt: &'a str,
+    /// Of [`Challenge::message`], in base64url.
+    pub signature: &'a str,
+}
+
+/// Secrets stay out of logs.
+impl std::fmt::Debug for Proof<'_> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Proof").field("user", &self.user).finish_non_exhaustive()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,6 +147,11 @@ pub struct Welcome<'a> {
     pub subscriptions_max: u32,
     pub interned_subjects_max: u32,
     pub ping_interval_millis: u32,
+    /// Empty where nobody has to say who it is.
+    pub account: &'a str,
+    pub user: &'a str,
+    /// When its credentials expire; 0: never.
+    pub expires_unix_millis: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -146,6 +203,9 @@ pub enum Control<'a> {
     Pong(Pong),
     Close(Close<'a>),
     Flow(Flow),
+    Challenge(Challenge<'a>),
+    Proof(Proof<'a>),
+    Renew(Renew),
 }
 
 fn root<'a, T>(header: &Header, body: &'a [u8]) -> Result<T::Inner, DecodeError>
@@ -169,6 +229,7 @@ pub(super) fn decode<'a>(header: &Header, body: &'a [u8]) -> Result<Control<'a>,
                 library: hello.library().unwrap_or(""),
                 batches: hello.batches(),
                 flow: hello.flow(),
+                authenticate: hello.authenticate(),
             })
         }
         FrameType::Welcome => Control::Welcome(decode_welcome(header, body)?),
@@ -232,6 +293,22 @@ pub(super) fn decode<'a>(header: &Header, body: &'a [u8]) -> Result<Control<'a>,
             let paused = root::<table::Flow<'_>>(header, body)?.paused();
             Control::Flow(Flow { correlation_id, paused })
         }
+        FrameType::Challenge => {
+            let challenge = root::<table::Challenge<'_>>(header, body)?;
+            let (server_id, nonce) = (challenge.server_id(), challenge.nonce());
+            Control::Challenge(Challenge { correlation_id, server_id, nonce })
+        }
+        FrameType::Proof => {
+            let proof = root::<table::Proof<'_>>(header, body)?;
+            let texts =
+                [proof.user(), proof.password(), proof.token(), proof.nkey(), proof.jwt(), proof.signature()];
+            let [user, password, token, nkey, jwt, signature] = texts.map(Option::unwrap_or_default);
+            Control::Proof(Proof { correlation_id, user, password, token, nkey, jwt, signature })
+        }
+        FrameType::Renew => {
+            root::<table::Renew<'_>>(header, body)?;
+            Control::Renew(Renew { correlation_id })
+        }
         FrameType::Publish | FrameType::Deliver | FrameType::PublishBatch | FrameType::DeliverBatch => {
             unreachable!("messages are not control frames")
         }
@@ -254,15 +331,20 @@ fn decode_welcome<'a>(header: &Header, body: &'a [u8]) -> Result<Welcome<'a>, De
         subscriptions_max: welcome.subscriptions_max(),
         interned_subjects_max: welcome.interned_subjects_max(),
         ping_interval_millis: welcome.ping_interval_millis(),
+        account: welcome.account().unwrap_or(""),
+        user: welcome.user().unwrap_or(""),
+        expires_unix_millis: welcome.expires_unix_millis(),
     })
 }
 
-/// Appends a whole control frame. Texts that would not fit into a control body are cut.
+/// Appends a whole control frame. Texts that would not fit into a control body are cut, but not credentials:
+/// the server refuses a PROOF that is too long.
 pub fn encode_control(control: &Control<'_>, out: &mut Vec<u8>) {
     let mut builder = FlatBufferBuilder::with_capacity(256);
     let (frame_type, correlation_id) = build(control, &mut builder);
     let body = builder.finished_data();
-    assert!(body.len() <= CONTROL_BODY_BYTES_MAX as usize, "texts were cut to fit");
+    let fits = body.len() <= CONTROL_BODY_BYTES_MAX as usize;
+    assert!(fits || frame_type == FrameType::Proof, "texts were cut to fit");
     let header = Header {
         frame_type,
         flags: Flags::default(),
@@ -277,12 +359,16 @@ pub fn encode_control(control: &Control<'_>, out: &mut Vec<u8>) {
 /// Longest text put into a control frame: three of them fit into a body.
 const TEXT_BYTES_MAX: usize = 1024;
 
+/// Likewise of the names of an account and a user, which fit beside those.
+const NAME_BYTES_MAX: usize = 256;
+
 fn text(text: &str) -> &str {
-    let mut end = text.len().min(TEXT_BYTES_MAX);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
+    &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
+}
+
+/// An empty text is left out.
+fn optional<'b>(text: &str, to: &mut FlatBufferBuilder<'b>) -> Option<WIPOffset<&'b str>> {
+    (!text.is_empty()).then(|| to.create_string(text))
 }
 
 fn build(control: &Control<'_>, to: &mut FlatBufferBuilder<'_>) -> (FrameType, u64) {
@@ -298,11 +384,14 @@ fn build(control: &Control<'_>, to: &mut FlatBufferBuilder<'_>) -> (FrameType, u
             let name = Some(to.create_string(text(hello.name)));
             let library = Some(to.create_string(text(hello.library)));
             let (version_min, version_max) = (hello.version_min, hello.version_max);
-            let (batches, flow) = (hello.batches, hello.flow);
-            let arguments = table::HelloArgs { version_min, version_max, name, library, batches, flow };
+            let Hello { batches, flow, authenticate, .. } = *hello;
+            let arguments =
+                table::HelloArgs { version_min, version_max, name, library, batches, flow, authenticate };
             finish!(Hello, hello, table::Hello::create(to, &arguments))
         }
         Control::Welcome(welcome) => {
+            let [account, user] = [welcome.account, welcome.user]
+                .map(|name| optional(&name[..name.floor_char_boundary(NAME_BYTES_MAX)], to));
             let arguments = table::WelcomeArgs {
                 version: welcome.version,
                 server_id: Some(to.create_string(text(welcome.server_id))),
@@ -316,6 +405,9 @@ fn build(control: &Control<'_>, to: &mut FlatBufferBuilder<'_>) -> (FrameType, u
                 subscriptions_max: welcome.subscriptions_max,
                 interned_subjects_max: welcome.interned_subjects_max,
                 ping_interval_millis: welcome.ping_interval_millis,
+                account,
+                user,
+                expires_unix_millis: welcome.expires_unix_millis,
             };
             finish!(Welcome, welcome, table::Welcome::create(to, &arguments))
         }
@@ -357,6 +449,17 @@ fn build(control: &Control<'_>, to: &mut FlatBufferBuilder<'_>) -> (FrameType, u
         }
         Control::Ping(it) => finish!(Ping, it, table::Ping::create(to, &table::PingArgs {})),
         Control::Pong(it) => finish!(Pong, it, table::Pong::create(to, &table::PongArgs {})),
+        Control::Renew(it) => finish!(Renew, it, table::Renew::create(to, &table::RenewArgs {})),
+        Control::Challenge(it) => {
+            let [server_id, nonce] = [it.server_id, it.nonce].map(|said| Some(to.create_string(text(said))));
+            finish!(Challenge, it, table::Challenge::create(to, &table::ChallengeArgs { server_id, nonce }))
+        }
+        Control::Proof(it) => {
+            let texts = [it.user, it.password, it.token, it.nkey, it.jwt, it.signature];
+            let [user, password, token, nkey, jwt, signature] = texts.map(|said| optional(said, to));
+            let arguments = table::ProofArgs { user, password, token, nkey, jwt, signature };
+            finish!(Proof, it, table::Proof::create(to, &arguments))
+        }
         Control::Flow(it) => {
             finish!(Flow, it, table::Flow::create(to, &table::FlowArgs { paused: it.paused }))
         }

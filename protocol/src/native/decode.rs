@@ -5,7 +5,7 @@ use super::control::{self, Control};
 use super::header::{FrameType, Header};
 use crate::command::{Deliver, Publish, SubjectRef};
 use crate::error::DecodeError;
-use crate::limits::{CONTROL_BODY_BYTES_MAX, HEADER_BYTES};
+use crate::limits::{CONTROL_BODY_BYTES_MAX, HEADER_BYTES, PROOF_BODY_BYTES_MAX};
 use crate::varint;
 
 /// What this receiver takes.
@@ -44,6 +44,7 @@ pub fn decode_frame<'a>(input: &'a [u8], limits: &DecodeLimits) -> Result<Decode
     };
     let body_bytes_max = match header.frame_type {
         kind if kind.is_message() => limits.body_bytes_max,
+        FrameType::Proof => PROOF_BODY_BYTES_MAX.min(limits.body_bytes_max),
         _ => CONTROL_BODY_BYTES_MAX.min(limits.body_bytes_max),
     };
     if header.body_bytes > body_bytes_max {

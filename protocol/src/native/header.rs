@@ -30,6 +30,9 @@ pub enum FrameType {
     PublishBatch = 15,
     DeliverBatch = 16,
     Flow = 17,
+    Challenge = 18,
+    Proof = 19,
+    Renew = 20,
 }
 
 impl FrameType {
@@ -53,6 +56,9 @@ impl FrameType {
             15 => FrameType::PublishBatch,
             16 => FrameType::DeliverBatch,
             17 => FrameType::Flow,
+            18 => FrameType::Challenge,
+            19 => FrameType::Proof,
+            20 => FrameType::Renew,
             _ => return None,
         })
     }

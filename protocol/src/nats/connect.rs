@@ -51,6 +51,16 @@ impl Credentials {
         if self.nkey.is_empty() { &self.user } else { &self.nkey }
     }
 
+    /// Whether they do not say who the client is.
+    pub fn name_nobody(&self) -> bool {
+        [&self.user, &self.pass, &self.auth_token, &self.nkey, &self.jwt].iter().all(|text| text.is_empty())
+    }
+
+    /// Whether who reads them can use them.
+    pub fn are_replayable(&self) -> bool {
+        !self.pass.is_empty() || !self.auth_token.is_empty() || !self.jwt.is_empty() && self.sig.is_empty()
+    }
+
     fn own_bytes(&self) -> usize {
         let Credentials { user, pass, auth_token, nkey, sig, jwt, account } = self;
         let texts = [user, pass, auth_token, nkey, sig, jwt, account].map(String::capacity);

@@ -13,17 +13,22 @@ use crate::metrics::{Counter, Counters};
 use crate::moment;
 use crate::outcome::Outcome;
 use crate::outlets::Outlets;
+use crate::post::Happening;
+use crate::rates::buckets::Buckets;
 use crate::requests::Requests;
 use crate::router::subjects::Subjects;
 use crate::turn::Turn;
 use crate::wide::Wide;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// Answers of all connections that may wait for other shards.
 pub const WAITING_ANSWERS_MAX: usize = 1 << 16;
+
+/// With more accounts, their gauges are brought up to date once a second and not before each sleep.
+const FEW_ACCOUNTS: usize = 64;
 
 /// What a shard tells its clients about the server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -64,6 +69,9 @@ pub struct Bus {
     /// The subject last asked about takes its messages one by one.
     pub refuses_runs: bool,
     pub incidents: Incidents,
+    /// When grants end, as Unix time in nanoseconds.
+    pub expiries: BTreeSet<(u64, ConnectionId)>,
+    pub buckets: Buckets,
     /// Subject numbers held by all connections.
     pub interned_subjects: u64,
     /// Bytes kept of clients that were not admitted.
@@ -88,6 +96,8 @@ impl Bus {
             hurries: false,
             refuses_runs: false,
             incidents: Incidents::default(),
+            expiries: BTreeSet::new(),
+            buckets: Buckets::default(),
             interned_subjects: 0,
             unadmitted_bytes: 0,
         }
@@ -208,14 +218,44 @@ impl Bus {
     /// is queued.
     pub fn end(&mut self, id: ConnectionId, reason: CloseReason, turn: &mut Turn<'_>) {
         let Some(receiver) = self.outlets.delivery.receivers.get_mut(id) else { return };
-        if !std::mem::take(&mut receiver.open) {
-            return;
+        if std::mem::take(&mut receiver.open) {
+            self.have_closed(id, Close::Flush, reason, turn);
         }
+    }
+
+    /// Likewise, and it does not get what is queued.
+    pub fn end_at_once(&mut self, id: ConnectionId, reason: CloseReason, turn: &mut Turn<'_>) {
+        if self.outlets.delivery.take_out(id) {
+            self.have_closed(id, Close::Now, reason, turn);
+        }
+    }
+
+    /// Whether anybody is told what happens to connections.
+    pub fn is_observed(&self) -> bool {
+        self.accounts.access().is_audited || self.accounts.access().system_account.is_some()
+    }
+
+    /// Tells of that, if so.
+    #[cold]
+    pub fn record(&self, id: ConnectionId, happening: Happening, turn: &mut Turn<'_>) {
+        if self.is_observed() {
+            turn.outcomes.push(Outcome::Happened(id, Box::new(happening)));
+        }
+    }
+
+    /// When the next grant ends, and whose.
+    #[inline]
+    pub fn next_expiry(&self) -> Option<(Nanos, ConnectionId)> {
+        self.expiries.first().map(|&(at, id)| (Nanos(at.saturating_sub(self.identity.unix_epoch_nanos)), id))
+    }
+
+    fn have_closed(&mut self, id: ConnectionId, how: Close, reason: CloseReason, turn: &mut Turn<'_>) {
+        debug_assert!(!self.outlets.delivery.is_open(id), "nothing more is queued for it");
         if let Some((severity, words)) = incidents::ending(reason) {
             self.incidents.report(id, severity, true, || words.to_owned(), turn);
         }
         turn.outcomes.push(Outcome::Leave(id, reason));
-        turn.effects.close.push((id, Close::Flush, reason));
+        turn.effects.close.push((id, how, reason));
     }
 
     /// Brings the gauges up to date.
@@ -226,16 +266,10 @@ impl Bus {
         counters.set(Counter::InternedSubjects, self.interned_subjects);
         let paused = delivery.paused_publishers() + u64::from(delivery.letters_wait());
         counters.set(Counter::PublishersPaused, paused);
-        let sum = |of: fn(&Subjects) -> u64| self.accounts.spaces().map(|space| of(&space.subjects)).sum();
-        counters.set(Counter::SubjectsCached, sum(|subjects| subjects.len() as u64));
-        counters.set(Counter::RouteCacheHits, sum(|subjects| subjects.hits));
-        counters.set(Counter::RouteCacheMisses, sum(|subjects| subjects.misses));
-        counters.set(Counter::RouteReceivers, sum(|subjects| subjects.receivers));
-        let widest = self.accounts.spaces().map(|space| space.subjects.receivers_max).max();
-        counters.set(Counter::RouteReceiversMax, widest.unwrap_or_default());
         counters.set(Counter::SubscriptionsMade, delivery.subscriptions_made);
-        counters.set(Counter::RoutesBytes, sum(|subjects| subjects.routes_bytes() as u64));
-        counters.set(Counter::MemorySubjects, sum(|subjects| subjects.bytes() as u64));
+        if self.accounts.access().account_numbers() <= FEW_ACCOUNTS {
+            self.count_subjects(counters);
+        }
         counters.set(Counter::BufferPoolHits, delivery.pool.hits);
         counters.set(Counter::BufferPoolMisses, delivery.pool.misses);
         counters.set(Counter::BufferPoolFree, delivery.pool.free() as u64);
@@ -265,6 +299,19 @@ impl Bus {
         let (bytes, batches) = self.outlets.mesh.pending();
         counters.set(Counter::MeshPendingBytes, bytes as u64);
         counters.set(Counter::MeshDepthBatches, batches as u64);
+    }
+
+    /// Likewise those that are sums over all accounts.
+    pub fn count_subjects(&self, counters: &mut Counters) {
+        let sum = |of: fn(&Subjects) -> u64| self.accounts.spaces().map(|space| of(&space.subjects)).sum();
+        counters.set(Counter::SubjectsCached, sum(|subjects| subjects.len() as u64));
+        counters.set(Counter::RouteCacheHits, sum(|subjects| subjects.hits));
+        counters.set(Counter::RouteCacheMisses, sum(|subjects| subjects.misses));
+        counters.set(Counter::RouteReceivers, sum(|subjects| subjects.receivers));
+        let widest = self.accounts.spaces().map(|space| space.subjects.receivers_max).max();
+        counters.set(Counter::RouteReceiversMax, widest.unwrap_or_default());
+        counters.set(Counter::RoutesBytes, sum(|subjects| subjects.routes_bytes() as u64));
+        counters.set(Counter::MemorySubjects, sum(|subjects| subjects.bytes() as u64));
     }
 
     /// Recounts every running sum.

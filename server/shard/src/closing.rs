@@ -41,6 +41,21 @@ pub enum CloseReason {
     /// It sent more than it was allowed at once.
     PayloadTooLarge,
     Shutdown,
+    /// Its credentials have expired, or its time of day is over.
+    Expired,
+    /// Its account has expired, or was deleted.
+    AccountExpired,
+    Revoked,
+    /// Who vouched for it does not any more, or on other terms.
+    Disowned,
+    /// Its account has as many connections as it may.
+    AccountConnectionsMax,
+    /// It has more subscriptions than it may by now.
+    SubscriptionsMax,
+    /// An operator said so.
+    Kicked,
+    /// It sent more than a rate allows.
+    Rate,
 }
 
 impl CloseReason {
@@ -58,7 +73,13 @@ impl CloseReason {
             CloseReason::SlowConsumer => "Slow Consumer",
             CloseReason::Stale => "Stale Connection",
             CloseReason::AdmissionTimeout => "Authentication Timeout",
-            CloseReason::Authorization => "Authentication Failure",
+            CloseReason::Authorization | CloseReason::Disowned => "Authentication Failure",
+            CloseReason::Expired | CloseReason::AccountExpired => "Authentication Expired",
+            CloseReason::Revoked => "Credentials Revoked",
+            CloseReason::AccountConnectionsMax => "Maximum Account Connections Exceeded",
+            CloseReason::SubscriptionsMax => "Maximum Subscriptions Exceeded",
+            CloseReason::Kicked => "Kicked",
+            CloseReason::Rate => "Rate Limit Exceeded",
             CloseReason::UnadmittedBytes => "Maximum Unauthenticated Bytes Exceeded",
             CloseReason::Memory => "Memory Needed By Others",
             CloseReason::ConnectionsMax => "Maximum Connections Exceeded",
@@ -84,9 +105,15 @@ impl CloseReason {
             CloseReason::Authorization => Counter::ConnectionsClosedAuthorization,
             CloseReason::UnadmittedBytes => Counter::ConnectionsClosedUnadmittedBytes,
             CloseReason::Memory => Counter::ConnectionsClosedMemory,
-            CloseReason::ConnectionsMax | CloseReason::Throttled | CloseReason::PayloadTooLarge => {
-                Counter::ConnectionsClosedLimit
-            }
+            CloseReason::Expired | CloseReason::AccountExpired => Counter::ConnectionsClosedExpired,
+            CloseReason::Revoked | CloseReason::Disowned => Counter::ConnectionsClosedRevoked,
+            CloseReason::Kicked => Counter::ConnectionsClosedKicked,
+            CloseReason::Rate => Counter::ConnectionsClosedRate,
+            CloseReason::ConnectionsMax
+            | CloseReason::AccountConnectionsMax
+            | CloseReason::SubscriptionsMax
+            | CloseReason::Throttled
+            | CloseReason::PayloadTooLarge => Counter::ConnectionsClosedLimit,
             CloseReason::Shutdown => Counter::ConnectionsClosedShutdown,
         }
     }
@@ -105,7 +132,16 @@ impl CloseReason {
             CloseReason::SlowConsumer => (CloseCode::SlowConsumer, "deliveries were not taken in time"),
             CloseReason::Stale => (CloseCode::Stale, "pings were not answered"),
             CloseReason::AdmissionTimeout => (CloseCode::HelloTimeout, "no HELLO came in time"),
-            CloseReason::Authorization => (CloseCode::ProtocolError, "not authorized"),
+            CloseReason::Authorization => (CloseCode::Unauthorized, "not authorized"),
+            CloseReason::Expired => (CloseCode::Expired, "the credentials have expired"),
+            CloseReason::AccountExpired => (CloseCode::Expired, "the account has expired"),
+            CloseReason::Revoked | CloseReason::Disowned => {
+                (CloseCode::Revoked, "the credentials were revoked")
+            }
+            CloseReason::AccountConnectionsMax => (CloseCode::Limit, "the account has too many connections"),
+            CloseReason::SubscriptionsMax => (CloseCode::Limit, "the connection has too many subscriptions"),
+            CloseReason::Kicked => (CloseCode::Kicked, "closed by an operator"),
+            CloseReason::Rate => (CloseCode::RateLimited, "a rate limit was exceeded"),
             CloseReason::UnadmittedBytes => {
                 (CloseCode::Limit, "too much waits of clients that were not admitted")
             }
@@ -130,7 +166,15 @@ impl CloseReason {
             CloseReason::LineTooLong => Some("maximum control line exceeded"),
             CloseReason::ProtocolVersion => Some("invalid client protocol"),
             CloseReason::NoHeaders => Some("no responders requires headers support"),
+            CloseReason::Expired => Some("User Authentication Expired"),
+            CloseReason::AccountExpired => Some("Account Authentication Expired"),
+            CloseReason::Revoked => Some("User Authentication Revoked"),
+            CloseReason::AccountConnectionsMax => Some("maximum account active connections exceeded"),
+            CloseReason::SubscriptionsMax => Some("maximum subscriptions exceeded"),
             CloseReason::Client
+            | CloseReason::Disowned
+            | CloseReason::Kicked
+            | CloseReason::Rate
             | CloseReason::SocketError
             | CloseReason::Tls
             | CloseReason::ProtocolError

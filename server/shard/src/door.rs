@@ -12,7 +12,8 @@ use crate::message::{Marks, Message, Payload, Publication};
 use crate::metrics::Counter;
 use crate::router::Route;
 use crate::router::subjects::SubjectId;
-use crate::steps::{RUN_STEPS, steps_of, steps_of_text};
+use crate::steps::{RUN_STEPS, steps_of, steps_of_rules, steps_of_text};
+use crate::system;
 use crate::turn::Turn;
 use bytes::Bytes;
 use ringbolt_protocol::headers::{self, REQUEST_INFO};
@@ -22,6 +23,8 @@ use std::collections::BTreeMap;
 
 /// Receivers of a subject that are looked at for those of one client.
 const TOLD_AMONG_MAX: usize = 1 << 10;
+/// Services that may pass one request on to further ones: each may have many.
+const PASSED_ON_MAX: usize = 16;
 
 impl Bus {
     /// Delivers a publication to all who want it. Returns whether anyone took it, or it is a dead letter.
@@ -56,11 +59,7 @@ impl Bus {
             let subject = subject.to_owned();
             if goes_on {
                 let hop = Hop::first(publication.account, &subject, publication.reply);
-                taken |= self.publish_beyond(
-                    self.accounts.links.next(&hop, self.reply_bytes_max()),
-                    publication,
-                    turn,
-                );
+                taken |= self.publish_beyond(self.next_hops(&hop, turn), publication, turn);
             }
             if !taken && publication.marks.unroutable_dies {
                 self.bury_unroutable(&Message { subject: &subject, publication }, turn);
@@ -232,7 +231,7 @@ impl Bus {
         publication: &Publication<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let (mut taken, mut requests) = (false, BTreeMap::new());
+        let (mut taken, mut requests, mut passed_on) = (false, BTreeMap::new(), 0);
         // Depth first, in the order of the links.
         hops.reverse();
         while let Some(hop) = hops.pop() {
@@ -248,6 +247,10 @@ impl Bus {
             let foreign = self.outlets.delivery.is_foreign(reply);
             let mut there = Publication { account: hop.account, subject, reply, foreign, ..*publication };
             if hop.is_request {
+                let asker = (publication.publisher.connection, hop.account);
+                // Who answers does not wait for what the reply subject of another leads to.
+                taken |= hop.asker == publication.account
+                    && system::ask(self, asker, hop.subject.as_bytes(), reply, publication.parts().1, turn);
                 let (whole, header_bytes) = requests
                     .entry(hop.asker.0)
                     .or_insert_with(|| self.with_asker(hop.asker, publication, turn));
@@ -259,7 +262,11 @@ impl Bus {
                 };
             }
             taken |= self.publish_within(&there, None, turn);
-            let next = self.accounts.links.next(&hop, self.reply_bytes_max());
+            if passed_on == PASSED_ON_MAX {
+                continue;
+            }
+            let next = self.next_hops(&hop, turn);
+            passed_on += usize::from(!next.is_empty());
             hops.extend(next.into_iter().rev());
         }
         taken
@@ -284,9 +291,13 @@ impl Bus {
         (whole.into_boxed_slice().into(), header_bytes)
     }
 
-    /// Of a reply subject that a service is to say: there is more on its line.
-    fn reply_bytes_max(&self) -> usize {
-        self.limits().control_line_bytes_max / 2
+    /// Where a message goes from an account.
+    fn next_hops(&self, from: &Hop, turn: &mut Turn<'_>) -> Vec<Hop> {
+        turn.charge(steps_of_rules(self.accounts.links.after(from).len(), from.subject.len()));
+        // A service is to say the reply subject, and there is more on its line.
+        let hops = self.accounts.links.next(from, self.limits().control_line_bytes_max / 2);
+        turn.charge(hops.len() * steps_of(from.subject.len()));
+        hops
     }
 
     /// Delivers what the server says to the plain subscriptions of one client alone.

@@ -2,11 +2,12 @@
 
 use super::identity::{ConnectionId, ShardId};
 use super::mesh::MeshBatch;
-pub use crate::access::Transport;
 use crate::access::{Access, Verdict, Verification};
+pub use crate::access::{Dialect, Transport};
 use crate::closing::CloseReason;
 use crate::incidents::Incident;
 use crate::limits::Limits;
+use crate::post::{Decree, Notice};
 use crate::secured::{Secured, Tls};
 use core::net::SocketAddr;
 use core::ops::RangeInclusive;
@@ -24,6 +25,8 @@ pub enum Event<'a> {
     Bytes(ConnectionId, &'a [u8]),
     /// The outcome of a verification that was asked for.
     Verified(ConnectionId, Verdict),
+    /// What the authority or a service of the server has decided.
+    Decree(&'a Decree),
     /// The segments last taken from this connection's outbox have left.
     Sent(ConnectionId),
     /// Some of their bytes have, the others are still under way.
@@ -57,13 +60,6 @@ pub enum Event<'a> {
     LameDuck,
     /// Refuse new work, deliver what was accepted, then close.
     Drain,
-}
-
-/// What a connection speaks; its listener says so.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Dialect {
-    Native,
-    Nats,
 }
 
 /// What is known of a connection from the start.
@@ -155,7 +151,7 @@ pub struct Effects {
     pub receive: Vec<(ConnectionId, Receive)>,
     /// Which to end, how, and why.
     pub close: Vec<(ConnectionId, Close, CloseReason)>,
-    /// Proofs to check on another thread; each is answered by [`Event::Verified`].
+    /// Proofs to check on another thread; each is answered by [`Event::Verified`], or by a decree.
     pub verify: Vec<(ConnectionId, Verification)>,
     /// Links that turned from idle to ready: take a batch at the end of the turn.
     pub mesh: Vec<ShardId>,
@@ -163,6 +159,8 @@ pub struct Effects {
     pub forgotten: Vec<ConnectionId>,
     /// What to tell whoever runs the server.
     pub incidents: Vec<Incident>,
+    /// What to tell the authority, the services and the audit log.
+    pub notices: Vec<Notice>,
     /// What became of dead letters, if the event was about some.
     pub letters: Option<LettersDone>,
     /// Every connection is gone and nothing more can arrive: the shard may stop.
@@ -178,6 +176,7 @@ impl Effects {
             && self.mesh.is_empty()
             && self.forgotten.is_empty()
             && self.incidents.is_empty()
+            && self.notices.is_empty()
             && self.letters.is_none()
             && !self.drained
     }
@@ -190,6 +189,7 @@ impl Effects {
         self.mesh.clear();
         self.forgotten.clear();
         self.incidents.clear();
+        self.notices.clear();
         self.letters = None;
         self.drained = false;
     }

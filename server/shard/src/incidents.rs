@@ -69,15 +69,23 @@ impl Cut {
 pub fn ending(reason: CloseReason) -> Option<(Severity, &'static str)> {
     match reason {
         CloseReason::Stale => Some((Severity::Notice, "Stale Client Connection - Closing")),
-        CloseReason::AdmissionTimeout | CloseReason::Memory | CloseReason::Throttled => {
-            Some((Severity::Notice, reason.name()))
-        }
+        CloseReason::AdmissionTimeout
+        | CloseReason::Memory
+        | CloseReason::Throttled
+        | CloseReason::Expired
+        | CloseReason::AccountExpired
+        | CloseReason::Revoked
+        | CloseReason::Disowned
+        | CloseReason::Kicked
+        | CloseReason::Rate => Some((Severity::Notice, reason.name())),
         CloseReason::UnadmittedBytes => {
             Some((Severity::Error, "maximum bytes of unauthenticated connections exceeded"))
         }
-        CloseReason::ConnectionsMax | CloseReason::ProtocolVersion | CloseReason::NoHeaders => {
-            reason.nats().map(|words| (Severity::Error, words))
-        }
+        CloseReason::ConnectionsMax
+        | CloseReason::AccountConnectionsMax
+        | CloseReason::SubscriptionsMax
+        | CloseReason::ProtocolVersion
+        | CloseReason::NoHeaders => reason.nats().map(|words| (Severity::Error, words)),
         // Reported where they are found, with what was sent or claimed.
         CloseReason::ProtocolError
         | CloseReason::ClientError

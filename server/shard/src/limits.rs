@@ -1,5 +1,6 @@
 //! Every bound of a server, and the words that settings and shards share.
 
+use crate::rates::settings::Rates;
 use ringbolt_protocol::limits::FRAME_BODY_BYTES_CEILING;
 use ringbolt_protocol::subject::{Pattern, Subject};
 use serde::{Deserialize, Serialize};
@@ -70,6 +71,11 @@ pub const RELOADABLE: &[&str] = &[
     "dead_letters_bytes_max",
     "lame_duck_grace",
     "lame_duck_time",
+    "messages_per_second_max",
+    "bytes_per_second_max",
+    "subscription_changes_per_second_max",
+    "rate_burst",
+    "rate_exceeded",
 ];
 
 /// See the module. Names end in their unit.
@@ -126,6 +132,7 @@ pub struct Limits {
     pub lame_duck_nanos: u64,
     pub send_stall_nanos_max: u64,
     pub lane_shares: Shares,
+    pub rates: Rates,
     pub work_bytes_max: usize,
     /// Waiting to be sent or acknowledged, before lanes are shed.
     pub memory_bytes_max: usize,
@@ -171,6 +178,7 @@ impl Limits {
         self.ping_outstanding_max = new.ping_outstanding_max;
         self.send_stall_nanos_max = new.send_stall_nanos_max;
         self.lane_shares = new.lane_shares;
+        self.rates.clone_from(&new.rates);
         self.work_bytes_max = new.work_bytes_max;
         self.memory_bytes_max = new.memory_bytes_max;
         self.dead_letters_bytes_max = new.dead_letters_bytes_max;

@@ -60,6 +60,10 @@ counters! {
     ConnectionsClosedLimit: Counter "connections_closed" by "limit", "Connections closed.";
     ConnectionsClosedError: Counter "connections_closed" by "error", "Connections closed.";
     ConnectionsClosedAuthorization: Counter "connections_closed" by "authorization", "Connections closed.";
+    ConnectionsClosedExpired: Counter "connections_closed" by "expired", "Connections closed.";
+    ConnectionsClosedRevoked: Counter "connections_closed" by "revoked", "Connections closed.";
+    ConnectionsClosedKicked: Counter "connections_closed" by "kicked", "Connections closed.";
+    ConnectionsClosedRate: Counter "connections_closed" by "rate", "Connections closed.";
     ConnectionsClosedTls: Counter "connections_closed" by "tls_handshake", "Connections closed.";
     LimitedRate: Counter "limited" by "rate",
         "Connections closed at the gate, by the limit that they met.";
@@ -72,6 +76,8 @@ counters! {
     LimitedAddressFailures: Counter "limited" by "address_failures",
         "Connections closed at the gate, by the limit that they met.";
     LimitedUnadmitted: Counter "limited" by "unadmitted",
+        "Connections closed at the gate, by the limit that they met.";
+    LimitedAudit: Counter "limited" by "audit",
         "Connections closed at the gate, by the limit that they met.";
     LimitedProxyHeader: Counter "limited" by "proxy_header",
         "Connections closed at the gate, by the limit that they met.";
@@ -110,6 +116,7 @@ counters! {
     DropsWorkFull: Counter "messages_dropped" by "work_full", "Messages dropped.";
     DropsEmergency: Counter "messages_dropped" by "emergency", "Messages dropped.";
     DropsAccountRemoved: Counter "messages_dropped" by "account_removed", "Messages dropped.";
+    DropsRate: Counter "messages_dropped" by "rate", "Messages dropped.";
     DropsDraining: Counter "messages_dropped" by "draining", "Messages dropped.";
     WorkMessages: Gauge "work_messages", "Messages kept until they are acknowledged.";
     WorkInFlight: Gauge "work_in_flight", "Those of them that a member of a queue group has.";
@@ -141,6 +148,14 @@ counters! {
         "Logins refused because too many of their kind wait on this shard.";
     PermissionViolations: Counter "permission_violations",
         "Publishes and subscriptions that the client may not make.";
+    LoginsAccepted: Counter "logins" by "accepted", "Times a client said who it is, by what became of that.";
+    LoginsRefused: Counter "logins" by "refused", "Times a client said who it is, by what became of that.";
+    RateConnection: Counter "rate_exceeded" by "connection", "Operations that met a rate limit, by whose.";
+    RateUser: Counter "rate_exceeded" by "user", "Operations that met a rate limit, by whose.";
+    RateAccount: Counter "rate_exceeded" by "account", "Operations that met a rate limit, by whose.";
+    RateServer: Counter "rate_exceeded" by "server", "Operations that met a rate limit, by whose.";
+    SystemRequests: Counter "system_requests", "Messages to the services of the server under $SYS.";
+    SystemRequestsDropped: Counter "system_requests_dropped", "Those that were too large, or too many.";
     RequestsWatched: Gauge "requests_watched", "Requests whose replies are looked after.";
     RequestsUnwatched: Counter "requests_unwatched",
         "Requests whose replies are delivered whenever they come: there are too many.";

@@ -4,6 +4,7 @@
 use crate::closing::CloseReason;
 use crate::identity::{AccountId, ConnectionId, PublisherId};
 use crate::incidents::Cut;
+use crate::post::{Bulletin, Happening, Service};
 use crate::table::Key;
 use crate::work::death::Death;
 use crate::work::task::Task;
@@ -30,6 +31,11 @@ pub enum Outcome {
     Breaker(BreakerChange),
     Answer(Answer),
     Gathered(Gathered),
+    /// What a client may do has changed: its subscriptions are to be looked at.
+    Judge(ConnectionId),
+    /// A client asks the server.
+    Request(ConnectionId, Service, Box<Bulletin>),
+    Happened(ConnectionId, Box<Happening>),
 }
 
 /// A member whose breaker changed, and how it is now.

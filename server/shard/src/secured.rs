@@ -31,6 +31,8 @@ pub struct Secured {
     pub first: bool,
     /// Of the peer, its own first.
     pub certificates: Vec<PeerCertificate>,
+    /// Its own as it is, for an auth callout.
+    pub certificate_der: Option<Vec<u8>>,
     /// What a user may be called whose certificate this is; nothing, unless clients are known by theirs.
     pub names: Option<CertificateNames>,
 }
@@ -63,6 +65,7 @@ impl Secured {
         let names = self.names.iter().flat_map(|names| &names.alternatives);
         size_of::<Secured>()
             + self.version.len()
+            + self.certificate_der.as_ref().map_or(0, Vec::len)
             + self.cipher_suite.len()
             + self.certificates.iter().map(of_each).sum::<usize>()
             + names.map(|name| size_of::<String>() + name.len()).sum::<usize>()

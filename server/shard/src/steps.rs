@@ -64,3 +64,8 @@ pub const WATCH_STEPS: usize = 64;
 
 /// Steps that it takes to put a message with a deadline among others that wait, or to drop it there.
 pub const TIMED_STEPS: usize = 48;
+
+/// Steps that it takes to hold a text of so many bytes against so many rules.
+pub fn steps_of_rules(rules: usize, bytes: usize) -> usize {
+    rules * (1 + steps_of_text(bytes))
+}

@@ -64,6 +64,7 @@ impl Answers {
         ids(&mut hasher, &mut effects.verify.iter().map(|(id, _)| *id));
         effects.mesh.iter().for_each(|shard| hasher.write_u16(*shard));
         ids(&mut hasher, &mut effects.forgotten.iter().copied());
+        hasher.write_usize(effects.notices.len());
         hasher.write_u8(u8::from(effects.drained));
         if let Some(done) = &effects.letters {
             hasher.write_u64(done.count);

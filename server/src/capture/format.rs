@@ -6,6 +6,7 @@ use super::payloads::LEFT_OUT_BYTES_MAX;
 use super::payloads::Payloads;
 use ringbolt_shard::access::{Access, Verdict};
 use ringbolt_shard::limits::Limits;
+use ringbolt_shard::post::Decree;
 use ringbolt_shard::{
     CloseReason, ConnectionId, Departure, Nanos, Opening, Secured, ServerIdentity, Shard, ShardId,
 };
@@ -19,7 +20,7 @@ use twox_hash::XxHash3_64;
 
 const MAGIC: &[u8; 16] = b"ringbolt-capture";
 /// Changed with every change of what stands in a file.
-const VERSION: u32 = 6;
+const VERSION: u32 = 7;
 pub const START_BYTES: usize = MAGIC.len() + 4;
 /// Kind, length, records, checksum.
 const BLOCK_HEAD_BYTES: usize = 1 + 4 + 4 + 8;
@@ -84,6 +85,7 @@ pub enum Entry<'a> {
     Excess(ConnectionId),
     Secured(ConnectionId, Box<Secured>),
     Left(ConnectionId, CloseReason),
+    Decree(Box<Decree>),
 }
 
 /// A part of received bytes.

@@ -5,8 +5,9 @@ use super::span::{Body, Span, empty, push};
 use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::error::DecodeError;
 use ringbolt_protocol::limits::{
-    CONTROL_BODY_BYTES_MAX, FRAME_BODY_BYTES_CEILING, HEADER_BYTES, VARINT_BYTES_MAX,
+    CONTROL_BODY_BYTES_MAX, FRAME_BODY_BYTES_CEILING, HEADER_BYTES, PROOF_BODY_BYTES_MAX, VARINT_BYTES_MAX,
 };
+use ringbolt_protocol::native::control::Control;
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::header::{FrameType, Header};
 use ringbolt_protocol::varint;
@@ -30,6 +31,8 @@ enum State {
     Batch(usize),
     /// In a message of a batch.
     Message(Body, usize),
+    /// In a PROOF, and so many bytes before its end.
+    Proof(usize),
     /// What follows is no frame; nobody reads it.
     Broken,
 }
@@ -40,6 +43,7 @@ enum Head {
     Needs(usize),
     Body(Body),
     Batch(usize),
+    Proof(usize),
     Broken,
 }
 
@@ -63,6 +67,17 @@ impl NativeFilter {
                     }
                     taken
                 }
+                State::Proof(left) => {
+                    let taken = chunk.len().min(*left);
+                    *left -= taken;
+                    self.head.extend_from_slice(&chunk[..taken]);
+                    push(spans, Span::Held(taken));
+                    if *left == 0 {
+                        spans.push(Span::Options(without_secrets(&self.head)));
+                        (self.head, self.state) = (Vec::new(), State::Head);
+                    }
+                    taken
+                }
                 State::Broken => {
                     push(spans, Span::Omitted(chunk.len()));
                     return;
@@ -76,6 +91,7 @@ impl NativeFilter {
     fn head(&mut self, chunk: &[u8], spans: &mut Vec<Span>) -> usize {
         if self.head.is_empty()
             && let Ok(Decoded::Frame { frame, consumed }) = decode_frame(chunk, &LIMITS)
+            && !matches!(frame, Frame::Control(Control::Proof(_)))
         {
             whole(&frame, consumed, spans);
             return consumed;
@@ -96,6 +112,11 @@ impl NativeFilter {
                 Ok(Head::Body(body)) if body.is_over() => (State::Head, taken),
                 Ok(Head::Body(body)) => (State::Body(body), taken),
                 Ok(Head::Batch(left)) => (between(left), taken),
+                Ok(Head::Proof(bytes)) => {
+                    push(spans, Span::Kept(taken));
+                    self.state = State::Proof(bytes);
+                    return taken;
+                }
                 Ok(Head::Broken) => (State::Broken, taken),
                 Err(_) => (State::Broken, wrong_start(&self.head).saturating_sub(before)),
             };
@@ -128,6 +149,22 @@ impl NativeFilter {
         self.state = next;
         1
     }
+}
+
+/// The body of a PROOF with its secrets written over. The shard only asks whether there are some.
+fn without_secrets(frame: &[u8]) -> Vec<u8> {
+    let Ok(Decoded::Frame { frame: Frame::Control(Control::Proof(proof)), .. }) =
+        decode_frame(frame, &LIMITS)
+    else {
+        return vec![0xff; frame.len() - HEADER_BYTES];
+    };
+    let mut hidden = frame.to_vec();
+    for secret in
+        [proof.password, proof.token, proof.jwt, proof.signature].into_iter().filter(|text| !text.is_empty())
+    {
+        hidden[secret.as_ptr().addr() - frame.as_ptr().addr()..][..secret.len()].fill(b'x');
+    }
+    hidden.split_off(HEADER_BYTES)
 }
 
 fn between(left: usize) -> State {
@@ -172,6 +209,9 @@ fn wrong_start(head: &[u8]) -> usize {
 fn head_of(head: &[u8]) -> Result<Head, DecodeError> {
     let Some(header) = Header::decode(head)? else { return Ok(Head::Needs(HEADER_BYTES - head.len())) };
     let body_bytes = header.body_bytes as usize;
+    if header.frame_type == FrameType::Proof && (1..=PROOF_BODY_BYTES_MAX).contains(&header.body_bytes) {
+        return Ok(Head::Proof(body_bytes));
+    }
     if !header.frame_type.is_message() {
         let longest = CONTROL_BODY_BYTES_MAX as usize;
         let body = Body { kept: body_bytes, omitted: 0 };

@@ -11,6 +11,7 @@ use ringbolt_shard::access::Access;
 use ringbolt_shard::delivery::Segment;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::mesh::MeshBatch;
+use ringbolt_shard::post::Decree;
 use ringbolt_shard::{ConnectionId, Effects, Event, Nanos, Shard, ShardId};
 use serde_bytes::Bytes;
 
@@ -151,6 +152,15 @@ impl Recorder {
             Event::Continue => self.record(now, &Entry::Continue),
             Event::Settings(access, limits) => self.settings(now, access, limits),
             Event::Verified(id, verdict) => self.record(now, &Entry::Verified(id, verdict)),
+            Event::Decree(decree) => {
+                let mut decree = decree.clone();
+                if let (Decree::Publish(message) | Decree::Answer(_, message), Payloads::Lengths) =
+                    (&mut decree, self.payloads)
+                {
+                    message.payload.fill(0);
+                }
+                self.record(now, &Entry::Decree(Box::new(decree)));
+            }
             Event::Excess(id) => self.record(now, &Entry::Excess(id)),
             Event::Left(id, reason) => self.record(now, &Entry::Left(id, reason)),
             Event::Secured(id, secured) => self.record(now, &Entry::Secured(id, Box::new(secured.clone()))),

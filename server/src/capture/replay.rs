@@ -149,6 +149,7 @@ impl Replay<'_> {
             Entry::Secured(id, ref secured) => {
                 self.shard.handle(at, Event::Secured(id, secured), &mut self.effects);
             }
+            Entry::Decree(ref decree) => self.shard.handle(at, Event::Decree(decree), &mut self.effects),
             Entry::Closed(id, departure) => {
                 self.answers.closed(id);
                 self.shard.handle(at, Event::Closed(id, departure), &mut self.effects);

@@ -6,7 +6,7 @@ pub enum Span {
     Kept(usize),
     /// Payload, of which the length is enough.
     Omitted(usize),
-    /// A part of the options of a `CONNECT`.
+    /// A part of the options of a `CONNECT`, or of the body of a PROOF.
     Held(usize),
     /// The options whose parts were held since the last of these, without their secrets.
     Options(Vec<u8>),

@@ -1,14 +1,12 @@
 //! `ringbolt-server dev-certs`: certificates to try TLS with.
 
 use super::words::{EXIT_HOST, complain, say};
+use crate::io::files::{create, named};
 use clap::{Arg, ArgMatches, Command};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
-use std::fs::OpenOptions;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -38,7 +36,7 @@ pub fn main(matches: &ArgMatches) -> ExitCode {
         std::fs::create_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
         files.iter().try_for_each(|(name, text)| {
             let path = directory.join(name);
-            write(&path, text).map_err(|error| format!("{}: {error}", path.display()))
+            create(&path, text).map_err(named(&path))
         })
     });
     if let Err(error) = written {
@@ -83,10 +81,4 @@ fn params(name: &str, hosts: &[&str]) -> Result<CertificateParams, rcgen::Error>
     params.not_before = now - Duration::from_secs(3600);
     params.not_after = now + LIFE;
     Ok(params)
-}
-
-/// For nobody else to read, and never in place of another file.
-fn write(path: &Path, text: &str) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    file.write_all(text.as_bytes())
 }

@@ -1,6 +1,7 @@
 //! `ringbolt-server dlq`: the dead letters of a running server, over its admin address.
 
 use super::words::{EXIT_HOST, complain, say};
+use crate::config::Role;
 use crate::config::{AdminToken, Config, Listener};
 use crate::io::admin::local_socket;
 use base64::Engine;
@@ -109,7 +110,7 @@ fn exchange(config: &Config, address: SocketAddr, mut head: String) -> Result<Ve
         let cure = "run this on the server's host as root or its user, or ask /dead-letters with curl";
         return Err(format!("{address}: dlq speaks no TLS, and sends no token to other hosts: {cure}"));
     }
-    if let Some(token) = &config.security.admin_token {
+    if let Some(token) = &config.security.admin.tokens[Role::Operator as usize] {
         head += &format!("Authorization: Bearer {}\r\n", *AdminToken::read(&token.file)?);
     }
     let stream = TcpStream::connect_timeout(&address, ANSWER_TIME_MAX).map_err(failed)?;

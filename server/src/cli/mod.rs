@@ -1,8 +1,11 @@
 //! The command line: flags from the table of settings, and the subcommands.
 
+mod audit;
 mod dev_certs;
 mod dlq;
+mod keys;
 mod nats;
+mod realm;
 mod replay;
 mod start;
 mod words;
@@ -13,7 +16,7 @@ use clap::{Arg, ArgMatches, Command};
 use start::{Read, check_host, checked, config_errors, run, secured, sentence};
 use std::path::Path;
 use std::process::ExitCode;
-use words::{complain, printed, say};
+use words::{complain, printed, say, told};
 
 /// The whole command line, also rendered into `docs/OPERATIONS.md`.
 pub fn command() -> Command {
@@ -36,6 +39,8 @@ pub fn command() -> Command {
         .subcommand(Command::new("check-host").about("Says what keeps this host from running the server"))
         .subcommand(dlq::command())
         .subcommand(dev_certs::command())
+        .subcommand(keys::command())
+        .subcommand(audit::command())
         .subcommand(replay::command())
         .subcommand(
             Command::new("nats")
@@ -70,13 +75,14 @@ pub fn main() -> ExitCode {
     let matches = match command().try_get_matches() {
         Ok(matches) => matches,
         // Also the help, and the version.
-        Err(told) => return printed(told.print(), ExitCode::from(told.exit_code() as u8)),
+        Err(words) => return printed(words.print(), ExitCode::from(words.exit_code() as u8)),
     };
-    if let Some(("replay", matches)) = matches.subcommand() {
-        return replay::main(matches);
-    }
-    if let Some(("dev-certs", matches)) = matches.subcommand() {
-        return dev_certs::main(matches);
+    match matches.subcommand() {
+        Some(("replay", matches)) => return replay::main(matches),
+        Some(("dev-certs", matches)) => return dev_certs::main(matches),
+        Some(("keys", matches)) => return told(keys::main(matches)),
+        Some(("audit", matches)) => return told(audit::main(matches)),
+        _ => {}
     }
     let (sources, errors) = sources(&matches);
     if matches.subcommand_name() == Some("print-config") {

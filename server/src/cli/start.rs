@@ -1,10 +1,13 @@
 //! From settings to a running server, whichever words they were given in.
 
 use super::words::{EXIT_CONFIG, EXIT_HOST, complain, say};
+use crate::capture::Payloads;
+use crate::config::nats::read_access_file;
 use crate::config::settings::{SETTINGS, Setting};
 use crate::config::{Config, ConfigError, Listener, Sources};
 use crate::io::tls::Renewal;
 use crate::io::{Changed, Reload, Reloaded, host_check, log, runtime};
+use ringbolt_shard::access::Delegation;
 use ringbolt_shard::limits::{Limits, RELOADABLE};
 use std::cell::RefCell;
 use std::path::Path;
@@ -15,7 +18,8 @@ pub(super) fn checked(
     sources: &Sources,
     mut errors: Vec<ConfigError>,
 ) -> Result<(Config, Limits), Vec<ConfigError>> {
-    let derived = Config::from_sources(sources).and_then(|config| {
+    let derived = Config::from_sources(sources).and_then(|mut config| {
+        read_access_file(&mut config)?;
         let limits = config.limits().map_err(|error| vec![sources.place(error)])?;
         Ok((config, limits))
     });
@@ -47,7 +51,23 @@ pub(super) fn secured(
     if config.access.by_certificate != listening.access.by_certificate {
         return wrong("verify_and_map", "changes only by a restart: clients were admitted the other way");
     }
-    if cfg!(feature = "fips") && !config.access.users().iter().all(|user| user.credential.is_plain()) {
+    let operated = |config: &Config| {
+        (config.access.delegation == Delegation::Operator)
+            .then(|| (config.trust.resolver.clone(), config.access.accounts().to_vec()))
+    };
+    if operated(config) != operated(listening) {
+        return wrong(
+            "operator",
+            "it comes or goes, and its resolver and system account change, only by a restart",
+        );
+    }
+    let has_nkeys = matches!(config.access.delegation, Delegation::Operator | Delegation::Callout { .. });
+    if has_nkeys && listening.capture.as_ref().is_some_and(|capture| capture.payloads == Payloads::Kept) {
+        return wrong("capture_payloads", "kept would record the credentials that an auth callout is sent");
+    }
+    if cfg!(feature = "fips")
+        && (has_nkeys || !config.access.users().iter().all(|user| user.credential.is_plain()))
+    {
         return wrong(
             "users",
             "this build is for FIPS 140-3, and checks neither bcrypt nor nkeys: use certificates",
@@ -71,6 +91,18 @@ pub(super) fn config_errors(errors: &[ConfigError]) -> ExitCode {
 /// Settings whose values are not those that stand in a file of nats-server, and that go by their own names.
 const IN_OTHER_WORDS: [&str; 2] = ["log", "slow_consumer"];
 
+/// Settings beside limits and TLS that change while the server runs.
+const READ_AGAIN: [&str; 8] = [
+    "log",
+    "open",
+    "access_file",
+    "auth_plaintext",
+    "admin_token_file",
+    "admin_reader_token_file",
+    "admin_operators",
+    "admin_readers",
+];
+
 /// Settings `tls_…` that only a start reads.
 const TLS_AT_START: [&str; 2] = ["tls_watch", "tls_handshake_threads"];
 
@@ -90,7 +122,7 @@ impl Read {
     pub(super) fn again(&self, now: Sources, config: Config, limits: Limits) -> Result<Reloaded, String> {
         let renewal = secured(&now, &config, &self.listening).map_err(|errors| sentence(&errors))?;
         let is_reloadable = |setting: &&Setting| {
-            ["log", "open", "admin_token_file"].contains(&setting.key)
+            READ_AGAIN.contains(&setting.key)
                 || RELOADABLE.contains(&setting.key)
                 || setting.key.starts_with("tls_") && !TLS_AT_START.contains(&setting.key)
         };

@@ -42,3 +42,11 @@ pub(super) fn complain(message: impl Display) {
     });
     let _ = end.recv_timeout(COMPLAINT_TIME_MAX);
 }
+
+/// Says what a command has done, or why it could not.
+pub(super) fn told(outcome: Result<String, String>) -> ExitCode {
+    outcome.map(|text| say(&text)).unwrap_or_else(|why| {
+        complain(why);
+        ExitCode::from(EXIT_HOST)
+    })
+}

@@ -42,7 +42,7 @@ impl Config {
                 (Exposure::Clear, _) => return None,
                 (_, Listener::Admin) => "set admin_token_file, or listen on 127.0.0.1",
                 _ if self.security.open => return None,
-                _ => "require TLS with tls_verify = yes, listen on 127.0.0.1, or say open = yes",
+                _ => "set access_file or tls_verify = yes, listen on 127.0.0.1, or say open = yes",
             };
             let message = format!("{address} would be open to anyone who can reach it: {cure}");
             Some(ConfigError { key: listener.key().to_owned(), message })
@@ -53,16 +53,18 @@ impl Config {
 
     /// Whether keys, passwords or tokens pass through the memory of the server.
     pub fn has_secrets(&self) -> bool {
-        !self.tls.is_empty() || !self.access.users().is_empty() || self.security.admin_token.is_some()
+        !self.tls.is_empty()
+            || self.access.required(Transport::WebSocket)
+            || self.security.audit.is_some()
+            || self.security.admin.exist()
     }
 
     fn exposure(&self, listener: Listener) -> Option<Exposure> {
         let tls = self.tls.get(&listener).filter(|tls| !tls.is_optional());
         let asks = match listener {
-            Listener::Native => false,
-            Listener::Nats => self.access.asks_everyone(Transport::Tcp),
+            Listener::Native | Listener::Nats => self.access.asks_everyone(Transport::Tcp),
             Listener::WebSocket => self.access.asks_everyone(Transport::WebSocket),
-            Listener::Admin => self.security.admin_token.is_some(),
+            Listener::Admin => self.security.admin.exist(),
         };
         match tls {
             Some(tls) if asks || tls.clients != ClientCertificates::Unasked => None,

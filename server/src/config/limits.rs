@@ -109,6 +109,7 @@ impl Config {
             lame_duck_nanos: self.lame_duck_nanos,
             send_stall_nanos_max: self.send_stall_nanos_max,
             lane_shares: self.lane_shares,
+            rates: self.rates.clone(),
             work_bytes_max: self.work_bytes_max.min(memory_bytes_max / 8 * 3),
             memory_bytes_max,
             dead_letters_bytes_max: self.dead_letters_bytes_max.min(memory_bytes_max / 16),

@@ -333,7 +333,7 @@ fn size_text(bytes: usize) -> String {
     }
 }
 
-fn parse_size(text: &str) -> Option<usize> {
+pub(super) fn parse_size(text: &str) -> Option<usize> {
     let digits =
         text.len() - text.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '_').len();
     let (number, unit) = text.split_at(digits);

@@ -36,6 +36,8 @@ impl Config {
             admin_origins: read.origins("admin_origins"),
             admin_base_path: read.base_path("admin_base_path"),
             access: Access::default(),
+            trust: Default::default(),
+            rates: read.rates(),
             server_name: read.name("name"),
             file: ConfigFile::default(),
             log: read.log_filter("log"),

@@ -1,21 +1,38 @@
 //! The settings about strangers, from text to values.
 
 use super::parse::{Reader, YES_OR_NO};
-use super::{AdminToken, GateSettings, Listener, Networks, Security};
+use super::{AdminCredentials, AdminToken, Audit, GateSettings, Listener, Networks, Security};
 use std::time::Duration;
 
 impl Reader<'_> {
     pub(super) fn security(&mut self) -> Security {
-        let token = self.path("admin_token_file").map(AdminToken::load);
+        let tokens = ["admin_reader_token_file", "admin_token_file"]
+            .map(|key| AdminToken::load(self.path(key)?).map_err(|why| self.fail(key, why)).ok());
+        let names = ["admin_readers", "admin_operators"].map(|key| self.list(key));
         let (threads, watch) = ("tls_handshake_threads", "tls_watch");
         Security {
             open: self.choice("open", YES_OR_NO),
             core_dumps: self.choice("core_dumps", YES_OR_NO),
-            admin_token: token.and_then(|token| token.map_err(|why| self.fail("admin_token_file", why)).ok()),
+            access_file: self.path("access_file"),
+            auth_plaintext: self.choice("auth_plaintext", YES_OR_NO),
+            audit: self.audit(),
+            admin: AdminCredentials { tokens, names },
             gate: self.gate(),
             handshake_threads: (self.text(threads) != "auto").then(|| self.count(threads, 0, 64)),
             tls_watch: (self.text(watch) != "off").then(|| Duration::from_nanos(self.duration(watch))),
         }
+    }
+
+    fn audit(&mut self) -> Option<Audit> {
+        let refuses_when_full = self.choice("audit_full", &[("count", false), ("refuse", true)]);
+        let (file, key_file) = (self.path("audit_file"), self.path("audit_key_file"));
+        if file.is_some() != key_file.is_some() {
+            self.fail(
+                "audit_key_file",
+                "goes with audit_file: make one with `ringbolt-server keys new audit FILE`".to_owned(),
+            );
+        }
+        Some(Audit { file: file?, key_file: key_file?, refuses_when_full })
     }
 
     fn gate(&mut self) -> GateSettings {

@@ -2,6 +2,7 @@
 
 use super::parse::Reader;
 use super::{ClientCertificates, Config, HandshakeFirst, Listener, TlsSettings, TlsVersion};
+use crate::authority::trust::Trust;
 use ringbolt_shard::access::{Access, Ways};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,12 +15,16 @@ const NATIVE: &str = "ringbolt/1";
 
 impl Config {
     /// These may connect; by their certificates, if the settings say so.
-    pub fn admit(&mut self, access: Access) {
+    pub fn admit(&mut self, access: Access, trust: Trust) {
         let maps =
             |listener| self.tls.get(&listener).is_some_and(|tls| tls.clients == ClientCertificates::Mapped);
-        self.access = access;
-        self.access.by_certificate =
-            Ways { websocket: maps(Listener::WebSocket), plain: maps(Listener::Nats) };
+        (self.access, self.trust) = (access, trust);
+        (self.access.is_audited, self.access.auth_plaintext) =
+            (self.security.audit.is_some(), self.security.auth_plaintext);
+        self.access.by_certificate = Ways {
+            websocket: maps(Listener::WebSocket),
+            plain: maps(Listener::Nats) || maps(Listener::Native),
+        };
     }
 }
 
@@ -31,7 +36,8 @@ impl Reader<'_> {
             self.fail("tls_admin", "needs a certificate of the server, and its key".to_owned());
         }
         let asks = common.iter().chain(&own).any(|tls| tls.clients != ClientCertificates::Unasked);
-        if !asks && self.path("tls_crl_file").is_some() {
+        let named = ["admin_operators", "admin_readers"].into_iter().find(|key| !self.list(key).is_empty());
+        if !asks && named.is_none() && self.path("tls_crl_file").is_some() {
             self.fail(
                 "tls_crl_file",
                 "keeps nobody out unless clients show certificates: see tls_verify".to_owned(),
@@ -44,8 +50,12 @@ impl Reader<'_> {
         let native = native.map(|tls| TlsSettings { version_min: TlsVersion::V13, ..tls.speaking(NATIVE) });
         let websocket = own.as_ref().or(websocket).map(|tls| tls.speaking(HTTP));
         // Probes have no certificates.
-        let (clients, pinned_keys) = (ClientCertificates::Unasked, Vec::new());
-        let admin = admin.map(|tls| TlsSettings { clients, pinned_keys, ..tls.speaking(HTTP) });
+        let clients =
+            if named.is_some() { ClientCertificates::Optional } else { ClientCertificates::Unasked };
+        if let Some(key) = named.filter(|_| admin.is_none_or(|tls| tls.ca_file.is_none())) {
+            self.fail(key, "needs tls_admin = required, and tls_ca_file".to_owned());
+        }
+        let admin = admin.map(|tls| TlsSettings { clients, pinned_keys: Vec::new(), ..tls.speaking(HTTP) });
         let all = Listener::ALL.into_iter().zip([native, common, websocket, admin]);
         let on = all.filter(|(listener, _)| self.text(listener.key()) != "off");
         on.filter_map(|(listener, tls)| Some((listener, tls?))).collect()

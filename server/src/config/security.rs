@@ -16,7 +16,10 @@ pub struct Security {
     /// Other hosts may connect without saying who they are.
     pub open: bool,
     pub core_dumps: bool,
-    pub admin_token: Option<AdminToken>,
+    pub access_file: Option<PathBuf>,
+    pub auth_plaintext: bool,
+    pub audit: Option<Audit>,
+    pub admin: AdminCredentials,
     pub gate: GateSettings,
     /// `None`: as many as there are cores without a shard.
     pub handshake_threads: Option<usize>,
@@ -24,7 +27,45 @@ pub struct Security {
     pub tls_watch: Option<Duration>,
 }
 
-/// What is known of the token of operators.
+#[derive(Clone, Debug)]
+pub struct Audit {
+    pub file: PathBuf,
+    pub key_file: PathBuf,
+    /// No connection is taken while events are lost.
+    pub refuses_when_full: bool,
+}
+
+/// What somebody may do at the admin address.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Role {
+    Reader,
+    Operator,
+}
+
+/// By [`Role`].
+#[derive(Clone, Default, Debug)]
+pub struct AdminCredentials {
+    pub tokens: [Option<AdminToken>; 2],
+    /// In certificates.
+    pub names: [Vec<String>; 2],
+}
+
+impl AdminCredentials {
+    pub fn exist(&self) -> bool {
+        self.tokens.iter().any(Option::is_some) || self.names.iter().any(|names| !names.is_empty())
+    }
+
+    /// Of who shows this token, and a certificate with these names.
+    pub fn role(&self, bearer: Option<&[u8]>, names: &[String]) -> Option<Role> {
+        [Role::Operator, Role::Reader].into_iter().find(|&role| {
+            let token = self.tokens[role as usize].as_ref().zip(bearer);
+            token.is_some_and(|(token, shown)| token.is(shown))
+                || self.names[role as usize].iter().any(|name| names.contains(name))
+        })
+    }
+}
+
+/// What is known of a token for the admin address.
 #[derive(Clone, Debug)]
 pub struct AdminToken {
     pub file: PathBuf,
@@ -93,7 +134,7 @@ impl AdminToken {
         if token.len() < TOKEN_BYTES_MIN || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(format!(
                 "{}: a token is one word of {TOKEN_BYTES_MIN} letters or more: make one with \
-                 `openssl rand -hex 32`",
+                 `ringbolt-server keys new token FILE`",
                 file.display()
             ));
         }

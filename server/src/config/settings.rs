@@ -144,8 +144,7 @@ pub const SETTINGS: &[Setting] = &[
         "tls_verify",
         "WORD",
         "no",
-        "Whether clients show a certificate: no, yes, or map, where it also says which user a NATS \
-         client is.",
+        "Whether clients show a certificate: no, yes, or map, where it also says which user a client is.",
     ),
     row(
         "tls_pinned_keys",
@@ -198,12 +197,7 @@ pub const SETTINGS: &[Setting] = &[
         "required",
         "Whether WebSocket clients use TLS, where there is a certificate: required or off.",
     ),
-    row(
-        "tls_admin",
-        "WORD",
-        "off",
-        "Whether the admin address uses TLS: required or off. It asks for no certificates.",
-    ),
+    row("tls_admin", "WORD", "off", "Whether the admin address uses TLS: required or off."),
     row(
         "tls_watch",
         "TIME|off",
@@ -225,11 +219,64 @@ pub const SETTINGS: &[Setting] = &[
         "NATS clients that may begin a handshake in a second; others are told so and closed. 0: any number.",
     ),
     row(
+        "access_file",
+        "PATH",
+        "",
+        "File that says who may connect and what they may do, in the language of nats.conf: \
+         authorization, accounts, operator, resolver, oidc. Unset: everyone, everything.",
+    ),
+    row(
+        "auth_plaintext",
+        "yes|no",
+        "no",
+        "Whether native clients of other hosts may send passwords and tokens without TLS.",
+    ),
+    row(
+        "messages_per_second_max",
+        "LIST",
+        "",
+        "Messages a second that may be published: connection=N,user=N,account=N,server=N; user:NAME=N and \
+         account:NAME=N for one of them. 0 or unset: any number.",
+    ),
+    row("bytes_per_second_max", "LIST", "", "Likewise, bytes of headers and payloads: connection=1MiB."),
+    row(
+        "subscription_changes_per_second_max",
+        "N",
+        "0",
+        "Subscriptions a second that a connection may make or end; further ones wait. 0: any number.",
+    ),
+    row("rate_burst", "TIME", "1s", "What these rates allow in this time may come at once."),
+    row(
+        "rate_exceeded",
+        "POLICY",
+        "pause",
+        "What happens beyond a rate: pause (the connection is not read from), drop, or close.",
+    ),
+    row(
+        "audit_file",
+        "PATH",
+        "",
+        "File that security events are appended to as JSON lines, opened again at SIGUSR1. Unset: none.",
+    ),
+    row(
+        "audit_key_file",
+        "PATH",
+        "",
+        "Key that vouches for its lines, made by `keys new audit`. The server keeps replacing it: keep a \
+         copy of the first elsewhere.",
+    ),
+    row(
+        "audit_full",
+        "POLICY",
+        "count",
+        "What happens while events cannot be written: count them, or also refuse new connections.",
+    ),
+    row(
         "open",
         "yes|no",
         "no",
         "Whether other hosts may connect without saying who they are. Otherwise an address beyond loopback \
-         needs tls_verify.",
+         needs access_file or tls_verify.",
     ),
     row(
         "core_dumps",
@@ -301,9 +348,23 @@ pub const SETTINGS: &[Setting] = &[
         "admin_token_file",
         "PATH",
         "",
-        "File with the bearer token that dead letters need over TCP; all pages but probes do, where other \
-         hosts reach the admin address.",
+        "File with the bearer token of operators, for dead letters, reload and kick over TCP. Where other \
+         hosts reach the admin address, all pages but probes need credentials.",
     ),
+    row(
+        "admin_reader_token_file",
+        "PATH",
+        "",
+        "File with a bearer token that may read the monitoring pages, and change nothing.",
+    ),
+    row(
+        "admin_operators",
+        "LIST",
+        "",
+        "DNS names, mail addresses or URIs: a certificate by tls_ca_file that has one may do what the \
+         token of admin_token_file may. Needs tls_admin.",
+    ),
+    row("admin_readers", "LIST", "", "Likewise, what the token of admin_reader_token_file may."),
     row(
         "admin_hosts",
         "LIST",

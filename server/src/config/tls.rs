@@ -54,6 +54,8 @@ pub enum ClientCertificates {
     Verified,
     /// Likewise, and it says which user the client is.
     Mapped,
+    /// Likewise, or none.
+    Optional,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,4 +72,10 @@ pub enum HandshakeFirst {
     Always,
     /// Those that say nothing for so many nanoseconds read `INFO` before.
     For(u64),
+}
+
+impl ClientCertificates {
+    pub fn are_required(self) -> bool {
+        matches!(self, ClientCertificates::Verified | ClientCertificates::Mapped)
+    }
 }

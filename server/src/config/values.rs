@@ -1,10 +1,12 @@
 //! What the settings mean: checked values.
 
 use super::{Listener, Security, TlsSettings};
+use crate::authority::trust::Trust;
 use crate::capture::Payloads;
 use ringbolt_protocol::websocket::upgrade::Rules;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::{Shares, SlowConsumerPolicy};
+use ringbolt_shard::rates::settings::Rates;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -53,8 +55,10 @@ pub struct Config {
     pub admin_origins: Vec<String>,
     /// Empty, or with a slash at its beginning and none at its end.
     pub admin_base_path: String,
-    /// Who may connect in the NATS protocol.
+    /// Who may connect, and who vouches for others.
     pub access: Access,
+    pub trust: Trust,
+    pub rates: Rates,
     /// Empty: as its id.
     pub server_name: String,
     /// Where the settings were read.
@@ -123,6 +127,7 @@ pub struct Cookies {
     pub user: Option<String>,
     pub password: Option<String>,
     pub token: Option<String>,
+    pub jwt: Option<String>,
 }
 
 impl Cookies {

@@ -3,15 +3,19 @@
 use super::admin::AdminState;
 use super::connection::{FLUSH_TIME_MAX, LINGER_TIME_MAX};
 use super::log;
+use super::office;
+use super::post::Told;
 use super::run_error::{RunError, failed};
 use super::secrets;
 use super::shard_loop::{Changed, Orders};
 use super::tls::Renewal;
 use super::verifier::Proven;
+use crate::audit::Event;
 use crate::config::{Config, Exposure};
 use glommio::ExecutorJoinHandle;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;
+use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 use std::cell::RefCell;
@@ -113,7 +117,10 @@ impl Ending<'_> {
     fn hear(&self, signal: i32, stage: Stage, limit: Instant) -> (Stage, Instant) {
         match (signal, stage) {
             (SIGHUP, _) => tracing::info!("SIGHUP: ending already, settings stay as they are"),
-            (SIGUSR1, _) => log::reopen(),
+            (SIGUSR1, _) => {
+                log::reopen();
+                self.admin.post().events.put(Told::Reopen);
+            }
             (SIGUSR2, Stage::Serving) => return self.lame_duck(),
             // Kubernetes and systemd send it after the command that began this.
             (SIGTERM, Stage::LameDuck) => tracing::info!("SIGTERM: ending already, in lame duck mode"),
@@ -127,7 +134,7 @@ impl Ending<'_> {
     /// Takes the settings as they are now. Returns the signals that came meanwhile: a password whose hash
     /// changed takes a tenth of a second, and there may be hundreds.
     fn reload(&self, signals: &mut Signals) -> Vec<i32> {
-        let mut heard = Vec::new();
+        let (mut heard, reloaders) = (Vec::new(), std::mem::take(&mut *self.admin.reloaders()));
         let is_to_end =
             |heard: &[i32]| heard.iter().any(|signal| [SIGTERM, SIGINT, SIGUSR2].contains(signal));
         let reloaded = (self.reload)().and_then(|mut reloaded| {
@@ -140,6 +147,7 @@ impl Ending<'_> {
                 return Err("the server is to end".to_owned());
             }
             reloaded.changed.access.succeed(&before)?;
+            reloaded.changed.access.is_audited = before.is_audited;
             let mut limits = self.limits.borrow().clone();
             limits.take_over(&reloaded.changed.limits);
             match limits.fault() {
@@ -149,32 +157,42 @@ impl Ending<'_> {
                 None => Ok((reloaded, limits)),
             }
         });
-        match reloaded {
-            Ok((reloaded, limits)) => {
-                self.access.borrow_mut().clone_from(&reloaded.changed.access);
-                *self.limits.borrow_mut() = limits;
-                self.proven.keep_for(&reloaded.changed.access);
-                let digest = reloaded.config.file.digest.clone();
-                self.admin.change(&reloaded.changed.access, &reloaded.changed.limits, digest);
-                secure(&reloaded.config, self.config, self.admin);
-                self.admin.protections().renew(reloaded.renewal);
-                self.orders.change(reloaded.changed);
-                (self.wake_all)();
-                log::change_filter(&reloaded.config.log);
-                for (key, value) in reloaded.soon {
-                    tracing::info!("Reloaded: {key} = {value}");
-                }
-                for key in reloaded.later {
-                    tracing::warn!("Reload: {key} changed, and takes effect at the next start only");
-                }
-                match reloaded.config.file.digest.as_str() {
-                    "" => tracing::info!("Reloaded server configuration"),
-                    digest => tracing::info!("Reloaded server configuration ({digest})"),
-                }
-            }
-            Err(error) => tracing::error!("Failed to reload server configuration: {error}"),
+        let outcome = reloaded.map(|(reloaded, limits)| self.put_in_force(reloaded, limits));
+        if let Err(error) = &outcome {
+            tracing::error!("Failed to reload server configuration: {error}");
+            // Its words may quote the file.
+            self.admin.post().audit(|| Event::new("server.reload_failed", json!({})));
         }
+        reloaders.into_iter().for_each(|reloader| drop(reloader.send(outcome.clone())));
         heard
+    }
+
+    fn put_in_force(&self, reloaded: Reloaded, limits: Limits) {
+        let changed: Vec<&String> = reloaded.soon.iter().map(|(key, _)| key).collect();
+        self.admin.post().audit(|| {
+            Event::new("server.reload", json!({ "digest": reloaded.config.file.digest, "changed": changed }))
+        });
+        self.access.borrow_mut().clone_from(&reloaded.changed.access);
+        *self.limits.borrow_mut() = limits;
+        self.proven.keep_for(&reloaded.changed.access);
+        let digest = reloaded.config.file.digest.clone();
+        self.admin.change(&reloaded.changed.access, &reloaded.changed.limits, digest);
+        secure(&reloaded.config, self.config, self.admin);
+        self.admin.protections().renew(reloaded.renewal);
+        self.orders.change(reloaded.changed);
+        (self.wake_all)();
+        office::instruct(self.admin.post(), &reloaded.config, &self.access.borrow());
+        log::change_filter(&reloaded.config.log);
+        for (key, value) in reloaded.soon {
+            tracing::info!("Reloaded: {key} = {value}");
+        }
+        for key in reloaded.later {
+            tracing::warn!("Reload: {key} changed, and takes effect at the next start only");
+        }
+        match reloaded.config.file.digest.as_str() {
+            "" => tracing::info!("Reloaded server configuration"),
+            digest => tracing::info!("Reloaded server configuration ({digest})"),
+        }
     }
 
     fn lame_duck(&self) -> (Stage, Instant) {
@@ -224,7 +242,7 @@ pub(super) fn secure(config: &Config, listening: &Config, admin: &AdminState) {
         }
         open.extend((exposure == Exposure::Open).then_some(listener));
     }
-    admin.secure(config.security.admin_token.clone(), &open);
+    admin.secure(config.security.admin.clone(), &open);
 }
 
 pub(super) type ShardThread = ExecutorJoinHandle<io::Result<usize>>;

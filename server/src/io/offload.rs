@@ -90,10 +90,11 @@ impl Queues {
     }
 }
 
-/// Starts the threads, and returns the end of each shard. The threads end with the last of these.
+/// Starts the threads, and returns the end of each shard. The threads end with the last of these. `is_proven`
+/// says nothing of what it has passed on to be answered otherwise.
 pub fn start<B: Bell + Send + Sync + 'static>(
     beds: &Beds<B>,
-    is_proven: impl Fn(&Verification) -> bool + Clone + Send + 'static,
+    is_proven: impl Fn(&Verification) -> Option<bool> + Clone + Send + 'static,
 ) -> io::Result<Vec<OffloadEnd>> {
     let shards = beds.len();
     let (answers, outcomes): (Vec<Answers>, Vec<_>) = (0..shards)
@@ -153,7 +154,7 @@ fn work<B: Bell>(
     queues: &Mutex<Queues>,
     answers: &[Answers],
     beds: &Beds<B>,
-    is_proven: impl Fn(&Verification) -> bool,
+    is_proven: impl Fn(&Verification) -> Option<bool>,
 ) {
     loop {
         let next = queues.lock().unwrap_or_else(PoisonError::into_inner).next();
@@ -161,10 +162,11 @@ fn work<B: Bell>(
             Next::Work(shard, (id, verification)) => {
                 // What a client makes the check panic with is no proof, and ends no thread that others need.
                 let check = AssertUnwindSafe(|| is_proven(&verification));
-                let proven = catch_unwind(check).unwrap_or(false);
-                let verdict = if proven { Verdict::Proven } else { Verdict::Unproven };
-                // A shard that has stopped wants no answer.
-                let _ = answers[shard].outcomes.send((id, verdict));
+                if let Some(proven) = catch_unwind(check).unwrap_or(Some(false)) {
+                    let verdict = if proven { Verdict::Proven } else { Verdict::Unproven };
+                    // A shard that has stopped wants no answer.
+                    let _ = answers[shard].outcomes.send((id, verdict));
+                }
                 answers[shard].ready.set();
                 beds[shard].wake();
             }
@@ -184,6 +186,10 @@ impl Offload for OffloadEnd {
 
     fn waiting(&self, kind: WorkKind) -> usize {
         READY_MAX - self.queues[kind as usize].slots()
+    }
+
+    fn hash_threads(&self) -> usize {
+        self.threads[WorkKind::PasswordHash as usize].0.len()
     }
 
     fn is_ready(&self) -> bool {
@@ -255,7 +261,7 @@ mod tests {
         let limits = config.limits().expect("settings that agree");
         let beds = Arc::clone(&mesh::connect(&limits, || Ok(Silent)).expect("no system is asked")[0].beds);
         let gate = gate.clone();
-        let ends = start(&beds, move |verification| gate.pass(verification)).expect("threads");
+        let ends = start(&beds, move |verification| Some(gate.pass(verification))).expect("threads");
         (beds, ends)
     }
 
@@ -268,8 +274,8 @@ mod tests {
     }
 
     fn signature() -> Verification {
-        let [public_key, nonce, signature] = [""; 3].map(str::to_owned);
-        Verification::Signature { public_key, nonce, signature }
+        let [public_key, signature] = [""; 2].map(str::to_owned);
+        Verification::Signature { public_key, message: Vec::new(), signature }
     }
 
     fn until(what: &str, mut is_so: impl FnMut() -> bool) {

@@ -106,7 +106,9 @@ impl WorkKind {
     pub fn of(verification: &Verification) -> WorkKind {
         match verification {
             Verification::Bcrypt { .. } => WorkKind::PasswordHash,
-            Verification::Signature { .. } => WorkKind::Signature,
+            Verification::Plain { .. } | Verification::Signature { .. } | Verification::Login(_) => {
+                WorkKind::Signature
+            }
         }
     }
 
@@ -137,6 +139,8 @@ pub trait Offload {
     fn ask(&mut self, id: ConnectionId, verification: Verification);
     /// Proofs handed over that nobody has begun to check.
     fn waiting(&self, kind: WorkKind) -> usize;
+    /// Password hashes that are checked at once.
+    fn hash_threads(&self) -> usize;
     /// Whether outcomes may be there.
     fn is_ready(&self) -> bool;
     /// Taken until there is none.

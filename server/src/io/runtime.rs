@@ -15,17 +15,20 @@ use super::linux::{Linux, LinuxRing};
 use super::log;
 use super::mesh::{self, Beds, MeshEnds};
 use super::metrics::SharedCounters;
+use super::office;
 use super::offload::{self, OffloadEnd};
+use super::post::{self, Post, PostEnd};
 use super::purge;
 use super::run_error::failed;
 use super::shard_loop::{Inquiry, Orders, Parts, ShardLoop};
 use super::tls::{Protections, Renewal};
 use super::verifier::Proven;
+use crate::authority::Server;
 use crate::capture::{Header, Payloads, Recorder};
 use crate::config::{Config, Listener, WaitMode};
 use glommio::{LocalExecutorBuilder, Placement};
 use ringbolt_ring::{BufferRingConfig, Doorbell, RegionBacking, Ring, RingConfig};
-use ringbolt_shard::access::Access;
+use ringbolt_shard::access::{Access, Verification};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{ServerIdentity, ShardId};
@@ -59,24 +62,25 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let protections = protections(config)?;
     let (listeners, mut bound) = entrances::bind(config, &protections)?;
     announce::write_pid(config).map_err(RunError)?;
-    let orders = Arc::new(Orders::default());
+    let orders = &Arc::new(Orders::default());
     let counters: Vec<Arc<SharedCounters>> = (0..limits.shards).map(|_| Arc::default()).collect();
     let ends = mesh::connect(limits, Doorbell::new).map_err(|error| failed("mesh", &error))?;
     let (beds, seeds) = (Arc::clone(&ends[0].beds), Seeds::new());
-    let identity = identity(config, &seeds, &bound);
-    let inquirer = Inquirer { orders: Arc::clone(&orders), beds: Arc::clone(&beds) };
-    let facts = facts(config, &identity, &bound, &protections);
+    let (server, identity) = identity(config, &seeds, &bound);
+    let bells = Arc::clone(&beds);
+    let (post, posts, trays) = post::connect(limits.shards, move |to| bells[usize::from(to)].doorbell.ring());
+    let inquirer = Inquirer { orders: Arc::clone(orders), beds: Arc::clone(&beds) };
+    let facts = facts(config, &identity, &bound, &protections, &post);
     let gate = Arc::clone(&facts.gate);
     let admin_state = admin_state(config, limits, facts, &counters, inquirer);
+    let office = office::open(config, &server, &admin_state, trays)?;
     let admin = config.admin.map(|address| spawn_admin(address, &admin_state)).transpose()?;
     let proven = &Arc::new(Proven::default());
-    let (offloads, handshakes) = start_threads(config, &beds, proven, &protections)?;
-    let mut handshakes = handshakes.into_iter();
-    let captures = captures(config, limits.shards)?;
-    let (report, reports) = mpsc::channel();
-    let mut shards = Vec::new();
-    let parts = ends.into_iter().zip(listeners).zip(offloads).zip(captures).zip(&counters);
-    for (id, ((((end, listeners), offload), capture), shared)) in parts.enumerate() {
+    let (offloads, handshakes) = start_threads(config, &beds, proven, &protections, post)?;
+    let (mut handshakes, captures) = (handshakes.into_iter(), captures(config, limits.shards)?);
+    let ((report, reports), mut shards) = (mpsc::channel(), Vec::new());
+    let parts = ends.into_iter().zip(listeners).zip(offloads).zip(captures).zip(posts);
+    for (id, ((((end, listeners), offload), capture), post)) in parts.enumerate() {
         let seat = Seat {
             id: id as ShardId,
             mesh: end,
@@ -86,8 +90,9 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
             gate: Arc::clone(&gate),
             protections: protections.clone(),
             handshakes: handshakes.next(),
-            shared: Arc::clone(shared),
-            orders: Arc::clone(&orders),
+            shared: Arc::clone(&counters[id]),
+            post,
+            orders: Arc::clone(orders),
             report: report.clone(),
             wait: config.wait,
             traced_payload_bytes_max: config.traced_payload_bytes_max,
@@ -114,10 +119,10 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     announce::announce(config, &bound, &identity).map_err(RunError)?;
 
     let (access, limits) = (RefCell::new(config.access.clone()), RefCell::new(limits.clone()));
-    let orders = &*orders;
     let ending = Ending { config, limits, orders, admin: &admin_state, proven, wake_all, reload, access };
     let left_open = ending.serve(shards, &mut signals)?;
     admin.into_iter().for_each(|admin| admin.stop());
+    drop(office);
     announce::take_leave(config, left_open);
     Ok(())
 }
@@ -132,10 +137,15 @@ fn start_threads(
     beds: &Beds<Doorbell>,
     proven: &Arc<Proven>,
     protections: &Protections,
+    post: Arc<Post>,
 ) -> Result<(Vec<OffloadEnd>, Vec<Handshakes>), RunError> {
     let verifier = Arc::clone(proven);
-    let offloads = offload::start(beds, move |verification| verifier.check(verification))
-        .map_err(|error| failed("threads for slow work", &error))?;
+    let check = move |verification: &Verification| {
+        let Verification::Login(login) = verification else { return Some(verifier.check(verification)) };
+        post.login((**login).clone());
+        None
+    };
+    let offloads = offload::start(beds, check).map_err(|error| failed("threads for slow work", &error))?;
     let handshakes = handshakes::start(config, beds, protections)
         .map_err(|error| failed("tls_handshake_threads", &error))?;
     protections.watch(config.security.tls_watch).map_err(|error| failed("tls_watch", &error))?;
@@ -165,6 +175,7 @@ struct Seat {
     mesh: MeshEnds<Doorbell>,
     listeners: Entrances,
     offload: OffloadEnd,
+    post: PostEnd,
     capture: Option<CaptureFile>,
     gate: Arc<Gate>,
     protections: Protections,
@@ -237,6 +248,7 @@ fn serve(seat: Seat) -> io::Result<usize> {
             ring: LinuxRing::new(ring, listeners),
             mesh: seat.mesh,
             offload: seat.offload,
+            post: seat.post,
             entrances,
             gate: seat.gate,
             protections: seat.protections,
@@ -308,19 +320,21 @@ fn await_shards(reports: &mpsc::Receiver<Report>, count: usize, huge_pages: bool
     Ok(())
 }
 
-fn identity(config: &Config, seeds: &Seeds, bound: &Bound) -> ServerIdentity {
-    // 56 letters, like those of nats-server.
-    let server_id = nkeys::KeyPair::new_server().public_key();
+fn identity(config: &Config, seeds: &Seeds, bound: &Bound) -> (Arc<Server>, ServerIdentity) {
+    let nats = told(config.nats_advertise.as_ref(), bound.nats);
+    let server =
+        Server::new(&config.server_name, nats.as_ref().map_or("", |(host, _)| host), &config.trust.tags);
     let by_websocket = config.websocket.as_ref().and_then(|websocket| websocket.advertise.as_ref());
-    ServerIdentity {
-        server_name: if config.server_name.is_empty() { &server_id } else { &config.server_name }.clone(),
-        server_id,
+    let identity = ServerIdentity {
+        server_name: server.name.clone(),
+        server_id: server.id.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         reply_key: [0, 1, 2, 3].map(|part| seeds.state.hash_one(("reply key", part))),
         unix_epoch_nanos: unix_nanos(),
-        nats: told(config.nats_advertise.as_ref(), bound.nats),
+        nats,
         websocket: told(by_websocket, bound.websocket),
-    }
+    };
+    (Arc::new(server), identity)
 }
 
 /// Where clients are told to connect: to what is advertised, or to what was bound.
@@ -337,6 +351,7 @@ fn facts(
     identity: &ServerIdentity,
     bound: &Bound,
     protections: &Protections,
+    post: &Arc<Post>,
 ) -> ServerFacts {
     let (host, port) = identity.nats.clone().unwrap_or_default();
     ServerFacts {
@@ -353,6 +368,7 @@ fn facts(
         health_is_readiness: config.file.is_of_nats,
         hosts: Hosts::new(&config.admin_hosts),
         is_exposed: config.exposed(Listener::Admin).is_some(),
+        post: Arc::clone(post),
         gate: Arc::new(Gate::new(config.security.gate.clone())),
         protections: protections.clone(),
     }

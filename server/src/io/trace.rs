@@ -3,6 +3,7 @@
 use crate::capture::SECRETS;
 use ringbolt_protocol::nats::encode::quoted;
 use ringbolt_shard::ConnectionId;
+use ringbolt_shard::reserved::{CALLOUT, SERVER_INBOX};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 
@@ -34,6 +35,8 @@ struct Speech {
     payload: Vec<u8>,
     /// Bytes of the payload that are yet to come, and what ends it.
     left: usize,
+    /// It is the question of a callout, which holds credentials.
+    is_secret: bool,
 }
 
 impl Traces {
@@ -81,7 +84,7 @@ impl Speech {
                 (self.left, bytes) = (self.left - more.len(), rest);
                 if self.left == 0 {
                     let payload = std::mem::take(&mut self.payload);
-                    tell_of(&|| payload_words(&payload, payload_bytes_max));
+                    tell_of(&|| payload_words(&payload, if self.is_secret { 0 } else { payload_bytes_max }));
                 }
                 continue;
             }
@@ -95,6 +98,9 @@ impl Speech {
                 let line = line.trim_ascii();
                 if !line.is_empty() {
                     tell_of(&|| line_words(line));
+                    self.is_secret = [CALLOUT, SERVER_INBOX]
+                        .iter()
+                        .any(|subject| line.windows(subject.len()).any(|part| part == subject.as_bytes()));
                     self.left = payload_bytes(line).map_or(0, |bytes| bytes + END_BYTES);
                 }
             }

@@ -1,6 +1,6 @@
 //! Checks proofs of identity, for as long as that takes: see [`super::offload`] for where.
 
-use nkeys::KeyPair;
+use crate::authority::token::is_signed;
 use ringbolt_shard::access::{Access, Credential, Secret, User, Verification};
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -53,34 +53,17 @@ impl Proven {
 fn is_proven(verification: &Verification) -> bool {
     match verification {
         Verification::Bcrypt { hash, secret } => bcrypt::verify(secret, hash).unwrap_or(false),
-        Verification::Signature { public_key, nonce, signature } => {
-            let key = KeyPair::from_public_key(public_key);
-            let signature = decode(signature);
-            match (key, signature) {
-                (Ok(key), Some(signature)) => key.verify(nonce.as_bytes(), &signature).is_ok(),
-                _ => false,
-            }
+        Verification::Signature { public_key, message, signature } => {
+            is_signed(public_key, message, signature)
         }
+        Verification::Plain { .. } | Verification::Login(_) => verification.is_evident(),
     }
-}
-
-/// Base64 in the alphabet for URLs or the other one, padded or not: clients differ.
-fn decode(text: &str) -> Option<Vec<u8>> {
-    let plain: String = text
-        .trim_end_matches('=')
-        .chars()
-        .map(|letter| match letter {
-            '+' => '-',
-            '/' => '_',
-            other => other,
-        })
-        .collect();
-    base64::Engine::decode(&base64::engine::general_purpose::URL_SAFE_NO_PAD, plain).ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use nkeys::KeyPair;
 
     #[test]
     fn a_password_is_proven_by_its_hash() {
@@ -98,7 +81,7 @@ mod tests {
         let encode = |bytes: &[u8]| base64::Engine::encode(&base64::engine::general_purpose::STANDARD, bytes);
         let proof = |nonce: &str, signature: String| Verification::Signature {
             public_key: user.public_key(),
-            nonce: nonce.to_owned(),
+            message: nonce.into(),
             signature,
         };
         assert!(is_proven(&proof("nonce", encode(&signature))));

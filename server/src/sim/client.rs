@@ -21,6 +21,7 @@ pub enum Received {
         payload: Vec<u8>,
     },
     Welcome,
+    Challenge,
     Subscribed(u32),
     Unsubscribed(u32),
     Interned(u32),
@@ -52,15 +53,7 @@ impl SimClient {
     }
 
     pub fn hello(&mut self) {
-        let hello = Hello {
-            correlation_id: 0,
-            version_min: 1,
-            version_max: 1,
-            name: "",
-            library: "",
-            batches: false,
-            flow: self.flow,
-        };
+        let hello = Hello { flow: self.flow, ..Hello::PLAIN };
         self.say(&Control::Hello(hello));
     }
 
@@ -164,6 +157,7 @@ fn owned(frame: &Frame<'_>) -> Received {
             payload: deliver.payload.to_vec(),
         },
         Frame::Control(Control::Welcome(_)) => Received::Welcome,
+        Frame::Control(Control::Challenge(_)) => Received::Challenge,
         Frame::Control(Control::Subscribed(subscribed)) => Received::Subscribed(subscribed.id),
         Frame::Control(Control::Unsubscribed(unsubscribed)) => Received::Unsubscribed(unsubscribed.id),
         Frame::Control(Control::Interned(interned)) => Received::Interned(interned.id),

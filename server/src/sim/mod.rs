@@ -63,6 +63,7 @@ pub fn small_limits(shards: usize) -> Limits {
         send_stall_nanos_max: 10_000_000_000,
         buffer_pool_max: 16,
         lane_shares: Shares::default(),
+        rates: Default::default(),
         work_bytes_max: 1 << 20,
         memory_bytes_max: 1 << 30,
         dead_letters_bytes_max: 1 << 16,

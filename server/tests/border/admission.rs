@@ -62,7 +62,9 @@ fn before_hello_a_native_client_has_room_for_no_more_than_one() {
 
 #[test]
 fn what_all_say_before_they_are_admitted_is_bounded_and_others_are_served() {
-    let mut play = play();
+    let mut access = access();
+    access.no_auth_user = Some(access.add_user(User::new("guest", Credential::Nkey, 0)));
+    let mut play = Play::with(&access, small_limits(1));
     let listener = play.nats_as(0, &connect_as("quick"), "SUB a 1\r\n");
     let crowd = crowd(&mut play);
     // What is too much costs the one who said it; a HELLO or CONNECT has room, in whatever pieces it comes.

@@ -46,6 +46,8 @@ pub enum Got {
     Flow(bool),
     Ping,
     Closed(CloseCode),
+    /// What is to be signed.
+    Challenge(Vec<u8>),
     Other,
 }
 
@@ -298,20 +300,13 @@ fn owned(frame: &Frame<'_>) -> Got {
         Frame::Control(Control::Flow(flow)) => Got::Flow(flow.paused),
         Frame::Control(Control::Ping(_)) => Got::Ping,
         Frame::Control(Control::Close(close)) => Got::Closed(close.code),
+        Frame::Control(Control::Challenge(challenge)) => Got::Challenge(challenge.message()),
         _ => Got::Other,
     }
 }
 
 pub fn hello() -> Control<'static> {
-    Control::Hello(Hello {
-        correlation_id: 0,
-        version_min: 1,
-        version_max: 1,
-        name: "test",
-        library: "test",
-        batches: false,
-        flow: false,
-    })
+    Control::Hello(Hello { name: "test", library: "test", ..Hello::PLAIN })
 }
 
 pub fn publish_frame(subject: &str, reply: Option<&str>, correlation_id: u64, payload: &[u8]) -> Vec<u8> {

@@ -42,6 +42,8 @@ fn what_cannot_be_printed_is_an_error_unless_nobody_reads_it() {
             &["check-config"],
             &["print-config"],
             &["dev-certs", "."],
+            &["keys", "new", "user", "seed"],
+            &["audit", "verify", "--help"],
             &["check-host", "--native", "127.0.0.1:0", "--nats", "off", "--admin", "off"],
             &["nats", "-h"],
             &["nats", "-v"],

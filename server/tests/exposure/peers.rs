@@ -5,6 +5,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa,
     KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
 };
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -159,7 +160,10 @@ impl Authority {
     ) -> StreamOwned<ClientConnection, TcpStream> {
         let chain = CertificateDer::pem_file_iter(self.path(own)).expect("a file").flatten().collect();
         let key = PrivateKeyDer::from_pem_file(self.path(own)).expect("a key");
-        let config = ClientConfig::builder().with_root_certificates(self.roots());
+        let config = ClientConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("versions")
+            .with_root_certificates(self.roots());
         let config = config.with_client_auth_cert(chain, key).expect("they match");
         let client = ClientConnection::new(config.into(), host.try_into().expect("a name"));
         StreamOwned::new(client.expect("a client"), stream)

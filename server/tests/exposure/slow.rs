@@ -39,15 +39,7 @@ fn a_slow_handshake_of_tls_is_closed() {
 #[test]
 fn a_slow_hello_is_closed() {
     let (server, name, mut words) = (server(SHORT), &"x".repeat(100), Vec::new());
-    let hello = Hello {
-        correlation_id: 0,
-        version_min: 1,
-        version_max: 1,
-        name,
-        library: name,
-        batches: false,
-        flow: false,
-    };
+    let hello = Hello { name, library: name, ..Hello::PLAIN };
     encode_control(&Control::Hello(hello), &mut words);
     trickle(&server.native, &words, from(3, &server.nats));
 }

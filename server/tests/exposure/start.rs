@@ -55,7 +55,7 @@ fn in_the_place_of_nats_server_what_is_unsafe_is_known_and_nobody_is_limited() {
     for (line, unsafe_ones) in [
         ("-a 127.0.0.1 -m 1", &[][..]),
         ("-m 1", &[(Listener::Nats, open), (Listener::Admin, open)]),
-        ("-auth t -native 0.0.0.0:1", &[(Listener::Native, open), (Listener::Nats, clear)]),
+        ("-auth t -native 0.0.0.0:1", &[(Listener::Native, clear), (Listener::Nats, clear)]),
         ("-auth t -tlscert c -tlskey k", &[]),
     ] {
         let flags = flags::parse(line.split(' ').map(str::to_owned)).expect("flags");

@@ -37,6 +37,7 @@ impl NativeWords {
     pub fn hello(&self, random: &mut Random) -> Vec<u8> {
         let unknown = self.manner.rude && once_in(random, 30);
         control(&Control::Hello(Hello {
+            authenticate: self.manner.rude && once_in(random, 30),
             correlation_id: random.number(),
             version_min: if unknown { 8 } else { 1 },
             version_max: 9,

@@ -1,6 +1,7 @@
 //! Attacks by who speaks TLS, or begins to, beside clients that speak without.
 
 use crate::victim::during;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, Stream};
@@ -30,7 +31,13 @@ fn attack<T>(name: &str, attack: impl Fn(&str, &Arc<ClientConfig>) -> T + Sync) 
 fn trusting(ca: &Path) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(PathBuf::from(ca)).expect("a certificate")).expect("a root");
-    Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+    Arc::new(
+        ClientConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("versions")
+            .with_root_certificates(roots)
+            .with_no_client_auth(),
+    )
 }
 
 /// A socket of somebody who has read INFO.

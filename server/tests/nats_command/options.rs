@@ -79,7 +79,6 @@ fn each_part_that_is_not_served_is_named_and_can_be_let_be() {
         ("cluster", "cluster { port: 6222 }".to_owned()),
         ("leafnodes", "leafnodes { remotes: [{url: \"nats://a:7422\"}] }".to_owned()),
         ("tls", "tls {}".to_owned()),
-        ("jwt_cookie", "websocket { port: 80, no_tls: true, jwt_cookie: a }".to_owned()),
         ("limits", format!("accounts {{ A {{ limits {{ max_conn: 4 }}, {user} }} }}")),
         ("mappings", format!("accounts {{ A {{ mappings {{ a: b }}, {user} }} }}")),
         ("latency", format!("accounts {{ A {{ exports: [{{service: a, latency: b}}], {user} }} }}")),
@@ -109,7 +108,7 @@ fn the_section_of_websocket_is_read_as_nats_server_does() {
         pass_cookie: b, token_cookie: c, headers { X-A: \"b\" }";
     for (keys, wrong) in [
         (all, ""),
-        ("port: 80, no_tls: true, jwt_cookie: a", "jwt_cookie is not supported yet"),
+        ("port: 80, no_tls: true, jwt_cookie: a", "jwt_cookie needs an operator"),
         ("port: 80, no_tls: true, no_auth_user: a", "there is no user 'a'"),
         ("port: 80, tls { cert_file: nowhere, key_file: nowhere }", "nowhere: No such file"),
         ("port: 80", "websocket requires TLS configuration"),

@@ -1,6 +1,7 @@
 //! async-nats: who comes in, and what the others see.
 
 use async_nats::{ConnectErrorKind, ConnectOptions};
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
@@ -17,7 +18,10 @@ pub fn seen(port: &str, folder: &Path, first: bool) -> String {
     let line = |(own, ca, host): (&'static str, &'static str, &str)| {
         let mut roots = RootCertStore::empty();
         roots.add(certificate(ca)).expect("one to trust");
-        let config = ClientConfig::builder().with_root_certificates(roots);
+        let config = ClientConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("versions")
+            .with_root_certificates(roots);
         let config = match PrivateKeyDer::from_pem_file(folder.join(format!("{own}.key"))) {
             Ok(key) => config.with_client_auth_cert(vec![certificate(own)], key).expect("they match"),
             Err(_) => config.with_no_client_auth(),

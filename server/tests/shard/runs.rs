@@ -119,7 +119,8 @@ fn play_of(dialect: Dialect, greeting: &[u8], input: &[u8], cuts: &[usize]) -> O
         let mut native = SimClient::default();
         let (version_min, version_max, correlation_id) = (1, 1, 0);
         let (name, library, flow) = ("", "", false);
-        let hello = Hello { correlation_id, version_min, version_max, name, library, batches, flow };
+        let hello =
+            Hello { correlation_id, version_min, version_max, name, library, batches, flow, ..Hello::PLAIN };
         native.say(&Control::Hello(hello));
         native.subscribe(5, "a.b", None, SlowConsumer::Default);
         native.subscribe(6, "a.*", Some("q"), SlowConsumer::Default);

@@ -65,6 +65,8 @@ const EXITS: &[(&str, &str, &str)] = &[
     ("server/shard/src/accounts/mod.rs", "*", "the subjects of an account, out of a table"),
     ("server/shard/src/bus.rs", "*", "limits, and answers, which are a way of their own"),
     ("server/shard/src/clients/mod.rs", "*", "the table of clients; one is opened or closed"),
+    ("server/shard/src/clients/rights.rs", "*", "permissions and rates, of who has some"),
+    ("server/shard/src/shard/decrees.rs", "*", "what other threads decide is another event"),
     ("server/shard/src/clients/native/commands.rs", "*", "control frames"),
     ("server/shard/src/clients/native/mod.rs", "*", "a client is opened, closed or refused something"),
     ("server/shard/src/clients/native/receive.rs", "*", "what clients send is another event"),

@@ -11,6 +11,7 @@ const fs = require("node:fs");
 const os = require("node:os");
 const path = require("node:path");
 const { setTimeout: sleep } = require("node:timers/promises");
+const { nkeys } = require("@nats-io/nats-core");
 const esbuild = require("esbuild");
 const { chromium } = require("playwright-core");
 
@@ -239,6 +240,18 @@ const checks = [
     await other.close();
   },
 
+  async function credentials() {
+    const by = (credentials) => join({ servers: [second], credentials });
+    const client = await by({ user: "ann", password: "é" });
+    await collect(client, "a");
+    await fails("NotPermitted", () => collect(client, "b"));
+    await fails("NotPermitted", () => client.request("a"));
+    await by(async (challenge) => ({ nkey, signature: await sign([...challenge]) }));
+    for (const wrong of [{ user: "ann" }, { nkey }, { pass: "é" }, { jwt: "x".repeat(20000) }]) {
+      await fails("ConnectFailed", () => by(wrong));
+    }
+  },
+
   async function deadFirstAddress() {
     const dead = first.replace(/\d+$/, "2"); // No listener that asks for any free port gets this one.
     await fails("ConnectFailed", () => join({ servers: [dead] }));
@@ -314,7 +327,12 @@ async function demoPage(page, url) {
 }
 
 async function over(scheme, browser, natsBundle) {
+  const [key, file] = [nkeys.createUser(), path.join(directory, "access.conf")];
+  const nkey = key.getPublicKey();
+  const users = `{user: guest}, {user: ann, pass: "é", permissions: { sub: a }}, {nkey: ${nkey}}`;
+  fs.writeFileSync(file, `authorization { users: [${users}] }, no_auth_user: guest`);
   const fallback = {
+    "access-file": file,
     "websocket-origins": "*", "payload-bytes-max": "64KiB",
     "ping-interval": "250ms", "ping-outstanding-max": 100,
   };
@@ -332,8 +350,9 @@ async function over(scheme, browser, natsBundle) {
   bench.on("pageerror", (error) => uncaught.push(error));
   await bench.route("**/nats.js", (to) => to.fulfill({ contentType: "text/javascript", body: natsBundle }));
   await bench.exposeFunction("signal", (to, name) => servers.find(({ url }) => url === to).child.kill(name));
+  await bench.exposeFunction("sign", (bytes) => Buffer.from(key.sign(Buffer.from(bytes))).toString("base64"));
   await bench.goto(`${first.replace("ws", "http")}/demo.css`, { timeout: PATIENCE });
-  await bench.evaluate(prepare, { first, second, PATIENCE });
+  await bench.evaluate(prepare, { first, second, nkey, PATIENCE });
   for (const check of checks) {
     await step(`${scheme}: ${check.name}`, async () => {
       await bench.evaluate(check);

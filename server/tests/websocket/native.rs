@@ -15,15 +15,7 @@ fn frame(control: &Control<'_>) -> Vec<u8> {
 }
 
 fn hello() -> Vec<u8> {
-    frame(&Control::Hello(Hello {
-        correlation_id: 0,
-        version_min: 1,
-        version_max: 1,
-        name: "test",
-        library: "test",
-        batches: false,
-        flow: false,
-    }))
+    frame(&Control::Hello(Hello { name: "test", library: "test", ..Hello::PLAIN }))
 }
 
 /// The next frame that is no PING, as text.

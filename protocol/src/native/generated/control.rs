@@ -109,10 +109,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for SlowConsumer {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_REFUSAL_CODE: u16 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_REFUSAL_CODE: u16 = 16;
+pub const ENUM_MAX_REFUSAL_CODE: u16 = 17;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_REFUSAL_CODE: [RefusalCode; 17] = [
+pub const ENUM_VALUES_REFUSAL_CODE: [RefusalCode; 18] = [
   RefusalCode::None,
   RefusalCode::InvalidSubject,
   RefusalCode::InvalidPattern,
@@ -130,6 +130,7 @@ pub const ENUM_VALUES_REFUSAL_CODE: [RefusalCode; 17] = [
   RefusalCode::Internal,
   RefusalCode::Overloaded,
   RefusalCode::NotPermitted,
+  RefusalCode::RateLimited,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -154,9 +155,10 @@ impl RefusalCode {
   pub const Internal: Self = Self(14);
   pub const Overloaded: Self = Self(15);
   pub const NotPermitted: Self = Self(16);
+  pub const RateLimited: Self = Self(17);
 
   pub const ENUM_MIN: u16 = 0;
-  pub const ENUM_MAX: u16 = 16;
+  pub const ENUM_MAX: u16 = 17;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::None,
     Self::InvalidSubject,
@@ -175,6 +177,7 @@ impl RefusalCode {
     Self::Internal,
     Self::Overloaded,
     Self::NotPermitted,
+    Self::RateLimited,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -196,6 +199,7 @@ impl RefusalCode {
       Self::Internal => Some("Internal"),
       Self::Overloaded => Some("Overloaded"),
       Self::NotPermitted => Some("NotPermitted"),
+      Self::RateLimited => Some("RateLimited"),
       _ => None,
     }
   }
@@ -253,10 +257,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for RefusalCode {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_CLOSE_CODE: u16 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_CLOSE_CODE: u16 = 7;
+pub const ENUM_MAX_CLOSE_CODE: u16 = 12;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_CLOSE_CODE: [CloseCode; 8] = [
+pub const ENUM_VALUES_CLOSE_CODE: [CloseCode; 13] = [
   CloseCode::None,
   CloseCode::Normal,
   CloseCode::ShuttingDown,
@@ -265,6 +269,11 @@ pub const ENUM_VALUES_CLOSE_CODE: [CloseCode; 8] = [
   CloseCode::Stale,
   CloseCode::HelloTimeout,
   CloseCode::Limit,
+  CloseCode::Unauthorized,
+  CloseCode::Expired,
+  CloseCode::Revoked,
+  CloseCode::RateLimited,
+  CloseCode::Kicked,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -280,9 +289,14 @@ impl CloseCode {
   pub const Stale: Self = Self(5);
   pub const HelloTimeout: Self = Self(6);
   pub const Limit: Self = Self(7);
+  pub const Unauthorized: Self = Self(8);
+  pub const Expired: Self = Self(9);
+  pub const Revoked: Self = Self(10);
+  pub const RateLimited: Self = Self(11);
+  pub const Kicked: Self = Self(12);
 
   pub const ENUM_MIN: u16 = 0;
-  pub const ENUM_MAX: u16 = 7;
+  pub const ENUM_MAX: u16 = 12;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::None,
     Self::Normal,
@@ -292,6 +306,11 @@ impl CloseCode {
     Self::Stale,
     Self::HelloTimeout,
     Self::Limit,
+    Self::Unauthorized,
+    Self::Expired,
+    Self::Revoked,
+    Self::RateLimited,
+    Self::Kicked,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -304,6 +323,11 @@ impl CloseCode {
       Self::Stale => Some("Stale"),
       Self::HelloTimeout => Some("HelloTimeout"),
       Self::Limit => Some("Limit"),
+      Self::Unauthorized => Some("Unauthorized"),
+      Self::Expired => Some("Expired"),
+      Self::Revoked => Some("Revoked"),
+      Self::RateLimited => Some("RateLimited"),
+      Self::Kicked => Some("Kicked"),
       _ => None,
     }
   }
@@ -380,6 +404,7 @@ impl<'a> Hello<'a> {
   pub const VT_LIBRARY: ::flatbuffers::VOffsetT = 10;
   pub const VT_BATCHES: ::flatbuffers::VOffsetT = 12;
   pub const VT_FLOW: ::flatbuffers::VOffsetT = 14;
+  pub const VT_AUTHENTICATE: ::flatbuffers::VOffsetT = 16;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -393,6 +418,7 @@ impl<'a> Hello<'a> {
     let mut builder = HelloBuilder::new(_fbb);
     if let Some(x) = args.library { builder.add_library(x); }
     if let Some(x) = args.name { builder.add_name(x); }
+    builder.add_authenticate(args.authenticate);
     builder.add_flow(args.flow);
     builder.add_batches(args.batches);
     builder.add_version_max(args.version_max);
@@ -443,6 +469,13 @@ impl<'a> Hello<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<bool>(Hello::VT_FLOW, Some(false)).unwrap()}
   }
+  #[inline]
+  pub fn authenticate(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(Hello::VT_AUTHENTICATE, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Hello<'_> {
@@ -457,6 +490,7 @@ impl ::flatbuffers::Verifiable for Hello<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("library", Self::VT_LIBRARY, false)?
      .visit_field::<bool>("batches", Self::VT_BATCHES, false)?
      .visit_field::<bool>("flow", Self::VT_FLOW, false)?
+     .visit_field::<bool>("authenticate", Self::VT_AUTHENTICATE, false)?
      .finish();
     Ok(())
   }
@@ -468,6 +502,7 @@ pub struct HelloArgs<'a> {
     pub library: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub batches: bool,
     pub flow: bool,
+    pub authenticate: bool,
 }
 impl<'a> Default for HelloArgs<'a> {
   #[inline]
@@ -479,6 +514,7 @@ impl<'a> Default for HelloArgs<'a> {
       library: None,
       batches: false,
       flow: false,
+      authenticate: false,
     }
   }
 }
@@ -513,6 +549,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HelloBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<bool>(Hello::VT_FLOW, flow, false);
   }
   #[inline]
+  pub fn add_authenticate(&mut self, authenticate: bool) {
+    self.fbb_.push_slot::<bool>(Hello::VT_AUTHENTICATE, authenticate, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> HelloBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     HelloBuilder {
@@ -536,6 +576,7 @@ impl ::core::fmt::Debug for Hello<'_> {
       ds.field("library", &self.library());
       ds.field("batches", &self.batches());
       ds.field("flow", &self.flow());
+      ds.field("authenticate", &self.authenticate());
       ds.finish()
   }
 }
@@ -567,6 +608,9 @@ impl<'a> Welcome<'a> {
   pub const VT_SUBSCRIPTIONS_MAX: ::flatbuffers::VOffsetT = 22;
   pub const VT_INTERNED_SUBJECTS_MAX: ::flatbuffers::VOffsetT = 24;
   pub const VT_PING_INTERVAL_MILLIS: ::flatbuffers::VOffsetT = 26;
+  pub const VT_ACCOUNT: ::flatbuffers::VOffsetT = 28;
+  pub const VT_USER: ::flatbuffers::VOffsetT = 30;
+  pub const VT_EXPIRES_UNIX_MILLIS: ::flatbuffers::VOffsetT = 32;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -578,7 +622,10 @@ impl<'a> Welcome<'a> {
     args: &'args WelcomeArgs<'args>
   ) -> ::flatbuffers::WIPOffset<Welcome<'bldr>> {
     let mut builder = WelcomeBuilder::new(_fbb);
+    builder.add_expires_unix_millis(args.expires_unix_millis);
     builder.add_connection_id(args.connection_id);
+    if let Some(x) = args.user { builder.add_user(x); }
+    if let Some(x) = args.account { builder.add_account(x); }
     builder.add_ping_interval_millis(args.ping_interval_millis);
     builder.add_interned_subjects_max(args.interned_subjects_max);
     builder.add_subscriptions_max(args.subscriptions_max);
@@ -678,6 +725,27 @@ impl<'a> Welcome<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u32>(Welcome::VT_PING_INTERVAL_MILLIS, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn account(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Welcome::VT_ACCOUNT, None)}
+  }
+  #[inline]
+  pub fn user(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Welcome::VT_USER, None)}
+  }
+  #[inline]
+  pub fn expires_unix_millis(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Welcome::VT_EXPIRES_UNIX_MILLIS, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Welcome<'_> {
@@ -698,6 +766,9 @@ impl ::flatbuffers::Verifiable for Welcome<'_> {
      .visit_field::<u32>("subscriptions_max", Self::VT_SUBSCRIPTIONS_MAX, false)?
      .visit_field::<u32>("interned_subjects_max", Self::VT_INTERNED_SUBJECTS_MAX, false)?
      .visit_field::<u32>("ping_interval_millis", Self::VT_PING_INTERVAL_MILLIS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("account", Self::VT_ACCOUNT, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("user", Self::VT_USER, false)?
+     .visit_field::<u64>("expires_unix_millis", Self::VT_EXPIRES_UNIX_MILLIS, false)?
      .finish();
     Ok(())
   }
@@ -715,6 +786,9 @@ pub struct WelcomeArgs<'a> {
     pub subscriptions_max: u32,
     pub interned_subjects_max: u32,
     pub ping_interval_millis: u32,
+    pub account: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub user: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub expires_unix_millis: u64,
 }
 impl<'a> Default for WelcomeArgs<'a> {
   #[inline]
@@ -732,6 +806,9 @@ impl<'a> Default for WelcomeArgs<'a> {
       subscriptions_max: 0,
       interned_subjects_max: 0,
       ping_interval_millis: 0,
+      account: None,
+      user: None,
+      expires_unix_millis: 0,
     }
   }
 }
@@ -790,6 +867,18 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> WelcomeBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<u32>(Welcome::VT_PING_INTERVAL_MILLIS, ping_interval_millis, 0);
   }
   #[inline]
+  pub fn add_account(&mut self, account: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Welcome::VT_ACCOUNT, account);
+  }
+  #[inline]
+  pub fn add_user(&mut self, user: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Welcome::VT_USER, user);
+  }
+  #[inline]
+  pub fn add_expires_unix_millis(&mut self, expires_unix_millis: u64) {
+    self.fbb_.push_slot::<u64>(Welcome::VT_EXPIRES_UNIX_MILLIS, expires_unix_millis, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> WelcomeBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     WelcomeBuilder {
@@ -819,6 +908,9 @@ impl ::core::fmt::Debug for Welcome<'_> {
       ds.field("subscriptions_max", &self.subscriptions_max());
       ds.field("interned_subjects_max", &self.interned_subjects_max());
       ds.field("ping_interval_millis", &self.ping_interval_millis());
+      ds.field("account", &self.account());
+      ds.field("user", &self.user());
+      ds.field("expires_unix_millis", &self.expires_unix_millis());
       ds.finish()
   }
 }
@@ -1994,6 +2086,380 @@ impl ::core::fmt::Debug for Flow<'_> {
   fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
     let mut ds = f.debug_struct("Flow");
       ds.field("paused", &self.paused());
+      ds.finish()
+  }
+}
+pub enum ChallengeOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Challenge<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Challenge<'a> {
+  type Inner = Challenge<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Challenge<'a> {
+  pub const VT_SERVER_ID: ::flatbuffers::VOffsetT = 4;
+  pub const VT_NONCE: ::flatbuffers::VOffsetT = 6;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Challenge { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ChallengeArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Challenge<'bldr>> {
+    let mut builder = ChallengeBuilder::new(_fbb);
+    if let Some(x) = args.nonce { builder.add_nonce(x); }
+    if let Some(x) = args.server_id { builder.add_server_id(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn server_id(&self) -> &'a str {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Challenge::VT_SERVER_ID, None).unwrap()}
+  }
+  #[inline]
+  pub fn nonce(&self) -> &'a str {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Challenge::VT_NONCE, None).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Challenge<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("server_id", Self::VT_SERVER_ID, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("nonce", Self::VT_NONCE, true)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ChallengeArgs<'a> {
+    pub server_id: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub nonce: Option<::flatbuffers::WIPOffset<&'a str>>,
+}
+impl<'a> Default for ChallengeArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ChallengeArgs {
+      server_id: None, // required field
+      nonce: None, // required field
+    }
+  }
+}
+
+pub struct ChallengeBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChallengeBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_server_id(&mut self, server_id: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Challenge::VT_SERVER_ID, server_id);
+  }
+  #[inline]
+  pub fn add_nonce(&mut self, nonce: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Challenge::VT_NONCE, nonce);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChallengeBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ChallengeBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Challenge<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    self.fbb_.required(o, Challenge::VT_SERVER_ID,"server_id");
+    self.fbb_.required(o, Challenge::VT_NONCE,"nonce");
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Challenge<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Challenge");
+      ds.field("server_id", &self.server_id());
+      ds.field("nonce", &self.nonce());
+      ds.finish()
+  }
+}
+pub enum ProofOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Proof<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Proof<'a> {
+  type Inner = Proof<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Proof<'a> {
+  pub const VT_USER: ::flatbuffers::VOffsetT = 4;
+  pub const VT_PASSWORD: ::flatbuffers::VOffsetT = 6;
+  pub const VT_TOKEN: ::flatbuffers::VOffsetT = 8;
+  pub const VT_NKEY: ::flatbuffers::VOffsetT = 10;
+  pub const VT_JWT: ::flatbuffers::VOffsetT = 12;
+  pub const VT_SIGNATURE: ::flatbuffers::VOffsetT = 14;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Proof { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ProofArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Proof<'bldr>> {
+    let mut builder = ProofBuilder::new(_fbb);
+    if let Some(x) = args.signature { builder.add_signature(x); }
+    if let Some(x) = args.jwt { builder.add_jwt(x); }
+    if let Some(x) = args.nkey { builder.add_nkey(x); }
+    if let Some(x) = args.token { builder.add_token(x); }
+    if let Some(x) = args.password { builder.add_password(x); }
+    if let Some(x) = args.user { builder.add_user(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn user(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Proof::VT_USER, None)}
+  }
+  #[inline]
+  pub fn password(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Proof::VT_PASSWORD, None)}
+  }
+  #[inline]
+  pub fn token(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Proof::VT_TOKEN, None)}
+  }
+  #[inline]
+  pub fn nkey(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Proof::VT_NKEY, None)}
+  }
+  #[inline]
+  pub fn jwt(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Proof::VT_JWT, None)}
+  }
+  #[inline]
+  pub fn signature(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Proof::VT_SIGNATURE, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Proof<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("user", Self::VT_USER, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("password", Self::VT_PASSWORD, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("token", Self::VT_TOKEN, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("nkey", Self::VT_NKEY, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("jwt", Self::VT_JWT, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("signature", Self::VT_SIGNATURE, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ProofArgs<'a> {
+    pub user: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub password: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub token: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub nkey: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub jwt: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub signature: Option<::flatbuffers::WIPOffset<&'a str>>,
+}
+impl<'a> Default for ProofArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ProofArgs {
+      user: None,
+      password: None,
+      token: None,
+      nkey: None,
+      jwt: None,
+      signature: None,
+    }
+  }
+}
+
+pub struct ProofBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ProofBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_user(&mut self, user: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Proof::VT_USER, user);
+  }
+  #[inline]
+  pub fn add_password(&mut self, password: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Proof::VT_PASSWORD, password);
+  }
+  #[inline]
+  pub fn add_token(&mut self, token: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Proof::VT_TOKEN, token);
+  }
+  #[inline]
+  pub fn add_nkey(&mut self, nkey: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Proof::VT_NKEY, nkey);
+  }
+  #[inline]
+  pub fn add_jwt(&mut self, jwt: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Proof::VT_JWT, jwt);
+  }
+  #[inline]
+  pub fn add_signature(&mut self, signature: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Proof::VT_SIGNATURE, signature);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ProofBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ProofBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Proof<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Proof<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Proof");
+      ds.field("user", &self.user());
+      ds.field("password", &self.password());
+      ds.field("token", &self.token());
+      ds.field("nkey", &self.nkey());
+      ds.field("jwt", &self.jwt());
+      ds.field("signature", &self.signature());
+      ds.finish()
+  }
+}
+pub enum RenewOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Renew<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Renew<'a> {
+  type Inner = Renew<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Renew<'a> {
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Renew { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    _args: &'args RenewArgs
+  ) -> ::flatbuffers::WIPOffset<Renew<'bldr>> {
+    let mut builder = RenewBuilder::new(_fbb);
+    builder.finish()
+  }
+
+}
+
+impl ::flatbuffers::Verifiable for Renew<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct RenewArgs {
+}
+impl<'a> Default for RenewArgs {
+  #[inline]
+  fn default() -> Self {
+    RenewArgs {
+    }
+  }
+}
+
+pub struct RenewBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> RenewBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> RenewBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    RenewBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Renew<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Renew<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Renew");
       ds.finish()
   }
 }

@@ -1,5 +1,6 @@
 //! What one account lets another have: streams of its messages, and services that answer requests.
 
+use super::permissions::collide;
 use ringbolt_protocol::subject::{Pattern, Subject};
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +34,16 @@ pub enum Mapping {
 }
 
 impl Link {
+    /// A stream of a subject comes once, under one name; a local subject is one service of an account.
+    pub fn repeats(&self, other: &Link) -> bool {
+        (self.kind, self.from, self.to, &self.pattern) == (other.kind, other.from, other.to, &other.pattern)
+    }
+
+    /// The account that asked for it.
+    pub fn importer(&self) -> u16 {
+        if self.kind == LinkKind::Stream { self.to } else { self.from }
+    }
+
     /// The pattern of its subjects on the other side.
     fn image(&self) -> String {
         match &self.mapping {
@@ -87,19 +98,6 @@ fn leads_back(links: &[Link], first: &Link, pattern: &str, through: &mut Vec<u16
     })
 }
 
-/// Whether some subject matches both patterns.
-fn collide(left: &str, right: &str) -> bool {
-    let (mut left, mut right) = (left.split('.'), right.split('.'));
-    loop {
-        match (left.next(), right.next()) {
-            (None, None) => return true,
-            (Some(">"), Some(_)) | (Some(_), Some(">")) => return true,
-            (Some(one), Some(other)) if one == other || one == "*" || other == "*" => {}
-            _ => return false,
-        }
-    }
-}
-
 fn rewritten(pattern: &str, subject: &str, to: &str) -> Option<String> {
     let mut matched = Vec::new();
     let mut rest = None;
@@ -125,6 +123,18 @@ fn rewritten(pattern: &str, subject: &str, to: &str) -> Option<String> {
         },
     });
     Some(tokens.collect::<Option<Vec<_>>>()?.join("."))
+}
+
+/// Whether everything one pattern matches is matched by the other.
+pub fn contains(wide: &str, narrow: &str) -> bool {
+    let (mut wide, mut narrow) = (wide.split('.'), narrow.split('.'));
+    loop {
+        match (wide.next(), narrow.next()) {
+            (None, None) | (Some(">"), Some(_)) => return true,
+            (Some(own), Some(other)) if own == other || own == "*" && other != ">" => {}
+            _ => return false,
+        }
+    }
 }
 
 #[cfg(test)]

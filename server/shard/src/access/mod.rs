@@ -2,20 +2,22 @@
 //! the settings fill it in, and the shards ask it.
 
 mod certificates;
+mod claims;
+pub mod grant;
 pub mod links;
 pub mod permissions;
+pub mod renaming;
+mod verification;
 mod ways;
 
+pub use grant::{Delegation, Denial, Grant, Login, Method, Program};
 pub use links::{Link, LinkKind, Mapping};
 pub use permissions::{GroupName, Permissions, Responses, Rule, Rules};
-pub use ways::{Transport, Ways};
+pub use verification::{Claim, Verdict, Verification};
+pub use ways::{Dialect, Transport, Ways, source};
 
-use crate::secured::CertificateNames;
-use ringbolt_protocol::nats::Connect;
-use ringbolt_protocol::nats::connect::Credentials;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use subtle::ConstantTimeEq;
 
 /// The name of the account of everyone who is given no other.
 pub const GLOBAL_ACCOUNT: &str = "$G";
@@ -41,6 +43,13 @@ pub struct Access {
     pub links: Vec<Link>,
     /// Where clients are who their certificates say they are.
     pub by_certificate: Ways,
+    pub delegation: Delegation,
+    /// Number of the account whose clients watch and steer the server.
+    pub system_account: Option<u16>,
+    /// There is an audit log.
+    pub is_audited: bool,
+    /// Native clients of other hosts may send secrets without TLS.
+    pub auth_plaintext: bool,
     given: Given,
 }
 
@@ -129,39 +138,6 @@ impl Secret {
     }
 }
 
-/// A proof that takes too long to check between two messages.
-#[derive(Clone, PartialEq, Eq)]
-pub enum Verification {
-    Bcrypt { hash: String, secret: String },
-    Signature { public_key: String, nonce: String, signature: String },
-}
-
-/// What a verification found.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Verdict {
-    Proven,
-    Unproven,
-}
-
-impl std::fmt::Debug for Verification {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(match self {
-            Verification::Bcrypt { .. } => "Bcrypt",
-            Verification::Signature { .. } => "Signature",
-        })
-    }
-}
-
-/// What the options of a `CONNECT` lead to.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Claim {
-    Nobody,
-    /// The number of a user.
-    User(u32),
-    /// That user, if it can be verified.
-    Unproven(u32, Verification),
-}
-
 impl Default for Access {
     fn default() -> Access {
         Access {
@@ -172,6 +148,10 @@ impl Default for Access {
             websocket_no_auth_user: None,
             plain_is_open: false,
             by_certificate: Ways::NONE,
+            delegation: Delegation::None,
+            system_account: None,
+            is_audited: false,
+            auth_plaintext: false,
             given: Given { accounts: 1, users: 0 },
         }
     }
@@ -195,7 +175,8 @@ impl Access {
 
     /// Whether clients that come so must be some user.
     pub fn required(&self, transport: Transport) -> bool {
-        !self.users.is_empty() && (transport == Transport::WebSocket || !self.plain_is_open)
+        self.delegation != Delegation::None
+            || !self.users.is_empty() && (transport == Transport::WebSocket || !self.plain_is_open)
     }
 
     /// The user that they are if they name none.
@@ -212,7 +193,10 @@ impl Access {
     pub fn has_same_users(&self, other: &Access) -> bool {
         let unnamed =
             |access: &Access| (access.no_auth_user, access.websocket_no_auth_user, access.plain_is_open);
-        self.users == other.users && unnamed(self) == unnamed(other)
+        self.users == other.users
+            && unnamed(self) == unnamed(other)
+            && self.delegation == other.delegation
+            && (self.delegation == Delegation::None || self.accounts == other.accounts)
     }
 
     /// Adds the one user who may come by WebSocket, and in no other way.
@@ -224,7 +208,8 @@ impl Access {
 
     /// Whether some prove it by signing a nonce.
     pub fn wants_nonce(&self) -> bool {
-        self.users.iter().any(|user| user.credential == Credential::Nkey)
+        self.delegation == Delegation::Operator
+            || self.users.iter().any(|user| user.credential == Credential::Nkey)
     }
 
     pub fn accounts(&self) -> &[Account] {
@@ -240,10 +225,21 @@ impl Access {
         if let Some(account) = self.accounts.iter().find(|account| account.name == name) {
             return Some(account.number);
         }
+        self.push_account(name)
+    }
+
+    /// Likewise, of one that is known to be new.
+    pub fn push_account(&mut self, name: &str) -> Option<u16> {
         let number = next_account(&mut self.given)?;
         assert!(self.accounts.last().is_none_or(|last| last.number < number), "accounts stand by number");
         self.accounts.push(Account { name: name.to_owned(), number });
         Some(number)
+    }
+
+    /// Has the accounts of `before`: those of an operator are not in the settings.
+    pub fn keep_accounts_of(&mut self, before: &Access) {
+        self.accounts.clone_from(&before.accounts);
+        self.given.accounts = before.given.accounts;
     }
 
     /// Returns its number.
@@ -311,6 +307,7 @@ impl Access {
             renumbered.insert(account.number, number);
             account.number = number;
         }
+        self.system_account = self.system_account.map(|number| renumbered[&number]);
         self.links.iter_mut().for_each(|link| {
             (link.from, link.to) = (renumbered[&link.from], renumbered[&link.to]);
         });
@@ -332,61 +329,6 @@ impl Access {
         self.given = given;
         Ok(())
     }
-
-    /// The user that a client's certificate names; whoever has a password says it too.
-    pub fn claim_by_certificate(
-        &self,
-        options: &Connect,
-        names: Option<&CertificateNames>,
-        transport: Transport,
-    ) -> Claim {
-        match names.and_then(|names| self.user_of_certificate(names, transport)) {
-            Some(User { credential: Credential::Password(secret), number, .. }) => {
-                check(secret, &options.credentials().pass, *number)
-            }
-            _ => Claim::Nobody,
-        }
-    }
-
-    /// The user a client claims to be.
-    pub fn claim(&self, options: &Connect, nonce: &str, transport: Transport) -> Claim {
-        let claimed = options.credentials();
-        if names_nobody(options) {
-            return self.unnamed(transport).map_or(Claim::Nobody, Claim::User);
-        }
-        if !claimed.nkey.is_empty() {
-            let signed = |user: &User| user.credential == Credential::Nkey && user.name == claimed.nkey;
-            let Some(user) = self.users.iter().find(|user| signed(user)) else { return Claim::Nobody };
-            let (public_key, nonce) = (claimed.nkey.clone(), nonce.to_owned());
-            return Claim::Unproven(
-                user.number,
-                Verification::Signature { public_key, nonce, signature: claimed.sig.clone() },
-            );
-        }
-        for user in self.users.iter().filter(|user| user.ways.has(transport)) {
-            let claim = match &user.credential {
-                Credential::Token(secret) if !claimed.auth_token.is_empty() => {
-                    check(secret, &claimed.auth_token, user.number)
-                }
-                // Users who are known by certificate have no password that others would have to know.
-                Credential::Password(_) if claimed.pass.is_empty() && self.by_certificate != Ways::NONE => {
-                    continue;
-                }
-                Credential::Password(secret) if user.name == claimed.user && !user.name.is_empty() => {
-                    check(secret, &claimed.pass, user.number)
-                }
-                _ => continue,
-            };
-            return claim;
-        }
-        Claim::Nobody
-    }
-}
-
-/// Whether a client does not say who it is.
-pub fn names_nobody(options: &Connect) -> bool {
-    let Credentials { user, pass, auth_token, nkey, jwt, .. } = options.credentials();
-    [user, pass, auth_token, nkey, jwt].iter().all(|text| text.is_empty())
 }
 
 fn next_account(given: &mut Given) -> Option<u16> {
@@ -400,20 +342,10 @@ fn next_user(given: &mut Given) -> u32 {
     given.users
 }
 
-fn check(secret: &Secret, said: &str, user: u32) -> Claim {
-    match secret {
-        Secret::Plain(known) if known.as_bytes().ct_eq(said.as_bytes()).into() => Claim::User(user),
-        Secret::Plain(_) => Claim::Nobody,
-        Secret::Bcrypt(hash) => {
-            let verification = Verification::Bcrypt { hash: hash.clone(), secret: said.to_owned() };
-            Claim::Unproven(user, verification)
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringbolt_protocol::nats::Connect;
 
     fn access() -> Access {
         let password = |secret| Credential::Password(Secret::new(secret));
@@ -438,7 +370,9 @@ mod tests {
         let mut options = Connect::default();
         options.merge(json.as_bytes()).expect("options");
         let guest = Some(5);
-        Access { no_auth_user: guest, ..access() }.claim(&options, "nonce", Transport::Tcp)
+        Access { no_auth_user: guest, ..access() }
+            .claim(options.credentials(), b"nonce", None, Transport::Tcp)
+            .compared()
     }
 
     #[test]
@@ -455,7 +389,7 @@ mod tests {
             r#"{"nkey":"ann","sig":"x"}"#,
             r#"{"jwt":"x"}"#,
         ] {
-            assert_eq!(claim(wrong), Claim::Nobody, "{wrong}");
+            assert!(matches!(claim(wrong), Claim::Nobody(_)), "{wrong}");
         }
     }
 
@@ -465,7 +399,7 @@ mod tests {
         assert_eq!(claim(r#"{"user":"bob","pass":"p"}"#), Claim::Unproven(2, bcrypt));
         let signature = Verification::Signature {
             public_key: "UKEY".to_owned(),
-            nonce: "nonce".to_owned(),
+            message: b"nonce".to_vec(),
             signature: "s".to_owned(),
         };
         assert_eq!(claim(r#"{"nkey":"UKEY","sig":"s"}"#), Claim::Unproven(3, signature));

@@ -2,6 +2,7 @@
 
 use ringbolt_protocol::subject::{Pattern, Subject};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Permissions {
@@ -19,7 +20,7 @@ pub struct Rules {
 }
 
 /// A pattern, and perhaps a queue group that it is for.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Rule {
     pub pattern: String,
     /// A name, or a pattern of names.
@@ -64,11 +65,62 @@ impl Rule {
     }
 }
 
+/// Whether some subject matches both patterns.
+pub fn collide(left: &str, right: &str) -> bool {
+    let (mut left, mut right) = (left.split('.'), right.split('.'));
+    loop {
+        match (left.next(), right.next()) {
+            (None, None) => return true,
+            (Some(">"), Some(_)) | (Some(_), Some(">")) => return true,
+            (Some(one), Some(other)) if one == other || one == "*" || other == "*" => {}
+            _ => return false,
+        }
+    }
+}
+
 /// Text with empty tokens matches nothing.
 fn matches(pattern: &str, text: &str) -> bool {
+    // Most rules are about other subjects, and end otherwise, or differ before their first wildcard.
+    let is_wild = |letter: u8| letter == b'*' || letter == b'>';
+    if pattern
+        .bytes()
+        .next_back()
+        .is_some_and(|last| !is_wild(last) && text.bytes().next_back() != Some(last))
+    {
+        return false;
+    }
+    let first = pattern.bytes().zip(text.bytes()).find(|&(wanted, given)| wanted != given || is_wild(wanted));
+    first.is_none_or(|(wanted, _)| is_wild(wanted)) && matches_by_tokens(pattern, text)
+}
+
+#[inline(never)]
+fn matches_by_tokens(pattern: &str, text: &str) -> bool {
     match (Pattern::relaxed(pattern.as_bytes()), Subject::relaxed(text.as_bytes())) {
         (Ok(pattern), Ok(subject)) => pattern.matches(&subject),
         _ => false,
+    }
+}
+
+impl Responses {
+    /// What nats-server takes where nothing else is said.
+    pub const DEFAULT: Responses = Responses { messages_max: Some(1), nanos_max: Some(120_000_000_000) };
+}
+
+impl Rules {
+    fn all(&self) -> impl Iterator<Item = &Rule> {
+        self.allow.iter().flatten().chain(&self.deny)
+    }
+
+    pub fn count(&self) -> usize {
+        self.allow.as_ref().map_or(0, Vec::len) + self.deny.len()
+    }
+
+    /// Whether they may refuse something that those before allowed.
+    pub fn narrow(&self, before: &Rules) -> bool {
+        let lacks =
+            |rules: &[Rule], of: &[Rule]| !BTreeSet::from_iter(rules).is_superset(&BTreeSet::from_iter(of));
+        let allows_less = |allow: &Vec<Rule>| before.allow.as_ref().is_none_or(|before| lacks(allow, before));
+        lacks(&before.deny, &self.deny) || self.allow.as_ref().is_some_and(allows_less)
     }
 }
 
@@ -77,6 +129,13 @@ impl Permissions {
     pub fn nothing() -> Permissions {
         let none = Rules { allow: Some(Vec::new()), deny: Vec::new() };
         Permissions { publish: none.clone(), subscribe: none, responses: None }
+    }
+
+    /// Memory that they take.
+    pub fn own_bytes(&self) -> usize {
+        let of =
+            |rule: &Rule| size_of::<Rule>() + rule.pattern.len() + rule.group.as_ref().map_or(0, String::len);
+        size_of::<Permissions>() + self.publish.all().chain(self.subscribe.all()).map(of).sum::<usize>()
     }
 
     pub fn may_publish(&self, subject: &str) -> bool {
@@ -104,7 +163,8 @@ impl Permissions {
 
     /// Whether messages for such a subscription must be looked at: a wildcard may reach what is denied.
     pub fn filters(&self, pattern: Pattern<'_>) -> bool {
-        pattern.has_wildcard() && !self.subscribe.deny.is_empty()
+        pattern.has_wildcard()
+            && self.subscribe.deny.iter().any(|rule| collide(&rule.pattern, pattern.as_str()))
     }
 
     /// Whether nothing denies it: a subscription, or the delivery of a message to a wildcard.

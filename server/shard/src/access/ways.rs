@@ -1,5 +1,6 @@
 //! The ways by which clients come.
 
+use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 /// What carries the bytes of a connection; its listener says so.
@@ -26,5 +27,20 @@ impl Ways {
 
     pub fn has(self, transport: Transport) -> bool {
         if transport == Transport::WebSocket { self.websocket } else { self.plain }
+    }
+}
+
+/// What a connection speaks; its listener says so.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Dialect {
+    Native,
+    Nats,
+}
+
+/// Whoever has one address of IPv6 has all that begin with the same 64 bits.
+pub fn source(peer: IpAddr) -> IpAddr {
+    match peer.to_canonical() {
+        IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
+        address => address,
     }
 }

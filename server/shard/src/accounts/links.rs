@@ -10,6 +10,7 @@ use aes_siv::KeyInit;
 use aes_siv::siv::Aes128Siv;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// Services that follow one another.
@@ -48,20 +49,43 @@ pub struct Links {
     by_account: Vec<Vec<Link>>,
     /// Accounts that answer requests of others.
     serving: Vec<bool>,
+    /// By account: where the links begin that it has asked for.
+    sources: BTreeMap<u16, BTreeSet<u16>>,
     key: [u64; 4],
 }
 
 impl Links {
     pub fn new(links: &[Link], key: [u64; 4]) -> Links {
-        let numbers = links.iter().flat_map(|link| [link.from, link.to]);
-        let accounts = numbers.max().map_or(0, |last| usize::from(last) + 1);
-        let mut by_account = vec![Vec::new(); accounts];
-        let mut serving = vec![false; accounts];
-        for link in links {
-            by_account[usize::from(link.from)].push(link.clone());
-            serving[usize::from(link.to)] |= link.kind == LinkKind::Service;
+        let mut all = Links { key, ..Links::default() };
+        links.iter().for_each(|link| all.add(link));
+        all
+    }
+
+    fn add(&mut self, link: &Link) {
+        let accounts = self.by_account.len().max(usize::from(link.from.max(link.to)) + 1);
+        self.by_account.resize_with(accounts, Vec::new);
+        self.serving.resize(accounts, false);
+        self.by_account[usize::from(link.from)].push(link.clone());
+        self.serving[usize::from(link.to)] |= link.kind == LinkKind::Service;
+        self.sources.entry(link.importer()).or_default().insert(link.from);
+    }
+
+    /// These are all that an account has asked for. Returns how many were looked at.
+    pub fn replace(&mut self, importer: u16, links: &[Link]) -> usize {
+        debug_assert!(links.iter().all(|link| link.importer() == importer), "they are its own");
+        let mut looked_at = links.len();
+        for source in self.sources.remove(&importer).unwrap_or_default() {
+            let there = &mut self.by_account[usize::from(source)];
+            looked_at += there.len();
+            there.retain(|link| link.importer() != importer);
         }
-        Links { by_account, serving, key }
+        links.iter().for_each(|link| self.add(link));
+        looked_at
+    }
+
+    /// Those that a message is held against next.
+    pub fn after(&self, hop: &Hop) -> &[Link] {
+        if hop.depth < DEPTH_MAX { self.of(hop.account) } else { &[] }
     }
 
     pub fn key(&self) -> [u64; 4] {
@@ -112,8 +136,9 @@ impl Links {
                 continue;
             };
             let account = AccountId(link.to);
-            // An account may be its own service; once is enough.
-            if from.depth > 0 && (link.kind == LinkKind::Stream || account == from.account) {
+            // An account may be its own service; once is enough. Nor does a request come back to who asked.
+            let is_circle = account == from.account || from.is_request && account == from.asker;
+            if from.depth > 0 && (link.kind == LinkKind::Stream || is_circle) {
                 continue;
             }
             let reply = match (link.kind, &from.reply) {

@@ -3,7 +3,7 @@
 pub mod links;
 pub mod space;
 
-use crate::access::{Access, Permissions, Transport, User};
+use crate::access::{Access, Delegation, Permissions, Transport, User};
 use crate::identity::{AccountId, HashSeed};
 use crate::limits::Limits;
 use links::Links;
@@ -104,11 +104,26 @@ impl Accounts {
     /// [`Accounts::empty_removed`].
     pub fn change(&mut self, access: &Access) -> Access {
         let before = std::mem::replace(&mut self.access, access.clone());
+        if access.delegation == Delegation::Operator {
+            self.access.keep_accounts_of(&before);
+            return before;
+        }
         debug_assert!(before.account_numbers() <= access.account_numbers(), "numbers are never given again");
         self.permissions = access.users().iter().map(|user| self.shared(user, &before)).collect();
         self.links = Links::new(&access.links, self.links.key());
         self.make_spaces(access.account_numbers());
         before
+    }
+
+    /// The authority knows another account.
+    pub fn add(&mut self, number: u16, name: &str) {
+        assert_eq!(self.access.push_account(name), Some(number), "every shard is told of each, in order");
+        self.make_spaces(self.access.account_numbers());
+    }
+
+    /// What a client may do that may not be here any more.
+    pub fn nothing(&self) -> &Rc<Permissions> {
+        &self.nothing
     }
 
     /// Forgets what other shards want in accounts that went since then, also those that came and went.

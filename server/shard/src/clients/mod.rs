@@ -1,8 +1,12 @@
 //! The sending halves of a shard's clients: what each has sent that is unfinished, who it is, what it may.
 //! The receiving halves are in `delivery`.
 
+pub mod admission;
+mod judge;
 pub mod native;
 pub mod nats;
+pub mod principal;
+mod rights;
 pub mod sender;
 
 use crate::bus::Bus;
@@ -48,10 +52,7 @@ impl Client {
     }
 
     pub fn dialect(&self) -> Dialect {
-        match self {
-            Client::Native(_) => Dialect::Native,
-            Client::Nats(_) => Dialect::Nats,
-        }
+        self.sender().dialect
     }
 
     /// Ends the connection in order: what is queued, its dialect's words for why, then the end.

@@ -1,8 +1,10 @@
 //! What the sending half of a connection is, whatever it speaks.
 
+use super::principal::Principal;
 use crate::bus::Bus;
-use crate::event::{Opening, Transport};
+use crate::event::{Dialect, Opening, Transport};
 use crate::identity::{AccountId, ConnectionId, Nanos};
+use crate::incidents::Ration;
 use crate::ledger::{Kind, Ledger, Ticket};
 use crate::limits::UNADMITTED_BYTES_MAX;
 use crate::metrics::Counter;
@@ -15,6 +17,10 @@ use std::rc::Rc;
 
 /// Bytes that each client may send before it is admitted, however many there are.
 const UNCOUNTED_BYTES: usize = 4096;
+
+/// What a client may say before it is verified.
+const WAITING_BYTES_MAX: usize = 1 << 20;
+const _: () = assert!(WAITING_BYTES_MAX < UNADMITTED_BYTES_MAX, "one client is not all of them");
 
 /// Keys and state of one connection.
 const TLS_BYTES: usize = 3700;
@@ -29,11 +35,29 @@ pub enum Stage {
     Ready,
 }
 
+/// What becomes of the next operation of a client that is not swift.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Screened {
+    Pass,
+    /// It is heard again later; the client's turn is over.
+    Wait,
+    /// So many bytes are dealt with.
+    Skip(usize),
+}
+
 #[derive(Debug)]
 pub struct Sender {
     pub id: ConnectionId,
+    /// The number clients and tools know the connection by.
+    pub number: u64,
+    pub dialect: Dialect,
     /// Set by [`Sender::admit`], and before anything is kept.
     pub stage: Stage,
+    /// It is ready, and no rate holds for it: its operations are not screened.
+    pub is_swift: bool,
+    pub principal: Principal,
+    /// What is told of it while it goes on.
+    pub lines: Ration,
     pub account: AccountId,
     pub peer: Option<SocketAddr>,
     pub transport: Transport,
@@ -70,10 +94,15 @@ struct Deferred {
 }
 
 impl Sender {
-    pub fn new(id: ConnectionId, stage: Stage, opening: &Opening, now: Nanos) -> Sender {
+    pub fn new(id: ConnectionId, number: u64, stage: Stage, opening: &Opening, now: Nanos) -> Sender {
         Sender {
             id,
             stage,
+            number,
+            dialect: opening.dialect,
+            is_swift: false,
+            principal: Principal::default(),
+            lines: Ration::default(),
             account: AccountId::GLOBAL,
             peer: opening.peer,
             transport: opening.transport,
@@ -98,9 +127,9 @@ impl Sender {
         matches!(self.tls, Tls::Required(_)) && self.secured.is_none()
     }
 
-    /// What TLS takes for it, roughly.
-    pub fn tls_bytes(&self) -> usize {
-        self.secured.as_ref().map_or(0, |secured| TLS_BYTES + secured.own_bytes())
+    /// What TLS and its identity take, roughly.
+    pub fn own_bytes(&self) -> usize {
+        self.principal.bytes + self.secured.as_ref().map_or(0, |secured| TLS_BYTES + secured.own_bytes())
     }
 
     #[inline]
@@ -127,6 +156,34 @@ impl Sender {
         }
         partial.extend_from_slice(rest);
         self.put_back(partial, bus)
+    }
+
+    /// Likewise, what it says while it is verified.
+    #[must_use = "who has no room is closed"]
+    pub fn keep_waiting(&mut self, input: &[u8], bus: &mut Bus) -> bool {
+        debug_assert_eq!(self.stage, Stage::Verifying, "others are heard");
+        self.partial.len() + input.len() <= WAITING_BYTES_MAX && self.keep(input, bus)
+    }
+
+    /// An operation that was gathered from `input` up to its last `left` bytes is not carried out now.
+    /// Returns what is to be heard next: of one that waits the last byte, with which it becomes whole again.
+    #[cold]
+    pub fn set_aside<'i>(
+        &mut self,
+        mut whole: Vec<u8>,
+        screened: Screened,
+        (input, left): (&'i [u8], usize),
+        bus: &mut Bus,
+    ) -> Option<&'i [u8]> {
+        debug_assert!(screened != Screened::Pass && left < input.len(), "this input made it whole");
+        let is_open = bus.outlets.delivery.is_open(self.id);
+        if screened != Screened::Wait || !is_open {
+            self.has_gathered();
+            return is_open.then(|| &input[input.len() - left..]);
+        }
+        whole.pop();
+        assert!(self.put_back(whole, bus), "who waits for a rate was admitted");
+        Some(&input[input.len() - left - 1..])
     }
 
     /// Likewise, of one that will have so many bytes in all.

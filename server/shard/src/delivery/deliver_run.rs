@@ -46,7 +46,7 @@ impl Delivery {
         let line_bytes = subscription.line.len() + common.subject.len() + HEAD_BYTES_MAX;
         let run_bytes = run.payload_bytes + run.messages() as usize * line_bytes;
         let plain = common.publication.lane() == Lane::Normal
-            && subscription.filter.is_none()
+            && (subscription.filter.is_none() || subscription.passes(common.subject, turn))
             && after < subscription.deliveries_max
             && receiver.open
             && receiver.watch.is_none()

@@ -410,7 +410,7 @@ impl Delivery {
         {
             return false;
         }
-        if subscription.filter.is_some() && !subscription.may_have(message.subject) {
+        if subscription.filter.is_some() && !subscription.passes(message.subject, turn) {
             return false;
         }
         let payload_bytes = publication.payload.bytes().len();

@@ -342,14 +342,23 @@ impl Delivery {
 
     /// Takes a connection out at once; what it had is forgotten after the event.
     pub fn cut(&mut self, id: ConnectionId, why: Cut, turn: &mut Turn<'_>) {
-        let Some(receiver) = self.receivers.get_mut(id).filter(|receiver| receiver.open) else { return };
+        if self.take_out(id) {
+            turn.outcomes.push(Outcome::Cut(id, why));
+        }
+    }
+
+    /// Drops what is queued for a connection, and queues no more. Returns whether it was open.
+    pub fn take_out(&mut self, id: ConnectionId) -> bool {
+        let Some(receiver) = self.receivers.get_mut(id).filter(|receiver| receiver.open) else {
+            return false;
+        };
         receiver.open = false;
         let held = receiver.outbox.held_bytes();
         assert!(held <= self.outbox_bytes, "what is held was counted");
         self.remains.add(&mut receiver.outbox, &mut self.pool);
         self.outbox_bytes -= held - receiver.outbox.held_bytes();
         debug_assert_eq!(receiver.outbox.queued_bytes(), 0, "all of it was dropped");
-        turn.outcomes.push(Outcome::Cut(id, why));
+        true
     }
 
     /// Counts and gives back what was queued for connections that ended, as far as so many steps go.

@@ -3,7 +3,9 @@
 use crate::access::{GroupName, Permissions};
 use crate::identity::AccountId;
 use crate::limits::SlowConsumerPolicy;
+use crate::steps::steps_of_rules;
 use crate::table::{Key, PLACE_BYTES};
+use crate::turn::Turn;
 use crate::work::options::{group_name, own_name};
 use std::rc::Rc;
 
@@ -43,6 +45,15 @@ impl Subscription {
     #[inline(never)]
     pub fn may_have(&self, subject: &str) -> bool {
         self.filter.as_ref().is_none_or(|filter| self.reaches(subject, filter))
+    }
+
+    /// Likewise, and it is paid for.
+    #[cold]
+    #[inline(never)]
+    pub fn passes(&self, subject: &str, turn: &mut Turn<'_>) -> bool {
+        let Some(filter) = &self.filter else { return true };
+        turn.charge(steps_of_rules(filter.subscribe.deny.len(), subject.len()));
+        self.reaches(subject, filter)
     }
 
     /// Whether who may do that may read a subject that the pattern matches.

@@ -1,14 +1,11 @@
 //! Connections that were closed: the last ones, and what all of them sent and got.
 
-use super::{ConnectionReport, Traffic};
+use super::{ConnectionReport, TEXT_BYTES_MAX, Traffic};
 use crate::identity::AccountId;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Of a text that a client sent.
-const TEXT_BYTES_MAX: usize = 256;
-
 /// What one takes at most, with an account's name of such a length.
-pub const CLOSED_BYTES_MAX: usize = size_of::<ConnectionReport>() + 5 * TEXT_BYTES_MAX;
+pub const CLOSED_BYTES_MAX: usize = size_of::<ConnectionReport>() + 6 * TEXT_BYTES_MAX;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -47,10 +44,7 @@ impl Past {
 impl Closed {
     /// Keeps one, and forgets the oldest beyond `most`.
     pub fn keep(&mut self, mut report: Box<ConnectionReport>, most: usize) {
-        for text in [&mut report.name, &mut report.lang, &mut report.version, &mut report.user] {
-            text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
-            text.shrink_to_fit();
-        }
+        report.shorten();
         self.bytes += bytes_of(&report);
         self.last.push_back(report);
         self.forget(most);
@@ -97,8 +91,8 @@ impl Closed {
 
 /// What a report takes.
 fn bytes_of(report: &ConnectionReport) -> usize {
-    let ConnectionReport { name, lang, version, user, account, secured, .. } = report;
-    let texts = [name, lang, version, user, account].map(String::capacity);
+    let ConnectionReport { name, lang, version, user, issuer, account, secured, .. } = report;
+    let texts = [name, lang, version, user, issuer, account].map(String::capacity);
     let secured = secured.as_ref().map_or(0, |secured| secured.own_bytes());
     size_of::<ConnectionReport>() + texts.iter().sum::<usize>() + secured
 }
@@ -126,6 +120,10 @@ mod tests {
             lang: String::new(),
             version: String::new(),
             user: String::new(),
+            method: Default::default(),
+            issuer: String::new(),
+            expires: None,
+            rate: None,
             account: String::new(),
             subscriptions: 0,
             transport: crate::event::Transport::Tcp,

@@ -2,7 +2,7 @@
 
 pub mod closed;
 
-use crate::event::{Dialect, Transport};
+use crate::access::{Dialect, Method, Transport};
 use crate::identity::{ConnectionId, PublisherId};
 use crate::secured::Secured;
 use core::net::SocketAddr;
@@ -28,10 +28,37 @@ pub struct ConnectionReport {
     pub version: String,
     /// Who it is, or said that it was.
     pub user: String,
+    pub method: Method,
+    /// Who vouches for it, and until when.
+    pub issuer: String,
+    pub expires: Option<u64>,
+    /// Messages and bytes that it has sent in the last second, if rates hold for it.
+    pub rate: Option<[u64; 2]>,
     pub secured: Option<Box<Secured>>,
     /// The name of its account; nothing, if it was not let in.
     pub account: String,
     pub subscriptions: usize,
+}
+
+/// Of a text that a client sent, where reports are kept or queued.
+pub const TEXT_BYTES_MAX: usize = 256;
+
+impl ConnectionReport {
+    /// Its `type` in monitoring.
+    pub fn kind(&self) -> &'static str {
+        match (self.dialect, self.transport) {
+            (Dialect::Native, _) => "native",
+            (_, Transport::WebSocket) => "websocket",
+            _ => "nats",
+        }
+    }
+
+    pub fn shorten(&mut self) {
+        for text in [&mut self.name, &mut self.lang, &mut self.version, &mut self.user, &mut self.issuer] {
+            text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+            text.shrink_to_fit();
+        }
+    }
 }
 
 /// When a connection ended, and why.

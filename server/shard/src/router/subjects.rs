@@ -38,6 +38,8 @@ const NEVER: u64 = 0;
 struct Entry {
     text: CompactString,
     hash: u64,
+    /// See [`Subjects::stamp`].
+    stamp: u64,
     route: Route,
     /// The router's generation of its kind when `route` was computed.
     generation: u64,
@@ -58,6 +60,8 @@ pub struct Subjects {
     #[expect(clippy::vec_box, reason = "a vector that grows moves all that is in it")]
     entries: Vec<Box<Entry>>,
     hand: u32,
+    /// Given so far.
+    stamps: u64,
     subjects_max: usize,
     /// What texts take beside their entries.
     texts_bytes: usize,
@@ -84,6 +88,7 @@ impl Subjects {
         let scratch = Entry {
             text: CompactString::default(),
             hash: 0,
+            stamp: 0,
             route: Route::default(),
             generation: NEVER,
             kind: 0,
@@ -95,6 +100,7 @@ impl Subjects {
             index: Tables::default(),
             entries: vec![Box::new(scratch)],
             hand: 0,
+            stamps: 0,
             subjects_max,
             texts_bytes: 0,
             routes_bytes: 0,
@@ -169,6 +175,16 @@ impl Subjects {
         let same = swar::same(entry.text.as_bytes(), text);
         entry.recent |= same;
         same
+    }
+
+    /// A number that no other text of this table ever has, unlike its place.
+    #[inline]
+    pub fn stamp(&self, id: SubjectId) -> u64 {
+        self.entries[id.0 as usize].stamp
+    }
+
+    pub fn text(&self, id: SubjectId) -> &str {
+        &self.entries[id.0 as usize].text
     }
 
     /// Resolves and pins, for as long as a connection has it interned. `None`: the table is full of
@@ -256,6 +272,7 @@ impl Subjects {
             self.entries.push(Box::new(Entry {
                 text: CompactString::default(),
                 hash: 0,
+                stamp: 0,
                 route: Route::default(),
                 generation: NEVER,
                 kind: 0,
@@ -272,6 +289,8 @@ impl Subjects {
         entry.text = subject.as_str().into();
         self.texts_bytes += text_bytes(&entry.text);
         entry.hash = hash;
+        self.stamps += 1;
+        entry.stamp = self.stamps;
         entry.kind = kind_of(subject.as_str(), &self.state);
         entry.generation = NEVER;
         if index != SCRATCH.0 {

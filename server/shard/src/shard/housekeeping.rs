@@ -30,10 +30,14 @@ impl Members {
         self.bus.outlets.pass_time(turn);
         self.bus.requests.pass_time(turn);
         self.bus.weigh_others(self.closed.bytes());
+        self.bus.buckets.sweep(turn);
         self.shed_holders(turn);
         self.shed_gatherers(turn);
         debug_assert!(self.scanned_at <= turn.now, "time does not go back");
         let elapsed = turn.now.since(self.scanned_at).min(SCAN_NANOS);
+        if turn.now.0 / SCAN_NANOS != self.scanned_at.0 / SCAN_NANOS {
+            self.bus.count_subjects(turn.counters);
+        }
         self.scanned_at = turn.now;
         self.bus.incidents.catch_up(turn);
         self.leave_further(turn);

@@ -13,6 +13,7 @@ use crate::identity::{ConnectionId, Nanos};
 use crate::ledger::Kind;
 use crate::mesh::batch::Record;
 use crate::mesh::inbound::Fenced;
+use crate::post::Happening;
 use crate::turn::Turn;
 
 /// Of a turn that begins with connections that leave, they get so much, as one in so many steps.
@@ -32,6 +33,18 @@ impl Members {
     ) {
         turn.counters.add(reason.counter(), 1);
         self.remember(id, reason, words, turn.now);
+        if self.bus.is_observed()
+            && let Some(principal) = self.clients.get(id).map(|client| &client.sender().principal)
+            && principal.is_announced
+        {
+            let has_lost_user = principal.is_dismissed && reason == CloseReason::Authorization;
+            self.tell_of(
+                id,
+                Happening::Closed(if has_lost_user { CloseReason::Disowned } else { reason }),
+                turn,
+            );
+        }
+        self.release(id, turn);
         let Some(receiver) = self.bus.outlets.delivery.receivers.get(id) else { return };
         debug_assert!(!receiver.open, "nothing more comes to who leaves");
         if self.teardowns.contains_key(&id) {
@@ -43,6 +56,15 @@ impl Members {
             self.teardowns.insert(id, teardown);
             self.pace.line_up_to_leave(id);
         }
+    }
+
+    /// The sending half of a connection that is not open gives back what it holds.
+    fn release(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        let (Some(client), bus) = (self.clients.get_mut(id), &mut self.bus) else { return };
+        client.let_go(bus);
+        client.sender_mut().forget_deferred(&mut bus.outlets.ledger);
+        client.sender_mut().give_grant_back(bus, turn);
+        bus.buckets.let_go(id, &mut bus.outlets.delivery, turn);
     }
 
     /// The edge has nothing of a connection any more: it is forgotten once what it had has gone.

@@ -1,5 +1,6 @@
 //! One shard: its clients, the bus they share, and the one way in.
 
+mod decrees;
 mod drain;
 mod housekeeping;
 mod leaving;
@@ -13,11 +14,11 @@ mod teardown;
 mod turns;
 mod who;
 
-use crate::access::{Access, Verdict};
+use crate::access::Access;
 use crate::bus::{Bus, ServerIdentity};
 use crate::clients::native::NativeClient;
 use crate::clients::nats::NatsClient;
-use crate::clients::sender::Sender;
+use crate::clients::sender::{Sender, Stage};
 use crate::clients::{Client, Clients};
 use crate::closing::CloseReason;
 use crate::delivery::Segment;
@@ -39,7 +40,7 @@ use core::net::SocketAddr;
 use drain::Drain;
 use news::News;
 use pace::Pace;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use teardown::Teardown;
 
@@ -63,6 +64,8 @@ pub(crate) struct Members {
     pace: Pace,
     teardowns: BTreeMap<ConnectionId, Teardown>,
     news: Option<News>,
+    /// Clients whose own rights have changed, and whose subscriptions are yet to be looked at.
+    unjudged: VecDeque<ConnectionId>,
     closed: Closed,
     /// Most handshakes find the same: their connections share it.
     last_secured: Rc<Secured>,
@@ -93,6 +96,7 @@ impl Shard {
                 pace: Pace::new(limits),
                 teardowns: BTreeMap::new(),
                 news: None,
+                unjudged: VecDeque::new(),
                 closed: Closed::default(),
                 last_secured: Rc::default(),
                 scanned_at: Nanos(0),
@@ -121,7 +125,11 @@ impl Shard {
                 members.finish_further(turn);
                 members.look_at_memory(turn);
             }
-            Event::Verified(id, verdict) => members.verified(id, verdict, turn),
+            Event::Verified(id, verdict) => members
+                .carry_on(turn, |clients, bus, turn| decrees::verified(id, verdict, clients, bus, turn)),
+            Event::Decree(decree) => {
+                members.carry_on(turn, |clients, bus, turn| decrees::obey(decree, clients, bus, turn));
+            }
             Event::Sent(id) => members.bus.outlets.sent(id, turn),
             Event::SentPart(id) => members.bus.outlets.delivery.sent_part(id, now),
             Event::Mesh(from, batch) => {
@@ -200,7 +208,9 @@ impl Shard {
     /// When there is something for [`Event::Continue`] to do that nobody waits for before.
     #[inline]
     pub fn due(&self) -> Option<Nanos> {
-        self.members.bus.outlets.delivery.holds_due()
+        let bus = &self.members.bus;
+        let dues = [bus.outlets.delivery.holds_due(), bus.buckets.due(), bus.next_expiry().map(|(at, _)| at)];
+        dues.into_iter().flatten().min()
     }
 
     /// Whether what has come of other shards is to wait for the turn after this one.
@@ -216,7 +226,10 @@ impl Shard {
 
     /// Whether something that a connection has said waits: what ended it has not come yet.
     pub fn has_more_of(&self, id: ConnectionId) -> bool {
-        self.members.clients.get(id).is_some_and(|client| client.sender().waits())
+        let sender = self.members.clients.get(id).map(Client::sender);
+        sender.is_some_and(|sender| {
+            sender.waits() || sender.stage == Stage::Verifying && !sender.partial().is_empty()
+        })
     }
 
     /// How long nothing of a send may leave before its connection is cut.
@@ -343,13 +356,23 @@ impl Members {
         }
     }
 
-    fn verified(&mut self, id: ConnectionId, verdict: Verdict, turn: &mut Turn<'_>) {
-        let Some(Client::Nats(client)) = self.clients.get_mut(id) else { return };
-        let waited = client.verified(verdict == Verdict::Proven, &mut self.bus, turn);
-        if !waited.is_empty() {
-            self.hear_what_waited(id, &waited, turn);
+    /// Does what another thread has decided, and hears what has waited for that.
+    #[cold]
+    #[inline(never)]
+    fn carry_on(
+        &mut self,
+        turn: &mut Turn<'_>,
+        decided: impl FnOnce(&mut Clients, &mut Bus, &mut Turn<'_>) -> decrees::Waited,
+    ) {
+        let waited = decided(&mut self.clients, &mut self.bus, turn);
+        let steps = turn.taken();
+        if let Some((id, waited)) = waited {
+            if !waited.is_empty() {
+                self.hear_what_waited(id, &waited, turn);
+            }
+            self.bus.outlets.delivery.pool.give(waited);
         }
-        self.bus.outlets.delivery.pool.give(waited);
+        self.pace.spend_at(turn.now, steps);
     }
 
     fn open(&mut self, id: ConnectionId, opening: &Opening, turn: &mut Turn<'_>) {
@@ -365,7 +388,7 @@ impl Members {
         let accepted = Nanos(turn.now.0.saturating_sub(opening.age_nanos));
         turn.counters.add(Counter::ConnectionsOpened, 1);
         let mut client = match opening.dialect {
-            Dialect::Native => Client::Native(Box::new(NativeClient::new(id, opening, accepted))),
+            Dialect::Native => Client::Native(Box::new(NativeClient::new(id, number, opening, accepted))),
             Dialect::Nats => {
                 let client = NatsClient::new(id, number, opening, bus, accepted);
                 client.send_info(false, bus, turn);
@@ -383,6 +406,7 @@ impl Members {
         }
         debug_assert_eq!(client.dialect(), opening.dialect, "it is served in its dialect");
         self.bus.outlets.ledger.add(Kind::Connections, client.own_bytes());
+        client.sender_mut().change_rates(&mut self.bus, turn);
         self.clients.insert(client);
     }
 
@@ -445,6 +469,10 @@ impl Members {
         let unadmitted: usize = self.clients.iter().map(|client| client.sender().unadmitted_bytes()).sum();
         assert_eq!(self.bus.unadmitted_bytes, unadmitted, "bytes of clients that were not admitted");
         let senders = || self.clients.iter().map(Client::sender);
+        let expiring = senders().filter(|sender| sender.principal.expires().is_some());
+        assert_eq!(self.bus.expiries.len(), expiring.count(), "grants that end");
+        let is_swift = |sender: &Sender| sender.stage == Stage::Ready && sender.principal.meter.is_none();
+        assert!(senders().all(|sender| sender.is_swift == is_swift(sender)), "who is screened");
         let begun = |kind| senders().filter(move |sender| sender.kind() == kind).map(Sender::partial_bytes);
         let waits = senders().map(Sender::deferred_bytes).sum::<usize>();
         self.bus.outlets.ledger.check([

@@ -28,9 +28,12 @@ impl News {
     pub fn reach(&self, client: &mut Client, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         turn.charge(1);
         client.change_limits(bus, turn);
-        let Client::Nats(client) = client else { return true };
+        client.sender_mut().change_rates(bus, turn);
         let is_judged = client.judge(bus, turn);
-        if is_judged && self.leaving {
+        if is_judged
+            && self.leaving
+            && let Client::Nats(client) = client
+        {
             client.send_info_again(true, bus, turn);
         }
         is_judged

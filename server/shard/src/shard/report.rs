@@ -8,10 +8,14 @@ use crate::closing::CloseReason;
 use crate::delivery::subscription::Subscription;
 use crate::event::Dialect;
 use crate::identity::{ConnectionId, Nanos, PublisherId};
+use crate::post::{Bulletin, Happening, Notice, Request, Service};
 use crate::reports::closed::Past;
 use crate::reports::{ConnectionReport, Ended, PatternReport, Traffic};
+use crate::secured::Secured;
+use crate::steps::CLOSE_STEPS;
+use crate::system::USER_INFO;
 use crate::table::Key;
-use ringbolt_protocol::nats::Connect;
+use crate::turn::Turn;
 
 impl Shard {
     /// Up to `most` connections whose slots begin at `from`, and the slot to go on from, if there is one.
@@ -67,7 +71,7 @@ impl Members {
         let account = self.bus.accounts.access().account(subscription.account.0);
         Some(PatternReport {
             connection,
-            number: client.number,
+            number: client.sender.number,
             account: account.map(|account| account.name.clone()).unwrap_or_default(),
             pattern: subscription.pattern.to_string(),
             group: subscription.group.as_ref().map(|name| name.to_string()),
@@ -86,16 +90,22 @@ impl Members {
             Client::Native(_) => None,
             Client::Nats(client) => Some(&**client),
         };
-        let options = nats.map(|nats| &nats.options);
-        let text = |of: fn(&Connect) -> &str| options.map(|options| of(options).to_owned());
-        // Whom a certificate names need not say who it is.
-        let mapped = nats.filter(|nats| nats.is_known_by_certificate(access));
-        let mapped = mapped.and_then(|nats| access.user(nats.user()?));
-        let mapped = mapped.map(|user| user.name.clone());
-        let account = access.account(sender.account.0).filter(|_| sender.stage == Stage::Ready);
+        let [name, lang, version, claimed] = match client {
+            Client::Native(client) => [&*client.greeting.name, &client.greeting.library, "", ""],
+            Client::Nats(client) => {
+                let options = &client.options;
+                [&*options.name, &options.lang, &options.version, options.credentials().name()]
+            }
+        };
+        let principal = &sender.principal;
+        let user = sender.user_name(&self.bus).filter(|name| !name.is_empty()).unwrap_or(claimed);
+        let secured = sender.secured.as_deref().cloned();
+        let account = access
+            .account(sender.account.0)
+            .filter(|_| sender.stage == Stage::Ready || principal.is_announced);
         Some(ConnectionReport {
             at: PublisherId { shard: self.bus.outlets.own, connection: id },
-            number: nats.map_or(0, |nats| nats.number),
+            number: sender.number,
             dialect: client.dialect(),
             transport: sender.transport,
             peer: sender.peer,
@@ -110,14 +120,46 @@ impl Members {
                 bytes_in: sender.bytes_in,
                 bytes_out: receiver.bytes_out,
             },
-            name: text(|options| &options.name).unwrap_or_default(),
-            lang: text(|options| &options.lang).unwrap_or_default(),
-            version: text(|options| &options.version).unwrap_or_default(),
-            user: mapped.or_else(|| text(|options| options.credentials().name())).unwrap_or_default(),
-            secured: sender.secured.as_deref().cloned().map(Box::new),
+            name: name.to_owned(),
+            lang: lang.to_owned(),
+            version: version.to_owned(),
+            user: user.to_owned(),
+            method: principal.method,
+            issuer: principal.grant().map(|grant| grant.issuer.clone()).unwrap_or_default(),
+            expires: principal.expires(),
+            rate: principal.meter.as_ref().map(|meter| meter.rate(self.scanned_at.max(sender.received_at))),
+            secured: secured.map(|secured| Box::new(Secured { certificate_der: None, ..secured })),
             account: account.map(|account| account.name.clone()).unwrap_or_default(),
             subscriptions: receiver.subscriptions.count(),
         })
+    }
+
+    pub(super) fn tell_of(&self, id: ConnectionId, happening: Happening, turn: &mut Turn<'_>) {
+        turn.charge(CLOSE_STEPS);
+        let Some(mut report) = self.report_of(id) else { return };
+        report.shorten();
+        turn.effects.notices.push(Notice::Happened(Box::new(report), happening));
+    }
+
+    /// Hands a request to the edge, with who asks.
+    pub(super) fn pass_request_on(
+        &self,
+        id: ConnectionId,
+        service: Service,
+        message: Bulletin,
+        turn: &mut Turn<'_>,
+    ) {
+        let Some((client, asker)) = self.report_of(id).zip(self.clients.get(id)) else { return };
+        let permissions = asker.sender().principal.permissions().filter(|_| message.subject == USER_INFO);
+        let permissions = permissions.map(|permissions| (**permissions).clone());
+        turn.charge(permissions.as_ref().map_or(0, |own| own.publish.count() + own.subscribe.count()));
+        turn.effects.notices.push(Notice::Request(Box::new(Request {
+            is_imported: asker.sender().account != message.account,
+            service,
+            message,
+            client,
+            permissions,
+        })));
     }
 
     /// A connection ends, and has all it had.
@@ -129,15 +171,13 @@ impl Members {
         now: Nanos,
     ) {
         let Some(mut report) = self.report_of(id) else { return };
-        if report.dialect != Dialect::Nats {
-            return;
-        }
+
         if let Some(client) = self.clients.get(id) {
             let is_slow = reason == CloseReason::SlowConsumer;
             self.closed.count(client.sender().account, &report.traffic, is_slow);
         }
         let most = self.bus.limits().closed_connections_max;
-        if most == 0 {
+        if most == 0 || report.dialect != Dialect::Nats {
             return;
         }
         let unix_nanos = self.bus.identity.unix_epoch_nanos + now.0;

@@ -1,13 +1,13 @@
 //! Settings that change while clients are connected. What they take from a client it has no more at once;
 //! what else they mean for each of them is done one by one, in later turns.
 
-use super::Members;
 use super::news::News;
+use super::{Members, decrees};
 use crate::access::Access;
 use crate::clients::Client;
 use crate::ledger::Kind;
 use crate::limits::Limits;
-use crate::turn::Turn;
+use crate::turn::{Turn, UNBOUNDED};
 use std::rc::Rc;
 
 /// Of a turn the news get so much, as one in so many steps.
@@ -18,7 +18,7 @@ impl Members {
     #[inline(never)]
     pub(super) fn change_settings(&mut self, access: &Access, limits: &Limits, turn: &mut Turn<'_>) {
         self.change_limits(limits);
-        self.change_access(access);
+        self.change_access(access, turn);
         self.begin_news(false, turn);
     }
 
@@ -35,12 +35,15 @@ impl Members {
     }
 
     /// Who may connect changed: those who still may go on with what they may from now on.
-    fn change_access(&mut self, access: &Access) {
+    fn change_access(&mut self, access: &Access, turn: &mut Turn<'_>) {
         let before = self.bus.accounts.change(access);
-        if !before.has_same_users(access) {
+        if !before.has_same_users(self.bus.accounts.access()) {
             for client in self.clients.iter_mut_from(0) {
-                if let Client::Nats(client) = client {
-                    client.change_access(&mut self.bus);
+                client.sender_mut().change_access(&mut self.bus, turn);
+                if let Client::Native(client) = client
+                    && !self.bus.accounts.has(client.sender.account)
+                {
+                    client.unpin_subjects(&mut self.bus);
                 }
             }
         }
@@ -61,6 +64,24 @@ impl Members {
     pub(super) fn go_on_with_news(&mut self, turn: &mut Turn<'_>) {
         let (_, in_all) = self.pace.left_of();
         self.spread_news((in_all / SHARE_OF_TURN).max(1), turn);
+    }
+
+    /// Grants end whose time has come, and clients lose what they may not have any more: for a part of the
+    /// turn.
+    pub(super) fn go_on_with_grants(&mut self, turn: &mut Turn<'_>) {
+        turn.allow((self.pace.left_of().1 / SHARE_OF_TURN).max(1));
+        decrees::expire(&mut self.clients, &mut self.bus, turn);
+        while turn.may_go_on()
+            && let Some(id) = self.unjudged.pop_front()
+        {
+            turn.charge(1);
+            if self.clients.get_mut(id).is_some_and(|client| !client.judge(&mut self.bus, turn)) {
+                self.unjudged.push_back(id);
+                break;
+            }
+        }
+        self.pace.spend(turn.taken());
+        turn.allow(UNBOUNDED);
     }
 
     fn spread_news(&mut self, steps: i64, turn: &mut Turn<'_>) {

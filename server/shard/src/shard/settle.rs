@@ -73,15 +73,18 @@ impl Members {
             Outcome::Breaker(change) => self.report_breaker(&change, turn),
             Outcome::Answer(answer) => self.answer(&answer, turn),
             Outcome::Gathered(gathered) => self.bus.tell_gathered(&gathered, turn),
+            Outcome::Judge(id) => self.unjudged.push_back(id),
+            Outcome::Request(id, service, message) => self.pass_request_on(id, service, *message, turn),
+            Outcome::Happened(id, happening) => self.tell_of(id, *happening, turn),
         }
     }
 
     /// A connection was taken out at once.
     fn forget_cut(&mut self, id: ConnectionId, why: Cut, turn: &mut Turn<'_>) {
-        let Some(client) = self.clients.get_mut(id) else { return };
+        if self.clients.get(id).is_none() {
+            return;
+        }
         debug_assert!(!self.bus.outlets.delivery.is_open(id), "whoever is cut is heard no more");
-        client.let_go(&mut self.bus);
-        client.sender_mut().forget_deferred(&mut self.bus.outlets.ledger);
         let reason = CloseReason::SlowConsumer;
         self.begin_to_leave(id, reason, why.name(), turn);
         self.bus.incidents.report(id, Severity::Notice, true, || why.words(), turn);
@@ -121,10 +124,7 @@ impl Members {
             let Some(before) = self.bus.accounts.links.answered(&subject, account) else { return };
             (account, subject) = before;
         }
-        let allowed = match client {
-            Client::Native(_) => true,
-            Client::Nats(client) => client.may_publish(&subject),
-        };
+        let allowed = client.sender().may_publish_to(subject.as_bytes(), turn);
         let payload = Payload::Copied(&answer.words);
         let publication = Publication { account, payload, ..Publication::EMPTY };
         if allowed {

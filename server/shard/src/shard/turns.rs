@@ -120,6 +120,7 @@ impl Members {
     /// A turn begins, and those who wait go on as far as it goes.
     pub(super) fn go_on(&mut self, turn: &mut Turn<'_>) {
         let (mut fresh, mut debtors) = self.pace.begin_with_waiting(turn.now);
+        self.go_on_with_grants(turn);
         self.bus.outlets.delivery.let_go_in_time(turn);
         self.leave_on(turn);
         let before = turn.left();
@@ -131,6 +132,7 @@ impl Members {
         {
             self.go_on_with(id, turn);
         }
+        self.bus.buckets.wake(&mut self.bus.outlets.delivery, turn);
         self.deliver_on(turn);
         self.pace.leave_a_part();
         self.go_on_with_news(turn);
@@ -158,7 +160,10 @@ impl Members {
     /// Whether somebody waits for the next turn, or something.
     pub(super) fn is_behind(&self) -> bool {
         let is_waited_for = self.pace.is_behind() || !self.bus.wide.is_empty() || self.bus.is_behind();
-        is_waited_for || self.news.is_some() || !self.bus.accounts.removed.is_empty()
+        is_waited_for
+            || self.news.is_some()
+            || !self.unjudged.is_empty()
+            || !self.bus.accounts.removed.is_empty()
     }
 
     fn go_on_with(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {

@@ -4,7 +4,7 @@ use super::Shard;
 use crate::access::Credential;
 use crate::clients::Client;
 use crate::clients::nats::NatsClient;
-use crate::clients::sender::Stage;
+use crate::clients::sender::{Sender, Stage};
 use crate::identity::ConnectionId;
 use crate::incidents::quoted;
 
@@ -20,9 +20,14 @@ impl Shard {
         sender.is_some_and(|sender| sender.stage == Stage::Ready && !sender.awaits_tls())
     }
 
-    /// Whether settings have changed what it may, and it has not passed that: it is closed for no guess.
-    pub fn has_new_rights(&self, id: ConnectionId) -> bool {
-        matches!(self.members.clients.get(id), Some(Client::Nats(client)) if client.has_new_rights())
+    /// Whether credentials of it are being checked.
+    pub fn is_pleading(&self, id: ConnectionId) -> bool {
+        self.members.clients.get(id).is_some_and(|client| client.sender().principal.attempt.is_some())
+    }
+
+    /// Whether it was sent away for nothing that it has tried.
+    pub fn is_dismissed(&self, id: ConnectionId) -> bool {
+        self.members.clients.get(id).is_some_and(|client| client.sender().principal.is_dismissed)
     }
 
     /// Its address and number, what it calls itself, and its account and user as far as they are known:
@@ -32,22 +37,24 @@ impl Shard {
             return "a connection that is gone".to_owned();
         };
         let peer = client.sender().peer.map_or_else(|| "unix".to_owned(), |peer| peer.to_string());
-        match client {
-            Client::Native(_) => format!("{peer} - native:{}.{}", self.id(), id.slot),
-            Client::Nats(client) => {
-                let known = client.sender.stage == Stage::Ready;
-                let names = [called(client), self.user_of(client)];
-                let names = names.into_iter().flatten().filter(|_| known);
-                let names: String = names.map(|name| format!(" - {}", quoted(name.as_bytes()))).collect();
-                format!("{peer} - cid:{}{names}", client.number)
-            }
-        }
+        let sender = client.sender();
+        let (number, called) = match client {
+            Client::Native(_) => (format!("native:{}.{}", self.id(), id.slot), None),
+            Client::Nats(client) => (format!("cid:{}", sender.number), called(client)),
+        };
+        let names =
+            [called, self.user_of(sender)].into_iter().flatten().filter(|_| sender.stage == Stage::Ready);
+        let names: String = names.map(|name| format!(" - {}", quoted(name.as_bytes()))).collect();
+        format!("{peer} - {number}{names}")
     }
 
-    fn user_of(&self, client: &NatsClient) -> Option<String> {
+    fn user_of(&self, sender: &Sender) -> Option<String> {
         let access = self.members.bus.accounts.access();
-        let user = access.user(client.user()?)?;
-        let account = &access.account(client.sender.account.0)?.name;
+        let account = &access.account(sender.account.0)?.name;
+        if let Some(grant) = sender.principal.grant() {
+            return Some(format!("{account}/jwt:{}", grant.user));
+        }
+        let user = access.user(sender.principal.user?)?;
         Some(match user.credential {
             Credential::Password(_) => format!("{account}/user:{}", user.name),
             Credential::Nkey => format!("{account}/nkey:{}", user.name),

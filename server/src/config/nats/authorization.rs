@@ -2,14 +2,12 @@
 
 use super::context::{Context, Single, parse_duration};
 use super::language::{Entry, Node, Place, Value};
+use super::operator;
 use super::trade::Trade;
 use crate::config::ConfigError;
 use ringbolt_shard::access::{
     Access, Credential, GLOBAL_ACCOUNT, Permissions, Responses, Rule, Rules, Secret, User, Ways,
 };
-
-/// What nats-server takes for `allow_responses: true`.
-const RESPONSES_DEFAULT: Responses = Responses { messages_max: Some(1), nanos_max: Some(120_000_000_000) };
 
 /// `authorization { … }`: users of the global account.
 pub(super) fn authorization(node: &Node, access: &mut Access, context: &mut Context<'_>) {
@@ -32,7 +30,10 @@ pub(super) fn authorization(node: &Node, access: &mut Access, context: &mut Cont
             "default_permissions" | "default_permission" | "permissions" => {
                 default_permissions = Some(permissions(&entry.node, context));
             }
-            "auth_callout" | "proxy_required" => context.unsupported(entry),
+            "auth_callout" | "auth_hook" if !context.is_let_be(&entry.key) => {
+                operator::callout(entry, context);
+            }
+            "proxy_required" => context.unsupported(entry),
             _ => context.unknown(entry),
         }
     }
@@ -225,7 +226,7 @@ fn is_user_key(key: &str) -> bool {
     key.starts_with('U') && nkeys::KeyPair::from_public_key(key).is_ok()
 }
 
-fn permissions(node: &Node, context: &mut Context<'_>) -> Permissions {
+pub(super) fn permissions(node: &Node, context: &mut Context<'_>) -> Permissions {
     let mut permissions = Permissions::default();
     for entry in context.block(node) {
         match entry.key.to_ascii_lowercase().as_str() {
@@ -284,9 +285,9 @@ fn patterns(node: &Node, context: &mut Context<'_>) -> Vec<Rule> {
 
 fn responses(node: &Node, context: &mut Context<'_>) -> Option<Responses> {
     if let Value::Bool(wanted) = node.value {
-        return wanted.then_some(RESPONSES_DEFAULT);
+        return wanted.then_some(Responses::DEFAULT);
     }
-    let mut responses = RESPONSES_DEFAULT;
+    let mut responses = Responses::DEFAULT;
     for entry in context.block(node) {
         match entry.key.to_ascii_lowercase().as_str() {
             // Of both, 0 is the default, and less is no limit.

@@ -2,8 +2,9 @@
 
 use super::flags::Flags;
 use super::language::{Entry, Node, Place, Value};
+use crate::authority::trust::{Resolver, Trust};
 use crate::config::{ConfigError, Origin};
-use ringbolt_shard::access::Permissions;
+use ringbolt_shard::access::{Delegation, Permissions};
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -27,6 +28,10 @@ pub(super) struct Context<'f> {
     pub(super) single: Option<Single>,
     /// Where `write_timeout` says `retry`, which counts whatever `write_deadline` is.
     pub(super) retries: Option<Origin>,
+    pub(super) trust: Trust,
+    pub(super) resolver: Option<(Resolver, Place)>,
+    pub(super) jwt_cookie: Option<Place>,
+    pub(super) delegation: Option<(Delegation, Place)>,
     pub(super) settings: Vec<(&'static str, String, Origin)>,
     pub(super) errors: Vec<ConfigError>,
     /// What keeps no server from starting, and is no valid file to `-t`.
@@ -76,6 +81,22 @@ impl Context<'_> {
         };
         self.refuse(node, message);
         None
+    }
+
+    /// One text, or a list of them.
+    pub(super) fn texts(&mut self, node: &Node) -> Vec<String> {
+        let nodes = if let Value::List(nodes) = &node.value { nodes } else { std::slice::from_ref(node) };
+        nodes.iter().filter_map(|node| self.text(node)).collect()
+    }
+
+    /// That entry says which clients the authority decides on.
+    pub(super) fn delegate(&mut self, delegation: Delegation, entry: &Entry) {
+        if let Some((_, other)) = self.delegation.replace((delegation, entry.place.clone())) {
+            self.wrong(
+                &entry.place,
+                format!("there is only one of operator, auth_callout and oidc: see {other}"),
+            );
+        }
     }
 
     pub(super) fn number(&mut self, node: &Node) -> i64 {
@@ -172,10 +193,6 @@ pub(super) fn asks_for_nothing(entry: &Entry) -> bool {
     match &entry.node.value {
         Value::Bool(wanted) => !wanted,
         Value::Number(port) => *port == 0,
-        // Without an operator, accounts are in memory anyway.
-        Value::Text(text) if is(&["resolver", "account_resolver", "accounts_resolver"], &entry.key) => {
-            is(&["mem", "memory"], text)
-        }
         Value::Text(text) => is(&["disabled", "disable"], text),
         Value::Block(entries) if is(&["jetstream"], &entry.key) => {
             let is_off = |entry: &Entry| {

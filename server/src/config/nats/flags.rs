@@ -25,6 +25,8 @@ pub struct Flags {
     pub trace: bool,
     /// Parts of the file to let be.
     pub ignore: Vec<String>,
+    /// The file says who may connect, and nothing else.
+    pub is_access_file: bool,
     pub action: Action,
 }
 
@@ -95,6 +97,18 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
         "PATH",
         "ringbolt: bearer token for dead letters, and monitoring beyond loopback",
     ),
+    (&["auth_plaintext"], "yes|no", "ringbolt: native clients may send secrets without TLS"),
+    (&["messages_per_second_max"], "LIST", "ringbolt: connection=N,user=N,account=N,server=N"),
+    (&["bytes_per_second_max"], "LIST", "ringbolt: likewise, with sizes"),
+    (&["subscription_changes_per_second_max"], "N", "ringbolt: of a connection"),
+    (&["rate_burst"], "TIME", "ringbolt: what rates allow in this time may come at once (default 1s)"),
+    (&["rate_exceeded"], "POLICY", "ringbolt: pause (default), drop or close"),
+    (&["audit_file"], "PATH", "ringbolt: file for security events, as JSON lines"),
+    (&["audit_key_file"], "PATH", "ringbolt: key that vouches for its lines"),
+    (&["audit_full"], "POLICY", "ringbolt: count (default) lost events, or refuse new connections"),
+    (&["admin_reader_token_file"], "PATH", "ringbolt: bearer token that only reads monitoring"),
+    (&["admin_operators"], "LIST", "ringbolt: names in certificates of operators"),
+    (&["admin_readers"], "LIST", "ringbolt: names in certificates that only read monitoring"),
     (&["proxy_trusted"], "LIST", "ringbolt: networks of proxies, for proxy_protocol and X-Forwarded-For"),
     (&["trusted_addresses"], "LIST", "ringbolt: networks that are not limited by address (default *: all)"),
     (&["tls_crl_file"], "PATH", "ringbolt: lists of clients' certificates that were revoked"),

@@ -5,8 +5,9 @@ mod authorization;
 mod context;
 pub mod flags;
 mod language;
+mod oidc;
+mod operator;
 mod options;
-mod renaming;
 mod tls;
 mod trade;
 mod websocket;
@@ -16,6 +17,7 @@ pub use options::NatsOptions;
 
 use super::settings::Setting;
 use super::{Config, ConfigError, Origin, Sources};
+use ringbolt_shard::Transport;
 
 /// What nats-server does where nothing is said, and ringbolt does otherwise.
 const DEFAULTS: &[(&str, &str)] = &[
@@ -53,14 +55,36 @@ pub fn sources(
     (sources, options, errors)
 }
 
+/// Adds who may connect by the `access_file` of native settings, if they have one.
+pub fn read_access_file(config: &mut Config) -> Result<(), Vec<ConfigError>> {
+    let flags = flags::Flags {
+        config: config.security.access_file.clone(),
+        is_access_file: true,
+        ..flags::Flags::default()
+    };
+    let (options, mut errors) = options::read(&flags, &ThisProcess);
+    let mut wrong = |message: &str| {
+        errors.push(ConfigError { key: "access_file".to_owned(), message: message.to_owned() });
+    };
+    if options.settings.iter().any(|(key, ..)| *key == "hello_timeout") {
+        wrong("its timeout is the setting hello_timeout");
+    }
+    // It may be about to be written.
+    if flags.config.is_some() && !options.access.required(Transport::Tcp) {
+        wrong("names nobody who may connect");
+    }
+    config.admit(options.access, options.trust);
+    if errors.is_empty() { Ok(()) } else { Err(errors) }
+}
+
 impl NatsOptions {
     /// Adds what has no settings to what they come to.
     pub fn complete(self, config: &mut Config) {
-        config.admit(self.access);
+        config.admit(self.access, self.trust);
         if let Some(websocket) = &mut config.websocket {
             websocket.cookies = self.websocket.cookies;
             websocket.rules.headers = self.websocket.headers;
-            // It would let everyone in past the users of the file.
+            // As nats-server, which takes any path and subprotocol for its own.
             websocket.rules.native = false;
         }
     }

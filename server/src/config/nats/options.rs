@@ -5,10 +5,11 @@ use super::authorization;
 use super::context::{Context, join, of_flag, origin, parse_duration};
 use super::flags::Flags;
 use super::language::{self, Entry, Node, Place, Surroundings, Value};
-use super::tls;
 use super::websocket::{self, WebSocketExtras};
+use super::{oidc, operator, tls};
+use crate::authority::trust::Trust;
 use crate::config::{ConfigError, Origin};
-use ringbolt_shard::access::{Access, Credential, Secret, User};
+use ringbolt_shard::access::{Access, Credential, Delegation, Secret, User};
 use std::collections::HashSet;
 use std::net::IpAddr;
 
@@ -17,6 +18,7 @@ use std::net::IpAddr;
 pub struct NatsOptions {
     pub settings: Vec<(&'static str, String, Origin)>,
     pub access: Access,
+    pub trust: Trust,
     pub websocket: WebSocketExtras,
     /// What a server starts in spite of.
     pub warnings: Vec<ConfigError>,
@@ -34,24 +36,9 @@ const SECTIONS_NOT_SUPPORTED: &[&str] = &[
     "leaf",
     "leafnodes",
     "mqtt",
-    "operator",
-    "operators",
-    "root",
-    "root_operator",
-    "root_operators",
-    "resolver",
-    "account_resolver",
-    "accounts_resolver",
-    "resolver_preload",
-    "resolver_pinned_accounts",
     "resolver_tls",
-    "default_sentinel",
     "mappings",
     "maps",
-    "trusted_keys",
-    "trusted",
-    "roots",
-    "auth_callout",
     "ocsp",
     "ocsp_cache",
     "proxies",
@@ -77,7 +64,6 @@ const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("prof_block_rate", Kind::Number),
     ("connect_error_reports", Kind::Number),
     ("reconnect_error_reports", Kind::Number),
-    ("server_tags", Kind::Any),
     ("feature_flags", Kind::Any),
     // Who is told that there are none sends none; who sends some all the same has them delivered.
     ("no_header_support", Kind::Switch),
@@ -144,6 +130,10 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
         names: HashSet::new(),
         single: None,
         retries: None,
+        trust: Trust::default(),
+        resolver: None,
+        jwt_cookie: None,
+        delegation: None,
         settings: Vec::new(),
         errors: Vec::new(),
         warnings: Vec::new(),
@@ -164,8 +154,13 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
                 for entry in &entries {
                     let named = |text: Option<String>| text.map(|name| (name, entry.place.clone()));
                     match entry.key.to_ascii_lowercase().as_str() {
+                        key if operator::entry(key, entry, surroundings, &mut context) => {}
+                        "oidc" if !entry.is_named => oidc::oidc(entry, surroundings, &mut context),
                         "no_auth_user" => no_auth_user = named(context.text(&entry.node)),
                         "system_account" | "system" => system_account = named(context.text(&entry.node)),
+                        key if flags.is_access_file && !["authorization", "accounts"].contains(&key) => {
+                            context.unknown(entry);
+                        }
                         _ => context.entry(entry, &mut listening, &mut access),
                     }
                 }
@@ -187,15 +182,19 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
             "needs a certificate: -tlscert and -tlskey, or tls in the configuration file".to_owned();
         context.errors.push(ConfigError { key: "-tls".to_owned(), message });
     }
-    let Context { settings, warnings, errors, .. } = context;
+    let Context { settings, warnings, errors, trust, .. } = context;
     let websocket = listening.websocket;
-    (NatsOptions { settings, access, websocket, warnings, says_nothing, digest }, errors)
+    (NatsOptions { settings, access, trust, websocket, warnings, says_nothing, digest }, errors)
 }
 
 impl Context<'_> {
     /// What users of several parts of the file mean together.
     fn settle_users(&mut self, access: &mut Access, system_account: Option<(String, Place)>) {
         authorization::single(access, self);
+        operator::settle(access, system_account.as_ref().map(|(name, _)| name.as_str()), self);
+        if access.delegation == Delegation::Operator {
+            return;
+        }
         let known = |name: &str| access.accounts().iter().find(|account| account.name == name);
         if let Some((name, place)) = &system_account
             && *name != SYSTEM_ACCOUNT
@@ -205,11 +204,13 @@ impl Context<'_> {
         }
         let system = system_account.as_ref().map_or(SYSTEM_ACCOUNT, |(name, _)| name);
         let system = known(system).map(|account| account.number);
+        access.system_account = system;
         let of_system = |user: &User| Some(user.account) == system;
         // Whoever only named who may watch the server lets everyone else in; not so who wrote a block
         // `authorization`, be it an empty one (CVE-2023-47090), or `-user`.
         let only_system = access.accounts().len() == 2 && access.users().iter().all(of_system);
-        let asks_all = self.single.is_some() || self.flags.user.is_some();
+        let asks_all =
+            self.single.is_some() || self.flags.user.is_some() || access.delegation != Delegation::None;
         if only_system && !asks_all && !access.users().is_empty() && access.no_auth_user.is_none() {
             access.no_auth_user =
                 Some(access.add_user(User::new("", Credential::Password(Secret::new("")), 0)));

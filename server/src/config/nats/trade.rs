@@ -2,9 +2,9 @@
 
 use super::context::Context;
 use super::language::{Entry, Node, Place, Value};
-use super::renaming;
-use ringbolt_shard::access::links::circle;
-use ringbolt_shard::access::{Access, Account, Link, LinkKind, Mapping};
+
+use ringbolt_shard::access::links::{circle, contains};
+use ringbolt_shard::access::{Access, Account, Link, LinkKind, Mapping, renaming};
 
 /// All accounts' exports and imports, before they are compared.
 #[derive(Default)]
@@ -138,13 +138,9 @@ impl Trade {
                 context.wrong(&import.place, message);
                 continue;
             }
-            let link = import.link(exporter);
-            // A stream of a subject comes once, under one name; a local subject is one service of an account.
-            let same = |(_, other): &&(&Import, Link)| {
-                (other.kind, other.from, other.to, &other.pattern)
-                    == (link.kind, link.from, link.to, &link.pattern)
-            };
-            if links.iter().any(|known| same(&known)) {
+            let link =
+                renaming::link(import.kind, exporter, &import.subject, import.account, &import.mapping);
+            if links.iter().any(|(_, known)| known.repeats(&link)) {
                 let message = format!("account '{}': '{}' is imported already", import.from, link.pattern);
                 context.wrong(&import.place, message);
                 continue;
@@ -155,29 +151,6 @@ impl Trade {
         if let Some(place) = circle(&access.links) {
             let import = links[place].0;
             context.wrong(&import.place, format!("import of '{}' forms a cycle", import.subject));
-        }
-    }
-}
-
-impl Import {
-    fn link(&self, exporter: u16) -> Link {
-        let kind = self.kind;
-        match kind {
-            LinkKind::Stream => Link {
-                kind,
-                from: exporter,
-                pattern: self.subject.clone(),
-                to: self.account,
-                mapping: self.mapping.clone(),
-            },
-            // The other way: requests go to the exporter.
-            LinkKind::Service => {
-                let (pattern, mapping) = match &self.mapping {
-                    Mapping::To(local) => renaming::reversed(&self.subject, local),
-                    Mapping::Same | Mapping::Prefix(_) => (self.subject.clone(), Mapping::Same),
-                };
-                Link { kind, from: self.account, pattern, to: exporter, mapping }
-            }
         }
     }
 }
@@ -204,16 +177,4 @@ fn source(entry: &Entry, context: &mut Context<'_>) -> Option<(String, String)> 
     }
     let subject = subject.filter(|subject| renaming::pattern(subject).is_some())?;
     Some((account?, subject))
-}
-
-/// Whether everything one pattern matches is matched by the other.
-fn contains(wide: &str, narrow: &str) -> bool {
-    let (mut wide, mut narrow) = (wide.split('.'), narrow.split('.'));
-    loop {
-        match (wide.next(), narrow.next()) {
-            (None, None) | (Some(">"), Some(_)) => return true,
-            (Some(own), Some(other)) if own == other || own == "*" && other != ">" => {}
-            _ => return false,
-        }
-    }
 }

@@ -5,7 +5,7 @@ use super::language::{Entry, Node, Place, Value};
 use super::{authorization, tls};
 use crate::config::{self, Cookies};
 use ringbolt_protocol::websocket::origin::Origin;
-use ringbolt_shard::access::{Access, Credential, Secret, User};
+use ringbolt_shard::access::{Access, Credential, Delegation, Secret, User};
 use std::fmt::Write;
 
 /// What of the section has no setting of its own.
@@ -27,7 +27,7 @@ impl WebSocketExtras {
         access.websocket_no_auth_user =
             self.no_auth_user.as_ref().and_then(|named| authorization::unnamed(named, access, context));
         match self.user.take() {
-            Some((_, place)) if !context.names.is_empty() => {
+            Some((_, place)) if !context.names.is_empty() || access.delegation == Delegation::Operator => {
                 context.wrong(
                     &place,
                     "websocket has either one user or token, or the users of lists".to_owned(),
@@ -82,9 +82,8 @@ pub(super) fn websocket(section: &Entry, context: &mut Context<'_>) -> WebSocket
             }
             "no_auth_user" => extras.no_auth_user = some_text(node, context).zip(Some(entry.place.clone())),
             "jwt_cookie" => {
-                if some_text(node, context).is_some() {
-                    context.unsupported(entry);
-                }
+                extras.cookies.jwt = some_text(node, context);
+                context.jwt_cookie = extras.cookies.jwt.as_ref().map(|_| entry.place.clone());
             }
             _ => context.unknown(entry),
         }

@@ -4,7 +4,7 @@ use super::state::{AdminState, Answer, TEXT};
 use crate::io::shard_loop::Inquiry;
 use glommio::timer::sleep;
 use ringbolt_shard::ShardId;
-use std::sync::mpsc::{self, Sender, TryRecvError};
+use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
 use std::time::{Duration, Instant};
 
 /// A client may take this long for a whole request, counted from the answer before, and as long again
@@ -25,6 +25,10 @@ pub(super) async fn ask<T>(
 ) -> Option<T> {
     let (answer, answers) = mpsc::channel();
     state.inquirer.as_ref()?.ask(shard, inquiry(answer));
+    answer_of(&answers).await
+}
+
+pub(super) async fn answer_of<T>(answers: &Receiver<T>) -> Option<T> {
     let deadline = Instant::now() + REQUEST_TIME_MAX;
     loop {
         match answers.try_recv() {

@@ -1,11 +1,14 @@
 //! Who asks the admin address, and what it may. Loopback proves nothing: every user of the host, every page
 //! in its browsers and every service that fetches URLs comes from there.
 
-use super::letters;
 use super::state::{AdminState, Answer, TEXT};
+use super::{letters, operations};
+use crate::audit::Event;
+use crate::config::Role;
 use crate::io::gate::Deed;
 use crate::io::log::Seldom;
 use ringbolt_shard::Nanos;
+use serde_json::json;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::linux::net::SocketAddrExt;
@@ -34,6 +37,11 @@ pub fn local_socket(admin: SocketAddr) -> io::Result<unix::SocketAddr> {
 pub(super) fn is_operator(stream: &UnixStream) -> bool {
     let peer = rustix::net::sockopt::socket_peercred(stream);
     peer.is_ok_and(|peer| peer.uid.is_root() || peer.uid == rustix::process::geteuid())
+}
+
+/// Whether a path changes something, or shows messages.
+pub(super) fn is_for_operators(path: &str) -> bool {
+    path.starts_with(letters::PATH) || [operations::RELOAD, operations::KICK].contains(&path)
 }
 
 /// Counts what callers do, and refuses.
@@ -67,6 +75,7 @@ impl Guard {
         caller: Caller,
         path: &str,
         bearer: Option<&[u8]>,
+        names: &[String],
     ) -> Option<Answer> {
         let Caller::At(address) = caller else { return None };
         let too_many = || Some((429, TEXT, "too many requests: try again later\n".to_owned()));
@@ -76,8 +85,8 @@ impl Guard {
         if !self.takes(state, address) {
             return too_many();
         }
-        let (gate, token) = (&state.facts.gate, state.token());
-        let is_guarded = path.starts_with(letters::PATH) || state.facts.is_exposed && token.is_some();
+        let (gate, credentials) = (&state.facts.gate, state.credentials());
+        let is_guarded = is_for_operators(path) || state.facts.is_exposed && credentials.exist();
         if !is_guarded {
             return None;
         }
@@ -85,8 +94,17 @@ impl Guard {
             self.report(state, address, "address_failures_per_minute_max");
             return too_many();
         }
-        if token.zip(bearer).is_some_and(|(token, shown)| token.is(shown)) {
-            return None;
+        match credentials.role(bearer, names) {
+            Some(Role::Reader) if is_for_operators(path) => {
+                self.report(state, address, "a reader has asked for more");
+                return Some((
+                    403,
+                    TEXT,
+                    "for operators: these credentials only read monitoring\n".to_owned(),
+                ));
+            }
+            Some(_) => return None,
+            None => {}
         }
         gate.count(address, Deed::AdminFailure, self.now());
         self.report(state, address, "no valid token");
@@ -100,6 +118,7 @@ impl Guard {
     }
 
     fn report(&mut self, state: &AdminState, address: IpAddr, why: &str) {
+        state.post().audit(|| Event::by(Some(address), "admin.refused", json!({ "why": why })));
         state.safety.refused.fetch_add(1, Ordering::Relaxed);
         if let Some(times) = self.refusals.happened(self.started.elapsed()) {
             tracing::warn!(times, "{address} - admin request refused: {why}");

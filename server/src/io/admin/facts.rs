@@ -2,6 +2,7 @@
 
 use super::hosts::Hosts;
 use crate::io::gate::Gate;
+use crate::io::post::Post;
 use crate::io::tls::Protections;
 use serde_json::Value;
 use std::sync::Arc;
@@ -29,5 +30,6 @@ pub struct ServerFacts {
     /// Other hosts reach the admin address.
     pub is_exposed: bool,
     pub gate: Arc<Gate>,
+    pub post: Arc<Post>,
     pub protections: Protections,
 }

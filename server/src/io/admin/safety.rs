@@ -1,17 +1,20 @@
 //! Metrics about what protects the server, which no shard knows.
 
 use crate::config::Listener;
+use crate::io::post::Post;
 use crate::io::tls::Protections;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 #[derive(Default, Debug)]
 pub struct Safety {
     pub protections: Protections,
+    pub post: Arc<Post>,
     /// By listener.
     pub open: [AtomicBool; Listener::ALL.len()],
     pub refused: AtomicU64,
@@ -32,7 +35,29 @@ impl Collector for Safety {
                     .encode(metric.encode_family(&[("listener", listener.key())])?)?;
             }
         }
+        let gauges = [
+            ("grants", "Connections that a JWT, a callout or a provider vouches for"),
+            ("logins_waiting", "Logins that wait for a callout, a resolver or a shard"),
+        ];
+        for ((name, help), count) in gauges.into_iter().zip(&self.post.counts) {
+            ConstGauge::new(count.load(Ordering::Relaxed) as i64).encode(encoder.encode_descriptor(
+                name,
+                help,
+                None,
+                MetricType::Gauge,
+            )?)?;
+        }
         for (name, help, count) in [
+            (
+                "audit_lost",
+                "Events that the audit log has not got",
+                self.post.unaudited.load(Ordering::Relaxed),
+            ),
+            (
+                "system_events_lost",
+                "Events that the system account has not got",
+                self.post.unpublished.load(Ordering::Relaxed),
+            ),
             (
                 "tls_watch_failures",
                 "Times changed files of TLS could not be used",

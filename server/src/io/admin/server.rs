@@ -1,19 +1,22 @@
 //! The admin listener on its glommio executor.
 
 use super::ask::REQUEST_TIME_MAX;
-use super::callers::{Caller, Guard, SAID_TO_ANYBODY, is_operator, local_socket};
+use super::callers::{Caller, Guard, SAID_TO_ANYBODY, is_for_operators, is_operator, local_socket};
 use super::http::{self, Method, Parsed, Request};
 use super::letters;
 use super::nats;
+use super::operations;
 use super::pulse::Pulse;
 use super::query::Query;
 use super::state::{AdminState, Answer, TEXT};
 use super::wire::Wire;
+use crate::audit::Event;
 use crate::config::Listener;
 use crate::io::log::Seldom;
 use glommio::net::{TcpListener, UnixStream};
 use glommio::timer::{sleep, timeout};
 use glommio::{GlommioError, LocalExecutorBuilder, Placement, Task};
+use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::SocketAddr;
@@ -221,7 +224,7 @@ async fn converse(mut wire: Wire, caller: Caller, desk: &Desk, phase: &Cell<Phas
             }
             Parsed::Request(request) => {
                 buffer.drain(..request.head_bytes);
-                let answer = answer(&request, caller, desk).await;
+                let answer = answer(&request, caller, wire.names(), desk).await;
                 let keep_alive =
                     request.keep_alive && answer.0 != 429 && opened.elapsed() < CONNECTION_TIME_MAX;
                 let is_allowed =
@@ -239,7 +242,7 @@ async fn converse(mut wire: Wire, caller: Caller, desk: &Desk, phase: &Cell<Phas
     }
 }
 
-async fn answer(request: &Request, caller: Caller, desk: &Desk) -> Answer {
+async fn answer(request: &Request, caller: Caller, names: &[String], desk: &Desk) -> Answer {
     let (state, query) = (&*desk.state, Query(&request.query));
     let path = within(&state.facts.base_path, &request.path);
     state.requests.count(path);
@@ -247,20 +250,39 @@ async fn answer(request: &Request, caller: Caller, desk: &Desk) -> Answer {
     if elsewhere && !SAID_TO_ANYBODY.contains(&path) {
         return (421, TEXT, "this server has another name: see the setting admin_hosts\n".to_owned());
     }
-    if path.starts_with(letters::PATH) && request.from_a_page {
+    if is_for_operators(path) && request.from_a_page {
         return (403, TEXT, "not from a page: send the header Ringbolt-Admin\n".to_owned());
     }
-    if let Some(refusal) = desk.guard.borrow_mut().refusal(state, caller, path, request.bearer.as_deref()) {
+    if let Some(refusal) =
+        desk.guard.borrow_mut().refusal(state, caller, path, request.bearer.as_deref(), names)
+    {
         return refusal;
     }
-    match (request.method, path) {
-        (Method::Get, letters::PATH) => letters::list(state, &query).await,
-        (Method::Post, letters::REPLAY) => letters::replay(state, &query).await,
-        (Method::Post, letters::PURGE) => letters::purge(state, &query).await,
+    let answer = carry_out(request.method, path, &query, desk).await;
+    if is_for_operators(path) {
+        let address = if let Caller::At(address) = caller { Some(address) } else { None };
+        let about = ["id", "cid"].iter().find_map(|key| query.get(key));
+        let (user, status) = (names.first(), answer.0);
+        let data =
+            json!({ "path": path, "about": about, "status": status, "address": address, "user": user });
+        state.post().audit(|| Event::new("admin.request", data));
+    }
+    answer
+}
+
+async fn carry_out(method: Method, path: &str, query: &Query<'_>, desk: &Desk) -> Answer {
+    let state = &*desk.state;
+    match (method, path) {
+        (Method::Post, operations::RELOAD) => operations::said(operations::reload(state).await),
+        (Method::Post, operations::KICK) => match query.number("cid") {
+            Ok(number) => operations::said(operations::kick(state, number).await),
+            Err(refusal) => refusal,
+        },
+        (Method::Get, letters::PATH) => letters::list(state, query).await,
+        (Method::Post, letters::REPLAY) => letters::replay(state, query).await,
+        (Method::Post, letters::PURGE) => letters::purge(state, query).await,
         (Method::Post, _) => (405, TEXT, "only GET and HEAD\n".to_owned()),
-        _ => {
-            nats::page(state, path, &query).await.unwrap_or_else(|| state.answer(path, &desk.pulse.borrow()))
-        }
+        _ => nats::page(state, path, query).await.unwrap_or_else(|| state.answer(path, &desk.pulse.borrow())),
     }
 }
 

@@ -1,6 +1,6 @@
 //! What the admin address says of settings that are read again while the server runs.
 
-use ringbolt_shard::access::{Access, Transport};
+use ringbolt_shard::access::{Access, Delegation, Transport};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::reports::closed::Past;
 use std::collections::BTreeMap;
@@ -24,7 +24,9 @@ pub(super) struct Settings {
     pub auth_timeout_nanos: u64,
     /// Names by number, also of accounts that went: what they left may still be shown.
     accounts: BTreeMap<u16, String>,
-    in_force: Vec<String>,
+    /// What people call them, which under an operator is not their key.
+    in_force: BTreeMap<String, String>,
+    pub system_account: Option<u16>,
     /// What was said of accounts since these settings hold.
     said: BTreeMap<String, Past>,
 }
@@ -45,7 +47,8 @@ impl Settings {
             write_deadline_nanos: limits.send_stall_nanos_max,
             auth_timeout_nanos: limits.hello_timeout_nanos,
             accounts: names(access).collect(),
-            in_force: names(access).map(|(_, name)| name).collect(),
+            in_force: names(access).map(|(_, name)| (name.clone(), name)).collect(),
+            system_account: access.system_account,
             said: BTreeMap::new(),
         }
     }
@@ -53,7 +56,23 @@ impl Settings {
     pub fn take_over(&mut self, access: &Access, limits: &Limits, digest: String) {
         let mut accounts = std::mem::take(&mut self.accounts);
         accounts.extend(names(access));
-        *self = Settings { accounts, ..Settings::new(access, limits, digest) };
+        let before = std::mem::replace(self, Settings { accounts, ..Settings::new(access, limits, digest) });
+        if access.delegation == Delegation::Operator {
+            self.in_force = before.in_force;
+        }
+    }
+
+    /// An account of an operator is in force by that name, or no more.
+    pub fn change_account(&mut self, number: u16, key: &str, name: Option<&String>) {
+        self.accounts.insert(number, key.to_owned());
+        match name {
+            Some(name) => self.in_force.insert(key.to_owned(), name.clone()),
+            None => self.in_force.remove(key),
+        };
+    }
+
+    pub fn name_tag<'a>(&'a self, account: &'a str) -> &'a str {
+        self.in_force.get(account).filter(|name| !name.is_empty()).map_or(account, String::as_str)
     }
 
     /// What an account has had, never less than was said before: who closes while the shards are asked is in
@@ -66,7 +85,7 @@ impl Settings {
 
     /// Those in force.
     pub fn account_names(&self) -> Vec<String> {
-        self.in_force.clone()
+        self.in_force.keys().cloned().collect()
     }
 
     /// The name of an account, by the number that shards know it by.

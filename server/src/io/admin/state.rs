@@ -6,18 +6,20 @@ use super::pulse::Pulse;
 use super::safety::Safety;
 use super::settings::Settings;
 use super::usage::Usage;
-use crate::config::{AdminToken, Listener};
+use crate::config::{AdminCredentials, Listener};
 use crate::io::metrics::{ShardCollector, SharedCounters};
+use crate::io::post::Post;
 use crate::io::shard_loop::Inquiry;
 use crate::io::tls::Protections;
 use prometheus_client::registry::Registry;
-use ringbolt_shard::ShardId;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::{Counter, Counters};
+use ringbolt_shard::{AccountId, ShardId};
 use serde_json::json;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime};
 
@@ -48,7 +50,9 @@ pub struct AdminState {
     pub(super) stop: AtomicBool,
     pub(super) requests: Requests,
     usage: Mutex<Usage>,
-    token: Mutex<Option<AdminToken>>,
+    credentials: Mutex<AdminCredentials>,
+    /// Who waits to hear how the next reload went.
+    reloaders: Mutex<Vec<Sender<Result<(), String>>>>,
     pub(super) safety: Arc<Safety>,
 }
 
@@ -63,11 +67,16 @@ impl AdminState {
     ) -> AdminState {
         let mut registry = Registry::with_prefix("ringbolt");
         registry.register_collector(Box::new(ShardCollector::new(counters.clone())));
-        let safety = Arc::new(Safety { protections: facts.protections.clone(), ..Safety::default() });
+        let safety = Arc::new(Safety {
+            protections: facts.protections.clone(),
+            post: Arc::clone(&facts.post),
+            ..Safety::default()
+        });
         registry.register_collector(Box::new(Arc::clone(&safety)));
         AdminState {
             safety,
-            token: Mutex::default(),
+            credentials: Mutex::default(),
+            reloaders: Mutex::default(),
             registry,
             counters,
             facts,
@@ -88,15 +97,37 @@ impl AdminState {
     }
 
     /// What operators show from now on, and the listeners that are open to anyone.
-    pub fn secure(&self, token: Option<AdminToken>, open: &[Listener]) {
-        *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
+    pub fn secure(&self, credentials: AdminCredentials, open: &[Listener]) {
+        *self.credentials() = credentials;
         for (listener, is_open) in Listener::ALL.iter().zip(&self.safety.open) {
             is_open.store(open.contains(listener), Ordering::Relaxed);
         }
     }
 
-    pub(super) fn token(&self) -> Option<AdminToken> {
-        self.token.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(super) fn credentials(&self) -> MutexGuard<'_, AdminCredentials> {
+        self.credentials.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn reloaders(&self) -> MutexGuard<'_, Vec<Sender<Result<(), String>>>> {
+        self.reloaders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn post(&self) -> &Arc<Post> {
+        &self.facts.post
+    }
+
+    pub fn system_account(&self) -> Option<AccountId> {
+        self.settings().system_account.map(AccountId)
+    }
+
+    /// What people call an account.
+    pub fn account_name(&self, account: &str) -> String {
+        self.settings().name_tag(account).to_owned()
+    }
+
+    /// An account of an operator is in force by that name, or no more.
+    pub fn change_account(&self, number: u16, key: &str, name: Option<&String>) {
+        self.settings().change_account(number, key, name);
     }
 
     pub fn protections(&self) -> &Protections {

@@ -2,6 +2,7 @@
 
 use super::pulse::{Pulse, SILENCE_MAX};
 use super::{AdminHandle, AdminState, ServerFacts, spawn};
+use crate::config::AdminCredentials;
 use crate::config::{AdminToken, Config, Listener, Sources};
 use crate::io::metrics::SharedCounters;
 use ringbolt_shard::access::Access;
@@ -63,7 +64,7 @@ fn ready_only_between_start_and_drain() {
 #[test]
 fn dead_letters_are_not_for_pages_in_a_browser() {
     let (handle, state, _) = start();
-    state.secure(token(), &[]);
+    state.secure(AdminCredentials { tokens: [None, token()], ..AdminCredentials::default() }, &[]);
     let request = |line: &str, header: &str| {
         ask(
             &handle,
@@ -245,9 +246,9 @@ fn where_other_hosts_reach_it_a_token_guards_all_but_probes() {
     state.facts.is_exposed = true;
     let state = Arc::new(state);
     let handle = spawn(SocketAddr::from(([127, 0, 0, 1], 0)), Arc::clone(&state)).expect("a free port");
-    state.secure(None, &[Listener::Admin]);
+    state.secure(AdminCredentials::default(), &[Listener::Admin]);
     assert!(get(&handle, "/metrics").contains("ringbolt_listener_open{listener=\"admin\"} 1\n"));
-    state.secure(token(), &[]);
+    state.secure(AdminCredentials { tokens: [None, token()], ..AdminCredentials::default() }, &[]);
     for (path, status) in [("/metrics", "401"), ("/varz", "401"), ("/", "401"), ("/healthz", "200")] {
         assert_eq!(&get(&handle, path)[9..12], status, "{path}");
     }

@@ -17,11 +17,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 pub(super) struct Wire {
     stream: Box<dyn Stream>,
     layer: Option<Box<dyn Layer>>,
+    /// Those of the certificate that its peer has shown.
+    names: Vec<String>,
 }
 
 impl Wire {
     pub fn new(stream: impl Stream + 'static, wrap: Option<&Wrap>) -> Wire {
-        Wire { stream: Box::new(stream), layer: wrap.map(|wrap| wrap(NOW)) }
+        Wire { stream: Box::new(stream), layer: wrap.map(|wrap| wrap(NOW)), names: Vec::new() }
     }
 
     /// Adds what the next bytes say, which may be nothing. Returns whether more may come.
@@ -37,10 +39,22 @@ impl Wire {
         while matches!(next, Next::Turn | Next::HeavyTurn) {
             next = layer.unpack(NOW, &mut [], &mut unpacked);
         }
+        self.names.extend(
+            unpacked
+                .secured
+                .and_then(|secured| secured.names)
+                .into_iter()
+                .flat_map(|names| names.alternatives),
+        );
         self.stream.write_all(&unpacked.answer).await?;
         into.extend_from_slice(&unpacked.plain);
         // A request may come together with the end.
         Ok(next == Next::Peer || next == Next::End && !unpacked.plain.is_empty())
+    }
+
+    /// None, once that certificate is revoked.
+    pub fn names(&self) -> &[String] {
+        if self.layer.as_ref().is_some_and(|layer| layer.is_revoked()) { &[] } else { &self.names }
     }
 
     pub async fn write(&mut self, bytes: &[u8], is_last: bool) -> io::Result<()> {

@@ -67,6 +67,7 @@ pub enum Limit {
     AddressFailures,
     Unadmitted,
     ProxyHeader,
+    Audit,
 }
 
 /// A connection that is counted, until this is dropped.
@@ -216,6 +217,7 @@ impl Limit {
             Limit::Unadmitted => {
                 (Counter::LimitedUnadmitted, "it is not admitted yet, and others need its place")
             }
+            Limit::Audit => (Counter::LimitedAudit, "the audit log is behind: see audit_full"),
             Limit::ProxyHeader => (Counter::LimitedProxyHeader, "no valid PROXY protocol header in time"),
         }
     }

@@ -59,10 +59,9 @@ pub fn set_up(config: &Config) -> io::Result<()> {
 fn filter(text: &str) -> EnvFilter {
     let filter = EnvFilter::try_new(text).unwrap_or_else(|_| EnvFilter::new("info"));
     // glommio warns when its unused I/O memory cannot be registered; the data plane has its own.
-    match "glommio=error".parse() {
-        Ok(quiet) => filter.add_directive(quiet),
-        Err(_) => filter,
-    }
+    // The others would write a line for each stranger, and URLs, which may hold passwords.
+    let quiet = ["glommio=error", "rustls=off", "ureq=off", "ureq_proto=off"];
+    quiet.into_iter().flat_map(str::parse).fold(filter, EnvFilter::add_directive)
 }
 
 type ChangeFilter = Box<dyn Fn(EnvFilter) + Send + Sync>;

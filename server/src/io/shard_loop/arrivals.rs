@@ -4,12 +4,14 @@
 use super::super::connection::{Arrival, Connection, Ending, Listening};
 use super::ShardLoop;
 use super::client_log::{log_opened, log_seldom};
+use crate::audit;
 use crate::io::gate::{Deed, Limit};
 use crate::io::platform::{Platform, Ring};
 use ringbolt_protocol::proxy;
 use ringbolt_ring::{AcceptOutcome, Slot};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{CloseReason, ConnectionId, Departure, Dialect, Event, Nanos, Opening, Room, Transport};
+use serde_json::json;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -114,7 +116,7 @@ impl<P: Platform> ShardLoop<P> {
     /// Closes a stranger whose address has guessed too often, also one that came before: it gets no guess.
     pub(super) fn close_if_barred(&mut self, now: Nanos, id: ConnectionId) -> io::Result<bool> {
         let address = self.strangers.passes.get(&id).map(|pass| pass.address);
-        let address = address.filter(|_| !self.shard.is_admitted(id));
+        let address = address.filter(|_| !self.shard.is_admitted(id) || self.shard.is_pleading(id));
         let barred = address.filter(|&address| !self.strangers.gate.allows(address, Deed::Failure, now));
         barred
             .map_or(Ok(false), |address| self.refuse(now, id, address, Limit::AddressFailures).map(|()| true))
@@ -128,6 +130,9 @@ impl<P: Platform> ShardLoop<P> {
         let Some(connection) = self.connections.at(slot) else { return Ok(()) };
         connection.arrival = Arrival::Done;
         let (id, entrance) = (connection.id, usize::from(connection.entrance));
+        if self.post.post.is_shut() {
+            return self.refuse(now, id, peer.map_or(UNKNOWN, |peer| peer.ip()), Limit::Audit);
+        }
         let unknown = (!self.entrances[entrance].is_local).then_some(UNKNOWN);
         if let Some(address) = peer.map(|peer| peer.ip()).or(unknown)
             && !self.pass_gate(now, id, address)?
@@ -196,10 +201,15 @@ impl<P: Platform> ShardLoop<P> {
     fn refuse(&mut self, now: Nanos, id: ConnectionId, address: IpAddr, limit: Limit) -> io::Result<()> {
         let (counter, words) = limit.told();
         self.shard.counters_mut().add(counter, 1);
+        if limit != Limit::Audit {
+            self.post
+                .post
+                .audit(|| audit::Event::by(Some(address), "connection.refused", json!({ "why": words })));
+        }
         log_seldom(&mut self.refusals, now, format_args!("{address} - connection refused: {words}"));
         let Some(connection) = self.connections.get(id) else { return Ok(()) };
         connection.departure = Departure::Layer(CloseReason::Throttled);
-        let is_new = connection.is_open() && connection.arrival == Arrival::Done;
+        let is_new = connection.is_open() && !connection.announced && connection.arrival == Arrival::Done;
         if is_new && self.ending.len() < REFUSALS_WAITING_MAX {
             connection.ending = Ending::Lingering { until: Nanos(now.0 + REFUSAL_NANOS) };
             self.ending.push(id);

@@ -42,7 +42,7 @@ impl<P: Platform> ShardLoop<P> {
             let (id, close, reason) = self.effects.close[place];
             log_closed(&self.shard, id, reason);
             if reason == CloseReason::Authorization
-                && !self.shard.has_new_rights(id)
+                && !self.shard.is_dismissed(id)
                 && let Some(pass) = self.strangers.passes.get(&id)
             {
                 self.strangers.gate.count(pass.address, Deed::Failure, now);
@@ -55,13 +55,17 @@ impl<P: Platform> ShardLoop<P> {
         for place in 0..self.effects.forgotten.len() {
             self.close_forgotten(self.effects.forgotten[place])?;
         }
-        self.take_proofs();
+        for notice in self.effects.notices.drain(..) {
+            let is_dropped = self.post.send(notice);
+            self.shard.counters_mut().add(Counter::SystemRequestsDropped, is_dropped.into());
+        }
+        self.take_proofs(now);
         self.effects.clear();
         Ok(())
     }
 
     /// Takes the proofs that the shard wants checked.
-    fn take_proofs(&mut self) {
+    fn take_proofs(&mut self, now: Nanos) {
         if self.effects.verify.is_empty() {
             return;
         }
@@ -74,21 +78,29 @@ impl<P: Platform> ShardLoop<P> {
                 self.unproven.push(given_up);
             }
         }
-        self.hand_proofs_over();
+        self.hand_proofs_over(now);
     }
 
     /// Has the next ones checked, if there is room for them.
-    pub(super) fn hand_proofs_over(&mut self) {
+    pub(super) fn hand_proofs_over(&mut self, now: Nanos) {
         for kind in WorkKind::ALL {
             let proofs = &mut self.proofs[kind as usize];
             while !proofs.is_empty()
                 && self.offload.waiting(kind) < READY_MAX
-                && let Some((id, verification)) = proofs.next()
+                && let Some((id, verification)) =
+                    proofs.next((kind == WorkKind::PasswordHash).then(|| self.offload.hash_threads()))
             {
-                // Who has gone would only keep others waiting.
-                if self.connections.get(id).is_some_and(|connection| connection.is_open()) {
+                // Who gets no guess any more, or has gone, would only keep others waiting.
+                let pass = self.strangers.passes.get(&id);
+                if pass.is_some_and(|pass| !self.strangers.gate.allows(pass.address, Deed::Failure, now))
+                    && !self.shard.is_admitted(id)
+                {
+                    self.unproven.push(id);
+                } else if self.connections.get(id).is_some_and(|connection| connection.is_open()) {
                     self.offload.ask(id, verification);
+                    continue;
                 }
+                proofs.done(id);
             }
         }
     }

@@ -3,12 +3,14 @@
 use super::super::layer::{Next, Unpacked};
 use super::ShardLoop;
 use super::client_log::{is_traced, log_seldom, trace};
+use crate::audit;
 use crate::io::handshakes::Handshakes;
 use crate::io::platform::{Platform, Ring};
 use crate::io::trace::Speaker;
 use ringbolt_ring::{Chunk, Slot, Wait};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{CloseReason, ConnectionId, Departure, Dialect, Event, Nanos};
+use serde_json::json;
 use smallvec::SmallVec;
 use std::io;
 use std::net::SocketAddr;
@@ -382,10 +384,17 @@ impl<P: Platform> ShardLoop<P> {
     }
 
     fn log_fault(&mut self, now: Nanos, id: ConnectionId, fault: &str) {
-        let who = match self.layers.get(id).and_then(|layered| layered.peer.as_ref()) {
-            Some(peer) => peer.to_string(),
-            None => self.shard.who(id),
-        };
+        let peer = self
+            .layers
+            .get(id)
+            .and_then(|layered| layered.peer.as_ref())
+            .map(|peer| (peer.ip(), peer.to_string()));
+        let (address, who) = peer.unzip();
+        let (address, who) = (
+            address.or(self.shard.peer(id).map(|peer| peer.ip())),
+            who.unwrap_or_else(|| self.shard.who(id)),
+        );
+        self.post.post.audit(|| audit::Event::by(address, "transport.failed", json!({ "why": fault })));
         log_seldom(&mut self.layer_faults, now, format_args!("{who} - {fault}"));
     }
 

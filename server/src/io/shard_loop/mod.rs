@@ -21,6 +21,7 @@ mod strangers;
 
 pub use orders::{Changed, Inquiry, Orders};
 
+use super::post::PostEnd;
 use layers::Layers;
 use orders::Obeyed;
 use proofs::Proofs;
@@ -68,6 +69,7 @@ pub struct ShardLoop<P: Platform> {
     layers: Layers,
     mesh: P::Mesh,
     offload: P::Offload,
+    post: PostEnd,
     /// Emptied when draining.
     listeners: Vec<Accepting>,
     accept_failures: Seldom,
@@ -134,6 +136,7 @@ pub struct Parts<P: Platform> {
     pub ring: P::Ring,
     pub mesh: P::Mesh,
     pub offload: P::Offload,
+    pub post: PostEnd,
     pub entrances: Vec<Entrance>,
     pub gate: Arc<Gate>,
     pub protections: Protections,
@@ -182,6 +185,7 @@ impl<P: Platform> ShardLoop<P> {
             layers,
             mesh,
             offload,
+            post: parts.post,
             listeners: entrances.iter().map(|_| Accepting { accepting: true }).collect(),
             entrances,
             strangers: Strangers { gate: parts.gate, ..Strangers::default() },
@@ -281,10 +285,15 @@ impl<P: Platform> ShardLoop<P> {
         // Orders come before batches: another shard may have taken settings that a batch of its presumes, and
         // they were published before it sent that.
         self.obey(now)?;
+        let has_mail = self.post.has_mail();
+        if has_mail {
+            self.obey_decrees(now)?;
+        }
         let mut worked = self.shard.is_behind() || self.shard.due().is_some_and(|due| due <= now);
         // What was put off has every other turn: what arrived during one is answered before the next. Behind
         // sends that wait it would not be, and each of them would carry less.
         self.went_on = worked && (!self.went_on || !self.send.is_empty());
+        worked |= has_mail;
         if self.went_on {
             self.handle(now, Event::Continue)?;
         }
@@ -351,13 +360,14 @@ impl<P: Platform> ShardLoop<P> {
         }
         if self.offload.is_ready() {
             while let Some((id, verdict)) = self.offload.outcome() {
+                self.proofs[WorkKind::PasswordHash as usize].done(id);
                 if !self.close_if_barred(now, id)? {
                     self.handle(now, Event::Verified(id, verdict))?;
                     self.note_admission(id);
                 }
             }
         }
-        self.hand_proofs_over();
+        self.hand_proofs_over(now);
         Ok(())
     }
 
@@ -386,6 +396,7 @@ impl<P: Platform> ShardLoop<P> {
         let waits = self.shard.is_behind()
             || self.mesh.has_inbound()
             || self.offload.is_ready()
+            || self.post.has_mail()
             || self.layers.are_behind()
             || !self.strangers.arrived.is_empty()
             || !self.unproven.is_empty()

@@ -4,10 +4,14 @@ use super::ShardLoop;
 use super::orders::Inquiry;
 use super::recorded::decide;
 use crate::io::platform::{Platform, Ring};
+use ringbolt_shard::post::{Decree, Notice};
 use ringbolt_shard::{Event, LettersDone, Nanos};
 use std::io;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+
+/// Decrees, and leases, that are taken in a turn.
+const DECREES_A_TURN: usize = 32;
 
 impl<P: Platform> ShardLoop<P> {
     /// Carries out what was ordered since the last turn.
@@ -41,6 +45,33 @@ impl<P: Platform> ShardLoop<P> {
             self.stop_accepting()?;
             self.handle(now, Event::Drain)?;
             self.cut_unknown(now)?;
+        }
+        Ok(())
+    }
+
+    /// Carries out what the office has decided, as far as a part of the turn goes.
+    #[cold]
+    pub(super) fn obey_decrees(&mut self, now: Nanos) -> io::Result<()> {
+        for _ in 0..DECREES_A_TURN {
+            let Some(lease) = self.post.lease(now) else { break };
+            self.handle(now, Event::Decree(&lease))?;
+        }
+        for _ in 0..DECREES_A_TURN {
+            let Some(decree) = self.post.decree() else { break };
+            // It may presume settings that were published before it.
+            self.obey(now)?;
+            match decree {
+                Decree::Verdict(id, _) if self.close_if_barred(now, id)? => {
+                    self.post.send(Notice::Left(id));
+                }
+                _ => self.handle(now, Event::Decree(&decree))?,
+            }
+            if let Decree::Verdict(id, _) = decree {
+                self.note_admission(id);
+            }
+            if self.shard.is_spent(now) {
+                break;
+            }
         }
         Ok(())
     }

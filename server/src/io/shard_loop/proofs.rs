@@ -2,7 +2,7 @@
 //! nobody waits for all that a stranger sends.
 
 use ringbolt_shard::ConnectionId;
-use ringbolt_shard::access::Verification;
+use ringbolt_shard::access::{Verification, source};
 use std::collections::VecDeque;
 use std::net::IpAddr;
 
@@ -13,6 +13,8 @@ type Proof = (ConnectionId, Verification);
 pub(super) struct Proofs {
     /// By where they come from, who is next first; each has some.
     lines: VecDeque<(Option<IpAddr>, VecDeque<Proof>)>,
+    /// Those that are with the threads, of a kind where that is limited.
+    checked: Vec<(ConnectionId, Option<IpAddr>)>,
 }
 
 impl Proofs {
@@ -35,14 +37,24 @@ impl Proofs {
         Some(given_up)
     }
 
-    /// The first of whose turn it is.
-    pub fn next(&mut self) -> Option<Proof> {
-        let (source, mut line) = self.lines.pop_front()?;
-        let proof = line.pop_front();
+    /// The first of whose turn it is. With `threads`, an address has no more until some are [`Proofs::done`].
+    pub fn next(&mut self, threads: Option<usize>) -> Option<Proof> {
+        let taken = |source| self.checked.iter().filter(|(_, of)| *of == source).count();
+        let place = self
+            .lines
+            .iter()
+            .position(|(source, _)| threads.is_none_or(|threads| taken(*source) < threads))?;
+        let (source, mut line) = self.lines.remove(place)?;
+        let proof = line.pop_front()?;
         if !line.is_empty() {
             self.lines.push_back((source, line));
         }
-        proof
+        self.checked.extend(threads.map(|_| (proof.0, source)));
+        Some(proof)
+    }
+
+    pub fn done(&mut self, id: ConnectionId) {
+        self.checked.retain(|(other, _)| *other != id);
     }
 
     #[inline]
@@ -52,14 +64,6 @@ impl Proofs {
 
     pub fn len(&self) -> usize {
         self.lines.iter().map(|(_, line)| line.len()).sum()
-    }
-}
-
-/// Whoever has one address of IPv6 has all that begin with the same 64 bits.
-fn source(peer: IpAddr) -> IpAddr {
-    match peer.to_canonical() {
-        IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
-        address => address,
     }
 }
 
@@ -76,7 +80,7 @@ mod tests {
     }
 
     fn rest(proofs: &mut Proofs) -> Vec<u32> {
-        std::iter::from_fn(|| proofs.next()).map(|(id, _)| id.slot).collect()
+        std::iter::from_fn(|| proofs.next(None)).map(|(id, _)| id.slot).collect()
     }
 
     #[test]

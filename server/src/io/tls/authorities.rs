@@ -88,6 +88,10 @@ impl ClientCertVerifier for Authorities {
         has_one.then_some(verified).ok_or(CertificateError::UnknownIssuer.into())
     }
 
+    fn client_auth_mandatory(&self) -> bool {
+        self.inner.client_auth_mandatory()
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.inner.root_hint_subjects()
     }

@@ -161,12 +161,14 @@ impl TlsLayer {
         if let Some(objection) = self.objection() {
             return self.fail(objection, into);
         }
-        let is_mapped = self.terms.settings.clients == ClientCertificates::Mapped;
+        let is_mapped =
+            matches!(self.terms.settings.clients, ClientCertificates::Mapped | ClientCertificates::Optional);
         into.secured = Some(Box::new(Secured {
             version: engine.version().to_owned(),
             cipher_suite: engine.cipher_suite(),
             first: self.first,
             certificates: certificates.iter().filter_map(peer::describe).collect(),
+            certificate_der: certificates.first().map(|own| own.to_vec()),
             names: certificates.first().filter(|_| is_mapped).map(peer::names),
         }));
         self.stage = Stage::Protected(engine);
@@ -176,8 +178,7 @@ impl TlsLayer {
     /// By the terms that are in force now. Who was admitted without a certificate stays, as with nats-server.
     fn objection(&self) -> Option<&'static str> {
         let terms = self.protection.terms();
-        let lacks_one =
-            !self.admitted && self.shown.is_none() && terms.settings.clients != ClientCertificates::Unasked;
+        let lacks_one = !self.admitted && self.shown.is_none() && terms.settings.clients.are_required();
         terms.objection(self.shown.as_deref()).or(lacks_one.then_some("certificate required"))
     }
 }

@@ -3,6 +3,7 @@
 mod authorities;
 mod engine;
 mod layer;
+mod outbound;
 mod peer;
 mod protection;
 mod protections;
@@ -10,5 +11,6 @@ mod terms;
 #[cfg(test)]
 mod tests;
 
+pub use outbound::https_client;
 pub use peer::sha256;
 pub use protections::{Protections, Renewal};

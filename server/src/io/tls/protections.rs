@@ -126,6 +126,6 @@ impl Protections {
         assert!(renewal.0.keys().eq(self.0.listeners.keys()), "a listener has TLS from its start, or never");
         renewal.advise();
         renewal.0.into_iter().for_each(|(listener, terms)| self.0.listeners[&listener].replace(terms));
-        self.0.renewals.fetch_add(1, Ordering::Release);
+        self.0.renewals.fetch_add(u64::from(!self.0.listeners.is_empty()), Ordering::Release);
     }
 }

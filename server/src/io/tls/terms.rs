@@ -80,9 +80,7 @@ impl Terms {
         let not_after_seconds = keys.iter().filter_map(|key| not_after(key)).min().unwrap_or_default();
         let verifier = match settings.clients {
             ClientCertificates::Unasked => WebPkiClientVerifier::no_client_auth(),
-            ClientCertificates::Verified | ClientCertificates::Mapped => {
-                verifier(settings, &provider, &mut revoked)?
-            }
+            _ => verifier(settings, &provider, &mut revoked)?,
         };
         let versions = match settings.version_min {
             TlsVersion::V12 => &[&TLS13, &TLS12][..],
@@ -110,10 +108,7 @@ impl Terms {
 
     /// What its listener wants of clients.
     pub fn wanted(&self) -> Tls {
-        let shown = match self.settings.clients {
-            ClientCertificates::Unasked => Shown::Server,
-            ClientCertificates::Verified | ClientCertificates::Mapped => Shown::Both,
-        };
+        let shown = if self.settings.clients.are_required() { Shown::Both } else { Shown::Server };
         if self.settings.is_optional() { Tls::Optional(shown) } else { Tls::Required(shown) }
     }
 
@@ -277,6 +272,9 @@ fn verifier(
             revoked.extend(peer::revoked(list).ok_or_else(damaged)?);
         }
         builder = builder.with_crls(lists);
+    }
+    if !settings.clients.are_required() {
+        builder = builder.allow_unauthenticated();
     }
     let inner = builder.build().map_err(|error| wrong("tls_crl_file", error.to_string()))?;
     Ok(Arc::new(Authorities::new(inner, provider.signature_verification_algorithms.all, trusted, anchors)))

@@ -33,7 +33,12 @@ impl Claims {
     /// `arguments_bytes_max`: what the shard takes behind the verb of a line.
     pub fn new(cookies: &Cookies, request: &Request<'_>, arguments_bytes_max: usize) -> Option<Box<Claims>> {
         let line_bytes_max = VERB.len() + arguments_bytes_max + LINE_END.len();
-        let names = [("user", &cookies.user), ("pass", &cookies.password), ("auth_token", &cookies.token)];
+        let names = [
+            ("user", &cookies.user),
+            ("pass", &cookies.password),
+            ("auth_token", &cookies.token),
+            ("jwt", &cookies.jwt),
+        ];
         let said = names.into_iter().filter_map(|(field, name)| {
             let value = request.cookie(name.as_deref()?)?;
             Some((field, value.to_owned()))
@@ -93,6 +98,7 @@ mod tests {
 
     fn introduced(pieces: &[&str]) -> (String, bool) {
         let cookies = Cookies {
+            jwt: None,
             user: Some("who".to_owned()),
             password: Some("secret".to_owned()),
             token: Some("none".to_owned()),

@@ -270,6 +270,14 @@ fn code_of(reason: CloseReason) -> u16 {
         | CloseReason::UnadmittedBytes
         | CloseReason::Memory
         | CloseReason::Throttled
+        | CloseReason::Expired
+        | CloseReason::AccountExpired
+        | CloseReason::Revoked
+        | CloseReason::Disowned
+        | CloseReason::Kicked
+        | CloseReason::Rate
+        | CloseReason::AccountConnectionsMax
+        | CloseReason::SubscriptionsMax
         | CloseReason::ConnectionsMax => close::POLICY,
         CloseReason::NoHeaders => close::INTERNAL,
     }

@@ -14,6 +14,7 @@ use crate::capture::{Header, Payloads, Recorder, Refused, Sink};
 use crate::config::WaitMode;
 use crate::io::mesh::{self, Beds};
 use crate::io::platform::WorkKind;
+use crate::io::post;
 use crate::io::tls::Protections;
 use crate::io::{Changed, Entrance, Listening, Orders, Parts, ShardLoop, Step, Wrap};
 use ringbolt_shard::access::{Access, Verdict, Verification};
@@ -75,6 +76,18 @@ pub struct Server {
     sabotage: Rc<Cell<Option<Sabotage>>>,
 }
 
+fn identity(seed: u64) -> ServerIdentity {
+    ServerIdentity {
+        server_id: "0".to_owned(),
+        server_name: "simulated".to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        reply_key: [seed ^ 1, seed ^ 2, 3, 4],
+        unix_epoch_nanos: 0,
+        nats: None,
+        websocket: None,
+    }
+}
+
 impl Server {
     pub fn new(shape: &Shape) -> Server {
         Server::with_captures(shape, None, |_| None)
@@ -105,6 +118,8 @@ impl Server {
             |listening| Entrance { listening, wrap: wrap.clone(), proxied: false, is_local: false };
         let gate = Arc::default();
         let bell = || Ok(SimBell::default());
+        // There is no office: only leases are answered.
+        let mut posts = post::connect(limits.shards, |_| {}).1.into_iter();
         let ends = mesh::connect(limits, bell).expect("nothing of the system's is asked for");
         let beds = Arc::clone(&ends[0].beds);
         let buffer_bytes = limits.receive_buffer_bytes as usize;
@@ -115,15 +130,7 @@ impl Server {
         let network = Rc::new(RefCell::new(network));
         let sabotage = Rc::new(Cell::new(None));
         let orders = Arc::new(Orders::default());
-        let identity = ServerIdentity {
-            server_id: "0".to_owned(),
-            server_name: "simulated".to_owned(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            reply_key: [seed ^ 1, seed ^ 2, 3, 4],
-            unix_epoch_nanos: 0,
-            nats: None,
-            websocket: None,
-        };
+        let identity = identity(*seed);
         let seats = ends.into_iter().enumerate().map(|(id, ends)| {
             let offload = SimOffload::default();
             let header = Header {
@@ -142,6 +149,7 @@ impl Server {
                 ring: SimRing { network: Rc::clone(&network), shard: id },
                 mesh: SimMesh { ends, sabotage: Rc::clone(&sabotage), kept: VecDeque::new() },
                 offload: offload.clone(),
+                post: posts.next().expect("one for each shard"),
                 entrances: LISTENERS.map(entrance).to_vec(),
                 gate: Arc::clone(&gate),
                 protections: Protections::default(),

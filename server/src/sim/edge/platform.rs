@@ -279,6 +279,10 @@ impl Offload for SimOffload {
         self.waiting.borrow()[kind as usize].len()
     }
 
+    fn hash_threads(&self) -> usize {
+        1
+    }
+
     fn is_ready(&self) -> bool {
         !self.outcomes.borrow().is_empty()
     }

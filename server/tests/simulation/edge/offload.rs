@@ -2,7 +2,7 @@
 
 use super::run::judge;
 use ringbolt_server::config::WaitMode;
-use ringbolt_server::io::platform::{READY_MAX, WorkKind};
+use ringbolt_server::io::platform::WorkKind;
 use ringbolt_server::sim::edge::{NATS, Server, Shape, Whim};
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::access::{Access, Credential, Secret, User};
@@ -81,8 +81,8 @@ fn many_passwords_of_one_address_delay_no_login_from_another() {
         join(&mut server, BY_PASSWORD);
     }
     let other = join_from(&mut server, 1, BY_PASSWORD);
-    // Those that lie ready, and one more whose turn it is.
-    (0..=READY_MAX).for_each(|_| assert!(check_password(&mut server)));
+    // The one that is being checked.
+    assert!(check_password(&mut server));
     assert_eq!(heard(&server, other), "");
     assert!(check_password(&mut server));
     assert_eq!(heard(&server, other), "PONG\r\n");
@@ -97,7 +97,7 @@ fn who_was_closed_meanwhile_is_not_waited_for() {
     server.pass(10_000_000_000);
     settle(&mut server);
     let last = join(&mut server, BY_PASSWORD);
-    (0..=READY_MAX).for_each(|_| assert!(check_password(&mut server)));
+    (0..2).for_each(|_| assert!(check_password(&mut server)));
     assert_eq!(heard(&server, last), "PONG\r\n");
     assert!(!check_password(&mut server));
 }
@@ -105,7 +105,7 @@ fn who_was_closed_meanwhile_is_not_waited_for() {
 #[test]
 fn who_finds_no_room_is_refused_and_the_others_are_served() {
     let mut server = server(1);
-    let first: Vec<usize> = (0..=READY_MAX).map(|_| join(&mut server, BY_PASSWORD)).collect();
+    let first: Vec<usize> = (0..2).map(|_| join(&mut server, BY_PASSWORD)).collect();
     let late = join(&mut server, BY_PASSWORD);
     assert_eq!(heard(&server, late), "", "clients give up for good at two errors of authorization");
     assert!(server.network.borrow().wires[late].server_ended);

@@ -495,6 +495,7 @@ pub(super) fn signs(user: &str) -> bool {
 /// The simulated hash of a password is the password, and the signature of a key bears its name.
 pub(super) fn judge(verification: &Verification) -> Verdict {
     let proven = match verification {
+        Verification::Plain { .. } | Verification::Login(_) => verification.is_evident(),
         Verification::Bcrypt { hash, secret } => hash == secret,
         Verification::Signature { public_key, signature, .. } => *signature == format!("{public_key}-secret"),
     };

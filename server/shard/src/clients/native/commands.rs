@@ -1,30 +1,25 @@
 //! The control frames of a client: hello, subscriptions, subjects with numbers, pings, close.
 
-use super::{NUMBER_BYTES, NativeClient, Promise, decode_limits};
+use super::{NUMBER_BYTES, NativeClient};
 use crate::bus::Bus;
-use crate::clients::sender::Stage;
 use crate::closing::CloseReason;
 use crate::ledger::{Kind, may_have};
-use crate::limits::{SHARDS_MAX, SlowConsumerPolicy};
+use crate::limits::SlowConsumerPolicy;
 use crate::reserved;
 use crate::router::subjects::SubjectId;
 use crate::subscriptions::Wanted;
 use crate::turn::Turn;
 use crate::work::options::{WorkOptions, parse_group};
 use hashbrown::HashMap;
-use ringbolt_protocol::limits::{QUEUE_GROUP_BYTES_MAX, SUBJECT_BYTES_MAX};
+use ringbolt_protocol::limits::QUEUE_GROUP_BYTES_MAX;
 use ringbolt_protocol::native::control::{
-    Control, Hello, Intern, Interned, Pong, RefusalCode, SlowConsumer, Subscribe, Subscribed, Unsubscribe,
-    Unsubscribed, Welcome, encode_control,
+    Control, Intern, Interned, Pong, RefusalCode, SlowConsumer, Subscribe, Subscribed, Unsubscribe,
+    Unsubscribed, encode_control,
 };
 use ringbolt_protocol::native::header::FrameType;
 use ringbolt_protocol::subject::{Pattern, Subject};
 use std::borrow::Cow;
 
-/// The version of the native dialect this server speaks.
-const VERSION: u8 = 1;
-const _: () = assert!(SHARDS_MAX <= 1 << 8, "the number of a connection begins with its shard's");
-const _: () = assert!(SUBJECT_BYTES_MAX <= u16::MAX as usize, "a WELCOME says how long subjects are");
 const OVERLOADED: &str = "too many answers wait for other shards: try again";
 
 /// What a client asked for and does not get, and the words for why.
@@ -33,12 +28,6 @@ type Refusal = (RefusalCode, String);
 impl NativeClient {
     pub(super) fn control(&mut self, control: &Control<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         bus.remove_expired(turn);
-        if self.sender.stage == Stage::AwaitingHello {
-            return match control {
-                Control::Hello(hello) => self.hello(hello, bus, turn),
-                _ => self.violation("the first frame must be HELLO", bus, turn),
-            };
-        }
         match control {
             Control::Subscribe(subscribe) => self.subscribe_command(subscribe, bus, turn),
             Control::Unsubscribe(unsubscribe) => self.unsubscribe_command(unsubscribe, bus, turn),
@@ -54,12 +43,15 @@ impl NativeClient {
             // Any received byte already proved the client alive.
             Control::Pong(_) => {}
             Control::Close(_) => self.close(CloseReason::Client, CloseReason::Client.native().1, bus, turn),
-            Control::Hello(_) => self.violation("HELLO is said once", bus, turn),
+            Control::Hello(hello) => self.hello(hello, bus, turn),
+            Control::Proof(proof) => self.proof(proof, bus, turn),
+            Control::Renew(renew) => self.renew(renew.correlation_id, bus, turn),
             Control::Welcome(_)
             | Control::Subscribed(_)
             | Control::Unsubscribed(_)
             | Control::Interned(_)
             | Control::Refusal(_)
+            | Control::Challenge(_)
             | Control::Flow(_) => {
                 self.violation("this frame goes from the server to the client only", bus, turn);
             }
@@ -77,48 +69,14 @@ impl NativeClient {
         bus.hold_answer(id, Cow::Owned(frame));
     }
 
-    fn hello(&mut self, hello: &Hello<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
-        if !(hello.version_min..=hello.version_max).contains(&VERSION) {
-            let message = format!(
-                "this server speaks version {VERSION}, the client versions {} to {}",
-                hello.version_min, hello.version_max
-            );
-            let refusal = (RefusalCode::UnsupportedVersion, &*message);
-            self.refuse(FrameType::Hello, (hello.correlation_id, 0), refusal, bus, turn);
-            return self.violation(&message, bus, turn);
-        }
-        let (id, shard, limits) = (self.sender.id, bus.outlets.own, bus.limits());
-        debug_assert!(id.slot < 1 << 24, "the number of a connection ends with its slot");
-        let welcome = Welcome {
-            correlation_id: hello.correlation_id,
-            version: VERSION,
-            server_id: &bus.identity.server_id,
-            server_name: &bus.identity.server_name,
-            server_version: &bus.identity.version,
-            shard,
-            connection_id: u64::from(shard) << 56 | u64::from(id.generation) << 24 | u64::from(id.slot),
-            frame_bytes_max: decode_limits(limits, limits.payload_bytes_max).body_bytes_max,
-            payload_bytes_max: limits.payload_bytes_max as u32,
-            subject_bytes_max: SUBJECT_BYTES_MAX as u16,
-            subscriptions_max: limits.subscriptions_max as u32,
-            interned_subjects_max: limits.interned_subjects_max as u32,
-            ping_interval_millis: (limits.ping_interval_nanos / 1_000_000) as u32,
-        };
-        let (payload_bytes_max, subscriptions_max) = (welcome.payload_bytes_max, welcome.subscriptions_max);
-        self.promise = Promise { payload_bytes_max, subscriptions_max };
-        self.limits = decode_limits(limits, limits.payload_bytes_max);
-        bus.outlets.delivery.send_control(id, &Control::Welcome(welcome), turn);
-        self.sender.admit(bus);
-        if let Some(receiver) = bus.outlets.delivery.receivers.get_mut(id) {
-            (receiver.batches, receiver.flow) = (hello.batches, hello.flow);
-        }
-    }
-
     fn subscribe_command(&mut self, subscribe: &Subscribe<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         let about = (subscribe.correlation_id, subscribe.id);
         if bus.has_no_room_for_answers() {
             let refusal = (RefusalCode::Overloaded, OVERLOADED);
             return self.refuse(FrameType::Subscribe, about, refusal, bus, turn);
+        }
+        if !self.sender.may_subscribe(subscribe.pattern, subscribe.queue_group, turn) {
+            return self.refuse_subscription_to(subscribe.pattern, subscribe.queue_group, about, bus, turn);
         }
         match self.subscribe(subscribe, bus, turn) {
             Ok(()) => {
@@ -129,6 +87,21 @@ impl NativeClient {
                 self.refuse(FrameType::Subscribe, about, (code, &message), bus, turn);
             }
         }
+    }
+
+    /// It may not have a subscription, or not any more. `about`: the correlation id, and its number.
+    pub fn refuse_subscription_to(
+        &mut self,
+        pattern: &str,
+        group: Option<&str>,
+        about: (u64, u32),
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        let (number, group) = (about.1.to_string(), group.map(str::as_bytes));
+        self.sender.deny_subscription(pattern.as_bytes(), group, number.as_bytes(), bus, turn);
+        let refusal = (RefusalCode::NotPermitted, "this user may not subscribe to that");
+        self.refuse(FrameType::Subscribe, about, refusal, bus, turn);
     }
 
     fn subscribe(
@@ -164,7 +137,7 @@ impl NativeClient {
             account: self.sender.account,
             client_id: subscribe.id,
             sid: b"",
-            filter: None,
+            filter: self.sender.filter_of(pattern),
             pattern,
             group: group.as_deref(),
             work,
@@ -212,7 +185,7 @@ impl NativeClient {
 
     fn intern(&mut self, intern: &Intern<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         let (correlation_id, id) = (intern.correlation_id, intern.id);
-        match self.define(intern, bus) {
+        match self.define(intern, bus, turn) {
             Ok(()) => {
                 let answer = Control::Interned(Interned { correlation_id, id });
                 bus.outlets.delivery.send_control(self.sender.id, &answer, turn);
@@ -224,12 +197,21 @@ impl NativeClient {
     }
 
     /// Gives a subject a number, both ways.
-    fn define(&mut self, intern: &Intern<'_>, bus: &mut Bus) -> Result<(), Refusal> {
+    fn define(&mut self, intern: &Intern<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Result<(), Refusal> {
         let subject = Subject::new(intern.subject.as_bytes())
             .map_err(|error| (RefusalCode::InvalidSubject, error.to_string()))?;
         if reserved::refuses_number(subject.as_bytes()) {
             let message = "this subject is written out or not at all".to_owned();
             return Err((RefusalCode::InvalidSubject, message));
+        }
+        if !self.sender.may_publish_to(subject.as_bytes(), turn)
+            && !self.sender.may_subscribe(intern.subject, None, turn)
+        {
+            self.sender.deny_publish("Subject", subject.as_bytes(), bus, turn);
+            return Err((
+                RefusalCode::NotPermitted,
+                "this user may neither publish nor subscribe to that".to_owned(),
+            ));
         }
         let limit = bus.limits().interned_subjects_max;
         let place = intern.id as usize;

@@ -1,6 +1,8 @@
 //! Clients that speak the native dialect: what their frames do, and what they are answered.
 
 mod commands;
+mod greeting;
+mod hello;
 mod publish;
 mod receive;
 
@@ -15,12 +17,13 @@ use crate::ledger::Kind;
 use crate::limits::Limits;
 use crate::router::subjects::SubjectId;
 use crate::turn::Turn;
+use greeting::Greeting;
 use ringbolt_protocol::limits::{CONTROL_BODY_BYTES_MAX, FRAME_BODY_BYTES_CEILING, SUBJECT_BYTES_MAX};
 use ringbolt_protocol::native::control::{Close, Control, Ping, Refusal, RefusalCode};
 use ringbolt_protocol::native::decode::DecodeLimits;
 use ringbolt_protocol::native::header::FrameType;
 
-/// Limits that a client was told, and that do not shrink while it is connected.
+/// Limits that a client was told, and that only a grant lowers while it is connected.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Promise {
     pub payload_bytes_max: u32,
@@ -30,6 +33,7 @@ pub struct Promise {
 #[derive(Debug)]
 pub struct NativeClient {
     pub sender: Sender,
+    pub greeting: Greeting,
     /// What its WELCOME said, or more since.
     promise: Promise,
     /// Of one frame: as large as this client was promised, whatever the limit is since.
@@ -44,9 +48,10 @@ const CONNECTION_BYTES: usize = size_of::<Receiver>() + size_of::<NativeClient>(
 const NUMBER_BYTES: usize = size_of::<Option<SubjectId>>() + 2 * size_of::<(SubjectId, u32)>();
 
 impl NativeClient {
-    pub fn new(id: ConnectionId, opening: &Opening, now: Nanos) -> NativeClient {
+    pub fn new(id: ConnectionId, number: u64, opening: &Opening, now: Nanos) -> NativeClient {
         NativeClient {
-            sender: Sender::new(id, Stage::AwaitingHello, opening, now),
+            sender: Sender::new(id, number, Stage::AwaitingHello, opening, now),
+            greeting: Greeting { nonce: opening.nonce, ..Greeting::default() },
             promise: Promise::default(),
             // Nothing but a HELLO may come first.
             limits: DecodeLimits { body_bytes_max: CONTROL_BODY_BYTES_MAX },
@@ -56,7 +61,11 @@ impl NativeClient {
 
     /// Memory it takes, roughly, that says nothing and is sent nothing.
     pub fn own_bytes(&self) -> usize {
-        CONNECTION_BYTES + self.subjects.capacity() * NUMBER_BYTES + self.sender.tls_bytes()
+        CONNECTION_BYTES
+            + self.subjects.capacity() * NUMBER_BYTES
+            + self.sender.own_bytes()
+            + self.greeting.name.len()
+            + self.greeting.library.len()
     }
 
     /// The subject it gave a number.
@@ -76,11 +85,18 @@ impl NativeClient {
             // What it said is judged by what it was told then; it is asked again when that is done.
             return;
         }
-        let promise = &mut self.promise;
-        promise.payload_bytes_max = promise.payload_bytes_max.max(limits.payload_bytes_max as u32);
-        promise.subscriptions_max = promise.subscriptions_max.max(limits.subscriptions_max as u32);
+        self.take_limits(limits);
+    }
+
+    /// Likewise, at once, and those of its grant.
+    pub fn take_limits(&mut self, limits: &Limits) {
+        let (promise, principal) = (&mut self.promise, &self.sender.principal);
+        let payload_bytes_max = limits.payload_bytes_max.max(promise.payload_bytes_max as usize);
+        let subscriptions_max = limits.subscriptions_max.max(promise.subscriptions_max as usize);
+        promise.payload_bytes_max = principal.payload_bytes_max(payload_bytes_max) as u32;
+        promise.subscriptions_max = principal.subscriptions_max(subscriptions_max) as u32;
         if self.sender.stage == Stage::Ready {
-            let limits = decode_limits(limits, promise.payload_bytes_max as usize);
+            let limits = decode_limits(limits, payload_bytes_max);
             self.limits.body_bytes_max = self.limits.body_bytes_max.max(limits.body_bytes_max);
         }
     }

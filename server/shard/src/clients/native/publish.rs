@@ -37,7 +37,7 @@ impl NativeClient {
         {
             return;
         }
-        let subject = match self.acceptable(publish, publish.payload.len(), bus, turn) {
+        let subject = match self.acceptable(publish, (FrameType::Publish, publish.payload.len()), bus, turn) {
             Ok(subject) => subject,
             Err(refusal) => return self.refuse_publish(publish, FrameType::Publish, refusal, bus, turn),
         };
@@ -47,7 +47,7 @@ impl NativeClient {
         } else {
             publish_with_headers(&publication, publish.payload, bus, turn)
         };
-        if !taken && publish.reply.is_some() {
+        if !taken && publish.reply.is_some() && !self.sender.is_served(publish, bus) {
             turn.counters.add(Counter::NoResponders, 1);
             let refusal = (RefusalCode::NoResponders, "nobody is subscribed to the subject of this request");
             self.refuse(FrameType::Publish, (publish.correlation_id, 0), refusal, bus, turn);
@@ -91,7 +91,11 @@ impl NativeClient {
         turn: &mut Turn<'_>,
     ) -> bool {
         let words = &publish.payload[publish.header_bytes as usize..];
-        let client = (self.sender.id, self.sender.account, None);
+        let client = (
+            self.sender.id,
+            self.sender.account,
+            self.sender.principal.permissions().map(|rights| &**rights),
+        );
         bus.outlets.acknowledge(client, subject, words, publish.reply, turn)
     }
 
@@ -100,13 +104,10 @@ impl NativeClient {
     fn acceptable(
         &mut self,
         publish: &Publish<'_>,
-        payload_bytes: usize,
+        (kind, payload_bytes): (FrameType, usize),
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Result<SubjectId, (RefusalCode, &'static str)> {
-        if self.sender.stage == Stage::AwaitingHello {
-            return Err((RefusalCode::NotReady, "the first frame must be HELLO"));
-        }
         if bus.draining {
             turn.counters.add(Counter::DropsDraining, 1);
             return Err((RefusalCode::ShuttingDown, "the server is shutting down"));
@@ -122,21 +123,62 @@ impl NativeClient {
                 return Err((RefusalCode::InvalidSubject, "the reply subject is not for answers"));
             }
         }
-        match publish.subject {
+        let subject = match publish.subject {
             SubjectRef::Interned(number) => self
                 .subject(number)
-                .ok_or((RefusalCode::UnknownInternedSubject, "no INTERN gave this number a subject")),
-            SubjectRef::Literal(text) => match Subject::new(text) {
-                Ok(_) if reserved::refuses(text) => {
-                    Err((RefusalCode::InvalidSubject, "the subject is not for clients to publish to"))
+                .ok_or((RefusalCode::UnknownInternedSubject, "no INTERN gave this number a subject"))?,
+            SubjectRef::Literal(text) => {
+                let subject = Subject::new(text)
+                    .map_err(|_| (RefusalCode::InvalidSubject, "the subject is not valid"))?;
+                turn.charge(steps_of_text(text.len()));
+                let subject = bus.accounts.space(self.sender.account).subjects.resolve(subject);
+                if reserved::is_special(text) {
+                    return self.special(subject, text, publish, bus, turn);
                 }
-                Ok(subject) => {
-                    turn.charge(steps_of_text(text.len()));
-                    Ok(bus.accounts.space(self.sender.account).subjects.resolve(subject))
-                }
-                Err(_) => Err((RefusalCode::InvalidSubject, "the subject is not valid")),
-            },
+                subject
+            }
+        };
+        if self.sender.may_publish(subject, bus, turn) {
+            Ok(subject)
+        } else {
+            self.as_answer(subject, kind, bus, turn)
         }
+    }
+
+    /// Likewise, of one with a meaning of its own.
+    #[cold]
+    #[inline(never)]
+    fn special(
+        &mut self,
+        subject: SubjectId,
+        text: &[u8],
+        publish: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Result<SubjectId, (RefusalCode, &'static str)> {
+        if !self.sender.may_publish(subject, bus, turn) {
+            self.as_answer(subject, FrameType::Publish, bus, turn)?;
+        }
+        let refusal = (RefusalCode::InvalidSubject, "the subject is not for clients to publish to");
+        self.sender.publish_special(text, publish, bus, turn).then_some(subject).ok_or(refusal)
+    }
+
+    /// Likewise, of one where it may only answer what it was asked, and not in batches.
+    #[cold]
+    #[inline(never)]
+    fn as_answer(
+        &mut self,
+        subject: SubjectId,
+        kind: FrameType,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Result<SubjectId, (RefusalCode, &'static str)> {
+        let text = bus.accounts.space(self.sender.account).subjects.text(subject).to_owned();
+        if kind == FrameType::Publish && self.sender.may_answer(text.as_bytes(), bus, turn) {
+            return Ok(subject);
+        }
+        self.sender.deny_publish("Subject", text.as_bytes(), bus, turn);
+        Err((RefusalCode::NotPermitted, "this user may not publish to that"))
     }
 
     #[cold]
@@ -148,9 +190,6 @@ impl NativeClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        if refusal.0 == RefusalCode::NotReady {
-            return self.violation(refusal.1, bus, turn);
-        }
         self.refuse(frame_type, (publish.correlation_id, 0), refusal, bus, turn);
     }
 
@@ -167,17 +206,17 @@ impl NativeClient {
     ) -> usize {
         let SubjectRef::Interned(number) = publish.subject else { return 0 };
         let alike = input.first_chunk::<4>() == first.first_chunk::<4>();
-        let goes_on = turn.may_go_on() && !bus.draining;
+        let goes_on = self.sender.is_swift && turn.may_go_on() && !bus.draining;
         if !alike || publish.reply.is_some() || publish.header_bytes > 0 || !goes_on {
             return 0;
         }
         let Some(subject) = self.subject(number) else { return 0 };
-        if !bus.may_take_run(self.sender.account, subject) {
+        if !self.sender.may_publish(subject, bus, turn) || !bus.may_take_run(self.sender.account, subject) {
             return 0;
         }
         let number_bytes = varint::length(number);
         let shared_min = bus.limits().shared_payload_bytes_min;
-        let payload_bytes_max = shared_min.saturating_sub(1).min(bus.limits().payload_bytes_max);
+        let payload_bytes_max = shared_min.saturating_sub(1).min(self.promise.payload_bytes_max as usize);
         let body_bytes_max = (self.limits.body_bytes_max as usize).saturating_sub(number_bytes);
         let input_bytes_max = bus.limits().outbox_segment_bytes / 2;
         let mut spans = std::mem::take(&mut bus.outlets.delivery.spans);
@@ -192,6 +231,17 @@ impl NativeClient {
         }
         bus.outlets.delivery.spans = spans;
         end.unwrap_or(0)
+    }
+
+    /// Whether what it publishes there will be refused.
+    pub(super) fn is_denied(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        let subjects = &bus.accounts.space(self.sender.account).subjects;
+        match subject {
+            SubjectRef::Literal(text) => self.sender.is_denied(text, turn),
+            SubjectRef::Interned(number) => self
+                .subject(number)
+                .is_none_or(|id| self.sender.is_denied(subjects.text(id).as_bytes(), turn)),
+        }
     }
 
     /// Handles a PUBLISH_BATCH, whose body is the end of the frame. Apart from the other frames its loops
@@ -223,7 +273,8 @@ impl NativeClient {
             let refusal = (RefusalCode::InvalidSubject, message);
             return self.refuse_publish(&about, FrameType::PublishBatch, refusal, bus, turn);
         }
-        let subject = match self.acceptable(&about, batch.messages.largest_bytes(), bus, turn) {
+        let largest = batch.messages.largest_bytes();
+        let subject = match self.acceptable(&about, (FrameType::PublishBatch, largest), bus, turn) {
             Ok(subject) => subject,
             Err(refusal) => {
                 self.sender.count(messages, payload_bytes(), turn);
@@ -235,12 +286,11 @@ impl NativeClient {
             }
         };
         let common = self.publication(subject, &about, None, bus);
-        let small = batch.messages.largest_bytes() < bus.limits().shared_payload_bytes_min
+        let small = largest < bus.limits().shared_payload_bytes_min
             && batch.messages.bytes().len() + HEADER_BYTES <= bus.limits().outbox_segment_bytes;
         if small {
             let mut spans = std::mem::take(&mut bus.outlets.delivery.spans);
-            spans.clear();
-            spans.extend(batch.messages.spans());
+            refill(&mut spans, batch.messages.spans());
             debug_assert_eq!(spans.len() as u64, messages, "every message of the batch stands somewhere");
             let run = Run::new(Form::Batch(batch.messages), batch.messages.bytes(), &spans);
             let routed = bus.publish_run(&common, run, turn).messages() > 0;
@@ -254,7 +304,10 @@ impl NativeClient {
         }
         for payload in batch.messages.payloads() {
             // Other subjects may have been looked up since, and this one's number be another's.
-            let Ok(subject) = self.acceptable(&about, payload.len(), bus, turn) else { return };
+            let Ok(subject) = self.acceptable(&about, (FrameType::PublishBatch, payload.len()), bus, turn)
+            else {
+                return;
+            };
             self.sender.count(1, payload.len(), turn);
             turn.charge(steps_of(0));
             let payload = Payload::Copied(payload);
@@ -274,4 +327,11 @@ fn publish_with_headers(
     let headed = Headed::new(payload, publication.header_bytes);
     let marks = headed.marks(bus.identity.unix_epoch_nanos);
     bus.publish(&headed.of(publication, &marks), turn)
+}
+
+/// A function of its own, whose loop has all registers.
+#[inline(never)]
+fn refill<T>(list: &mut Vec<T>, items: impl Iterator<Item = T>) {
+    list.clear();
+    list.extend(items);
 }

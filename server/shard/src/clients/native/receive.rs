@@ -2,12 +2,16 @@
 
 use super::NativeClient;
 use crate::bus::Bus;
+use crate::clients::sender::{Screened, Stage};
 use crate::closing::CloseReason;
-use crate::steps::steps_of;
+use crate::rates::meter::{Load, Metered};
+use crate::steps::{REFUSAL_STEPS, steps_of};
 use crate::turn::Turn;
 use bytes::Bytes;
 use ringbolt_protocol::error::DecodeError;
+use ringbolt_protocol::native::control::{Control, RefusalCode};
 use ringbolt_protocol::native::decode::{Decoded, Frame, decode_frame};
+use ringbolt_protocol::native::header::FrameType;
 
 impl NativeClient {
     /// Handles as much as the turn allows. Returns how many bytes of the end are left for a later one.
@@ -68,6 +72,18 @@ impl NativeClient {
         turn: &mut Turn<'_>,
     ) -> Result<&'i [u8], DecodeError> {
         while !input.is_empty() {
+            if !self.sender.is_swift {
+                match self.screen(input, bus, turn) {
+                    Screened::Pass => {}
+                    Screened::Wait => break,
+                    Screened::Skip(bytes) if turn.may_go_on() => {
+                        input = &input[bytes..];
+                        continue;
+                    }
+                    Screened::Skip(bytes) => return Ok(&input[bytes..]),
+                }
+            }
+
             match decode_frame(input, &self.limits)? {
                 Decoded::Incomplete { .. } => break,
                 Decoded::Frame { frame, consumed } => {
@@ -103,7 +119,10 @@ impl NativeClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Result<Option<&'i [u8]>, DecodeError> {
-        let mut partial = self.sender.take_partial(bus);
+        if self.sender.stage == Stage::Verifying {
+            return Ok(Some(input));
+        }
+        let (mut partial, received) = (self.sender.take_partial(bus), input);
         loop {
             let needed = match decode_frame(&partial, &self.limits)? {
                 Decoded::Frame { consumed, .. } => {
@@ -134,6 +153,11 @@ impl NativeClient {
             partial.extend_from_slice(more);
             input = rest;
         }
+        if !self.sender.is_swift
+            && let screened @ (Screened::Wait | Screened::Skip(_)) = self.screen(&partial, bus, turn)
+        {
+            return Ok(self.sender.set_aside(partial, screened, (received, input.len()), bus));
+        }
         self.sender.has_gathered();
         let go_on = if partial.len() >= bus.limits().shared_payload_bytes_min {
             // Gathered anyway: its payload is shared from here instead of being copied once more.
@@ -145,6 +169,52 @@ impl NativeClient {
             go_on
         };
         Ok(go_on.then_some(input))
+    }
+
+    /// Looks at what a client says next that is not admitted, or for which rates hold.
+    #[cold]
+    #[inline(never)]
+    fn screen(&mut self, input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> Screened {
+        let all = Screened::Skip(input.len());
+        if self.sender.stage == Stage::Verifying {
+            let kept = self.sender.keep_waiting(input, bus);
+            self.close_unless(kept, bus, turn);
+            return all;
+        }
+        let Ok(Decoded::Frame { frame, consumed }) = decode_frame(input, &self.limits) else {
+            return Screened::Pass;
+        };
+        let (load, kind, correlation_id) = match frame {
+            Frame::Control(Control::Hello(_) | Control::Proof(_)) => return Screened::Pass,
+            _ if self.sender.stage == Stage::AwaitingHello => {
+                self.violation(self.greeting.awaited(), bus, turn);
+                return all;
+            }
+            Frame::Publish(publish) if self.is_denied(publish.subject, bus, turn) => return Screened::Pass,
+            Frame::PublishBatch(batch) if self.is_denied(batch.subject, bus, turn) => return Screened::Pass,
+            Frame::Publish(publish) => {
+                (Load::of(1, publish.payload.len()), FrameType::Publish, publish.correlation_id)
+            }
+            Frame::PublishBatch(batch) => {
+                let bytes = batch.messages.payloads().map(<[u8]>::len).sum();
+                (Load::of(batch.messages.count(), bytes), FrameType::PublishBatch, batch.correlation_id)
+            }
+            Frame::Control(Control::Subscribe(_) | Control::Unsubscribe(_)) => {
+                (Load::CHANGE, FrameType::Subscribe, 0)
+            }
+            _ => return Screened::Pass,
+        };
+        let words = CloseReason::Rate.native().1;
+        match self.sender.meter(load, bus, turn) {
+            Metered::Pass => return Screened::Pass,
+            Metered::Wait => return Screened::Wait,
+            Metered::Close => self.close(CloseReason::Rate, words, bus, turn),
+            Metered::Drop(_) => {
+                self.refuse(kind, (correlation_id, 0), (RefusalCode::RateLimited, words), bus, turn);
+            }
+        }
+        turn.charge(REFUSAL_STEPS + steps_of(consumed));
+        if bus.outlets.delivery.is_open(self.sender.id) { Screened::Skip(consumed) } else { all }
     }
 
     fn gathered_frame(

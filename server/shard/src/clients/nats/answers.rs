@@ -3,11 +3,10 @@
 use super::NatsClient;
 use crate::bus::Bus;
 use crate::closing::CloseReason;
-use crate::incidents::{Severity, quoted};
+use crate::incidents::Severity;
 use crate::secured::{Shown, Tls};
 use crate::steps::{INFO_STEPS, REFUSAL_STEPS, steps_of_text};
 use crate::turn::Turn;
-use ringbolt_protocol::nats::connect::Credentials;
 use ringbolt_protocol::nats::{COMPATIBLE_API_LEVEL, COMPATIBLE_VERSION};
 use ringbolt_protocol::nats::{Info, encode};
 use std::borrow::Cow;
@@ -21,6 +20,11 @@ const PROTOCOL_WITH_INFO: i64 = 1;
 impl NatsClient {
     /// Sends what the server says of itself.
     pub fn send_info(&self, leaving: bool, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let line = self.info(leaving, bus);
+        bus.outlets.delivery.send_words(self.sender.id, &line, turn);
+    }
+
+    fn info(&self, leaving: bool, bus: &Bus) -> Vec<u8> {
         let identity = &bus.identity;
         let access = bus.accounts.access();
         let address = if self.comes_by_websocket() { &identity.websocket } else { &identity.nats };
@@ -36,8 +40,8 @@ impl NatsClient {
             host,
             port,
             headers: true,
-            max_payload: bus.limits().payload_bytes_max,
-            client_id: self.number,
+            max_payload: self.sender.principal.payload_bytes_max(bus.limits().payload_bytes_max),
+            client_id: self.sender.number,
             client_ip: &client_ip,
             api_lvl: COMPATIBLE_API_LEVEL,
             ldm: leaving,
@@ -52,7 +56,7 @@ impl NatsClient {
         };
         let mut line = Vec::new();
         encode::info(&mut line, &info);
-        bus.outlets.delivery.send_words(self.sender.id, &line, turn);
+        line
     }
 
     /// Tells a client that understands it what the server is by now, or to go elsewhere.
@@ -85,24 +89,17 @@ impl NatsClient {
 
     /// Has whoever runs the server know what it did wrong, of what it may do wrong again and again.
     pub(super) fn report(&mut self, words: impl FnOnce() -> String, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let may = self.lines.take_one(turn.now);
+        let may = self.sender.lines.take_one(turn.now);
         bus.incidents.report(self.sender.id, Severity::Error, may, words, turn);
     }
 
     /// Promises that everything before is in force.
     pub(super) fn pong(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         bus.answer_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
-    }
-
-    /// Ends the connection: it may not be here.
-    pub fn refuse_to_admit(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let reason = CloseReason::Authorization;
-        if bus.outlets.delivery.is_open(self.sender.id) {
-            let credentials = self.options.credentials();
-            let words = || format!("authentication error{}", claim_of(credentials));
-            bus.incidents.report(self.sender.id, Severity::Error, true, words, turn);
+        if std::mem::take(&mut self.owes_info) && self.options.protocol >= PROTOCOL_WITH_INFO {
+            turn.charge(INFO_STEPS);
+            bus.answer_in_order(self.sender.id, Cow::Owned(self.info(false, bus)), false, turn);
         }
-        self.close(reason, reason.nats(), bus, turn);
     }
 
     /// Ends the connection in order, with an error as its last words if it gets some.
@@ -119,16 +116,5 @@ impl NatsClient {
             bus.outlets.delivery.send_answer(id, |out| encode::error(out, error), turn);
         }
         bus.end(id, reason, turn);
-    }
-}
-
-/// Who a client said it is, without what is secret.
-fn claim_of(credentials: &Credentials) -> String {
-    let Credentials { user, auth_token, nkey, .. } = credentials;
-    match (nkey.as_str(), user.as_str(), auth_token.as_str()) {
-        ("", "", "") => String::new(),
-        ("", "", _) => " - Token \"[REDACTED]\"".to_owned(),
-        ("", user, _) => format!(" - User {}", quoted(user.as_bytes())),
-        (nkey, ..) => format!(" - Nkey {}", quoted(nkey.as_bytes())),
     }
 }

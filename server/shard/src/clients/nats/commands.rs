@@ -1,13 +1,15 @@
 //! What a NATS client asks for: `CONNECT`, `SUB` and `UNSUB`.
 
 use super::NatsClient;
-use crate::access::GroupName;
+use crate::access::{Claim, Program};
 use crate::bus::Bus;
+use crate::clients::admission::{Finding, Identity, Plea};
 use crate::closing::CloseReason;
 use crate::ledger::Kind;
+use crate::router::subjects::SubjectId;
 use crate::subscriptions::Wanted;
 use crate::turn::Turn;
-use crate::work::options::{group_name, parse_group};
+use crate::work::options::parse_group;
 use ringbolt_protocol::subject::Pattern;
 
 /// The versions of the protocol a client may name.
@@ -28,17 +30,53 @@ impl NatsClient {
             );
             return self.close(CloseReason::ProtocolError, None, bus, turn);
         }
-        if self.authenticate(bus, turn) {
-            self.finish_connect(bus, turn);
+        let options = &self.options;
+        if options.new_account || !options.credentials().account.is_empty() {
+            return self.finish_connect(Err("clients do not choose their account".into()), bus, turn);
+        }
+        let program = &|| Program {
+            name: options.name.clone(),
+            lang: options.lang.clone(),
+            version: options.version.clone(),
+            protocol: options.protocol,
+        };
+        let nonce = self.nonce();
+        let plea = Plea { credentials: options.credentials(), challenge: nonce.as_bytes(), program };
+        match self.sender.identify(&plea, bus, turn) {
+            Some(finding) => self.finish_connect(finding, bus, turn),
+            None => self.sender.await_finding(bus, turn),
         }
     }
 
-    /// What a `CONNECT` does once its sender is known.
-    pub(super) fn finish_connect(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let options = &self.options;
-        if options.new_account || !options.credentials().account.is_empty() {
-            return self.refuse_to_admit(bus, turn);
+    /// Lets a client in that says something else first, if such ones have a user. Returns whether it is in.
+    pub(super) fn admit_unnamed(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        debug_assert!(self.options.credentials().name_nobody(), "it has sent no CONNECT");
+        let finding =
+            match bus.accounts.access().claim(self.options.credentials(), b"", None, self.sender.transport) {
+                Claim::User(user) => Ok(Identity::Listed(user)),
+                _ => Err("it did not begin with CONNECT".into()),
+            };
+        self.conclude(finding, bus, turn)
+    }
+
+    fn conclude(&mut self, finding: Finding<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        (self.last_subject, self.begun_under) = (SubjectId::NONE, None);
+        let had_grant = self.sender.principal.grant.is_some();
+        if let Err(reason) = self.sender.conclude(finding, bus, turn) {
+            self.close(reason, reason.nats(), bus, turn);
         }
+        if had_grant || self.sender.principal.grant.is_some() {
+            self.owes_info |= self.take_payload_limit(bus);
+        }
+        bus.outlets.delivery.is_open(self.sender.id)
+    }
+
+    /// What a `CONNECT` does once its sender is known.
+    pub fn finish_connect(&mut self, finding: Finding<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if !self.conclude(finding, bus, turn) {
+            return;
+        }
+        let options = &self.options;
         let refusal = if !PROTOCOLS.contains(&options.protocol) {
             Some(CloseReason::ProtocolVersion)
         } else if options.no_responders && !options.headers {
@@ -50,7 +88,7 @@ impl NatsClient {
             return self.close(reason, reason.nats(), bus, turn);
         }
         self.limits.headers = options.headers;
-        self.sender.admit(bus);
+
         if let Some(receiver) = bus.outlets.delivery.receivers.get_mut(self.sender.id) {
             receiver.headers = options.headers;
             let mut watch = receiver.take_watch();
@@ -71,20 +109,17 @@ impl NatsClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        let permissions = self.permissions.clone();
-        if let Some(permissions) = &permissions {
-            let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
-            let names = group.map(text).map(group_name);
-            let name = names.as_ref().map(|(own, whole)| GroupName { own, whole });
-            if !permissions.may_subscribe(text(pattern), name) {
-                return self.refuse_subscription_to(pattern, group, sid, bus, turn);
-            }
+        let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
+        if !self.sender.may_subscribe(text(pattern), group.map(text), turn) {
+            return self.refuse_subscription_to(pattern, group, (sid, false), bus, turn);
         }
         if pattern.split(|&letter| letter == b'.').count() > bus.limits().nats_pattern_tokens_max {
             return self.refuse_long_pattern(pattern, sid, bus, turn);
         }
         let Some(receiver) = bus.outlets.delivery.receivers.get(self.sender.id) else { return };
-        if receiver.subscriptions.count() >= bus.limits().subscriptions_max {
+        if receiver.subscriptions.count()
+            >= self.sender.principal.subscriptions_max(bus.limits().subscriptions_max)
+        {
             return self.refuse_more_subscriptions(bus, turn);
         }
         if receiver.subscriptions.by_sid(sid).is_some() {
@@ -99,7 +134,7 @@ impl NatsClient {
         else {
             return self.error("Invalid Queue Group Options", bus, turn);
         };
-        let filter = permissions.filter(|permissions| permissions.filters(pattern));
+        let filter = self.sender.filter_of(pattern);
         let (account, group) = (self.sender.account, group.as_deref());
         let wanted = Wanted { account, client_id: 0, sid, filter, pattern, group, work, policy: None };
         if !bus.has_room_for(self.sender.id, &wanted, turn) {

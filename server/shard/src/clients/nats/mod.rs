@@ -9,43 +9,28 @@ mod publish;
 mod receive;
 
 use super::sender::{Sender, Stage};
-use crate::access::Permissions;
 use crate::bus::Bus;
 use crate::delivery::receiver::Receiver;
 use crate::event::{Opening, Transport};
 use crate::identity::{ConnectionId, Nanos};
-use crate::incidents::Ration;
 use crate::router::subjects::SubjectId;
-use crate::table::Key;
 use crate::turn::Turn;
 use ringbolt_protocol::nats::{Connect, ParseLimits};
-use std::rc::Rc;
 
 #[derive(Debug)]
 pub struct NatsClient {
     pub sender: Sender,
-    /// The number clients and tools know the connection by.
-    pub number: u64,
     pub options: Connect,
     limits: ParseLimits,
     /// Those an operation was begun under that is still unfinished, if they have changed since.
     begun_under: Option<Box<ParseLimits>>,
-    /// The subject last published to, and whether it may be: most clients stay with one.
+    /// The subject last published to: most clients stay with one.
     last_subject: SubjectId,
-    last_allowed: bool,
-    /// The text of that subject, of a client that may not do everything: its number may be another's by then.
-    last_text: Vec<u8>,
+    /// It is told its own limit of payloads with the next `PONG`: before the first, clients expect no `INFO`.
+    owes_info: bool,
     /// For the client to sign, in hexadecimal.
     nonce: u128,
     round_trip: RoundTrip,
-    /// The number of its user, if it had to say who it is.
-    user: Option<u32>,
-    /// Of the user it is to be, once that is proven.
-    claimed: Option<u32>,
-    permissions: Option<Rc<Permissions>>,
-    judged: Judged,
-    /// What is told of it while it goes on.
-    lines: Ration,
 }
 
 /// How long a client takes to answer: at first `INFO`, with `CONNECT`, then `PING`.
@@ -57,23 +42,13 @@ struct RoundTrip {
     nanos: u64,
 }
 
-/// Which subscriptions of a client are such as it may have by now.
-#[derive(PartialEq, Eq, Debug)]
-enum Judged {
-    All,
-    /// What it may do changed.
-    Nothing,
-    /// The last is the next.
-    AllBut(Vec<Key>),
-}
-
 /// What a client takes in the tables that it stands in, both halves of it.
 const CONNECTION_BYTES: usize = size_of::<Receiver>() + size_of::<NatsClient>() + 64;
 
 impl NatsClient {
     /// Memory it takes, roughly, that says nothing and is sent nothing.
     pub fn own_bytes(&self) -> usize {
-        CONNECTION_BYTES + self.options.own_bytes() + self.sender.tls_bytes()
+        CONNECTION_BYTES + self.options.own_bytes() + self.sender.own_bytes()
     }
 
     pub fn new(id: ConnectionId, number: u64, opening: &Opening, bus: &Bus, now: Nanos) -> NatsClient {
@@ -85,8 +60,7 @@ impl NatsClient {
             Stage::Ready
         };
         NatsClient {
-            sender: Sender::new(id, stage, opening, now),
-            number,
+            sender: Sender::new(id, number, stage, opening, now),
             options: Connect::default(),
             limits: ParseLimits {
                 line_bytes_max: limits.control_line_bytes_max,
@@ -95,21 +69,10 @@ impl NatsClient {
             },
             begun_under: None,
             last_subject: SubjectId::NONE,
-            last_allowed: false,
-            last_text: Vec::new(),
+            owes_info: false,
             nonce: opening.nonce,
             round_trip: RoundTrip { began: Some(now), nanos: 0 },
-            user: None,
-            claimed: None,
-            permissions: None,
-            judged: Judged::All,
-            lines: Ration::default(),
         }
-    }
-
-    /// The number of its user, if it had to say who it is.
-    pub fn user(&self) -> Option<u32> {
-        self.user
     }
 
     /// What it is told holds from its next operation on.
@@ -118,15 +81,20 @@ impl NatsClient {
             // What it said is judged by what it was told then; it is asked again when that is done.
             return;
         }
-        let limits = Rc::clone(&bus.outlets.limits);
+
         if !self.sender.partial().is_empty() {
             self.begun_under.get_or_insert_with(|| Box::new(self.limits));
         }
-        self.limits.line_bytes_max = limits.control_line_bytes_max;
-        let told = std::mem::replace(&mut self.limits.payload_bytes_max, limits.payload_bytes_max);
-        if told != limits.payload_bytes_max {
+        self.limits.line_bytes_max = bus.limits().control_line_bytes_max;
+        if self.take_payload_limit(bus) {
             self.send_info_again(false, bus, turn);
         }
+    }
+
+    /// Returns whether that has changed.
+    fn take_payload_limit(&mut self, bus: &Bus) -> bool {
+        let most = self.sender.principal.payload_bytes_max(bus.limits().payload_bytes_max);
+        std::mem::replace(&mut self.limits.payload_bytes_max, most) != most
     }
 
     /// How long it took to answer last; 0 before it has.
@@ -145,15 +113,6 @@ impl NatsClient {
         if let Some(began) = self.round_trip.began.take() {
             self.round_trip.nanos = now.since(began).max(1);
         }
-    }
-
-    pub fn has_new_rights(&self) -> bool {
-        self.judged != Judged::All
-    }
-
-    /// Whether it may publish to a subject.
-    pub fn may_publish(&self, subject: &str) -> bool {
-        self.permissions.as_ref().is_none_or(|permissions| permissions.may_publish(subject))
     }
 
     fn comes_by_websocket(&self) -> bool {

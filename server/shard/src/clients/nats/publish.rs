@@ -37,14 +37,17 @@ impl NatsClient {
             return;
         }
         let subject = self.look_up(text, bus, turn);
-        let allowed = self.last_allowed || self.may_answer(text, bus, turn);
+        let allowed = match subject {
+            Some(subject) => self.sender.may_publish(subject, bus, turn),
+            None => self.sender.may_publish_to(text, turn),
+        } || self.sender.may_answer(text, bus, turn);
         if self.options.pedantic && !Subject::relaxed(text).is_ok_and(is_literal) {
             self.error("Invalid Publish Subject", bus, turn);
         }
         if !allowed {
             return self.refuse_publish_to(text, bus, turn);
         }
-        if reserved::refuses(text) {
+        if reserved::is_special(text) && !self.sender.publish_special(text, publish, bus, turn) {
             return self.refuse_publish_to(text, bus, turn);
         }
         if let Some(reply) = publish.reply.filter(|reply| reserved::refuses_reply(reply)) {
@@ -64,8 +67,7 @@ impl NatsClient {
         }
     }
 
-    /// The subject of that text, if it is one by the rules of NATS; whether it may be published to is
-    /// remembered with it.
+    /// The subject of that text, if it is one by the rules of NATS.
     #[inline]
     fn look_up(&mut self, text: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> Option<SubjectId> {
         if self.is_last(text, bus) {
@@ -74,29 +76,13 @@ impl NatsClient {
         turn.charge(steps_of_text(text.len()));
         let found = bus.accounts.space(self.sender.account).subjects.resolve_relaxed(text);
         self.last_subject = found.unwrap_or(SubjectId::NONE);
-        self.last_allowed = true;
-        if let Some(permissions) = &self.permissions {
-            self.last_allowed = std::str::from_utf8(text).is_ok_and(|text| permissions.may_publish(text));
-            self.last_text.clear();
-            self.last_text.extend_from_slice(text);
-        }
         found
     }
 
     /// Whether that is the subject last published to, which still has its number.
     #[inline]
     fn is_last(&self, text: &[u8], bus: &mut Bus) -> bool {
-        let subjects = &mut bus.accounts.space(self.sender.account).subjects;
-        subjects.is(self.last_subject, text) && (self.permissions.is_none() || self.last_text == text)
-    }
-
-    /// Whether a client with permissions may publish an answer to that subject.
-    #[cold]
-    fn may_answer(&self, subject: &[u8], bus: &mut Bus, turn: &Turn<'_>) -> bool {
-        let receiver = bus.outlets.delivery.receivers.get_mut(self.sender.id);
-        let watch = receiver.and_then(|receiver| receiver.watch.as_mut());
-        let replies = watch.and_then(|watch| watch.replies.as_mut());
-        replies.is_some_and(|replies| replies.take(turn.now, subject))
+        bus.accounts.space(self.sender.account).subjects.is(self.last_subject, text)
     }
 
     #[cold]
@@ -108,7 +94,11 @@ impl NatsClient {
         turn: &mut Turn<'_>,
     ) -> bool {
         let words = &publish.payload[publish.header_bytes as usize..];
-        let client = (self.sender.id, self.sender.account, self.permissions.as_deref());
+        let client = (
+            self.sender.id,
+            self.sender.account,
+            self.sender.principal.permissions().map(|rights| &**rights),
+        );
         let is = bus.outlets.acknowledge(client, subject, words, publish.reply, turn);
         if is {
             self.answer_ok(bus, turn);
@@ -155,6 +145,9 @@ impl NatsClient {
     /// Tells the publisher of a request that nobody took it, if it asked for that and would hear it.
     #[cold]
     fn no_responders(&mut self, publish: &Publish<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if self.sender.is_served(publish, bus) {
+            return;
+        }
         turn.counters.add(Counter::NoResponders, 1);
         // A subscription that has just had its last delivery hears no more.
         bus.remove_expired(turn);
@@ -195,9 +188,12 @@ impl NatsClient {
 
     fn run_of(&mut self, head: &[u8], input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> Option<usize> {
         let text = head.get(PUBLISH_BYTES..)?.strip_suffix(b" ")?;
-        // Who wants answers, or may not do everything, is answered message by message.
-        let plain = self.last_allowed && !self.options.verbose && !self.options.pedantic;
-        let known = plain && self.is_last(text, bus) && !reserved::refuses(text);
+        // Who wants answers is answered message by message.
+        let plain = !self.options.verbose && !self.options.pedantic;
+        let known = plain
+            && self.is_last(text, bus)
+            && !reserved::is_special(text)
+            && self.sender.may_publish(self.last_subject, bus, turn);
         if !known
             || bus.draining
             || !turn.may_go_on()

@@ -4,20 +4,18 @@
 use super::NatsClient;
 use super::publish::PUBLISH_BYTES;
 use crate::bus::Bus;
-use crate::clients::sender::Stage;
+use crate::clients::sender::{Screened, Stage};
 use crate::closing::CloseReason;
 use crate::incidents::Severity;
-use crate::limits::UNADMITTED_BYTES_MAX;
+use crate::rates::meter::{Load, Metered};
 use crate::steps::{CONNECT_STEPS, steps_of, steps_of_text};
 use crate::turn::Turn;
 use bytes::Bytes;
+use ringbolt_protocol::command::{Publish, SubjectRef};
 use ringbolt_protocol::nats::{Command, ParseError, ParseLimits, Parsed, encode, fast_publish, parse};
 
 /// Of what is no operation, for the log.
 const SNIPPET_BYTES: usize = 32;
-/// What a client may say before it is verified.
-const WAITING_BYTES_MAX: usize = 1 << 20;
-const _: () = assert!(WAITING_BYTES_MAX < UNADMITTED_BYTES_MAX, "one client is not all of them");
 
 impl NatsClient {
     /// Handles as much as the turn allows. Returns how many bytes of the end are left for a later one.
@@ -105,8 +103,8 @@ impl NatsClient {
         turn: &mut Turn<'_>,
     ) -> Result<&'i [u8], ParseError> {
         let mut limits = self.limits;
-        while let Some(first) = input.first() {
-            if self.sender.stage == Stage::Ready
+        while !input.is_empty() {
+            if self.sender.is_swift
                 && let Some((publish, consumed)) = fast_publish(input, &limits)
             {
                 turn.charge(steps_of(consumed));
@@ -129,16 +127,16 @@ impl NatsClient {
                 }
                 break;
             }
-            if self.sender.stage == Stage::Verifying {
-                return self.wait_verified(input, bus, turn);
-            }
-            // Who must say who it is says nothing else first, not even the beginning of it.
-            if self.sender.stage == Stage::AwaitingHello
-                && !first.eq_ignore_ascii_case(&b'c')
-                && !self.admit_unnamed(bus, turn)
-            {
-                self.refuse_to_admit(bus, turn);
-                return Ok(&[]);
+            if !self.sender.is_swift {
+                match self.screen(input, &limits, bus, turn) {
+                    Screened::Pass => {}
+                    Screened::Wait => break,
+                    Screened::Skip(bytes) if turn.may_go_on() => {
+                        input = &input[bytes..];
+                        continue;
+                    }
+                    Screened::Skip(bytes) => return Ok(&input[bytes..]),
+                }
             }
             let parsed = parse(input, &limits);
             let parsed = parsed.inspect_err(|error| self.report_unparsed(*error, input, bus, turn))?;
@@ -167,7 +165,7 @@ impl NatsClient {
         if self.sender.stage == Stage::Verifying {
             return Ok(Some(input));
         }
-        let mut partial = self.sender.take_partial(bus);
+        let (mut partial, received) = (self.sender.take_partial(bus), input);
         let limits = self.begun_under.as_deref().copied().unwrap_or(self.limits);
         loop {
             let parsed = parse(&partial, &limits);
@@ -204,6 +202,11 @@ impl NatsClient {
             partial.extend_from_slice(more);
             input = rest;
         }
+        if !self.sender.is_swift
+            && let screened @ (Screened::Wait | Screened::Skip(_)) = self.screen(&partial, &limits, bus, turn)
+        {
+            return Ok(self.sender.set_aside(partial, screened, (received, input.len()), bus));
+        }
         self.begun_under = None;
         self.sender.has_gathered();
         let go_on = if partial.len() >= bus.limits().shared_payload_bytes_min {
@@ -234,17 +237,49 @@ impl NatsClient {
         }
     }
 
-    /// What a client says while it is verified waits, up to a bound.
-    fn wait_verified<'i>(
-        &mut self,
-        input: &'i [u8],
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> Result<&'i [u8], ParseError> {
-        let fits = self.sender.partial().len() + input.len() <= WAITING_BYTES_MAX;
-        let kept = fits && self.sender.keep(input, bus);
-        self.close_unless(kept, bus, turn);
-        Ok(&[])
+    /// Looks at what a client says next that is not admitted, or for which rates hold.
+    #[cold]
+    #[inline(never)]
+    fn screen(&mut self, input: &[u8], limits: &ParseLimits, bus: &mut Bus, turn: &mut Turn<'_>) -> Screened {
+        let all = Screened::Skip(input.len());
+        let stage = self.sender.stage;
+        match stage {
+            Stage::Verifying => {
+                let kept = self.sender.keep_waiting(input, bus);
+                self.close_unless(kept, bus, turn);
+                return all;
+            }
+            // Who must say who it is says nothing else first, not even the beginning of it.
+            Stage::AwaitingHello if input[0].eq_ignore_ascii_case(&b'c') => return Screened::Pass,
+            Stage::AwaitingHello if !self.admit_unnamed(bus, turn) => return all,
+            Stage::AwaitingHello | Stage::Ready => {}
+        }
+        let Ok(Parsed::Command { command, consumed }) = parse(input, limits) else { return Screened::Pass };
+        let load = match &command {
+            Command::Publish(Publish { subject: SubjectRef::Literal(text), .. })
+                if self.sender.is_denied(text, turn) =>
+            {
+                return Screened::Pass;
+            }
+            Command::Publish(publish) => Load::of(1, publish.payload.len()),
+            Command::Subscribe { .. } | Command::Unsubscribe { .. } => Load::CHANGE,
+            _ => return Screened::Pass,
+        };
+        match self.sender.meter(load, bus, turn) {
+            Metered::Pass => return Screened::Pass,
+            Metered::Wait => return Screened::Wait,
+            Metered::Close => self.close(CloseReason::Rate, None, bus, turn),
+            Metered::Drop(is_first) => {
+                if let Command::Publish(publish) = command
+                    && let (SubjectRef::Literal(subject), true) = (publish.subject, is_first)
+                {
+                    self.tell_unpublished(subject, bus, turn);
+                }
+            }
+        }
+        self.begun_under = None;
+        turn.charge(steps_of(0) + steps_of_text(consumed.min(limits.line_bytes_max)));
+        if bus.outlets.delivery.is_open(self.sender.id) { Screened::Skip(consumed) } else { all }
     }
 
     /// Handles one operation of so many bytes. Returns whether the connection takes more.

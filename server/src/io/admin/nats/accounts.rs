@@ -93,6 +93,7 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer
         None => None,
         Some(name) if names.iter().any(|known| known == name) => {
             let totals = totals(state).await?.remove(&**name).unwrap_or_default();
+            let name_tag = state.account_name(name);
             Some(Detail {
                 account_name: name.to_string(),
                 update_time: time::rfc3339(time::unix_nanos(state.settings().loaded)),
@@ -102,7 +103,7 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer
                 leafnode_connections: 0,
                 client_connections: totals.connections,
                 subscriptions: totals.subscriptions,
-                name_tag: name.to_string(),
+                name_tag,
             })
         }
         Some(name) => return Err((400, TEXT, format!("Account {name} does not exist"))),
@@ -121,8 +122,8 @@ pub(super) async fn traffic(state: &AdminState, query: &Query<'_>) -> Result<Ans
         let past = settings.account_had(&name, own.past);
         let Traffic { messages_in, messages_out, bytes_in, bytes_out } = past.traffic;
         Statistic {
-            acc: name.clone(),
-            name,
+            name: settings.name_tag(&name).to_owned(),
+            acc: name,
             conns: own.connections,
             leafnodes: 0,
             total_conns: own.connections,

@@ -5,7 +5,7 @@ use super::super::state::{AdminState, Answer};
 use super::time;
 use crate::io::shard_loop::Inquiry;
 use ringbolt_shard::reports::{ConnectionReport, PatternReport};
-use ringbolt_shard::{ConnectionId, Dialect, PublisherId, ShardId};
+use ringbolt_shard::{ConnectionId, PublisherId, ShardId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -18,15 +18,15 @@ const LETTERS_MAX: usize = 16 << 20;
 
 pub(super) type Patterns = BTreeMap<PublisherId, Vec<PatternReport>>;
 
-/// All NATS clients there are.
-pub(super) async fn open(state: &AdminState) -> Result<Vec<ConnectionReport>, Answer> {
+/// All clients there are.
+pub async fn open(state: &AdminState) -> Result<Vec<ConnectionReport>, Answer> {
     let mut reports = Vec::new();
     for shard in state.shards() {
         let mut from = Some(0);
         while let Some(from_slot) = from {
             let inquiry = |answer| Inquiry::Connections { from_slot, most: REPORTS_AT_ONCE, answer };
             let (more, next) = ask(state, shard, inquiry).await.ok_or_else(|| silent(shard))?;
-            reports.extend(more.into_iter().filter(|report| report.dialect == Dialect::Nats));
+            reports.extend(more);
             from = next;
         }
     }

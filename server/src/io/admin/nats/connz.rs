@@ -5,7 +5,6 @@ use super::super::state::{AdminState, Answer, TEXT};
 use super::connections::{Patterns, closed, open, patterns_of};
 use super::layout::shown;
 use super::time;
-use ringbolt_shard::Transport;
 use ringbolt_shard::access::GLOBAL_ACCOUNT;
 use ringbolt_shard::reports::{ConnectionReport, PatternReport};
 use ringbolt_shard::secured::PeerCertificate;
@@ -73,6 +72,12 @@ struct Connection<'r> {
     subscriptions_list_detail: Vec<Subscription<'r>>,
     #[serde(skip_serializing_if = "str::is_empty")]
     name_tag: &'r str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    issuer_key: &'r str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    in_msgs_per_second: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    in_bytes_per_second: Option<u64>,
 }
 
 /// One subscription; with its account, where those of all are listed.
@@ -198,7 +203,7 @@ fn connection<'r>(
     Connection {
         cid: report.number,
         kind: "Client",
-        dialect: if report.transport == Transport::WebSocket { "websocket" } else { "nats" },
+        dialect: report.kind(),
         ip: report.peer.map(|peer| peer.ip().to_string()).unwrap_or_default(),
         port: report.peer.map_or(0, |peer| peer.port()),
         start: time::rfc3339(report.opened),
@@ -226,6 +231,9 @@ fn connection<'r>(
         subscriptions_list: brief.iter().map(|pattern| pattern.pattern.as_str()).collect(),
         subscriptions_list_detail: detailed.iter().map(|pattern| Subscription::new(pattern, None)).collect(),
         name_tag: shown(account),
+        issuer_key: shown(&report.issuer),
+        in_msgs_per_second: report.rate.map(|[messages, _]| messages),
+        in_bytes_per_second: report.rate.map(|[_, bytes]| bytes),
     }
 }
 

@@ -13,6 +13,7 @@ mod varz;
 use super::pages::PAGES;
 use super::query::Query;
 use super::state::{AdminState, Answer};
+pub(super) use connections::open;
 use layout::shown;
 pub use varz::websocket;
 
@@ -37,6 +38,10 @@ pub(super) async fn page(state: &AdminState, path: &str, query: &Query<'_>) -> O
         _ => return None,
     };
     Some(answer.unwrap_or_else(|refusal| refusal))
+}
+
+pub(super) fn varz(state: &AdminState) -> serde_json::Value {
+    serde_json::json!(varz::page(state))
 }
 
 /// A list of the pages, for people.

@@ -1,9 +1,9 @@
 //! `prefix` and `to` of an import: what the subjects of the exporter are called in the account that imports.
 
+use super::links::{Link, LinkKind, Mapping};
 use ringbolt_protocol::subject::Pattern;
-use ringbolt_shard::access::{LinkKind, Mapping};
 
-pub(super) fn prefix(text: &str) -> Result<Mapping, String> {
+pub fn prefix(text: &str) -> Result<Mapping, String> {
     let text = text.strip_suffix('.').unwrap_or(text);
     match pattern(text) {
         Some(pattern) if !pattern.has_wildcard() => Ok(Mapping::Prefix(text.to_owned())),
@@ -12,7 +12,7 @@ pub(super) fn prefix(text: &str) -> Result<Mapping, String> {
 }
 
 /// `to`, with `$n` wherever it stands for the n-th `*` of the subject. It must have each wildcard of that.
-pub(super) fn numbered(kind: LinkKind, subject: &str, to: &str) -> Result<String, String> {
+pub fn numbered(kind: LinkKind, subject: &str, to: &str) -> Result<String, String> {
     let mut stars = 1..;
     let number = |token| match token {
         "*" => stars.next(),
@@ -38,7 +38,7 @@ pub(super) fn numbered(kind: LinkKind, subject: &str, to: &str) -> Result<String
 }
 
 /// The other way, which requests take: the pattern that they are published to, and what they are called then.
-pub(super) fn reversed(subject: &str, numbered: &str) -> (String, Mapping) {
+fn reversed(subject: &str, numbered: &str) -> (String, Mapping) {
     let local = numbered.split('.').map(|token| number_of(token).map_or(token, |_| "*"));
     let mut stars = 1..;
     let there = subject.split('.').map(|token| {
@@ -56,6 +56,17 @@ fn number_of(token: &str) -> Option<usize> {
 }
 
 /// One that can stand in a line of the protocol.
-pub(super) fn pattern(text: &str) -> Option<Pattern<'_>> {
+pub fn pattern(text: &str) -> Option<Pattern<'_>> {
     Pattern::relaxed(text.as_bytes()).ok().filter(|_| !text.bytes().any(|byte| byte.is_ascii_whitespace()))
+}
+
+/// The link by which `importer` has a subject of `exporter`, under that name.
+pub fn link(kind: LinkKind, exporter: u16, subject: &str, importer: u16, name: &Mapping) -> Link {
+    let (pattern, mapping) = match (kind, name) {
+        (LinkKind::Stream, _) => (subject.to_owned(), name.clone()),
+        (LinkKind::Service, Mapping::To(local)) => reversed(subject, local),
+        (LinkKind::Service, _) => (subject.to_owned(), Mapping::Same),
+    };
+    let (from, to) = if kind == LinkKind::Stream { (exporter, importer) } else { (importer, exporter) };
+    Link { kind, from, pattern, to, mapping }
 }

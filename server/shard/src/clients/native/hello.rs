@@ -1,0 +1,136 @@
+//! HELLO, CHALLENGE, PROOF, WELCOME; and the last three again after a RENEW.
+
+use super::greeting::Step;
+use super::{NativeClient, Promise, decode_limits};
+use crate::access::Program;
+use crate::bus::Bus;
+use crate::clients::admission::{Finding, Plea};
+use crate::clients::sender::Stage;
+use crate::ledger::Kind;
+use crate::limits::SHARDS_MAX;
+use crate::steps::CONNECT_STEPS;
+use crate::turn::Turn;
+use ringbolt_protocol::limits::{PROOF_BODY_BYTES_MAX, SUBJECT_BYTES_MAX};
+use ringbolt_protocol::native::control::{Challenge, Control, Hello, Proof, RefusalCode, Welcome};
+use ringbolt_protocol::native::header::{FrameType, VERSION};
+use ringbolt_protocol::nats::connect::Credentials;
+
+const _: () = assert!(SHARDS_MAX <= 1 << 8, "the number of a connection begins with its shard's");
+const _: () = assert!(SUBJECT_BYTES_MAX <= u16::MAX as usize, "a WELCOME says how long subjects are");
+
+impl NativeClient {
+    pub(super) fn hello(&mut self, hello: &Hello<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if self.greeting.step != Step::Silent {
+            return self.violation("HELLO is said once", bus, turn);
+        }
+        let Hello { version_min, version_max, .. } = *hello;
+        if !(version_min..=version_max).contains(&VERSION) {
+            let message = format!(
+                "this server speaks version {VERSION}, the client versions {version_min} to {version_max}"
+            );
+            let refusal = (RefusalCode::UnsupportedVersion, &*message);
+            self.refuse(FrameType::Hello, (hello.correlation_id, 0), refusal, bus, turn);
+            return self.violation(&message, bus, turn);
+        }
+        let greeting = &mut self.greeting;
+        (greeting.name, greeting.library) = (hello.name.into(), hello.library.into());
+        (greeting.batches, greeting.flow, greeting.correlation_id) =
+            (hello.batches, hello.flow, hello.correlation_id);
+        bus.outlets.ledger.add(Kind::Connections, hello.name.len() + hello.library.len());
+        if hello.authenticate {
+            self.challenge(bus, turn);
+        } else {
+            self.plead(&Credentials::default(), b"", bus, turn);
+        }
+    }
+
+    /// It goes on as who it is until it is known who else.
+    pub(super) fn renew(&mut self, correlation_id: u64, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if self.greeting.step != Step::Welcomed {
+            return self.violation(self.greeting.awaited(), bus, turn);
+        }
+        debug_assert_eq!(self.sender.stage, Stage::Ready, "who was welcomed stays so");
+        self.greeting.correlation_id = correlation_id;
+        self.challenge(bus, turn);
+    }
+
+    fn challenge(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        turn.charge(CONNECT_STEPS);
+        (self.greeting.step, self.greeting.nonce) = (Step::Challenged, self.greeting.nonce.wrapping_add(1));
+        self.limits.body_bytes_max = self.limits.body_bytes_max.max(PROOF_BODY_BYTES_MAX);
+        self.with_challenge(&bus.identity.server_id, |challenge| {
+            bus.outlets.delivery.send_control(self.sender.id, &Control::Challenge(challenge), turn);
+        });
+    }
+
+    fn with_challenge<T>(&self, server_id: &str, take: impl FnOnce(Challenge<'_>) -> T) -> T {
+        let nonce = &format!("{:032x}", self.greeting.nonce);
+        take(Challenge { correlation_id: self.greeting.correlation_id, server_id, nonce })
+    }
+
+    pub(super) fn proof(&mut self, proof: &Proof<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if self.greeting.step != Step::Challenged {
+            return self.violation(self.greeting.awaited(), bus, turn);
+        }
+        let texts = [proof.user, proof.password, proof.token, proof.nkey, proof.jwt, proof.signature];
+        let [user, pass, auth_token, nkey, jwt, sig] = texts.map(str::to_owned);
+        let credentials = Credentials { user, pass, auth_token, nkey, sig, jwt, account: String::new() };
+        let challenge = self.with_challenge(&bus.identity.server_id, |challenge| challenge.message());
+        self.plead(&credentials, &challenge, bus, turn);
+    }
+
+    fn plead(&mut self, credentials: &Credentials, challenge: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.greeting.step = Step::Checked;
+        let (name, library) = (&self.greeting.name, &self.greeting.library);
+        let program = &|| Program { name: name.to_string(), lang: library.to_string(), ..Program::default() };
+        match self.sender.identify(&Plea { credentials, challenge, program }, bus, turn) {
+            Some(finding) => self.conclude(finding, bus, turn),
+            None if self.sender.stage == Stage::Ready => {}
+            None => self.sender.await_finding(bus, turn),
+        }
+    }
+
+    /// It is known who it is.
+    pub fn conclude(&mut self, finding: Finding<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        debug_assert_eq!(self.greeting.step, Step::Checked, "it has pleaded");
+        if self.sender.stage != Stage::Ready {
+            (self.promise, self.limits.body_bytes_max) = (Promise::default(), 0);
+        }
+        if let Err(reason) = self.sender.conclude(finding, bus, turn) {
+            return self.close(reason, reason.native().1, bus, turn);
+        }
+        self.greeting.step = Step::Welcomed;
+        self.take_limits(bus.limits());
+        self.welcome(self.greeting.correlation_id, bus, turn);
+        if let Some(receiver) = bus.outlets.delivery.receivers.get_mut(self.sender.id) {
+            (receiver.batches, receiver.flow) = (self.greeting.batches, self.greeting.flow);
+        }
+    }
+
+    /// Tells it who it is, and its limits.
+    pub fn welcome(&self, correlation_id: u64, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let (id, shard, limits) = (self.sender.id, bus.outlets.own, bus.limits());
+        debug_assert!(id.slot < 1 << 24, "the number of a connection ends with its slot");
+        let user = self.sender.user_name(bus).map(str::to_owned);
+        let account = bus.accounts.access().account(self.sender.account.0).filter(|_| user.is_some());
+        let welcome = Welcome {
+            correlation_id,
+            version: VERSION,
+            server_id: &bus.identity.server_id,
+            server_name: &bus.identity.server_name,
+            server_version: &bus.identity.version,
+            shard,
+            connection_id: u64::from(shard) << 56 | u64::from(id.generation) << 24 | u64::from(id.slot),
+            frame_bytes_max: decode_limits(limits, limits.payload_bytes_max).body_bytes_max,
+            payload_bytes_max: self.promise.payload_bytes_max,
+            subject_bytes_max: SUBJECT_BYTES_MAX as u16,
+            subscriptions_max: self.promise.subscriptions_max,
+            interned_subjects_max: limits.interned_subjects_max as u32,
+            ping_interval_millis: (limits.ping_interval_nanos / 1_000_000) as u32,
+            account: account.map_or("", |account| &account.name),
+            user: user.as_deref().unwrap_or_default(),
+            expires_unix_millis: self.sender.principal.expires().unwrap_or_default() / 1_000_000,
+        };
+        bus.outlets.delivery.send_control(id, &Control::Welcome(welcome), turn);
+    }
+}

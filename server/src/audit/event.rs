@@ -1,0 +1,88 @@
+//! What a line of the audit log says.
+
+use crate::authority::omit_empty;
+use ringbolt_shard::access::Method;
+use ringbolt_shard::post::Happening;
+use ringbolt_shard::reports::ConnectionReport;
+use ringbolt_shard::{CloseReason, Dialect, moment};
+use serde_json::{Value, json};
+use std::net::IpAddr;
+
+const TEXT_BYTES_MAX: usize = 256;
+
+#[derive(Clone, Debug)]
+pub struct Event {
+    /// Behind `dev.ringbolt.audit.`.
+    pub kind: &'static str,
+    pub data: Value,
+    /// Clients choose how often it happens, and so such are summed up. Who did, if it has an address.
+    pub stranger: Option<Option<IpAddr>>,
+}
+
+impl Event {
+    /// One of the server or its operators.
+    pub fn new(kind: &'static str, mut data: Value) -> Event {
+        omit_empty(&mut data);
+        shorten(&mut data);
+        Event { kind, data, stranger: None }
+    }
+
+    pub fn by(address: Option<IpAddr>, kind: &'static str, mut data: Value) -> Event {
+        data["address"] = json!(address);
+        Event { stranger: Some(address), ..Event::new(kind, data) }
+    }
+
+    /// Nothing, where nothing about identity has happened.
+    pub fn of(client: &ConnectionReport, happening: &Happening) -> Option<Event> {
+        use CloseReason::{AccountExpired, Disowned, Expired, Kicked, Revoked};
+        let (kind, mut data) = match happening {
+            Happening::Admitted if client.method == Method::Anonymous && client.user.is_empty() => {
+                return None;
+            }
+            Happening::Admitted => ("auth.ok", json!({})),
+            Happening::Renewed => ("auth.renewed", json!({})),
+            Happening::Refused(denial) => ("auth.failed", json!({ "why": denial.why, "user": denial.user })),
+            Happening::Denied(action, subject) => {
+                ("access.denied", json!({ "action": action, "subject": subject }))
+            }
+            Happening::Limited(scope) => {
+                ("limit.reached", json!({ "why": format!("the rate of the {scope}") }))
+            }
+            Happening::Closed(Expired | AccountExpired) => ("auth.expired", json!({})),
+            Happening::Closed(Revoked | Disowned) => ("auth.revoked", json!({})),
+            Happening::Closed(Kicked) => ("connection.kicked", json!({})),
+            Happening::Closed(_) => return None,
+        };
+        if data["user"].is_null() {
+            data["user"] = json!(client.user);
+        }
+        (data["account"], data["method"], data["issuer"]) =
+            (json!(client.account), json!(client.method), json!(client.issuer));
+        let tls = client.secured.as_ref();
+        data[CONNECTION] = json!({
+            "cid": client.number, "port": client.peer.map(|peer| peer.port()), "name": client.name,
+            "dialect": if client.dialect == Dialect::Nats { "nats" } else { "native" },
+            "transport": format!("{:?}", client.transport).to_lowercase(),
+            "expires": client.expires.map(moment::text), "tls": tls.map(|tls| &tls.version),
+            "spki_sha256": tls.and_then(|tls| tls.certificates.first()).map(|own| &own.spki_sha256),
+        });
+        Some(Event::by(client.peer.map(|peer| peer.ip()), kind, data))
+    }
+
+    /// The same without what tells connections apart.
+    pub fn in_general(&self) -> Event {
+        let mut general = self.clone();
+        general.data.as_object_mut().expect("it has members").remove(CONNECTION);
+        general
+    }
+}
+
+const CONNECTION: &str = "connection";
+
+fn shorten(value: &mut Value) {
+    match value {
+        Value::String(text) => text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX)),
+        Value::Object(members) => members.values_mut().for_each(shorten),
+        _ => {}
+    }
+}

@@ -1,0 +1,109 @@
+//! Checks lines of an audit log by its first key.
+
+use super::chain::{CHECKPOINT, Key, MAC_BEGINS, TYPES, signed};
+use crate::authority::token::is_signed;
+use serde::Deserialize;
+
+/// Keys that are made in all to get to the epochs that lines claim: thirty years of one a minute.
+const SKIPPED_MAX: u64 = 1 << 24;
+
+/// What is known of the files beside what they say.
+#[derive(Default, Debug)]
+pub struct Expected {
+    /// Older files were thrown away.
+    pub is_part: bool,
+    /// The server still writes.
+    pub is_running: bool,
+    /// Lines that were kept elsewhere, and must be there.
+    pub checkpoints: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Line {
+    time: String,
+    #[serde(rename = "type")]
+    kind: String,
+    data: serde_json::Value,
+    source: String,
+    seq: u64,
+    epoch: u64,
+    prev: String,
+    mac: String,
+}
+
+impl Line {
+    fn is_checkpoint(&self) -> bool {
+        self.kind.strip_prefix(TYPES) == Some(CHECKPOINT)
+    }
+
+    fn is_signed(&self) -> bool {
+        let message = signed(self.seq, &self.prev, &self.time);
+        is_signed(&self.source, message.as_bytes(), self.data["signature"].as_str().unwrap_or_default())
+    }
+}
+
+pub struct Verifier {
+    key: Key,
+    skipped: u64,
+    expected: Expected,
+    /// The last that was genuine.
+    last: Option<Line>,
+}
+
+impl Verifier {
+    pub fn new(key: Key, expected: Expected) -> Verifier {
+        Verifier { key, skipped: 0, expected, last: None }
+    }
+
+    /// Takes the next line. An error says what is wrong with it, or before it; later ones can be checked all
+    /// the same.
+    pub fn line(&mut self, text: &str) -> Result<(), String> {
+        let line: Line = serde_json::from_str(text).map_err(|_| "it is no line of an audit log")?;
+        if self.last.as_ref().is_some_and(|last| line.seq <= last.seq && line.epoch <= last.epoch) {
+            return Err("it was inserted: it belongs earlier".to_owned());
+        }
+        self.key = self
+            .key_of(&line, text)
+            .ok_or("it was changed or inserted, or the key is not the first of this log")?;
+        if line.is_checkpoint() {
+            self.expected.checkpoints.retain(|kept| kept != text);
+        }
+        let found = match &self.last {
+            _ if line.is_checkpoint() && !line.is_signed() => Err("its signature is wrong".to_owned()),
+            None if self.expected.is_part || (line.seq, line.epoch) == (1, 1) => Ok(()),
+            None => Err("the beginning of the log is missing (--part, if it was thrown away)".to_owned()),
+            Some(last) if line.seq > last.seq.saturating_add(1) => {
+                Err(format!("lines are missing before it: {}", line.seq - last.seq - 1))
+            }
+            Some(last) if line.prev != last.mac => Err("it does not follow the line before it".to_owned()),
+            Some(last) if line.epoch != last.epoch + u64::from(last.is_checkpoint()) => {
+                Err("no checkpoint ends the epoch before it: the server was killed, or lines were cut"
+                    .to_owned())
+            }
+            Some(_) => Ok(()),
+        };
+        self.last = Some(line);
+        found
+    }
+
+    /// The key by which a line is genuine.
+    fn key_of(&mut self, line: &Line, text: &str) -> Option<Key> {
+        let steps = line.epoch.checked_sub(self.key.epoch)?;
+        self.skipped = self.skipped.checked_add(steps.saturating_sub(1)).filter(|&all| all <= SKIPPED_MAX)?;
+        let key = (0..steps).fold(self.key.clone(), |key, _| key.next());
+        let (vouched, mac) = text.strip_suffix("\"}")?.rsplit_once(MAC_BEGINS)?;
+        (key.mac(vouched) == mac).then_some(key)
+    }
+
+    /// There are no more lines. Returns the time of the last.
+    pub fn end(self) -> Result<String, String> {
+        let last = self.last.ok_or("there is no genuine line")?;
+        if !self.expected.checkpoints.is_empty() {
+            return Err("a checkpoint that was kept elsewhere is not there: the log was cut".to_owned());
+        }
+        if self.expected.is_running || last.is_checkpoint() && last.data["why"] == "stop" {
+            return Ok(last.time);
+        }
+        Err("the tail was cut, or the server did not stop in order (--running, if it runs)".to_owned())
+    }
+}

@@ -1,0 +1,225 @@
+//! What the JWTs of operators, accounts and users say, by the names of `nats-io/jwt`. A limit of -1 is none;
+//! one that is absent is 0.
+
+use super::token::{Kind, Token};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Operator {
+    pub signing_keys: Vec<String>,
+    pub system_account: String,
+    pub account_server_url: String,
+    /// Neither its own key signs accounts, nor theirs users.
+    pub strict_signing_key_usage: bool,
+}
+
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Account {
+    pub imports: Vec<Import>,
+    pub exports: Vec<Export>,
+    pub limits: Limits,
+    pub signing_keys: Vec<SigningKey>,
+    pub revocations: Revocations,
+    pub default_permissions: Terms,
+    pub authorization: Callout,
+    pub tags: Vec<String>,
+    pub mappings: BTreeMap<String, serde_json::Value>,
+}
+
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Limits {
+    pub subs: i64,
+    pub payload: i64,
+    pub conn: i64,
+    pub imports: i64,
+    pub exports: i64,
+    pub wildcards: bool,
+    pub disallow_bearer: bool,
+}
+
+#[derive(Clone, PartialEq, Debug, Deserialize)]
+#[serde(untagged)]
+pub enum SigningKey {
+    Plain(String),
+    /// Its users have these terms, and none of their own.
+    Scoped {
+        kind: ScopeKind,
+        key: String,
+        #[serde(default)]
+        template: Box<Terms>,
+    },
+}
+
+#[derive(Clone, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ScopeKind {
+    UserScope,
+}
+
+/// By key, or `*` for all: what was issued until then does not count.
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+pub struct Revocations(BTreeMap<String, i64>);
+
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Callout {
+    pub auth_users: Vec<String>,
+    pub allowed_accounts: Vec<String>,
+    pub xkey: String,
+}
+
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Export {
+    pub subject: String,
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub token_req: bool,
+    pub account_token_position: usize,
+    pub revocations: Revocations,
+}
+
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Import {
+    pub subject: String,
+    pub account: String,
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub token: String,
+    pub local_subject: String,
+    /// The older way: the prefix of a stream, or what the exporter calls a service.
+    pub to: String,
+}
+
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Activation {
+    pub subject: String,
+    pub kind: String,
+    pub issuer_account: String,
+}
+
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct User {
+    pub issuer_account: String,
+    pub tags: Vec<String>,
+    #[serde(flatten)]
+    pub terms: Terms,
+}
+
+/// What a user may do, from where, and when.
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Terms {
+    #[serde(rename = "pub")]
+    pub publish: Subjects,
+    pub sub: Subjects,
+    pub resp: Option<Responses>,
+    pub subs: Option<i64>,
+    pub data: Option<i64>,
+    pub payload: Option<i64>,
+    pub src: Option<Sources>,
+    pub times: Vec<Hours>,
+    pub times_location: String,
+    pub bearer_token: bool,
+    pub proxy_required: bool,
+    pub allowed_connection_types: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Subjects {
+    pub allow: Option<Vec<String>>,
+    pub deny: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Responses {
+    pub max: i64,
+    /// In nanoseconds.
+    pub ttl: i64,
+}
+
+/// Networks.
+#[derive(Clone, PartialEq, Debug, Deserialize)]
+#[serde(untagged)]
+pub enum Sources {
+    List(Vec<String>),
+    WithCommas(String),
+}
+
+/// As `HH:MM:SS`.
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Hours {
+    pub start: String,
+    pub end: String,
+}
+
+/// What the service of a callout answers.
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct CalloutAnswer {
+    pub jwt: String,
+    pub error: String,
+}
+
+/// What an operator signs to have accounts deleted.
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Deletion {
+    pub accounts: Vec<String>,
+}
+
+macro_rules! kinds {
+    ($($kind:ty: $name:literal of $subjects:literal by $issuers:literal;)*) => {
+        $(impl Kind for $kind {
+            const TYPE: &str = $name;
+            const SUBJECTS: &str = $subjects;
+            const ISSUERS: &str = $issuers;
+        })*
+    };
+}
+
+kinds! {
+    Operator: "operator" of "O" by "O";
+    Account: "account" of "A" by "O";
+    Activation: "activation" of "A" by "A";
+    User: "user" of "U" by "A";
+    CalloutAnswer: "authorization_response" of "U" by "A";
+    Deletion: "" of "O" by "O";
+}
+
+impl Revocations {
+    pub fn cover<K>(&self, token: &Token<K>) -> bool {
+        [&*token.sub, "*"].iter().any(|key| self.0.get(*key).is_some_and(|&until| until >= token.iat))
+    }
+}
+
+impl SigningKey {
+    pub fn key(&self) -> &str {
+        let (SigningKey::Plain(key) | SigningKey::Scoped { key, .. }) = self;
+        key
+    }
+
+    pub fn template(&self) -> Option<&Terms> {
+        if let SigningKey::Scoped { template, .. } = self { Some(template) } else { None }
+    }
+}
+
+/// The account that a token claims to be issued for: the one that it names, or else its issuer.
+pub fn account_of<'t>(issuer_account: &'t str, issuer: &'t str) -> &'t str {
+    if issuer_account.is_empty() { issuer } else { issuer_account }
+}
+
+/// A limit as a number.
+pub fn most(limit: i64) -> usize {
+    usize::try_from(limit).unwrap_or(if limit == -1 { usize::MAX } else { 0 })
+}

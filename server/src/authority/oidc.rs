@@ -1,0 +1,80 @@
+//! Tokens of an OpenID Connect provider (RFC 7519), by its published keys (RFC 7517).
+
+use super::token::{Fault, SECOND};
+use super::trust::Oidc;
+use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation};
+use serde_json::Value;
+
+/// By so much the clock of a provider may be ahead.
+const LEEWAY: u64 = 30 * SECOND;
+
+/// Each with its id, and the algorithms that it is for: never what a token says.
+#[derive(Default)]
+pub struct Keys(Vec<(Option<String>, DecodingKey, Validation)>);
+
+impl Keys {
+    /// Keys for something else than signatures are passed over, and so are shared secrets.
+    pub fn read(text: &str) -> Result<Keys, Fault> {
+        let set: Value = serde_json::from_str(text).map_err(|_| "it is not JSON")?;
+        let usable = |jwk: &Value| {
+            let jwk: Jwk = serde_json::from_value(jwk.clone()).ok()?;
+            let signs =
+                jwk.common.public_key_use.as_ref().is_none_or(|usage| *usage == PublicKeyUse::Signature);
+            let key = DecodingKey::from_jwk(&jwk)
+                .ok()
+                .filter(|key| signs && key.family() != AlgorithmFamily::Hmac)?;
+            let mut validation = match jwk.common.key_algorithm {
+                Some(algorithm) => Validation::new(Algorithm::try_from(algorithm).ok()?),
+                None => Validation::new_for_family(key.family()),
+            };
+            // They are looked at each time that something is granted, by the time and the settings of then.
+            (validation.validate_exp, validation.validate_nbf, validation.validate_aud) =
+                (false, false, false);
+            Some((jwk.common.key_id, key, validation))
+        };
+        Ok(Keys(set["keys"].as_array().ok_or("it has no list of keys")?.iter().filter_map(usable).collect()))
+    }
+
+    /// The claims of a token that one of them has signed.
+    pub fn verify(&self, token: &str) -> Result<Value, Fault> {
+        let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is no JWT")?;
+        let named =
+            self.0.iter().find(|(id, ..)| *id == header.kid || header.kid.is_none() && self.0.len() == 1);
+        let (_, key, validation) = named.ok_or("the provider has no key of that id")?;
+        jsonwebtoken::decode(token, key, validation)
+            .map(|data| data.claims)
+            .map_err(|_| "the signature of the token is wrong, or it has no exp")
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// Whose claims these are, the place of its role, and when they end as Unix time in nanoseconds.
+pub fn holder<'c>(claims: &'c Value, settings: &Oidc, now: u64) -> Result<(&'c str, usize, u64), Fault> {
+    let has = |claim: &Value, text: &str| {
+        claim == text || claim.as_array().is_some_and(|all| all.iter().any(|one| one == text))
+    };
+    if claims["iss"] != settings.issuer || !has(&claims["aud"], &settings.audience) {
+        return Err("the token is of another issuer, or for another audience");
+    }
+    let time = |claim: &Value| claim.as_f64().map(|seconds| (seconds as u64).saturating_mul(SECOND));
+    let has_begun = claims.get("nbf").is_none_or(|claim| time(claim).is_some_and(|at| at <= now + LEEWAY));
+    let expiry = time(&claims["exp"])
+        .filter(|&at| has_begun && at > now)
+        .ok_or("the token has expired, or is not valid yet")?;
+    let named =
+        claims.get(&settings.claim).or_else(|| claims.pointer(&settings.claim)).unwrap_or(&Value::Null);
+    let role = settings
+        .roles
+        .iter()
+        .position(|role| has(named, &role.name))
+        .ok_or("the token names no role of the settings")?;
+    Ok((
+        claims["sub"].as_str().filter(|name| !name.is_empty()).ok_or("the token names nobody")?,
+        role,
+        expiry,
+    ))
+}

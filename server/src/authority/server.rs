@@ -1,0 +1,53 @@
+//! This server, as it signs and as it names itself in the system account.
+
+use super::token::SECOND;
+use nkeys::{KeyPair, XKey};
+use ringbolt_protocol::nats::COMPATIBLE_VERSION;
+use ringbolt_shard::moment;
+use serde_json::{Value, json};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+pub struct Server {
+    /// Its public key is its id. Both keys are new with each start.
+    pub key: KeyPair,
+    pub xkey: XKey,
+    pub id: String,
+    pub name: String,
+    pub host: String,
+    pub tags: Vec<String>,
+    /// Messages so far.
+    sequence: AtomicU64,
+}
+
+impl Server {
+    /// Without a name it is called by its id.
+    pub fn new(name: &str, host: &str, tags: &[String]) -> Server {
+        let key = KeyPair::new_server();
+        let id = key.public_key();
+        let name = if name.is_empty() { &id } else { name }.to_owned();
+        Server {
+            key,
+            xkey: XKey::new(),
+            id,
+            name,
+            host: host.to_owned(),
+            tags: tags.to_vec(),
+            sequence: AtomicU64::new(1),
+        }
+    }
+
+    /// A message with these members, and who says so when.
+    pub fn says(&self, mut members: Value, now: u64) -> Vec<u8> {
+        let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
+        members["server"] = json!({
+            "name": self.name, "host": self.host, "id": self.id, "ver": COMPATIBLE_VERSION, "tags": self.tags,
+            "jetstream": false, "flags": 0, "seq": sequence, "time": moment::text(now),
+        });
+        if members.get("type").is_some() {
+            // An advisory.
+            members["id"] = json!(format!("{}{:X}{sequence:08X}", &self.id[..8], now / SECOND));
+            members["timestamp"] = json!(moment::text(now));
+        }
+        members.to_string().into_bytes()
+    }
+}

@@ -1,0 +1,170 @@
+//! JWTs of NATS, versions 1 and 2: form and signature. A token is checked by the key that it names itself;
+//! whether that key is trusted is for the caller to ask.
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use nkeys::KeyPair;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+pub const TOKEN_BYTES_MAX: usize = 1 << 20;
+pub const SECOND: u64 = 1_000_000_000;
+const KEY_LETTERS: usize = 56;
+/// Members that are objects. serde would take a list of their values too.
+const OBJECTS: [&str; 8] =
+    ["nats", "pub", "sub", "resp", "limits", "template", "default_permissions", "authorization"];
+
+/// What is wrong, in words that hold nothing of the token.
+pub type Fault = &'static str;
+
+/// What a token may be about.
+pub trait Kind: DeserializeOwned + Default {
+    /// Its `type`; nothing: any.
+    const TYPE: &str;
+    /// First letters of the keys that it may be about, and signed by.
+    const SUBJECTS: &str;
+    const ISSUERS: &str;
+}
+
+/// Times are Unix time in seconds; 0 and less is none.
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Token<K> {
+    pub sub: String,
+    pub iss: String,
+    pub aud: String,
+    pub name: String,
+    pub iat: i64,
+    pub nbf: i64,
+    pub exp: i64,
+    pub nats: K,
+}
+
+impl<K: Kind> Token<K> {
+    pub fn decode(text: &str) -> Result<Token<K>, Fault> {
+        let claims = verified(text)?;
+        if !K::TYPE.is_empty() && claims["nats"]["type"] != K::TYPE {
+            return Err("the JWT is of another type");
+        }
+        let token: Token<K> =
+            serde_json::from_value(claims).map_err(|_| "a claim of the JWT has a wrong type")?;
+        let has_keys = is_key(&token.iss, K::ISSUERS) && is_key(&token.sub, K::SUBJECTS);
+        has_keys.then_some(token).ok_or("the JWT names a wrong kind of key")
+    }
+
+    /// As Unix time in nanoseconds.
+    pub fn expiry(&self) -> Option<u64> {
+        (self.exp > 0).then(|| (self.exp as u64).saturating_mul(SECOND))
+    }
+
+    pub fn has_expired(&self, now: u64) -> bool {
+        self.expiry().is_some_and(|at| at <= now)
+    }
+
+    pub fn is_current(&self, now: u64) -> bool {
+        !self.has_expired(now) && self.nbf <= (now / SECOND) as i64
+    }
+}
+
+/// The claims of a token that its issuer has signed, as version 2 has them.
+pub fn verified(text: &str) -> Result<Value, Fault> {
+    const MALFORMED: Fault = "the JWT is malformed";
+    let parts: Vec<&str> = text.splitn(4, '.').collect();
+    let (&[header, body, signature], true) = (&*parts, text.len() <= TOKEN_BYTES_MAX) else {
+        return Err(MALFORMED);
+    };
+    let object = |part| {
+        let value: Value = serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(part).ok()?).ok()?;
+        as_go_reads(value).filter(Value::is_object)
+    };
+    let (head, mut claims) = object(header).zip(object(body)).ok_or(MALFORMED)?;
+    let (algorithm, signed) = match claims["nats"]["version"].as_u64() {
+        _ if claims.get("type").is_some() => {
+            upgrade(&mut claims).ok_or(MALFORMED)?;
+            ("ed25519", body)
+        }
+        Some(2) => ("ed25519-nkey", &text[..header.len() + 1 + body.len()]),
+        _ => return Err("the JWT is of an unknown version"),
+    };
+    let says = |key: &str, word: &str| head[key].as_str().is_some_and(|said| said.eq_ignore_ascii_case(word));
+    if !says("typ", "JWT") || !says("alg", algorithm) {
+        return Err("the JWT names another algorithm");
+    }
+    let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).map_err(|_| MALFORMED)?;
+    let is_signed =
+        claims["iss"].as_str().is_some_and(|issuer| verifies(issuer, signed.as_bytes(), &signature));
+    is_signed.then_some(claims).ok_or("the signature of the JWT is wrong")
+}
+
+/// Names count whatever their case, and a member that is null is absent: nsc writes such.
+fn as_go_reads(value: Value) -> Option<Value> {
+    match value {
+        Value::Array(items) => items
+            .into_iter()
+            .map(|item| as_go_reads(item).filter(|item| !item.is_array() && !item.is_null()))
+            .collect(),
+        Value::Object(members) => {
+            let mut read = serde_json::Map::new();
+            for (name, value) in members.into_iter().filter(|(_, value)| !value.is_null()) {
+                let name = if name.len() == KEY_LETTERS { name } else { name.to_ascii_lowercase() };
+                let is_list = value.is_array() && OBJECTS.contains(&&*name);
+                if is_list || read.insert(name, as_go_reads(value)?).is_some() {
+                    return None;
+                }
+            }
+            Some(read.into())
+        }
+        other => Some(other),
+    }
+}
+
+/// Version 1 has some claims elsewhere, and its users have no limits.
+fn upgrade(claims: &mut Value) -> Option<()> {
+    let claims = claims.as_object_mut()?;
+    let moved = ["type", "tags", "issuer_account"].map(|name| claims.remove_entry(name));
+    let nats = claims.entry("nats").or_insert(json!({})).as_object_mut()?;
+    let kind = nats.remove("type").map(|kind| ("kind".to_owned(), kind));
+    nats.extend(moved.into_iter().flatten().chain(kind));
+    for limit in ["subs", "data", "payload"] {
+        nats.entry(limit).or_insert(json!(-1));
+    }
+    Some(())
+}
+
+/// Signs claims of that type, as issued now.
+pub fn encode(kind: &str, mut claims: Value, issuer: &KeyPair, now: u64) -> String {
+    (claims["iss"], claims["iat"]) = (json!(issuer.public_key()), json!(now / SECOND));
+    (claims["nats"]["type"], claims["nats"]["version"]) = (json!(kind), json!(2));
+    claims["jti"] = json!(format!("{:X}", Sha256::digest(claims.to_string())));
+    let parts = [r#"{"typ":"JWT","alg":"ed25519-nkey"}"#, &claims.to_string()]
+        .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part));
+    let signed = parts.join(".");
+    format!("{signed}.{}", sign(issuer, signed.as_bytes()))
+}
+
+/// In base64url.
+pub fn sign(key: &KeyPair, message: &[u8]) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(key.sign(message).expect("it has a seed"))
+}
+
+/// The signature is base64 in the alphabet for URLs or the other one, padded or not: clients differ.
+pub fn is_signed(key: &str, message: &[u8], signature: &str) -> bool {
+    let plain = signature.trim_end_matches('=').replace('+', "-").replace('/', "_");
+    BASE64_URL_SAFE_NO_PAD.decode(plain).is_ok_and(|signature| verifies(key, message, &signature))
+}
+
+fn verifies(key: &str, message: &[u8], signature: &[u8]) -> bool {
+    KeyPair::from_public_key(key).is_ok_and(|key| key.verify(message, signature).is_ok())
+}
+
+/// Whether it is a public nkey that begins with one of these letters.
+pub fn is_key(text: &str, kinds: &str) -> bool {
+    text.starts_with(|first| kinds.contains(first)) && nkeys::from_public_key(text).is_ok()
+}
+
+/// The JWT of a file that has one by itself, or between lines of dashes as `.creds` do.
+pub fn in_file(text: &str) -> &str {
+    text.split_whitespace().find(|word| word.starts_with("eyJ")).unwrap_or_default()
+}

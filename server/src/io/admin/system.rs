@@ -1,0 +1,270 @@
+//! `$SYS.REQ.SERVER.…`, `$SYS.REQ.ACCOUNT.…` and `$SYS.REQ.USER.INFO`: the monitoring pages as messages, in
+//! the forms of nats-server.
+
+use super::query::Query;
+use super::state::{AdminState, Answer, TEXT};
+use super::{nats, operations};
+use crate::audit::Event;
+use crate::authority::{Server, omit_empty};
+use crate::io::clock::unix_nanos;
+use crate::io::post::Tray;
+use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
+use ringbolt_shard::access::{Rule, Rules};
+use ringbolt_shard::post::{Decree, Request, Service};
+use serde_json::{Value, json};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+const HEARTBEAT_FIRST: Duration = Duration::from_secs(1);
+const HEARTBEAT: Duration = Duration::from_secs(10);
+/// Options of requests, and what the pages call them.
+const OPTIONS: [(&str, &str); 11] = [
+    ("sort", "sort"),
+    ("auth", "auth"),
+    ("subscriptions", "subs"),
+    ("offset", "offset"),
+    ("limit", "limit"),
+    ("cid", "cid"),
+    ("user", "user"),
+    ("acc", "acc"),
+    ("account", "acc"),
+    ("test", "test"),
+    ("include_unused", "unused"),
+];
+
+/// Answers one request after the other. `beats`: it also publishes how the server is.
+pub fn serve_requests(requests: &Tray<Box<Request>>, beats: bool, server: &Server, state: &AdminState) {
+    let (post, mut executor, mut beat) = (state.post(), None, Instant::now() + HEARTBEAT_FIRST);
+    loop {
+        if Instant::now() >= beat {
+            beat = Instant::now() + HEARTBEAT;
+            if let Some(system) = state.system_account().filter(|_| beats) {
+                post.publish(
+                    0,
+                    system,
+                    format!("$SYS.SERVER.{}.STATSZ", server.id),
+                    server.says(statistics(state), unix_nanos()),
+                );
+            }
+        }
+        let Some(request) = requests.take(beat.saturating_duration_since(Instant::now())) else { continue };
+        executor = executor.or_else(start);
+        let payload = executor.as_ref().and_then(|executor| executor.run(answer(&request, server, state)));
+        let at = request.client.at;
+        payload
+            .and_then(|payload| request.answer(payload))
+            .into_iter()
+            .for_each(|answer| post.decree(at.shard, answer));
+        post.decree(at.shard, Decree::Served(at.connection));
+    }
+}
+
+/// Pages wait for the shards by its timers.
+fn start() -> Option<LocalExecutor> {
+    let executor = LocalExecutorBuilder::new(Placement::Unbound).io_memory(64 << 10).ring_depth(16).make();
+    executor.inspect_err(|error| tracing::error!("a request under $SYS is not answered: {error}")).ok()
+}
+
+/// Nothing, if it is for other servers, or asks for what nobody knows.
+async fn answer(request: &Request, server: &Server, state: &AdminState) -> Option<Vec<u8>> {
+    let error = |code: u16, words: &str| {
+        server.says(json!({ "error": { "code": code, "description": words } }), unix_nanos())
+    };
+    let options = match serde_json::from_slice(&request.message.payload) {
+        _ if request.message.payload.is_empty() => json!({}),
+        Ok(Value::Null) => json!({}),
+        Ok(options @ Value::Object(_)) => options,
+        _ => return Some(error(400, "the options are no JSON object")),
+    };
+    let asking = Asking { state, options: is_meant(&options, server).then_some(options)? };
+    let own = &request.client.account;
+    let members = match request.message.subject.split('.').collect::<Vec<&str>>()[2..] {
+        ["USER", _] => Ok(user(request, state)),
+        [_, _, name] if request.service == Service::Own => asking.of_account(Some(own), name).await?,
+        ["SERVER", _, "IDZ"] => {
+            return Some(
+                json!({ "name": server.name, "host": server.host, "id": server.id }).to_string().into(),
+            );
+        }
+        ["SERVER", _] | ["SERVER", _, "STATSZ"] => Ok(statistics(state)),
+        ["SERVER", id, name @ ("RELOAD" | "KICK" | "LDM")] if id == server.id => {
+            asking.operate(name, request).await
+        }
+        ["SERVER", _, name] => asking.of_server(name).await?,
+        ["ACCOUNT", "PING", name @ "STATZ"] => asking.of_account(None, name).await?,
+        ["ACCOUNT", account, name] => asking.of_account(Some(account), name).await?,
+        _ => return None,
+    };
+    let payload = members
+        .map_or_else(|(_, _, words)| error(500, words.trim()), |members| server.says(members, unix_nanos()));
+    let fits = payload.len() <= state.settings().payload_bytes_max;
+    Some(if fits {
+        payload
+    } else {
+        error(500, "the answer exceeds max_payload: ask for less by limit and offset")
+    })
+}
+
+/// Whether the filters of a request leave this server in.
+fn is_meant(options: &Value, server: &Server) -> bool {
+    let fits = |key: &str, own: &str| match options[key].as_str().unwrap_or_default() {
+        wanted if options["exact_match"] == true => wanted.is_empty() || wanted == own,
+        wanted => own.contains(wanted),
+    };
+    let mut tags = options["tags"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let names = [("server_name", &*server.name), ("host", &server.host), ("cluster", ""), ("domain", "")];
+    names.iter().all(|(key, own)| fits(key, own)) && tags.all(|tag| server.tags.contains(&tag.to_lowercase()))
+}
+
+struct Asking<'s> {
+    state: &'s AdminState,
+    options: Value,
+}
+
+impl Asking<'_> {
+    async fn of_server(&self, name: &str) -> Option<Result<Value, Answer>> {
+        let data = match name {
+            "VARZ" | "CONNZ" | "SUBSZ" | "ROUTEZ" | "GATEWAYZ" | "LEAFZ" | "ACCOUNTZ" | "JSZ" => {
+                self.page(&name.to_lowercase(), &[]).await
+            }
+            "HEALTHZ" if self.state.draining.load(Ordering::Relaxed) => {
+                Ok(json!({ "status": "error", "status_code": 500 }))
+            }
+            "HEALTHZ" => {
+                self.page("accstatz", &[]).await.map(|_| json!({ "status": "ok", "status_code": 200 }))
+            }
+            "RAFTZ" => Ok(json!({})),
+            _ => return None,
+        };
+        Some(data.map(|data| json!({ "data": data })))
+    }
+
+    /// Of that account whatever the options say: others may import this. Only `STATZ` is of all.
+    async fn of_account(&self, account: Option<&str>, name: &str) -> Option<Result<Value, Answer>> {
+        let only = [("acc", account.unwrap_or_default()), ("unused", "1"), ("subs", "1")];
+        let data = match name {
+            _ if account == Some("") => return None,
+            "CONNZ" | "LEAFZ" => self.page(&name.to_lowercase(), &only[..1]).await,
+            "SUBSZ" => self.page("subsz", &only).await.map(|mut page| {
+                // The other figures are of all accounts.
+                let kept = ["server_id", "now", "total", "offset", "limit", "subscriptions_list"];
+                page.as_object_mut().expect("a page").retain(|key, _| kept.contains(&key.as_str()));
+                page["num_subscriptions"] = page["total"].clone();
+                page
+            }),
+            "INFO" => self.page("accountz", &only).await.map(|mut page| page["account_detail"].take()),
+            "JSZ" => Err((500, TEXT, "jetstream not enabled".to_owned())),
+            "STATZ" | "CONNS" => {
+                self.page("accstatz", if name == "CONNS" { &only } else { &[] }).await.map(|mut page| {
+                    let named = account.map_or_else(
+                        || self.options["accounts"].as_array().cloned().unwrap_or_default(),
+                        |one| vec![json!(one)],
+                    );
+                    page["account_statz"]
+                        .as_array_mut()
+                        .expect("a list")
+                        .retain(|one| named.is_empty() || named.contains(&one["acc"]));
+                    page
+                })
+            }
+            _ => return None,
+        };
+        if name == "CONNS" {
+            let mut members = data.ok()?["account_statz"].get(0)?.clone();
+            members["type"] = json!("io.nats.server.advisory.v1.account_connections");
+            return Some(Ok(members));
+        }
+        Some(data.map(|data| json!({ "data": data })))
+    }
+
+    /// `fixed` comes before the options, and so counts.
+    async fn page(&self, name: &str, fixed: &[(&str, &str)]) -> Result<Value, Answer> {
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        query.extend_pairs(fixed);
+        query.extend_pairs(
+            (self.options["subscriptions_detail"] == true && name == "connz").then_some(("subs", "detail")),
+        );
+        let state =
+            self.options["state"].as_u64().and_then(|state| ["open", "closed", "all"].get(state as usize));
+        query.extend_pairs(state.map(|state| ("state", state)));
+        for (option, key) in OPTIONS {
+            match &self.options[option] {
+                Value::Null => &mut query,
+                Value::String(text) => query.append_pair(key, text),
+                other => query.append_pair(key, &other.to_string()),
+            };
+        }
+        match nats::page(self.state, &format!("/{name}"), &Query(&query.finish()))
+            .await
+            .expect("there is such a page")
+        {
+            (200, _, text) => Ok(text.parse().expect("it is JSON")),
+            refusal => Err(refusal),
+        }
+    }
+
+    async fn operate(&self, name: &str, request: &Request) -> Result<Value, Answer> {
+        let (state, number) = (self.state, self.options["cid"].as_u64());
+        let done = match name {
+            "RELOAD" => operations::reload(state).await,
+            "KICK" => operations::kick(state, number.unwrap_or(0)).await,
+            _ => operations::order(state, number.unwrap_or(0), Decree::AskToLeave).await,
+        };
+        let data = json!({
+            "path": request.message.subject, "about": number.map(|number| number.to_string()),
+            "status": operations::said(done.clone()).0, "account": request.client.account,
+            "user": request.client.user, "address": request.client.peer.map(|peer| peer.ip()),
+        });
+        state.post().audit(|| Event::new("admin.request", data));
+        done.map(|()| json!({}))
+    }
+}
+
+fn statistics(state: &AdminState) -> Value {
+    let varz = nats::varz(state);
+    let same = [
+        "start",
+        "mem",
+        "cores",
+        "cpu",
+        "connections",
+        "total_connections",
+        "subscriptions",
+        "slow_consumers",
+        "slow_consumer_stats",
+        "stale_connections",
+        "stalled_clients",
+        "gomaxprocs",
+    ];
+    let mut all: Value = same.into_iter().map(|key| (key, varz[key].clone())).collect();
+    for (key, way) in
+        [("sent", "out"), ("sent_to_clients", "out"), ("received", "in"), ("received_from_clients", "in")]
+    {
+        all[key] = json!({ "msgs": varz[format!("{way}_msgs")], "bytes": varz[format!("{way}_bytes")] });
+    }
+    (all["active_accounts"], all["active_servers"]) =
+        (json!(state.settings().account_names().len()), json!(1));
+    json!({ "statsz": all })
+}
+
+fn user(request: &Request, state: &AdminState) -> Value {
+    let text = |rule: &Rule| {
+        rule.group.as_ref().map_or(rule.pattern.clone(), |group| format!("{} {group}", rule.pattern))
+    };
+    let list = |rules: &[Rule]| rules.iter().map(text).collect::<Vec<String>>();
+    let rules = |of: &Rules| json!({ "allow": of.allow.as_deref().map(list), "deny": list(&of.deny) });
+    let permissions = request.permissions.as_ref().map(|own| {
+        let or_none = |limit: Option<u64>| limit.map_or(json!(-1), Value::from);
+        let responses =
+            own.responses.map(|rule| (or_none(rule.messages_max.map(u64::from)), or_none(rule.nanos_max)));
+        let responses = responses.map(|(max, ttl)| json!({ "max": max, "ttl": ttl }));
+        json!({ "publish": rules(&own.publish), "subscribe": rules(&own.subscribe), "responses": responses })
+    });
+    let client = &request.client;
+    let mut data = json!({
+        "user": client.user, "account": client.account, "account_name": state.account_name(&client.account),
+        "permissions": permissions, "expires": client.expires.map(|at| at.saturating_sub(unix_nanos())),
+    });
+    omit_empty(&mut data);
+    json!({ "data": data })
+}

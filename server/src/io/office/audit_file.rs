@@ -1,0 +1,85 @@
+//! The file of the audit log, and that of its key. A line that cannot be written whole has never been.
+
+use crate::audit::{Chain, State};
+use crate::config::Audit;
+use crate::io::files::{self, named};
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::Path;
+use zeroize::Zeroizing;
+
+/// No line is longer.
+const TAIL_BYTES: u64 = 64 << 10;
+
+pub(super) struct AuditFile {
+    settings: Audit,
+    file: File,
+    pub chain: Chain,
+}
+
+impl AuditFile {
+    pub fn open(settings: &Audit) -> Result<AuditFile, String> {
+        // The file itself is replaced, not a link to it: that would leave the first key here.
+        let key_file = settings.key_file.canonicalize().map_err(named(&settings.key_file))?;
+        let mut file = append_to(&settings.file).map_err(named(&settings.file))?;
+        let text = Zeroizing::new(std::fs::read_to_string(&key_file).map_err(named(&key_file))?);
+        let state = State::read(&text).map_err(named(&key_file))?;
+        files::replace(&key_file, &text).map_err(named(&key_file))?;
+        let last = last_line(&mut file).map_err(named(&settings.file))?;
+        Ok(AuditFile {
+            settings: Audit { key_file, ..settings.clone() },
+            file,
+            chain: Chain::resume(state, &last),
+        })
+    }
+
+    /// Appends the line that `make` makes, and returns it. The key of an epoch is off the disk before its
+    /// first line is there.
+    pub fn write(&mut self, make: impl FnOnce(&mut Chain) -> String) -> Result<String, String> {
+        let (mut chain, Audit { file: path, key_file, .. }) = (self.chain.clone(), &self.settings);
+        let line = make(&mut chain);
+        let keep = |state: &State| files::replace(key_file, &state.text()).map_err(named(key_file));
+        if self.chain.unsealed() == 0 {
+            keep(&State { key: chain.state.key.clone(), ..self.chain.state.clone() })?;
+        }
+        let before = self.file.metadata().map_err(named(path))?;
+        if before.nlink() == 0 {
+            return Err(named(path)("it was deleted: send SIGUSR1"));
+        }
+        if let Err(error) = self.file.write_all(format!("{line}\n").as_bytes()) {
+            let _verify_will_tell = self.file.set_len(before.len());
+            return Err(named(path)(error));
+        }
+        self.chain = chain;
+        if self.chain.unsealed() == 0 {
+            self.file.sync_data().map_err(named(path))?;
+            keep(&self.chain.state)?;
+        }
+        Ok(line)
+    }
+
+    pub fn reopen(&mut self) -> Result<(), String> {
+        // It may be the same.
+        let opened = self.file.unlock().and_then(|()| append_to(&self.settings.file));
+        self.file = opened.map_err(named(&self.settings.file))?;
+        Ok(())
+    }
+}
+
+fn append_to(path: &Path) -> io::Result<File> {
+    let file = File::options().read(true).append(true).create(true).mode(0o600).open(path)?;
+    file.try_lock().map_err(|_| io::Error::other("another server writes to it"))?;
+    Ok(file)
+}
+
+/// The last that is whole. One that a crash has torn is ended.
+fn last_line(file: &mut File) -> io::Result<String> {
+    let length = file.metadata()?.len();
+    let mut tail = vec![0; length.min(TAIL_BYTES) as usize];
+    file.read_exact_at(&mut tail, length.saturating_sub(TAIL_BYTES))?;
+    if tail.last().is_some_and(|&last| last != b'\n') {
+        file.write_all(b"\n")?;
+    }
+    Ok(String::from_utf8_lossy(tail.rsplit(|&byte| byte == b'\n').nth(1).unwrap_or_default()).into_owned())
+}

@@ -1,0 +1,88 @@
+//! The directory of a resolver: `KEY.jwt` for each account, as nats-server keeps it.
+
+use crate::authority::token::is_key;
+use crate::authority::trust::Directory;
+use crate::authority::{Charter, Store};
+use crate::io::clock::unix_nanos;
+use crate::io::files::{self, named};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::time::Duration;
+
+pub(super) struct Folder(Directory);
+
+impl Folder {
+    pub fn open(settings: &Directory) -> Result<Folder, String> {
+        std::fs::create_dir_all(&settings.path).map_err(named(&settings.path))?;
+        Ok(Folder(settings.clone()))
+    }
+
+    fn path(&self, key: &str) -> PathBuf {
+        assert!(is_key(key, "A"), "no other text becomes a path");
+        self.0.path.join(format!("{key}.jwt"))
+    }
+
+    fn age(&self, key: &str) -> Duration {
+        let written = self.path(key).metadata().and_then(|file| file.modified());
+        written.ok().and_then(|written| written.elapsed().ok()).unwrap_or_default()
+    }
+
+    /// At the limit a cache forgets the oldest, and otherwise one that has expired.
+    fn make_room(&self) -> Result<(), String> {
+        let keys = self.keys()?;
+        if keys.len() < self.0.limit {
+            return Ok(());
+        }
+        let has_expired = |key: &&String| {
+            let charter = self.load(key).ok().flatten().and_then(|jwt| Charter::read(jwt.trim()).ok());
+            charter.is_some_and(|charter| charter.token.has_expired(unix_nanos()))
+        };
+        let pruned = if self.0.is_cache {
+            keys.iter().max_by_key(|key| self.age(key))
+        } else {
+            keys.iter().find(has_expired)
+        };
+        let path = self.path(pruned.ok_or("jwt store is full")?);
+        std::fs::remove_file(&path).map_err(named(&path))
+    }
+}
+
+impl Store for Folder {
+    fn load(&self, key: &str) -> Result<Option<String>, String> {
+        match std::fs::read_to_string(self.path(key)) {
+            Ok(_) if self.0.ttl_nanos > 0 && self.age(key) > Duration::from_nanos(self.0.ttl_nanos) => {
+                Ok(None)
+            }
+            Ok(jwt) => Ok(Some(jwt)),
+            Err(error) if error.kind() == ErrorKind::NotFound && self.0.path.is_dir() => Ok(None),
+            Err(error) => Err(named(&self.path(key))(error)),
+        }
+    }
+
+    fn save(&mut self, key: &str, jwt: &str) -> Result<(), String> {
+        let path = self.path(key);
+        if self.0.limit > 0 && !path.exists() {
+            self.make_room()?;
+        }
+        files::replace(&path, jwt).map_err(named(&path))
+    }
+
+    fn remove(&mut self, key: &str) -> Result<(), String> {
+        let path = self.path(key);
+        let removed = if self.0.hard_delete {
+            std::fs::remove_file(&path)
+        } else {
+            std::fs::rename(&path, path.with_added_extension("deleted"))
+        };
+        match removed {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| files::sync_folder_of(&path)).map_err(named(&path)),
+        }
+    }
+
+    fn keys(&self) -> Result<Vec<String>, String> {
+        let files = std::fs::read_dir(&self.0.path).map_err(named(&self.0.path))?.flatten();
+        let keys = files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".jwt")?.to_owned()));
+        Ok(keys.filter(|key| is_key(key, "A")).collect())
+    }
+}

@@ -1,0 +1,108 @@
+//! What the authority needs of other hosts: the JWTs of accounts, and the keys of a provider. Threads are
+//! started when they are first needed.
+
+use crate::authority::token::TOKEN_BYTES_MAX;
+use crate::authority::trust::Oidc;
+use crate::authority::{Input, Keys};
+use crate::io::post::Post;
+use crate::io::tls::https_client;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender, TryRecvError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+const THREADS: usize = 4;
+/// As nats-server.
+const FETCH_TIME_MAX: Duration = Duration::from_millis(1900);
+/// Keys are read again after so long, or after a refusal; and no sooner than the second.
+const KEYS_TIME_MAX: Duration = Duration::from_secs(60);
+const KEYS_TIME_MIN: Duration = Duration::from_secs(5);
+
+pub(super) struct Fetcher<'p> {
+    post: &'p Arc<Post>,
+    /// Accounts and their URLs.
+    accounts: Option<Sender<(String, String)>>,
+    doubts: Option<SyncSender<()>>,
+}
+
+impl Fetcher<'_> {
+    pub fn new(post: &Arc<Post>) -> Fetcher<'_> {
+        Fetcher { post, accounts: None, doubts: None }
+    }
+
+    pub fn fetch(&mut self, account: String, url: String) {
+        let accounts = self.accounts.get_or_insert_with(|| {
+            let (sender, wanted) = mpsc::channel();
+            let wanted = Arc::new(Mutex::new(wanted));
+            for _ in 0..THREADS {
+                let (wanted, post) = (Arc::clone(&wanted), Arc::clone(self.post));
+                std::thread::spawn(move || fetch_accounts(&wanted, &post));
+            }
+            sender
+        });
+        accounts.send((account, url)).expect("the threads end with this");
+    }
+
+    /// Reads the keys of this provider from now on, and those of no other.
+    pub fn watch_keys(&mut self, provider: Option<Oidc>) {
+        self.doubts = provider.map(|provider| {
+            let ((sender, doubts), post) = (mpsc::sync_channel(1), Arc::clone(self.post));
+            std::thread::spawn(move || fetch_keys(&provider, &doubts, &post));
+            sender
+        });
+    }
+
+    pub fn doubt_keys(&self) {
+        let _one_is_enough = self.doubts.as_ref().map(|doubts| doubts.try_send(()));
+    }
+}
+
+fn fetch_accounts(wanted: &Mutex<Receiver<(String, String)>>, post: &Post) {
+    let client = https_client(FETCH_TIME_MAX);
+    let next = || wanted.lock().unwrap_or_else(PoisonError::into_inner).recv();
+    while let Ok((account, url)) = next() {
+        post.submit(Input::Fetched(account, get(&client, &url)));
+    }
+}
+
+/// Those that were read last stay while none can be.
+fn fetch_keys(provider: &Oidc, doubts: &Receiver<()>, post: &Post) {
+    let client = provider.is_remote().then(|| https_client(KEYS_TIME_MIN));
+    loop {
+        let text = match &client {
+            Some(client) => get(client, &provider.jwks).and_then(|text| text.ok_or("not found".to_owned())),
+            None => std::fs::read_to_string(&provider.jwks).map_err(|error| error.to_string()),
+        };
+        if doubts.try_recv() == Err(TryRecvError::Disconnected) {
+            return;
+        }
+        let patience = match text.and_then(|text| Ok(Keys::read(&text)?)) {
+            Ok(keys) => {
+                post.submit(Input::Keys(provider.jwks.clone(), keys));
+                KEYS_TIME_MAX
+            }
+            Err(why) => {
+                tracing::warn!("oidc: the keys of the provider cannot be read: {why}");
+                Duration::ZERO
+            }
+        };
+        std::thread::sleep(KEYS_TIME_MIN);
+        if doubts.recv_timeout(patience) == Err(RecvTimeoutError::Disconnected) {
+            return;
+        }
+    }
+}
+
+fn get(client: &ureq::Agent, url: &str) -> Result<Option<String>, String> {
+    let answer = client.get(url).call();
+    if answer.as_ref().is_ok_and(|answer| answer.status().is_redirection()) {
+        return Err("redirects are not followed".to_owned());
+    }
+    match answer
+        .and_then(|mut answer| answer.body_mut().with_config().limit(TOKEN_BYTES_MAX as u64).read_to_string())
+    {
+        Ok(text) => Ok(Some(text)),
+        Err(ureq::Error::StatusCode(404)) => Ok(None),
+        Err(ureq::Error::BadUri(_)) => Err("the URL is malformed".to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
+}

@@ -1,0 +1,107 @@
+//! nats-py, `@nats-io` and async-nats, unchanged: `.creds`, a signing key that is rotated, revocation,
+//! expiry, and a callout. Each finds the same files, and pushes accounts as nsc does.
+
+use crate::callout;
+use crate::mint::{Creds, Operator, claims_of, now};
+use crate::wire::{FULL, Nats, Place};
+use async_nats::{ConnectOptions, Event};
+use nkeys::KeyPair;
+use serde_json::json;
+use std::process::Command;
+use std::time::Duration;
+
+fn stage(flows: impl FnOnce(&str, &Place)) {
+    let (operator, [account, old, new, auth]) = (Operator::new(), [(); 4].map(|()| KeyPair::new_account()));
+    let (service, own) = (Creds::plain(&auth), json!({ "issuer_account": account.public_key() }));
+    let asked = json!({ "authorization": { "auth_users": [service.key.public_key()] } });
+    let accounts = [
+        operator.account(&account, &json!({ "signing_keys": [old.public_key()] })),
+        operator.account(&auth, &asked),
+    ];
+    let sentinel = Creds::new(&auth, &json!({ "bearer_token": true })).jwt;
+    let place =
+        Place::with(&format!("{}default_sentinel: {sentinel}", operator.file(&json!({}), FULL, &accounts)));
+    let server = place.start("");
+    let users = [
+        ("sys", operator.administrator()),
+        ("old", Creds::new(&old, &own)),
+        ("new", Creds::new(&new, &own)),
+        ("brief", Creds::new(&account, &json!({ "exp": now() + 6 }))),
+    ];
+    users.iter().for_each(|(name, creds)| place.write(&format!("{name}.creds"), &creds.file()));
+    let mut said = json!({ "signing_keys": [new.public_key()] });
+    place.write("rotated.jwt", &operator.account(&account, &said));
+    said["revocations"] = json!({ users[2].1.key.public_key(): now() });
+    place.write("revoked.jwt", &operator.account(&account, &said));
+    let mut service = callout::serving(Nats::of(&server, &service));
+    let answering = std::thread::spawn(move || {
+        for _ in 0..2 {
+            let message = service.message();
+            let question = claims_of(&String::from_utf8_lossy(&message.payload));
+            let is_right = question["nats"]["connect_opts"]["pass"] == "right";
+            let said = json!({ "error": if is_right { "" } else { "no" } });
+            service.publish(
+                &message.reply,
+                callout::answer(&question, [&auth; 2], &json!({ "name": "Ann" }), &said),
+            );
+        }
+    });
+    flows(&server.nats, &place);
+    answering.join().expect("it was asked twice");
+}
+
+fn run(program: Option<std::ffi::OsString>, script: &str) {
+    let Some(program) = program else {
+        return eprintln!("nothing to run {script} with: see docs/TESTING.md");
+    };
+    stage(|address, place| {
+        let script = format!("{}/tests/identity/{script}", env!("CARGO_MANIFEST_DIR"));
+        let output = place.within(Command::new(program)).args([&script, address]).output().expect("it runs");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    });
+}
+
+#[test]
+fn nats_py() {
+    run(std::env::var_os("RINGBOLT_PYTHON"), "flows.py");
+}
+
+#[test]
+fn nats_js() {
+    run(std::env::var_os("RINGBOLT_NODE_MODULES").map(|_| "node".into()), "flows.cjs");
+}
+
+#[test]
+fn async_nats() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    stage(|address, place| {
+        runtime.block_on(async {
+            let connect = async |name: &str| {
+                let (tell, ended) = tokio::sync::mpsc::unbounded_channel();
+                let options = ConnectOptions::with_credentials(&place.read(&format!("{name}.creds")))
+                    .expect("credentials");
+                let options = options.event_callback(move |event| {
+                    let _may_be_over = (event == Event::Disconnected).then(|| tell.send(()));
+                    async {}
+                });
+                options.connect(address).await.map(|client| (client, ended))
+            };
+            let ((_brief, mut expired), (sys, _)) =
+                (connect("brief").await.expect("in"), connect("sys").await.expect("in"));
+            assert!(connect("new").await.is_err());
+            for (name, update) in [("old", "rotated.jwt"), ("new", "revoked.jwt")] {
+                let (_client, mut ended) = connect(name).await.expect("in");
+                sys.publish("$SYS.REQ.CLAIMS.UPDATE", place.read(update).into()).await.expect("it is sent");
+                tokio::time::timeout(Duration::from_secs(1), ended.recv())
+                    .await
+                    .expect("it is closed within a second");
+                assert!(connect(name).await.is_err());
+            }
+            for word in ["right", "wrong"] {
+                let options = ConnectOptions::with_user_and_password("ann".to_owned(), word.to_owned());
+                assert_eq!(options.connect(address).await.is_ok(), word == "right");
+            }
+            tokio::time::timeout(Duration::from_secs(9), expired.recv()).await.expect("it expires");
+        });
+    });
+}

@@ -1,0 +1,234 @@
+//! Servers in folders of their own, and a NATS client that shows what it is sent.
+
+use crate::mint::{Creds, Operator, with};
+use crate::peers::{from, program};
+use crate::server::Server;
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::process::Command;
+
+pub const REFUSED: &str = "-ERR 'Authorization Violation'\nEND\n";
+/// nats-server waits so long for other servers to name an account that it lacks.
+pub const FULL: &str = "{ type: full, dir: jwts, allow_delete: true, timeout: '1ms' }";
+
+/// Where a server runs. Its file is `conf`.
+pub struct Place(pub tempfile::TempDir);
+
+impl Place {
+    pub fn with(conf: &str) -> Place {
+        let place = Place(tempfile::tempdir().expect("a temporary directory"));
+        place.write("conf", conf);
+        place
+    }
+
+    pub fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.0.path().join(name), text).expect("writes");
+    }
+
+    /// Nothing, if there is no such file.
+    pub fn read(&self, name: &str) -> String {
+        String::from_utf8_lossy(&std::fs::read(self.0.path().join(name)).unwrap_or_default()).into_owned()
+    }
+
+    pub fn within(&self, mut command: Command) -> Command {
+        command.current_dir(&self.0);
+        command
+    }
+
+    /// Whether a command of ringbolt succeeds, and what it says.
+    pub fn run(&self, words: &str) -> (bool, String) {
+        let output =
+            self.within(program()).args(words.split_whitespace()).env_clear().output().expect("it runs");
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+        )
+    }
+
+    pub fn must(&self, words: &str) -> String {
+        let (done, said) = self.run(words);
+        assert!(done, "{words}: {said}");
+        said
+    }
+
+    /// ringbolt by its own settings. It logs to `log`, and operators show [`TOKEN`].
+    pub fn start(&self, flags: &str) -> Server {
+        self.write("token", TOKEN);
+        let flags = format!("--access-file conf --log-file log --admin-token-file token {flags}");
+        Server::start_in(
+            Place::with("").0,
+            self.within(program()),
+            &flags.split_whitespace().collect::<Vec<_>>(),
+        )
+    }
+}
+
+pub const TOKEN: &str = "the-token-of-operators-pl4nted";
+
+/// The status and the rest of what the admin address answers.
+pub fn admin(server: &Server, request: &str, token: &str) -> String {
+    admin_by(&mut from(1, &server.admin), request, token)
+}
+
+pub fn admin_by(stream: &mut (impl Read + Write), request: &str, token: &str) -> String {
+    let request = format!("{request} HTTP/1.0\r\nRingbolt-Admin: 1\r\nAuthorization: Bearer {token}\r\n\r\n");
+    crate::peers::ask(stream, request, "").replacen("HTTP/1.1 ", "", 1)
+}
+
+pub fn reload(server: &Server) {
+    let answer = admin(server, "POST /reload", TOKEN);
+    assert!(answer.starts_with("200"), "{answer}");
+}
+
+/// ringbolt in the place of nats-server on one shard, and nats-server if `RINGBOLT_NATS_SERVER` names it.
+pub fn both(conf: &str) -> Vec<(Server, Place)> {
+    let mut ours = program();
+    ours.args(["nats", "-shards", "1", "-wait", "efficient"]);
+    let theirs = std::env::var_os("RINGBOLT_NATS_SERVER").map(Command::new);
+    if theirs.is_none() {
+        eprintln!("RINGBOLT_NATS_SERVER is not set: nothing is compared");
+    }
+    let start = |mut command: Command| {
+        let place = Place::with(conf);
+        command.args("-a 127.0.0.1 -p -1 -m -1 -c conf -l log".split(' '));
+        (Server::start_with_urls(Place::with("").0, place.within(command)), place)
+    };
+    [ours].into_iter().chain(theirs).map(start).collect()
+}
+
+pub struct Message {
+    pub subject: String,
+    pub reply: String,
+    pub headers: String,
+    pub payload: Vec<u8>,
+}
+
+impl Message {
+    pub fn json(&self) -> Value {
+        serde_json::from_slice(&self.payload).expect("JSON")
+    }
+}
+
+pub struct Nats {
+    stream: BufReader<TcpStream>,
+    pub info: Value,
+    pub last: Option<Message>,
+}
+
+impl Nats {
+    /// It has sent its `CONNECT` from 127.0.0.`host`, with the options that it makes of the nonce.
+    pub fn knock(host: u8, server: &Server, options: impl FnOnce(&str) -> Value) -> Nats {
+        let mut client =
+            Nats { stream: BufReader::new(from(host, &server.nats)), info: Value::Null, last: None };
+        client.line();
+        let options = options(client.info["nonce"].as_str().unwrap_or_default());
+        client.say(format!("CONNECT {}\r\n", with(json!({ "verbose": false, "pedantic": false }), &options)));
+        client
+    }
+
+    /// An error is what it was told.
+    pub fn admitted(mut self) -> Result<Nats, String> {
+        let told = self.ask("");
+        if told.is_empty() { Ok(self) } else { Err(told) }
+    }
+
+    pub fn with(server: &Server, creds: &Creds) -> Result<Nats, String> {
+        Nats::knock(1, server, |nonce| creds.options(nonce)).admitted()
+    }
+
+    pub fn of(server: &Server, creds: &Creds) -> Nats {
+        Nats::with(server, creds).expect("it is let in")
+    }
+
+    /// Its password is its name.
+    pub fn named(server: &Server, name: &str) -> Nats {
+        let options = json!({ "user": name, "pass": name, "headers": true, "protocol": 1 });
+        Nats::knock(1, server, |_| options).admitted().expect("it is let in")
+    }
+
+    pub fn administrator(server: &Server, operator: &Operator) -> Nats {
+        Nats::of(server, &operator.administrator())
+    }
+
+    pub fn say(&mut self, words: impl AsRef<[u8]>) {
+        let _reading_will_tell = self.stream.get_mut().write_all(words.as_ref());
+    }
+
+    pub fn publish(&mut self, subjects: &str, payload: impl AsRef<[u8]>) {
+        let payload = payload.as_ref();
+        self.say([format!("PUB {subjects} {}\r\n", payload.len()).as_bytes(), payload, b"\r\n"].concat());
+    }
+
+    /// What it is sent until these words are dealt with: a line for each error and message, and `END`.
+    pub fn ask(&mut self, words: &str) -> String {
+        self.say(format!("{words}PING\r\n"));
+        self.rest()
+    }
+
+    /// Likewise, without asking.
+    pub fn rest(&mut self) -> String {
+        let mut told = String::new();
+        loop {
+            match self.line().as_str() {
+                "PONG" => return told,
+                "END" => return told + "END\n",
+                "" => {}
+                line => told += &format!("{line}\n"),
+            }
+        }
+    }
+
+    pub fn message(&mut self) -> Message {
+        loop {
+            let line = self.line();
+            if line.starts_with("MSG") {
+                return self.last.take().expect("it was read");
+            }
+            assert_eq!(line, "", "a message is awaited");
+        }
+    }
+
+    pub fn request(&mut self, subject: &str, payload: &str) -> Message {
+        self.say("SUB _INBOX.a inbox\r\n");
+        self.publish(&format!("{subject} _INBOX.a"), payload);
+        self.message()
+    }
+
+    /// Whether the server takes the JWT of an account.
+    pub fn push(&mut self, jwt: &str) -> bool {
+        self.request("$SYS.REQ.CLAIMS.UPDATE", jwt).json()["data"]["code"] == 200
+    }
+
+    fn line(&mut self) -> String {
+        let mut line = String::new();
+        let read = self.stream.read_line(&mut line);
+        assert!(!read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "nothing comes");
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let (subject, sid, reply, header_bytes, bytes) = match words[..] {
+            _ if !line.ends_with('\n') => return "END".to_owned(),
+            ["PING"] => return String::new(),
+            ["INFO", ..] => {
+                self.info = line[4..].parse().expect("JSON");
+                return String::new();
+            }
+            ["MSG", subject, sid, ref reply @ .., bytes] => (subject, sid, reply.concat(), "0", bytes),
+            ["HMSG", subject, sid, ref reply @ .., header_bytes, bytes] => {
+                (subject, sid, reply.concat(), header_bytes, bytes)
+            }
+            _ => return line.trim().to_owned(),
+        };
+        let [header_bytes, bytes] = [header_bytes, bytes].map(|size| size.parse::<usize>().expect("a size"));
+        let mut whole = vec![0; bytes + 2];
+        if self.stream.read_exact(&mut whole).is_err() {
+            return "END".to_owned();
+        }
+        let (headers, payload) = (
+            String::from_utf8_lossy(&whole[..header_bytes]).into_owned(),
+            whole[header_bytes..bytes].to_vec(),
+        );
+        let shown = format!("MSG {subject} {sid} {}", payload[..payload.len().min(16)].escape_ascii());
+        self.last = Some(Message { subject: subject.to_owned(), reply, headers, payload });
+        shown
+    }
+}
