@@ -48,7 +48,11 @@ impl std::fmt::Debug for Credentials {
 impl Credentials {
     /// Who it is by them, without what is secret.
     pub fn name(&self) -> &str {
-        if self.nkey.is_empty() { &self.user } else { &self.nkey }
+        const PUBLIC_KEY_BYTES: usize = 56;
+        let name = if self.nkey.is_empty() { &self.user } else { &self.nkey };
+        // A seed or a JWT in the wrong field.
+        let looks_secret = ["SU", "SA", "SO", "eyJ"].iter().any(|start| name.starts_with(start));
+        if looks_secret && name.len() > PUBLIC_KEY_BYTES { "[REDACTED]" } else { name }
     }
 
     /// Whether they do not say who the client is.

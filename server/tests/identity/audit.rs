@@ -281,3 +281,18 @@ fn nor_what_a_callout_is_asked() {
         (sys, vec![crate::mint::base64("pl4nted".repeat(3))])
     });
 }
+
+#[test]
+fn a_seed_that_is_sent_as_a_name_is_in_no_event_page_or_line() {
+    let (place, seed) = (audited(FILE), KeyPair::new_user().seed().expect("a seed"));
+    let server = place.start(AUDITED);
+    let mut sys = Nats::named(&server, "sys");
+    sys.ask("SUB $SYS.SERVER.*.CLIENT.AUTH.ERR 1\r\n");
+    Nats::knock(1, &server, |_| json!({ "nkey": seed })).ask("");
+    let (event, page) = (sys.message().json(), admin(&server, "GET /connz?auth=1&state=closed", TOKEN));
+    drop(sys);
+    stop(server);
+    for text in [event.to_string(), page, place.read("log"), place.read("audit")] {
+        assert!(text.contains("[REDACTED]") && !text.contains(&seed), "{text}");
+    }
+}

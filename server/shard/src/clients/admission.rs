@@ -51,10 +51,7 @@ impl Sender {
             self.principal.method = method;
             return Some(Ok(Identity::Anyone));
         }
-        // A seed or a JWT in the wrong field.
-        let is_secret = shown.name().len() > 56
-            && ["SU", "SA", "SO", "eyJ"].iter().any(|start| shown.name().starts_with(start));
-        let name = if is_secret { "[REDACTED]" } else { shown.name() };
+        let name = shown.name();
         let name = name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
         let attempt = self.principal.attempt.insert(Box::new(Attempt { method, name, user: None }));
         let is_in_clear = self.secured.is_none() && self.peer.is_some_and(|peer| !peer.ip().is_loopback());

@@ -5,7 +5,7 @@ use super::super::connection::{Arrival, Connection, Ending, Listening};
 use super::ShardLoop;
 use super::client_log::{log_opened, log_seldom};
 use crate::audit;
-use crate::io::gate::{Deed, Limit};
+use crate::io::gate::Limit;
 use crate::io::platform::{Platform, Ring};
 use ringbolt_protocol::proxy;
 use ringbolt_ring::{AcceptOutcome, Slot};
@@ -115,11 +115,8 @@ impl<P: Platform> ShardLoop<P> {
 
     /// Closes a stranger whose address has guessed too often, also one that came before: it gets no guess.
     pub(super) fn close_if_barred(&mut self, now: Nanos, id: ConnectionId) -> io::Result<bool> {
-        let address = self.strangers.passes.get(&id).map(|pass| pass.address);
-        let address = address.filter(|_| !self.shard.is_admitted(id) || self.shard.is_pleading(id));
-        let barred = address.filter(|&address| !self.strangers.gate.allows(address, Deed::Failure, now));
-        barred
-            .map_or(Ok(false), |address| self.refuse(now, id, address, Limit::AddressFailures).map(|()| true))
+        let Some(address) = self.strangers.barred(now, id, &self.shard) else { return Ok(false) };
+        self.refuse(now, id, address, Limit::AddressFailures).map(|()| true)
     }
 
     /// Has a connection pass the gate. Then the shard hears of it, or it is received from until its layer is

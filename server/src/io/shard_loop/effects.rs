@@ -91,10 +91,7 @@ impl<P: Platform> ShardLoop<P> {
                     proofs.next((kind == WorkKind::PasswordHash).then(|| self.offload.hash_threads()))
             {
                 // Who gets no guess any more, or has gone, would only keep others waiting.
-                let pass = self.strangers.passes.get(&id);
-                if pass.is_some_and(|pass| !self.strangers.gate.allows(pass.address, Deed::Failure, now))
-                    && !self.shard.is_admitted(id)
-                {
+                if self.strangers.barred(now, id, &self.shard).is_some() {
                     self.unproven.push(id);
                 } else if self.connections.get(id).is_some_and(|connection| connection.is_open()) {
                     self.offload.ask(id, verification);

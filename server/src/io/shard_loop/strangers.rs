@@ -1,9 +1,9 @@
 //! What a shard keeps of its connections for the gate.
 
-use crate::io::gate::{Gate, Pass};
-use ringbolt_shard::{ConnectionId, Nanos};
+use crate::io::gate::{Deed, Gate, Pass};
+use ringbolt_shard::{ConnectionId, Nanos, Shard};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 #[derive(Default, Debug)]
@@ -20,6 +20,13 @@ pub(super) struct Strangers {
 }
 
 impl Strangers {
+    /// The address of a connection that is yet to prove who it is, if that has guessed too often.
+    pub fn barred(&self, now: Nanos, id: ConnectionId, shard: &Shard) -> Option<IpAddr> {
+        let address = self.passes.get(&id)?.address;
+        let is_unproven = !shard.is_admitted(id) || shard.is_pleading(id);
+        (is_unproven && !self.gate.allows(address, Deed::Failure, now)).then_some(address)
+    }
+
     pub fn forget(&mut self, id: ConnectionId, accepted: Nanos) {
         self.passes.remove(&id);
         self.unadmitted.remove(&(accepted, id));
