@@ -28,6 +28,10 @@ pub struct Info<'a> {
     pub client_ip: &'a str,
     /// Of the API of JetStream, which nats-server tells whether it has any or not.
     pub api_lvl: u32,
+    #[serde(skip_serializing_if = "is_false")]
+    pub jetstream: bool,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub domain: &'a str,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub connect_urls: &'a [String],
     #[serde(skip_serializing_if = "str::is_empty")]

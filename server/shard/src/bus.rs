@@ -4,7 +4,7 @@ use crate::access::Access;
 use crate::accounts::Accounts;
 use crate::closing::CloseReason;
 use crate::event::Close;
-use crate::identity::{ConnectionId, HashSeed, Nanos, ShardId};
+use crate::identity::{AccountId, ConnectionId, HashSeed, Nanos, ShardId};
 use crate::incident_log::Incidents;
 use crate::incidents::{self, Cut};
 use crate::ledger::Kind;
@@ -53,6 +53,14 @@ impl ServerIdentity {
     }
 }
 
+/// What the bus knows of streams, and has to tell them.
+#[derive(Debug, Default)]
+pub struct ForStreams {
+    pub domain: String,
+    /// Patterns that somebody has begun or ceased to listen to, since their last turn.
+    pub interest: Vec<(AccountId, Box<str>)>,
+}
+
 /// See the module.
 #[derive(Debug)]
 pub struct Bus {
@@ -76,6 +84,8 @@ pub struct Bus {
     pub interned_subjects: u64,
     /// Bytes kept of clients that were not admitted.
     pub unadmitted_bytes: usize,
+    /// If there are streams.
+    pub for_streams: Option<ForStreams>,
 }
 
 impl Bus {
@@ -100,6 +110,7 @@ impl Bus {
             buckets: Buckets::default(),
             interned_subjects: 0,
             unadmitted_bytes: 0,
+            for_streams: None,
         }
     }
 

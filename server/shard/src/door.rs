@@ -292,7 +292,7 @@ impl Bus {
     }
 
     /// Where a message goes from an account.
-    fn next_hops(&self, from: &Hop, turn: &mut Turn<'_>) -> Vec<Hop> {
+    pub fn next_hops(&self, from: &Hop, turn: &mut Turn<'_>) -> Vec<Hop> {
         turn.charge(steps_of_rules(self.accounts.links.after(from).len(), from.subject.len()));
         // A service is to say the reply subject, and there is more on its line.
         let hops = self.accounts.links.next(from, self.limits().control_line_bytes_max / 2);

@@ -60,6 +60,22 @@ pub enum Event<'a> {
     LameDuck,
     /// Refuse new work, deliver what was accepted, then close.
     Drain,
+    /// Only after [`super::Shard::start_streams`].
+    Streams(StreamsEvent<'a>),
+}
+
+#[derive(Debug)]
+pub enum StreamsEvent<'a> {
+    /// Wanted once in a turn of the edge, when [`super::Shard::streams_due`] has come.
+    Turn,
+    Disk(ringbolt_streams::Done),
+    /// A request of the operator to the API of an account, answered in [`Effects::stream_answers`].
+    Ask {
+        ticket: u64,
+        account: &'a str,
+        subject: &'a str,
+        payload: &'a [u8],
+    },
 }
 
 /// What is known of a connection from the start.
@@ -161,6 +177,12 @@ pub struct Effects {
     pub incidents: Vec<Incident>,
     /// What to tell the authority, the services and the audit log.
     pub notices: Vec<Notice>,
+    /// Each is answered by [`StreamsEvent::Disk`].
+    pub disk: Vec<ringbolt_streams::Operation>,
+    /// What the log is to say of streams.
+    pub stream_lines: Vec<(ringbolt_streams::Incident, String)>,
+    /// By ticket.
+    pub stream_answers: Vec<(u64, Vec<u8>)>,
     /// What became of dead letters, if the event was about some.
     pub letters: Option<LettersDone>,
     /// Every connection is gone and nothing more can arrive: the shard may stop.
@@ -177,6 +199,9 @@ impl Effects {
             && self.forgotten.is_empty()
             && self.incidents.is_empty()
             && self.notices.is_empty()
+            && self.disk.is_empty()
+            && self.stream_lines.is_empty()
+            && self.stream_answers.is_empty()
             && self.letters.is_none()
             && !self.drained
     }
@@ -190,6 +215,9 @@ impl Effects {
         self.forgotten.clear();
         self.incidents.clear();
         self.notices.clear();
+        self.disk.clear();
+        self.stream_lines.clear();
+        self.stream_answers.clear();
         self.letters = None;
         self.drained = false;
     }

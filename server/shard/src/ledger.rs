@@ -22,10 +22,12 @@ pub enum Kind {
     /// What grows slowly and has bounds of its own, as of the last tick: dead letters, ids of messages,
     /// requests that are looked after.
     Others,
+    /// All that streams have in memory; they keep to a bound of their own.
+    Streams,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 7] = [
+    pub const ALL: [Kind; 8] = [
         Kind::Begun,
         Kind::Deferred,
         Kind::Gathered,
@@ -33,6 +35,7 @@ impl Kind {
         Kind::Connections,
         Kind::Wide,
         Kind::Others,
+        Kind::Streams,
     ];
 }
 

@@ -41,6 +41,7 @@ mod notices;
 mod parts;
 mod pieces;
 mod steps;
+mod streams;
 mod subscriptions;
 mod system;
 pub mod tally;
@@ -48,7 +49,9 @@ mod wide;
 
 pub use bus::ServerIdentity;
 pub use closing::CloseReason;
-pub use event::{Close, Departure, Dialect, Effects, Event, LettersDone, Opening, Receive, Room, Transport};
+pub use event::{
+    Close, Departure, Dialect, Effects, Event, LettersDone, Opening, Receive, Room, StreamsEvent, Transport,
+};
 pub use identity::{AccountId, ConnectionId, HashSeed, Nanos, PublisherId, ShardId, TICK_NANOS};
 pub use secured::{Secured, Shown, Tls};
 pub use shard::Shard;

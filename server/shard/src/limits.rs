@@ -219,6 +219,11 @@ impl Limits {
         self.memory_bytes_max / 6
     }
 
+    /// What streams may take. They keep it, so it is less than what ends an emergency.
+    pub fn streams_bytes_max(&self) -> usize {
+        self.memory_bytes_max / 4
+    }
+
     /// What each publisher may add to a link for which much waits.
     pub fn mesh_part_bytes(&self) -> usize {
         self.mesh_batch_bytes / 4

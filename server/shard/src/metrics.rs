@@ -111,6 +111,8 @@ counters! {
     DropsConnectionEnded: Counter "messages_dropped" by "connection_ended", "Messages dropped.";
     DropsMeshFull: Counter "messages_dropped" by "mesh_full", "Messages dropped.";
     DropsNativeLimits: Counter "messages_dropped" by "native_limits", "Messages dropped.";
+    DropsStreamReceivers: Counter "messages_dropped" by "stream_receivers",
+        "Deliveries of a consumer to more than 256 subscriptions of a shard.";
     DropsNoQueueMember: Counter "messages_dropped" by "no_queue_member", "Messages dropped.";
     DropsExpired: Counter "messages_dropped" by "expired", "Messages dropped.";
     DropsWorkFull: Counter "messages_dropped" by "work_full", "Messages dropped.";
@@ -156,6 +158,23 @@ counters! {
     RateServer: Counter "rate_exceeded" by "server", "Operations that met a rate limit, by whose.";
     SystemRequests: Counter "system_requests", "Messages to the services of the server under $SYS.";
     SystemRequestsDropped: Counter "system_requests_dropped", "Those that were too large, or too many.";
+    Streams: Gauge "streams", "Streams of this shard.";
+    StreamConsumers: Gauge "stream_consumers", "Their consumers.";
+    StreamMessages: Gauge "stream_messages", "Their messages.";
+    StreamBytesMemory: Gauge "stream_bytes" by "memory", "Bytes of those, as limits count them.";
+    StreamBytesFile: Gauge "stream_bytes" by "file", "Bytes of those, as limits count them.";
+    StreamMessagesLost: Gauge "stream_messages_lost", "Messages that are known to be damaged on disk.";
+    StreamFlushes: Counter "stream_flushes", "Writes and syncs of the log.";
+    StreamFlushNanos: Counter "stream_flush_nanoseconds", "The time those were in flight.";
+    StreamCheckpoints: Counter "stream_checkpoints", "Checkpoints that were completed.";
+    StreamCheckpointing: Gauge "stream_checkpointing", "Checkpoints under way.";
+    StreamColdReads: Counter "stream_cold_reads", "Chunks of messages that were read from disk.";
+    StreamVolumesFull: Gauge "stream_volumes_full", "Volumes that refuse messages for want of room.";
+    StreamVolumesFailed: Gauge "stream_volumes_failed", "Volumes that are read-only after a fault.";
+    StreamRefusals: Counter "stream_refusals",
+        "Messages and requests that met a limit of the server or of their account.";
+    StreamDiskFaults: Counter "stream_disk_faults", "Disk operations that failed, or found damage.";
+    StreamClockSteps: Counter "stream_clock_steps", "Times that a stream saw the clock go back far.";
     RequestsWatched: Gauge "requests_watched", "Requests whose replies are looked after.";
     RequestsUnwatched: Counter "requests_unwatched",
         "Requests whose replies are delivered whenever they come: there are too many.";
@@ -188,6 +207,7 @@ counters! {
     MemoryInterest: Gauge "memory_bytes" by "interest",
         "Subscriptions and groups, also those of other shards.";
     MemoryRequests: Gauge "memory_bytes" by "requests", "Requests that are looked after.";
+    MemoryStreams: Gauge "memory_bytes" by "streams", "Streams, their consumers and their cache.";
     MemoryConnections: Gauge "memory_bytes" by "connections",
         "Connections by themselves, and their subject numbers.";
     MemorySubjects: Gauge "memory_bytes" by "subjects", "The table of subjects and their routes.";

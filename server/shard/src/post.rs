@@ -31,6 +31,8 @@ pub enum Decree {
     /// A request was dealt with: its client is heard again.
     Served(ConnectionId),
     Lease(Lease),
+    /// What streams an account may have from now on.
+    Streams(u16, Option<ringbolt_streams::AccountLimits>),
 }
 
 /// A message of the server or to it.

@@ -182,7 +182,11 @@ impl Bus {
         count: u32,
         turn: &mut Turn<'_>,
     ) {
-        debug_assert_ne!(shard, self.outlets.own, "own interest is not announced here");
+        debug_assert!(
+            shard != self.outlets.own || self.for_streams.is_some(),
+            "only streams are behind its own link"
+        );
+        self.tell_streams(account, pattern);
         let pattern = Pattern::relaxed(pattern.as_bytes()).expect("the other shard validated it");
         turn.charge(interest_steps(pattern));
         let Some(space) = self.accounts.space_of_other(account) else { return };
@@ -226,6 +230,12 @@ impl Bus {
         own + self.accounts.spaces().map(|space| space.router.bytes()).sum::<usize>()
     }
 
+    fn tell_streams(&mut self, account: AccountId, pattern: &str) {
+        if let Some(news) = &mut self.for_streams {
+            news.interest.push((account, pattern.into()));
+        }
+    }
+
     /// The patterns of an account take less memory, or more.
     fn patterns_take(&mut self, before: usize, after: usize) {
         let ledger = &mut self.outlets.ledger;
@@ -245,6 +255,7 @@ impl Bus {
     ) {
         debug_assert!(turned || count > 0, "interest without subscriptions has ended");
         self.accounts.space(account).invalidate(pattern);
+        self.tell_streams(account, pattern.as_str());
         if self.limits().shards == 1 || (group.is_none() && !turned) {
             return;
         }

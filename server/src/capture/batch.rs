@@ -77,6 +77,7 @@ pub fn write(batch: &MeshBatch, payloads: Payloads, into: &mut Vec<u8>) {
             Record::Answer { client, account, reply, words } => {
                 Item::Answer(client, account, Bytes::new(reply), Bytes::new(words))
             }
+            Record::Streams { .. } => unreachable!("a server with streams is not captured"),
             Record::Fence => Item::Fence,
             Record::Offer { number } => Item::Offer(number),
             Record::OfferAnswered { number, answer } => Item::OfferAnswered(number, answer),

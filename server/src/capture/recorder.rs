@@ -171,6 +171,7 @@ impl Recorder {
             Event::PurgeLetters(ref numbers) => self.record(now, &Entry::PurgeLetters(numbers.clone())),
             Event::ClockSet(epoch) => self.record(now, &Entry::ClockSet(epoch)),
             Event::LameDuck => self.record(now, &Entry::LameDuck),
+            Event::Streams(_) => unreachable!("a server with streams is not captured"),
             Event::Drain => self.record(now, &Entry::Drain),
         }
     }

@@ -16,6 +16,7 @@ pub use permissions::{GroupName, Permissions, Responses, Rule, Rules};
 pub use verification::{Claim, Verdict, Verification};
 pub use ways::{Dialect, Transport, Ways, source};
 
+use ringbolt_streams::AccountLimits;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -65,6 +66,8 @@ struct Given {
 pub struct Account {
     pub name: String,
     pub number: u16,
+    /// `None`: it may have no streams.
+    pub streams: Option<AccountLimits>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -141,7 +144,7 @@ impl Secret {
 impl Default for Access {
     fn default() -> Access {
         Access {
-            accounts: vec![Account { name: GLOBAL_ACCOUNT.to_owned(), number: 0 }],
+            accounts: vec![Account { name: GLOBAL_ACCOUNT.to_owned(), number: 0, streams: None }],
             users: Vec::new(),
             no_auth_user: None,
             links: Vec::new(),
@@ -212,6 +215,12 @@ impl Access {
             || self.users.iter().any(|user| user.credential == Credential::Nkey)
     }
 
+    pub fn allow_streams(&mut self, number: u16, limits: Option<AccountLimits>) {
+        if let Some(account) = self.accounts.iter_mut().rfind(|account| account.number == number) {
+            account.streams = limits;
+        }
+    }
+
     pub fn accounts(&self) -> &[Account] {
         &self.accounts
     }
@@ -232,7 +241,7 @@ impl Access {
     pub fn push_account(&mut self, name: &str) -> Option<u16> {
         let number = next_account(&mut self.given)?;
         assert!(self.accounts.last().is_none_or(|last| last.number < number), "accounts stand by number");
-        self.accounts.push(Account { name: name.to_owned(), number });
+        self.accounts.push(Account { name: name.to_owned(), number, streams: None });
         Some(number)
     }
 

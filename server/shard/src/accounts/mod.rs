@@ -115,6 +115,10 @@ impl Accounts {
         before
     }
 
+    pub fn allow_streams(&mut self, number: u16, limits: Option<ringbolt_streams::AccountLimits>) {
+        self.access.allow_streams(number, limits);
+    }
+
     /// The authority knows another account.
     pub fn add(&mut self, number: u16, name: &str) {
         assert_eq!(self.access.push_account(name), Some(number), "every shard is told of each, in order");

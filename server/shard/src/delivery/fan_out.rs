@@ -388,6 +388,12 @@ impl Delivery {
         self.deliver_within(self.outbox_room, target, message, turn)
     }
 
+    /// Likewise, for streams, whose code need not have a copy of all that.
+    #[inline(never)]
+    pub fn deliver_shown(&mut self, target: Target, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        self.deliver(target, message, turn)
+    }
+
     /// Likewise; an outbox that would hold more than `room` is looked at twice.
     #[inline]
     pub fn deliver_within(

@@ -98,6 +98,10 @@ pub enum Record<'a> {
         account: AccountId,
         group: &'a str,
     },
+    /// For the streams of the receiver, which know how to read it.
+    Streams {
+        bytes: &'a [u8],
+    },
     /// The sender accepts no more of its clients' messages. What it hands over or says itself may follow.
     Fence,
 }
@@ -114,9 +118,14 @@ impl Record<'_> {
             | Record::Outruns { .. }
             | Record::OfferAnswered { .. }
             | Record::MembersChanged { .. } => true,
-            Record::Answer { .. } | Record::Offer { .. } | Record::Fence => false,
+            Record::Answer { .. } | Record::Offer { .. } | Record::Streams { .. } | Record::Fence => false,
         }
     }
+}
+
+/// Whether what is for streams comes from a client, which will miss the answer.
+pub fn may_be_dropped(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&0)
 }
 
 /// What a shard says of a message that it was offered.
@@ -148,6 +157,7 @@ const ANSWER: u8 = 7;
 const OFFER: u8 = 8;
 const OFFER_ANSWERED: u8 = 9;
 const MEMBERS_CHANGED: u8 = 10;
+const STREAMS: u8 = 12;
 
 const PLAIN: u8 = 1;
 const REPLY: u8 = 2;
@@ -202,6 +212,10 @@ impl MeshBatch {
                 self.bytes.push(MEMBERS_CHANGED);
                 self.bytes.extend_from_slice(&account.0.to_le_bytes());
                 self.put(group.as_bytes());
+            }
+            Record::Streams { bytes } => {
+                self.push_number(STREAMS, bytes.len() as u64);
+                self.bytes.extend_from_slice(bytes);
             }
             Record::Fence => self.bytes.push(FENCE),
         }
@@ -393,6 +407,11 @@ impl<'a> Reader<'a> {
                 self.take(1);
                 let account = AccountId(self.u16());
                 Record::MembersChanged { account, group: self.text() }
+            }
+            STREAMS => {
+                self.take(1);
+                let length = self.u64() as usize;
+                Record::Streams { bytes: self.take(length) }
             }
             FENCE => {
                 self.take(1);

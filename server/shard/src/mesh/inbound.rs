@@ -1,12 +1,12 @@
 //! What the other shards send: messages for this shard's subscriptions, their interest, their pauses.
 
 use super::MeshBatch;
-use super::batch::{Kind, Record};
+use super::batch::{Kind, Record, may_be_dropped};
 use crate::bus::Bus;
 use crate::identity::ShardId;
 use crate::metrics::Counter;
 use crate::outcome::{Answer, Outcome};
-use crate::steps::KEEP_STEPS;
+use crate::steps::{KEEP_STEPS, MEMBER_STEPS, steps_of};
 use crate::turn::Turn;
 
 /// A shard that drains: it takes no more of what its clients publish.
@@ -78,6 +78,16 @@ impl Bus {
                 self.outlets.work.offer_answered(from, number, answer);
             }
             Record::MembersChanged { account, group } => self.outlets.work.members_elsewhere(account, group),
+            Record::Streams { bytes } => {
+                let (own, mesh) = (self.outlets.own, &mut self.outlets.mesh);
+                // More than streams take to open it: what waits for them does not grow.
+                turn.charge(MEMBER_STEPS + 4 * steps_of(bytes.len()));
+                if may_be_dropped(bytes) && !mesh.has_room_for(own, bytes.len()) {
+                    turn.counters.add(Counter::DropsMeshFull, 1);
+                } else {
+                    mesh.push(own, record, turn);
+                }
+            }
             Record::Pause { publisher } => self.outlets.delivery.hold_back(publisher, turn),
             Record::Resume { publisher } => self.outlets.delivery.let_go(publisher, turn),
             Record::Outruns { publisher } => self.outlets.mesh.slow_down(from, publisher, turn.now),

@@ -51,7 +51,10 @@ pub enum Forwarded {
 impl Mesh {
     pub fn new(own: ShardId, limits: Rc<Limits>) -> Mesh {
         let careful_from = careful_from(&limits);
-        let links = (0..limits.shards).map(|_| Link { careful_from, ..Link::default() }).collect();
+        // Its link to itself leads to its streams, and is not the edge's to be told of.
+        let links = (0..limits.shards)
+            .map(|shard| Link { careful_from, announced: shard == usize::from(own), ..Link::default() })
+            .collect();
         Mesh { own, interest: Interest::new(limits.shards, own), links, limits }
     }
 
@@ -63,7 +66,7 @@ impl Mesh {
     /// Hands one message to a link.
     #[inline]
     pub fn forward(&mut self, shard: ShardId, forward: &Forward<'_>, turn: &mut Turn<'_>) -> Forwarded {
-        debug_assert_ne!(shard, self.own, "what is here is delivered here");
+        debug_assert!(shard != self.own || !forward.way.plain, "what is here is delivered here");
         let link = &self.links[usize::from(shard)];
         if link.pending_bytes() >= link.careful_from {
             return self.forward_with_care(shard, forward, turn);
@@ -166,10 +169,32 @@ impl Mesh {
         self.links[usize::from(shard)].pending_bytes() > 2 * self.limits.mesh_pending_bytes_max
     }
 
+    pub fn is_half_full(&self, shard: ShardId) -> bool {
+        self.links[usize::from(shard)].pending_bytes() > self.limits.mesh_pending_bytes_max / 2
+    }
+
+    /// Whether a client's message of so many bytes is taken.
+    pub fn has_room_for(&self, shard: ShardId, bytes: usize) -> bool {
+        self.links[usize::from(shard)].pending_bytes() <= self.limits.link_bytes_max(bytes)
+    }
+
+    /// Whether a client is to be held back from now on, until the link has room.
+    pub fn holds_back(&mut self, shard: ShardId, client: ConnectionId) -> bool {
+        self.is_half_full(shard) && self.links[usize::from(shard)].paused.insert(client)
+    }
+
+    /// Whether something waits for the streams of this shard.
+    pub fn has_own(&self) -> bool {
+        self.links[usize::from(self.own)].pending_bytes() > 0
+    }
+
     /// Appends a record to a link whatever its length: control records are few and small.
     #[inline]
     pub fn push(&mut self, shard: ShardId, record: &Record<'_>, turn: &mut Turn<'_>) {
-        debug_assert_ne!(shard, self.own, "a shard has no link to itself");
+        debug_assert!(
+            shard != self.own || matches!(record, Record::Streams { .. }),
+            "only streams are there"
+        );
         if self.links[usize::from(shard)].push(record, self.limits.mesh_batch_bytes) {
             turn.effects.mesh.push(shard);
         }
@@ -193,7 +218,7 @@ impl Mesh {
     /// There is room on a link again. Returns the publishers that need not be held back for it any longer.
     pub fn room(&mut self, shard: ShardId, turn: &mut Turn<'_>) -> BTreeSet<ConnectionId> {
         let link = &mut self.links[usize::from(shard)];
-        if link.room() {
+        if shard != self.own && link.room() {
             turn.effects.mesh.push(shard);
         }
         let is_over = link.added.as_ref().is_none_or(|added| turn.now >= added.until);
@@ -220,7 +245,7 @@ impl Mesh {
 
     /// Recounts what waits.
     pub fn check(&self) {
-        assert!(self.links[usize::from(self.own)].pending_batches() == 0, "a shard has no link to itself");
+        assert!(self.links[usize::from(self.own)].announced, "the edge is never told of its link to itself");
         self.links.iter().for_each(Link::check);
     }
 }

@@ -37,6 +37,7 @@ pub fn obey(decree: &Decree, clients: &mut Clients, bus: &mut Bus, turn: &mut Tu
             bus.accounts.add(number, name);
         }
         Decree::Imports(account, ref links) => turn.charge(bus.accounts.links.replace(account, links)),
+        Decree::Streams(account, limits) => bus.accounts.allow_streams(account, limits),
         Decree::Barrier(number) => turn.effects.notices.push(Notice::Reached(number)),
         // Nothing follows a fence, and nobody is promised more than a payload.
         Decree::Publish(ref message) | Decree::Answer(_, ref message)

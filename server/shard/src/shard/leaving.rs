@@ -129,6 +129,9 @@ impl Members {
             // Who is not waited for any more may have what it was sent before thrown away.
             let half = self.bus.limits().drain_nanos_max / 2;
             let (as_taken, at_all) = (Nanos(turn.now.0 + half / 4 * 3), Nanos(turn.now.0 + half));
+            if let Some(bridge) = &mut self.streams {
+                bridge.leave(&self.clients, &mut self.bus, turn);
+            }
             self.drain.finishing = Some(Finishing { as_taken, at_all, is_over: false });
             self.finish_further(turn);
         }
@@ -166,7 +169,15 @@ impl Members {
             return;
         }
         let unpublished = !self.bus.outlets.work.unpublished.is_empty();
-        if !unpublished && !self.is_behind() && !self.clients.iter().any(|client| client.sender().waits()) {
+        let is_storing = self
+            .streams
+            .as_ref()
+            .is_some_and(|bridge| bridge.has_mail(&self.bus) || bridge.streams.is_busy());
+        if !unpublished
+            && !is_storing
+            && !self.is_behind()
+            && !self.clients.iter().any(|client| client.sender().waits())
+        {
             self.begin_drain(turn);
         }
     }
@@ -244,7 +255,8 @@ impl Members {
                 (0, 0),
                 "and what was counted of it"
             );
-            turn.effects.drained = true;
+            turn.effects.drained =
+                self.streams.as_mut().is_none_or(|bridge| bridge.streams.stop() && !bridge.has_mail(bus));
         }
     }
 

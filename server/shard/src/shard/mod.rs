@@ -15,7 +15,7 @@ mod turns;
 mod who;
 
 use crate::access::Access;
-use crate::bus::{Bus, ServerIdentity};
+use crate::bus::{Bus, ForStreams, ServerIdentity};
 use crate::clients::native::NativeClient;
 use crate::clients::nats::NatsClient;
 use crate::clients::sender::{Sender, Stage};
@@ -23,7 +23,7 @@ use crate::clients::{Client, Clients};
 use crate::closing::CloseReason;
 use crate::delivery::Segment;
 use crate::delivery::receiver::Receiver;
-use crate::event::{Departure, Dialect, Effects, Event, Opening, Room};
+use crate::event::{Departure, Dialect, Effects, Event, Opening, Room, StreamsEvent};
 use crate::identity::{ConnectionId, HashSeed, Nanos, ShardId};
 use crate::ledger::Kind;
 use crate::limits::Limits;
@@ -33,6 +33,7 @@ use crate::outcome::{Outcome, Outcomes};
 use crate::random::Random;
 use crate::reports::closed::Closed;
 use crate::secured::Secured;
+use crate::streams::bridge::Bridge;
 use crate::tally;
 use crate::turn::Turn;
 use crate::work::letters::LetterReport;
@@ -58,6 +59,7 @@ pub struct Shard {
 pub(crate) struct Members {
     pub clients: Clients,
     pub bus: Bus,
+    streams: Option<Box<Bridge>>,
     /// Connections opened so far.
     opened: u64,
     pub drain: Drain,
@@ -92,6 +94,7 @@ impl Shard {
                 clients: Clients::default(),
                 bus: Bus::new(id, Rc::new(limits.clone()), access, identity, seed),
                 opened: 0,
+                streams: None,
                 drain: Drain::new(limits.shards, id),
                 pace: Pace::new(limits),
                 teardowns: BTreeMap::new(),
@@ -106,6 +109,25 @@ impl Shard {
             random: Random::new(random_seed),
             outcomes: Outcomes::default(),
         }
+    }
+
+    /// To be called before any event.
+    pub fn start_streams(&mut self, streams: ringbolt_streams::Streams) {
+        let Shard { members, counters, random, outcomes } = self;
+        assert!(
+            members.streams.is_none() && members.opened == 0,
+            "every client is told that there are streams"
+        );
+        members.bus.for_streams =
+            Some(ForStreams { domain: streams.domain().to_owned(), ..ForStreams::default() });
+        members.streams = Some(Box::new(Bridge::new(streams)));
+        members.meet_accounts(&mut Turn::new(Nanos(0), &mut Effects::default(), counters, random, outcomes));
+    }
+
+    /// When [`StreamsEvent::Turn`] is wanted.
+    #[inline]
+    pub fn streams_due(&self) -> Option<Nanos> {
+        self.members.streams.as_ref()?.due(&self.members.bus)
     }
 
     /// The only way in. `effects` must be empty, and must be applied in full before the next call.
@@ -166,6 +188,7 @@ impl Shard {
             Event::ReplayLetters(numbers) => members.bus.each_letter(numbers, Bus::replay_letter, turn),
             Event::PurgeLetters(numbers) => members.bus.each_letter(numbers, Bus::purge_letter, turn),
             Event::ClockSet(unix_epoch_nanos) => members.bus.identity.unix_epoch_nanos = unix_epoch_nanos,
+            Event::Streams(event) => members.serve_streams(event, turn),
             Event::LameDuck => members.begin_leaving(turn),
             Event::Drain => {
                 members.bus.outlets.work.hears = false;
@@ -263,6 +286,9 @@ impl Shard {
     /// Brings the gauges up to date; the edge calls it before it publishes the counters.
     pub fn refresh_gauges(&mut self) {
         self.members.bus.refresh_gauges(&mut self.counters);
+        if let Some(bridge) = &self.members.streams {
+            bridge.refresh_gauges(&mut self.counters);
+        }
     }
 
     /// Bytes queued in a connection's outbox, for the simulator's oracle.
@@ -365,6 +391,7 @@ impl Members {
         decided: impl FnOnce(&mut Clients, &mut Bus, &mut Turn<'_>) -> decrees::Waited,
     ) {
         let waited = decided(&mut self.clients, &mut self.bus, turn);
+        self.meet_accounts(turn);
         let steps = turn.taken();
         if let Some((id, waited)) = waited {
             if !waited.is_empty() {
@@ -373,6 +400,21 @@ impl Members {
             self.bus.outlets.delivery.pool.give(waited);
         }
         self.pace.spend_at(turn.now, steps);
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn serve_streams(&mut self, event: StreamsEvent<'_>, turn: &mut Turn<'_>) {
+        self.streams.as_mut().expect("they were started").handle(event, &self.clients, &mut self.bus, turn);
+        self.look_at_memory(turn);
+        self.finish_further(turn);
+        self.check_drained(turn);
+    }
+
+    fn meet_accounts(&mut self, turn: &mut Turn<'_>) {
+        if let Some(bridge) = &mut self.streams {
+            bridge.meet_accounts(&mut self.bus, turn);
+        }
     }
 
     fn open(&mut self, id: ConnectionId, opening: &Opening, turn: &mut Turn<'_>) {
@@ -458,6 +500,7 @@ impl Members {
     fn check(&self) {
         self.bus.check();
         self.closed.check();
+        self.streams.iter().for_each(|bridge| bridge.streams.check());
         self.check_pace();
         self.check_teardowns();
         let natives = self.clients.iter().filter_map(|client| match client {
@@ -483,6 +526,7 @@ impl Members {
             self.clients.iter().map(Client::own_bytes).sum(),
             self.bus.wide.check(),
             self.bus.outlets.ledger.of(Kind::Others),
+            self.bus.outlets.ledger.of(Kind::Streams),
         ]);
         let both = self.clients.ids().filter(|id| self.bus.outlets.delivery.receivers.get(*id).is_some());
         assert_eq!(

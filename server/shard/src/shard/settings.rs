@@ -19,6 +19,7 @@ impl Members {
     pub(super) fn change_settings(&mut self, access: &Access, limits: &Limits, turn: &mut Turn<'_>) {
         self.change_limits(limits);
         self.change_access(access, turn);
+        self.meet_accounts(turn);
         self.begin_news(false, turn);
     }
 

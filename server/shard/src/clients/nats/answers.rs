@@ -44,6 +44,8 @@ impl NatsClient {
             client_id: self.sender.number,
             client_ip: &client_ip,
             api_lvl: COMPATIBLE_API_LEVEL,
+            jetstream: bus.for_streams.is_some(),
+            domain: bus.for_streams.as_ref().map_or("", |streams| &streams.domain),
             ldm: leaving,
             tls_required: matches!(self.sender.tls, Tls::Required(_)),
             tls_verify: matches!(self.sender.tls, Tls::Required(Shown::Both) | Tls::Optional(Shown::Both)),

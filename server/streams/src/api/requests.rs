@@ -1,0 +1,220 @@
+//! The bodies of requests, and what is refused of them whatever their stream is like.
+
+use super::subjects::{Verb, first};
+use crate::config::consumer::ConsumerConfig;
+use crate::config::stream::{SEQUENCE_MAX, StreamConfig};
+use crate::error::{BAD_REQUEST, Error, OTHER_NAME, REPLICATED, Result, refuse};
+use crate::host::{Address, Reply};
+use crate::json::{self, parse, parse_optional};
+use crate::machine::command::Purge;
+use crate::time::Time;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+pub const NAMES_A_PAGE: usize = 1024;
+pub const INFOS_A_PAGE: usize = 256;
+/// A page ends early once its configurations are so long.
+const PAGE_BYTES_MAX: usize = 256 << 10;
+
+/// A request that is answered with JSON.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Call {
+    pub account: String,
+    pub reply: Reply,
+    pub verb: Verb,
+    /// The type of the answer.
+    pub kind: String,
+    pub stream: String,
+    /// What follows that in the subject.
+    pub rest: String,
+    #[serde(with = "serde_bytes")]
+    pub payload: Vec<u8>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Page {
+    pub offset: i64,
+    pub subject: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Details {
+    pub offset: i64,
+    pub deleted_details: bool,
+    pub subjects_filter: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Removal {
+    seq: u64,
+    #[serde(rename = "no_erase")]
+    _no_erase: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Get {
+    pub seq: u64,
+    pub last_by_subj: String,
+    pub next_by_subj: String,
+    pub start_time: Option<Time>,
+    pub batch: i64,
+    pub max_bytes: i64,
+    pub multi_last: Vec<String>,
+    pub up_to_seq: u64,
+    pub up_to_time: Option<Time>,
+    pub no_hdr: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Action {
+    #[default]
+    #[serde(rename = "")]
+    Either,
+    Create,
+    Update,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Define {
+    stream_name: String,
+    pub config: ConsumerConfig,
+    pub action: Action,
+    pub pedantic: bool,
+}
+
+/// What a call asks of its stream.
+#[derive(Debug)]
+pub enum Request {
+    Create(Box<StreamConfig>),
+    Update(Box<StreamConfig>),
+    Delete,
+    Info(Details),
+    Purge(Purge),
+    Get(Get),
+    Remove(u64),
+    Define(Box<Define>),
+    Consumers(Page),
+    ConsumerInfo,
+    Dismiss,
+}
+
+impl Page {
+    /// The answer without its items, and those. `bytes`: of an item's configuration.
+    pub fn of<T>(
+        &self,
+        all: impl ExactSizeIterator<Item = T>,
+        limit: usize,
+        bytes: impl Fn(&T) -> usize,
+    ) -> (Value, Vec<T>) {
+        let (total, mut taken) = (all.len(), 0);
+        let offset = (self.offset.max(0) as usize).min(total);
+        let fits = |item: &T| {
+            let fits = taken < PAGE_BYTES_MAX;
+            taken += bytes(item);
+            fits
+        };
+        (
+            json!({ "total": total, "offset": offset, "limit": limit }),
+            all.skip(offset).take(limit).take_while(fits).collect(),
+        )
+    }
+}
+
+impl Get {
+    pub fn selects(&self) -> bool {
+        self.seq > 0
+            || self.start_time.is_some()
+            || self.last_by_subj.len() + self.next_by_subj.len() + self.multi_last.len() > 0
+    }
+
+    pub fn is_sound(&self) -> bool {
+        let (by_time, by_next, by_many) =
+            (self.start_time.is_some(), !self.next_by_subj.is_empty(), !self.multi_last.is_empty());
+        let contradicts = self.seq > 0 && by_time
+            || by_next && by_many
+            || self.up_to_seq > 0 && self.up_to_time.is_some()
+            || !self.last_by_subj.is_empty()
+                && (self.seq > 0 || by_time || by_next || by_many || self.batch > 0);
+        self.selects() && !contradicts
+    }
+}
+
+impl Call {
+    pub fn address(&self) -> Address<'_> {
+        self.reply.within(&self.account)
+    }
+
+    pub fn bytes(&self) -> usize {
+        4 * size_of::<Call>()
+            + self.reply.subject.len()
+            + self.stream.len()
+            + self.rest.len()
+            + self.payload.len()
+    }
+
+    pub fn read(&self, strict: bool) -> Result<Request> {
+        let (text, is_empty) = (&self.payload, json::is_empty(&self.payload));
+        let has_no_body = matches!(self.verb, Verb::Delete | Verb::Dismiss | Verb::ConsumerInfo);
+        refuse! { has_no_body && !is_empty => 10038, "expected an empty request payload"; }
+        BAD_REQUEST.when(is_empty && matches!(self.verb, Verb::Get | Verb::Remove))?;
+        Ok(match self.verb {
+            Verb::Create => Request::Create(parse(text, strict)?),
+            Verb::Update => Request::Update(parse(text, strict)?),
+            Verb::Delete => Request::Delete,
+            Verb::Info => Request::Info(parse_optional(text, strict)?),
+            Verb::Purge => {
+                let purge: Purge = parse_optional(text, strict)?;
+                BAD_REQUEST.when(purge.seq > 0 && purge.keep > 0 || purge.seq >= SEQUENCE_MAX)?;
+                Request::Purge(purge)
+            }
+            Verb::Get => {
+                let get: Get = parse(text, strict)?;
+                BAD_REQUEST.when(
+                    !get.is_sound() || get.batch > 0 || get.max_bytes > 0 || !get.multi_last.is_empty(),
+                )?;
+                Request::Get(get)
+            }
+            Verb::Remove => Request::Remove(parse::<Removal>(text, strict)?.seq),
+            Verb::Define | Verb::DefineDurable => Request::Define(self.named(parse(text, strict)?)?),
+            Verb::ConsumerNames | Verb::ConsumerList => Request::Consumers(parse_optional(text, strict)?),
+            Verb::ConsumerInfo => Request::ConsumerInfo,
+            Verb::Dismiss => Request::Dismiss,
+            Verb::Clustered => return Err(Error::new(10010, "JetStream clustering support required")),
+            Verb::Unsupported => {
+                return Err(Error::new(10003, "this request is not supported by this server"));
+            }
+            Verb::Account | Verb::Names | Verb::List => unreachable!("they are of no stream"),
+        })
+    }
+
+    /// Holds a consumer's names and filter against the subject, which is what permissions are about.
+    fn named(&self, mut define: Box<Define>) -> Result<Box<Define>> {
+        OTHER_NAME.when(define.stream_name != self.stream)?;
+        let ((name, filter), config) = (first(&self.rest), &mut define.config);
+        let (is_durable, is_legacy) = (!config.durable_name.is_empty(), self.verb == Verb::DefineDurable);
+        refuse! {
+            name.contains(['/', '\\']) => 10127, "Consumer name can not contain path separators";
+            is_legacy && !is_durable
+                => 10018, "consumer expected to be durable but a durable name was not set";
+            name.is_empty() && is_durable
+                => 10020, "consumer expected to be ephemeral but a durable name was set in request";
+            is_durable && name != config.durable_name
+                => 10017, "consumer name in subject does not match durable name in request";
+            !filter.is_empty() && !config.filter_subjects.is_empty()
+                => 10137, "consumer with multiple subject filters cannot use subject based API";
+            !filter.is_empty() && filter != config.filter_subject
+                => 10131, "Consumer create request did not match filtered subject from create subject";
+        }
+        REPLICATED.when(config.num_replicas > 1)?;
+        if !name.is_empty() && (!is_legacy || config.name.is_empty()) {
+            config.name = name.to_owned();
+        }
+        Ok(define)
+    }
+}

@@ -1,0 +1,113 @@
+//! What a subject under `$JS` asks for.
+
+use crate::consumer::ack::Delivery;
+use ringbolt_protocol::decimal;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Verb {
+    Account,
+    Names,
+    List,
+    Create,
+    Update,
+    Delete,
+    Info,
+    Purge,
+    Get,
+    Remove,
+    Define,
+    DefineDurable,
+    ConsumerNames,
+    ConsumerList,
+    ConsumerInfo,
+    Dismiss,
+    /// Only a cluster can do it.
+    Clustered,
+    Unsupported,
+}
+
+/// How the subject begins, the verb, how many tokens may follow, and the type of the answer.
+const ENDPOINTS: &[(&str, Verb, [usize; 2], &str)] = &[
+    ("INFO", Verb::Account, [0, 0], "account_info"),
+    ("STREAM.NAMES", Verb::Names, [0, 0], "stream_names"),
+    ("STREAM.LIST", Verb::List, [0, 0], "stream_list"),
+    ("STREAM.CREATE.", Verb::Create, [1, 1], "stream_create"),
+    ("STREAM.UPDATE.", Verb::Update, [1, 1], "stream_update"),
+    ("STREAM.DELETE.", Verb::Delete, [1, 1], "stream_delete"),
+    ("STREAM.INFO.", Verb::Info, [1, 1], "stream_info"),
+    ("STREAM.PURGE.", Verb::Purge, [1, 1], "stream_purge"),
+    ("STREAM.MSG.GET.", Verb::Get, [1, 1], "stream_msg_get"),
+    ("STREAM.MSG.DELETE.", Verb::Remove, [1, 1], "stream_msg_delete"),
+    ("CONSUMER.CREATE.", Verb::Define, [1, usize::MAX], "consumer_create"),
+    ("CONSUMER.DURABLE.CREATE.", Verb::DefineDurable, [2, 2], "consumer_create"),
+    ("CONSUMER.NAMES.", Verb::ConsumerNames, [1, 1], "consumer_names"),
+    ("CONSUMER.LIST.", Verb::ConsumerList, [1, 1], "consumer_list"),
+    ("CONSUMER.INFO.", Verb::ConsumerInfo, [2, 2], "consumer_info"),
+    ("CONSUMER.DELETE.", Verb::Dismiss, [2, 2], "consumer_delete"),
+    ("STREAM.LEADER.STEPDOWN.", Verb::Clustered, [1, 1], "stream_leader_stepdown"),
+    ("STREAM.PEER.REMOVE.", Verb::Clustered, [1, 1], "stream_remove_peer"),
+    ("CONSUMER.LEADER.STEPDOWN.", Verb::Clustered, [2, 2], "consumer_leader_stepdown"),
+    ("STREAM.SNAPSHOT.", Verb::Unsupported, [1, 1], "stream_snapshot"),
+    ("STREAM.RESTORE.", Verb::Unsupported, [1, 1], "stream_restore"),
+    ("CONSUMER.PAUSE.", Verb::Unsupported, [2, 2], "consumer_pause"),
+    ("CONSUMER.UNPIN.", Verb::Unsupported, [2, 2], "consumer_unpin"),
+    ("CONSUMER.RESET.", Verb::Unsupported, [2, 2], "consumer_reset"),
+];
+
+#[derive(Clone, Copy, Debug)]
+pub enum Asks {
+    Acknowledge(Delivery),
+    Flow,
+    Next,
+    Direct,
+    /// It goes through the catalogue, and is answered with JSON of that type.
+    Call(Verb, &'static str),
+}
+
+/// What is asked of which stream; `rest` follows its name, and begins with the consumer's if there is one.
+#[derive(Clone, Copy, Debug)]
+pub struct Target<'a> {
+    pub asks: Asks,
+    pub stream: &'a str,
+    pub rest: &'a str,
+}
+
+/// Whether streams listen at a subject.
+pub fn is_request(subject: &[u8]) -> bool {
+    [&b"$JS.ACK."[..], b"$JS.API.", b"$JS.FC."].iter().any(|prefix| subject.starts_with(prefix))
+}
+
+/// The first token, and the others.
+pub fn first(text: &str) -> (&str, &str) {
+    text.bytes().position(|byte| byte == b'.').map_or((text, ""), |dot| (&text[..dot], &text[dot + 1..]))
+}
+
+/// `None`: nobody answers there.
+pub fn read(subject: &str) -> Option<Target<'_>> {
+    let target = |asks, names| {
+        let (stream, rest) = first(names);
+        Some(Target { asks, stream, rest })
+    };
+    if let Some(names) = subject.strip_prefix("$JS.ACK.") {
+        let mut numbers = names.as_bytes().split(|&byte| byte == b'.').skip(2);
+        let mut number = || decimal::parse(numbers.next()?, 19);
+        let delivery = Delivery { deliveries: number()?, sequence: number()?, consumer_seq: number()? };
+        return target(Asks::Acknowledge(delivery), names).filter(|_| numbers.count() == 2);
+    }
+    for (prefix, asks) in [
+        ("$JS.API.DIRECT.GET.", Asks::Direct),
+        ("$JS.API.CONSUMER.MSG.NEXT.", Asks::Next),
+        ("$JS.FC.", Asks::Flow),
+    ] {
+        if let Some(names) = subject.strip_prefix(prefix) {
+            return target(asks, names);
+        }
+    }
+    let words = subject.strip_prefix("$JS.API.")?;
+    ENDPOINTS.iter().find_map(|&(prefix, verb, [least, most], kind)| {
+        let names = words.strip_prefix(prefix)?;
+        target(Asks::Call(verb, kind), names)
+            .filter(|_| (least..=most).contains(&names.split_terminator('.').count()))
+    })
+}

@@ -1,0 +1,353 @@
+//! Which streams there are. Every shard has the directory; shard 0 decides what may be added to it.
+//!
+//! Neither is on disk. A stream exists because its own volume says so, so no two logs can disagree.
+
+use crate::api::requests::{Call, INFOS_A_PAGE, NAMES_A_PAGE, Page};
+use crate::api::subjects::Verb;
+use crate::config::stream::{Storage, StreamConfig};
+use crate::error::{
+    NO_STREAM, NOT_ENABLED, OTHER_NAME, READ_ONLY, REPLICATED, Result, SERVER_FULL, TOO_MANY, refuse,
+};
+use crate::filter::overlap;
+use crate::host::StreamId;
+use crate::json;
+use crate::note::{Listing, Note, Survey};
+use crate::settings::AccountLimits;
+use crate::turn::Turn;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::task::{Poll, ready};
+
+/// Of all streams of an account: a subject is compared with all of them in one go.
+const SUBJECTS_MAX: usize = 1 << 15;
+const SUBJECTS_BYTES_MAX: usize = 1 << 20;
+/// Who adds to so many calls that wait is slowed down.
+pub const CALLS_AT_EASE: usize = 64;
+
+#[derive(Debug, Default)]
+pub struct Directory {
+    accounts: BTreeMap<String, BTreeMap<String, Listing>>,
+    /// Streams by volume.
+    loads: BTreeMap<u16, u64>,
+    /// The sum of `max_bytes`, in memory and in files.
+    reserved: [u128; 2],
+    pub bytes: usize,
+}
+
+impl Directory {
+    pub fn get(&self, account: &str, name: &str) -> Option<&Listing> {
+        self.accounts.get(account)?.get(name)
+    }
+
+    pub fn of(&self, account: &str) -> impl Iterator<Item = &Listing> + Clone + use<'_> {
+        self.accounts.get(account).into_iter().flat_map(BTreeMap::values)
+    }
+
+    pub fn insert(&mut self, listing: Listing) {
+        *self.loads.entry(listing.id.volume).or_default() += 1;
+        self.reserved[listing.storage as usize] += u128::from(listing.reserved);
+        self.bytes += listing.bytes();
+        self.accounts.entry(listing.account.clone()).or_default().insert(listing.name.clone(), listing);
+    }
+
+    pub fn remove(&mut self, account: &str, name: &str) -> Option<Listing> {
+        let listing = self.accounts.get_mut(account)?.remove(name)?;
+        *self.loads.entry(listing.id.volume).or_default() -= 1;
+        self.reserved[listing.storage as usize] -= u128::from(listing.reserved);
+        self.bytes -= listing.bytes();
+        Some(listing)
+    }
+}
+
+/// The calls of one account, in order.
+#[derive(Debug, Default)]
+struct Line {
+    calls: VecDeque<Call>,
+    /// Those that wait until a change of their stream is settled.
+    parked: BTreeMap<String, Vec<Call>>,
+    bytes: usize,
+    /// What the first call proposes, and how many of its subjects were compared with the others'.
+    proposal: Option<(Listing, usize)>,
+}
+
+#[derive(Debug, Default)]
+pub struct Catalogue {
+    lines: BTreeMap<String, Line>,
+    /// Accounts with calls take turns.
+    turns: VecDeque<String>,
+    /// What streams are about to be whose change is under way.
+    changing: Directory,
+    pub last_number: u64,
+    /// Shards with a volume that has failed. It may hold a stream that nobody knows of.
+    pub failed: BTreeSet<u16>,
+    pub bytes: usize,
+}
+
+fn reserved<'a>(listings: impl Iterator<Item = &'a Listing>, storage: Storage) -> u64 {
+    listings
+        .filter(|listing| listing.storage == storage)
+        .fold(0, |sum, listing| sum.saturating_add(listing.reserved))
+}
+
+impl Catalogue {
+    pub fn has_work(&self) -> bool {
+        !self.turns.is_empty()
+    }
+
+    pub fn take(&mut self, call: Call, turn: &mut Turn<'_>) {
+        let line = self.lines.entry(call.account.clone()).or_default();
+        if line.calls.len() > CALLS_AT_EASE {
+            turn.host.slow_down(call.reply.asker, call.bytes());
+        }
+        if line.bytes > turn.common.settings.backlog_bytes_max().saturating_sub(self.bytes) {
+            let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
+            return turn.answer(call.address(), &call.kind, Err(error));
+        }
+        if line.calls.is_empty() {
+            self.turns.push_back(call.account.clone());
+        }
+        (line.bytes, self.bytes) = (line.bytes + call.bytes(), self.bytes + call.bytes());
+        line.calls.push_back(call);
+    }
+
+    pub fn settled(&mut self, call: &Call) {
+        self.changing.remove(&call.account, &call.stream);
+        let line = self.lines.entry(call.account.clone()).or_default();
+        for parked in line.parked.remove(&call.stream).into_iter().flatten().rev() {
+            if line.calls.is_empty() {
+                self.turns.push_back(call.account.clone());
+            }
+            line.calls.insert(line.proposal.is_some().into(), parked);
+        }
+    }
+
+    pub fn work(&mut self, directory: &Directory, turn: &mut Turn<'_>) {
+        while turn.budget.take(8).is_ready()
+            && let Some(account) = self.turns.pop_front()
+        {
+            let mut line = self.lines.remove(&account).expect("who has a turn has a line");
+            let mut call = line.calls.pop_front().expect("and a call");
+            if self.changing.get(&account, &call.stream).is_some() {
+                line.parked.entry(call.stream.clone()).or_default().push(call);
+            } else {
+                (line.bytes, self.bytes) = (line.bytes - call.bytes(), self.bytes - call.bytes());
+                match self.decide(&mut call, &mut line.proposal, directory, turn) {
+                    Poll::Ready(Ok(())) => {}
+                    Poll::Ready(Err(error)) => turn.answer(call.address(), &call.kind, Err(error)),
+                    Poll::Pending => {
+                        (line.bytes, self.bytes) = (line.bytes + call.bytes(), self.bytes + call.bytes());
+                        line.calls.push_front(call);
+                    }
+                }
+            }
+            if !line.calls.is_empty() {
+                self.turns.push_back(account.clone());
+            }
+            if line.bytes > 0 {
+                self.lines.insert(account, line);
+            }
+        }
+    }
+
+    fn decide(
+        &mut self,
+        call: &mut Call,
+        proposal: &mut Option<(Listing, usize)>,
+        directory: &Directory,
+        turn: &mut Turn<'_>,
+    ) -> Poll<Result<()>> {
+        let (known, begun) = (directory.get(&call.account, &call.stream), proposal.take());
+        let limits = turn.host.limits(&call.account).ok_or(NOT_ENABLED)?;
+        turn.budget.charge(if begun.is_none() { json::steps(call.payload.len()) } else { 0 });
+        let id = match (call.verb, known) {
+            (Verb::Account | Verb::Names | Verb::List, _) => {
+                return Poll::Ready(survey(call, limits, directory, turn));
+            }
+            (Verb::Create | Verb::Update, _) => {
+                let (mut listing, mut compared) = match begun {
+                    Some(begun) => begun,
+                    None => (self.propose(call, directory, turn)?, 0),
+                };
+                if let Some(known) = known.filter(|_| call.verb == Verb::Create) {
+                    // Its own shard says whether it is the same.
+                    listing = known.clone();
+                } else if self.compare(&listing, &mut compared, directory, turn)?.is_pending() {
+                    *proposal = Some((listing, compared));
+                    return Poll::Pending;
+                } else {
+                    self.afford(&listing, limits, directory, turn)
+                        .map_err(|error| turn.refusal(&call.account, &call.stream, error))?;
+                }
+                let id = listing.id;
+                self.changing.insert(listing);
+                id
+            }
+            (_, None) => return Poll::Ready(call.read(turn.common.settings.strict).and(Err(NO_STREAM))),
+            (verb, Some(known)) => {
+                if verb == Verb::Delete {
+                    self.changing.insert(known.clone());
+                }
+                known.id
+            }
+        };
+        Note::Call(id, call.clone(), known.is_none()).send(id.shard(turn.common.shards), turn);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Puts the whole configuration in the place of what the client said.
+    fn propose(&mut self, call: &mut Call, directory: &Directory, turn: &mut Turn<'_>) -> Result<Listing> {
+        let mut config: StreamConfig = json::parse(&call.payload, turn.common.settings.strict)?;
+        if call.verb == Verb::Create {
+            OTHER_NAME.when(config.name != call.stream)?;
+            refuse! {
+                config.name.contains(['/', '\\']) => 10128, "Stream name can not contain path separators";
+                config.sealed => 10052, "stream configuration for create can not be sealed";
+                config.mirror_direct && config.mirror.is_none()
+                    => 10052, "stream has no mirror but does have mirror direct";
+            }
+            REPLICATED.when(config.num_replicas > 1)?;
+        }
+        turn.budget.charge(256 + config.subjects.len().min(256).pow(2));
+        config.normalise(&turn.common.settings)?;
+        OTHER_NAME.when(config.name != call.stream)?;
+        let known = directory.get(&call.account, &call.stream).map(|known| known.id);
+        NO_STREAM.when(known.is_none() && call.verb == Verb::Update)?;
+        REPLICATED.when(config.num_replicas > 1)?;
+        READ_ONLY.when(known.is_none() && !self.failed.is_empty())?;
+        if let Some(origin) =
+            config.mirror.as_ref().and_then(|mirror| directory.get(&call.account, &mirror.name))
+        {
+            config.mirror_direct = origin.allows_direct;
+        }
+        let load = |volume: &u16| {
+            [directory, &self.changing].iter().filter_map(|all| all.loads.get(volume)).sum::<u64>()
+        };
+        let volume = (0..turn.common.shards).min_by_key(load).expect("there is a shard");
+        self.last_number += 1;
+        call.payload = config.to_json().to_string().into_bytes();
+        Ok(Listing::new(
+            known.unwrap_or(StreamId { volume, number: self.last_number }),
+            &call.account,
+            &config,
+        ))
+    }
+
+    /// The account's other streams, as they are and as they are about to be.
+    fn others<'a>(
+        &'a self,
+        own: &'a Listing,
+        directory: &'a Directory,
+    ) -> impl Iterator<Item = &'a Listing> + Clone {
+        let changed = self
+            .changing
+            .of(&own.account)
+            .filter(|other| directory.get(&own.account, &other.name) != Some(other));
+        directory.of(&own.account).chain(changed).filter(|other| other.id != own.id)
+    }
+
+    fn compare(
+        &self,
+        own: &Listing,
+        compared: &mut usize,
+        directory: &Directory,
+        turn: &mut Turn<'_>,
+    ) -> Poll<Result<()>> {
+        let check = |is_taken: bool, is_cycle: bool| {
+            refuse! {
+                is_taken => 10065, "subjects overlap with an existing stream";
+                is_cycle => 10052, "detected cycle";
+            }
+            Ok(())
+        };
+        while let Some(subject) = own.subjects.get(*compared) {
+            for other in self.others(own, directory).flat_map(|other| &other.subjects) {
+                turn.budget.charge(1 + other.len() / 64);
+                check(overlap(subject, other), false)?;
+            }
+            *compared += 1;
+            ready!(turn.budget.take(1));
+        }
+        let (mut next, mut seen): (Vec<&String>, _) = (own.origins.iter().collect(), BTreeSet::new());
+        while let Some(name) = next.pop() {
+            turn.budget.charge(2);
+            check(false, *name == own.name)?;
+            let origin = self.changing.get(&own.account, name).or(directory.get(&own.account, name));
+            next.extend(origin.filter(|_| seen.insert(name)).into_iter().flat_map(|origin| &origin.origins));
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn afford(
+        &self,
+        own: &Listing,
+        limits: AccountLimits,
+        directory: &Directory,
+        turn: &mut Turn<'_>,
+    ) -> Result<()> {
+        let (kind, settings, before) =
+            (own.storage as usize, &turn.common.settings, directory.get(&own.account, &own.name));
+        let all = self.others(own, directory).chain([own]);
+        let subjects = all.clone().flat_map(|listing| listing.subjects.iter().chain(&listing.origins));
+        let (count, bytes) =
+            subjects.fold((0, 0), |(count, bytes), subject| (count + 1, bytes + subject.len()));
+        turn.budget.charge(count);
+        let more = own.reserved.saturating_sub(before.map_or(0, |before| before.reserved));
+        let of_server = directory.reserved[kind] + self.changing.reserved[kind] + u128::from(more);
+        let sums = [
+            (of_server, settings.stored_bytes_max[kind]),
+            (reserved(all.clone(), own.storage).into(), limits.stored_bytes_max()[kind]),
+        ];
+        let is_over = sums.into_iter().any(|(sum, most)| {
+            most.is_some_and(|most| more > 0 && sum > most.into() || most == 0 && before.is_none())
+        });
+        let stream_max = [limits.memory_max_stream_bytes, limits.storage_max_stream_bytes][kind];
+        refuse! {
+            before.is_none() && limits.max_streams > 0 && all.count() as i64 > limits.max_streams
+                => 10027, "maximum number of streams reached";
+            limits.max_bytes_required && own.reserved == 0
+                => 10113, "account requires a stream config to have max bytes set";
+            stream_max > 0 && own.reserved > stream_max as u64
+                => 10122, "stream max bytes exceeds account limit max stream bytes";
+            is_over && own.storage == Storage::Memory => 10028, "insufficient memory resources available";
+            is_over => 10047, "insufficient storage resources available";
+            count > SUBJECTS_MAX || bytes > SUBJECTS_BYTES_MAX
+                => 10027, "the streams of an account have at most {SUBJECTS_MAX} subjects of 1MiB in all";
+        }
+        let grows = before.is_none_or(|before| before.bytes() < own.bytes());
+        SERVER_FULL.when(grows && directory.bytes + self.changing.bytes > settings.held_bytes_max() / 4)
+    }
+}
+
+fn survey(call: &Call, limits: AccountLimits, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
+    let all = directory.of(&call.account);
+    turn.budget.charge(all.clone().map(|listing| 1 + listing.subjects.len()).sum());
+    let (answer, listed) = if call.verb == Verb::Account {
+        let [memory, storage] =
+            [Storage::Memory, Storage::File].map(|storage| reserved(all.clone(), storage));
+        let answer = json!({
+            "reserved_memory": memory, "reserved_storage": storage, "streams": all.count(), "limits": limits,
+        });
+        (turn.with_domain(answer), Vec::new())
+    } else {
+        let page: Page = json::parse_optional(&call.payload, turn.common.settings.strict)?;
+        let is_valid = crate::filter::is_valid(&page.subject);
+        let is_meant = |listing: &&Listing| {
+            page.subject.is_empty()
+                || is_valid && listing.subjects.iter().any(|own| overlap(own, &page.subject))
+        };
+        let meant = all.filter(is_meant).collect::<Vec<&Listing>>().into_iter();
+        if call.verb == Verb::Names {
+            let (mut answer, names) = page.of(meant.map(|listing| &listing.name), NAMES_A_PAGE, |_| 0);
+            answer["streams"] = if answer["total"] == 0 { Value::Null } else { json!(names) };
+            turn.answer(call.address(), &call.kind, Ok(answer));
+            return Ok(());
+        }
+        page.of(meant, INFOS_A_PAGE, |listing| listing.config_bytes)
+    };
+    let infos = listed.iter().map(|listing| (listing.id, None)).collect();
+    // For the other shards, which do at once what they are told.
+    turn.budget.charge(listed.iter().map(|listing| 2 * json::steps(listing.config_bytes)).sum());
+    Note::Survey(Survey { call: call.clone(), answer: answer.to_string(), infos, sums: [0; 5] })
+        .send_round(turn);
+    Ok(())
+}

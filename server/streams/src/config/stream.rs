@@ -1,0 +1,341 @@
+//! The configuration of a stream. Durations are nanoseconds; a limit of -1 is none.
+
+use super::shared::{self, DESCRIPTION_BYTES_MAX, Metadata, NAME_BYTES_MAX, NOT_IN_NAMES};
+use super::source::{Mapping, Source};
+use crate::error::{Error, Result, refuse};
+use crate::filter::{self, covers, overlap};
+use crate::json::without_empty;
+use crate::settings::Settings;
+use crate::time::{SECOND, duration_text};
+use crate::transform::Transform;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// Sequences that a client names are below this, so that counting on never overflows.
+pub const SEQUENCE_MAX: u64 = 1 << 62;
+/// Each is compared with each.
+const SUBJECTS_MAX: usize = 256;
+const SUBJECTS_BYTES_MAX: usize = 16 << 10;
+const SOURCES_MAX: usize = 256;
+const AGE_MIN: i64 = SECOND as i64 / 10;
+const DUPLICATE_WINDOW: i64 = 120 * SECOND as i64;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Retention {
+    #[default]
+    Limits,
+    Interest,
+    WorkQueue,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Discard {
+    #[default]
+    Old,
+    New,
+}
+
+/// As a number, the place in pairs of amounts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Storage {
+    Memory,
+    #[default]
+    File,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Compression {
+    #[default]
+    None,
+    S2,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PersistMode {
+    #[default]
+    #[serde(rename = "", alias = "default")]
+    Default,
+    Async,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Placement {
+    cluster: String,
+    tags: Vec<String>,
+    preferred: String,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Republish {
+    pub src: String,
+    pub dest: String,
+    pub headers_only: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ConsumerLimits {
+    pub inactive_threshold: i64,
+    pub max_ack_pending: i64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StreamConfig {
+    pub name: String,
+    description: String,
+    pub subjects: Vec<String>,
+    pub retention: Retention,
+    pub max_consumers: i64,
+    pub max_msgs: i64,
+    pub max_bytes: i64,
+    pub max_age: i64,
+    pub max_msgs_per_subject: i64,
+    pub max_msg_size: i64,
+    pub discard: Discard,
+    pub discard_new_per_subject: bool,
+    pub storage: Storage,
+    pub num_replicas: i64,
+    pub no_ack: bool,
+    pub duplicate_window: i64,
+    placement: Placement,
+    pub mirror: Option<Source>,
+    pub sources: Vec<Source>,
+    compression: Compression,
+    pub first_seq: u64,
+    pub subject_transform: Option<Mapping>,
+    pub republish: Option<Republish>,
+    pub allow_direct: bool,
+    pub mirror_direct: bool,
+    pub sealed: bool,
+    pub deny_delete: bool,
+    pub deny_purge: bool,
+    pub allow_rollup_hdrs: bool,
+    pub consumer_limits: ConsumerLimits,
+    pub allow_msg_ttl: bool,
+    pub subject_delete_marker_ttl: i64,
+    allow_msg_counter: bool,
+    allow_atomic: bool,
+    allow_batched: bool,
+    allow_msg_schedules: bool,
+    pub persist_mode: PersistMode,
+    metadata: Metadata,
+    /// Of the request: what would be corrected is refused.
+    pedantic: bool,
+}
+
+impl StreamConfig {
+    /// Fills in the defaults, and checks all that can be checked without other streams.
+    pub fn normalise(&mut self, settings: &Settings) -> Result<()> {
+        let pedantic = std::mem::take(&mut self.pedantic);
+        refuse! {
+            !shared::is_name(&self.name)
+                => 10052, "stream name is required and can not contain {NOT_IN_NAMES}";
+            self.name.len() > NAME_BYTES_MAX => 10052, "stream name is too long, maximum allowed is 255";
+            self.description.len() > DESCRIPTION_BYTES_MAX
+                => 10052, "stream description is too long, maximum allowed is 4096";
+            shared::is_too_large(&self.metadata)
+                => 10052, "stream metadata exceeds maximum size of 131072 bytes";
+            self.num_replicas > 5 => 10052, "maximum replicas is 5";
+            self.num_replicas < 0 => 10133, "replicas count cannot be negative";
+            self.first_seq >= SEQUENCE_MAX => 10052, "first sequence must be below {SEQUENCE_MAX}";
+            !self.placement.preferred.is_empty() => 10052, "preferred server not permitted in placement";
+        }
+        self.num_replicas = self.num_replicas.max(1);
+        for (name, limit) in [
+            ("max_msgs", &mut self.max_msgs),
+            ("max_msgs_per_subject", &mut self.max_msgs_per_subject),
+            ("max_bytes", &mut self.max_bytes),
+            ("max_msg_size", &mut self.max_msg_size),
+            ("max_consumers", &mut self.max_consumers),
+        ] {
+            shared::unlimited(name, limit, pedantic)?;
+        }
+        self.normalise_times(settings, pedantic)?;
+        self.normalise_features(pedantic)?;
+        self.check_origins()?;
+        self.normalise_subjects()?;
+        self.normalise_transforms()?;
+        let level = if self.persist_mode == PersistMode::Async { 2 } else { self.allow_msg_ttl.into() };
+        shared::stamp(&mut self.metadata, level);
+        Ok(())
+    }
+
+    fn normalise_times(&mut self, settings: &Settings, pedantic: bool) -> Result<()> {
+        let most = settings.duplicate_window_max.unwrap_or(i64::MAX);
+        let age = if self.max_age == 0 { i64::MAX } else { self.max_age };
+        refuse! {
+            age < 0 => 10052, "max age can not be negative";
+            age < AGE_MIN => 10052, "max age needs to be >= 100ms";
+        }
+        if self.duplicate_window == 0 && self.origins().next().is_none() {
+            refuse! {
+                pedantic && most < DUPLICATE_WINDOW
+                    => 10157, "pedantic mode: duplicate window limits are higher than current limits";
+                pedantic && age < DUPLICATE_WINDOW
+                    => 10157, "pedantic mode: duplicate window cannot be bigger than max age";
+            }
+            self.duplicate_window = DUPLICATE_WINDOW.min(most).min(age);
+        }
+        let (window, limit) = (self.duplicate_window, duration_text(most as u64));
+        refuse! {
+            window < 0 => 10052, "duplicates window can not be negative";
+            window > age => 10052, "duplicates window can not be larger then max age";
+            window > most => 10052, "duplicates window can not be larger then server limit of {limit}";
+            (1..AGE_MIN).contains(&window) => 10052, "duplicates window needs to be >= 100ms";
+        }
+        Ok(())
+    }
+
+    fn normalise_features(&mut self, pedantic: bool) -> Result<()> {
+        shared::unsupported(
+            10052,
+            &[
+                ("allow_msg_counter", self.allow_msg_counter),
+                ("allow_atomic", self.allow_atomic),
+                ("allow_batched", self.allow_batched),
+                ("allow_msg_schedules", self.allow_msg_schedules),
+            ],
+        )?;
+        let marker = self.subject_delete_marker_ttl;
+        refuse! {
+            self.deny_purge && self.allow_rollup_hdrs => 10052, "roll-ups require the purge permission";
+            self.discard_new_per_subject && self.discard != Discard::New
+                => 10052, "discard new per subject requires discard new policy to be set";
+            self.discard_new_per_subject && self.max_msgs_per_subject < 0
+                => 10052, "discard new per subject requires max msgs per subject > 0";
+            marker < 0 => 10052, "subject delete marker TTL must not be negative";
+            (1..SECOND as i64).contains(&marker)
+                => 10052, "subject delete marker TTL must be at least 1 second";
+            pedantic && marker > 0 && !self.allow_msg_ttl
+                => 10052, "subject delete marker cannot be set if message TTLs are disabled";
+            pedantic && marker > 0 && !self.allow_rollup_hdrs
+                => 10052, "subject delete marker cannot be set if roll-ups are disabled";
+            self.persist_mode == PersistMode::Async && self.storage != Storage::File
+                => 10052, "async persist mode is only supported on file storage";
+        }
+        if marker > 0 {
+            (self.allow_msg_ttl, self.allow_rollup_hdrs, self.deny_purge) = (true, true, false);
+        }
+        Ok(())
+    }
+
+    fn check_origins(&self) -> Result<()> {
+        if self.mirror.is_some() {
+            refuse! {
+                self.first_seq > 0 => 10143, "stream mirrors can not have first sequence configured";
+                !self.subjects.is_empty() => 10034, "stream mirrors can not contain subjects";
+                !self.sources.is_empty() => 10031, "stream mirrors can not also contain other sources";
+                self.subject_delete_marker_ttl > 0 => 10052, "subject delete markers forbidden on mirrors";
+            }
+        }
+        refuse! { self.sources.len() > SOURCES_MAX => 10052, "a stream has at most {SOURCES_MAX} sources"; }
+        let mut keys = BTreeSet::new();
+        for origin in self.origins() {
+            origin.check(self.mirror.is_some())?;
+            refuse! { !keys.insert(origin.key()) => 10140, "duplicate source configuration detected"; }
+        }
+        Ok(())
+    }
+
+    fn normalise_subjects(&mut self) -> Result<()> {
+        if self.subjects.is_empty() && self.origins().next().is_none() {
+            self.subjects.push(self.name.clone());
+        }
+        let bytes: usize = self.subjects.iter().map(String::len).sum();
+        refuse! {
+            self.subjects.len() > SUBJECTS_MAX || bytes > SUBJECTS_BYTES_MAX
+                => 10052, "a stream has at most {SUBJECTS_MAX} subjects of {SUBJECTS_BYTES_MAX} bytes in all";
+        }
+        for (place, subject) in self.subjects.iter().enumerate() {
+            let answers = |api, but| !self.no_ack && overlap(subject, api) && !covers(but, subject);
+            refuse! {
+                !filter::is_valid(subject) => 10052, "invalid subject";
+                subject == ">" && !self.no_ack => 10052, "capturing all subjects requires no-ack to be true";
+                ["$JS.>", "$JSC.>", "$NRG.>"].into_iter().any(|api| answers(api, "$JS.EVENT.>"))
+                    => 10052, "subjects that overlap with jetstream api require no-ack to be true";
+                answers("$SYS.>", "$SYS.ACCOUNT.>")
+                    => 10052, "subjects that overlap with system api require no-ack to be true";
+            }
+            for other in &self.subjects[place + 1..] {
+                refuse! {
+                    subject == other => 10052, "duplicate subjects detected";
+                    overlap(subject, other) => 10052, "subject {subject:?} overlaps with {other:?}";
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn normalise_transforms(&mut self) -> Result<()> {
+        if let Some(Republish { src, dest, .. }) = &mut self.republish {
+            if src.is_empty() {
+                src.push('>');
+            }
+            let what = "stream configuration for republish";
+            refuse! {
+                self.subjects.iter().any(|subject| overlap(subject, dest))
+                    => 10052, "{what} destination forms a cycle";
+                dest.is_empty() || Transform::new(src, dest).is_err()
+                    => 10052, "{what} with transform from '{src}' to '{dest}' not valid";
+            }
+        }
+        if let Some(Mapping { src, dest }) = &self.subject_transform {
+            let is_valid = src.is_empty() || filter::is_valid(src);
+            refuse! { !is_valid => 10155, "stream transform source: invalid subject {src}"; }
+            Transform::new(src, dest).map_err(|why| Error::new(10156, format!("stream transform: {why}")))?;
+        }
+        Ok(())
+    }
+
+    /// Checks that it may follow `old`, and adds what sealing implies.
+    pub fn succeed(&mut self, old: &StreamConfig) -> Result<()> {
+        let cannot = "stream configuration update can not";
+        let is_queue = |config: &StreamConfig| config.retention == Retention::WorkQueue;
+        refuse! {
+            self.storage != old.storage => 10052, "{cannot} change storage type";
+            is_queue(self) != is_queue(old) => 10052, "{cannot} change retention policy to/from workqueue";
+            old.sealed && !self.sealed => 10052, "{cannot} unseal a sealed stream";
+            old.deny_delete && !self.deny_delete => 10052, "{cannot} cancel deny message deletes";
+            old.deny_purge && !self.deny_purge => 10052, "{cannot} cancel deny purge";
+            self.mirror.is_some() && self.mirror != old.mirror
+                => 10055, "stream mirror configuration can not be updated";
+            old.allow_msg_ttl && !self.allow_msg_ttl => 10052, "message TTL status can not be disabled";
+            self.persist_mode != old.persist_mode => 10052, "{cannot} change persist mode";
+        }
+        if self.sealed {
+            (self.max_age, self.discard) = (0, Discard::New);
+            (self.deny_delete, self.deny_purge, self.allow_rollup_hdrs) = (true, true, false);
+        }
+        Ok(())
+    }
+
+    /// The streams that it copies.
+    pub fn origins(&self) -> impl Iterator<Item = &Source> {
+        self.mirror.iter().chain(&self.sources)
+    }
+
+    /// As it is stored.
+    pub fn to_json(&self) -> Value {
+        let mut value = json!(self);
+        for name in ["placement", "republish", "consumer_limits", "mirror"] {
+            value[name] = without_empty(value[name].take(), "");
+        }
+        value["sources"] = self.sources.iter().map(Source::shown).collect();
+        let kept = "max_age allow_direct mirror_direct sealed deny_delete deny_purge allow_rollup_hdrs \
+                    consumer_limits allow_msg_ttl";
+        without_empty(value, kept)
+    }
+
+    pub fn shown(&self) -> Value {
+        shared::with_version(self.to_json())
+    }
+}

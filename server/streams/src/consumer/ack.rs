@@ -1,0 +1,132 @@
+//! What a client says to a consumer: acknowledgements and pull requests.
+
+use super::progress::{Death, Next, Standing};
+use super::pull::Pull;
+use super::serve::Origin;
+use super::state::Consumer;
+use crate::config::consumer::AckPolicy;
+use crate::host::Reply;
+use crate::time::parse_duration;
+use crate::turn::Turn;
+use serde_json::{Value, json};
+
+const WORDS_BYTES_MAX: usize = 1024;
+/// Requests that are looked at for one that is no longer wanted, when there is no room for another.
+const LOOKED_AT_MAX: usize = 512;
+
+/// The numbers of a delivery's reply subject.
+#[derive(Clone, Copy, Debug)]
+pub struct Delivery {
+    pub deliveries: u64,
+    pub sequence: u64,
+    pub consumer_seq: u64,
+}
+
+fn delay(words: &[u8]) -> Option<u64> {
+    match words.trim_ascii() {
+        words @ [b'{', ..] => serde_json::from_slice::<Value>(words).ok()?["delay"].as_u64(),
+        words => parse_duration(str::from_utf8(words).ok()?),
+    }
+}
+
+impl Consumer {
+    /// Returns whether it is to be confirmed.
+    pub fn acknowledge(
+        &mut self,
+        delivery: Delivery,
+        words: &[u8],
+        reply: &Reply,
+        origin: &mut Origin<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let (Delivery { deliveries, sequence, consumer_seq }, now) = (delivery, turn.clock.now);
+        if sequence > self.progress.delivered.stream_seq {
+            return false;
+        }
+        self.times.active = Some(now);
+        let about =
+            || json!({ "consumer_seq": consumer_seq, "stream_seq": sequence, "deliveries": deliveries });
+        let words = &words[..words.len().min(WORDS_BYTES_MAX)];
+        let pending = self.progress.pending.get(&sequence).copied();
+        match (words, pending) {
+            (b"" | b"+ACK" | b"+OK", _) => self.settle(sequence, origin, turn),
+            ([b'+', b'N', b'X', b'T', request @ ..], _) => {
+                self.settle(sequence, origin, turn);
+                self.pull(request, reply.clone(), origin, turn);
+                return false;
+            }
+            (_, Some(pending)) if pending.death.is_some() && words.starts_with(br#"{"stream""#) => {
+                self.settle(sequence, origin, turn);
+            }
+            (_, Some(pending)) if pending.death.is_some() => {}
+            (b"+WPI", Some(pending)) => {
+                self.progress.reschedule(sequence, Next::Timer(now + self.config.wait(pending.deliveries)));
+            }
+            ([b'-', b'N', b'A', b'K', rest @ ..], Some(pending)) => {
+                self.advise(("MSG_NAKED", "nak"), about(), origin, turn);
+                match (delay(rest), pending.next) {
+                    (Some(nanos), _) => {
+                        self.progress.reschedule(sequence, Next::Timer(now.saturating_add(nanos)));
+                    }
+                    (None, Next::Line(_)) => {}
+                    (None, _) => self.retry(sequence, origin, turn),
+                }
+            }
+            ([b'+', b'T', b'E', b'R', b'M', reason @ ..], _) => {
+                if !self.condemn(sequence, Death::Rejected) {
+                    self.settle(sequence, origin, turn);
+                }
+                let mut about = about();
+                about["reason"] = String::from_utf8_lossy(reason.trim_ascii()).into();
+                self.advise(("MSG_TERMINATED", "terminated"), about, origin, turn);
+            }
+            // A member of a group may add how busy it is.
+            _ if words.starts_with(b"+ACK ") && self.is_of_group() => self.settle(sequence, origin, turn),
+            _ => {}
+        }
+        true
+    }
+
+    fn settle(&mut self, last: u64, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+        self.times.acknowledged = turn.clock.unix;
+        while self.config.ack_policy == AckPolicy::All
+            && let Some((&first, _)) = self.progress.pending.range(..last).next()
+        {
+            turn.budget.charge(4);
+            self.progress.set(first, Standing::Settled);
+            origin.settled.push(first);
+        }
+        if self.progress.is_open(last) {
+            self.progress.set(last, Standing::Settled);
+            origin.settled.push(last);
+        }
+        self.has_moved = true;
+    }
+
+    pub fn pull(&mut self, words: &[u8], reply: Reply, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+        if reply.subject.is_empty() {
+            return;
+        }
+        let to = reply.within(origin.account);
+        let pull = match Pull::read(words, reply.clone(), &self.config, turn.clock.now) {
+            Ok(pull) => pull,
+            Err(status) => return turn.status(to, format_args!("{status}")),
+        };
+        self.times.active = Some(turn.clock.now);
+        // Many are looked at once a second anyway.
+        if self.pulls.is_full(&self.config) && self.pulls.count() <= LOOKED_AT_MAX {
+            self.look(origin.account, turn);
+        }
+        let ready = self.wanted + self.progress.line().len() as u64;
+        turn.budget.charge(if pull.no_wait { self.pulls.count() / 16 } else { 0 });
+        if pull.no_wait && pull.expires.is_none() && ready == 0 && self.counting.is_none() {
+            turn.status(to, format_args!("404 No Messages"));
+        } else if pull.no_wait && ready > 0 && ready < self.pulls.wanted() {
+            turn.status(to, format_args!("408 Requests Pending"));
+        } else if !(self.pulls.is_full(&self.config) || turn.common.is_tight && self.pulls.count() > 1) {
+            self.pulls.push(pull);
+        } else if pull.heartbeat.is_none() {
+            turn.status(to, format_args!("409 Exceeded MaxWaiting"));
+        }
+    }
+}

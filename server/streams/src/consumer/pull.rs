@@ -1,0 +1,179 @@
+//! Pull requests that wait for messages.
+
+use crate::agenda::earliest;
+use crate::config::consumer::ConsumerConfig;
+use crate::host::{Reach, Reply};
+use crate::json;
+use crate::time::duration_text;
+use crate::turn::Turn;
+use serde::Deserialize;
+use std::collections::VecDeque;
+
+/// Whatever `max_waiting` says: all of them are looked at in one go.
+const WAITING_MAX: i64 = 4096;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Asked {
+    batch: i64,
+    expires: i64,
+    no_wait: bool,
+    max_bytes: i64,
+    idle_heartbeat: i64,
+    min_pending: i64,
+    min_ack_pending: i64,
+    id: String,
+}
+
+#[derive(Debug)]
+pub struct Pull {
+    pub reply: Reply,
+    pub messages_left: u64,
+    pub bytes_left: Option<usize>,
+    pub no_wait: bool,
+    pub expires: Option<u64>,
+    pub heartbeat: Option<u64>,
+    /// When it was last sent something.
+    pub heard: u64,
+    pub has_got_some: bool,
+}
+
+impl Pull {
+    /// The error is a status.
+    pub fn read(words: &[u8], reply: Reply, config: &ConsumerConfig, now: u64) -> Result<Pull, String> {
+        let asked = match words.trim_ascii() {
+            words @ [b'{', ..] => json::parse(words, false)
+                .map_err(|error| format!("400 Bad Request - {}", error.description.escape_debug()))?,
+            words => Asked {
+                batch: str::from_utf8(words).ok().and_then(|text| text.parse().ok()).unwrap_or(1),
+                ..Asked::default()
+            },
+        };
+        let exceeds = |amount: i64, most: i64| most > 0 && amount > most;
+        let positive = |amount: i64| (amount > 0).then_some(amount as u64);
+        match () {
+            () if config.is_push() => Err("409 Consumer is push based".to_owned()),
+            () if asked.idle_heartbeat > asked.expires.max(0) / 2 => {
+                Err("400 Bad Request - heartbeat value too large".to_owned())
+            }
+            () if exceeds(asked.batch, config.max_batch) => {
+                Err(format!("409 Exceeded MaxRequestBatch of {}", config.max_batch))
+            }
+            () if exceeds(asked.expires, config.max_expires) => {
+                Err(format!("409 Exceeded MaxRequestExpires of {}", duration_text(config.max_expires as u64)))
+            }
+            () if exceeds(asked.max_bytes, config.max_bytes) => {
+                Err(format!("409 Exceeded MaxRequestMaxBytes of {}", config.max_bytes))
+            }
+            () if asked.min_pending != 0 || asked.min_ack_pending != 0 => {
+                Err("400 Bad Request - Not a Overflow Priority consumer".to_owned())
+            }
+            () if !asked.id.is_empty() => {
+                Err("400 Bad Request - Not a Pinned Client Priority consumer".to_owned())
+            }
+            () => Ok(Pull {
+                reply,
+                messages_left: asked.batch.max(1) as u64,
+                bytes_left: positive(asked.max_bytes).map(|bytes| bytes as usize),
+                no_wait: asked.no_wait,
+                expires: (asked.expires != 0).then(|| now.saturating_add_signed(asked.expires)),
+                heartbeat: positive(asked.idle_heartbeat).map(|nanos| nanos.max(crate::time::MILLISECOND)),
+                heard: now,
+                has_got_some: false,
+            }),
+        }
+    }
+
+    fn due(&self) -> Option<u64> {
+        earliest([self.expires, self.heartbeat.map(|nanos| self.heard + nanos)])
+    }
+
+    fn bytes(&self) -> usize {
+        2 * size_of::<Pull>() + self.reply.subject.len()
+    }
+
+    /// Tells its client why it ends, and what it has not got.
+    pub fn end(&self, status: &str, account: &str, turn: &mut Turn<'_>) {
+        let (messages, bytes) = (self.messages_left, self.bytes_left.unwrap_or(0));
+        let words =
+            format_args!("{status}\r\nNats-Pending-Messages: {messages}\r\nNats-Pending-Bytes: {bytes}");
+        turn.status(self.reply.within(account), words);
+    }
+}
+
+/// They are served in turns, one message each.
+#[derive(Debug, Default)]
+pub struct Pulls {
+    line: VecDeque<Pull>,
+    pub bytes: usize,
+    /// Those with `no_wait`.
+    pub impatient: usize,
+    /// None expires or wants a heartbeat before.
+    pub due: Option<u64>,
+}
+
+impl Pulls {
+    pub fn count(&self) -> usize {
+        self.line.len()
+    }
+
+    pub fn is_full(&self, config: &ConsumerConfig) -> bool {
+        self.count() as i64 >= config.max_waiting.min(WAITING_MAX)
+    }
+
+    pub fn wanted(&self) -> u64 {
+        self.line.iter().fold(0, |sum, pull| sum.saturating_add(pull.messages_left))
+    }
+
+    pub fn push(&mut self, pull: Pull) {
+        self.due = earliest([self.due, pull.due()]);
+        (self.bytes, self.impatient) =
+            (self.bytes + pull.bytes(), self.impatient + usize::from(pull.no_wait));
+        self.line.push_back(pull);
+    }
+
+    pub fn pop(&mut self) -> Option<Pull> {
+        let pull = self.line.pop_front()?;
+        (self.bytes, self.impatient) =
+            (self.bytes - pull.bytes(), self.impatient - usize::from(pull.no_wait));
+        Some(pull)
+    }
+
+    /// Brings one to the front that can be sent something, if there is any.
+    pub fn find_taker(&mut self, account: &str, turn: &mut Turn<'_>) -> Reach {
+        for _ in 0..self.count() {
+            match turn.reach(self.line[0].reply.within(account)) {
+                Reach::Ready => return Reach::Ready,
+                Reach::Full => self.line.rotate_left(1),
+                Reach::Nobody => drop(self.pop()),
+            }
+            if turn.budget.is_spent() {
+                break;
+            }
+        }
+        if self.line.is_empty() { Reach::Nobody } else { Reach::Full }
+    }
+
+    /// Ends those that have expired or whose client has gone, and sends heartbeats. `is_dry`: there are no
+    /// more messages.
+    pub fn sweep(&mut self, is_dry: bool, heartbeat: &str, account: &str, turn: &mut Turn<'_>) {
+        let now = turn.clock.now;
+        self.due = None;
+        for _ in 0..self.count() {
+            let Some(mut pull) = self.pop() else { break };
+            let to = pull.reply.within(account);
+            if pull.expires.is_some_and(|expires| expires <= now) {
+                pull.end("408 Request Timeout", account, turn);
+            } else if is_dry && pull.no_wait && (pull.has_got_some || pull.expires.is_none()) {
+                turn.status(to, format_args!("404 No Messages"));
+            } else if turn.reach(to) != Reach::Nobody {
+                if pull.due().is_some_and(|due| due <= now) {
+                    turn.status(to, format_args!("{heartbeat}"));
+                    pull.heard = now;
+                }
+                self.push(pull);
+            }
+        }
+        self.line.shrink_to(2 * self.line.len().max(2));
+    }
+}

@@ -1,0 +1,92 @@
+//! Which subjects are meant.
+
+use ringbolt_protocol::subject::Pattern;
+
+/// Bytes of a pattern in a configuration.
+const PATTERN_BYTES_MAX: usize = 1024;
+
+/// Some patterns; without any, every subject.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Filter {
+    /// Sorted.
+    pub literals: Vec<String>,
+    pub wildcards: Vec<String>,
+}
+
+impl Filter {
+    pub fn new<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Filter {
+        let mut filter = Filter::default();
+        for pattern in patterns {
+            match pattern {
+                "" | ">" => return Filter::default(),
+                _ if is_literal(pattern) => filter.literals.push(pattern.to_owned()),
+                _ => filter.wildcards.push(pattern.to_owned()),
+            }
+        }
+        filter.literals.sort_unstable();
+        filter.literals.dedup();
+        filter
+    }
+
+    /// Exactly that subject, whatever it looks like.
+    pub fn only(subject: &str) -> Filter {
+        Filter { literals: vec![subject.to_owned()], wildcards: Vec::new() }
+    }
+
+    pub fn is_all(&self) -> bool {
+        self.literals.is_empty() && self.wildcards.is_empty()
+    }
+
+    pub fn is_literal(&self) -> bool {
+        !self.literals.is_empty() && self.wildcards.is_empty()
+    }
+
+    pub fn matches(&self, subject: &str) -> bool {
+        self.is_all()
+            || self.literals.binary_search_by(|literal| literal.as_str().cmp(subject)).is_ok()
+            || self.wildcards.iter().any(|pattern| covers(pattern, subject))
+    }
+
+    /// What [`Filter::matches`] takes.
+    pub fn steps(&self, subject: &str) -> usize {
+        1 + self.wildcards.len() * (8 + subject.len()) / 32
+    }
+}
+
+fn tokens(text: &str) -> impl Iterator<Item = &[u8]> {
+    text.as_bytes().split(|&byte| byte == b'.')
+}
+
+pub fn is_valid(pattern: &str) -> bool {
+    pattern.len() <= PATTERN_BYTES_MAX
+        && !pattern.bytes().any(|byte| byte <= b' ')
+        && Pattern::relaxed(pattern.as_bytes()).is_ok()
+}
+
+pub fn is_literal(pattern: &str) -> bool {
+    tokens(pattern).all(|token| token != b"*" && token != b">")
+}
+
+/// Whether a pattern matches a subject, or all that another pattern matches.
+pub fn covers(pattern: &str, other: &str) -> bool {
+    let (mut own, mut others) = (tokens(pattern), tokens(other));
+    loop {
+        match (own.next(), others.next()) {
+            (None, None) | (Some(b">"), Some(_)) => return true,
+            (Some(own), Some(other)) if own == other || own == b"*" && other != b">" => {}
+            _ => return false,
+        }
+    }
+}
+
+/// Whether some subject matches both.
+pub fn overlap(one: &str, other: &str) -> bool {
+    let (mut ones, mut others) = (tokens(one), tokens(other));
+    loop {
+        match (ones.next(), others.next()) {
+            (None, None) | (Some(b">"), Some(_)) | (Some(_), Some(b">")) => return true,
+            (Some(one), Some(other)) if one == other || one == b"*" || other == b"*" => {}
+            _ => return false,
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! All that streams can ask of the shard they live on.
+
+use crate::settings::AccountLimits;
+use crate::store::disk::Operation;
+use serde::{Deserialize, Serialize};
+
+/// A stream for as long as it lives. It stays in its volume, and so with that volume's shard.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct StreamId {
+    pub volume: u16,
+    pub number: u64,
+}
+
+impl StreamId {
+    pub fn shard(self, shards: u16) -> u16 {
+        self.volume % shards
+    }
+}
+
+/// Who asked for something. Streams only give it back with the answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Asker {
+    pub shard: u16,
+    pub slot: u32,
+    pub generation: u32,
+    pub flags: u8,
+    pub correlation_id: u64,
+}
+
+/// A message for a stream, or a request.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Incoming<'a> {
+    pub account: &'a str,
+    pub asker: Asker,
+    pub subject: &'a str,
+    /// Empty: no answer is wanted.
+    pub reply: &'a str,
+    #[serde(with = "serde_bytes")]
+    pub headers: &'a [u8],
+    #[serde(with = "serde_bytes")]
+    pub payload: &'a [u8],
+}
+
+impl Incoming<'_> {
+    pub(crate) fn bytes(&self) -> usize {
+        self.subject.len() + self.reply.len() + self.headers.len() + self.payload.len()
+    }
+
+    pub(crate) fn reply(&self) -> Reply {
+        Reply { asker: self.asker, subject: self.reply.into() }
+    }
+}
+
+/// Where an answer goes; nowhere, if the subject is empty.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Reply {
+    pub asker: Asker,
+    pub subject: Box<str>,
+}
+
+impl Reply {
+    pub fn within<'a>(&'a self, account: &'a str) -> Address<'a> {
+        Address { asker: Some(self.asker), ..Address::new(account, &self.subject) }
+    }
+}
+
+/// What a message is routed by.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Address<'a> {
+    pub account: &'a str,
+    pub subject: &'a str,
+    /// If not empty, only members of this queue group count as interest.
+    pub group: &'a str,
+    /// Who named the subject, and whose rights count for it.
+    pub asker: Option<Asker>,
+}
+
+impl<'a> Address<'a> {
+    pub fn new(account: &'a str, subject: &'a str) -> Address<'a> {
+        Address { account, subject, group: "", asker: None }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Outgoing<'a> {
+    /// If not empty, receivers see this subject in the place of the one it is routed by.
+    pub shown: &'a str,
+    #[serde(with = "serde_bytes")]
+    pub reply: &'a [u8],
+    pub header_bytes: usize,
+    /// Headers and payload.
+    #[serde(with = "serde_bytes")]
+    pub whole: &'a [u8],
+}
+
+/// Who listens at an address.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Reach {
+    Nobody,
+    /// Only some who have much to read yet.
+    Full,
+    Ready,
+}
+
+/// What the operator is told.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Incident {
+    /// A message or request met a limit of the server or of its account.
+    Refused,
+    /// The disk is full, has failed, or gave back something else than it was given.
+    Disk,
+    /// The wall clock went back by more than a minute.
+    Clock,
+}
+
+pub trait Host {
+    fn send(&mut self, to: Address<'_>, message: Outgoing<'_>);
+
+    fn reach(&mut self, to: Address<'_>) -> Reach;
+
+    /// Steps that the host has taken since it was last asked.
+    fn steps(&mut self) -> usize;
+
+    /// What is published to a pattern on this shard is for that stream from now on, or no longer.
+    fn listen(&mut self, account: &str, pattern: &str, stream: StreamId, listens: bool);
+
+    /// Notes to a shard, which may be this one, arrive in order.
+    fn tell(&mut self, shard: u16, note: &[u8]);
+
+    fn disk(&mut self, operation: Operation);
+
+    /// Somebody sends faster than it is dealt with.
+    fn slow_down(&mut self, asker: Asker, bytes: usize);
+
+    /// `None`: the account may have no streams.
+    fn limits(&mut self, account: &str) -> Option<AccountLimits>;
+
+    fn report(&mut self, incident: Incident, words: std::fmt::Arguments<'_>);
+}
+
+/// Of one shard.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Gauges {
+    pub streams: u64,
+    pub consumers: u64,
+    pub messages: u64,
+    /// Of memory streams, and of file streams.
+    pub stored_bytes: [u64; 2],
+    /// Messages that are reported as lost.
+    pub lost: u64,
+
+    pub flushes: u64,
+    pub flush_nanos: u64,
+    pub checkpoints: u64,
+    pub checkpointing: u64,
+    pub cold_reads: u64,
+    pub volumes_full: u64,
+    pub volumes_failed: u64,
+}

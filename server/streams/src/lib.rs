@@ -1,0 +1,37 @@
+//! Streams and consumers behind the JetStream API, and the log that makes them durable.
+//!
+//! Each shard has one [`Streams`]. It is given messages, notes of other shards and results of disk
+//! operations, and acts through a [`Host`]. Every change of a stream is ordered, made durable, applied, and
+//! only then acknowledged. `docs/STREAMS.md` has the promises and the formats.
+
+mod agenda;
+mod api;
+mod budget;
+mod catalogue;
+mod config;
+mod consumer;
+mod engine;
+mod error;
+mod filter;
+mod host;
+mod index;
+mod json;
+mod machine;
+mod note;
+mod settings;
+mod store;
+mod stream;
+mod time;
+mod transform;
+mod turn;
+
+pub use api::subjects::is_request;
+pub use consumer::letters::GROUPS;
+pub use engine::Streams;
+pub use host::{Address, Asker, Gauges, Host, Incident, Incoming, Outgoing, Reach, StreamId};
+pub use note::Listing;
+pub use settings::{AccountLimits, Settings, Sizes, SyncPolicy};
+pub use store::disk::{Action, BLOCK_BYTES, Done, Failure, FileKind, FileName, Files, Operation, Tag};
+pub use store::recovery::{Mode, Recovered, recover};
+pub use store::root::{Root, open};
+pub use time::{Clock, parse_duration};

@@ -1,0 +1,114 @@
+//! Each command to its effect.
+
+use super::command::{Command, Outcome, Purge};
+use super::state::{CLOCK_STEP_MAX, Chore, Machine};
+use crate::budget::Budget;
+use crate::config::source::Source;
+use crate::config::stream::{Storage, StreamConfig};
+use crate::error::Error;
+use crate::filter::Filter;
+use crate::json;
+use std::collections::BTreeSet;
+use std::task::{Poll, ready};
+
+impl Machine {
+    pub fn apply(&mut self, time: u64, command: &Command<'_>, budget: &mut Budget) -> Poll<Outcome> {
+        if self.outcome.is_none() {
+            if self.has_stepped_back(time) {
+                self.counters.stepped = (self.counters.last, time);
+            }
+            self.outcome = Some(ready!(self.begin(time, command, budget)));
+            self.cursor = None;
+        }
+        ready!(self.do_chores(budget));
+        Poll::Ready(self.outcome.take().expect("it was begun"))
+    }
+
+    /// Whether that time is long before the last message's.
+    pub fn has_stepped_back(&self, time: u64) -> bool {
+        self.aged((self.counters.last, self.counters.last_time), 0) > time + CLOCK_STEP_MAX
+    }
+
+    fn begin(&mut self, time: u64, command: &Command<'_>, budget: &mut Budget) -> Poll<Outcome> {
+        if self.is_deleted {
+            return Poll::Ready(Outcome::Refused(crate::error::NO_STREAM));
+        }
+        match *command {
+            Command::Publish(message) => return self.publish(time, message, budget),
+            Command::Copy { origin, after, at, message } => {
+                return Poll::Ready(self.copy(time, origin, (after, at), message, budget));
+            }
+            Command::Remove(sequence) => return Poll::Ready(self.remove_one(sequence, budget)),
+            Command::Release(ref sequences) => {
+                for (place, &sequence) in sequences.iter().enumerate().skip(self.cursor.unwrap_or(0) as usize)
+                {
+                    self.cursor = Some(place as u64);
+                    ready!(budget.take(1));
+                    self.messages.get(sequence).into_iter().for_each(|entry| self.remove(entry, budget));
+                }
+            }
+            Command::Purge(ref purge) => return Poll::Ready(self.purge(purge)),
+            Command::Expire => self.chore = Some(Chore::Expire(time)),
+            Command::Create(..) => {}
+            Command::Configure(text) => self.configure(text, time, budget),
+            Command::Delete => self.is_deleted = true,
+            Command::Define(ref definition) => {
+                budget.charge(json::steps(definition.config.len()));
+                return Poll::Ready(Outcome::Defined(self.consumers.define(definition.clone(), true)));
+            }
+            Command::Dismiss(name) => {
+                return Poll::Ready(self.consumers.remove(name).map_or(Outcome::Done, Outcome::Dismissed));
+            }
+            Command::Progress(name, ref update) => {
+                if let Some(key) =
+                    self.consumers.find(name).filter(|&key| self.consumers.all[key].progress.lacks(update))
+                {
+                    self.restore_progress(key, update);
+                }
+            }
+        }
+        Poll::Ready(Outcome::Done)
+    }
+
+    pub fn restore_progress(&mut self, key: usize, update: &crate::consumer::progress::Update) {
+        self.consumers.change(key, |consumer| {
+            consumer.progress.restore(update, |sequence| {
+                sequence > self.counters.last || self.messages.get(sequence).is_some()
+            });
+            consumer.count_anew();
+        });
+    }
+
+    fn remove_one(&mut self, sequence: u64, budget: &mut Budget) -> Outcome {
+        match self.messages.get(sequence) {
+            Some(entry) => self.remove(entry, budget),
+            None if sequence >= self.end() && self.config.storage == Storage::File => {
+                return Outcome::Refused(Error::new(10057, "stream store EOF"));
+            }
+            None if self.write_off(&(sequence..sequence.saturating_add(1))) => {}
+            None => return Outcome::Refused(Error::new(10043, format!("sequence {sequence} not found"))),
+        }
+        Outcome::Done
+    }
+
+    fn purge(&mut self, purge: &Purge) -> Outcome {
+        let (filter, end) =
+            (Filter::new([purge.filter.as_str()]), if purge.seq > 0 { purge.seq } else { self.end() });
+        if filter.is_all() && purge.keep == 0 {
+            self.counters.last = self.counters.last.max(end - 1);
+            self.write_off(&(0..end));
+        }
+        self.chore = Some(Chore::Purge(filter, 0..end, purge.keep));
+        Outcome::Purged(0)
+    }
+
+    fn configure(&mut self, text: &str, time: u64, budget: &mut Budget) {
+        budget.charge(json::steps(text.len()));
+        let config: StreamConfig = serde_json::from_str(text).expect("it was written from one");
+        let is_thinner = (config.max_msgs_per_subject as u64) < self.config.max_msgs_per_subject as u64;
+        self.chore = Some(if is_thinner { Chore::Thin(0) } else { Chore::Expire(time) });
+        let origins: BTreeSet<String> = config.origins().map(Source::key).collect();
+        self.counters.positions.retain(|origin, _| origins.contains(origin));
+        (self.config, self.config_text) = (config, text.to_owned());
+    }
+}

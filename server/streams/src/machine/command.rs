@@ -1,0 +1,82 @@
+//! What the log holds, each with the time at which it was ordered. The order of variants is part of the
+//! format.
+
+use crate::consumer::progress::Update;
+use crate::consumer::state::{Consumer, Definition};
+use crate::error::Error;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Message<'a> {
+    pub subject: &'a str,
+    #[serde(with = "serde_bytes")]
+    pub headers: &'a [u8],
+    #[serde(with = "serde_bytes")]
+    pub payload: &'a [u8],
+}
+
+/// What does not change while a stream lives.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Birth {
+    pub account: String,
+    pub created: u64,
+    /// Of its hashes; no client knows it.
+    pub seed: u64,
+}
+
+/// A message of another stream, and when that stream was made.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Position {
+    pub created: u64,
+    pub sequence: u64,
+    pub time: u64,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Purge {
+    pub filter: String,
+    pub seq: u64,
+    pub keep: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Command<'a> {
+    Publish(#[serde(borrow)] Message<'a>),
+    /// Of a mirror or source, if the one before it was stored.
+    Copy {
+        origin: &'a str,
+        after: Position,
+        at: Position,
+        message: Message<'a>,
+    },
+    Remove(u64),
+    /// Messages that consumers are done with.
+    Release(Vec<u64>),
+    Purge(Purge),
+    Expire,
+    /// With the configuration as JSON.
+    Create(Birth, &'a str),
+    Configure(&'a str),
+    Delete,
+    Define(Definition),
+    Dismiss(&'a str),
+    Progress(&'a str, Update),
+}
+
+#[derive(Debug)]
+pub enum Outcome {
+    Done,
+    /// Its sequence, and that of the one before with the same subject.
+    Stored(u64, u64),
+    Duplicate(u64),
+    Purged(u64),
+    Defined(usize),
+    Dismissed(Box<Consumer>),
+    Refused(Error),
+}
+
+/// The first of some commands with its time, and the others.
+pub fn read(bytes: &[u8]) -> ((u64, Command<'_>), &[u8]) {
+    postcard::take_from_bytes(bytes).expect("commands are written by this code, and have a checksum")
+}

@@ -1,0 +1,297 @@
+//! A message is checked, in the order of nats-server, and stored.
+
+use super::command::{Message, Outcome, Position};
+use super::state::{CLOCK_STEP_MAX, Chore, Machine};
+use crate::budget::Budget;
+use crate::config::stream::{Discard, Retention};
+use crate::error::{Result, SEALED, refuse};
+use crate::filter::Filter;
+use crate::index::chunk::{IS_AGELESS, IS_MARKER};
+use crate::index::messages::Fresh;
+use crate::time::{SECOND, parse_duration};
+use crate::turn::{put_headers, without_headers};
+use std::task::{Poll, ready};
+
+/// The headers that ask something of a stream; of each the first counts.
+#[derive(Clone, Copy, Debug, Default)]
+struct Asked<'a> {
+    id: Option<&'a [u8]>,
+    stream: Option<&'a [u8]>,
+    last: Option<&'a [u8]>,
+    last_id: Option<&'a [u8]>,
+    last_of_subject: Option<&'a [u8]>,
+    subject: Option<&'a [u8]>,
+    rollup: Option<&'a [u8]>,
+    ttl: Option<&'a [u8]>,
+    marker: Option<&'a [u8]>,
+    source: Option<&'a [u8]>,
+    increment: Option<&'a [u8]>,
+    batch: Option<&'a [u8]>,
+    schedule: Option<&'a [u8]>,
+}
+
+impl<'a> Asked<'a> {
+    fn read(block: &'a [u8]) -> Asked<'a> {
+        let mut asked = Asked::default();
+        for line in block.split(|&byte| byte == b'\n') {
+            let Some(colon) = line.iter().position(|&byte| byte == b':') else { continue };
+            let value = line[colon + 1..].trim_ascii();
+            let place = match &line[..colon] {
+                _ if value.is_empty() => continue,
+                b"Nats-Msg-Id" => &mut asked.id,
+                b"Nats-Expected-Stream" => &mut asked.stream,
+                b"Nats-Expected-Last-Sequence" => &mut asked.last,
+                b"Nats-Expected-Last-Msg-Id" => &mut asked.last_id,
+                b"Nats-Expected-Last-Subject-Sequence" => &mut asked.last_of_subject,
+                b"Nats-Expected-Last-Subject-Sequence-Subject" => &mut asked.subject,
+                b"Nats-Rollup" => &mut asked.rollup,
+                b"Nats-TTL" => &mut asked.ttl,
+                b"Nats-Marker-Reason" => &mut asked.marker,
+                b"KV-Operation" if value == b"PURGE" => &mut asked.marker,
+                b"Nats-Stream-Source" => &mut asked.source,
+                b"Nats-Incr" => &mut asked.increment,
+                b"Nats-Batch-Id" => &mut asked.batch,
+                b"Nats-Schedule" => &mut asked.schedule,
+                _ => continue,
+            };
+            place.get_or_insert(value);
+        }
+        asked
+    }
+
+    fn rolls_up(&self, what: &[u8]) -> bool {
+        self.rollup.is_some_and(|value| value.eq_ignore_ascii_case(what))
+    }
+
+    /// Flags and seconds; `None` if it is no time to live.
+    fn life(&self) -> Option<(u8, u64)> {
+        match self.ttl {
+            None => Some((0, 0)),
+            Some(text) if text.eq_ignore_ascii_case(b"never") => Some((IS_AGELESS, 0)),
+            Some(text) => {
+                let with_unit = || {
+                    Some(parse_duration(str::from_utf8(text).ok()?)? / SECOND).filter(|&seconds| seconds > 0)
+                };
+                number(text).or_else(with_unit).map(|seconds| (0, seconds))
+            }
+        }
+    }
+}
+
+fn number(text: &[u8]) -> Option<u64> {
+    ringbolt_protocol::decimal::parse(text, 19)
+}
+
+/// Whether a message may be stored; with the sequence of the first, if it is a duplicate.
+pub type Screened = Result<Option<u64>>;
+
+impl Machine {
+    /// What would become of a message now, if that is soon known.
+    pub fn foresee(&self, time: u64, message: Message<'_>) -> Poll<Screened> {
+        self.screen(time, message, &Asked::read(message.headers), &mut self.end(), &mut Budget(16))
+    }
+
+    pub(super) fn publish(&mut self, time: u64, message: Message<'_>, budget: &mut Budget) -> Poll<Outcome> {
+        let (asked, mut end) = (Asked::read(message.headers), self.cursor.unwrap_or(self.end()));
+        let screened = self.screen(time, message, &asked, &mut end, budget);
+        budget.charge(message.headers.len() / 32);
+        self.cursor = Some(end);
+        Poll::Ready(match ready!(screened) {
+            Ok(None) => self.accept(self.stamp(time), message, &asked, budget),
+            Ok(Some(first)) => Outcome::Duplicate(first),
+            Err(error) => Outcome::Refused(error),
+        })
+    }
+
+    /// A search for the last of a subject goes back from `end`.
+    fn screen(
+        &self,
+        time: u64,
+        message: Message<'_>,
+        asked: &Asked<'_>,
+        end: &mut u64,
+        budget: &mut Budget,
+    ) -> Poll<Screened> {
+        let mut last_of_subject = 0;
+        if asked.last_of_subject.is_some() {
+            let filter = asked.subject.map_or_else(
+                || Filter::only(message.subject),
+                |own| Filter::new([&*String::from_utf8_lossy(own)]),
+            );
+            let mut range = 0..*end;
+            let found = self.messages.next_back(&filter, &mut range, budget);
+            *end = range.end;
+            last_of_subject = ready!(found).map_or(0, |entry| entry.sequence);
+        }
+        self.check_expectations(asked, last_of_subject)?;
+        if let Some(first) = self.duplicate_of(asked, time) {
+            return Poll::Ready(Ok(Some(first)));
+        }
+        self.check_form(message, asked)?;
+        Poll::Ready(self.check_room(message, asked).map(|()| None))
+    }
+
+    fn duplicate_of(&self, asked: &Asked<'_>, time: u64) -> Option<u64> {
+        let first = self.duplicates.find(asked.id?)?;
+        (time < self.aged(first, self.config.duplicate_window)).then_some(first.0)
+    }
+
+    fn check_expectations(&self, asked: &Asked<'_>, last_of_subject: u64) -> Result<()> {
+        SEALED.when(self.config.sealed)?;
+        let (last, differs) = (self.counters.last, |text: Option<&[u8]>, is: u64| {
+            text.is_some_and(|text| number(text) != Some(is))
+        });
+        refuse! {
+            asked.batch.is_some() => 10174, "atomic publish is disabled";
+            asked.increment.is_some() => 10168, "message counters is disabled";
+            asked.stream.is_some_and(|name| name != self.config.name.as_bytes())
+                => 10060, "expected stream does not match";
+            !self.config.allow_msg_ttl && asked.life().is_some_and(|life| life != (0, 0))
+                => 10166, "per-message TTL is disabled";
+            differs(asked.last_of_subject, last_of_subject)
+                => 10071, "wrong last sequence: {last_of_subject}";
+            asked.subject.is_some() && asked.last_of_subject.is_none()
+                => 10193, "missing sequence for expected last sequence per subject";
+            differs(asked.last, last) => 10071, "wrong last sequence: {last}";
+            asked.schedule.is_some() => 10188, "message schedules is disabled";
+            asked.source.is_some() => 10227, "message stream source header is not allowed";
+        }
+        Ok(())
+    }
+
+    fn check_form(&self, message: Message<'_>, asked: &Asked<'_>) -> Result<()> {
+        if asked.last_id.is_some() || asked.rollup.is_some() {
+            let [last_id, rollup] = [&self.counters.last_id, asked.rollup.unwrap_or(b"")]
+                .map(|text| String::from_utf8_lossy(&text[..text.len().min(256)]));
+            refuse! {
+                asked.last_id.is_some_and(|id| id != self.counters.last_id)
+                    => 10070, "wrong last msg ID: {last_id}";
+                asked.rollup.is_some() && !self.config.allow_rollup_hdrs => 10111, "rollup not permitted";
+                asked.rollup.is_some() && !asked.rolls_up(b"sub") && !asked.rolls_up(b"all")
+                    => 10111, "rollup value invalid: {rollup:?}";
+            }
+        }
+        refuse! {
+            message.headers.len() + message.payload.len() > self.config.max_msg_size as usize
+                => 10054, "message size exceeds maximum allowed";
+            message.headers.len() > u16::MAX.into() => 10097, "header size exceeds maximum allowed of 64k";
+            asked.life().is_none() => 10165, "invalid per-message TTL";
+        }
+        Ok(())
+    }
+
+    fn check_room(&self, message: Message<'_>, asked: &Asked<'_>) -> Result<()> {
+        let (config, messages) = (&self.config, &self.messages);
+        let is_limited = config.max_msgs > 0 || config.max_bytes > 0 || config.discard_new_per_subject;
+        if config.discard == Discard::Old || !is_limited {
+            return Ok(());
+        }
+        let siblings = messages.subjects.sequences(message.subject);
+        let replaces = siblings.count() >= config.max_msgs_per_subject as u64;
+        let freed = siblings
+            .at_least(0)
+            .filter(|_| replaces)
+            .and_then(|first| messages.get(first))
+            .map_or(0, |first| messages.size_of(first));
+        let size = messages.size(
+            message.subject,
+            !message.headers.is_empty(),
+            message.headers.len() + message.payload.len(),
+        );
+        refuse! {
+            replaces && config.discard_new_per_subject && asked.rollup.is_none()
+                => 10077, "maximum messages per subject exceeded";
+            !replaces && messages.count >= config.max_msgs as u64 => 10077, "maximum messages exceeded";
+            freed < size && messages.bytes + size > config.max_bytes as u64
+                => 10077, "maximum bytes exceeded";
+        }
+        Ok(())
+    }
+
+    /// Stamps rise, unless the clock has gone back far.
+    pub(super) fn stamp(&self, time: u64) -> u64 {
+        let last = self.counters.last_time;
+        if last > time + CLOCK_STEP_MAX { time } else { time.max(last + 1) }
+    }
+
+    fn accept(
+        &mut self,
+        stamp: u64,
+        message: Message<'_>,
+        asked: &Asked<'_>,
+        budget: &mut Budget,
+    ) -> Outcome {
+        let (Message { subject, mut headers, payload }, sequence) = (message, self.end());
+        let (mut flags, mut ttl_seconds) =
+            asked.life().filter(|_| self.config.allow_msg_ttl).unwrap_or_default();
+        flags |= if asked.marker.is_some() { IS_MARKER } else { 0 };
+        let (marker_seconds, mut raised) =
+            (self.config.subject_delete_marker_ttl as u64 / SECOND, Vec::new());
+        if (1..marker_seconds).contains(&ttl_seconds) && self.config.max_msgs_per_subject != 1 {
+            put_headers(
+                &mut raised,
+                &without_headers(headers, &["Nats-TTL:"]),
+                format_args!("Nats-TTL: {marker_seconds}"),
+            );
+            (headers, ttl_seconds) = (&raised, marker_seconds);
+        }
+        let before = self
+            .config
+            .republish
+            .as_ref()
+            .and_then(|_| self.messages.subjects.sequences(subject).at_most(sequence));
+        let is_kept = self.store(stamp, Fresh { subject, headers, payload, flags, ttl_seconds }, budget);
+        if let Some(id) = asked.id {
+            self.counters.last_id = id.to_vec();
+            if self.config.duplicate_window > 0 {
+                self.duplicates.add(id, sequence, stamp);
+            }
+        }
+        if is_kept && asked.rollup.is_some() && self.config.allow_rollup_hdrs {
+            let filter = if asked.rolls_up(b"all") { Filter::default() } else { Filter::only(subject) };
+            self.chore = Some(Chore::Purge(filter, 0..sequence, 0));
+        }
+        Outcome::Stored(sequence, before.unwrap_or(0))
+    }
+
+    /// Gives a message the next sequence. Returns whether it is kept.
+    pub(super) fn store(&mut self, stamp: u64, message: Fresh<'_>, budget: &mut Budget) -> bool {
+        (self.counters.last, self.counters.last_time, self.counters.last_id) =
+            (self.end(), stamp, Vec::new());
+        if self.config.retention == Retention::Interest
+            && self.consumers.matching(message.subject, budget).next().is_none()
+        {
+            return false;
+        }
+        let entry = self.messages.push(self.counters.last, stamp, message, budget);
+        self.consumers.stored(entry.sequence, message.subject, budget);
+        self.thin(entry.subject, budget);
+        true
+    }
+
+    /// What finds no room is not passed over: it is copied again later.
+    pub(super) fn copy(
+        &mut self,
+        time: u64,
+        origin: &str,
+        (after, at): (Position, Position),
+        message: Message<'_>,
+        budget: &mut Budget,
+    ) -> Outcome {
+        let (asked, is_mirror) = (Asked::read(message.headers), self.config.mirror.is_some());
+        if self.counters.positions.get(origin).copied().unwrap_or_default() != after {
+            return Outcome::Done;
+        }
+        if let Err(error) = SEALED.when(self.config.sealed).and_then(|()| self.check_room(message, &asked)) {
+            return Outcome::Refused(error);
+        }
+        self.counters.positions.insert(origin.to_owned(), at);
+        if if is_mirror { at.sequence < self.end() } else { self.duplicate_of(&asked, time).is_some() } {
+            return Outcome::Done;
+        }
+        if is_mirror {
+            self.counters.last = at.sequence - 1;
+        }
+        self.accept(if is_mirror { at.time } else { self.stamp(time) }, message, &asked, budget)
+    }
+}

@@ -1,0 +1,178 @@
+//! All that a stream is, and how it is shown.
+
+use super::command::{Birth, Outcome, Position};
+use crate::budget::Budget;
+use crate::config::stream::StreamConfig;
+use crate::consumer::set::Consumers;
+use crate::filter::Filter;
+use crate::index::chunk::Entry;
+use crate::index::duplicates::Duplicates;
+use crate::index::messages::Messages;
+use crate::index::sequences::Sequences;
+use crate::json::without_empty;
+use crate::time::{SECOND, Time};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// A wall clock that goes back by less than this is waited for; by more, it is followed.
+pub const CLOCK_STEP_MAX: u64 = 60 * SECOND;
+const LOST_SHOWN_MAX: usize = 1024;
+
+/// What does not follow from the messages that are there.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Counters {
+    /// Entries of the log that were applied.
+    pub index: u64,
+    pub last: u64,
+    pub last_time: u64,
+    pub last_id: Vec<u8>,
+    /// The last sequence before the clock went back, and the time it went to: those age from there.
+    pub stepped: (u64, u64),
+    /// What was last copied from each origin.
+    pub positions: BTreeMap<String, Position>,
+    /// Sequences whose entries or index could not be recovered.
+    pub lost: Vec<Range<u64>>,
+    /// Their removal is ordered. A checkpoint has the acknowledgements, so it must have these too.
+    pub releasing: Sequences,
+}
+
+/// What a command leaves to be done before the next is applied.
+#[derive(Debug)]
+pub enum Chore {
+    /// All that match in the range, but for the last so many.
+    Purge(Filter, Range<u64>, u64),
+    /// Subjects from that number on may have too many messages.
+    Thin(u32),
+    Expire(u64),
+}
+
+#[derive(Debug)]
+pub struct Machine {
+    pub birth: Birth,
+    pub config: StreamConfig,
+    /// The same as JSON.
+    pub config_text: String,
+    pub counters: Counters,
+    pub messages: Messages,
+    pub duplicates: Duplicates,
+    pub consumers: Consumers,
+    pub is_deleted: bool,
+    /// Of the command that is being applied: its outcome once that is known, and what is left to do.
+    pub(super) outcome: Option<Outcome>,
+    pub(super) chore: Option<Chore>,
+    pub(super) cursor: Option<u64>,
+    /// All messages below are ageless.
+    pub(super) aged_to: u64,
+}
+
+impl Machine {
+    pub fn new(birth: Birth, config_text: &str, chunk_bytes: usize) -> Machine {
+        let config: StreamConfig = serde_json::from_str(config_text).expect("it was written from one");
+        Machine {
+            counters: Counters { last: config.first_seq.saturating_sub(1), ..Counters::default() },
+            messages: Messages::new(config.storage, birth.seed, chunk_bytes),
+            duplicates: Duplicates::new(birth.seed),
+            consumers: Consumers::default(),
+            config_text: config_text.to_owned(),
+            is_deleted: false,
+            outcome: None,
+            chore: None,
+            cursor: None,
+            aged_to: 0,
+            birth,
+            config,
+        }
+    }
+
+    /// The sequence of the next message.
+    pub fn end(&self) -> u64 {
+        self.counters.last + 1
+    }
+
+    /// That of the first; the next, if there is none.
+    pub fn first(&self) -> u64 {
+        self.messages.at_least(0).map_or(self.end(), |entry| entry.sequence)
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        16 * self.config_text.len()
+            + self.messages.held_bytes()
+            + self.duplicates.bytes()
+            + self.consumers.bytes
+    }
+
+    /// When a message with that stamp is so old.
+    pub(super) fn aged(&self, (sequence, time): (u64, u64), age: i64) -> u64 {
+        let (last, stepped_to) = self.counters.stepped;
+        (if sequence <= last { time.min(stepped_to) } else { time }).saturating_add(age as u64)
+    }
+
+    pub(super) fn remove(&mut self, entry: Entry, budget: &mut Budget) {
+        self.consumers.removing(entry, &self.messages, budget);
+        self.messages.remove(entry, budget);
+        self.counters.releasing.remove(entry.sequence);
+    }
+
+    /// Takes a sequence out of those that are reported as lost. Returns whether it was one.
+    pub(super) fn write_off(&mut self, gone: &Range<u64>) -> bool {
+        let parts =
+            |lost: &Range<u64>| [lost.start..lost.end.min(gone.start), lost.start.max(gone.end)..lost.end];
+        let left: Vec<Range<u64>> =
+            self.counters.lost.iter().flat_map(parts).filter(|part| !part.is_empty()).collect();
+        std::mem::replace(&mut self.counters.lost, left) != self.counters.lost
+    }
+
+    pub fn lost(&self) -> u64 {
+        self.messages.unreadable.count()
+            + self.counters.lost.iter().map(|range| range.end - range.start).sum::<u64>()
+    }
+
+    /// `state` of a stream's info.
+    pub fn state(&self) -> Value {
+        let (messages, counters) = (&self.messages, &self.counters);
+        let mut state = json!({
+            "messages": messages.count, "bytes": messages.bytes,
+            "first_seq": if counters.last == 0 { self.config.first_seq.min(1) } else { self.first() },
+            "first_ts": Time(messages.at_least(0).map_or(0, |entry| entry.time)),
+            "last_seq": counters.last, "last_ts": Time(counters.last_time),
+            "num_subjects": messages.subjects.count(),
+            "num_deleted": self.end() - self.first() - messages.count,
+            "consumer_count": self.consumers.all.len(),
+        });
+        if self.lost() > 0 {
+            let lost: Vec<u64> = counters
+                .lost
+                .iter()
+                .cloned()
+                .flatten()
+                .chain(messages.unreadable.iter())
+                .take(LOST_SHOWN_MAX)
+                .collect();
+            let bytes: u64 = lost
+                .iter()
+                .filter_map(|&sequence| messages.get(sequence))
+                .map(|entry| messages.size_of(entry))
+                .sum();
+            state["lost"] = json!({ "msgs": lost, "bytes": bytes });
+        }
+        without_empty(state, "messages bytes first_seq last_seq consumer_count")
+    }
+
+    /// Recounts every running sum.
+    pub fn check(&self) {
+        self.messages.check();
+        for (_, consumer) in &self.consumers.all {
+            consumer.check(&self.messages);
+            assert!(
+                consumer.progress.delivered.stream_seq < self.end().max(consumer.definition.start),
+                "no consumer is ahead of its stream"
+            );
+        }
+        assert_eq!(
+            self.consumers.bytes,
+            self.consumers.all.iter().map(|(_, consumer)| consumer.bytes()).sum::<usize>()
+        );
+    }
+}

@@ -1,0 +1,131 @@
+//! What the streams of shards tell each other.
+
+use crate::api::requests::Call;
+use crate::config::stream::{Storage, StreamConfig};
+use crate::error::Result;
+use crate::host::StreamId;
+use crate::machine::command::Position;
+use crate::store::frame;
+use crate::turn::Turn;
+use serde::{Deserialize, Serialize};
+
+/// What every shard knows of a stream.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Listing {
+    pub(crate) id: StreamId,
+    pub(crate) account: String,
+    pub(crate) name: String,
+    pub(crate) subjects: Vec<String>,
+    /// The streams of which it copies everything.
+    pub(crate) origins: Vec<String>,
+    pub(crate) allows_direct: bool,
+    pub(crate) storage: Storage,
+    pub(crate) reserved: u64,
+    pub(crate) config_bytes: usize,
+}
+
+impl Listing {
+    pub(crate) fn new(id: StreamId, account: &str, config: &StreamConfig) -> Listing {
+        let whole = config
+            .origins()
+            .filter(|origin| origin.filter_subject.is_empty() && origin.subject_transforms.is_empty());
+        Listing {
+            id,
+            account: account.to_owned(),
+            name: config.name.clone(),
+            subjects: config.subjects.clone(),
+            origins: whole.map(|origin| origin.name.clone()).collect(),
+            allows_direct: config.allow_direct,
+            storage: config.storage,
+            reserved: config.max_bytes.max(0) as u64,
+            config_bytes: config.to_json().to_string().len(),
+        }
+    }
+
+    /// With what routing its subjects takes.
+    pub(crate) fn bytes(&self) -> usize {
+        512 + self
+            .subjects
+            .iter()
+            .chain(&self.origins)
+            .map(|subject| 512 + 128 * subject.split('.').count() + 2 * subject.len())
+            .sum::<usize>()
+    }
+}
+
+/// A request that every shard adds to.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Survey {
+    pub call: Call,
+    /// The answer so far, as JSON.
+    pub answer: String,
+    /// The streams of a list, with their infos once those are known.
+    pub infos: Vec<(StreamId, Option<String>)>,
+    /// Of an account: memory, storage, consumers, calls, errors.
+    pub sums: [u64; 5],
+}
+
+/// A stream asks for messages of one that it copies.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Fetch {
+    pub account: String,
+    pub origin: String,
+    pub target: StreamId,
+    pub ticket: u64,
+    pub is_mirror: bool,
+    /// The last that it has.
+    pub position: Position,
+    /// Nothing before that sequence or time is wanted.
+    pub from: u64,
+    pub since: u64,
+    pub patterns: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Copied {
+    pub at: Position,
+    pub subject: String,
+    pub header_bytes: usize,
+    #[serde(with = "serde_bytes")]
+    pub whole: Vec<u8>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Fetched {
+    pub messages: Vec<Copied>,
+    /// Sequences of the origin behind these.
+    pub lag: u64,
+}
+
+/// Those that every shard is to see go from the last shard down to shard 0.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Note {
+    /// From the catalogue to a stream's shard. With `true` the stream is new.
+    Call(StreamId, Call, bool),
+    /// A stream was made, changed or deleted, or not. It is answered when every shard knows.
+    Settled(Call, Option<Listing>, Result<String>),
+    Survey(Survey),
+    /// Of a shard: whether one of its volumes has failed, and what the accounts store that store something
+    /// else than before.
+    Usage(u16, bool, Vec<(String, [u64; 2])>),
+    Fetch(Fetch),
+    Fetched(StreamId, u64, Result<Fetched>),
+}
+
+impl Note {
+    pub fn send(&self, shard: u16, turn: &mut Turn<'_>) {
+        let bytes = frame::encode(self);
+        turn.budget.charge_bytes(4 * bytes.len());
+        turn.host.tell(shard, &bytes);
+    }
+
+    pub fn send_round(&self, turn: &mut Turn<'_>) {
+        self.send(turn.common.shards - 1, turn);
+    }
+}
+
+impl Fetch {
+    pub fn answer(&self, result: Result<Fetched>, turn: &mut Turn<'_>) {
+        Note::Fetched(self.target, self.ticket, result).send(self.target.shard(turn.common.shards), turn);
+    }
+}

@@ -1,0 +1,148 @@
+//! The writer of a log: files that were filled with zeros and are used again and again, one flush in flight.
+
+use super::disk::{Action, Failure, FileKind, Operation, Tag};
+use super::flush::{self, Header, Mark};
+use super::frame;
+use super::root::Root;
+use crate::settings::Sizes;
+use crate::time::MILLISECOND;
+
+/// So long after its last sync an idle log says so in an empty flush: damage to the last real one is then not
+/// taken for a torn write.
+const VOUCH_NANOS: u64 = 50 * MILLISECOND;
+const DOUBLINGS_MAX: usize = 4;
+
+#[derive(Debug)]
+struct Flight {
+    operation: Operation,
+    /// Whose entries it has.
+    streams: Vec<u64>,
+    began: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct Wal {
+    /// By file: the number of its last flush.
+    pub lasts: Vec<u64>,
+    /// The file that is written, and where.
+    pub at: Option<(usize, u64)>,
+    /// The last flush that was written, and the last that is synced.
+    pub written: Mark,
+    pub durable: u64,
+    /// Bytes since the last checkpoint began.
+    pub bytes: u64,
+    /// Since when some entries are not synced.
+    pub unsynced_since: Option<u64>,
+    pub vouch_due: Option<u64>,
+    /// A flush of so many bytes waits for a file.
+    pub starving: Option<u64>,
+    flight: Option<Flight>,
+    /// The write in flight found no room, and is to be repeated.
+    pub is_stuck: bool,
+    pub flushes: u64,
+    pub flush_nanos: u64,
+}
+
+impl Wal {
+    pub fn is_idle(&self) -> bool {
+        self.flight.is_none()
+    }
+
+    /// The largest file that holds nothing but what the checkpoint has too.
+    fn spare(&self, root: &Root) -> Option<usize> {
+        let is_free = |&file: &usize| {
+            self.lasts[file] <= root.checkpointed.number && self.at.is_none_or(|(own, _)| own != file)
+        };
+        (0..root.wal.len()).filter(is_free).max_by_key(|&file| root.wal[file])
+    }
+
+    /// Bytes that the next flush may have. Messages leave the end of the last file to what frees room.
+    pub fn room(&self, root: &Root, sizes: Sizes, has_messages: bool) -> u64 {
+        let kept = if has_messages && self.spare(root).is_none() { sizes.wal_bytes / 4 } else { 0 };
+        self.at.map_or(0, |(file, offset)| (root.wal[file] - offset).saturating_sub(kept))
+    }
+
+    /// Goes on in a file with room for so many bytes, if there is one. The present one is synced first: that
+    /// is returned, and this is to be called again.
+    pub fn move_on(&mut self, root: &Root, sizes: Sizes, bytes: u64, now: u64) -> Option<Operation> {
+        let bytes = bytes + sizes.wal_bytes / 4;
+        match self.spare(root).filter(|&file| root.wal[file] >= bytes) {
+            Some(_) if self.durable < self.written.number => return Some(self.sync(root, now)),
+            Some(file) => self.at = Some((file, 0)),
+            None => self.starving = Some(bytes),
+        }
+        None
+    }
+
+    /// The length of a further file, if one is wanted.
+    pub fn wanted(&self, root: &Root, sizes: Sizes) -> Option<u64> {
+        let is_half_full = self.at.is_some_and(|(file, offset)| 2 * offset >= root.wal[file]);
+        let needed = self.starving.or((is_half_full && self.spare(root).is_none()).then_some(0))?;
+        let may_grow = root.wal.iter().sum::<u64>() < 8 * sizes.checkpoint_bytes
+            || root.wal.iter().filter(|&&bytes| bytes >= needed).count() < 2;
+        may_grow
+            .then(|| (sizes.wal_bytes << root.wal.len().min(DOUBLINGS_MAX)).max(needed.next_power_of_two()))
+    }
+
+    pub fn begin(&self, root: &Root) -> Vec<u8> {
+        let mark = Mark { number: self.written.number + 1, term: root.term };
+        flush::begin(Header { mark, previous_term: self.written.term, durable: self.durable })
+    }
+
+    pub fn write(
+        &mut self,
+        root: &Root,
+        mut bytes: Vec<u8>,
+        (streams, sync): (Vec<u64>, bool),
+        now: u64,
+    ) -> Operation {
+        let (file, offset) = self.at.expect("there is room");
+        flush::seal(&mut bytes, frame::seed(root.salt(FileKind::Wal), file as u64, offset));
+        assert!(offset + bytes.len() as u64 <= root.wal[file], "a flush is in one file");
+        (self.at, self.lasts[file]) = (Some((file, offset + bytes.len() as u64)), self.written.number + 1);
+        (self.bytes, self.vouch_due) = (self.bytes + bytes.len() as u64, None);
+        self.launch(root, Action::Write { offset, bytes, sync }, streams, now)
+    }
+
+    pub fn sync(&mut self, root: &Root, now: u64) -> Operation {
+        self.launch(root, Action::Sync, Vec::new(), now)
+    }
+
+    fn launch(&mut self, root: &Root, action: Action, streams: Vec<u64>, began: u64) -> Operation {
+        assert!(self.is_idle(), "one flush is in flight");
+        let file = FileKind::Wal.named(root.volume, self.at.expect("something was written").0 as u64);
+        let operation = Operation { tag: Tag::Flush(root.volume), file, action };
+        self.flight.insert(Flight { operation, streams, began }).operation.clone()
+    }
+
+    /// The same bytes at the same place again.
+    pub fn repeat(&mut self) -> Option<Operation> {
+        self.flight
+            .as_ref()
+            .filter(|_| std::mem::take(&mut self.is_stuck))
+            .map(|flight| flight.operation.clone())
+    }
+
+    /// Returns the streams whose entries are committed.
+    pub fn landed(
+        &mut self,
+        root: &Root,
+        result: Result<(), Failure>,
+        now: u64,
+    ) -> Result<Vec<u64>, Failure> {
+        self.is_stuck = matches!(result, Err(Failure::Full | Failure::Busy));
+        result?;
+        let Flight { operation, streams, began } = self.flight.take().expect("it was in flight");
+        (self.flushes, self.flush_nanos) = (self.flushes + 1, self.flush_nanos + (now - began));
+        if operation.action != Action::Sync {
+            self.written = Mark { number: self.written.number + 1, term: root.term };
+        }
+        if !matches!(operation.action, Action::Write { sync: false, .. }) {
+            (self.durable, self.unsynced_since, self.vouch_due) =
+                (self.written.number, None, Some(now + VOUCH_NANOS));
+        } else if !streams.is_empty() {
+            self.unsynced_since.get_or_insert(now);
+        }
+        Ok(streams)
+    }
+}

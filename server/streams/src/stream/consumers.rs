@@ -1,0 +1,236 @@
+//! The calls that make, change, show and delete consumers.
+
+use super::state::{Step, Stream};
+use crate::api::requests::{Action, Call, Define, INFOS_A_PAGE, NAMES_A_PAGE, Page};
+use crate::api::subjects::Verb;
+use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
+use crate::config::stream::Retention;
+use crate::consumer::state::{Consumer, Definition};
+use crate::error::{NOT_ENABLED, Result, SERVER_FULL, refuse};
+use crate::filter::{Filter, overlap};
+use crate::host::{Reach, Reply};
+use crate::machine::command::{Command, Outcome};
+use crate::turn::Turn;
+use serde_json::{Value, json};
+use std::ops::Range;
+use std::task::{Poll, ready};
+
+/// Of one stream: each may be asked about each message.
+const CONSUMERS_MAX: i64 = 1 << 14;
+const WILDCARD_BYTES_MAX: usize = 256 << 10;
+/// The filters of a work queue's new consumer, times the bytes of the others'.
+const COMPARED_BYTES_MAX: usize = 4 << 20;
+
+impl Stream {
+    pub fn define(&mut self, mut define: Box<Define>, turn: &mut Turn<'_>) -> Result<()> {
+        let (config, limits) = (&mut define.config, turn.host.limits(self.account()).ok_or(NOT_ENABLED)?);
+        if config.name.is_empty() {
+            config.name = turn.random_name(8);
+        }
+        config.normalise(&self.machine.config, (&turn.common.settings, limits), define.pedantic)?;
+        let consumers = &self.machine.consumers;
+        let old = consumers.find(&config.name).map(|key| (key, &consumers.all[key]));
+        if let Some((key, _)) = old.filter(|(_, old)| old.config == *config) {
+            self.step = Step::Showing(key);
+            return Ok(());
+        }
+        let most = [self.machine.config.max_consumers, limits.max_consumers]
+            .into_iter()
+            .filter(|&most| most > 0)
+            .fold(CONSUMERS_MAX, i64::min);
+        let wildcard_bytes: usize = Filter::new(config.patterns()).wildcards.iter().map(String::len).sum();
+        refuse! {
+            old.is_some() && define.action == Action::Create => 10148, "consumer already exists";
+            old.is_none() && define.action == Action::Update => 10149, "consumer does not exist";
+            old.is_none() && consumers.all.len() as i64 >= most => 10026, "maximum consumers limit reached";
+            consumers.wildcard_bytes + wildcard_bytes > WILDCARD_BYTES_MAX
+                => 10026, "the consumers of this stream have too many filters with wildcards";
+        }
+        // A full stream can still be given a consumer that empties it.
+        if turn.common.is_tight && consumers.bytes + 16 * self.first_call().bytes() > 64 << 10 {
+            return Err(turn.refusal(self.account(), &self.machine.config.name, SERVER_FULL));
+        }
+        if self.machine.config.retention == Retention::WorkQueue {
+            self.check_worker(config, old.is_none(), turn)?;
+        }
+        let Some((_, old)) = old else {
+            self.step = Step::Placing(define, 0..self.machine.end());
+            return Ok(());
+        };
+        config.succeed(&old.config)?;
+        let moves = config.deliver_subject != old.config.deliver_subject;
+        let is_bound = moves && turn.reach(old.address(self.account())) != Reach::Nobody;
+        refuse! { is_bound => 10013, "consumer name already in use"; }
+        self.enact(Definition { config: config.to_json().to_string(), ..old.definition }, old.is_logged, turn)
+    }
+
+    fn check_worker(&self, config: &ConsumerConfig, is_new: bool, turn: &mut Turn<'_>) -> Result<()> {
+        let others = || {
+            self.machine
+                .consumers
+                .all
+                .iter()
+                .map(|(_, other)| &other.config)
+                .filter(|other| other.name != config.name)
+        };
+        let compared = config.patterns().count()
+            * others().flat_map(ConsumerConfig::patterns).map(str::len).sum::<usize>();
+        turn.budget.charge(self.machine.consumers.all.len() + compared.min(COMPARED_BYTES_MAX) / 32);
+        let is_unfiltered = |config: &ConsumerConfig| config.patterns().next().is_none();
+        let competes = |other: &ConsumerConfig| {
+            is_unfiltered(other)
+                || other.patterns().any(|theirs| config.patterns().any(|own| overlap(own, theirs)))
+        };
+        refuse! {
+            is_new && config.ack_policy != AckPolicy::Explicit
+                => 10098, "workqueue stream requires explicit ack";
+            is_unfiltered(config) && others().next().is_some()
+                => 10099, "multiple non-filtered consumers not allowed on workqueue stream";
+            compared > COMPARED_BYTES_MAX => 10012, "too many filters on workqueue stream";
+            others().any(competes) => 10100, "filtered consumer not unique on workqueue stream";
+            is_new && config.deliver_policy != DeliverPolicy::All
+                => 10101, "consumer must be deliver all on workqueue stream";
+        }
+        Ok(())
+    }
+
+    /// Finds where a new consumer begins.
+    pub fn place(
+        &mut self,
+        config: &ConsumerConfig,
+        range: &mut Range<u64>,
+        turn: &mut Turn<'_>,
+    ) -> Poll<Result<()>> {
+        let (messages, first, end) = (&self.machine.messages, self.machine.first(), self.machine.end());
+        let start = match config.deliver_policy {
+            DeliverPolicy::All | DeliverPolicy::LastPerSubject => first,
+            DeliverPolicy::New => end,
+            DeliverPolicy::ByStartSequence => config.opt_start_seq.max(first),
+            DeliverPolicy::ByStartTime => {
+                config.opt_start_time.and_then(|time| messages.since(time.0)).unwrap_or(end)
+            }
+            DeliverPolicy::Last => {
+                let last = messages.next_back(&Filter::new(config.patterns()), range, &mut turn.budget);
+                turn.budget.charge(4 * config.filter_subjects.len());
+                ready!(last).map_or(first, |entry| entry.sequence)
+            }
+        };
+        let is_logged = !config.mem_storage || self.machine.config.retention != Retention::Limits;
+        Poll::Ready(self.enact(
+            Definition { config: config.to_json().to_string(), created: turn.clock.unix, start, end },
+            is_logged,
+            turn,
+        ))
+    }
+
+    fn enact(&mut self, definition: Definition, is_logged: bool, turn: &mut Turn<'_>) -> Result<()> {
+        if is_logged {
+            return self.order(&Command::Define(definition), turn);
+        }
+        let key = self.machine.consumers.define(definition, false);
+        self.defined(key, turn);
+        Ok(())
+    }
+
+    pub fn defined(&mut self, key: usize, turn: &mut Turn<'_>) {
+        let is_new = self.with_consumer(key, |consumer, _| {
+            consumer.is_held = true;
+            consumer.times.looked == 0
+        });
+        if is_new {
+            self.announce(&self.machine.consumers.all[key], ("CREATED", "create"), turn);
+        } else {
+            self.sweep_anew();
+        }
+        self.step = Step::Showing(key);
+    }
+
+    fn announce(&self, consumer: &Consumer, (event, action): (&str, &str), turn: &mut Turn<'_>) {
+        let (stream, name) = (&self.machine.config.name, &consumer.config.name);
+        let fields = || json!({ "stream": stream, "consumer": name, "action": action });
+        turn.advise(
+            self.account(),
+            format_args!("CONSUMER.{event}.{stream}.{name}"),
+            "consumer_action",
+            fields,
+        );
+    }
+
+    fn count(&mut self, key: usize, turn: &mut Turn<'_>) -> Poll<()> {
+        self.with_consumer(key, |consumer, origin| {
+            consumer.count(origin.messages, origin.end, &mut turn.budget)
+        })
+    }
+
+    pub fn show(&mut self, key: usize, turn: &mut Turn<'_>) -> Poll<Value> {
+        ready!(self.count(key, turn));
+        self.machine.consumers.agenda.wake(key);
+        Poll::Ready(self.with_consumer(key, |consumer, origin| {
+            consumer.look(origin.account, turn);
+            consumer.is_held = false;
+            consumer.info(origin.name, turn.clock.unix)
+        }))
+    }
+
+    pub fn list(&mut self, page: &Page, turn: &mut Turn<'_>) -> Poll<Value> {
+        let consumers = &self.machine.consumers;
+        if self.first_call().verb == Verb::ConsumerNames {
+            let (mut answer, names) = page.of(consumers.names.keys(), NAMES_A_PAGE, |_| 0);
+            answer["consumers"] = json!(names);
+            return Poll::Ready(answer);
+        }
+        let (mut answer, keys) = page.of(consumers.names.values().copied(), INFOS_A_PAGE, |&key| {
+            consumers.all[key].definition.config.len()
+        });
+        for &key in &keys {
+            ready!(self.count(key, turn));
+        }
+        answer["consumers"] = keys
+            .iter()
+            .map(|&key| self.machine.consumers.all[key].info(&self.machine.config.name, turn.clock.unix))
+            .collect();
+        Poll::Ready(answer)
+    }
+
+    /// Has a consumer deleted that is not used, in its turn among the calls.
+    pub fn expire(&mut self, key: usize) {
+        let rest = self.with_consumer(key, |consumer, _| {
+            consumer.times.active = None;
+            consumer.config.name.clone()
+        });
+        let (account, stream) = (self.account().to_owned(), String::new());
+        self.call(Call {
+            account,
+            reply: Reply::default(),
+            verb: Verb::Dismiss,
+            kind: String::new(),
+            stream,
+            rest,
+            payload: Vec::new(),
+        });
+    }
+
+    pub fn dismiss(&mut self, key: usize, turn: &mut Turn<'_>) -> Result<()> {
+        let (consumer, name) = (&self.machine.consumers.all[key], self.first_call().rest.clone());
+        if self.first_call().kind.is_empty() && consumer.times.active.is_some() {
+            // It has come to be used meanwhile.
+            self.take_call();
+        } else if consumer.is_logged {
+            self.order(&Command::Dismiss(&name), turn)?;
+        } else if let Some(consumer) = self.machine.consumers.remove(&name) {
+            self.conclude(Outcome::Dismissed(consumer), turn);
+        }
+        Ok(())
+    }
+
+    pub fn dismissed(&mut self, consumer: &mut Consumer, turn: &mut Turn<'_>) {
+        turn.budget.charge(consumer.bytes() / 512);
+        while let Some(pull) = consumer.pulls.pop() {
+            turn.status(pull.reply.within(self.account()), format_args!("409 Consumer Deleted"));
+        }
+        if !self.machine.is_deleted {
+            self.announce(consumer, ("DELETED", "delete"), turn);
+        }
+        self.sweep_anew();
+    }
+}

@@ -1,0 +1,148 @@
+//! What comes for a stream without passing the catalogue: messages, acknowledgements, pulls and direct gets.
+
+use super::log::Waiter;
+use super::reads::Read;
+use super::state::Stream;
+use crate::api::requests::Get;
+use crate::api::subjects::{Asks, Target, first};
+use crate::config::consumer::AckPolicy;
+use crate::error::{Error, Result, TOO_MANY};
+use crate::host::{Incoming, Outgoing, Reply};
+use crate::json;
+use crate::machine::Screened;
+use crate::machine::command::{Command, Message};
+use crate::turn::{Turn, put, without_headers};
+use ringbolt_protocol::decimal;
+use ringbolt_protocol::headers::{self, REQUEST_INFO};
+use serde_json::json;
+use std::task::Poll;
+
+const MESSAGE_BYTES_MAX: usize = 32 << 20;
+
+impl Stream {
+    /// Slows down who adds to a long backlog, and refuses what would make it too long.
+    pub fn make_room(&self, reply: &Reply, bytes: usize, turn: &mut Turn<'_>) -> Result<()> {
+        let (backlog, most) = (self.backlog_bytes(), turn.common.settings.backlog_bytes_max());
+        if backlog > most / 8 || turn.common.is_tight {
+            turn.host.slow_down(reply.asker, bytes);
+        }
+        TOO_MANY.when(backlog > if turn.common.is_tight { 64 << 10 } else { most })
+    }
+
+    /// `room`: what the limits of the server and of the account say.
+    pub fn publish(&mut self, incoming: Incoming<'_>, room: Result<()>, turn: &mut Turn<'_>) {
+        let reply = if self.machine.config.no_ack {
+            Reply { asker: incoming.asker, subject: "".into() }
+        } else {
+            incoming.reply()
+        };
+        let fits = Error::new(10077, "message too large").when(incoming.bytes() >= MESSAGE_BYTES_MAX);
+        if let Err(error) = fits.and(room).and(self.make_room(&reply, incoming.bytes(), turn)) {
+            let error = turn.refusal(self.account(), &self.machine.config.name, error);
+            return self.confirm(&reply, 0, Err(error), turn);
+        }
+        let mapped = self.transform.as_ref().and_then(|transform| transform.apply(incoming.subject));
+        let stripped = headers::find(incoming.headers, REQUEST_INFO)
+            .map(|_| without_headers(incoming.headers, &[REQUEST_INFO]));
+        let (subject, headers) =
+            (mapped.as_deref().unwrap_or(incoming.subject), stripped.as_deref().unwrap_or(incoming.headers));
+        let message = Message { subject, headers, payload: incoming.payload };
+        // With nothing in flight the state is final: what it refuses need not wait for the disk.
+        if self.log.is_empty()
+            && let Poll::Ready(screened) = self.machine.foresee(turn.clock.unix, message)
+            && screened != Ok(None)
+        {
+            return self.confirm(&reply, 0, screened, turn);
+        }
+        self.log.propose(turn.clock.unix, &Command::Publish(message), Waiter::Publisher(reply));
+    }
+
+    /// Tells a publisher what became of its message; some parsers want exactly these bytes.
+    pub fn confirm(&self, reply: &Reply, sequence: u64, screened: Screened, turn: &mut Turn<'_>) {
+        turn.compose(reply.within(self.account()), Outgoing::default(), |out| match screened {
+            Ok(first) => {
+                out.extend_from_slice(self.ack_head.as_bytes());
+                decimal::put(out, first.unwrap_or(sequence));
+                out.extend_from_slice(if first.is_some() { br#","duplicate": true}"# } else { b"}" });
+                0
+            }
+            Err(error) => {
+                let headers = if error == TOO_MANY { "NATS/1.0 429 Too Many Requests\r\n\r\n" } else { "" };
+                let (error, name) =
+                    (serde_json::to_string(&error).unwrap_or_default(), json!(self.machine.config.name));
+                put(out, format_args!(r#"{headers}{{"error":{error},"stream":{name},"seq":0}}"#));
+                headers.len()
+            }
+        });
+    }
+
+    /// Returns whether anybody listens there.
+    pub fn request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) -> bool {
+        let (reply, (name, more)) = (incoming.reply(), first(target.rest));
+        if matches!(target.asks, Asks::Direct) {
+            if self.machine.config.allow_direct
+                && let Err(status) = self.get(target.rest, incoming, reply, turn)
+            {
+                turn.status(incoming.reply().within(incoming.account), format_args!("{status}"));
+            }
+            return self.machine.config.allow_direct;
+        }
+        let Some(key) = self.machine.consumers.find(name) else { return false };
+        let consumer = &self.machine.consumers.all[key];
+        let (is_logged, acknowledges) =
+            (consumer.is_logged && self.is_on_disk(), consumer.config.ack_policy != AckPolicy::None);
+        match target.asks {
+            Asks::Acknowledge(delivery) if acknowledges => {
+                let is_known = self.with_consumer(key, |consumer, origin| {
+                    consumer.acknowledge(delivery, incoming.payload, &reply, origin, turn)
+                });
+                if is_known
+                    && !reply.subject.is_empty()
+                    && self.make_room(&reply, incoming.bytes(), turn).is_ok()
+                {
+                    if is_logged || !self.is_on_disk() {
+                        self.acknowledgers.push(reply);
+                    } else {
+                        turn.send(reply.within(incoming.account), Outgoing::default());
+                    }
+                }
+            }
+            Asks::Next if more.is_empty() => self
+                .with_consumer(key, |consumer, origin| consumer.pull(incoming.payload, reply, origin, turn)),
+            Asks::Flow => self.with_consumer(key, |consumer, _| consumer.window.answered(incoming.subject)),
+            _ => return false,
+        }
+        self.machine.consumers.agenda.wake(key);
+        true
+    }
+
+    /// The error is a status.
+    fn get(
+        &mut self,
+        subject: &str,
+        incoming: Incoming<'_>,
+        reply: Reply,
+        turn: &mut Turn<'_>,
+    ) -> std::result::Result<(), &'static str> {
+        let mut get: Get = match incoming.payload {
+            b"" => Get::default(),
+            text => json::parse(text, false).map_err(|_| "408 Malformed Request")?,
+        };
+        match (subject.is_empty(), get.selects()) {
+            (true, false) => return Err("408 Empty Request"),
+            (false, true) => return Err("408 Bad Request"),
+            (true, true) => {}
+            (false, false) => get.last_by_subj = subject.to_owned(),
+        }
+        let wildcards = get.multi_last.iter().filter(|pattern| !crate::filter::is_literal(pattern));
+        if !get.is_sound() || wildcards.map(String::len).sum::<usize>() > 16 << 10 {
+            return Err("408 Bad Request");
+        }
+        if let Err(error) = self.make_room(&reply, incoming.bytes(), turn) {
+            turn.refusal(incoming.account, &self.machine.config.name, error);
+            return Err("429 Too Many Requests");
+        }
+        self.reads.push(Read::new(&get, reply, true, &self.machine));
+        Ok(())
+    }
+}

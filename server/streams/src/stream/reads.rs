@@ -1,0 +1,307 @@
+//! Messages that are asked for without a consumer: one, a batch, or the last of many subjects.
+
+use crate::agenda::earliest;
+use crate::api::requests::Get;
+use crate::budget::Budget;
+use crate::consumer::serve::{Halt, retry_time};
+use crate::error::{LOST, NO_MESSAGE};
+use crate::filter::Filter;
+use crate::host::{Address, Outgoing, Reach, Reply};
+use crate::index::messages::{Messages, Stored, Unread};
+use crate::json::without_empty;
+use crate::machine::state::Machine;
+use crate::time::Time;
+use crate::turn::{Turn, put, put_headers};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::json;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::task::{Poll, ready};
+
+const LASTS_MAX: usize = 1024;
+const BATCH_BYTES: i64 = 64 << 20;
+const NOT_FOUND: &str = "404 Message Not Found";
+
+#[derive(Debug)]
+enum Search {
+    Last,
+    Next,
+    /// A batch counts from there on before it begins.
+    Counting(u64),
+    /// The subjects from that one on are yet to be looked at.
+    Collecting(usize, Vec<u64>),
+    /// The highest first.
+    Listed(Vec<u64>),
+}
+
+#[derive(Debug)]
+pub struct Read {
+    reply: Reply,
+    /// It is answered with the message itself, not with JSON.
+    is_direct: bool,
+    no_headers: bool,
+    filter: Filter,
+    range: Range<u64>,
+    search: Search,
+    /// Of a batch: messages and bytes that may still be sent.
+    batch: Option<(i64, i64)>,
+    /// What matches and was not sent, the last that was, and when.
+    pending: u64,
+    previous: u64,
+    sent_at: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct Reads {
+    ready: VecDeque<Read>,
+    cold: Vec<Read>,
+    /// Their receivers have no room.
+    resting: Vec<Read>,
+    rested: Option<u64>,
+    pub bytes: usize,
+}
+
+impl Reads {
+    pub fn push(&mut self, read: Read) {
+        self.bytes += read.bytes();
+        self.ready.push_back(read);
+    }
+
+    pub fn thaw(&mut self) {
+        self.ready.extend(self.cold.drain(..));
+    }
+
+    /// Returns when there is more to do.
+    pub fn serve(&mut self, machine: &mut Machine, turn: &mut Turn<'_>) -> Option<u64> {
+        if self.rested.take_if(|due| *due <= turn.clock.now).is_some() {
+            self.ready.extend(self.resting.drain(..));
+        }
+        while !turn.budget.is_spent()
+            && let Some(mut read) = self.ready.pop_front()
+        {
+            match read.serve(machine, turn) {
+                Poll::Pending => self.ready.push_back(read),
+                Poll::Ready(Halt::Cold) => self.cold.push(read),
+                Poll::Ready(Halt::Until(due)) => {
+                    self.rested = earliest([self.rested, Some(due)]);
+                    self.resting.push(read);
+                }
+                Poll::Ready(Halt::Dry | Halt::Blocked) => self.bytes -= read.bytes(),
+            }
+        }
+        if self.bytes == 0 && self.ready.capacity() > 1024 {
+            *self = Reads::default();
+        }
+        if self.ready.is_empty() { self.rested } else { Some(0) }
+    }
+}
+
+impl Read {
+    pub fn new(get: &Get, reply: Reply, is_direct: bool, machine: &Machine) -> Read {
+        let since = |time: Time| machine.messages.since(time.0).unwrap_or(machine.end());
+        let start = get.start_time.map_or(get.seq, since);
+        let (filter, end, search) = if !get.multi_last.is_empty() {
+            let end = if get.up_to_seq > 0 {
+                get.up_to_seq.saturating_add(1)
+            } else {
+                get.up_to_time.map_or(machine.end(), since)
+            };
+            (Filter::new(get.multi_last.iter().map(String::as_str)), end, Search::Collecting(0, Vec::new()))
+        } else if !get.last_by_subj.is_empty() {
+            (Filter::new([get.last_by_subj.as_str()]), u64::MAX, Search::Last)
+        } else {
+            let is_exact = get.seq > 0 && get.next_by_subj.is_empty() && get.batch <= 0;
+            let search = if get.batch > 0 { Search::Counting(start) } else { Search::Next };
+            (
+                Filter::new([get.next_by_subj.as_str()]),
+                if is_exact { start.saturating_add(1) } else { u64::MAX },
+                search,
+            )
+        };
+        let or = |amount: i64, default: i64| if amount > 0 { amount } else { default };
+        let batch = (get.batch > 0 || !get.multi_last.is_empty())
+            .then(|| (or(get.batch, i64::MAX), or(get.max_bytes, BATCH_BYTES)));
+        Read {
+            reply,
+            is_direct,
+            no_headers: get.no_hdr,
+            filter,
+            range: start..end,
+            search,
+            batch,
+            pending: 0,
+            previous: 0,
+            sent_at: 0,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        let patterns =
+            self.filter.literals.iter().chain(&self.filter.wildcards).map(|pattern| 48 + pattern.len());
+        2 * size_of::<Read>()
+            + self.reply.subject.len()
+            + patterns.sum::<usize>()
+            + self.batch.map_or(0, |_| 8 * LASTS_MAX)
+    }
+
+    fn serve(&mut self, machine: &mut Machine, turn: &mut Turn<'_>) -> Poll<Halt> {
+        let status = loop {
+            let sequence = match ready!(self.find(&machine.messages, machine.end(), &mut turn.budget)) {
+                Ok(sequence) => sequence,
+                Err(status) => break status,
+            };
+            let to = self.reply.within(&machine.birth.account);
+            match turn.reach(to) {
+                Reach::Nobody => return Poll::Ready(Halt::Blocked),
+                Reach::Full => {
+                    self.sent_at = if self.sent_at == 0 { turn.clock.now } else { self.sent_at };
+                    return Poll::Ready(Halt::Until(retry_time(self.sent_at, turn.clock.now)));
+                }
+                Reach::Ready => {}
+            }
+            let message = match machine.messages.read(sequence, self.batch.is_some() && self.filter.is_all())
+            {
+                Ok(message) => message,
+                Err(Unread::Cold) => return Poll::Ready(Halt::Cold),
+                Err(Unread::Lost | Unread::Absent) => break "500 Message Unreadable",
+            };
+            self.pending = self.pending.saturating_sub(1);
+            self.send(message, &machine.config.name, to, turn);
+            (self.previous, self.range.start, self.sent_at) = (sequence, sequence + 1, turn.clock.now);
+            let Some((messages, bytes)) = &mut self.batch else { return Poll::Ready(Halt::Dry) };
+            (*messages, *bytes) =
+                (*messages - 1, *bytes - (message.subject.len() + message.whole.len()) as i64);
+            if *messages == 0 || *bytes <= 0 {
+                break NOT_FOUND;
+            }
+        };
+        self.end(status, machine, turn);
+        Poll::Ready(Halt::Dry)
+    }
+
+    /// The next to be sent, which is found again until it was. The error is a status.
+    fn find(
+        &mut self,
+        messages: &Messages,
+        end: u64,
+        budget: &mut Budget,
+    ) -> Poll<Result<u64, &'static str>> {
+        let found = match &mut self.search {
+            Search::Last => {
+                // What is found may be replaced before it is read: then the search begins anew.
+                let found = ready!(messages.next_back(&self.filter, &mut self.range, budget));
+                self.range.end = u64::MAX;
+                found
+            }
+            Search::Next => ready!(messages.next(&self.filter, &mut self.range, budget))
+                .inspect(|entry| self.range.start = entry.sequence),
+            Search::Counting(from) => {
+                ready!(messages.count_from(&self.filter, (from, end), &mut self.pending, budget));
+                (self.search, self.range.end) = (Search::Next, end);
+                return self.find(messages, end, budget);
+            }
+            Search::Collecting(next, lasts) => {
+                ready!(collect(&self.filter, self.range.end - 1, (next, lasts), messages, budget))?;
+                lasts.retain(|&last| last >= self.range.start);
+                lasts.sort_unstable_by(|one, other| other.cmp(one));
+                (self.pending, self.search) = (lasts.len() as u64, Search::Listed(std::mem::take(lasts)));
+                return self.find(messages, end, budget);
+            }
+            Search::Listed(lasts) => {
+                ready!(budget.take(1));
+                while lasts.pop_if(|last| *last < self.range.start || messages.get(*last).is_none()).is_some()
+                {
+                }
+                return Poll::Ready(lasts.last().copied().ok_or(NOT_FOUND));
+            }
+        };
+        Poll::Ready(found.map(|entry| entry.sequence).ok_or(NOT_FOUND))
+    }
+
+    fn send(&self, message: Stored<'_>, stream: &str, to: Address<'_>, turn: &mut Turn<'_>) {
+        let (block, payload) = message.parts();
+        if !self.is_direct {
+            let [headers, data] = [if self.no_headers { b"" } else { block }, payload]
+                .map(|bytes| BASE64_STANDARD.encode(bytes));
+            let shown = json!({
+                "subject": message.subject, "seq": message.sequence, "time": Time(message.time),
+                "hdrs": headers, "data": data,
+            });
+            return turn.answer(to, "stream_msg_get", Ok(json!({ "message": without_empty(shown, "") })));
+        }
+        turn.budget.charge(4);
+        turn.compose(to, Outgoing::default(), |out| {
+            if !self.no_headers {
+                describe(out, message, stream);
+                if self.batch.is_some() {
+                    put(
+                        out,
+                        format_args!(
+                            "Nats-Num-Pending: {}\r\nNats-Last-Sequence: {}\r\n",
+                            self.pending, self.previous
+                        ),
+                    );
+                }
+                out.extend_from_slice(b"\r\n");
+            }
+            out.extend_from_slice(payload);
+            out.len() - payload.len()
+        });
+    }
+
+    fn end(&self, status: &str, machine: &Machine, turn: &mut Turn<'_>) {
+        let to = self.reply.within(&machine.birth.account);
+        let end = format_args!(
+            "204 EOB\r\nNats-Num-Pending: {}\r\nNats-Last-Sequence: {}",
+            self.pending, self.previous
+        );
+        match (&self.search, status == NOT_FOUND) {
+            (_, is_absent) if !self.is_direct => {
+                turn.answer(to, "stream_msg_get", Err(if is_absent { NO_MESSAGE } else { LOST }));
+            }
+            (Search::Listed(_), true) => {
+                turn.status(to, format_args!("{end}\r\nNats-UpTo-Sequence: {}", self.range.end - 1));
+            }
+            (_, true) if self.previous > 0 => turn.status(to, end),
+            _ => turn.status(to, format_args!("{status}")),
+        }
+    }
+}
+
+/// The last sequence up to `to` of each subject that matches.
+fn collect(
+    filter: &Filter,
+    to: u64,
+    (next, lasts): (&mut usize, &mut Vec<u64>),
+    messages: &Messages,
+    budget: &mut Budget,
+) -> Poll<Result<(), &'static str>> {
+    let subjects = &messages.subjects;
+    while *next < if filter.is_literal() { filter.literals.len() } else { subjects.numbers() as usize } {
+        ready!(budget.take(1));
+        if filter.is_literal() {
+            lasts.extend(subjects.sequences(&filter.literals[*next]).at_most(to));
+        } else {
+            let subject = subjects.at(*next as u32);
+            budget.charge(filter.steps(&subject.name));
+            lasts.extend(subject.sequences.at_most(to).filter(|_| filter.matches(&subject.name)));
+        }
+        *next += 1;
+        if lasts.len() > LASTS_MAX {
+            return Poll::Ready(Err("413 Too Many Results"));
+        }
+    }
+    Poll::Ready(if lasts.is_empty() { Err("404 No Results") } else { Ok(()) })
+}
+
+/// Appends a message's headers and those that say which it is, without the line that ends them.
+pub fn describe(out: &mut Vec<u8>, message: Stored<'_>, stream: &str) {
+    let (Stored { subject, sequence, .. }, time) = (message, Time(message.time));
+    let lines = format_args!(
+        "Nats-Stream: {stream}\r\nNats-Subject: {subject}\r\nNats-Sequence: {sequence}\r\n\
+         Nats-Time-Stamp: {time}"
+    );
+    put_headers(out, message.parts().0, lines);
+    out.truncate(out.len() - 2);
+}

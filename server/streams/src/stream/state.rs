@@ -1,0 +1,159 @@
+//! All that a shard has of one stream.
+
+use super::copies::Copies;
+use super::details::Listed;
+use super::log::Log;
+use super::reads::Reads;
+use crate::api::requests::{Call, Define, Page};
+use crate::config::stream::{Retention, Storage};
+use crate::consumer::serve::Origin;
+use crate::consumer::state::Consumer;
+use crate::host::{Reply, StreamId};
+use crate::machine::state::Machine;
+use crate::settings::Sizes;
+use crate::time::Time;
+use crate::transform::Transform;
+use crate::turn::Turn;
+use serde_json::{Value, json};
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
+
+/// How far the first call has come. One is carried out at a time, so each is judged by a final state.
+#[derive(Debug, Default)]
+pub enum Step {
+    #[default]
+    Waiting,
+    /// Its command is in the log.
+    Logged,
+    Details(Box<Listed>),
+    /// A new consumer's start is searched in that range.
+    Placing(Box<Define>, Range<u64>),
+    /// That consumer is shown once it has counted.
+    Showing(usize),
+    Listing(Page),
+}
+
+#[derive(Debug)]
+pub struct Stream {
+    pub id: StreamId,
+    pub machine: Machine,
+    pub log: Log,
+    /// Each with the last command that was proposed before it came.
+    pub calls: VecDeque<(u64, Call)>,
+    pub calls_bytes: usize,
+    pub step: Step,
+    pub reads: Reads,
+    pub copies: Copies,
+    pub transform: Option<Transform>,
+    pub republish: Option<Transform>,
+    /// How its acknowledgements begin.
+    pub ack_head: String,
+    /// What consumers are done with, and who waits until that is durable.
+    pub settled: Vec<u64>,
+    pub acknowledgers: Vec<Reply>,
+    /// From where on messages may be there that nobody needs.
+    pub sweep: Option<u64>,
+    pub progress_due: Option<u64>,
+    /// The last command to expire messages, and when it was proposed.
+    pub expiring: (u64, u64),
+    /// Consumers that wait for the disk.
+    pub cold: BTreeSet<usize>,
+    pub is_read_only: bool,
+    pub is_full: bool,
+    /// It is in its volume's line for a flush.
+    pub is_lined_up: bool,
+    /// It was deleted, and nothing is left of it.
+    pub is_gone: bool,
+}
+
+impl Stream {
+    pub fn new(id: StreamId, machine: Machine, sizes: Sizes, domain: &str) -> Box<Stream> {
+        let domain =
+            if domain.is_empty() { String::new() } else { format!(r#","domain":{}"#, json!(domain)) };
+        let mut stream = Box::new(Stream {
+            id,
+            log: Log::new(sizes.wal_bytes as usize / 4),
+            calls: VecDeque::new(),
+            calls_bytes: 0,
+            step: Step::Waiting,
+            reads: Reads::default(),
+            copies: Copies::default(),
+            transform: None,
+            republish: None,
+            ack_head: format!(r#"{{"stream":{}{domain},"seq":"#, json!(machine.config.name)),
+            settled: machine.counters.releasing.iter().collect(),
+            acknowledgers: Vec::new(),
+            sweep: None,
+            progress_due: None,
+            expiring: (0, 0),
+            cold: BTreeSet::new(),
+            is_read_only: false,
+            is_full: false,
+            is_lined_up: false,
+            is_gone: false,
+            machine,
+        });
+        stream.configured();
+        stream
+    }
+
+    /// Takes over what follows from the configuration.
+    pub fn configured(&mut self) {
+        let config = &self.machine.config;
+        self.transform =
+            config.subject_transform.as_ref().and_then(|own| Transform::new(&own.src, &own.dest).ok());
+        self.republish = config.republish.as_ref().and_then(|own| Transform::new(&own.src, &own.dest).ok());
+        self.copies.follow(config);
+        self.sweep_anew();
+    }
+
+    pub fn sweep_anew(&mut self) {
+        self.sweep = (self.machine.config.retention == Retention::Interest).then_some(0);
+    }
+
+    pub fn account(&self) -> &str {
+        &self.machine.birth.account
+    }
+
+    pub fn is_on_disk(&self) -> bool {
+        self.machine.config.storage == Storage::File
+    }
+
+    pub fn backlog_bytes(&self) -> usize {
+        self.log.bytes + self.calls_bytes + self.reads.bytes
+    }
+
+    pub fn with_consumer<R>(
+        &mut self,
+        key: usize,
+        act: impl FnOnce(&mut Consumer, &mut Origin<'_>) -> R,
+    ) -> R {
+        let end = self.machine.end();
+        let Machine { birth, config, messages, consumers, .. } = &mut self.machine;
+        let mut origin =
+            Origin { account: &birth.account, name: &config.name, messages, end, settled: &mut self.settled };
+        consumers.change(key, |consumer| act(consumer, &mut origin))
+    }
+
+    /// The disk has given something.
+    pub fn thaw(&mut self) {
+        std::mem::take(&mut self.cold).into_iter().for_each(|key| self.machine.consumers.agenda.wake(key));
+        self.reads.thaw();
+    }
+
+    /// `is_alone`: it is not in a list.
+    pub fn info(&self, is_alone: bool, turn: &Turn<'_>) -> Value {
+        let config = &self.machine.config;
+        let mut info = json!({
+            "config": if is_alone { config.shown() } else { config.to_json() },
+            "created": Time(self.machine.birth.created), "state": self.machine.state(),
+            "ts": Time(turn.clock.unix),
+        });
+        match self.copies.info(turn.clock.now) {
+            origins if origins.is_empty() => {}
+            mut origins if config.mirror.is_some() => info["mirror"] = origins.remove(0),
+            origins => info["sources"] = origins.into(),
+        }
+        turn.with_domain(info)
+    }
+}

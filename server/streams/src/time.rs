@@ -1,0 +1,89 @@
+//! Moments and durations in nanoseconds, and as Go writes them.
+
+use jiff::Timestamp;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::fmt;
+
+pub const MILLISECOND: u64 = 1_000_000;
+pub const SECOND: u64 = 1000 * MILLISECOND;
+
+/// Waits go by the monotonic clock; stamps and expiry of messages by the wall clock.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Clock {
+    pub now: u64,
+    pub unix: u64,
+}
+
+/// Unix time, written as RFC 3339; 0 is Go's zero time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Time(pub u64);
+
+impl fmt::Display for Time {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match Timestamp::new((self.0 / SECOND) as i64, (self.0 % SECOND) as i32) {
+            Ok(time) if self.0 > 0 => time.fmt(formatter),
+            _ => formatter.write_str("0001-01-01T00:00:00Z"),
+        }
+    }
+}
+
+impl Serialize for Time {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Time {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Time, D::Error> {
+        let time: Timestamp = String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)?;
+        Ok(Time(time.as_nanosecond().clamp(0, i64::MAX.into()) as u64))
+    }
+}
+
+/// Nanoseconds of a text like `1h30m` or `1.5s` (Go's `time.ParseDuration`, without a sign).
+pub fn parse_duration(text: &str) -> Option<u64> {
+    let is_number = |letter: char| letter.is_ascii_digit() || letter == '.';
+    let (mut rest, mut nanos) = (text, 0.0);
+    while !rest.is_empty() {
+        let (number, more) = rest.split_at(rest.find(|letter| !is_number(letter))?);
+        let (unit, more) = more.split_at(more.find(is_number).unwrap_or(more.len()));
+        let factor = match unit {
+            "ns" => 1.0,
+            "us" | "µs" => 1e3,
+            "ms" => 1e6,
+            "s" => 1e9,
+            "m" => 6e10,
+            "h" => 3.6e12,
+            _ => return None,
+        };
+        nanos += number.parse::<f64>().ok()? * factor;
+        rest = more;
+    }
+    (!text.is_empty() && nanos < i64::MAX as f64).then_some(nanos as u64)
+}
+
+/// Like `1m0s` or `100ms`.
+pub fn duration_text(nanos: u64) -> String {
+    let (minutes, seconds) = (nanos / (60 * SECOND), (nanos % (60 * SECOND)) as f64 / 1e9);
+    match (nanos, minutes) {
+        (1..1000, _) => format!("{nanos}ns"),
+        (1000..MILLISECOND, _) => format!("{}µs", nanos as f64 / 1e3),
+        (MILLISECOND..SECOND, _) => format!("{}ms", nanos as f64 / 1e6),
+        (_, 0) => format!("{seconds}s"),
+        (_, 1..60) => format!("{minutes}m{seconds}s"),
+        _ => format!("{}h{}m{seconds}s", minutes / 60, minutes % 60),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_written_and_read_as_go_does() {
+        for text in ["0s", "7ns", "1.5µs", "100ms", "1.25s", "1m0s", "2h3m4.5s"] {
+            assert_eq!(parse_duration(text).map(duration_text).as_deref(), Some(text));
+        }
+        assert_eq!(["", "1", "s", "-1s", "1d", "9999999999h"].map(parse_duration), [None; 6]);
+    }
+}

@@ -1,0 +1,178 @@
+//! What everything but the application of commands may use while a shard gives streams their turn.
+
+use crate::budget::Budget;
+use crate::error::{Error, Result};
+use crate::host::{Address, Host, Incident, Outgoing, Reach};
+use crate::json;
+use crate::settings::Settings;
+use crate::time::{Clock, Time};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fmt::Arguments;
+use std::io::Write;
+use twox_hash::XxHash3_64;
+
+const SCRATCH_BYTES_MAX: usize = 256 << 10;
+
+/// What outlasts a turn.
+#[derive(Debug, Default)]
+pub struct Common {
+    pub settings: Settings,
+    pub shard: u16,
+    pub shards: u16,
+    pub seed: u64,
+    pub drawn: u64,
+    /// By account: requests of the API that were answered here, and those with an error.
+    pub calls: BTreeMap<String, [u64; 2]>,
+    pub scratch: Vec<u8>,
+    /// Streams hold all the memory they may.
+    pub is_tight: bool,
+    /// The server ends: nothing more is delivered.
+    pub is_leaving: bool,
+}
+
+pub struct Turn<'a> {
+    pub host: &'a mut dyn Host,
+    pub common: &'a mut Common,
+    pub clock: Clock,
+    pub budget: Budget,
+}
+
+impl Turn<'_> {
+    /// Gives something at most so many of the steps that are left, and at least one.
+    pub fn share<R>(&mut self, steps: i64, work: impl FnOnce(&mut Self) -> R) -> R {
+        let kept = self.budget.0 - self.budget.0.clamp(1, steps);
+        self.budget.0 -= kept;
+        let result = work(self);
+        self.budget.0 += kept;
+        result
+    }
+
+    pub fn random(&mut self) -> u64 {
+        self.common.drawn += 1;
+        XxHash3_64::oneshot_with_seed(self.common.seed, &self.common.drawn.to_le_bytes())
+    }
+
+    /// So many letters and digits.
+    pub fn random_name(&mut self, letters: usize) -> String {
+        const LETTERS: &[u8] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+        (0..letters).map(|_| char::from(LETTERS[self.random() as usize % LETTERS.len()])).collect()
+    }
+
+    pub fn send(&mut self, to: Address<'_>, message: Outgoing<'_>) {
+        if !to.subject.is_empty() {
+            self.host.send(to, message);
+            self.budget.charge_bytes(message.whole.len());
+            self.budget.charge(self.host.steps());
+        }
+    }
+
+    pub fn reach(&mut self, to: Address<'_>) -> Reach {
+        let reach = self.host.reach(to);
+        self.budget.charge(self.host.steps());
+        reach
+    }
+
+    /// Sends what `write` writes; that returns how much of it is headers.
+    pub fn compose(
+        &mut self,
+        to: Address<'_>,
+        like: Outgoing<'_>,
+        write: impl FnOnce(&mut Vec<u8>) -> usize,
+    ) {
+        let mut whole = std::mem::take(&mut self.common.scratch);
+        let header_bytes = write(&mut whole);
+        self.send(to, Outgoing { header_bytes, whole: &whole, ..like });
+        whole.clear();
+        whole.shrink_to(SCRATCH_BYTES_MAX);
+        self.common.scratch = whole;
+    }
+
+    /// A message of headers alone: code, description, and further lines.
+    pub fn status(&mut self, to: Address<'_>, words: Arguments<'_>) {
+        self.compose(to, Outgoing::default(), |out| {
+            put(out, format_args!("NATS/1.0 {words}\r\n\r\n"));
+            out.len()
+        });
+    }
+
+    fn send_json(&mut self, to: Address<'_>, value: &Value, (after, more): (&str, &str)) {
+        let mut text = value.to_string();
+        self.budget.charge(json::steps(text.len()));
+        if let Some(place) = text.find(after) {
+            text.insert_str(place + after.len(), more);
+        }
+        self.send(to, Outgoing { whole: text.as_bytes(), ..Outgoing::default() });
+    }
+
+    /// Answers a request of the API, and counts it.
+    pub fn answer(&mut self, to: Address<'_>, kind: &str, result: Result<Value>) {
+        self.answer_with(to, kind, result, ("", ""));
+    }
+
+    /// Likewise, with JSON that is text already, and what it goes after.
+    pub fn answer_with(&mut self, to: Address<'_>, kind: &str, result: Result<Value>, more: (&str, &str)) {
+        let [total, errors] = self.common.calls.entry(to.account.to_owned()).or_default();
+        *total += u64::from(result.is_err() || kind != "stream_msg_get");
+        *errors += u64::from(result.is_err());
+        let mut value = result.unwrap_or_else(|error| json!({ "error": error }));
+        value["type"] = format!("io.nats.jetstream.api.v1.{kind}_response").into();
+        self.send_json(to, &value, more);
+    }
+
+    /// Publishes an advisory, if somebody listens.
+    pub fn advise(
+        &mut self,
+        account: &str,
+        subject: Arguments<'_>,
+        kind: &str,
+        fields: impl FnOnce() -> Value,
+    ) {
+        let subject = format!("$JS.EVENT.ADVISORY.{subject}");
+        let to = Address::new(account, &subject);
+        if self.reach(to) != Reach::Nobody {
+            let mut value = self.with_domain(fields());
+            value["type"] = format!("io.nats.jetstream.advisory.v1.{kind}").into();
+            value["id"] = self.random_name(22).into();
+            value["timestamp"] = json!(Time(self.clock.unix));
+            self.send_json(to, &value, ("", ""));
+        }
+    }
+
+    pub fn with_domain(&self, mut value: Value) -> Value {
+        if !self.common.settings.domain.is_empty() {
+            value["domain"] = json!(self.common.settings.domain);
+        }
+        value
+    }
+
+    /// Tells the operator that somebody has met a limit.
+    pub fn refusal(&mut self, account: &str, name: &str, error: Error) -> Error {
+        self.host.report(
+            Incident::Refused,
+            format_args!("stream {name:.255?} of account {account:?}: {}", error.description),
+        );
+        error
+    }
+}
+
+pub fn put(out: &mut Vec<u8>, words: Arguments<'_>) {
+    out.write_fmt(words).expect("a vector takes everything");
+}
+
+/// Appends a block of headers, which may be empty, with further lines at its end.
+pub fn put_headers(out: &mut Vec<u8>, block: &[u8], lines: Arguments<'_>) {
+    out.extend_from_slice(if block.ends_with(b"\r\n\r\n") {
+        &block[..block.len() - 2]
+    } else {
+        b"NATS/1.0\r\n"
+    });
+    put(out, format_args!("{lines}\r\n\r\n"));
+}
+
+/// A block without the headers whose lines begin with one of these.
+pub fn without_headers(block: &[u8], beginnings: &[&str]) -> Vec<u8> {
+    let stays = |line: &&[u8]| !beginnings.iter().any(|name| line.starts_with(name.as_bytes()));
+    let kept = block.split_inclusive(|&byte| byte == b'\n').filter(stays).collect::<Vec<&[u8]>>().concat();
+    if kept == b"NATS/1.0\r\n\r\n" { Vec::new() } else { kept }
+}
