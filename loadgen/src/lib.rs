@@ -22,6 +22,7 @@ pub mod progress;
 pub mod result;
 pub mod sequence;
 pub mod server_process;
+pub mod streams;
 pub mod targets;
 pub mod transport;
 pub mod trial;

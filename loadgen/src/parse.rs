@@ -61,6 +61,11 @@ pub fn parse_rate(text: &str) -> Result<f64, String> {
     if (0.0..=1e9).contains(&rate) { Ok(rate) } else { Err(format!("'{text}' is out of bounds: 0 to 1000M")) }
 }
 
+pub fn parse_count(text: &str) -> Result<u64, String> {
+    let count = parse_rate(text).map(|count| count.round() as u64);
+    count.map_err(|_| format!("'{text}' is not a count: write 5000, 50k or 2.5M, up to 1000M"))
+}
+
 /// One that something is sent at.
 pub fn parse_pace(text: &str) -> Result<f64, String> {
     let rate = parse_rate(text)?;

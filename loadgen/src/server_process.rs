@@ -6,7 +6,7 @@ use crate::parse::parse_cores;
 use crate::transport::Transport;
 use ringbolt_ring::Address;
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -77,7 +77,11 @@ impl ServerProcess {
         let _ = std::fs::remove_file(&ports_file);
         let mut command = Command::new(program);
         command.args(["--cores", cores, "--native", "127.0.0.1:0", "--nats", "127.0.0.1:0"]);
-        command.args(["--admin", "off", "--log", "warn"]);
+        for default in [["--admin", "off"], ["--log", "warn"]] {
+            if !flags.iter().any(|flag| flag == default[0]) {
+                command.args(default);
+            }
+        }
         command.arg("--ports-file").arg(&ports_file).args(flags).stdin(Stdio::null()).stdout(Stdio::null());
         let socket = ports_file.with_extension("socket");
         if door == Door::NativeUnix {
@@ -127,6 +131,34 @@ impl ServerProcess {
         Ok(server)
     }
 
+    /// Returns whether it ended without being killed.
+    pub fn stop(&mut self) -> bool {
+        // SIGTERM first, so that it leaves in order.
+        let runs = matches!(self.child.try_wait(), Ok(None));
+        let asked = runs && send_signal("-TERM", self.child.id());
+        let started = Instant::now();
+        while asked && started.elapsed() < STOP_TIME_MAX {
+            if let Ok(Some(_)) = self.child.try_wait() {
+                return true;
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        self.kill();
+        false
+    }
+
+    /// `kill -9`, and waits until it is gone.
+    pub fn kill(&mut self) {
+        // Already gone is as good.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+
+    /// Where ringbolt-server shows its metrics, if its flags asked for that.
+    pub fn admin(&self) -> Option<SocketAddr> {
+        read_port(self.ports_file.as_ref()?, "admin")
+    }
+
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
@@ -151,19 +183,7 @@ impl ServerProcess {
 
 impl Drop for ServerProcess {
     fn drop(&mut self) {
-        // SIGTERM first, so that it leaves in order.
-        let runs = matches!(self.child.try_wait(), Ok(None));
-        let asked = runs && send_signal("-TERM", self.child.id());
-        let started = Instant::now();
-        while asked && started.elapsed() < STOP_TIME_MAX {
-            if let Ok(Some(_)) = self.child.try_wait() {
-                break;
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        // Already gone is as good.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.stop();
         remove_files(self.ports_file.as_deref());
     }
 }
@@ -217,4 +237,22 @@ pub fn find_ringbolt() -> Result<PathBuf, String> {
         "there is no {}: build it with `cargo build --release`, or name a running server with --address",
         beside.display()
     ))
+}
+
+/// The command line of a program with this configuration file, which is written.
+pub fn with_file(program: &Path, file: &Path, text: &str) -> Result<Vec<String>, String> {
+    std::fs::write(file, text).map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+    Ok(words(program, &["-c", &file.to_string_lossy()]))
+}
+
+pub fn words(program: &Path, arguments: &[&str]) -> Vec<String> {
+    let program = program.to_string_lossy().into_owned();
+    [program].into_iter().chain(arguments.iter().map(|&word| word.to_owned())).collect()
+}
+
+/// A port nobody listens on now.
+pub fn free_address() -> Result<SocketAddr, String> {
+    TcpListener::bind("127.0.0.1:0")
+        .and_then(|listener| listener.local_addr())
+        .map_err(|error| format!("no free port: {error}"))
 }

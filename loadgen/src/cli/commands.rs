@@ -83,19 +83,26 @@ pub struct DemoArgs {
 pub struct PeersArgs {
     #[command(flatten)]
     programs: ProgramArgs,
+    /// The rows of streams instead, with their targets; by default 3 rounds of 1s
+    #[arg(long, conflicts_with_all = ["redis_server", "mosquitto"])]
+    streams: bool,
+    /// Where their stores are made; default: the temporary directory
+    #[arg(long, value_name = "DIR", requires = "streams")]
+    directory: Option<PathBuf>,
     /// Rows to run, by name; default: all
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     rows: Vec<String>,
     /// Name the rows and end
     #[arg(long)]
     list: bool,
-    #[arg(long, value_name = "N", default_value_t = 5)]
+    #[arg(long, value_name = "N", default_value_t = 5, default_value_if("streams", "true", "3"))]
     rounds: u32,
     /// Of each run, not measured
     #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "500ms")]
     warm_up: Duration,
     /// Of each run, measured
     #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "2s")]
+    #[arg(default_value_if("streams", "true", "1s"))]
     duration: Duration,
     /// Cores of the servers
     #[arg(long, value_name = "LIST", default_value = "0")]
@@ -220,6 +227,8 @@ impl PeersArgs {
                 mosquitto: self.programs.mosquitto.clone(),
             },
             rows: self.rows.clone(),
+            streams: self.streams,
+            directory: self.directory.clone(),
             list: self.list,
             rounds: self.rounds,
             warm_up: self.warm_up,

@@ -4,6 +4,7 @@ mod commands;
 mod crowd;
 mod delivery;
 mod run;
+mod streams;
 mod transport;
 
 use crate::progress::Reporter;
@@ -14,6 +15,7 @@ use commands::{AbArgs, CompareArgs, DemoArgs, LimitArgs, PeersArgs, ValidateArgs
 use crowd::CrowdArgs;
 use run::{RunArgs, read};
 use std::process::ExitCode;
+use streams::{ScaleArgs, StreamsArgs, read_streams};
 
 const EXIT_NOT_RUN: u8 = 2;
 
@@ -48,6 +50,10 @@ enum Sub {
     Validate(ValidateArgs),
     /// Connects many clients that only subscribe: storms of handshakes, idle crowds, slow-loris.
     Crowd(CrowdArgs),
+    /// Drives streams and key-value buckets by the JetStream API, also through crashes of the server.
+    Streams(StreamsArgs),
+    /// Measures what many keys, idle consumers and deletes cost, and how long a restart takes.
+    StreamsScale(ScaleArgs),
     /// Relays bytes between connections without looking at them: the bound of any server.
     Limit(LimitArgs),
 }
@@ -69,7 +75,9 @@ pub fn main() -> ExitCode {
         Some(Sub::Demo(args)) => demo::run(&args.plan(), read),
         Some(Sub::Crowd(args)) => crate::crowd::run(&args.plan()?),
         Some(Sub::Limit(args)) => limit::run(&args.plan()?),
-        Some(Sub::Peers(args)) => peers::run(&args.plan()?, read),
+        Some(Sub::Peers(args)) => peers::run(&args.plan()?, read, read_streams),
+        Some(Sub::Streams(args)) => crate::streams::run(&args.plan()?),
+        Some(Sub::StreamsScale(args)) => crate::streams::scale::run(&args.plan()?),
         Some(Sub::Validate(args)) => validate::run(&args.plan()?, read),
         None => one_run(&cli.run),
     });

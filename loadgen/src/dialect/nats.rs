@@ -7,6 +7,19 @@ use ringbolt_protocol::decimal;
 /// A control line longer than this is not the protocol.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
+/// A MSG or HMSG with all its parts.
+#[derive(Clone, Copy, Debug)]
+pub struct Delivery<'a> {
+    pub subject: &'a [u8],
+    pub subscription: u32,
+    pub reply: Option<&'a [u8]>,
+    pub headers: &'a [u8],
+    pub payload: &'a [u8],
+}
+
+/// One and its length, if it is whole.
+type Delivered<'a> = Result<Option<(Delivery<'a>, usize)>, String>;
+
 pub(super) fn greet(out: &mut Vec<u8>) {
     out.extend_from_slice(
         b"CONNECT {\"verbose\":false,\"pedantic\":false,\"tls_required\":false,\"name\":\"ringbolt-loadgen\",\
@@ -94,6 +107,25 @@ pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
 
 #[inline]
 fn message<'a>(arguments: &'a [u8], input: &'a [u8], behind: usize, headers: bool) -> Parsed<'a> {
+    let Some((whole, consumed)) = parts(arguments, input, behind, headers)? else { return Ok(None) };
+    if whole.headers.starts_with(b"NATS/1.0 503") {
+        return Ok(Some((Incoming::Refused("503 no responders"), consumed)));
+    }
+    let Delivery { subscription, reply, payload, .. } = whole;
+    Ok(Some((Incoming::Message(Message { subscription, reply, correlation_id: 0, payload }), consumed)))
+}
+
+/// The message that `input` begins with; none if it begins with something else. For lines that are long.
+#[inline]
+pub fn delivery(input: &[u8]) -> Delivered<'_> {
+    let Some(end) = memchr::memchr(b'\n', input) else { return Ok(None) };
+    let headers = input[0] == b'H';
+    let arguments = input[usize::from(headers)..end].trim_ascii_end().strip_prefix(b"MSG ");
+    arguments.map_or(Ok(None), |arguments| parts(arguments, input, end + 1, headers))
+}
+
+#[inline(always)]
+fn parts<'a>(arguments: &'a [u8], input: &'a [u8], behind: usize, headers: bool) -> Delivered<'a> {
     let wrong = || format!("not a NATS message: {:?}", String::from_utf8_lossy(arguments));
     let mut words = [&arguments[..0]; 5];
     let mut count = 0;
@@ -112,10 +144,6 @@ fn message<'a>(arguments: &'a [u8], input: &'a [u8], behind: usize, headers: boo
     let Some(body) = input.get(behind..behind + total + 2) else { return Ok(None) };
     let head = if headers { number(words[count - 2]).ok_or_else(wrong)? } else { 0 };
     let payload = body.get(head..total).ok_or_else(wrong)?;
-    let consumed = behind + total + 2;
-    if headers && body.starts_with(b"NATS/1.0 503") {
-        return Ok(Some((Incoming::Refused("503 no responders"), consumed)));
-    }
-    let message = Message { subscription, reply, correlation_id: 0, payload };
-    Ok(Some((Incoming::Message(message), consumed)))
+    let whole = Delivery { subject: words[0], subscription, reply, headers: &body[..head], payload };
+    Ok(Some((whole, behind + total + 2)))
 }

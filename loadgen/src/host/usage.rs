@@ -25,12 +25,17 @@ impl ProcessUsage {
         let usage = parse(&std::fs::read_to_string(format!("/proc/{pid}/stat"))?)
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "an unknown /proc/PID/stat"))?;
         let precise = on_cpu_nanos(pid).map(|nanos| nanos as f64 / 1e9);
-        Ok(ProcessUsage { cpu_seconds: precise.unwrap_or(usage.cpu_seconds), ..usage })
+        Ok(ProcessUsage { cpu_seconds: precise.unwrap_or(0.0).max(usage.cpu_seconds), ..usage })
+    }
+
+    /// CPU time since then, and memory now.
+    pub fn since(&self, before: &ProcessUsage) -> ProcessUsage {
+        ProcessUsage { cpu_seconds: (self.cpu_seconds - before.cpu_seconds).max(0.0), ..*self }
     }
 }
 
 /// Time its threads spent on a CPU, to the nanosecond, where the kernel keeps it (CONFIG_SCHED_INFO).
-/// Threads that ended are not in it; the servers measured here keep theirs.
+/// Threads that ended, like io_uring's workers, are only in the ticks of /proc/PID/stat.
 fn on_cpu_nanos(pid: u32) -> Option<u64> {
     let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).ok()?;
     let nanos = tasks.map(|task| {

@@ -6,7 +6,7 @@ pub mod html;
 pub mod plot;
 mod table;
 
-pub use table::{grouped, micros, table};
+pub use table::{grouped, micros, summary, table};
 
 use crate::result::RunResult;
 use std::io;

@@ -169,6 +169,13 @@ fn latencies(set: &LatencySet, out: &mut String) -> std::fmt::Result {
     Ok(())
 }
 
+/// A histogram in a line.
+pub fn summary(histogram: &hdrhistogram::Histogram<u64>) -> String {
+    let [p50, p99] =
+        [0.5, 0.99].map(|share| crate::histogram::quantile(histogram, share).map_or("-".to_owned(), micros));
+    format!("p50 {p50}, p99 {p99}, max {} µs of {}", micros(histogram.max()), grouped(histogram.len() as f64))
+}
+
 /// Microseconds with a tenth.
 pub fn micros(nanos: u64) -> String {
     format!("{:.1}", nanos as f64 / 1e3)

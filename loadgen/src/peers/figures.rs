@@ -43,6 +43,9 @@ pub struct RowResult {
     #[serde(default)]
     pub interrupted: bool,
     pub entries: Vec<Entry>,
+    /// Of rows of streams: the disk's sync time, and each target with what was found.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -59,7 +62,9 @@ impl Spread {
         Spread { median: self.median * factor, least: self.least * factor, most: self.most * factor }
     }
 
-    pub fn of(mut values: Vec<f64>) -> Option<Spread> {
+    /// None unless every run has the figure.
+    pub fn over<R>(runs: &[R], figure: impl Fn(&R) -> Option<f64>) -> Option<Spread> {
+        let mut values = runs.iter().map(figure).collect::<Option<Vec<f64>>>()?;
         values.sort_by(f64::total_cmp);
         let (&least, &most) = (values.first()?, values.last()?);
         let median = crate::compare::median(&values)?;

@@ -1,11 +1,16 @@
 //! `ringbolt-loadgen peers`: the same workloads against several servers, pinned alike, interleaved.
 
 mod figures;
+mod plan;
 mod report;
 mod rows;
+mod stream_rows;
+mod streams;
 mod systems;
 
+pub use plan::Plan;
 pub use rows::ROWS;
+pub use stream_rows::STREAM_ROWS;
 pub use systems::Programs;
 
 use crate::histogram::{new_histogram, quantile};
@@ -18,33 +23,19 @@ use crate::words::say;
 use figures::{Entry, Peers, RowResult, Spread};
 use rows::Row;
 use std::io::Write;
-use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
+use streams::ReadStreams;
 use systems::System;
 
-pub struct Plan {
-    pub programs: Programs,
-    /// Names; empty: all.
-    pub rows: Vec<String>,
-    /// Only name the rows.
-    pub list: bool,
-    pub rounds: u32,
-    /// Of each run: not measured, and measured.
-    pub warm_up: Duration,
-    pub duration: Duration,
-    pub server_cores: String,
-    pub driver_cores: Vec<usize>,
-    /// An earlier comparison to print anew, instead.
-    pub again: Option<PathBuf>,
-    pub out: Option<PathBuf>,
-    pub quiet: bool,
-}
-
-pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
+pub fn run(plan: &Plan, read: Read, read_streams: ReadStreams) -> Result<ExitCode, String> {
+    let rows: Vec<[&str; 3]> = if plan.streams {
+        STREAM_ROWS.iter().map(|row| [row.name, row.about, row.flags]).collect()
+    } else {
+        ROWS.iter().map(|row| [row.name, row.about, row.flags]).collect()
+    };
     if plan.list {
-        ROWS.iter()
-            .for_each(|row| say(format_args!("{:<12} {}\n{:12} {}\n", row.name, row.about, "", row.flags)));
+        rows.iter()
+            .for_each(|[name, about, flags]| say(format_args!("{name:<12} {about}\n{:12} {flags}\n", "")));
         return Ok(ExitCode::SUCCESS);
     }
     if let Some(folder) = &plan.again {
@@ -56,7 +47,7 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
         let _ = std::io::stdout().write_all(tables.as_bytes());
         return Ok(ExitCode::SUCCESS);
     }
-    let chosen = chosen(&plan.rows)?;
+    let chosen = chosen(&plan.rows, &rows.iter().map(|row| row[0]).collect::<Vec<_>>())?;
     let mut peers = Peers {
         command_line: std::env::args().collect(),
         rounds: plan.rounds,
@@ -64,9 +55,12 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
         host: crate::host::Fingerprint::gather(),
         rows: Vec::new(),
     };
-    let reporter = Reporter::new(plan.quiet);
-    for row in chosen {
-        let result = measure(plan, read, row, &reporter)?;
+    for place in chosen {
+        let result = if plan.streams {
+            streams::measure(plan, read_streams, &STREAM_ROWS[place])?
+        } else {
+            measure(plan, read, &ROWS[place])?
+        };
         say(report::table(&result));
         peers.rows.push(result);
         // Written after every row: what was measured is kept if a later one cannot run.
@@ -89,60 +83,37 @@ fn is_ringbolt_that_failed(entry: &Entry) -> bool {
     entry.system.starts_with("ringbolt") && !entry.failed.is_empty()
 }
 
-fn chosen(names: &[String]) -> Result<Vec<&'static Row>, String> {
+/// Their places among the known ones.
+fn chosen(names: &[String], known: &[&str]) -> Result<Vec<usize>, String> {
     if names.is_empty() {
-        return Ok(ROWS.iter().collect());
+        return Ok((0..known.len()).collect());
     }
     let find = |name: &String| {
-        let known = || ROWS.iter().map(|row| row.name).collect::<Vec<_>>().join(", ");
-        ROWS.iter().find(|row| row.name == *name).ok_or_else(|| format!("no row '{name}': {}", known()))
+        known
+            .iter()
+            .position(|row| row == name)
+            .ok_or_else(|| format!("no row '{name}': {}", known.join(", ")))
     };
     names.iter().map(find).collect()
 }
 
-fn measure(plan: &Plan, read: Read, row: &'static Row, reporter: &Reporter) -> Result<RowResult, String> {
+fn measure(plan: &Plan, read: Read, row: &'static Row) -> Result<RowResult, String> {
     let mut trial = read(row.flags).map_err(|error| format!("row {}: {error}", row.name))?;
     trial.workload.warm_up = plan.warm_up;
     trial.workload.duration = plan.duration;
     trial.workload.driver_cores = plan.driver_cores.clone();
     trial.server.cores = plan.server_cores.clone();
     let systems = plan.programs.systems(row, &trial.workload.transport);
-    let mut runs: Vec<Vec<Run>> = systems.iter().map(|_| Vec::new()).collect();
-    let mut broken: Vec<Vec<String>> = systems.iter().map(|_| Vec::new()).collect();
-    'rounds: for round in 0..plan.rounds {
-        let mut order: Vec<usize> = (0..systems.len()).collect();
-        if round % 2 == 1 {
-            order.reverse();
-        }
-        for place in order {
-            let system = &systems[place];
-            reporter.say(&format!(
-                "{}, round {} of {}: {}",
-                row.name,
-                round + 1,
-                plan.rounds,
-                system.label()
-            ));
-            let run = once(&trial, system);
-            // A run that was cut short has no place beside whole ones.
-            if interrupts::caught() {
-                break 'rounds;
-            }
-            // One that cannot do a row is said so, and does not end the others'.
-            match run {
-                Ok(run) => runs[place].push(run),
-                Err(reason) => broken[place].push(reason),
-            }
-        }
-    }
+    let labels: Vec<String> = systems.iter().map(System::label).collect();
+    let results = plan.interleave(row.name, plan.rounds, &labels, |place| once(&trial, &systems[place]));
     let mut entries = Vec::new();
-    for ((system, runs), broken) in systems.iter().zip(&runs).zip(broken) {
-        let mut entry = entry(system, runs);
+    for (system, (runs, broken)) in systems.iter().zip(results) {
+        let mut entry = entry(system, &runs);
         entry.failed.extend(broken);
         entries.push(entry);
     }
     let [name, about, flags] = [row.name, row.about, row.flags].map(str::to_owned);
-    Ok(RowResult { name, about, flags, interrupted: interrupts::caught(), entries })
+    Ok(RowResult { name, about, flags, interrupted: interrupts::caught(), entries, notes: Vec::new() })
 }
 
 struct Run {
@@ -162,9 +133,7 @@ fn once(trial: &Trial, system: &System) -> Result<Run, String> {
 }
 
 fn entry(system: &System, runs: &[Run]) -> Entry {
-    let over = |measure: &dyn Fn(&Run) -> Option<f64>| {
-        Spread::of(runs.iter().map(measure).collect::<Option<Vec<f64>>>()?)
-    };
+    let over = |measure: &dyn Fn(&Run) -> Option<f64>| Spread::over(runs, measure);
     let response = |share: f64| {
         over(&move |run: &Run| {
             Some(quantile(&decode(&run.result.latency.response).ok()?, share)? as f64 / 1e3)

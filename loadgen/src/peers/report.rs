@@ -1,7 +1,8 @@
 //! What a comparison of peers looks like: a table a row, a page with all of them overlaid, and JSON.
 
 use super::figures::{Entry, Peers, RowResult, Spread};
-use super::rows::{Figure, figure_of};
+use super::rows::{Figure, ROWS};
+use super::stream_rows::STREAM_ROWS;
 use crate::output::{grouped, html, plot};
 use crate::result::decode;
 use std::fmt::Write;
@@ -19,6 +20,12 @@ const COLUMNS: [&str; 9] = [
     "times as good",
     "driver busy",
 ];
+
+/// What counts in a row; `None` if there is none of that name.
+fn figure_of(name: &str) -> Option<Figure> {
+    let of_streams = STREAM_ROWS.iter().find(|row| row.name == name).map(|row| row.figure);
+    ROWS.iter().find(|row| row.name == name).map(|row| row.figure).or(of_streams)
+}
 
 /// What stands beside a system's name, column by column.
 fn cells(row: &RowResult, entry: &Entry) -> [String; COLUMNS.len()] {
@@ -60,6 +67,7 @@ pub fn table(row: &RowResult) -> String {
         out.push('\n');
         out.extend(remarks(row, entry).iter().map(|remark| format!("  {:<30} {remark}\n", "")));
     }
+    out.extend(row.notes.iter().map(|note| format!("  {note}\n")));
     out
 }
 
@@ -77,11 +85,12 @@ fn table_of_page(row: &RowResult) -> String {
                 writeln!(rows, "<tr><th></th><td colspan=\"{width}\">{}</td></tr>", html::escaped(&remark));
         }
     }
-    format!("<div class=\"wide\"><table class=\"figures dense\">\n{rows}</table></div>")
+    let notes: String = row.notes.iter().map(|note| format!("<p>{}</p>", html::escaped(note))).collect();
+    format!("<div class=\"wide\"><table class=\"figures dense\">\n{rows}</table></div>{notes}")
 }
 
 /// How many times as good as the first system, by the figure that counts.
-fn ratio(figure: Figure, first: &Entry, entry: &Entry) -> Option<f64> {
+pub fn ratio(figure: Figure, first: &Entry, entry: &Entry) -> Option<f64> {
     let median = |spread: Option<Spread>| spread.map(|spread| spread.median);
     let of = |entry: &Entry| match figure {
         Figure::Cpu => median(entry.cpu_nanos_per_message),
@@ -144,6 +153,9 @@ fn page(peers: &Peers) -> io::Result<String> {
         let names: Vec<String> = row.entries.iter().map(|entry| entry.system.clone()).collect();
         let lines: Vec<_> =
             names.iter().cloned().zip(&responses).filter(|(_, response)| !response.is_empty()).collect();
+        if lines.is_empty() {
+            continue;
+        }
         let title = format!("{}: latency by percentile", row.name);
         let picture = plot::percentiles(&lines).map_err(|error| io::Error::other(error.to_string()))?;
         let names: Vec<String> = lines.into_iter().map(|(name, _)| name).collect();

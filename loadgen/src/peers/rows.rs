@@ -143,8 +143,3 @@ pub const ROWS: &[Row] = &[
         "--dialect ws+nats -p 1 -s 1 --payload 128 --closed --window 225000",
         Waits::Efficient, Speaks { requests: false, relayed: true }, Figure::Cpu),
 ];
-
-/// What counts in a row; `None` if there is none of that name.
-pub fn figure_of(name: &str) -> Option<Figure> {
-    ROWS.iter().find(|row| row.name == name).map(|row| row.figure)
-}

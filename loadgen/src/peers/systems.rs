@@ -2,9 +2,8 @@
 
 use super::rows::{Row, Waits};
 use crate::dialect::Dialect;
-use crate::server_process::{Door, ServerProcess, find_ringbolt};
+use crate::server_process::{Door, ServerProcess, find_ringbolt, free_address, with_file, words};
 use crate::transport::Transport;
-use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 /// Messages a frame, where batches are compared.
@@ -170,21 +169,4 @@ impl System {
         };
         ServerProcess::command(&words, cores, address)
     }
-}
-
-fn with_file(program: &Path, file: &Path, text: &str) -> Result<Vec<String>, String> {
-    std::fs::write(file, text).map_err(|error| format!("cannot write {}: {error}", file.display()))?;
-    Ok(words(program, &["-c", &file.to_string_lossy()]))
-}
-
-fn words(program: &Path, arguments: &[&str]) -> Vec<String> {
-    let program = program.to_string_lossy().into_owned();
-    [program].into_iter().chain(arguments.iter().map(|&word| word.to_owned())).collect()
-}
-
-/// A port nobody listens on now.
-fn free_address() -> Result<SocketAddr, String> {
-    TcpListener::bind("127.0.0.1:0")
-        .and_then(|listener| listener.local_addr())
-        .map_err(|error| format!("no free port: {error}"))
 }

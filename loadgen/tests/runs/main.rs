@@ -7,6 +7,7 @@ mod interrupted;
 mod liar;
 mod peers;
 mod printing;
+mod streams;
 mod support;
 mod third_party;
 mod transports;

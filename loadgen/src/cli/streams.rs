@@ -1,0 +1,260 @@
+//! The flags of `streams` and `streams-scale`.
+
+use super::run::{cores, resolve, words};
+use crate::dialect::Dialect;
+use crate::parse::{parse_count, parse_time};
+use crate::streams::{Consumer, Crashes, Get, Kind, Plan, Program, Site, scale};
+use clap::{Args, Parser, ValueEnum, value_parser};
+use ringbolt_ring::Address;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Servers refuse a multi_last of more.
+const MULTI_LAST_KEYS_MAX: u64 = 1024;
+const READ_BATCH: u64 = 500;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Workload {
+    /// Publishes, and awaits acknowledgements
+    StreamPublish,
+    /// Stores --messages, and reads them with a --consumer
+    StreamConsume,
+    /// Stores --messages, and reads them with an ordered consumer
+    Replay,
+    /// Puts values to --keys in turn
+    KvPut,
+    /// Stores --keys, and gets them directly
+    KvGet,
+    /// Puts values, and awaits them at a watcher
+    KvWatch,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum ConsumerName {
+    Pull,
+    PullNoAck,
+    Push,
+    Ordered,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum GetName {
+    Key,
+    Batch,
+    MultiLast,
+}
+
+#[derive(Parser, Debug)]
+pub struct StreamsArgs {
+    workload: Workload,
+    /// Publishes or gets that are unanswered at a time, for each stream; 1 is synchronous
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    #[arg(value_parser = value_parser!(u64).range(1..=1_000_000))]
+    window: u64,
+    /// Messages published together (default: 1), or asked for by a pull or a direct get (default: 500)
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=1_000_000))]
+    batch: Option<u64>,
+    /// Streams or buckets that are written to
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
+    streams: u16,
+    /// Stored before a stream is read
+    #[arg(long, value_name = "N", default_value = "1M", value_parser = parse_count)]
+    messages: u64,
+    /// Of a bucket
+    #[arg(long, value_name = "N", default_value = "1000", value_parser = parse_count)]
+    keys: u64,
+    /// Of stream-consume; default: pull
+    #[arg(long)]
+    consumer: Option<ConsumerName>,
+    /// What kv-get asks for: a key (the default), a --batch of sequences, or all last values
+    #[arg(long)]
+    get: Option<GetName>,
+    /// Not measured
+    #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "500ms")]
+    warm_up: Duration,
+    /// Keep the latencies during ringbolt's checkpoints apart; runs on until there are enough
+    #[arg(long, conflicts_with_all = ["window", "streams", "address", "nats_server", "crash_after"])]
+    checkpoints: bool,
+    /// Kill the server after about this time of publishing and consuming, restart it, and check everything
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "address")]
+    crash_after: Option<Duration>,
+    /// Crashes
+    #[arg(long, value_name = "N", default_value_t = 10, requires = "crash_after")]
+    #[arg(value_parser = value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// Server to drive; starts one itself if unset
+    #[arg(long, value_name = "HOST:PORT", help_heading = "Server")]
+    #[arg(conflicts_with_all = ["nats_server", "server_flags"])]
+    address: Option<String>,
+    /// Report CPU time and memory of this process
+    #[arg(long, value_name = "PID", requires = "address", help_heading = "Server")]
+    server_pid: Option<u32>,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct ScaleArgs {
+    /// Keys of the large bucket; 0 leaves that part out
+    #[arg(long, value_name = "N", default_value = "1M", value_parser = parse_count)]
+    keys: u64,
+    /// Idle streams, with ten consumers each; 0 leaves that part out
+    #[arg(long, value_name = "N", default_value_t = 1000)]
+    streams: u16,
+    /// Interior deletes; 0 leaves that part out
+    #[arg(long, value_name = "N", default_value = "10M", value_parser = parse_count)]
+    deletes: u64,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Args, Debug)]
+struct CommonArgs {
+    /// Bytes of a message
+    #[arg(long, value_name = "BYTES", default_value_t = 128)]
+    #[arg(value_parser = value_parser!(u32).range(16..=1 << 20))]
+    payload: u32,
+    /// Measured
+    #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "3s")]
+    duration: Duration,
+    /// Core of the generator; default: the last one allowed
+    #[arg(long, value_name = "N")]
+    driver_core: Option<usize>,
+    /// The disk to measure, and to make the store on; default: the temporary directory
+    #[arg(long, value_name = "DIR", help_heading = "Server")]
+    directory: Option<PathBuf>,
+    /// Cores of the server it starts
+    #[arg(long, value_name = "LIST", default_value = "0", help_heading = "Server")]
+    server_cores: String,
+    /// Flags for ringbolt-server, as one string
+    #[arg(long, value_name = "FLAGS", allow_hyphen_values = true, help_heading = "Server")]
+    server_flags: Option<String>,
+    /// Start this nats-server instead
+    #[arg(long, value_name = "PATH", conflicts_with = "server_flags", help_heading = "Server")]
+    nats_server: Option<PathBuf>,
+    /// … with `sync_interval: always`
+    #[arg(long, requires = "nats_server", help_heading = "Server")]
+    nats_sync_always: bool,
+}
+
+/// From `streams` and its flags, as one string.
+pub fn read_streams(flags: &str) -> Result<Plan, String> {
+    StreamsArgs::try_parse_from(flags.split_whitespace()).map_err(|error| error.to_string())?.plan()
+}
+
+impl StreamsArgs {
+    pub fn plan(&self) -> Result<Plan, String> {
+        let kind = self.kind();
+        let reads = matches!(kind, Kind::Consume(_) | Kind::Get(_));
+        let batch = self.batch.unwrap_or(if reads { READ_BATCH } else { 1 });
+        let is = |workload| self.workload == workload;
+        let mistakes = [
+            (self.keys == 0 || self.messages == 0, "--keys and --messages: at least 1"),
+            (self.consumer.is_some() && !is(Workload::StreamConsume), "--consumer goes with stream-consume"),
+            (self.get.is_some() && !is(Workload::KvGet), "--get goes with kv-get"),
+            (
+                self.crash_after.is_some() && !is(Workload::StreamPublish),
+                "--crash-after goes with stream-publish",
+            ),
+            (
+                self.checkpoints && kind != Kind::Checkpoints,
+                "--checkpoints goes with stream-publish or kv-put",
+            ),
+            (self.streams > 1 && kind != Kind::Publish, "--streams goes with stream-publish or kv-put"),
+            (!reads && batch > self.window, "--batch: no more than --window"),
+            (kind == Kind::Watch && self.window > self.keys, "--window: no more than --keys"),
+            (
+                kind == Kind::Get(Get::MultiLast) && self.keys > MULTI_LAST_KEYS_MAX,
+                "--get multi-last: at most 1024 --keys",
+            ),
+        ];
+        if let Some((_, mistake)) = mistakes.into_iter().find(|(made, _)| *made) {
+            return Err(mistake.to_owned());
+        }
+        let tcp = |text| match resolve(text, Dialect::Nats)? {
+            Address::Inet(address) => Ok(address),
+            _ => Err("--address: streams are driven by TCP".to_owned()),
+        };
+        Ok(Plan {
+            kind,
+            site: self.common.site()?,
+            address: self.address.as_deref().map(tcp).transpose()?,
+            pid: self.server_pid,
+            streams: self.streams,
+            keys: (is(Workload::KvPut) || is(Workload::KvGet) || is(Workload::KvWatch)).then_some(self.keys),
+            messages: self.messages,
+            payload_bytes: self.common.payload as usize,
+            window: self.window,
+            batch,
+            warm_up: self.warm_up,
+            duration: self.common.duration,
+            crashes: self.crash_after.map(|after| Crashes { after, rounds: self.rounds }),
+        })
+    }
+
+    fn kind(&self) -> Kind {
+        match self.workload {
+            Workload::StreamPublish | Workload::KvPut if self.checkpoints => Kind::Checkpoints,
+            Workload::StreamPublish | Workload::KvPut => Kind::Publish,
+            Workload::Replay => Kind::Consume(Consumer::Ordered),
+            Workload::KvWatch => Kind::Watch,
+            Workload::StreamConsume => Kind::Consume(match self.consumer {
+                None | Some(ConsumerName::Pull) => Consumer::Pull,
+                Some(ConsumerName::PullNoAck) => Consumer::PullWithoutAck,
+                Some(ConsumerName::Push) => Consumer::Push,
+                Some(ConsumerName::Ordered) => Consumer::Ordered,
+            }),
+            Workload::KvGet => Kind::Get(match self.get {
+                None | Some(GetName::Key) => Get::Key,
+                Some(GetName::Batch) => Get::Batch,
+                Some(GetName::MultiLast) => Get::MultiLast,
+            }),
+        }
+    }
+}
+
+impl ScaleArgs {
+    pub fn plan(&self) -> Result<scale::Plan, String> {
+        let ScaleArgs { keys, streams, deletes, ref common } = *self;
+        let (payload_bytes, duration) = (common.payload as usize, common.duration);
+        Ok(scale::Plan { site: common.site()?, keys, streams, deletes, payload_bytes, duration })
+    }
+}
+
+impl CommonArgs {
+    fn site(&self) -> Result<Site, String> {
+        Ok(Site {
+            program: match self.nats_server.clone() {
+                Some(path) => Program::Nats { path, sync_always: self.nats_sync_always },
+                None => {
+                    Program::Ringbolt { flags: self.server_flags.as_deref().map(words).unwrap_or_default() }
+                }
+            },
+            directory: self.directory.clone().unwrap_or_else(std::env::temp_dir),
+            server_cores: self.server_cores.clone(),
+            driver_core: self.driver_core.unwrap_or(cores(None)?[0]),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_row_of_streams_is_a_workload() {
+        for row in crate::peers::STREAM_ROWS {
+            read_streams(row.flags).expect(row.name);
+        }
+    }
+
+    #[test]
+    fn a_flag_that_does_not_fit_the_workload_is_named() {
+        for flags in
+            ["kv-put --batch 2", "replay --crash-after 1s", "kv-get --keys 0", "kv-watch --streams 2"]
+        {
+            let error = read_streams(&format!("streams {flags}")).expect_err(flags);
+            assert!(error.starts_with(&words(flags)[1]), "{error}");
+        }
+    }
+}

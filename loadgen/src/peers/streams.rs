@@ -1,0 +1,127 @@
+//! A row of streams: ringbolt, always synced, beside nats-server by default and always synced.
+
+use super::figures::{Entry, RowResult, Spread};
+use super::plan::Plan;
+use super::report::ratio;
+use super::rows::Figure;
+use super::stream_rows::{Aim, StreamRow};
+use crate::histogram::{new_histogram, quantile};
+use crate::host::SyncTime;
+use crate::interrupts;
+use crate::result::encode;
+use crate::streams::{self, Bound, Kind, Measured, Program};
+
+const LAZY: &str = "nats-server, default";
+const ALWAYS: &str = "nats-server, always";
+const BALANCED: &str = "ringbolt, always, balanced";
+const SPINNING: &str = "ringbolt, always, latency";
+
+/// Reads a run from its flags, as one string.
+pub type ReadStreams = fn(&str) -> Result<streams::Plan, String>;
+
+pub fn measure(plan: &Plan, read: ReadStreams, row: &StreamRow) -> Result<RowResult, String> {
+    let mut run = read(row.flags)?;
+    (run.warm_up, run.duration) = (plan.warm_up, plan.duration);
+    run.site.directory = plan.directory.clone().unwrap_or(run.site.directory);
+    (run.site.server_cores, run.site.driver_core) = (plan.server_cores.clone(), plan.driver_cores[0]);
+    let disk = SyncTime::measure(&run.site.directory)?;
+    // Such a run is long, and is compared with itself.
+    let alone = run.kind == Kind::Checkpoints;
+    let (labels, programs): (Vec<_>, Vec<_>) = systems(plan, row, alone).into_iter().unzip();
+    let results = plan.interleave(row.name, if alone { 1 } else { plan.rounds }, &labels, |place| {
+        run.site.program = programs[place].clone();
+        streams::measure(&run)?
+    });
+    let entries: Vec<Entry> =
+        labels.iter().zip(&results).map(|(label, (runs, failed))| entry(label, runs, failed)).collect();
+    let checkpoints = results[0].0.first().and_then(|run| run.checkpoints.as_ref());
+    let mut notes = vec![disk.to_string()];
+    notes.extend(checkpoints.map(ToString::to_string));
+    let slowdown = checkpoints.and_then(|seen| seen.ratio());
+    notes.extend(row.aims.iter().map(|&aim| judge(aim, row.figure, &entries, disk.median_micros, slowdown)));
+    let [name, about, flags] = [row.name, row.about, row.flags].map(str::to_owned);
+    Ok(RowResult { name, about, flags, interrupted: interrupts::caught(), entries, notes })
+}
+
+fn systems(plan: &Plan, row: &StreamRow, alone: bool) -> Vec<(&'static str, Program)> {
+    let ringbolt = |wait| Program::Ringbolt {
+        flags: ["--streams-sync", "always", "--wait", wait].map(str::to_owned).into(),
+    };
+    let mut systems = Vec::new();
+    if let Some(path) = plan.programs.nats_server.as_ref().filter(|_| !alone) {
+        let nats = |sync_always| Program::Nats { path: path.clone(), sync_always };
+        systems.push((LAZY, nats(false)));
+        systems
+            .extend(row.aims.iter().any(|aim| matches!(aim, Aim::Always(_))).then(|| (ALWAYS, nats(true))));
+    }
+    systems.push((BALANCED, ringbolt("balanced")));
+    if row.aims.iter().any(|aim| matches!(aim, Aim::LazySpinning(_))) {
+        systems.push((SPINNING, ringbolt("latency")));
+    }
+    systems
+}
+
+fn judge(aim: Aim, figure: Figure, entries: &[Entry], sync_micros: f64, slowdown: Option<f64>) -> String {
+    let of = |label: &str| entries.iter().find(|entry| entry.system == label && entry.failed.is_empty());
+    let better = |one, than| ratio(figure, of(than)?, of(one)?);
+    let (what, found, bound) = match aim {
+        Aim::Lazy(times) => ("times as good as the default", better(BALANCED, LAZY), Bound::AtLeast(times)),
+        Aim::LazySpinning(times) => {
+            ("the same with --wait latency", better(SPINNING, LAZY), Bound::AtLeast(times))
+        }
+        Aim::Always(bound) if figure == Figure::P50 => {
+            ("times the p50 of always", better(ALWAYS, BALANCED), bound)
+        }
+        Aim::Always(bound) => ("times the rate of always", better(BALANCED, ALWAYS), bound),
+        Aim::Disk => {
+            let p50 = of(BALANCED).and_then(|entry| entry.p50_micros).map(|p50| p50.median);
+            ("p50 against 1.5 syncs and 30 µs", p50, Bound::AtMost(1.5 * sync_micros + 30.0))
+        }
+        Aim::Checkpoints(times) => {
+            ("p99 during checkpoints, times that outside", slowdown, Bound::AtMost(times))
+        }
+    };
+    format!("{what}: {}", found.map_or("not measured".to_owned(), |found| bound.verdict(found)))
+}
+
+fn entry(label: &str, runs: &[Measured], failed: &[String]) -> Entry {
+    let latency = |share| Spread::over(runs, |run| Some(quantile(&run.latency, share)? as f64 / 1e3));
+    Entry {
+        system: label.to_owned(),
+        rate_per_second: Spread::over(runs, |run| Some(run.rate())),
+        cpu_nanos_per_message: Spread::over(runs, |run| Some(run.nanos_a_message(run.server?.cpu_seconds))),
+        cores: Spread::over(runs, |run| Some(run.server?.cpu_seconds / run.seconds)),
+        p50_micros: latency(0.5),
+        p99_micros: latency(0.99),
+        p999_micros: latency(0.999),
+        resident_bytes: Spread::over(runs, |run| Some(run.server?.resident_bytes as f64)),
+        bytes_per_connection: None,
+        generator_busy: Spread::over(runs, |run| Some(run.driver_busy_share)),
+        failed: failed.to_vec(),
+        response: encode(&runs.iter().fold(new_histogram(), |all, run| all + &run.latency)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_must_be_high_and_a_latency_low() {
+        let entries = [(LAZY, 100.0), (ALWAYS, 400.0), (BALANCED, 200.0)].map(|(label, figure)| {
+            let spread = Spread::over(&[figure], |&figure| Some(figure));
+            Entry { rate_per_second: spread, p50_micros: spread, ..entry(label, &[], &[]) }
+        });
+        for (aim, figure, end) in [
+            (Aim::Lazy(1.5), Figure::Rate, "2.00, target ≥ 1.5: met"),
+            (Aim::Lazy(1.5), Figure::P50, "0.50, target ≥ 1.5: MISSED"),
+            (Aim::Always(Bound::AtLeast(1.0)), Figure::Rate, "0.50, target ≥ 1.0: MISSED"),
+            (Aim::Always(Bound::AtMost(0.6)), Figure::P50, "0.50, target ≤ 0.6: met"),
+            (Aim::Disk, Figure::P50, "200.00, target ≤ 180.0: MISSED"),
+            (Aim::LazySpinning(3.0), Figure::P50, "not measured"),
+        ] {
+            let verdict = judge(aim, figure, &entries, 100.0, None);
+            assert!(verdict.ends_with(end), "{verdict}");
+        }
+    }
+}

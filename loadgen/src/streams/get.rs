@@ -1,0 +1,94 @@
+//! Direct gets from a bucket in which each key was written once.
+
+use super::client::{GOT, Load, Session, number, token, unexpected};
+use super::plan::Get;
+use super::store::Store;
+use crate::dialect::nats::Delivery;
+use std::ops::Range;
+
+pub struct Getter<'s> {
+    store: &'s Store,
+    get: Get,
+    keys: u64,
+    /// Messages in an answer.
+    count: u64,
+    /// By token: when it was asked, and the sequences to come. Answers may overtake each other.
+    requests: Vec<Option<(u64, Range<u64>)>>,
+    free: Vec<u64>,
+    random: u64,
+    api: String,
+    subject: Vec<u8>,
+}
+
+impl<'s> Getter<'s> {
+    pub fn new(store: &'s Store, get: Get, keys: u64, window: u64, batch: u64) -> Getter<'s> {
+        let count = match get {
+            Get::Key => 1,
+            Get::Batch => batch.min(keys),
+            Get::MultiLast => keys,
+        };
+        let api = format!("$JS.API.DIRECT.GET.{}", store.name);
+        let (requests, free) = (vec![None; window as usize], (0..window).collect());
+        Getter { store, get, keys, count, requests, free, random: 0, subject: api.clone().into_bytes(), api }
+    }
+
+    /// None if it is not what was due.
+    fn take(&mut self, message: &Delivery<'_>, session: &mut Session) -> Option<()> {
+        let token = token(message.subject)?;
+        let request = self.requests.get_mut(token as usize)?;
+        let (asked_at, due) = request.as_mut()?;
+        if let Some(sequence) = due.next() {
+            let (subject, _) = origin(message.headers).filter(|origin| origin.1 == sequence)?;
+            self.store.check(sequence, subject, message.payload)?;
+            if self.get != Get::Key {
+                return Some(());
+            }
+        } else if !message.headers.starts_with(b"NATS/1.0 204") {
+            return None;
+        }
+        session.record(*asked_at, self.count);
+        *request = None;
+        self.free.push(token);
+        Some(())
+    }
+}
+
+impl Load for Getter<'_> {
+    fn ask(&mut self, session: &mut Session) {
+        while let Some(token) = self.free.pop() {
+            self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+            let first = 1 + (((self.random >> 32) * (self.keys - self.count + 1)) >> 32);
+            self.subject.truncate(self.api.len());
+            let body = match self.get {
+                Get::Key => {
+                    self.subject.push(b'.');
+                    self.store.put_subject(first, &mut self.subject);
+                    String::new()
+                }
+                Get::Batch => format!("{{\"seq\":{first},\"batch\":{}}}", self.count),
+                Get::MultiLast => format!("{{\"multi_last\":[\"{}\"]}}", self.store.subjects()),
+            };
+            session.send(&self.subject, Some((GOT, token)), body.as_bytes());
+            self.requests[token as usize] = Some((session.now, first..first + self.count));
+        }
+    }
+
+    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+        self.take(message, session).ok_or_else(|| unexpected("the value that was asked for", message))
+    }
+
+    fn settled(&self) -> bool {
+        self.free.len() == self.requests.len()
+    }
+}
+
+/// The subject and sequence that the headers of an answer name.
+fn origin(headers: &[u8]) -> Option<(&[u8], u64)> {
+    let (mut subject, mut sequence, mut start) = (None, None, 0);
+    memchr::memchr_iter(b'\r', headers).find_map(|end| {
+        let line = headers.get(std::mem::replace(&mut start, end + 2)..end)?;
+        subject = subject.or(line.strip_prefix(b"Nats-Subject: "));
+        sequence = sequence.or(line.strip_prefix(b"Nats-Sequence: ").and_then(number));
+        subject.zip(sequence)
+    })
+}

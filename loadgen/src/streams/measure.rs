@@ -1,0 +1,167 @@
+//! One measured run: from a moment when nothing is under way to the next.
+
+use super::checkpoints::Checkpoints;
+use super::client::{Client, Load};
+use super::consume::{Reader, Watch};
+use super::get::Getter;
+use super::plan::{Consumer, Kind, Plan};
+use super::publish::{Publisher, fill};
+use super::store::{Keys, Store};
+use crate::host::ProcessUsage;
+use crate::output::{grouped, summary};
+use hdrhistogram::Histogram;
+use serde_json::Value;
+use std::fmt;
+use std::net::SocketAddr;
+use std::time::Instant;
+
+pub struct Measured {
+    pub messages: u64,
+    pub seconds: f64,
+    pub latency: Histogram<u64>,
+    /// CPU time in those seconds, and memory at their end.
+    pub server: Option<ProcessUsage>,
+    pub driver_busy_share: f64,
+    pub checkpoints: Option<Checkpoints>,
+}
+
+/// The outer error: it could not be run. The inner one: it failed.
+pub fn measure(plan: &Plan) -> Result<Result<Measured, String>, String> {
+    let server;
+    let (address, pid, admin) = match plan.address {
+        Some(address) => (address, plan.pid, None),
+        None => {
+            server = plan.site.start()?;
+            (server.address(), Some(server.process.pid()), server.process.admin())
+        }
+    };
+    let keys = plan.keys.map_or(Keys::None, Keys::Cycle);
+    let stores: Vec<Store> =
+        (0..plan.streams).map(|place| Store::new(place, keys, plan.payload_bytes)).collect();
+    plan.site.drive(|| {
+        let mut client = Client::connect(address)?;
+        stores.iter().try_for_each(|store| store.create(&mut client))?;
+        let measured = Run { plan, client: &mut client, pid, admin }.workload(&stores);
+        if plan.address.is_some() && measured.is_ok() {
+            for store in &stores {
+                client.api(&format!("STREAM.DELETE.{}", store.name), &Value::Null)?;
+            }
+        }
+        Ok(measured)
+    })
+}
+
+struct Run<'r> {
+    plan: &'r Plan,
+    client: &'r mut Client,
+    pid: Option<u32>,
+    admin: Option<SocketAddr>,
+}
+
+impl Run<'_> {
+    fn workload(&mut self, stores: &[Store]) -> Result<Measured, String> {
+        let Plan { kind, keys, messages, window, batch, .. } = *self.plan;
+        let (store, stored) = (&stores[0], keys.unwrap_or(messages));
+        if !matches!(kind, Kind::Publish | Kind::Checkpoints) {
+            fill(self.client, store, stored)?;
+        }
+        match kind {
+            Kind::Publish | Kind::Checkpoints => self.publish(stores),
+            Kind::Get(get) => self.steady(&mut Getter::new(store, get, stored, window, batch)),
+            Kind::Consume(consumer) => {
+                let mut reader = Reader::create(self.client, store, consumer, 1..=stored, batch)?;
+                let (measured, ()) = timed(self.client, self.pid, |client| client.finish(&mut reader))?;
+                reader.close(self.client).map(|()| measured)
+            }
+            Kind::Watch => {
+                let mut reader = Reader::create(self.client, store, Consumer::Ordered, 1..=stored, 0)?;
+                self.client.finish(&mut reader)?;
+                self.steady(&mut Watch {
+                    reader,
+                    publisher: Publisher::new([(store, stored)], window, batch),
+                    window,
+                })
+            }
+        }
+    }
+
+    fn publish(&mut self, stores: &[Store]) -> Result<Measured, String> {
+        let plan = self.plan;
+        let mut publisher = Publisher::new(stores.iter().map(|store| (store, 0)), plan.window, plan.batch);
+        let measured = if plan.kind == Kind::Checkpoints {
+            let admin = self.admin.ok_or("the server shows no metrics")?;
+            self.client.run(&mut publisher, plan.warm_up)?;
+            let (measured, seen) = timed(self.client, self.pid, |client| {
+                Checkpoints::measure(client, &mut publisher, admin, plan.duration)
+            })?;
+            Measured { checkpoints: Some(seen), ..measured }
+        } else {
+            self.steady(&mut publisher)?
+        };
+        for writer in &publisher.writers {
+            writer.store.expect_last(self.client, writer.acknowledged)?;
+        }
+        Ok(measured)
+    }
+
+    fn steady(&mut self, load: &mut impl Load) -> Result<Measured, String> {
+        self.client.run(load, self.plan.warm_up)?;
+        Ok(timed(self.client, self.pid, |client| client.run(load, self.plan.duration))?.0)
+    }
+}
+
+pub fn timed<T>(
+    client: &mut Client,
+    pid: Option<u32>,
+    work: impl FnOnce(&mut Client) -> Result<T, String>,
+) -> Result<(Measured, T), String> {
+    let usage = || ProcessUsage::read(pid?).ok();
+    client.session.latency.reset();
+    (client.session.messages, client.idle_nanos, client.spins) = (0, 0, true);
+    let (before, began) = (usage(), Instant::now());
+    let result = work(client)?;
+    let seconds = began.elapsed().as_secs_f64();
+    client.spins = false;
+    let measured = Measured {
+        messages: client.session.messages,
+        seconds,
+        server: before.zip(usage()).map(|(before, after)| after.since(&before)),
+        latency: client.session.latency.clone(),
+        driver_busy_share: 1.0 - client.idle_nanos as f64 / 1e9 / seconds,
+        checkpoints: None,
+    };
+    Ok((measured, result))
+}
+
+impl Measured {
+    pub fn rate(&self) -> f64 {
+        self.messages as f64 / self.seconds
+    }
+
+    pub fn nanos_a_message(&self, seconds: f64) -> f64 {
+        1e9 * seconds / self.messages as f64
+    }
+}
+
+impl fmt::Display for Measured {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [messages, rate] = [self.messages as f64, self.rate()].map(grouped);
+        writeln!(out, "  checked  {messages} messages in {:.2} s, {rate} a second", self.seconds)?;
+        if !self.latency.is_empty() {
+            writeln!(out, "  latency  {}", summary(&self.latency))?;
+        }
+        if let Some(checkpoints) = &self.checkpoints {
+            writeln!(out, "           {checkpoints}")?;
+        }
+        if let Some(ProcessUsage { cpu_seconds, resident_bytes }) = self.server {
+            let (nanos, cores) = (grouped(self.nanos_a_message(cpu_seconds)), cpu_seconds / self.seconds);
+            writeln!(
+                out,
+                "  server   {nanos} ns of CPU a message, {cores:.2} cores, {} MiB",
+                resident_bytes >> 20
+            )?;
+        }
+        let nanos = grouped(self.nanos_a_message(self.driver_busy_share * self.seconds));
+        writeln!(out, "  driver   {nanos} ns a message, {:.0} % busy", 100.0 * self.driver_busy_share)
+    }
+}

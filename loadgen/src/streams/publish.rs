@@ -1,0 +1,131 @@
+//! Publishing with a window: each message must be acknowledged in its turn, with its own sequence.
+
+use super::client::{Client, Load, STORED, Session, number, token, unexpected};
+use super::store::Store;
+use crate::dialect::nats::Delivery;
+use serde_json::{Value, json};
+use std::collections::VecDeque;
+
+/// Unacknowledged while a store is filled.
+const FILL_WINDOW: u64 = 2000;
+
+pub struct Publisher<'s> {
+    pub writers: Vec<Writer<'s>>,
+    /// No sequence above it is sent.
+    pub last: u64,
+    window: u64,
+    batch: u64,
+    subject: Vec<u8>,
+    payload: Vec<u8>,
+}
+
+pub struct Writer<'s> {
+    pub store: &'s Store,
+    pub acknowledged: u64,
+    /// Of the messages behind that one.
+    sent_at: VecDeque<u64>,
+    /// What an acknowledgement usually begins with.
+    opening: String,
+}
+
+/// Writes the first messages of an empty store.
+pub fn fill(client: &mut Client, store: &Store, last: u64) -> Result<(), String> {
+    client.finish(&mut Publisher { last, ..Publisher::new([(store, 0)], FILL_WINDOW, 1) })
+}
+
+impl<'s> Publisher<'s> {
+    /// For stores, each with its last sequence.
+    pub fn new(stores: impl IntoIterator<Item = (&'s Store, u64)>, window: u64, batch: u64) -> Publisher<'s> {
+        let writer = |(store, acknowledged): (&'s Store, u64)| {
+            let opening = format!("{{\"stream\":\"{}\",\"seq\":", store.name);
+            Writer { store, acknowledged, sent_at: VecDeque::new(), opening }
+        };
+        let writers = stores.into_iter().map(writer).collect();
+        Publisher { writers, last: u64::MAX, window, batch, subject: Vec::new(), payload: Vec::new() }
+    }
+
+    /// Takes an acknowledgement, and returns when its message was sent.
+    pub fn acknowledge(&mut self, message: &Delivery<'_>) -> Result<u64, String> {
+        let stray = || unexpected("the acknowledgement of a publish", message);
+        let (token, count) = (token(message.subject).ok_or_else(stray)?, self.writers.len() as u64);
+        let writer = &mut self.writers[(token % count) as usize];
+        let sequence = writer.acknowledged + 1;
+        if token / count != sequence || !writer.confirms(message.payload, sequence) {
+            return Err(unexpected(
+                &format!("the acknowledgement of {sequence} in {}", writer.store.name),
+                message,
+            ));
+        }
+        writer.acknowledged = sequence;
+        writer.sent_at.pop_front().ok_or_else(stray)
+    }
+}
+
+impl Writer<'_> {
+    pub fn sent(&self) -> u64 {
+        self.acknowledged + self.sent_at.len() as u64
+    }
+
+    fn confirms(&self, answer: &[u8], sequence: u64) -> bool {
+        let digits = answer.strip_prefix(self.opening.as_bytes()).and_then(|rest| rest.strip_suffix(b"}"));
+        digits.and_then(number) == Some(sequence)
+            || serde_json::from_slice::<Value>(answer).is_ok_and(|mut answer| {
+                answer.as_object_mut().and_then(|fields| fields.remove("domain"));
+                answer == json!({ "stream": self.store.name, "seq": sequence })
+            })
+    }
+}
+
+impl Load for Publisher<'_> {
+    fn ask(&mut self, session: &mut Session) {
+        let count = self.writers.len() as u64;
+        for (place, writer) in (0..).zip(&mut self.writers) {
+            let room = self.window - writer.sent_at.len() as u64;
+            for sequence in writer.sent() + 1..=self.last.min(writer.sent() + room - room % self.batch) {
+                self.subject.clear();
+                self.payload.clear();
+                writer.store.put_subject(sequence, &mut self.subject);
+                writer.store.put_payload(sequence, session.now, &mut self.payload);
+                session.send(&self.subject, Some((STORED, sequence * count + place)), &self.payload);
+                writer.sent_at.push_back(session.now);
+            }
+        }
+    }
+
+    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+        self.acknowledge(message).map(|sent_at| session.record(sent_at, 1))
+    }
+
+    fn settled(&self) -> bool {
+        self.writers.iter().all(|writer| writer.sent_at.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::streams::store::Keys;
+
+    #[test]
+    fn an_acknowledgement_counts_only_for_its_own_message_and_sequence() {
+        let store = Store::new(0, Keys::None, 16);
+        let counts = |subject: &[u8], fields: &str| {
+            let mut publisher = Publisher::new([(&store, 4)], 2, 1);
+            publisher.writers[0].sent_at.extend([0, 0]);
+            let text = format!("{{\"stream\":\"{}\",{fields}}}", store.name);
+            let message = Delivery {
+                subject,
+                subscription: STORED,
+                reply: None,
+                headers: b"",
+                payload: text.as_bytes(),
+            };
+            publisher.acknowledge(&message).is_ok()
+        };
+        assert!(counts(b"i.5", r#""seq":5"#));
+        assert!(counts(b"i.5", r#""domain":"hub", "seq":5"#));
+        assert!(!counts(b"i.6", r#""seq":5"#));
+        assert!(!counts(b"i.5", r#""seq":6"#));
+        assert!(!counts(b"i.5", r#""seq":5,"duplicate":true"#));
+    }
+}

@@ -1,0 +1,143 @@
+//! `ringbolt-loadgen streams-scale`: what many keys, many consumers and many deletes cost.
+
+use super::bound::Bound;
+use super::client::Client;
+use super::consume::read_back;
+use super::get::Getter;
+use super::measure::timed;
+use super::plan::Get;
+use super::publish::{Publisher, fill};
+use super::server::{Server, Site};
+use super::store::{Keys, Store};
+use crate::compare::median;
+use crate::host::{ProcessUsage, SyncTime};
+use crate::output::summary;
+use crate::words::say;
+use serde_json::json;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+const FEW_KEYS: u64 = 1000;
+const CONSUMERS_A_STREAM: u32 = 10;
+/// One message in so many stays, so that the deletes are many runs and not one.
+const KEPT_EVERY: u64 = 100;
+const INFO_REQUESTS: usize = 21;
+
+/// A part whose count is 0 is left out.
+pub struct Plan {
+    pub site: Site,
+    pub keys: u64,
+    pub streams: u16,
+    pub deletes: u64,
+    pub payload_bytes: usize,
+    /// Of each measurement, and of the rest before it.
+    pub duration: Duration,
+}
+
+/// Says its figures, and returns whether all met their targets.
+type Part = fn(&Plan, &mut Server<'_>) -> Result<bool, String>;
+
+pub fn run(plan: &Plan) -> Result<ExitCode, String> {
+    say(format_args!("{}\n", SyncTime::measure(&plan.site.directory)?));
+    let parts: [(u64, Part); 3] = [(plan.keys, keys), (plan.streams.into(), idle), (plan.deletes, deletes)];
+    let mut met = true;
+    for (_, part) in parts.into_iter().filter(|(count, _)| *count > 0) {
+        let outcome = part(plan, &mut plan.site.start()?);
+        crate::interrupts::check()?;
+        met &= outcome.inspect_err(|fault| say(format_args!("  FAIL: {fault}\n"))).unwrap_or(false);
+    }
+    Ok(if met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn keys(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
+    say(format_args!("{} keys with values of {} bytes\n", plan.keys, plan.payload_bytes));
+    let few = Store::new(0, Keys::Cycle(FEW_KEYS), plan.payload_bytes);
+    let many = Store::new(1, Keys::Cycle(plan.keys), plan.payload_bytes);
+    let (few_p50, few_bytes) = fill_and_get(plan, server, &few, FEW_KEYS)?;
+    let (many_p50, many_bytes) = fill_and_get(plan, server, &many, plan.keys)?;
+    let a_key = |bytes: u64| bytes.saturating_sub(few_bytes) as f64 / plan.keys as f64;
+    let mut met = at_most("get p50, times that of 1 000 keys", many_p50 / few_p50, 1.5);
+    met &= at_most("resident bytes a key", a_key(many_bytes), 130.0);
+    if !server.process.stop() {
+        return Err("the server did not stop in order".to_owned());
+    }
+    met &= at_most("start after a clean stop, s", restart(server, &many, plan.keys)?, 1.0);
+    say(format_args!("  resident bytes a key after that: {:.2}\n", a_key(usage(server)?.resident_bytes)));
+    // Every key anew, so that the crash leaves something to recover.
+    let mut publisher = Publisher::new([(&many, plan.keys)], FEW_KEYS, 1);
+    publisher.last = 2 * plan.keys;
+    Client::connect(server.address())?.finish(&mut publisher)?;
+    server.process.kill();
+    met &= at_most("start after kill -9, s", restart(server, &many, publisher.last)?, 3.0);
+    read_back(&mut Client::connect(server.address())?, &many, plan.keys + 1..=publisher.last)?;
+    Ok(met)
+}
+
+/// The median time of a get, and the server's resident bytes afterwards.
+fn fill_and_get(plan: &Plan, server: &Server<'_>, store: &Store, keys: u64) -> Result<(f64, u64), String> {
+    let (measured, ()) = plan.site.drive(|| {
+        let mut client = Client::connect(server.address())?;
+        store.create(&mut client)?;
+        fill(&mut client, store, keys)?;
+        let mut getter = Getter::new(store, Get::Key, keys, 1, 1);
+        client.run(&mut getter, plan.duration)?;
+        timed(&mut client, None, |client| client.run(&mut getter, plan.duration))
+    })?;
+    say(format_args!("  get among {keys} keys: {}\n", summary(&measured.latency)));
+    Ok((measured.latency.value_at_quantile(0.5) as f64, usage(server)?.resident_bytes))
+}
+
+/// Seconds until the server tells of the whole store.
+fn restart(server: &mut Server<'_>, store: &Store, last: u64) -> Result<f64, String> {
+    let began = Instant::now();
+    server.restart()?;
+    let mut client = Client::connect(server.address())?;
+    store.expect_last(&mut client, last)?;
+    Ok(began.elapsed().as_secs_f64())
+}
+
+fn idle(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
+    say(format_args!("{} streams with {CONSUMERS_A_STREAM} consumers each\n", plan.streams));
+    let mut client = Client::connect(server.address())?;
+    for store in (0..plan.streams).map(|place| Store::new(place, Keys::None, plan.payload_bytes)) {
+        store.create(&mut client)?;
+        fill(&mut client, &store, 1)?;
+        for name in (0..CONSUMERS_A_STREAM).map(|number| format!("idle{number}")) {
+            store.create_consumer(
+                &mut client,
+                &name,
+                &json!({ "durable_name": name, "ack_policy": "explicit" }),
+            )?;
+        }
+    }
+    std::thread::sleep(plan.duration);
+    let (before, began) = (usage(server)?, Instant::now());
+    std::thread::sleep(plan.duration);
+    let cores = usage(server)?.since(&before).cpu_seconds / began.elapsed().as_secs_f64();
+    Ok(at_most("idle, % of a core", 100.0 * cores, 1.0))
+}
+
+fn deletes(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
+    let store = Store::new(0, Keys::Sparse(KEPT_EVERY), plan.payload_bytes);
+    let last = plan.deletes.div_ceil(KEPT_EVERY - 1) * KEPT_EVERY + 2;
+    say(format_args!("{} interior deletes between {} messages\n", last - store.kept(last), store.kept(last)));
+    let millis: Vec<f64> = plan.site.drive(|| {
+        let mut client = Client::connect(server.address())?;
+        store.create(&mut client)?;
+        fill(&mut client, &store, last)?;
+        let info =
+            |_| Ok(1e3 * timed(&mut client, None, |client| store.expect_last(client, last))?.0.seconds);
+        (0..INFO_REQUESTS).map(info).collect()
+    })?;
+    say(format_args!("  the first stream info, ms: {:.2}\n", millis[0]));
+    Ok(at_most("stream info, median, ms", median(&millis).expect("it was asked"), 5.0))
+}
+
+fn usage(server: &Server<'_>) -> Result<ProcessUsage, String> {
+    ProcessUsage::read(server.process.pid()).map_err(|error| format!("the server's process: {error}"))
+}
+
+fn at_most(what: &str, figure: f64, most: f64) -> bool {
+    say(format_args!("  {what}: {}\n", Bound::AtMost(most).verdict(figure)));
+    Bound::AtMost(most).holds(figure)
+}
