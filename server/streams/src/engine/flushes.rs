@@ -34,8 +34,7 @@ impl Engine {
         {
             return Some(volume.wal.sync(&volume.root, now));
         }
-        let vouches = volume.wal.vouch_due.take_if(|due| *due <= now).is_some()
-            && volume.wal.room(&volume.root, settings.sizes, true) > 0;
+        volume.wal.starving = None;
         while let Some(&first) = volume.waiting.front() {
             let stream =
                 self.streams.get_mut(&StreamId { volume: number, number: first }).map(|(stream, _)| stream);
@@ -45,16 +44,26 @@ impl Engine {
                 continue;
             };
             let needed = length_with(OVERHEAD_BYTES, &batch.commands);
-            volume.wal.starving = None;
+
             if volume.wal.room(&volume.root, settings.sizes, batch.has_messages) < needed {
                 let sync = volume.wal.move_on(&volume.root, settings.sizes, needed, now);
                 if sync.is_some() || volume.wal.starving.is_some() {
+                    volume.wal.vouch_due = None;
                     return sync;
                 }
             }
             return self.gather(number, turn);
         }
-        if vouches { self.gather(number, turn) } else { None }
+        // A full disk leaves the log to what frees room.
+        volume.wal.vouch_due.take_if(|due| *due <= now).filter(|_| !volume.is_full)?;
+        if volume.wal.room(&volume.root, settings.sizes, false) == 0 {
+            let sync = volume.wal.move_on(&volume.root, settings.sizes, BLOCK_BYTES as u64, now);
+            if sync.is_some() || volume.wal.starving.is_some() {
+                volume.wal.vouch_later(now);
+                return sync;
+            }
+        }
+        self.gather(number, turn)
     }
 
     fn gather(&mut self, number: u16, turn: &mut Turn<'_>) -> Option<Operation> {

@@ -44,16 +44,21 @@ pub struct Picture {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Part {
     Stream(Box<Picture>),
-    /// The lengths of the segments.
-    End(BTreeMap<u64, u64>),
+    End(BTreeMap<u64, Segment>),
+}
+
+/// Its length, and how much of that is messages that are still there.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Segment {
+    bytes: u64,
+    live: u64,
 }
 
 /// What a state names.
 #[derive(Debug, Default)]
 pub struct Layout {
     pub extents: Vec<Extent>,
-    /// By number: their lengths.
-    pub segments: BTreeMap<u64, u64>,
+    pub segments: BTreeMap<u64, Segment>,
     pub state_bytes: u64,
 }
 
@@ -67,8 +72,7 @@ pub struct Checkpoint {
     index: Content,
     state: Content,
     pub layout: Layout,
-    /// By segment: bytes of messages that are still there.
-    live: BTreeMap<u64, u64>,
+
     /// The chunks that it writes, and their versions.
     pub fresh: Vec<(Extent, u64)>,
 }
@@ -137,7 +141,7 @@ impl Checkpoint {
             self.index.push(Arc::clone(&chunk.index), seed);
             self.fresh.push((extent.clone(), chunk.version));
         }
-        *self.live.entry(place.segment).or_default() +=
+        self.layout.segments.entry(place.segment).or_default().live +=
             (chunk.live_bytes + place.index_bytes * chunk.count / chunk.slots()) as u64;
         self.layout.extents.push(extent.clone());
         extent
@@ -149,33 +153,33 @@ impl Checkpoint {
 
     /// All pictures are there: what writes them.
     pub fn script(&mut self, before: &Layout) -> Script {
-        let length =
-            |&number: &u64| (number, before.segments.get(&number).copied().unwrap_or(self.segment.bytes));
-        self.layout.segments = self.live.keys().map(length).collect();
+        for (number, segment) in &mut self.layout.segments {
+            segment.bytes = before.segments.get(number).map_or(self.segment.bytes, |old| old.bytes);
+        }
         self.add_to_state(Arc::new(frame::encode(&Part::End(self.layout.segments.clone()))));
         self.layout.state_bytes = self.state.bytes;
         let [segment, index, state] =
             [&mut self.segment, &mut self.index, &mut self.state].map(std::mem::take);
         Script::making(self.files().zip([segment, index, state.clone(), state]))
     }
+}
 
+impl Layout {
     /// The chunks of segments that are mostly dead, or small, the emptiest first, up to about so many bytes.
     pub fn to_relocate(&self, bytes_max: u64) -> Vec<Extent> {
-        let segments = &self.layout.segments;
-        let is_small = |length: u64| length < bytes_max / 32;
-        let merges = segments.values().filter(|&&length| is_small(length)).count() > SMALL_SEGMENTS_MAX;
-        let is_wasteful = |&(number, &live): &(&u64, &u64)| {
-            2 * live < segments[number] || merges && is_small(segments[number])
-        };
-        let mut wasteful: Vec<(&u64, &u64)> = self.live.iter().filter(is_wasteful).collect();
-        wasteful.sort_by_key(|&(_, live)| live);
+        let is_small = |segment: &&Segment| segment.bytes < bytes_max / 32;
+        let merges = self.segments.values().filter(is_small).count() > SMALL_SEGMENTS_MAX;
+        let is_wasteful =
+            |(_, segment): &(&u64, &Segment)| 2 * segment.live < segment.bytes || merges && is_small(segment);
+        let mut wasteful: Vec<(&u64, &Segment)> = self.segments.iter().filter(is_wasteful).collect();
+        wasteful.sort_by_key(|(_, segment)| segment.live * 1024 / segment.bytes);
         let (mut chosen, mut bytes) = (std::collections::BTreeSet::new(), 0);
-        for (number, live) in wasteful {
+        for (number, segment) in wasteful {
             if bytes < bytes_max {
                 chosen.insert(number);
             }
-            bytes += live;
+            bytes += segment.live;
         }
-        self.layout.extents.iter().filter(|extent| chosen.contains(&extent.place.segment)).cloned().collect()
+        self.extents.iter().filter(|extent| chosen.contains(&extent.place.segment)).cloned().collect()
     }
 }

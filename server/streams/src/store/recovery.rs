@@ -346,6 +346,7 @@ impl Recovery<'_> {
         let store = &mut self.made.store;
         (store.root.term, store.root.durable) = (store.root.term + 1, store.wal.durable);
         store.root.commit(self.files)?;
+        store.relocating.extend(store.layout.to_relocate(self.sizes.checkpoint_bytes));
         for &file in self.lengths.keys() {
             // One beyond the last may have been begun. Any further one is not ours to judge.
             let (is_named, next) = match file.kind {

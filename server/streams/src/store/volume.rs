@@ -214,7 +214,7 @@ impl Volume {
         self.tidying.extend(old.flat_map(|(kinds, number)| {
             kinds.map(|kind| (kind.named(before.volume, number), Action::Remove))
         }));
-        self.relocating = checkpoint.to_relocate(sizes.checkpoint_bytes);
+        self.relocating = checkpoint.layout.to_relocate(sizes.checkpoint_bytes);
         (self.layout, self.writing, self.is_full) = (checkpoint.layout, None, false);
         self.checkpoints += 1;
         checkpoint.fresh

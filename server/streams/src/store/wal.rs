@@ -115,6 +115,10 @@ impl Wal {
         self.flight.insert(Flight { operation, streams, began }).operation.clone()
     }
 
+    pub fn vouch_later(&mut self, now: u64) {
+        self.vouch_due = Some(now + VOUCH_NANOS);
+    }
+
     /// The same bytes at the same place again.
     pub fn repeat(&mut self) -> Option<Operation> {
         self.flight
@@ -138,8 +142,8 @@ impl Wal {
             self.written = Mark { number: self.written.number + 1, term: root.term };
         }
         if !matches!(operation.action, Action::Write { sync: false, .. }) {
-            (self.durable, self.unsynced_since, self.vouch_due) =
-                (self.written.number, None, Some(now + VOUCH_NANOS));
+            (self.durable, self.unsynced_since) = (self.written.number, None);
+            self.vouch_later(now);
         } else if !streams.is_empty() {
             self.unsynced_since.get_or_insert(now);
         }

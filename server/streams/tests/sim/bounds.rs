@@ -1,0 +1,117 @@
+//! What a turn and a client may cost, counted in steps, turns and bytes.
+
+use crate::client::stream_config;
+use crate::world::{SECOND, World};
+use ringbolt_streams::{AccountLimits, Incident, Reach, Sizes};
+use serde_json::{Value, json};
+
+fn large(config: Value, count: usize, subjects: usize) -> World {
+    let mut world = World::new(0);
+    world.settings.sizes = Sizes::default();
+    let mut world = world.having(config);
+    world.fill("S", count, subjects);
+    world
+}
+
+#[test]
+fn s23_n7450_removing_much_holds_no_other_stream_up_and_is_finished_after_a_kill() {
+    for (words, body, left) in [
+        ("PURGE", json!({ "filter": "S.*", "keep": 10 }), json!(10)),
+        ("UPDATE", stream_config("S", json!({ "max_msgs": 5 })), json!(5)),
+        ("DELETE", json!({}), Value::Null),
+    ] {
+        let mut world = large(json!({}), 100_000, 100_000);
+        world.create("T", json!({}));
+        world.steps_max = 0;
+        world.call(&format!("STREAM.{words}.S"), body);
+        while world.gauge(|gauges| gauges.messages) == 100_000 {
+            assert!(world.step());
+        }
+        let inbox = world.send("T.a", "", "");
+        assert!((0..16).any(|_| world.step() && !world.take(&inbox).is_empty()), "{words}");
+        assert!(
+            world.shards[0].memory_bytes() > 1 << 20 && world.steps_max < 15_000,
+            "{words}: {}",
+            world.steps_max
+        );
+        world.crash();
+        assert_eq!(world.state("S")["messages"], left);
+    }
+}
+
+#[test]
+fn n2706_what_was_deleted_within_costs_nothing() {
+    let mut world = large(json!({ "max_msgs_per_subject": 1 }), 0, 1);
+    for round in 0..100 {
+        world.publish(&format!("S.stays{round}"), "", "");
+        world.fill("S", 2000, 1);
+    }
+    world.crash();
+    world.settle();
+    world.steps_max = 0;
+    assert_eq!(world.state("S")["num_deleted"], 199_999);
+    assert!(world.steps_max < 1000 && world.shards[0].memory_bytes() < 256 << 10);
+}
+
+#[test]
+fn n4221_a_key_is_found_in_one_turn_among_many_and_filters_may_be_many() {
+    let mut world = large(json!({}), 100_000, 100_000);
+    (world.turns, world.steps_max) = (0, 0);
+    assert_eq!(world.ask("$JS.API.DIRECT.GET.S.S.7", "", "")[0].header("Nats-Sequence"), Some("8"));
+    assert!(world.turns == 1 && world.steps_max < 64);
+    let filters: Vec<String> = (0..15_000).map(|number| format!("S.{}", 5 * number)).collect();
+    assert_eq!(world.consume("S", json!({ "filter_subjects": filters }))["num_pending"], 15_000);
+    assert!(world.turns < 40);
+}
+
+#[test]
+fn what_waits_for_a_stalled_disk_is_bounded_and_the_rest_is_refused() {
+    let mut world = World::new(0);
+    world.settings.memory_bytes_max = 1 << 20;
+    let mut world = world.having(json!({}));
+    world.is_stalled = true;
+    world.fill("S", 50_000, 1);
+    assert_eq!(world.publish("S.a", "", ""), 10167);
+    (0..5000).for_each(|_| drop(world.call("STREAM.INFO.S", json!({}))));
+    assert!(world.shards[0].memory_bytes() < 1 << 20 && world.bus.incidents.contains(&Incident::Refused));
+    world.is_stalled = false;
+    world.settle();
+    assert!(world.publish("S.a", "", "") < 10_000);
+}
+
+#[test]
+fn a_stream_that_has_all_the_memory_can_be_emptied() {
+    let mut world = World::new(0);
+    world.settings.memory_bytes_max = 1 << 20;
+    let mut world = world.having(json!({ "storage": "memory", "retention": "workqueue" }));
+    let payload = "x".repeat(1000);
+    assert_eq!((1..1000).map(|_| world.publish("S.a", "", &payload)).max(), Some(10023));
+    world.consume("S", json!({}));
+    world.pull("S", 100).iter().for_each(|sent| drop(world.ask(&sent.reply, "", "")));
+    assert!(world.publish("S.a", "", &payload) < 1000);
+}
+
+#[test]
+fn the_limit_of_an_account_counts_what_other_shards_store() {
+    let mut world = World::new(0);
+    world.bus.limits = Some(AccountLimits { max_storage: 1500, ..AccountLimits::NONE });
+    world.start(2);
+    for (name, answer) in [("S", 1), ("T", 10002)] {
+        world.create(name, json!({}));
+        world.pass(SECOND);
+        assert_eq!(world.publish(&format!("{name}.a"), "", &"x".repeat(1000)), answer);
+    }
+}
+
+#[test]
+fn who_does_not_read_is_sent_nothing_and_looked_at_seldom() {
+    let mut world = large(json!({}), 100, 1);
+    world.bus.reaches.insert("out".to_owned(), Reach::Full);
+    world.consume("S", json!({ "deliver_subject": "out" }));
+    world.turns = 0;
+    world.pass(10 * SECOND);
+    assert!(world.take("out").is_empty() && world.turns < 200);
+    world.bus.reaches.clear();
+    world.pass(SECOND / 5);
+    assert_eq!(world.take("out").len(), 100);
+}

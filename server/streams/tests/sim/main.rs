@@ -1,0 +1,13 @@
+//! The streams of several shards over a simulated disk, in simulated time.
+
+mod bounds;
+mod client;
+mod dice;
+mod disk;
+mod model;
+mod random;
+mod reports;
+mod schedules;
+#[path = "../../../tests/simulation/seeds.rs"]
+mod seeds;
+mod world;

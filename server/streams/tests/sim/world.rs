@@ -1,0 +1,288 @@
+//! Shards that are started, take steps in any order, and end in any way.
+
+use crate::dice::Dice;
+use crate::disk::Disk;
+use ringbolt_protocol::subject::{Pattern, Subject};
+use ringbolt_streams::{
+    AccountLimits, Address, Asker, Clock, Done, Files, Gauges, Host, Incident, Incoming, Mode, Operation,
+    Outgoing, Reach, Recovered, Settings, Sizes, StreamId, Streams,
+};
+use std::collections::{BTreeMap, VecDeque};
+
+pub const MILLISECOND: u64 = 1_000_000;
+pub const SECOND: u64 = 1000 * MILLISECOND;
+const ACCOUNT: &str = "A";
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Sent {
+    pub subject: String,
+    pub reply: String,
+    pub headers: String,
+    pub payload: String,
+}
+
+/// The host of every shard.
+#[derive(Default)]
+pub struct Bus {
+    /// Whose step it is.
+    shard: u16,
+    /// By sender and receiver.
+    notes: BTreeMap<(u16, u16), VecDeque<Vec<u8>>>,
+    pub flying: Vec<(u16, Operation)>,
+    pub inboxes: BTreeMap<String, Vec<Sent>>,
+    /// Those not named are ready.
+    pub reaches: BTreeMap<String, Reach>,
+    pub limits: Option<AccountLimits>,
+    pub incidents: Vec<Incident>,
+}
+
+impl Host for Bus {
+    fn send(&mut self, to: Address<'_>, message: Outgoing<'_>) {
+        let (headers, payload) = message.whole.split_at(message.header_bytes);
+        let [reply, headers, payload] =
+            [message.reply, headers, payload].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+        self.inboxes.entry(to.subject.to_owned()).or_default().push(Sent {
+            subject: message.shown.to_owned(),
+            reply,
+            headers,
+            payload,
+        });
+    }
+
+    fn reach(&mut self, to: Address<'_>) -> Reach {
+        self.reaches.get(to.subject).copied().unwrap_or(Reach::Ready)
+    }
+
+    fn steps(&mut self) -> usize {
+        1
+    }
+
+    fn listen(&mut self, _: &str, _: &str, _: StreamId, _: bool) {}
+
+    fn tell(&mut self, shard: u16, note: &[u8]) {
+        self.notes.entry((self.shard, shard)).or_default().push_back(note.to_vec());
+    }
+
+    fn disk(&mut self, operation: Operation) {
+        assert!(
+            !self.flying.iter().any(|(shard, other)| (*shard, other.tag) == (self.shard, operation.tag)),
+            "one of a tag is in flight"
+        );
+        self.flying.push((self.shard, operation));
+    }
+
+    fn slow_down(&mut self, _: Asker, _: usize) {}
+
+    fn limits(&mut self, _: &str) -> Option<AccountLimits> {
+        Some(self.limits.unwrap_or(AccountLimits::NONE))
+    }
+
+    fn report(&mut self, incident: Incident, _: std::fmt::Arguments<'_>) {
+        self.incidents.push(incident);
+    }
+}
+
+pub struct World {
+    pub disk: Disk,
+    pub bus: Bus,
+    pub dice: Dice,
+    pub settings: Settings,
+    pub shards: Vec<Streams>,
+    pub clock: Clock,
+    pub findings: Vec<String>,
+    /// What a turn may take, the most that one took, and how many there were.
+    pub turn_steps: i64,
+    pub steps_max: usize,
+    pub turns: u64,
+    /// No operation of the disk ends.
+    pub is_stalled: bool,
+    inboxes: u64,
+}
+
+impl World {
+    /// Not started. Its files and its cache are tiny.
+    pub fn new(seed: u64) -> World {
+        let sizes = Sizes {
+            wal_bytes: 16 << 10,
+            checkpoint_bytes: 48 << 10,
+            chunk_bytes: 512,
+            cache_bytes_max: 4096,
+        };
+        World {
+            disk: Disk::default(),
+            bus: Bus::default(),
+            dice: Dice(seed),
+            settings: Settings { strict: true, memory_bytes_max: 1 << 30, sizes, ..Settings::default() },
+            shards: Vec::new(),
+            clock: Clock { now: SECOND, unix: 1_800_000_000 * SECOND },
+            findings: Vec::new(),
+            turn_steps: 10_000,
+            steps_max: 0,
+            turns: 0,
+            is_stalled: false,
+            inboxes: 0,
+        }
+    }
+
+    pub fn recover(&mut self, shards: u16, mode: Mode) -> Result<Vec<Recovered>, String> {
+        let roots = ringbolt_streams::open(&mut self.disk, shards, self.dice.below(usize::MAX) as u64)?;
+        let all: Vec<Recovered> = roots
+            .into_iter()
+            .map(|root| ringbolt_streams::recover(&mut self.disk, root, self.settings.sizes, mode))
+            .collect::<Result<_, _>>()?;
+        self.findings = all.iter().flat_map(|volume| volume.findings.clone()).collect();
+        Ok(all)
+    }
+
+    pub fn start(&mut self, shards: u16) {
+        assert!(self.shards.is_empty(), "one process has the store");
+        let mut all = self.recover(shards, Mode::Serve).expect("it starts");
+        let listings: Vec<_> = all.iter().flat_map(Recovered::listings).collect();
+        for shard in 0..shards {
+            let (own, seed) = (
+                all.extract_if(.., |volume| volume.volume() % shards == shard).collect(),
+                self.dice.below(usize::MAX),
+            );
+            self.shards.push(Streams::new(
+                self.settings.clone(),
+                (shard, shards),
+                seed as u64,
+                own,
+                listings.clone(),
+            ));
+        }
+    }
+
+    /// What is in flight lands, and is not synced.
+    pub fn kill(&mut self) {
+        self.shards.clear();
+        self.bus.notes.clear();
+        (self.is_stalled, self.disk.fault) = (false, None);
+        self.bus
+            .flying
+            .drain(..)
+            .for_each(|(_, operation)| self.disk.cut_off(operation.file, operation.action));
+    }
+
+    pub fn lose_power(&mut self) {
+        self.kill();
+        self.disk.lose_power(&mut self.dice);
+    }
+
+    pub fn stop(&mut self) {
+        for (shard, streams) in self.shards.iter_mut().enumerate() {
+            self.bus.shard = shard as u16;
+            streams.leave(&mut self.bus, self.clock);
+        }
+        self.settle();
+        while !self.shards.iter_mut().all(Streams::stop) {
+            assert!(self.step(), "it comes to an end");
+        }
+        self.kill();
+    }
+
+    /// Loses power and starts again, with nothing to report.
+    pub fn crash(&mut self) {
+        let shards = self.shards.len().max(1) as u16;
+        self.lose_power();
+        self.start(shards);
+        assert_eq!(self.findings, [""; 0]);
+    }
+
+    /// One of all that can happen now. Returns whether there was any.
+    pub fn step(&mut self) -> bool {
+        let is_due = |&shard: &usize| self.shards[shard].due().is_some_and(|due| due <= self.clock.now);
+        let due: Vec<usize> = (0..self.shards.len()).filter(is_due).collect();
+        let (bus, flying) = (&mut self.bus, !self.is_stalled);
+        let choices = due.len() + bus.notes.len() + if flying { bus.flying.len() } else { 0 };
+        if choices == 0 {
+            return false;
+        }
+        let choice = self.dice.below(choices);
+        let steps = if let Some(&shard) = due.get(choice) {
+            (bus.shard, self.turns) = (shard as u16, self.turns + 1);
+            self.shards[shard].work(self.turn_steps, bus, self.clock)
+        } else if let Some((&(_, shard), notes)) = bus.notes.iter_mut().nth(choice - due.len()) {
+            let note = notes.pop_front().expect("empty ones are dropped");
+            bus.notes.retain(|_, notes| !notes.is_empty());
+            bus.shard = shard;
+            self.shards[usize::from(shard)].note(&note, bus, self.clock)
+        } else {
+            let (shard, Operation { tag, file, action }) = bus.flying.remove(choices - 1 - choice);
+            bus.shard = shard;
+            self.shards[usize::from(shard)].disk(
+                Done { tag, result: self.disk.run(file, action) },
+                bus,
+                self.clock,
+            )
+        };
+        self.steps_max = self.steps_max.max(steps);
+        true
+    }
+
+    /// Returns whether there were so many to take.
+    pub fn steps(&mut self, count: usize) -> bool {
+        (0..count).all(|_| self.step())
+    }
+
+    pub fn settle(&mut self) {
+        assert!(!self.steps(2_000_000), "it comes to rest");
+    }
+
+    /// Lets time pass, with all that it brings.
+    pub fn pass(&mut self, nanos: u64) {
+        let until = self.clock.now + nanos;
+        self.settle();
+        while self.clock.now < until {
+            self.jump(self.shards.iter().filter_map(Streams::due).fold(until, u64::min) - self.clock.now);
+            self.settle();
+        }
+    }
+
+    pub fn jump(&mut self, nanos: u64) {
+        self.clock = Clock { now: self.clock.now + nanos, unix: self.clock.unix + nanos };
+    }
+
+    pub fn check(&self) {
+        self.shards.iter().for_each(Streams::check);
+    }
+
+    pub fn gauge(&self, of: fn(Gauges) -> u64) -> u64 {
+        self.shards.iter().map(|streams| of(streams.gauges())).sum()
+    }
+
+    /// Publishes; `lines` are headers. Returns where it is answered.
+    pub fn send(&mut self, subject: &str, lines: &str, payload: impl AsRef<[u8]>) -> String {
+        self.inboxes += 1;
+        let reply = format!("inbox.{}", self.inboxes);
+        self.send_from(&reply, subject, lines, payload.as_ref());
+        reply
+    }
+
+    pub fn send_from(&mut self, reply: &str, subject: &str, lines: &str, payload: &[u8]) {
+        let headers = if lines.is_empty() { String::new() } else { format!("NATS/1.0\r\n{lines}\r\n\r\n") };
+        let incoming = Incoming {
+            account: ACCOUNT,
+            asker: Asker::default(),
+            subject,
+            reply,
+            headers: headers.as_bytes(),
+            payload,
+        };
+        let matches = |pattern: &str| Pattern::trusted(pattern, true).matches(&Subject::trusted(subject));
+        if ringbolt_streams::is_request(subject.as_bytes()) {
+            self.bus.shard = self.shards[0].shard_of(ACCOUNT, subject);
+            self.shards[usize::from(self.bus.shard)].request(incoming, &mut self.bus, self.clock);
+            return;
+        }
+        let Some((_, id)) = self.shards[0].patterns(ACCOUNT).find(|(pattern, _)| matches(pattern)) else {
+            return;
+        };
+        self.bus.shard = id.shard(self.shards.len() as u16);
+        self.shards[usize::from(self.bus.shard)].publish(id, incoming, &mut self.bus, self.clock);
+    }
+
+    pub fn take(&mut self, inbox: &str) -> Vec<Sent> {
+        self.bus.inboxes.remove(inbox).unwrap_or_default()
+    }
+}
