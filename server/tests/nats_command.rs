@@ -17,6 +17,8 @@ mod probes;
 mod reload;
 #[path = "nats_command/sharing.rs"]
 mod sharing;
+#[path = "nats_command/streams.rs"]
+mod streams;
 #[path = "nats_command/succession.rs"]
 mod succession;
 #[path = "nats_command/users.rs"]
@@ -381,10 +383,7 @@ fn what_is_wrong_is_named_with_its_line() {
     let path = file.to_str().expect("UTF-8");
     for (text, told) in [
         ("port: 4222\nmax_paylod: 1", "a.conf:2: unknown field \"max_paylod\""),
-        (
-            "\njetstream: true",
-            "a.conf:2: jetstream is not supported yet: remove it, or start with --ignore jetstream",
-        ),
+        ("\nmqtt { port: 1 }", "a.conf:2: mqtt is not supported yet: remove it, or start with --ignore mqtt"),
         ("tls { cert_file: x }", "a.conf:1: tls has a cert_file and no key_file"),
         ("tls { cert_file: x, key_file: y }", "tls: x: No such file"),
         ("tls { verfy: true }", "a.conf:1: unknown field \"verfy\""),

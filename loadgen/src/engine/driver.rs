@@ -305,6 +305,7 @@ impl Driver {
             | Completion::Accepted { .. }
             | Completion::ShutDown { .. }
             | Completion::Peer { .. }
+            | Completion::File { .. }
             | Completion::Doorbell => {}
         }
         Ok(())

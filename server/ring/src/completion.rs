@@ -1,6 +1,7 @@
 //! What the ring reports.
 
 use crate::buffers::ReceivedBuffer;
+use crate::file::FileOutcome;
 use crate::send::Chunk;
 use crate::slot::Slot;
 use std::io;
@@ -46,6 +47,11 @@ pub enum Completion<B = ReceivedBuffer> {
     Peer {
         slot: Slot,
         address: Option<SocketAddr>,
+    },
+    /// The answer to [`crate::Ring::call`].
+    File {
+        ticket: u32,
+        outcome: FileOutcome,
     },
     /// Another thread rang.
     Doorbell,

@@ -1,5 +1,5 @@
 //! The io_uring data plane: one ring a thread, sockets as direct descriptors, multishot receives
-//! into a ring of provided buffers.
+//! into a ring of provided buffers, and calls on files.
 //!
 //! Everything unsafe about io_uring is settled here, by ownership: bytes to send move into the ring
 //! and come back when the kernel is done with them; received bytes are lent until they are recycled.
@@ -13,6 +13,8 @@ mod completion;
 mod connect;
 mod descriptors;
 mod doorbell;
+mod file;
+mod filing;
 mod memory;
 mod operations;
 mod ring;
@@ -27,6 +29,7 @@ pub use buffers::{BufferRingConfig, LentBuffer, ReceivedBuffer};
 pub use completion::{AcceptOutcome, Completion, ReceiveOutcome};
 pub use descriptors::{descriptor_limit, raise_descriptor_limit};
 pub use doorbell::Doorbell;
+pub use file::{FileCall, FileOutcome, FlushForm};
 pub use memory::{Region, RegionBacking};
 pub use ring::{Ring, RingConfig, Wait};
 pub use send::Chunk;

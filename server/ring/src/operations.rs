@@ -214,7 +214,8 @@ impl Ring {
                 }
                 Some(Completion::Doorbell)
             }
-            Kind::Cancel => None,
+            Kind::Cancel | Kind::Release => None,
+            Kind::File | Kind::LinkedSync => self.called(kind, index, result),
             Kind::Install => Some(Completion::Peer { slot, address: peer_of(result) }),
         }
     }

@@ -5,6 +5,7 @@ use crate::buffers::{BufferRing, BufferRingConfig, ReceivedBuffer};
 use crate::completion::Completion;
 use crate::connect::ConnectOperation;
 use crate::doorbell::Doorbell;
+use crate::file::FileOperation;
 use crate::memory::RegionBacking;
 use crate::send::{Chunk, SendOperation};
 use crate::slot::Slot;
@@ -57,6 +58,11 @@ pub struct Ring {
     #[allow(clippy::vec_box, reason = "a send keeps its box, which the kernel points into, from use to use")]
     pub(crate) idle_sends: Vec<Box<SendOperation>>,
     pub(crate) connects: Vec<Option<Box<ConnectOperation>>>,
+    /// By ticket.
+    pub(crate) files: Vec<Option<FileOperation>>,
+    pub(crate) idle_stagings: Vec<Vec<u8>>,
+    /// See [`Ring::hold`].
+    pub(crate) held: Option<Slot>,
     pub(crate) doorbell: Option<Doorbell>,
     pub(crate) shutting: HashMap<Slot, Shutting>,
     /// Operations the kernel still holds.
@@ -89,6 +95,9 @@ impl Ring {
             sends: Vec::new(),
             idle_sends: Vec::new(),
             connects: Vec::new(),
+            files: Vec::new(),
+            idle_stagings: Vec::new(),
+            held: None,
             doorbell: None,
             shutting: HashMap::new(),
             in_flight: 0,
@@ -181,11 +190,20 @@ impl Ring {
 
     pub(crate) fn queue(&mut self, entry: &squeue::Entry) -> io::Result<()> {
         // SAFETY: whatever the entry points at is owned by this ring until its completion arrives
-        // (`sends`, `connects`, the buffer region), and `Drop` waits for that.
+        // (`sends`, `connects`, `files`, the buffer region), and `Drop` waits for that.
         while unsafe { self.io.submission().push(entry) }.is_err() {
             self.enter()?;
         }
         self.in_flight += 1;
+        Ok(())
+    }
+
+    /// So many entries will go to the kernel together.
+    pub(crate) fn make_room(&mut self, entries: usize) -> io::Result<()> {
+        let capacity = self.io.submission().capacity();
+        while self.io.submission().len() + entries > capacity {
+            self.enter()?;
+        }
         Ok(())
     }
 
@@ -228,6 +246,8 @@ impl Drop for Ring {
         let _ = self.io.submitter().register_sync_cancel(Some(limit), CancelBuilder::any());
         for _ in 0..64 {
             if self.in_flight == 0 {
+                // The kernel would take tens of milliseconds to get to it.
+                let _ = self.held.map(|slot| self.io.submitter().register_files_update(slot.0, &[-1]));
                 return;
             }
             let step = Timespec::from(Duration::from_millis(10));
@@ -241,6 +261,7 @@ impl Drop for Ring {
         // Something would not be cancelled: leaking its memory is the only safe end.
         std::mem::forget(std::mem::take(&mut self.sends));
         std::mem::forget(std::mem::take(&mut self.connects));
+        std::mem::forget(std::mem::take(&mut self.files));
         self.buffers.leak();
     }
 }

@@ -12,6 +12,9 @@ pub(crate) enum Kind {
     Doorbell,
     Cancel,
     Install,
+    File,
+    LinkedSync,
+    Release,
 }
 
 impl Kind {
@@ -30,6 +33,9 @@ impl Kind {
             7 => Kind::Doorbell,
             8 => Kind::Cancel,
             9 => Kind::Install,
+            10 => Kind::File,
+            11 => Kind::LinkedSync,
+            12 => Kind::Release,
             other => unreachable!("the kernel returned a token that was never issued: kind {other}"),
         };
         (kind, token as u32)

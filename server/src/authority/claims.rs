@@ -2,6 +2,7 @@
 //! one that is absent is 0.
 
 use super::token::{Kind, Token};
+use ringbolt_streams::AccountLimits;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
@@ -39,6 +40,40 @@ pub struct Limits {
     pub exports: i64,
     pub wildcards: bool,
     pub disallow_bearer: bool,
+    #[serde(flatten)]
+    pub untiered: StreamLimits,
+    /// By the number of replicas: `R1`, `R3`.
+    pub tiered_limits: BTreeMap<String, StreamLimits>,
+}
+
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct StreamLimits {
+    mem_storage: i64,
+    disk_storage: i64,
+    streams: i64,
+    consumer: i64,
+    max_ack_pending: i64,
+    mem_max_stream_bytes: i64,
+    disk_max_stream_bytes: i64,
+    max_bytes_required: bool,
+}
+
+impl Limits {
+    /// An account without any storage has no streams.
+    pub fn streams(&self) -> Option<AccountLimits> {
+        let own = self.tiered_limits.get("R1").unwrap_or(&self.untiered);
+        (own.mem_storage != 0 || own.disk_storage != 0).then_some(AccountLimits {
+            max_memory: own.mem_storage,
+            max_storage: own.disk_storage,
+            max_streams: own.streams,
+            max_consumers: own.consumer,
+            max_ack_pending: own.max_ack_pending,
+            memory_max_stream_bytes: own.mem_max_stream_bytes,
+            storage_max_stream_bytes: own.disk_max_stream_bytes,
+            max_bytes_required: own.max_bytes_required,
+        })
+    }
 }
 
 #[derive(Clone, PartialEq, Debug, Deserialize)]

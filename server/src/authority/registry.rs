@@ -8,6 +8,7 @@ use super::token::SECOND;
 use super::trust::Trust;
 use ringbolt_shard::access::{Access, GLOBAL_ACCOUNT, Link, renaming};
 use ringbolt_shard::post::Decree;
+use ringbolt_streams::AccountLimits;
 use std::collections::{BTreeMap, BTreeSet};
 
 const CLOCK_SKEW_SECONDS: i64 = 300;
@@ -21,6 +22,7 @@ pub struct Entry {
     /// Nothing is granted in it before all shards have reached this.
     pub barrier: u64,
     links: Vec<Link>,
+    streams: Option<AccountLimits>,
 }
 
 pub struct Registry {
@@ -142,9 +144,14 @@ impl Registry {
 
     fn tell_of(&mut self, Charter { token, .. }: &Charter, change: Change) {
         self.touched.insert(token.sub.clone());
+        let entry = self.entries.get_mut(&token.sub).expect("it has a number");
+        let streams = token.nats.limits.streams().filter(|_| change != Change::Deleted);
+        if std::mem::replace(&mut entry.streams, streams) != streams {
+            self.outputs.push(Output::ToAll(Decree::Streams(entry.number, streams)));
+        }
         self.outputs.push(Output::Account {
             change,
-            number: self.entries[&token.sub].number,
+            number: entry.number,
             key: token.sub.clone(),
             name: token.name.clone(),
             issuer: token.iss.clone(),

@@ -15,6 +15,8 @@ pub struct Server {
     pub name: String,
     pub host: String,
     pub tags: Vec<String>,
+    /// `None` without streams; it may be empty.
+    pub streams_domain: Option<String>,
     /// Messages so far.
     sequence: AtomicU64,
 }
@@ -32,6 +34,7 @@ impl Server {
             name,
             host: host.to_owned(),
             tags: tags.to_vec(),
+            streams_domain: None,
             sequence: AtomicU64::new(1),
         }
     }
@@ -41,8 +44,11 @@ impl Server {
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         members["server"] = json!({
             "name": self.name, "host": self.host, "id": self.id, "ver": COMPATIBLE_VERSION, "tags": self.tags,
-            "jetstream": false, "flags": 0, "seq": sequence, "time": moment::text(now),
+            "jetstream": self.streams_domain.is_some(), "flags": 0, "seq": sequence, "time": moment::text(now),
         });
+        if let Some(domain) = self.streams_domain.as_ref().filter(|domain| !domain.is_empty()) {
+            members["server"]["domain"] = json!(domain);
+        }
         if members.get("type").is_some() {
             // An advisory.
             members["id"] = json!(format!("{}{:X}{sequence:08X}", &self.id[..8], now / SECOND));

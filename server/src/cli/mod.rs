@@ -8,6 +8,7 @@ mod nats;
 mod realm;
 mod replay;
 mod start;
+mod streams;
 mod words;
 
 use crate::config::settings::{SETTINGS, Setting};
@@ -41,6 +42,7 @@ pub fn command() -> Command {
         .subcommand(dev_certs::command())
         .subcommand(keys::command())
         .subcommand(audit::command())
+        .subcommand(streams::command())
         .subcommand(replay::command())
         .subcommand(
             Command::new("nats")
@@ -81,6 +83,7 @@ pub fn main() -> ExitCode {
         Some(("replay", matches)) => return replay::main(matches),
         Some(("dev-certs", matches)) => return dev_certs::main(matches),
         Some(("keys", matches)) => return told(keys::main(matches)),
+        Some(("streams", matches)) => return told(streams::main(matches)),
         Some(("audit", matches)) => return told(audit::main(matches)),
         _ => {}
     }

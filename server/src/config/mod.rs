@@ -12,6 +12,7 @@ mod parse;
 mod read;
 mod read_rates;
 mod read_security;
+mod read_streams;
 mod read_tls;
 mod security;
 pub mod settings;
@@ -28,4 +29,6 @@ pub use parse::allowed_cores;
 pub use security::{AdminCredentials, AdminToken, Audit, GateSettings, Networks, Role, Security};
 pub use sources::{Origin, Sources};
 pub use tls::{ClientCertificates, HandshakeFirst, TlsSettings, TlsVersion};
-pub use values::{Capture, Config, ConfigFile, Cookies, LogFormat, TRACED, WaitMode, WebSocket};
+pub use values::{
+    Capture, Config, ConfigFile, Cookies, LogFormat, StreamSettings, TRACED, WaitMode, WebSocket,
+};

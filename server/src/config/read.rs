@@ -1,6 +1,7 @@
 //! From the text of every setting to checked values, key by key.
 
 use super::parse::{Reader, YES_OR_NO};
+use super::read_streams::streams;
 use super::{Config, ConfigError, ConfigFile, LogFormat, Sources, WaitMode};
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::SlowConsumerPolicy;
@@ -19,8 +20,10 @@ impl Config {
         let [native, nats, admin] = ["native", "nats", "admin"].map(|key| read.optional_address(key));
         let native_unix = read.socket_path("native_unix");
         let websocket = read.websocket(native.is_some() || native_unix.is_some(), &tls);
-        let by_websocket = websocket.as_ref().map(|websocket| websocket.address);
-        read.reachable([native, nats, by_websocket, admin], native_unix.is_some());
+        read.reachable(
+            [native, nats, websocket.as_ref().map(|own| own.address), admin],
+            native_unix.is_some(),
+        );
         let config = Config {
             cores,
             wait: read.choice("wait", WAIT_MODES),
@@ -80,6 +83,7 @@ impl Config {
             memory_bytes_max: read.memory("memory_bytes_max", 1 << 20, 1 << 44),
             dead_letters_bytes_max: read.size("dead_letters_bytes_max", 0, 1 << 40),
             capture: read.capture(),
+            streams: streams(&mut read),
         };
         read.finish(config)
     }

@@ -511,6 +511,25 @@ pub const SETTINGS: &[Setting] = &[
         "Bytes of dead letters a shard keeps to be shown and replayed, a sixteenth of its memory at most; \
          beyond, the oldest go. 0: none.",
     ),
+    row("streams_directory", "PATH", "", "Folder that streams are kept in. Unset: there are no streams."),
+    row(
+        "streams_sync",
+        "WORD|TIME",
+        "always",
+        "What is acknowledged is synced to the disk: always, within this time, or when the os likes.",
+    ),
+    row("streams_domain", "TEXT", "", "The JetStream API also answers under $JS.DOMAIN.API."),
+    row("streams_strict", "yes|no", "yes", "Whether requests with unknown fields are refused."),
+    row(
+        "streams_memory_bytes_max",
+        "SIZE",
+        "auto",
+        "Bytes of messages in all memory streams. `auto`: the part of memory_bytes_max that streams have.",
+    ),
+    row("streams_file_bytes_max", "SIZE", "auto", "Likewise in file streams. `auto`: the size of the disk."),
+    row("streams_ack_pending_max", "N", "0", "Largest max_ack_pending of a consumer. 0: any."),
+    row("streams_request_batch_max", "N", "0", "Most messages that one pull may ask for. 0: any number."),
+    row("streams_duplicate_window_max", "TIME", "", "Longest duplicate_window of a stream. Unset: any."),
     row(
         "capture_directory",
         "PATH",

@@ -164,6 +164,8 @@ const NOT_SETTINGS: &[&str] = &[
     "SERVER",
     "SEED",
     "TRANSCRIPTS",
+    #[cfg(debug_assertions)]
+    "LOSE_UNSYNCED",
 ];
 
 fn is_of_tools(key: &str) -> bool {

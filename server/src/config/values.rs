@@ -103,6 +103,15 @@ pub struct Config {
     pub memory_bytes_max: usize,
     pub dead_letters_bytes_max: usize,
     pub capture: Option<Capture>,
+    pub streams: Option<StreamSettings>,
+}
+
+/// Where streams are kept, and how. Only a start reads this.
+#[derive(Clone, Debug)]
+pub struct StreamSettings {
+    pub directory: PathBuf,
+    /// The start adds what follows from the host: the server's name, memory, limits that are `auto`.
+    pub rules: ringbolt_streams::Settings,
 }
 
 /// Checked settings of the WebSocket listener.

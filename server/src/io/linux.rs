@@ -4,8 +4,10 @@ use super::platform::{Platform, Ring};
 use crate::io::clock::{Clock, unix_nanos};
 use crate::io::mesh::MeshEnds;
 use crate::io::offload::OffloadEnd;
-use ringbolt_ring::{Chunk, Completion, Doorbell, ReceivedBuffer, Slot, Wait};
+use crate::io::storage::Disk;
+use ringbolt_ring::{Chunk, Completion, Doorbell, FileOutcome, ReceivedBuffer, Slot, Wait};
 use ringbolt_shard::Nanos;
+use ringbolt_streams::{Done, Operation};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -45,17 +47,18 @@ impl Platform for Linux {
     }
 }
 
-/// A ring and the listeners it accepts from.
+/// A ring, the listeners it accepts from, and the files of streams.
 #[derive(Debug)]
 pub struct LinuxRing {
     ring: ringbolt_ring::Ring,
     /// By number; closed ones are none.
     listeners: Vec<Option<OwnedFd>>,
+    disk: Option<Disk>,
 }
 
 impl LinuxRing {
-    pub fn new(ring: ringbolt_ring::Ring, listeners: Vec<OwnedFd>) -> LinuxRing {
-        LinuxRing { ring, listeners: listeners.into_iter().map(Some).collect() }
+    pub fn new(ring: ringbolt_ring::Ring, listeners: Vec<OwnedFd>, disk: Option<Disk>) -> LinuxRing {
+        LinuxRing { ring, listeners: listeners.into_iter().map(Some).collect(), disk }
     }
 }
 
@@ -145,5 +148,13 @@ impl Ring for LinuxRing {
 
     fn close(&mut self, slot: Slot) -> io::Result<()> {
         self.ring.close(slot)
+    }
+
+    fn begin_disk(&mut self, operation: Operation) -> io::Result<()> {
+        self.disk.as_mut().expect("streams come with a disk").begin(&mut self.ring, operation)
+    }
+
+    fn advance_disk(&mut self, ticket: u32, outcome: FileOutcome) -> io::Result<Option<Done>> {
+        self.disk.as_mut().expect("it made the call").advance(&mut self.ring, ticket, outcome)
     }
 }

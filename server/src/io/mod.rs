@@ -30,6 +30,7 @@ pub mod secrets;
 mod shard_loop;
 mod sleeper;
 mod stacked;
+pub mod storage;
 pub mod tls;
 mod trace;
 mod verifier;

@@ -1,11 +1,12 @@
 //! What a shard's loop stands on: a ring of operations on sockets, the mesh to the other shards, a place for
 //! slow work, a clock. The loop is compiled for each platform: for Linux here, for the simulator in `sim`.
 
-use ringbolt_ring::{Chunk, Completion, Slot, Wait};
+use ringbolt_ring::{Chunk, Completion, FileOutcome, Slot, Wait};
 use ringbolt_shard::access::{Verdict, Verification};
 use ringbolt_shard::mesh::MeshBatch;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{ConnectionId, Nanos, ShardId};
+use ringbolt_streams::{Done, Operation};
 use std::io;
 
 pub trait Platform {
@@ -55,6 +56,11 @@ pub trait Ring {
     fn shut_down(&mut self, slot: Slot) -> io::Result<()>;
     fn shut_down_writes(&mut self, slot: Slot) -> io::Result<()>;
     fn close(&mut self, slot: Slot) -> io::Result<()>;
+
+    /// Begins an operation on a file of streams.
+    fn begin_disk(&mut self, operation: Operation) -> io::Result<()>;
+    /// Takes a [`Completion::File`]. Returns the end of an operation, if it is one.
+    fn advance_disk(&mut self, ticket: u32, outcome: FileOutcome) -> io::Result<Option<Done>>;
 }
 
 /// One shard's ends of the links to the others.

@@ -9,6 +9,7 @@ use super::capture_file::CaptureFile;
 use super::clock::{Clock, unix_nanos};
 use super::ending::{Ending, Reload, SIGNALS, ShardThread, secure};
 use super::entrances::{self, Entrances};
+use super::files::named;
 use super::gate::Gate;
 use super::handshakes::{self, Handshakes};
 use super::linux::{Linux, LinuxRing};
@@ -21,6 +22,7 @@ use super::post::{self, Post, PostEnd};
 use super::purge;
 use super::run_error::failed;
 use super::shard_loop::{Inquiry, Orders, Parts, ShardLoop};
+use super::storage::{Share, Store};
 use super::tls::{Protections, Renewal};
 use super::verifier::Proven;
 use crate::authority::Server;
@@ -57,6 +59,7 @@ type Report = (ShardId, Result<(RegionBacking, bool), String>);
 
 /// Runs the server until it is told to stop. `reload` reads the settings again.
 pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), RunError> {
+    let store = lock_store(config, limits)?;
     // Before any thread: they inherit the handlers, and this thread reads them.
     let mut signals = Signals::new(SIGNALS).map_err(|error| failed("signals", &error))?;
     let protections = protections(config)?;
@@ -70,11 +73,12 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let bells = Arc::clone(&beds);
     let (post, posts, trays) = post::connect(limits.shards, move |to| bells[usize::from(to)].doorbell.ring());
     let inquirer = Inquirer { orders: Arc::clone(orders), beds: Arc::clone(&beds) };
-    let facts = facts(config, &identity, &bound, &protections, &post);
+    let facts = facts(config, &identity, &bound, &protections, &post, store.as_ref());
     let gate = Arc::clone(&facts.gate);
     let admin_state = admin_state(config, limits, facts, &counters, inquirer);
     let office = office::open(config, &server, &admin_state, trays)?;
     let admin = config.admin.map(|address| spawn_admin(address, &admin_state)).transpose()?;
+    let mut shares = recover(config, store, &identity)?.into_iter();
     let proven = &Arc::new(Proven::default());
     let (offloads, handshakes) = start_threads(config, &beds, proven, &protections, post)?;
     let (mut handshakes, captures) = (handshakes.into_iter(), captures(config, limits.shards)?);
@@ -90,6 +94,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
             gate: Arc::clone(&gate),
             protections: protections.clone(),
             handshakes: handshakes.next(),
+            streams: shares.next(),
             shared: Arc::clone(&counters[id]),
             post,
             orders: Arc::clone(orders),
@@ -108,10 +113,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     drop(report);
     let wake_all = &|| beds.iter().for_each(|bed| bed.doorbell.ring());
     if let Err(error) = await_shards(&reports, limits.shards, config.huge_pages) {
-        orders.stop.store(true, Ordering::Relaxed);
-        wake_all();
-        shards.into_iter().for_each(|shard| drop(shard.join()));
-        announce::withdraw(config);
+        give_up(config, shards, orders, wake_all);
         return Err(error);
     }
     admin_state.ready.store(true, Ordering::Relaxed);
@@ -125,6 +127,27 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     drop(office);
     announce::take_leave(config, left_open);
     Ok(())
+}
+
+/// Ends a start that has failed.
+fn give_up(config: &Config, shards: Vec<ShardThread>, orders: &Orders, wake_all: &dyn Fn()) {
+    orders.stop.store(true, Ordering::Relaxed);
+    wake_all();
+    shards.into_iter().for_each(|shard| drop(shard.join()));
+    announce::withdraw(config);
+}
+
+/// First of all: a server that waits for the directory takes nothing from the one that has it.
+fn lock_store(config: &Config, limits: &Limits) -> Result<Option<Store>, RunError> {
+    let Some(settings) = &config.streams else { return Ok(None) };
+    Store::lock(settings, limits).map(Some).map_err(named(&settings.directory)).map_err(RunError)
+}
+
+fn recover(config: &Config, store: Option<Store>, identity: &ServerIdentity) -> Result<Vec<Share>, RunError> {
+    let Some(store) = store else { return Ok(Vec::new()) };
+    let shares =
+        store.recover(&identity.server_name, &config.cores).inspect_err(|_| announce::withdraw(config));
+    shares.map_err(named(&store.settings.directory)).map_err(RunError)
 }
 
 fn protections(config: &Config) -> Result<Protections, RunError> {
@@ -180,6 +203,7 @@ struct Seat {
     gate: Arc<Gate>,
     protections: Protections,
     handshakes: Option<Handshakes>,
+    streams: Option<Share>,
     shared: Arc<SharedCounters>,
     orders: Arc<Orders>,
     report: mpsc::Sender<Report>,
@@ -241,11 +265,12 @@ fn serve(seat: Seat) -> io::Result<usize> {
         shard.counters_mut().set(Counter::MemoryHugePages, u64::from(huge));
         ring.listen_to(&seat.mesh.beds[usize::from(id)].doorbell)?;
         let (entrances, listeners) = seat.listeners.into_iter().unzip();
+        let disk = seat.streams.map(|share| share.start(&mut shard, &mut ring)).transpose()?;
         seat.protections.warm_up();
         let parts = Parts::<Linux> {
             platform: Linux::new(clock),
             shard,
-            ring: LinuxRing::new(ring, listeners),
+            ring: LinuxRing::new(ring, listeners, disk),
             mesh: seat.mesh,
             offload: seat.offload,
             post: seat.post,
@@ -322,8 +347,9 @@ fn await_shards(reports: &mpsc::Receiver<Report>, count: usize, huge_pages: bool
 
 fn identity(config: &Config, seeds: &Seeds, bound: &Bound) -> (Arc<Server>, ServerIdentity) {
     let nats = told(config.nats_advertise.as_ref(), bound.nats);
-    let server =
+    let mut server =
         Server::new(&config.server_name, nats.as_ref().map_or("", |(host, _)| host), &config.trust.tags);
+    server.streams_domain = config.streams.as_ref().map(|streams| streams.rules.domain.clone());
     let by_websocket = config.websocket.as_ref().and_then(|websocket| websocket.advertise.as_ref());
     let identity = ServerIdentity {
         server_name: server.name.clone(),
@@ -352,6 +378,7 @@ fn facts(
     bound: &Bound,
     protections: &Protections,
     post: &Arc<Post>,
+    store: Option<&Store>,
 ) -> ServerFacts {
     let (host, port) = identity.nats.clone().unwrap_or_default();
     ServerFacts {
@@ -363,6 +390,7 @@ fn facts(
         monitor_host: config.admin.map(|address| address.ip().to_string()).unwrap_or_default(),
         monitor_port: config.admin.map_or(0, |address| address.port()),
         cores: config.cores.len(),
+        streams: store.map(|store| store.settings.clone()),
         base_path: config.admin_base_path.clone(),
         origins: config.admin_origins.clone(),
         health_is_readiness: config.file.is_of_nats,

@@ -1,7 +1,7 @@
 //! Where accounts come from, and how they go.
 
 use crate::advisories::Realm;
-use crate::mint::{Creds, Operator, jwt};
+use crate::mint::{Creds, Operator, jwt, with};
 use crate::peers::ask;
 use crate::wire::{FULL, Nats, Place, REFUSED, TOKEN, admin, both, reload};
 use nkeys::KeyPair;
@@ -217,4 +217,27 @@ fn an_update_that_multiplies_with_its_connections_has_them_connect_anew() {
     let rules = json!({ "pub": { "allow": vec!["a".repeat(7000); 100] } });
     assert!(realm.push(&account, &json!({ "default_permissions": rules })));
     assert_eq!([clients[0].ask(""), clients[119].ask("")], ["", "END\n"]);
+}
+
+#[test]
+fn an_account_has_the_streams_that_its_latest_jwt_allows() {
+    let (operator, account) = (Operator::new(), KeyPair::new_account());
+    let place = Place::with(&operator.file(&json!({}), FULL, &[]));
+    let server = place.start("-js -sd store");
+    let mut nsc = Nats::administrator(&server, &operator);
+    for (limits, storage) in [
+        (json!({ "disk_storage": 5000 }), Some(5000)),
+        (json!({}), None),
+        (json!({ "tiered_limits": { "R1": { "disk_storage": -1 }, "R3": { "disk_storage": 9 } } }), Some(-1)),
+    ] {
+        let limits = with(json!({ "subs": -1, "conn": -1, "payload": -1 }), &limits);
+        assert!(nsc.push(&operator.account(&account, &json!({ "limits": limits }))));
+        reload(&server);
+        let info = Nats::of(&server, &Creds::plain(&account)).request("$JS.API.INFO", "").json();
+        assert_eq!(
+            info["limits"]["max_storage"].as_i64().filter(|_| info["error"].is_null()),
+            storage,
+            "{info}"
+        );
+    }
 }

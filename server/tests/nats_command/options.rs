@@ -4,7 +4,7 @@ use super::{Server, command, finished, json, monitored, monitored_with, read_pas
 use std::io::Write;
 use std::net::TcpStream;
 
-fn verdict(text: &str, flags: &[&str]) -> (bool, String) {
+pub(super) fn verdict(text: &str, flags: &[&str]) -> (bool, String) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("nats.conf");
     std::fs::write(&file, text).expect("writes");
@@ -75,7 +75,7 @@ fn what_is_wrong_is_said_in_the_words_that_were_written() {
 fn each_part_that_is_not_served_is_named_and_can_be_let_be() {
     let user = "users: [{user: a, password: a}]";
     for (name, text) in [
-        ("jetstream", "jetstream {}".to_owned()),
+        ("cipher", "jetstream { cipher: aes }".to_owned()),
         ("cluster", "cluster { port: 6222 }".to_owned()),
         ("leafnodes", "leafnodes { remotes: [{url: \"nats://a:7422\"}] }".to_owned()),
         ("tls", "tls {}".to_owned()),
@@ -128,8 +128,7 @@ fn the_section_of_websocket_is_read_as_nats_server_does() {
 #[test]
 fn flags_for_what_is_not_served_are_named_and_can_be_let_be() {
     for (ignored, flags) in [
-        ("jetstream", &["-js", "-sd", "/data"][..]),
-        ("jetstream", &["--jetstream", "--store_dir=/data"]),
+        ("cluster", &["--cluster_name=a"][..]),
         ("cluster", &["--cluster", "nats://0.0.0.0:6222", "--routes", "nats://a:6222"]),
     ] {
         let (code, _, stderr) = finished(&[&["-t"], flags].concat());

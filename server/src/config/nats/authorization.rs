@@ -1,13 +1,14 @@
 //! `authorization` and `accounts`: users, their proofs, permissions and accounts.
 
-use super::context::{Context, Single, parse_duration};
+use super::context::{Context, Single};
 use super::language::{Entry, Node, Place, Value};
-use super::operator;
 use super::trade::Trade;
+use super::{jetstream, operator};
 use crate::config::ConfigError;
 use ringbolt_shard::access::{
     Access, Credential, GLOBAL_ACCOUNT, Permissions, Responses, Rule, Rules, Secret, User, Ways,
 };
+use ringbolt_streams::parse_duration;
 
 /// `authorization { … }`: users of the global account.
 pub(super) fn authorization(node: &Node, access: &mut Access, context: &mut Context<'_>) {
@@ -130,7 +131,8 @@ pub(super) fn accounts(node: &Node, access: &mut Access, context: &mut Context<'
                 "nkey" => drop(context.text(&entry.node)),
                 "exports" => trade.exports(number, &entry.node, context),
                 "imports" => trade.imports(number, &entry.node, context),
-                "mappings" | "maps" | "limits" | "jetstream" | "msg_trace" => context.unsupported(entry),
+                "jetstream" => access.allow_streams(number, jetstream::account(entry, context)),
+                "mappings" | "maps" | "limits" | "msg_trace" => context.unsupported(entry),
                 _ => context.unknown(entry),
             }
         }

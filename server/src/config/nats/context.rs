@@ -5,8 +5,10 @@ use super::language::{Entry, Node, Place, Value};
 use crate::authority::trust::{Resolver, Trust};
 use crate::config::{ConfigError, Origin};
 use ringbolt_shard::access::{Delegation, Permissions};
+use ringbolt_streams::parse_duration;
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
 
 const TIME_WANTED: &str = "takes a time: write 10s, 500ms or 2m";
 
@@ -32,6 +34,9 @@ pub(super) struct Context<'f> {
     pub(super) resolver: Option<(Resolver, Place)>,
     pub(super) jwt_cookie: Option<Place>,
     pub(super) delegation: Option<(Delegation, Place)>,
+    /// Where the file asks for streams.
+    pub(super) jetstream: Option<Origin>,
+    pub(super) store_directory: Option<PathBuf>,
     pub(super) settings: Vec<(&'static str, String, Origin)>,
     pub(super) errors: Vec<ConfigError>,
     /// What keeps no server from starting, and is no valid file to `-t`.
@@ -194,12 +199,6 @@ pub(super) fn asks_for_nothing(entry: &Entry) -> bool {
         Value::Bool(wanted) => !wanted,
         Value::Number(port) => *port == 0,
         Value::Text(text) => is(&["disabled", "disable"], text),
-        Value::Block(entries) if is(&["jetstream"], &entry.key) => {
-            let is_off = |entry: &Entry| {
-                is(&["enabled", "enable"], &entry.key) && entry.node.value == Value::Bool(false)
-            };
-            entries.iter().any(is_off)
-        }
         // A name alone makes no cluster, and is no reason to listen.
         Value::Block(entries) => entries.iter().all(|entry| is(&["name"], &entry.key)),
         _ => false,
@@ -208,33 +207,6 @@ pub(super) fn asks_for_nothing(entry: &Entry) -> bool {
 
 fn error(place: &Place, message: String) -> ConfigError {
     ConfigError { key: place.to_string(), message }
-}
-
-/// Nanoseconds of a time as Go writes it: `1m30s`, `500ms`, `1.5h`.
-pub(super) fn parse_duration(text: &str) -> Option<u64> {
-    let mut rest = text;
-    let mut nanos = 0.0;
-    while !rest.is_empty() {
-        let digits = rest.find(|letter: char| !letter.is_ascii_digit() && letter != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        let unit_and_more = &rest[digits..];
-        let unit_bytes = unit_and_more
-            .find(|letter: char| letter.is_ascii_digit() || letter == '.')
-            .unwrap_or(unit_and_more.len());
-        let (unit, more) = unit_and_more.split_at(unit_bytes);
-        let factor = match unit {
-            "ns" => 1.0,
-            "us" | "µs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 6e10,
-            "h" => 3.6e12,
-            _ => return None,
-        };
-        nanos += number * factor;
-        rest = more;
-    }
-    (!text.is_empty() && nanos < u64::MAX as f64).then_some(nanos as u64)
 }
 
 pub(super) fn of_flag(name: &str) -> Origin {
@@ -253,25 +225,5 @@ pub(super) fn join(host: &str, port: i64) -> String {
         Ok(IpAddr::V4(host)) => format!("{host}:{port}"),
         Err(_) if host.is_empty() => format!("{}:{port}", Ipv4Addr::UNSPECIFIED),
         Err(_) => format!("{host}:{port}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::parse_duration;
-
-    #[test]
-    fn times_are_read_as_go_writes_them() {
-        for (text, nanos) in [
-            ("2m", 120_000_000_000),
-            ("1m30s", 90_000_000_000),
-            ("500ms", 500_000_000),
-            ("1.5h", 5_400_000_000_000),
-        ] {
-            assert_eq!(parse_duration(text), Some(nanos), "{text}");
-        }
-        for wrong in ["", "5", "s", "5x", "5s6", "-1s"] {
-            assert_eq!(parse_duration(wrong), None, "{wrong}");
-        }
     }
 }

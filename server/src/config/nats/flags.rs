@@ -20,6 +20,9 @@ pub struct Flags {
     /// There must be a certificate.
     pub tls: bool,
     pub tls_cert: Option<String>,
+    /// Whether there are streams, whatever the file says.
+    pub jetstream: Option<bool>,
+    pub store_directory: Option<PathBuf>,
     /// What is logged beside the usual.
     pub debug: bool,
     pub trace: bool,
@@ -52,7 +55,9 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
     (&["m", "http_port", "monitor_port"], "PORT", "Port for monitoring; off by default"),
     (&["ms", "https_port"], "PORT", "Likewise, over TLS with the certificate of the server"),
     (&["c", "config"], "FILE", "Configuration file in the language of nats.conf"),
-    (&["ignore"], "LIST", "Sections of the file to start without, like jetstream,cluster"),
+    (&["ignore"], "LIST", "Sections of the file to start without, like cluster,leafnodes"),
+    (&["js", "jetstream"], "", "Serve streams"),
+    (&["sd", "store_dir"], "DIR", "Streams are kept in DIR/jetstream"),
     (&["t"], "", "Test the configuration and exit"),
     (&["P", "pid"], "FILE", "File to write the process id to"),
     (&["ports_file_dir"], "DIR", "Directory for nats-server_<pid>.ports, the bound addresses as JSON"),
@@ -124,8 +129,6 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
 
 /// Flags for parts that ringbolt does not serve yet, whether they take a value, and the part.
 const NOT_SUPPORTED: &[(&[&str], bool, &str)] = &[
-    (&["js", "jetstream"], false, "jetstream"),
-    (&["sd", "store_dir"], true, "jetstream"),
     (
         &["routes", "cluster", "cluster_name", "no_advertise", "cluster_advertise", "connect_retries"],
         true,
@@ -161,6 +164,7 @@ pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Flags, String> {
             return Err(format!("'{argument}' is not a flag of nats-server that ringbolt knows: see --help"));
         };
         let value = match (shape.is_empty(), given) {
+            (true, Some(value)) if names[0] == "js" => value,
             (true, Some(value)) if value == "false" => continue,
             (true, _) => String::new(),
             (false, Some(value)) => value,
@@ -215,6 +219,8 @@ impl Flags {
                 self.trace |= canonical.contains('V');
             }
             "max_traced_msg_len" if number(&value)? > 0 => setting("traced_payload_bytes_max", value),
+            "js" => self.jetstream = Some(value != "false"),
+            "sd" => self.store_directory = Some(value.into()),
             "tls" => self.tls = true,
             "tlscert" => {
                 setting("tls_cert_file", value.clone());
@@ -277,7 +283,7 @@ mod tests {
         for (line, told) in [
             ("run", "'run' is not a flag"),
             ("--jetstrem", "'--jetstrem' is not a flag of nats-server that ringbolt knows"),
-            ("--jetstream", "-jetstream is not supported yet: remove it, or start with --ignore jetstream"),
+            ("--routes a", "-routes is not supported yet: remove it, or start with --ignore cluster"),
             ("-p", "-p wants PORT"),
             ("-p x", "-p wants a number, not 'x'"),
         ] {

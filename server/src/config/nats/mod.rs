@@ -4,6 +4,7 @@
 mod authorization;
 mod context;
 pub mod flags;
+mod jetstream;
 mod language;
 mod oidc;
 mod operator;
@@ -12,6 +13,7 @@ mod tls;
 mod trade;
 mod websocket;
 
+pub use jetstream::temporary_store;
 pub use language::{Fault, Surroundings, ThisProcess};
 pub use options::NatsOptions;
 

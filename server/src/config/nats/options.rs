@@ -2,14 +2,15 @@
 
 use super::super::values::TRACED;
 use super::authorization;
-use super::context::{Context, join, of_flag, origin, parse_duration};
+use super::context::{Context, join, of_flag, origin};
 use super::flags::Flags;
 use super::language::{self, Entry, Node, Place, Surroundings, Value};
 use super::websocket::{self, WebSocketExtras};
-use super::{oidc, operator, tls};
+use super::{jetstream, oidc, operator, tls};
 use crate::authority::trust::Trust;
 use crate::config::{ConfigError, Origin};
 use ringbolt_shard::access::{Access, Credential, Delegation, Secret, User};
+use ringbolt_streams::{AccountLimits, parse_duration};
 use std::collections::HashSet;
 use std::net::IpAddr;
 
@@ -32,7 +33,6 @@ pub struct NatsOptions {
 const SECTIONS_NOT_SUPPORTED: &[&str] = &[
     "cluster",
     "gateway",
-    "jetstream",
     "leaf",
     "leafnodes",
     "mqtt",
@@ -68,9 +68,6 @@ const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     // Who is told that there are none sends none; who sends some all the same has them delivered.
     ("no_header_support", Kind::Switch),
     ("server_metadata", Kind::Any),
-    // What JetStream does, if there is any.
-    ("store_dir", Kind::Text),
-    ("storedir", Kind::Text),
     ("default_js_domain", Kind::Any),
 ];
 
@@ -134,6 +131,8 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
         resolver: None,
         jwt_cookie: None,
         delegation: None,
+        jetstream: None,
+        store_directory: None,
         settings: Vec::new(),
         errors: Vec::new(),
         warnings: Vec::new(),
@@ -176,6 +175,7 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
         .settings
         .extend(context.retries.take().map(|from| ("send_stall_time_max", "24h".to_owned(), from)));
     context.listen(&listening);
+    jetstream::settle(&mut context);
     context.flags_over();
     if flags.tls && !context.says("tls_cert_file") {
         let message =
@@ -205,6 +205,15 @@ impl Context<'_> {
         let system = system_account.as_ref().map_or(SYSTEM_ACCOUNT, |(name, _)| name);
         let system = known(system).map(|account| account.number);
         access.system_account = system;
+        if access.accounts().iter().any(|account| Some(account.number) == system && account.streams.is_some())
+        {
+            let message = "the system account has no streams: remove it there".to_owned();
+            self.errors.push(ConfigError { key: "jetstream".to_owned(), message });
+        }
+        // Where there are accounts, each says whether it has streams.
+        if access.accounts().iter().all(|account| account.number == 0 || Some(account.number) == system) {
+            access.allow_streams(0, Some(AccountLimits::NONE));
+        }
         let of_system = |user: &User| Some(user.account) == system;
         // Whoever only named who may watch the server lets everyone else in; not so who wrote a block
         // `authorization`, be it an empty one (CVE-2023-47090), or `-user`.
@@ -264,6 +273,8 @@ impl Context<'_> {
             }
             "tls" | "allow_non_tls" => tls::entry(entry, self),
             "authorization" => authorization::authorization(node, access, self),
+            "jetstream" => jetstream::server(entry, self),
+            "store_dir" | "storedir" => jetstream::store_directory(entry, self),
             "accounts" => authorization::accounts(node, access, self),
             "websocket" | "ws" => listening.websocket = websocket::websocket(entry, self),
             key if SECTIONS_NOT_SUPPORTED.contains(&key) => self.unsupported(entry),
@@ -399,7 +410,7 @@ impl Context<'_> {
     }
 
     /// A time: 0 is the default.
-    fn time_to(&mut self, key: &'static str, entry: &Entry) {
+    pub(super) fn time_to(&mut self, key: &'static str, entry: &Entry) {
         let nanos = self.time_or_none(&entry.node);
         self.set_time(key, nanos, entry);
     }

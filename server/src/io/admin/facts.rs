@@ -1,6 +1,7 @@
 //! What is known of the server from its start on.
 
 use super::hosts::Hosts;
+use crate::config::StreamSettings;
 use crate::io::gate::Gate;
 use crate::io::post::Post;
 use crate::io::tls::Protections;
@@ -19,6 +20,7 @@ pub struct ServerFacts {
     pub monitor_host: String,
     pub monitor_port: u16,
     pub cores: usize,
+    pub streams: Option<StreamSettings>,
     /// What the paths of the pages begin with.
     pub base_path: String,
     /// Pages elsewhere that may read these.

@@ -26,6 +26,12 @@ use std::time::{Instant, SystemTime};
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 pub(super) const JSON: &str = "application/json";
 
+const STREAM_TROUBLES: [(Counter, &str); 3] = [
+    (Counter::StreamVolumesFailed, "volumes of streams that are damaged, or whose disk has failed"),
+    (Counter::StreamVolumesFull, "volumes of streams whose disk is full"),
+    (Counter::StreamMessagesLost, "messages of streams that are lost"),
+];
+
 /// Status, content type and body.
 pub(super) type Answer = (u16, &'static str, String);
 
@@ -185,6 +191,17 @@ impl AdminState {
             }
             _ => (200, JSON, json!({"status": "ok"}).to_string()),
         }
+    }
+
+    /// What keeps streams from being served in full.
+    pub(super) fn streams_trouble(&self) -> Option<String> {
+        self.facts.streams.as_ref()?;
+        if !self.ready.load(Ordering::Relaxed) {
+            return Some("streams are being recovered".to_owned());
+        }
+        let sum = self.sum();
+        let (counter, words) = STREAM_TROUBLES.iter().find(|(counter, _)| sum.get(*counter) > 0)?;
+        Some(format!("{words}: {}", sum.get(*counter)))
     }
 
     /// Status, content type and body of a path.

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 const HEARTBEAT_FIRST: Duration = Duration::from_secs(1);
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Options of requests, and what the pages call them.
-const OPTIONS: [(&str, &str); 11] = [
+const OPTIONS: [(&str, &str); 15] = [
     ("sort", "sort"),
     ("auth", "auth"),
     ("subscriptions", "subs"),
@@ -29,6 +29,10 @@ const OPTIONS: [(&str, &str); 11] = [
     ("acc", "acc"),
     ("account", "acc"),
     ("test", "test"),
+    ("accounts", "accounts"),
+    ("streams", "streams"),
+    ("consumer", "consumers"),
+    ("config", "config"),
     ("include_unused", "unused"),
 ];
 
@@ -112,7 +116,8 @@ fn is_meant(options: &Value, server: &Server) -> bool {
         wanted => own.contains(wanted),
     };
     let mut tags = options["tags"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let names = [("server_name", &*server.name), ("host", &server.host), ("cluster", ""), ("domain", "")];
+    let domain = server.streams_domain.as_deref().unwrap_or_default();
+    let names = [("server_name", &*server.name), ("host", &server.host), ("cluster", ""), ("domain", domain)];
     names.iter().all(|(key, own)| fits(key, own)) && tags.all(|tag| server.tags.contains(&tag.to_lowercase()))
 }
 
@@ -130,9 +135,10 @@ impl Asking<'_> {
             "HEALTHZ" if self.state.draining.load(Ordering::Relaxed) => {
                 Ok(json!({ "status": "error", "status_code": 500 }))
             }
-            "HEALTHZ" => {
-                self.page("accstatz", &[]).await.map(|_| json!({ "status": "ok", "status_code": 200 }))
-            }
+            "HEALTHZ" => self.page("accstatz", &[]).await.map(|_| match self.state.streams_trouble() {
+                Some(error) => json!({ "status": "unavailable", "status_code": 503, "error": error }),
+                None => json!({ "status": "ok", "status_code": 200 }),
+            }),
             "RAFTZ" => Ok(json!({})),
             _ => return None,
         };
@@ -153,7 +159,9 @@ impl Asking<'_> {
                 page
             }),
             "INFO" => self.page("accountz", &only).await.map(|mut page| page["account_detail"].take()),
-            "JSZ" => Err((500, TEXT, "jetstream not enabled".to_owned())),
+            "JSZ" => self.page("jsz", &only).await.and_then(|page| {
+                page["account_details"].get(0).cloned().ok_or((500, TEXT, "jetstream not enabled".to_owned()))
+            }),
             "STATZ" | "CONNS" => {
                 self.page("accstatz", if name == "CONNS" { &only } else { &[] }).await.map(|mut page| {
                     let named = account.map_or_else(

@@ -8,7 +8,7 @@ use crate::io::platform::{Platform, Ring};
 use crate::io::trace::Speaker;
 use ringbolt_ring::{Chunk, Completion, ReceiveOutcome, Slot};
 use ringbolt_shard::delivery::Segment;
-use ringbolt_shard::{ConnectionId, Departure, Dialect, Event, Nanos};
+use ringbolt_shard::{ConnectionId, Departure, Dialect, Event, Nanos, StreamsEvent};
 use std::io;
 
 /// Vectors of chunks kept for the next sends.
@@ -38,6 +38,12 @@ impl<P: Platform> ShardLoop<P> {
                     self.accepted(now, listener, outcome)?;
                 }
                 Completion::Peer { slot, address } => self.looked_up(now, slot, address)?,
+                Completion::File { ticket, outcome } => {
+                    if let Some(done) = self.ring.advance_disk(ticket, outcome)? {
+                        self.awaited.disk -= 1;
+                        self.handle(now, Event::Streams(StreamsEvent::Disk(done)))?;
+                    }
+                }
                 Completion::Closed { slot } => self.closed(slot),
                 // The reason for ringing is found where it was put; what a shutdown ends is reported
                 // by itself.

@@ -11,6 +11,7 @@ use ringbolt_ring::{Chunk, Slot};
 use ringbolt_shard::delivery::Segment;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{Close, CloseReason, ConnectionId, Dialect, Event, Nanos, Receive};
+use ringbolt_streams::Incident;
 use std::io;
 
 /// Steps that a send takes beside its bytes, and bytes that are sent in a step.
@@ -59,9 +60,24 @@ impl<P: Platform> ShardLoop<P> {
             let is_dropped = self.post.send(notice);
             self.shard.counters_mut().add(Counter::SystemRequestsDropped, is_dropped.into());
         }
+        self.serve_streams()?;
         self.take_proofs(now);
         self.effects.clear();
         Ok(())
+    }
+
+    fn serve_streams(&mut self) -> io::Result<()> {
+        for (incident, words) in self.effects.stream_lines.drain(..) {
+            match incident {
+                Incident::Disk => tracing::error!("Streams: {words}"),
+                Incident::Refused | Incident::Clock => tracing::warn!("Streams: {words}"),
+            }
+        }
+        for (ticket, answer) in self.effects.stream_answers.drain(..) {
+            self.awaited.answer(ticket, answer);
+        }
+        self.awaited.disk += self.effects.disk.len();
+        self.effects.disk.drain(..).try_for_each(|operation| self.ring.begin_disk(operation))
     }
 
     /// Takes the proofs that the shard wants checked.

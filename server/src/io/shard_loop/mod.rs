@@ -5,6 +5,7 @@
 //! arrives there, other threads through the doorbell.
 
 mod arrivals;
+mod awaited;
 mod client_log;
 mod completions;
 mod effects;
@@ -22,6 +23,7 @@ mod strangers;
 pub use orders::{Changed, Inquiry, Orders};
 
 use super::post::PostEnd;
+use awaited::Awaited;
 use layers::Layers;
 use orders::Obeyed;
 use proofs::Proofs;
@@ -41,7 +43,9 @@ use crate::capture::Recorder;
 use crate::config::WaitMode;
 use ringbolt_ring::{Chunk, Wait, collect_free_pages};
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{CloseReason, ConnectionId, Effects, Event, Nanos, Shard, ShardId, TICK_NANOS};
+use ringbolt_shard::{
+    CloseReason, ConnectionId, Effects, Event, Nanos, Shard, ShardId, StreamsEvent, TICK_NANOS,
+};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
@@ -90,6 +94,7 @@ pub struct ShardLoop<P: Platform> {
     hello_timeout_nanos: u64,
     shared: Arc<SharedCounters>,
     waiter: Waiter,
+    awaited: Awaited,
     effects: Effects,
     /// Records what the shard is told and answers, if that is wanted.
     capture: Option<Box<Recorder>>,
@@ -201,6 +206,7 @@ impl<P: Platform> ShardLoop<P> {
             hello_timeout_nanos: parts.hello_timeout_nanos,
             shared: parts.shared,
             waiter: Waiter::new(parts.wait),
+            awaited: Awaited::default(),
             effects: Effects::default(),
             capture: parts.capture,
             send: VecDeque::new(),
@@ -259,7 +265,8 @@ impl<P: Platform> ShardLoop<P> {
                 self.publish_counters();
             }
             self.ring.turn(Wait::Poll)?;
-        } else if self.waiter.should_sleep(ended) {
+        } else if self.awaited.disk > 0 || self.waiter.should_sleep(ended) {
+            // The kernel's worker for the disk needs this core, and would wait milliseconds behind a spin.
             return self.sleep(ended);
         } else {
             self.shard.counters_mut().add(Counter::Spins, 1);
@@ -325,6 +332,10 @@ impl<P: Platform> ShardLoop<P> {
             worked |= self.heavy_step(now, !worked)?;
         }
         worked |= self.tell_of_quiet(now)?;
+        if self.shard.streams_due().is_some_and(|due| due <= now) {
+            self.handle(now, Event::Streams(StreamsEvent::Turn))?;
+            worked = true;
+        }
         self.hand_out()?;
         self.send_links(now)?;
         self.send_outboxes(now)?;
@@ -376,7 +387,8 @@ impl<P: Platform> ShardLoop<P> {
         let until_tick = TICK_NANOS.saturating_sub(now.since(self.ticked_at));
         let until_due = self.shard.due().map_or(until_tick, |due| due.since(now));
         let until_layer = self.layers.due().map_or(until_tick, |due| due.since(now));
-        let until = until_tick.min(until_due).min(until_layer).max(1);
+        let until_streams = self.shard.streams_due().map_or(until_tick, |due| due.since(now));
+        let until = until_tick.min(until_due).min(until_streams).min(until_layer).max(1);
         for &shard in &self.links {
             self.mesh.ask_for_room(shard);
         }

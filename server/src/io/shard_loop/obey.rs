@@ -5,7 +5,7 @@ use super::orders::Inquiry;
 use super::recorded::decide;
 use crate::io::platform::{Platform, Ring};
 use ringbolt_shard::post::{Decree, Notice};
-use ringbolt_shard::{Event, LettersDone, Nanos};
+use ringbolt_shard::{Event, LettersDone, Nanos, StreamsEvent};
 use std::io;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -97,6 +97,11 @@ impl<P: Platform> ShardLoop<P> {
                 Inquiry::Patterns { of, from, most, answer } => {
                     let is_wanted = |id| of.as_ref().is_none_or(|of| of.binary_search(&id).is_ok());
                     let _ = answer.send(self.shard.report_patterns(is_wanted, from, most));
+                }
+                Inquiry::Streams { account, subject, payload, answer } => {
+                    let (ticket, payload) = (self.awaited.ticket(answer), payload.as_bytes());
+                    let ask = StreamsEvent::Ask { ticket, account: &account, subject: &subject, payload };
+                    self.handle(now, Event::Streams(ask))?;
                 }
                 Inquiry::Letters { from, most, contents, answer } => {
                     let _ = answer.send(self.shard.letters(from, most, contents));

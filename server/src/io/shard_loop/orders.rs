@@ -70,6 +70,8 @@ pub enum Inquiry {
         most: usize,
         answer: Sender<(Vec<PatternReport>, Option<usize>)>,
     },
+    /// A request of the JetStream API, within an account.
+    Streams { account: String, subject: String, payload: String, answer: Sender<Vec<u8>> },
     /// Dead letters from a number on.
     Letters { from: u64, most: usize, contents: bool, answer: Sender<Vec<LetterReport>> },
     /// Publish dead letters anew, as many as a turn has time for; how many were taken.

@@ -3,10 +3,11 @@
 use super::network::{Buffer, Kernel, Network, Sides};
 use crate::io::mesh::{Bell, MeshEnds};
 use crate::io::platform::{Mesh, Offload, Platform, READY_MAX, Ring, WorkKind};
-use ringbolt_ring::{Chunk, Completion, Slot, Wait};
+use ringbolt_ring::{Chunk, Completion, FileOutcome, Slot, Wait};
 use ringbolt_shard::access::{Verdict, Verification};
 use ringbolt_shard::mesh::MeshBatch;
 use ringbolt_shard::{ConnectionId, Nanos, ShardId};
+use ringbolt_streams::{Done, Operation};
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::io;
@@ -66,6 +67,14 @@ impl Ring for SimRing {
 
     fn next(&mut self) -> Option<Completion<Buffer>> {
         self.kernel().completions.pop_front()
+    }
+
+    fn begin_disk(&mut self, _: Operation) -> io::Result<()> {
+        unreachable!("shards behind this edge have no streams")
+    }
+
+    fn advance_disk(&mut self, _: u32, _: FileOutcome) -> io::Result<Option<Done>> {
+        unreachable!("no call was made")
     }
 
     fn bytes<'b>(&'b self, buffer: &'b Buffer) -> &'b [u8] {

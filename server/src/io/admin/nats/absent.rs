@@ -17,7 +17,7 @@ struct Page<'s> {
     rest: Value,
 }
 
-fn page(state: &AdminState, rest: Value) -> Answer {
+pub(super) fn page(state: &AdminState, rest: Value) -> Answer {
     let now = time::rfc3339(time::now());
     shown(&Page { server_id: &state.facts.server_id, server_name: None, now, rest })
 }
@@ -38,30 +38,4 @@ pub(super) fn gateways(state: &AdminState, query: &Query<'_>) -> Result<Answer, 
 pub(super) fn leaf_nodes(state: &AdminState, query: &Query<'_>) -> Result<Answer, Answer> {
     query.boolean("subs")?;
     Ok(page(state, json!({ "leafnodes": 0, "leafs": [] })))
-}
-
-pub(super) fn streams(state: &AdminState, query: &Query<'_>) -> Result<Answer, Answer> {
-    for flag in ["accounts", "streams", "consumers", "config"] {
-        query.boolean(flag)?;
-    }
-    for number in ["offset", "limit"] {
-        query.integer(number)?;
-    }
-    let rest = json!({
-        "memory": 0,
-        "storage": 0,
-        "reserved_memory": 0,
-        "reserved_storage": 0,
-        "accounts": 0,
-        "ha_assets": 0,
-        "api": { "level": 0, "total": 0, "errors": 0 },
-        "disabled": true,
-        "config": { "max_memory": 0, "max_storage": 0 },
-        "streams": 0,
-        "consumers": 0,
-        "messages": 0,
-        "bytes": 0,
-        "total": 0,
-    });
-    Ok(page(state, rest))
 }

@@ -5,7 +5,7 @@ use super::super::query::Query;
 use super::super::state::{AdminState, Answer, TEXT};
 use super::connections::open;
 use super::layout::shown;
-use super::time;
+use super::{jsz, time};
 use crate::io::shard_loop::Inquiry;
 use ringbolt_shard::reports::Traffic;
 use ringbolt_shard::reports::closed::Past;
@@ -93,13 +93,14 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer
         None => None,
         Some(name) if names.iter().any(|known| known == name) => {
             let totals = totals(state).await?.remove(&**name).unwrap_or_default();
+            let jetstream_enabled = !jsz::infos(state, Some(name)).await?.is_empty();
             let name_tag = state.account_name(name);
             Some(Detail {
                 account_name: name.to_string(),
                 update_time: time::rfc3339(time::unix_nanos(state.settings().loaded)),
                 expired: false,
                 complete: true,
-                jetstream_enabled: false,
+                jetstream_enabled,
                 leafnode_connections: 0,
                 client_connections: totals.connections,
                 subscriptions: totals.subscriptions,

@@ -119,7 +119,7 @@ fn of_clients(count: u64) -> Value {
     json!({ "clients": count, "routes": 0, "gateways": 0, "leafs": 0 })
 }
 
-pub(super) fn page<'s>(state: &'s AdminState) -> Page<'s> {
+pub(super) fn page<'s>(state: &'s AdminState, jetstream: Value) -> Page<'s> {
     let (facts, settings, sum) = (&state.facts, state.settings(), state.sum());
     let get = |counter| sum.get(counter);
     let (started, now) = (time::unix_nanos(state.started), time::now());
@@ -156,7 +156,7 @@ pub(super) fn page<'s>(state: &'s AdminState) -> Page<'s> {
         leaf: nothing(),
         mqtt: nothing(),
         websocket: &facts.websocket,
-        jetstream: nothing(),
+        jetstream,
         write_deadline: settings.write_deadline_nanos,
         start: time::rfc3339(started),
         now: time::rfc3339(now),

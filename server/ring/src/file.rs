@@ -1,0 +1,231 @@
+//! Calls on files. Each owns what the kernel looks at, and is reported once, when all of it is done.
+#![allow(unsafe_code)]
+
+use crate::token::Kind;
+use io_uring::squeue::{Entry, Flags};
+use io_uring::{opcode, types};
+use std::ffi::CString;
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsRawFd, FromRawFd};
+use std::sync::Arc;
+
+/// What `O_DIRECT` asks of an address, on any device.
+const ALIGNMENT: usize = 4096;
+/// More is read and written piece by piece: a write is copied by the thread of the ring.
+const PIECE_BYTES_MAX: usize = 1 << 20;
+
+/// How a write becomes durable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FlushForm {
+    /// `fdatasync` is linked behind it, which covers earlier writes too.
+    Linked,
+    /// `RWF_DSYNC`, which covers these bytes only.
+    Dsync,
+}
+
+#[derive(Debug)]
+pub enum FileCall {
+    /// Within a directory, with flags of open(2). What it creates only its owner may use.
+    Open {
+        name: CString,
+        flags: i32,
+    },
+    /// Within a directory.
+    Unlink {
+        name: CString,
+    },
+    /// All bytes, from an aligned copy.
+    Write {
+        offset: u64,
+        bytes: Vec<u8>,
+        flush: Option<FlushForm>,
+    },
+    /// Fewer only at the end of the file.
+    Read {
+        offset: u64,
+        bytes: usize,
+    },
+    SyncData,
+    SyncAll,
+    Punch {
+        offset: u64,
+        bytes: u64,
+    },
+}
+
+#[derive(Debug)]
+pub enum FileOutcome {
+    Opened(File),
+    /// With what was read.
+    Done(Vec<u8>),
+    /// With what was to be written.
+    Failed(io::Error, Vec<u8>),
+    /// Nobody knows what the disk has.
+    SyncFailed(io::Error),
+}
+
+/// A call in flight. The kernel points into its vectors only, so it may move.
+pub(crate) struct FileOperation {
+    pub file: Arc<File>,
+    /// Holds the piece that is being written.
+    pub staging: Vec<u8>,
+    call: FileCall,
+    is_urgent: bool,
+    read: Vec<u8>,
+    written: usize,
+    /// Of the call, and of the sync behind it; `None` while the kernel has it.
+    results: [Option<i32>; 2],
+}
+
+impl FileOperation {
+    pub fn new(file: Arc<File>, call: FileCall, is_urgent: bool, staging: Vec<u8>) -> FileOperation {
+        FileOperation { file, staging, call, is_urgent, read: Vec::new(), written: 0, results: [None; 2] }
+    }
+
+    /// The entry for what is left to do, and the one that is linked behind it.
+    pub fn entries(&mut self, ticket: u32) -> (Entry, Option<Entry>) {
+        let file = types::Fd(self.file.as_raw_fd());
+        let (entry, linked) = match &self.call {
+            FileCall::Open { name, flags } => (
+                opcode::OpenAt::new(file, name.as_ptr()).flags(flags | libc::O_CLOEXEC).mode(0o600).build(),
+                None,
+            ),
+            FileCall::Unlink { name } => (opcode::UnlinkAt::new(file, name.as_ptr()).build(), None),
+            FileCall::Write { offset, bytes, flush } => {
+                let rest = &bytes[self.written..];
+                let piece = stage(&mut self.staging, &rest[..rest.len().min(PIECE_BYTES_MAX)]);
+                let flush = flush.filter(|&form| form == FlushForm::Dsync || piece.len() == rest.len());
+                write(file, offset + self.written as u64, piece, flush)
+            }
+            FileCall::Read { offset, bytes } => {
+                let had = self.read.len();
+                let piece = (bytes - had).min(PIECE_BYTES_MAX);
+                self.read.reserve(piece);
+                let room = self.read.spare_capacity_mut().as_mut_ptr().cast();
+                (opcode::Read::new(file, room, piece as u32).offset(offset + had as u64).build(), None)
+            }
+            FileCall::SyncData => (sync_data(file), None),
+            FileCall::SyncAll => (opcode::Fsync::new(file).build(), None),
+            FileCall::Punch { offset, bytes } => {
+                let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
+                (opcode::Fallocate::new(file, *bytes).offset(*offset).mode(mode).build(), None)
+            }
+        };
+        self.results = [None, linked.is_none().then_some(0)];
+        let entry = entry.flags(if self.is_urgent { Flags::empty() } else { Flags::ASYNC });
+        (
+            entry.user_data(Kind::File.token(ticket)),
+            linked.map(|sync| sync.user_data(Kind::LinkedSync.token(ticket))),
+        )
+    }
+
+    /// Takes the result of an entry. Returns both, once the kernel has let go.
+    pub fn note(&mut self, kind: Kind, result: i32) -> Option<(i32, i32)> {
+        self.results[usize::from(kind == Kind::LinkedSync)] = Some(result);
+        self.results[0].zip(self.results[1])
+    }
+
+    /// What the results come to; `None` if something is left to do.
+    pub fn outcome(&mut self, (result, synced): (i32, i32)) -> Option<FileOutcome> {
+        let error = |result: i32| io::Error::from_raw_os_error(-result);
+        Some(match (&mut self.call, result) {
+            (
+                FileCall::SyncData
+                | FileCall::SyncAll
+                | FileCall::Write { flush: Some(FlushForm::Dsync), .. },
+                ..0,
+            ) => FileOutcome::SyncFailed(error(result)),
+            (FileCall::Write { bytes, .. }, ..0) => FileOutcome::Failed(error(result), std::mem::take(bytes)),
+            (_, ..0) => FileOutcome::Failed(error(result), Vec::new()),
+            // SAFETY: the kernel made this descriptor for us just now, and nobody else knows it.
+            (FileCall::Open { .. }, _) => FileOutcome::Opened(unsafe { File::from_raw_fd(result) }),
+            (FileCall::Write { bytes, .. }, _) => {
+                self.written += result as usize;
+                let is_short = self.written < bytes.len();
+                // A short write breaks the link: the sync is asked for again behind the rest.
+                if synced < 0 && !(is_short && synced == -libc::ECANCELED) {
+                    return Some(FileOutcome::SyncFailed(error(synced)));
+                }
+                match (is_short, result) {
+                    (true, 0) => FileOutcome::Failed(io::ErrorKind::WriteZero.into(), std::mem::take(bytes)),
+                    (true, _) => return None,
+                    (false, _) => FileOutcome::Done(Vec::new()),
+                }
+            }
+            (FileCall::Read { bytes, .. }, _) => {
+                // SAFETY: the kernel has filled so many bytes of the spare capacity that it was shown.
+                unsafe { self.read.set_len(self.read.len() + result as usize) };
+                if result > 0 && self.read.len() < *bytes {
+                    return None;
+                }
+                FileOutcome::Done(std::mem::take(&mut self.read))
+            }
+            _ => FileOutcome::Done(Vec::new()),
+        })
+    }
+}
+
+/// The form of a flush.
+fn write(file: types::Fd, offset: u64, bytes: &[u8], flush: Option<FlushForm>) -> (Entry, Option<Entry>) {
+    let write = opcode::Write::new(file, bytes.as_ptr(), bytes.len() as u32).offset(offset);
+    match flush {
+        None => (write.build(), None),
+        Some(FlushForm::Linked) => (write.build().flags(Flags::IO_LINK), Some(sync_data(file))),
+        Some(FlushForm::Dsync) => (write.rw_flags(libc::RWF_DSYNC).build(), None),
+    }
+}
+
+fn sync_data(file: types::Fd) -> Entry {
+    opcode::Fsync::new(file).flags(types::FsyncFlags::DATASYNC).build()
+}
+
+/// An aligned copy.
+fn stage<'s>(staging: &'s mut Vec<u8>, bytes: &[u8]) -> &'s [u8] {
+    staging.clear();
+    staging.reserve_exact(bytes.len().next_power_of_two() + ALIGNMENT);
+    let start = staging.as_ptr().align_offset(ALIGNMENT);
+    staging.resize(start, 0);
+    staging.extend_from_slice(bytes);
+    &staging[start..]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn flush() -> FileOperation {
+        let call = FileCall::Write {
+            offset: 0,
+            bytes: [[1; 4096], [2; 4096]].concat(),
+            flush: Some(FlushForm::Linked),
+        };
+        FileOperation::new(File::open("/dev/null").expect("it opens").into(), call, true, Vec::new())
+    }
+
+    fn answer(operation: &mut FileOperation, written: i32, synced: i32) -> Option<FileOutcome> {
+        assert!(operation.entries(0).1.is_some(), "a sync is linked");
+        assert_eq!(operation.note(Kind::File, written), None, "the sync is awaited");
+        let results = operation.note(Kind::LinkedSync, synced).expect("both");
+        operation.outcome(results)
+    }
+
+    #[test]
+    fn a_short_write_goes_on_and_is_synced_behind_its_rest() {
+        let mut operation = flush();
+        assert!(answer(&mut operation, 4096, -libc::ECANCELED).is_none());
+        assert!(matches!(answer(&mut operation, 4096, 0), Some(FileOutcome::Done(_))));
+        assert!(operation.staging.ends_with(&[2; 4096]) && !operation.staging.contains(&1));
+    }
+
+    #[test]
+    fn a_failed_sync_is_never_tried_again_nor_taken_for_a_failed_write() {
+        for (written, error) in [(8192, libc::ENOSPC), (8192, libc::ECANCELED), (4096, libc::EIO)] {
+            assert!(matches!(answer(&mut flush(), written, -error), Some(FileOutcome::SyncFailed(_))));
+        }
+        assert!(matches!(
+            answer(&mut flush(), -libc::ENOSPC, -libc::ECANCELED),
+            Some(FileOutcome::Failed(..))
+        ));
+    }
+}

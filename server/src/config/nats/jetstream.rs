@@ -1,0 +1,145 @@
+//! `jetstream`, of the server and of an account.
+
+use super::context::{Context, of_flag, origin};
+use super::language::{Entry, Node, Value};
+use ringbolt_streams::AccountLimits;
+use std::path::PathBuf;
+
+/// For clusters, or for queues that there are not.
+const WITHOUT_EFFECT: &[&str] = &[
+    "unique_tag",
+    "max_outstanding_catchup",
+    "max_buffered_size",
+    "max_buffered_msgs",
+    "request_queue_limit",
+    "info_queue_limit",
+    "meta_compact",
+    "meta_compact_size",
+    "meta_compact_sync",
+    "max_concurrent_io",
+    "extension_hint",
+];
+
+/// The `store_dir` where none is named.
+pub fn temporary_store() -> PathBuf {
+    std::env::temp_dir().join("nats")
+}
+
+pub(super) fn server(section: &Entry, context: &mut Context<'_>) {
+    let Some(entries) = wanted(section, context) else { return };
+    context.jetstream = Some(origin(section));
+    for entry in entries {
+        match entry.key.to_ascii_lowercase().as_str() {
+            "enabled" | "enable" => context.jetstream = context.flag(&entry.node).then(|| origin(section)),
+            "store_dir" | "store" | "storedir" => store_directory(entry, context),
+            "max_memory_store" | "max_mem_store" | "max_mem" => {
+                size_to("streams_memory_bytes_max", entry, context)
+            }
+            "max_file_store" | "max_file" => size_to("streams_file_bytes_max", entry, context),
+            "sync_interval" | "sync" => match &entry.node.value {
+                Value::Text(word) if ["always", "os"].contains(&word.to_lowercase().as_str()) => {
+                    context.set("streams_sync", word.to_lowercase(), entry);
+                }
+                _ => context.time_to("streams_sync", entry),
+            },
+            "domain" => context.text_to("streams_domain", entry),
+            "strict" => {
+                let word = if context.flag(&entry.node) { "yes" } else { "no" };
+                context.set("streams_strict", word.to_owned(), entry);
+            }
+            "limits" => limits(&entry.node, context),
+            // Who asks for encryption must not get files in the clear.
+            "key"
+            | "ek"
+            | "encryption_key"
+            | "prev_key"
+            | "prev_ek"
+            | "prev_encryption_key"
+            | "cipher"
+            | "tpm" => context.unsupported(entry),
+            key if WITHOUT_EFFECT.contains(&key) => {}
+            _ => context.unknown(entry),
+        }
+    }
+}
+
+pub(super) fn store_directory(entry: &Entry, context: &mut Context<'_>) {
+    let Some(text) = context.text(&entry.node).filter(|text| !text.is_empty()) else { return };
+    if context.store_directory.replace(text.into()).is_some() {
+        context.refuse(&entry.node, "is said twice: remove one");
+    }
+}
+
+/// What the file and the flags say together.
+pub(super) fn settle(context: &mut Context<'_>) {
+    let flags = context.flags;
+    let from = flags.jetstream.map_or(context.jetstream.take(), |is_on| is_on.then(|| of_flag("js")));
+    let Some(from) = from.filter(|_| !context.is_let_be("jetstream")) else { return };
+    let store =
+        flags.store_directory.clone().or(context.store_directory.take()).unwrap_or_else(temporary_store);
+    context.settings.push(("streams_directory", store.join("jetstream").display().to_string(), from));
+}
+
+pub(super) fn account(section: &Entry, context: &mut Context<'_>) -> Option<AccountLimits> {
+    let mut limits = AccountLimits::NONE;
+    for entry in wanted(section, context)? {
+        let mut most = || context.number(&entry.node).max(-1);
+        match entry.key.to_ascii_lowercase().as_str() {
+            "max_memory" | "max_mem" | "mem" | "memory" => limits.max_memory = most(),
+            "max_store" | "max_file" | "max_disk" | "store" | "disk" => limits.max_storage = most(),
+            "max_streams" | "streams" => limits.max_streams = most(),
+            "max_consumers" | "consumers" => limits.max_consumers = most(),
+            "max_ack_pending" => limits.max_ack_pending = most(),
+            "mem_max_stream_bytes" | "memory_max_stream_bytes" => limits.memory_max_stream_bytes = most(),
+            "disk_max_stream_bytes" | "store_max_stream_bytes" => limits.storage_max_stream_bytes = most(),
+            "max_bytes_required" | "max_stream_bytes" | "max_bytes" => {
+                limits.max_bytes_required = context.flag(&entry.node)
+            }
+            "cluster_traffic" => drop(context.text(&entry.node)),
+            _ => context.unknown(entry),
+        }
+    }
+    Some(limits)
+}
+
+/// What a section says, unless that is no.
+fn wanted<'e>(section: &'e Entry, context: &mut Context<'_>) -> Option<&'e [Entry]> {
+    let is = |text: &str, words: [&str; 2]| words.contains(&text.to_lowercase().as_str());
+    match &section.node.value {
+        _ if context.is_let_be(&section.key) => None,
+        Value::Block(entries) => Some(entries),
+        Value::Bool(is_on) => is_on.then_some(&[]),
+        Value::Text(text) if is(text, ["enabled", "enable"]) => Some(&[]),
+        Value::Text(text) if is(text, ["disabled", "disable"]) => None,
+        _ => {
+            context.refuse(&section.node, "takes enabled, disabled or a block: { … }");
+            None
+        }
+    }
+}
+
+fn limits(node: &Node, context: &mut Context<'_>) {
+    for entry in context.block(node) {
+        let mut count_to = |key| {
+            let most = context.number(&entry.node).max(0);
+            context.set(key, most.to_string(), entry);
+        };
+        match entry.key.to_ascii_lowercase().as_str() {
+            "max_ack_pending" => count_to("streams_ack_pending_max"),
+            "max_request_batch" => count_to("streams_request_batch_max"),
+            "duplicate_window" => context.time_to("streams_duplicate_window_max", entry),
+            "max_ha_assets" | "batch" => {}
+            _ => context.unknown(entry),
+        }
+    }
+}
+
+/// A number, or text like `"10G"`; below 0 it is what the host has.
+fn size_to(key: &'static str, entry: &Entry, context: &mut Context<'_>) {
+    match entry.node.value {
+        Value::Number(..0) => {}
+        Value::Number(bytes) => context.set(key, bytes.to_string(), entry),
+        Value::Text(_) => context.text_to(key, entry),
+        _ => context.refuse(&entry.node, "takes a size: write 512MB or 10GB"),
+    }
+}

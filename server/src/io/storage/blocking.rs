@@ -1,0 +1,59 @@
+//! The disk for a thread that has nothing else to do: a ring of its own, and one operation after the other.
+
+use super::directory::Directory;
+use super::disk::{Disk, Manner};
+use ringbolt_ring::{BufferRingConfig, Completion, FileOutcome, Ring, RingConfig, Wait};
+use ringbolt_streams::{Action, Done, Failure, FileName, Files, Operation, Tag};
+use std::io;
+
+pub(super) struct Blocking {
+    ring: Ring,
+    disk: Disk,
+}
+
+impl Blocking {
+    pub fn new(directory: &Directory) -> io::Result<Blocking> {
+        let mut ring = small_ring()?;
+        let disk = Disk::new(&mut ring, directory.clone(), Manner::USUAL)?;
+        Ok(Blocking { ring, disk })
+    }
+
+    fn finish(&mut self, operation: Operation) -> io::Result<Done> {
+        self.disk.begin(&mut self.ring, operation)?;
+        loop {
+            let (ticket, outcome) = await_call(&mut self.ring)?;
+            if let Some(done) = self.disk.advance(&mut self.ring, ticket, outcome)? {
+                return Ok(done);
+            }
+        }
+    }
+}
+
+impl Files for Blocking {
+    fn list(&mut self) -> Result<Vec<(FileName, u64)>, Failure> {
+        self.disk.directory.list().map_err(broken)
+    }
+
+    fn run(&mut self, file: FileName, action: Action) -> Result<Vec<u8>, Failure> {
+        // All is waited for, as a flush is.
+        self.finish(Operation { tag: Tag::Flush(file.volume), file, action }).map_err(broken)?.result
+    }
+}
+
+fn broken(error: io::Error) -> Failure {
+    Failure::Broken(error.to_string())
+}
+
+pub(super) fn small_ring() -> io::Result<Ring> {
+    let buffers = BufferRingConfig { buffer_bytes: 4096, buffers: 2, huge_pages: false };
+    Ring::new(RingConfig { entries: 8, completion_entries: 64, slots: 1, buffers })
+}
+
+pub(super) fn await_call(ring: &mut Ring) -> io::Result<(u32, FileOutcome)> {
+    loop {
+        ring.turn(Wait::Block(None))?;
+        if let Some(Completion::File { ticket, outcome }) = ring.next() {
+            return Ok((ticket, outcome));
+        }
+    }
+}

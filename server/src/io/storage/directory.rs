@@ -1,0 +1,106 @@
+//! The directory of streams, which one process has at a time.
+
+use super::power_cut::PowerCut;
+use crate::io::files::sync_folder_of;
+use ringbolt_streams::FileName;
+use std::fs::{DirBuilder, File, TryLockError};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A server that was killed keeps the lock until the kernel has finished its writes.
+const LOCK_TIME_MAX: Duration = Duration::from_secs(10);
+const LOCK_POLL: Duration = Duration::from_millis(5);
+
+#[derive(Clone, Debug)]
+pub struct Directory {
+    pub(super) path: PathBuf,
+    /// The lock is on the directory itself: that takes no room, and nobody removes it as stale.
+    pub(super) file: Arc<File>,
+    pub(super) power_cut: Option<PowerCut>,
+}
+
+impl Directory {
+    /// Makes it, if it is not there, and locks it.
+    pub(super) fn create(path: &Path) -> io::Result<Directory> {
+        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+        let directory = Directory::lock(path)?;
+        if directory.list()?.is_empty() {
+            // Whoever made the way here, perhaps a start that was cut off, may not have synced it.
+            for folder in path.canonicalize()?.ancestors().filter(|folder| folder.parent().is_some()) {
+                match sync_folder_of(folder) {
+                    Err(error)
+                        if matches!(
+                            error.raw_os_error(),
+                            Some(libc::EACCES | libc::EINVAL | libc::EROFS)
+                        ) => {}
+                    synced => synced?,
+                }
+            }
+        }
+        Ok(directory)
+    }
+
+    pub fn lock(path: &Path) -> io::Result<Directory> {
+        let file = File::open(path)?;
+        if let Some(theirs) = [path, &path.join("jetstream")].into_iter().find_map(streams_of_nats_server) {
+            return Err(io::Error::other(format!(
+                "{} holds streams of nats-server, whose files ringbolt does not read: name another directory",
+                theirs.display()
+            )));
+        }
+        if file.try_lock().is_err() {
+            tracing::info!("{} is in use: waiting for up to {LOCK_TIME_MAX:?}", path.display());
+            await_lock(&file, LOCK_TIME_MAX)?;
+        }
+        let power_cut = PowerCut::is_wanted().then(|| PowerCut::strike(path)).transpose()?;
+        Ok(Directory { path: path.to_owned(), file: Arc::new(file), power_cut })
+    }
+
+    /// The files of the store, with their lengths.
+    pub(super) fn list(&self) -> io::Result<Vec<(FileName, u64)>> {
+        let mut files = Vec::new();
+        for entry in self.path.read_dir()? {
+            let entry = entry?;
+            let Some(name) = entry.file_name().to_str().and_then(FileName::parse) else { continue };
+            match entry.metadata() {
+                // The recovery of another volume has removed it.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                metadata => files.push((name, metadata?.len())),
+            }
+        }
+        files.sort_unstable();
+        Ok(files)
+    }
+
+    /// The size of its file system, if that has one.
+    pub(super) fn capacity(&self) -> Option<u64> {
+        let system = rustix::fs::fstatvfs(&self.file).ok()?;
+        system.f_blocks.checked_mul(system.f_frsize).filter(|&bytes| bytes > 0)
+    }
+}
+
+pub(super) fn await_lock(file: &File, patience: Duration) -> io::Result<()> {
+    let limit = Instant::now() + patience;
+    loop {
+        match file.try_lock() {
+            Err(TryLockError::WouldBlock) if Instant::now() < limit => std::thread::sleep(LOCK_POLL),
+            Err(TryLockError::WouldBlock) => {
+                return Err(io::Error::other(
+                    "another process uses it: stop that, or name another directory",
+                ));
+            }
+            locked => return Ok(locked?),
+        }
+    }
+}
+
+/// It keeps them as `ACCOUNT/streams/STREAM/msgs`.
+fn streams_of_nats_server(path: &Path) -> Option<PathBuf> {
+    let within = |path: &Path| path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+    within(path)
+        .map(|account| account.join("streams"))
+        .find(|all| within(all).any(|stream| stream.join("msgs").is_dir()))
+}

@@ -1,0 +1,130 @@
+//! From a directory to what each shard begins with.
+
+use super::blocking::Blocking;
+use super::directory::Directory;
+use super::disk::{Disk, Manner};
+use super::probe;
+use crate::config::StreamSettings;
+use crate::config::nats::temporary_store;
+use ringbolt_ring::Ring;
+use ringbolt_shard::Shard;
+use ringbolt_shard::limits::Limits;
+use ringbolt_streams::{Listing, Mode, Recovered, Settings, Sizes, Streams, SyncPolicy};
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
+
+/// A directory that is locked, and yet to be read.
+#[derive(Debug)]
+pub struct Store {
+    directory: Directory,
+    /// With the limits that follow from the host.
+    pub settings: StreamSettings,
+}
+
+/// What one shard has of the store.
+pub struct Share {
+    directory: Directory,
+    manner: Manner,
+    settings: Settings,
+    shards: u16,
+    core: usize,
+    own: Vec<Recovered>,
+    all: Vec<Listing>,
+}
+
+impl Store {
+    pub fn lock(settings: &StreamSettings, limits: &Limits) -> io::Result<Store> {
+        let (directory, mut settings) = (Directory::create(&settings.directory)?, settings.clone());
+        if settings.directory.starts_with(temporary_store()) {
+            tracing::warn!("Temporary storage directory used, data could be lost on system reboot");
+        }
+        let rules = &mut settings.rules;
+        let [memory, files] = rules.stored_bytes_max;
+        rules.memory_bytes_max = limits.streams_bytes_max();
+        rules.stored_bytes_max = [
+            memory.or(Some((rules.memory_bytes_max * limits.shards) as u64)),
+            files.or(directory.capacity()),
+        ];
+        Ok(Store { directory, settings })
+    }
+
+    /// Reads all volumes, and deals them out to the shards of these cores.
+    pub fn recover(&self, server_name: &str, cores: &[usize]) -> Result<Vec<Share>, String> {
+        let (began, shards, path) = (Instant::now(), cores.len() as u16, &self.directory.path);
+        let mut manner = probe::choose(path).unwrap_or_else(|error| {
+            tracing::warn!("Streams: the time of a sync cannot be measured: {error}");
+            Manner::USUAL
+        });
+        manner.is_lazy = self.settings.rules.sync != SyncPolicy::Always;
+        let mut volumes = recover_all(&self.directory, shards, Mode::Serve)?;
+        for volume in &volumes {
+            volume.findings.iter().for_each(|finding| tracing::warn!("Streams: {finding}"));
+            if volume.is_damaged() {
+                tracing::error!(
+                    "Streams: volume {} is damaged and read-only: stop the server and run \
+                     `ringbolt-server streams repair {}`",
+                    volume.volume(),
+                    path.display()
+                );
+            }
+        }
+        let all: Vec<Listing> = volumes.iter().flat_map(Recovered::listings).collect();
+        tracing::info!("Streams: {} recovered from {} in {:.1?}", all.len(), path.display(), began.elapsed());
+        let share = |(shard, &core)| Share {
+            directory: self.directory.clone(),
+            manner,
+            settings: Settings { server_name: server_name.to_owned(), ..self.settings.rules.clone() },
+            shards,
+            core,
+            own: volumes.extract_if(.., |volume| volume.volume() % shards == shard).collect(),
+            all: all.clone(),
+        };
+        Ok((0..shards).zip(cores).map(share).collect())
+    }
+}
+
+impl Share {
+    /// To be called on the thread of the shard.
+    pub fn start(self, shard: &mut Shard, ring: &mut Ring) -> io::Result<Disk> {
+        if let Err(error) = ring.pin_workers(self.core) {
+            tracing::warn!("Streams: the kernel's workers cannot be kept on core {}: {error}", self.core);
+        }
+        shard.start_streams(Streams::new(
+            self.settings,
+            (shard.id(), self.shards),
+            secret(),
+            self.own,
+            self.all,
+        ));
+        Disk::new(ring, self.directory, self.manner)
+    }
+}
+
+/// All volumes in order, at least one for each of so many shards; as many at a time.
+pub fn recover_all(directory: &Directory, shards: u16, mode: Mode) -> Result<Vec<Recovered>, String> {
+    let files = || Blocking::new(directory).map_err(|error| format!("io_uring: {error}"));
+    let mut own = files()?;
+    let roots = Mutex::new(ringbolt_streams::open(&mut own, shards, secret())?);
+    let work = |mut files: Blocking| -> Result<Vec<Recovered>, String> {
+        let roots = std::iter::from_fn(|| roots.lock().unwrap_or_else(PoisonError::into_inner).pop());
+        roots.map(|root| ringbolt_streams::recover(&mut files, root, Sizes::default(), mode)).collect()
+    };
+    std::thread::scope(|scope| {
+        // Without room for one more ring, the others do the work.
+        let others: Vec<_> =
+            (1..shards).map(|_| scope.spawn(|| files().map_or(Ok(Vec::new()), work))).collect();
+        let mut volumes = work(own)?;
+        for other in others {
+            volumes.extend(other.join().map_err(|_| "the recovery panicked")??);
+        }
+        volumes.sort_by_key(Recovered::volume);
+        Ok(volumes)
+    })
+}
+
+/// A hash by a key that the system has chosen.
+fn secret() -> u64 {
+    RandomState::new().hash_one("streams")
+}
