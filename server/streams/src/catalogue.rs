@@ -64,10 +64,21 @@ impl Directory {
 struct Line {
     calls: VecDeque<Call>,
     /// Those that wait until a change of their stream is settled.
-    parked: BTreeMap<String, Vec<Call>>,
+    parked: BTreeMap<String, VecDeque<Call>>,
     bytes: usize,
     /// What the first call proposes, and how many of its subjects were compared with the others'.
     proposal: Option<(Listing, usize)>,
+}
+
+impl Line {
+    /// One at a time: the first may be another change, behind which all others would go back.
+    fn unpark(&mut self, stream: &str) {
+        let Some(parked) = self.parked.get_mut(stream) else { return };
+        self.calls.insert(self.proposal.is_some().into(), parked.pop_front().expect("none is empty"));
+        if parked.is_empty() {
+            self.parked.remove(stream);
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -99,6 +110,10 @@ impl Catalogue {
         if line.calls.len() > CALLS_AT_EASE {
             turn.host.slow_down(call.reply.asker, call.bytes());
         }
+        let is_crowded = line.parked.get(&call.stream).is_some_and(|parked| parked.len() > CALLS_AT_EASE);
+        if is_crowded {
+            turn.host.slow_down(call.reply.asker, call.bytes());
+        }
         if line.bytes > turn.common.settings.backlog_bytes_max().saturating_sub(self.bytes) {
             let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
             return turn.answer(call.address(), &call.kind, Err(error));
@@ -112,13 +127,11 @@ impl Catalogue {
 
     pub fn settled(&mut self, call: &Call) {
         self.changing.remove(&call.account, &call.stream);
-        let line = self.lines.entry(call.account.clone()).or_default();
-        for parked in line.parked.remove(&call.stream).into_iter().flatten().rev() {
-            if line.calls.is_empty() {
-                self.turns.push_back(call.account.clone());
-            }
-            line.calls.insert(line.proposal.is_some().into(), parked);
+        let Some(line) = self.lines.get_mut(&call.account) else { return };
+        if line.calls.is_empty() && line.parked.contains_key(&call.stream) {
+            self.turns.push_back(call.account.clone());
         }
+        line.unpark(&call.stream);
     }
 
     pub fn work(&mut self, directory: &Directory, turn: &mut Turn<'_>) {
@@ -127,8 +140,9 @@ impl Catalogue {
         {
             let mut line = self.lines.remove(&account).expect("who has a turn has a line");
             let mut call = line.calls.pop_front().expect("and a call");
+            let stream = call.stream.clone();
             if self.changing.get(&account, &call.stream).is_some() {
-                line.parked.entry(call.stream.clone()).or_default().push(call);
+                line.parked.entry(call.stream.clone()).or_default().push_back(call);
             } else {
                 (line.bytes, self.bytes) = (line.bytes - call.bytes(), self.bytes - call.bytes());
                 match self.decide(&mut call, &mut line.proposal, directory, turn) {
@@ -139,6 +153,9 @@ impl Catalogue {
                         line.calls.push_front(call);
                     }
                 }
+            }
+            if line.proposal.is_none() && self.changing.get(&account, &stream).is_none() {
+                line.unpark(&stream);
             }
             if !line.calls.is_empty() {
                 self.turns.push_back(account.clone());
@@ -267,12 +284,20 @@ impl Catalogue {
             *compared += 1;
             ready!(turn.budget.take(1));
         }
-        let (mut next, mut seen): (Vec<&String>, _) = (own.origins.iter().collect(), BTreeSet::new());
-        while let Some(name) = next.pop() {
-            turn.budget.charge(2);
-            check(false, *name == own.name)?;
-            let origin = self.changing.get(&own.account, name).or(directory.get(&own.account, name));
-            next.extend(origin.filter(|_| seen.insert(name)).into_iter().flat_map(|origin| &origin.origins));
+        while let Some((first, pattern)) = own.origins.get(*compared - own.subjects.len()) {
+            let (mut next, mut seen) = (vec![first], BTreeSet::new());
+            while let Some(name) = next.pop() {
+                check(false, *name == own.name)?;
+                let origin = self.changing.get(&own.account, name).or(directory.get(&own.account, name));
+                for (further, taken) in
+                    origin.filter(|_| seen.insert(name)).into_iter().flat_map(|origin| &origin.origins)
+                {
+                    turn.budget.charge(4 + (pattern.len() + taken.len()) / 64);
+                    next.extend(overlap(pattern, taken).then_some(further));
+                }
+            }
+            *compared += 1;
+            ready!(turn.budget.take(1));
         }
         Poll::Ready(Ok(()))
     }
@@ -287,7 +312,7 @@ impl Catalogue {
         let (kind, settings, before) =
             (own.storage as usize, &turn.common.settings, directory.get(&own.account, &own.name));
         let all = self.others(own, directory).chain([own]);
-        let subjects = all.clone().flat_map(|listing| listing.subjects.iter().chain(&listing.origins));
+        let subjects = all.clone().flat_map(Listing::patterns);
         let (count, bytes) =
             subjects.fold((0, 0), |(count, bytes), subject| (count + 1, bytes + subject.len()));
         turn.budget.charge(count);

@@ -19,6 +19,8 @@ impl Filter {
         for pattern in patterns {
             match pattern {
                 "" | ">" => return Filter::default(),
+                // No subject is like it. Comparing it with each would take as long as its client likes.
+                _ if pattern.len() > PATTERN_BYTES_MAX => filter.literals.push(pattern.to_owned()),
                 _ if is_literal(pattern) => filter.literals.push(pattern.to_owned()),
                 _ => filter.wildcards.push(pattern.to_owned()),
             }
@@ -49,7 +51,7 @@ impl Filter {
 
     /// What [`Filter::matches`] takes.
     pub fn steps(&self, subject: &str) -> usize {
-        1 + self.wildcards.len() * (8 + subject.len()) / 32
+        1 + self.wildcards.iter().map(|pattern| pattern.len() + subject.len()).sum::<usize>() / 32
     }
 }
 

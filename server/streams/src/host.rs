@@ -64,6 +64,9 @@ impl Reply {
     }
 }
 
+/// As the group of an address: other streams count as interest too.
+pub const ADVISED: &str = " ";
+
 /// What a message is routed by.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Address<'a> {

@@ -28,7 +28,7 @@ mod turn;
 pub use api::subjects::is_request;
 pub use consumer::letters::GROUPS;
 pub use engine::Streams;
-pub use host::{Address, Asker, Gauges, Host, Incident, Incoming, Outgoing, Reach, StreamId};
+pub use host::{ADVISED, Address, Asker, Gauges, Host, Incident, Incoming, Outgoing, Reach, StreamId};
 pub use note::Listing;
 pub use settings::{AccountLimits, Settings, Sizes, SyncPolicy};
 pub use store::disk::{Action, BLOCK_BYTES, Done, Failure, FileKind, FileName, Files, Operation, Tag};

@@ -1,6 +1,7 @@
 //! What the streams of shards tell each other.
 
 use crate::api::requests::Call;
+use crate::config::source::Source;
 use crate::config::stream::{Storage, StreamConfig};
 use crate::error::Result;
 use crate::host::StreamId;
@@ -16,8 +17,8 @@ pub struct Listing {
     pub(crate) account: String,
     pub(crate) name: String,
     pub(crate) subjects: Vec<String>,
-    /// The streams of which it copies everything.
-    pub(crate) origins: Vec<String>,
+    /// The streams that it copies, each with a pattern that has all that it takes.
+    pub(crate) origins: Vec<(String, String)>,
     pub(crate) allows_direct: bool,
     pub(crate) storage: Storage,
     pub(crate) reserved: u64,
@@ -26,15 +27,15 @@ pub struct Listing {
 
 impl Listing {
     pub(crate) fn new(id: StreamId, account: &str, config: &StreamConfig) -> Listing {
-        let whole = config
-            .origins()
-            .filter(|origin| origin.filter_subject.is_empty() && origin.subject_transforms.is_empty());
+        let taken = |origin: &Source| {
+            if origin.filter_subject.is_empty() { ">".to_owned() } else { origin.filter_subject.clone() }
+        };
         Listing {
             id,
             account: account.to_owned(),
             name: config.name.clone(),
             subjects: config.subjects.clone(),
-            origins: whole.map(|origin| origin.name.clone()).collect(),
+            origins: config.origins().map(|origin| (origin.name.clone(), taken(origin))).collect(),
             allows_direct: config.allow_direct,
             storage: config.storage,
             reserved: config.max_bytes.max(0) as u64,
@@ -42,12 +43,14 @@ impl Listing {
         }
     }
 
+    pub(crate) fn patterns(&self) -> impl Iterator<Item = &String> {
+        self.subjects.iter().chain(self.origins.iter().map(|(_, pattern)| pattern))
+    }
+
     /// With what routing its subjects takes.
     pub(crate) fn bytes(&self) -> usize {
         512 + self
-            .subjects
-            .iter()
-            .chain(&self.origins)
+            .patterns()
             .map(|subject| 512 + 128 * subject.split('.').count() + 2 * subject.len())
             .sum::<usize>()
     }

@@ -2,7 +2,7 @@
 
 use crate::budget::Budget;
 use crate::error::{Error, Result};
-use crate::host::{Address, Host, Incident, Outgoing, Reach};
+use crate::host::{ADVISED, Address, Host, Incident, Outgoing, Reach};
 use crate::json;
 use crate::settings::Settings;
 use crate::time::{Clock, Time};
@@ -130,7 +130,7 @@ impl Turn<'_> {
     ) {
         let subject = format!("$JS.EVENT.ADVISORY.{subject}");
         let to = Address::new(account, &subject);
-        if self.reach(to) != Reach::Nobody {
+        if self.reach(Address { group: ADVISED, ..to }) != Reach::Nobody {
             let mut value = self.with_domain(fields());
             value["type"] = format!("io.nats.jetstream.advisory.v1.{kind}").into();
             value["id"] = self.random_name(22).into();

@@ -29,6 +29,9 @@ const SCRATCH: SubjectId = SubjectId(0);
 /// A longer text is routed through the scratch entry: the table is not to be filled with what no program
 /// uses.
 const TEXT_BYTES_MAX: usize = 256;
+
+/// Subjects in the table beyond which those of keys are routed through the scratch entry too.
+const KEYS_MAX: usize = 4096;
 /// A place of the index, which is two thirds full, and a byte of its hash.
 const INDEX_BYTES: usize = (size_of::<(u64, u32)>() + 1) * 3 / 2;
 /// Generation of a route that was never computed.
@@ -128,7 +131,7 @@ impl Subjects {
         if let Some(known) = self.find(hash, text) {
             return Some(known);
         }
-        Subject::relaxed(text).ok().map(|subject| self.insert(subject, hash))
+        Subject::relaxed(text).ok().map(|subject| self.insert(subject, hash, self.passes(text)))
     }
 
     #[inline]
@@ -136,7 +139,7 @@ impl Subjects {
         let hash = self.hash(subject);
         match self.find(hash, subject.as_bytes()) {
             Some(known) => known,
-            None => self.insert(subject, hash),
+            None => self.insert(subject, hash, false),
         }
     }
 
@@ -153,7 +156,7 @@ impl Subjects {
     #[cold]
     fn insert_of_shard(&mut self, text: &[u8], hash: u64) -> SubjectId {
         let text = std::str::from_utf8(text).expect("the other shard has it as text");
-        self.insert(Subject::trusted(text), hash)
+        self.insert(Subject::trusted(text), hash, false)
     }
 
     /// A subject that is in the table; this counts as a use.
@@ -264,9 +267,18 @@ impl Subjects {
         self.len() == 0
     }
 
+    /// Whether a subject is not worth a place: an acknowledgement's is used once, and a bucket may have more
+    /// keys than all other subjects together.
+    #[inline]
+    fn passes(&self, text: &[u8]) -> bool {
+        let is_of_keys =
+            || self.len() >= KEYS_MAX && (text.starts_with(b"$KV.") || text.starts_with(b"$JS."));
+        text[0] == b'$' && (text.starts_with(b"$JS.ACK.") || is_of_keys())
+    }
+
     #[cold]
-    fn insert(&mut self, subject: Subject<'_>, hash: u64) -> SubjectId {
-        let index = if subject.as_str().len() > TEXT_BYTES_MAX {
+    fn insert(&mut self, subject: Subject<'_>, hash: u64, passes: bool) -> SubjectId {
+        let index = if passes || subject.as_str().len() > TEXT_BYTES_MAX {
             SCRATCH.0
         } else if self.len() < self.subjects_max {
             self.entries.push(Box::new(Entry {

@@ -15,7 +15,7 @@ use crate::steps::{MEMBER_STEPS, steps_of, steps_of_text};
 use ringbolt_protocol::command::Flags;
 use ringbolt_protocol::headers::ServerHeaders;
 use ringbolt_protocol::subject::Subject;
-use ringbolt_streams::{Address, GROUPS, Outgoing, Reach};
+use ringbolt_streams::{ADVISED, Address, GROUPS, Outgoing, Reach};
 use std::borrow::Cow;
 
 /// What an outbox is filled to.
@@ -94,7 +94,10 @@ impl Port<'_, '_> {
         } else {
             QUEUED_BYTES_MAX.min(outlets.limits.outbox_bytes_max / 4)
         };
-        let groups = route.groups.iter().filter(|own| group.is_empty() || *own.name == *group);
+        // Streams store advisories, and no deliveries of consumers.
+        let is_served = |name: &str| !name.starts_with(HIDDEN) || group == ADVISED;
+        let (all, group) = (route.groups.iter(), if group == ADVISED { "" } else { group });
+        let groups = all.filter(|own| is_served(&own.name) && (group.is_empty() || *own.name == *group));
         let plain = if group.is_empty() { &route.plain[..] } else { &[] };
         let (mut here, mut elsewhere) = (Reach::Nobody, Reach::Nobody);
         for target in plain.iter().chain(groups.clone().flat_map(|group| &group.local)) {

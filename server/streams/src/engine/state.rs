@@ -36,6 +36,8 @@ pub struct Engine {
     pub cached: VecDeque<Located>,
     pub cached_bytes: usize,
     pub cold_reads: u64,
+    /// The stream that was last published to, and bytes that it may take before it is counted again.
+    pub credit: Option<(StreamId, usize)>,
 }
 
 impl Engine {
@@ -65,9 +67,10 @@ impl Engine {
 
     /// Gives a stream its turn, and takes over what it leaves.
     pub fn work(&mut self, id: StreamId, turn: &mut Turn<'_>) {
-        let is_full = self.volumes[&id.volume].is_full;
+        let volume = &self.volumes[&id.volume];
+        let room = (volume.is_full, volume.is_cramped(turn.common.settings.sizes));
         let due = self.change(id, |stream| {
-            stream.is_full = is_full;
+            (stream.is_full, stream.is_cramped) = if stream.is_on_disk() { room } else { (false, false) };
             stream.work(turn)
         });
         let (Some((stream, _)), Some(volume)) = (self.streams.get_mut(&id), self.volumes.get_mut(&id.volume))

@@ -180,6 +180,11 @@ impl Chunk {
         frame::append(&record, Arc::make_mut(&mut self.index));
     }
 
+    pub fn reserve(&mut self, slots: usize, bytes: usize) {
+        self.slots.reserve((slots + slots / 16).min(SLOTS_MAX));
+        self.bodies_mut().reserve((bytes + bytes / 16).min(bytes.next_power_of_two()));
+    }
+
     pub fn bodies_mut(&mut self) -> &mut Vec<u8> {
         Arc::make_mut(self.bodies.get_or_insert_default())
     }

@@ -41,7 +41,10 @@ impl Chunks {
     /// Makes it if it is not there, and drops it if it is empty afterwards.
     pub fn change<R>(&mut self, key: u64, change: impl FnOnce(&mut Chunk) -> R) -> R {
         let weight = |chunk: &Chunk| if chunk.count == 0 { [0; 3] } else { chunk.weight() };
-        let chunk = self.all.entry(key).or_default();
+        let chunk = match self.all.last_entry().filter(|last| *last.key() == key) {
+            Some(last) => last.into_mut(),
+            None => self.all.entry(key).or_default(),
+        };
         let before = weight(chunk);
         let result = change(chunk);
         let after = weight(chunk);

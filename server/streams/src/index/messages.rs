@@ -117,9 +117,16 @@ impl Messages {
             (message.flags | if headers.is_empty() { 0 } else { HAS_HEADERS }, headers.len() + payload.len());
         budget.charge_bytes(bytes + subject.len());
         let key = self.open_chunk(bytes, budget).unwrap_or(sequence);
+        // After one that was filled since the last checkpoint, this will be too.
+        let before = (key == sequence)
+            .then(|| self.chunks.around(key))
+            .flatten()
+            .filter(|(_, before)| before.place.is_none());
+        let expected = before.map(|(_, before)| (before.slots(), before.bytes().min(self.chunk_bytes)));
         let entry = self.count_in(Entry { sequence, time, subject: 0, flags, bytes }, subject, ttl_seconds);
         self.versions += 1;
         self.chunks.change(key, |chunk| {
+            expected.into_iter().for_each(|(slots, bytes)| chunk.reserve(slots, bytes));
             if self.storage == Storage::File {
                 chunk.push_record(entry, subject, ttl_seconds);
             }

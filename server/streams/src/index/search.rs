@@ -15,12 +15,16 @@ fn is_few(filter: &Filter) -> bool {
     filter.is_literal() && filter.literals.len() <= LOOKED_UP_MAX
 }
 
+fn look_up_steps(filter: &Filter) -> usize {
+    filter.literals.iter().map(|name| 2 + name.len() / 256).sum()
+}
+
 impl Messages {
     /// Takes the first that matches off the range.
     pub fn next(&self, filter: &Filter, range: &mut Range<u64>, budget: &mut Budget) -> Poll<Option<Entry>> {
         let mut found = None;
         if is_few(filter) {
-            ready!(budget.take(2 * filter.literals.len()));
+            ready!(budget.take(look_up_steps(filter)));
             let firsts =
                 filter.literals.iter().filter_map(|name| self.subjects.sequences(name).at_least(range.start));
             found = firsts.min().filter(|&first| first < range.end).and_then(|first| self.get(first));
@@ -53,7 +57,7 @@ impl Messages {
         }
         while let Some(entry) = self.chunks.before(range.end).filter(|entry| entry.sequence >= range.start) {
             let matches = ready!(self.matches(filter, entry, budget));
-            budget.charge(1 + filter.literals.len().min(LOOKED_UP_MAX));
+            budget.charge(if is_few(filter) { look_up_steps(filter) } else { 1 });
             range.end = entry.sequence;
             if matches {
                 return Poll::Ready(Some(entry));

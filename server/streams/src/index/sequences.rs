@@ -45,7 +45,10 @@ impl Sequences {
                 self.insert(sequence);
             }
             Sequences::Many(ref mut many) => {
-                let word = many.words.entry(sequence / 64).or_default();
+                let word = match many.words.last_entry().filter(|last| *last.key() == sequence / 64) {
+                    Some(last) => last.into_mut(),
+                    None => many.words.entry(sequence / 64).or_default(),
+                };
                 many.count += u64::from(*word & bit(sequence) == 0);
                 *word |= bit(sequence);
             }

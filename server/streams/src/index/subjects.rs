@@ -25,6 +25,8 @@ pub struct Subjects {
     /// By number, in pages that do not move.
     pages: Vec<Vec<Subject>>,
     numbers: u32,
+    /// The one that was last added to.
+    last: u32,
     free: Vec<u32>,
     table: Table,
     heap_bytes: usize,
@@ -77,7 +79,9 @@ impl Subjects {
 
     /// Returns the subject's number.
     pub fn add(&mut self, name: &str, sequence: u64) -> u32 {
-        let number = self.number(name).unwrap_or_else(|| self.make(name));
+        let is_same = self.last < self.numbers && self.at(self.last).name == name;
+        let number = if is_same { self.last } else { self.number(name).unwrap_or_else(|| self.make(name)) };
+        self.last = number;
         self.change(number, |subject| subject.sequences.insert(sequence));
         number
     }

@@ -67,6 +67,13 @@ impl Volume {
         DISK_FULL.when(self.is_full)
     }
 
+    /// Whether what is left of the log is for purges and deletes alone.
+    pub fn is_cramped(&self, sizes: Sizes) -> bool {
+        self.is_full
+            && self.wal.room(&self.root, sizes, true) == 0
+            && self.wal.room(&self.root, sizes, false) <= sizes.wal_bytes / 4
+    }
+
     /// Whether all is in a checkpoint, or will not come to be.
     pub fn is_at_rest(&self) -> bool {
         let is_saved = self.changed_since.is_none()

@@ -58,14 +58,14 @@ impl Wal {
 
     /// Bytes that the next flush may have. Messages leave the end of the last file to what frees room.
     pub fn room(&self, root: &Root, sizes: Sizes, has_messages: bool) -> u64 {
-        let kept = if has_messages && self.spare(root).is_none() { sizes.wal_bytes / 4 } else { 0 };
+        let kept = if has_messages && self.spare(root).is_none() { sizes.wal_bytes / 2 } else { 0 };
         self.at.map_or(0, |(file, offset)| (root.wal[file] - offset).saturating_sub(kept))
     }
 
     /// Goes on in a file with room for so many bytes, if there is one. The present one is synced first: that
     /// is returned, and this is to be called again.
     pub fn move_on(&mut self, root: &Root, sizes: Sizes, bytes: u64, now: u64) -> Option<Operation> {
-        let bytes = bytes + sizes.wal_bytes / 4;
+        let bytes = bytes + sizes.wal_bytes / 2;
         match self.spare(root).filter(|&file| root.wal[file] >= bytes) {
             Some(_) if self.durable < self.written.number => return Some(self.sync(root, now)),
             Some(file) => self.at = Some((file, 0)),

@@ -7,7 +7,7 @@ use super::state::{Step, Stream};
 use crate::api::requests::{Call, Request};
 use crate::api::subjects::Verb;
 use crate::config::stream::{Retention, StreamConfig};
-use crate::error::{NO_CONSUMER, NO_STREAM, READ_ONLY, Result, SEALED, SERVER_FULL, refuse};
+use crate::error::{DISK_FULL, NO_CONSUMER, NO_STREAM, READ_ONLY, Result, SEALED, SERVER_FULL, refuse};
 use crate::json;
 use crate::machine::command::{Command, Outcome};
 use crate::note::{Listing, Note};
@@ -109,6 +109,7 @@ impl Stream {
 
     pub fn order(&mut self, command: &Command<'_>, turn: &Turn<'_>) -> Result<()> {
         READ_ONLY.when(self.is_read_only)?;
+        DISK_FULL.when(self.is_cramped && !matches!(command, Command::Purge(_) | Command::Delete))?;
         self.log.propose(turn.clock.unix, command, Waiter::Caller);
         self.step = Step::Logged;
         Ok(())

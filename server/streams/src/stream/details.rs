@@ -3,7 +3,7 @@
 use crate::api::requests::Details;
 use crate::budget::Budget;
 use crate::error::{Error, Result};
-use crate::filter::covers;
+use crate::filter::Filter;
 use crate::machine::state::Machine;
 use serde_json::{Value, json};
 use std::task::{Poll, ready};
@@ -14,6 +14,7 @@ const TEXT_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug, Default)]
 pub struct Listed {
     asked: Details,
+    filter: Filter,
     /// The next subject and sequence to be looked at.
     number: u32,
     sequence: u64,
@@ -25,16 +26,16 @@ pub struct Listed {
 
 impl Listed {
     pub fn new(asked: Details) -> Box<Listed> {
-        Box::new(Listed { asked, ..Listed::default() })
+        Box::new(Listed { filter: Filter::new([asked.subjects_filter.as_str()]), asked, ..Listed::default() })
     }
 
     pub fn gather(&mut self, machine: &Machine, budget: &mut Budget) -> Poll<Result<()>> {
         let (messages, offset) = (&machine.messages, self.asked.offset.max(0) as u64);
         while !self.asked.subjects_filter.is_empty() && self.number < messages.subjects.numbers() {
             let subject = messages.subjects.at(self.number);
-            ready!(budget.take(4 + (subject.name.len() + self.asked.subjects_filter.len()) / 32));
+            ready!(budget.take(4 + subject.name.len() / 32 + self.filter.steps(&subject.name)));
             self.number += 1;
-            if subject.sequences.count() > 0 && covers(&self.asked.subjects_filter, &subject.name) {
+            if subject.sequences.count() > 0 && self.filter.matches(&subject.name) {
                 if (offset..offset + SUBJECTS_A_PAGE).contains(&self.total)
                     && self.subjects.len() < TEXT_BYTES_MAX
                 {

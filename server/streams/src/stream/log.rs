@@ -59,6 +59,8 @@ pub struct Log {
     /// The first may be in flight or committed; then nothing is added to it.
     batches: VecDeque<Batch>,
     stage: Stage,
+    /// Bytes and commands of the entry that was last handed over: the next will be like it.
+    last: (usize, usize),
     pub proposed: u64,
     pub bytes: usize,
 }
@@ -95,7 +97,12 @@ impl Log {
     fn add(&mut self, number: u64, time: u64, command: &Command<'_>, waiter: Waiter) {
         let is_open = self.batches.len() > usize::from(self.stage != Stage::Gathering);
         if !is_open || self.batches.back().is_some_and(|last| last.commands.len() >= self.entry_bytes_max) {
-            self.batches.push_back(Batch::default());
+            let (bytes, count) = self.last;
+            self.batches.push_back(Batch {
+                commands: Vec::with_capacity(bytes),
+                waiters: VecDeque::with_capacity(count),
+                ..Batch::default()
+            });
         }
         let batch = self.batches.back_mut().expect("one is open");
         let before = batch.commands.len();
@@ -120,6 +127,7 @@ impl Log {
 
     pub fn hand_over(&mut self) {
         assert!(self.offered().is_some(), "one entry of a stream is in flight");
+        self.last = (self.batches[0].commands.len().min(self.entry_bytes_max), self.batches[0].waiters.len());
         self.stage = Stage::Flushing;
     }
 

@@ -72,6 +72,17 @@ impl Reads {
         self.ready.extend(self.cold.drain(..));
     }
 
+    /// Their stream was deleted.
+    pub fn give_up(&mut self, machine: &Machine, turn: &mut Turn<'_>) {
+        while !turn.budget.is_spent()
+            && let Some(read) =
+                self.ready.pop_front().or_else(|| self.cold.pop()).or_else(|| self.resting.pop())
+        {
+            self.bytes -= read.bytes();
+            read.end(NOT_FOUND, machine, turn);
+        }
+    }
+
     /// Returns when there is more to do.
     pub fn serve(&mut self, machine: &mut Machine, turn: &mut Turn<'_>) -> Option<u64> {
         if self.rested.take_if(|due| *due <= turn.clock.now).is_some() {

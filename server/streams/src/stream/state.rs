@@ -51,6 +51,8 @@ pub struct Stream {
     /// What consumers are done with, and who waits until that is durable.
     pub settled: Vec<u64>,
     pub acknowledgers: Vec<Reply>,
+    /// Some of the machine's `releasing` are not in the log.
+    pub has_put_off: bool,
     /// From where on messages may be there that nobody needs.
     pub sweep: Option<u64>,
     pub progress_due: Option<u64>,
@@ -59,7 +61,10 @@ pub struct Stream {
     /// Consumers that wait for the disk.
     pub cold: BTreeSet<usize>,
     pub is_read_only: bool,
+    /// As its volume; and when it last used the log of its own accord while that was full.
     pub is_full: bool,
+    pub is_cramped: bool,
+    pub spent_at: u64,
     /// It is in its volume's line for a flush.
     pub is_lined_up: bool,
     /// It was deleted, and nothing is left of it.
@@ -81,7 +86,8 @@ impl Stream {
             transform: None,
             republish: None,
             ack_head: format!(r#"{{"stream":{}{domain},"seq":"#, json!(machine.config.name)),
-            settled: machine.counters.releasing.iter().collect(),
+            settled: Vec::new(),
+            has_put_off: true,
             acknowledgers: Vec::new(),
             sweep: None,
             progress_due: None,
@@ -89,6 +95,8 @@ impl Stream {
             cold: BTreeSet::new(),
             is_read_only: false,
             is_full: false,
+            is_cramped: false,
+            spent_at: 0,
             is_lined_up: false,
             is_gone: false,
             machine,

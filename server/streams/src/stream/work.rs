@@ -5,6 +5,7 @@ use super::log::Waiter;
 use super::reads::describe;
 use super::state::Stream;
 use crate::agenda::earliest;
+use crate::api::subjects::is_request;
 use crate::config::stream::Retention;
 use crate::consumer::serve::Halt;
 use crate::error::Error;
@@ -17,6 +18,10 @@ use std::task::Poll;
 
 /// Of each part of a turn.
 const SHARE_STEPS: i64 = 4096;
+/// Acknowledgements that wait for a full disk; further ones count, and are not confirmed.
+const UNCONFIRMED_MAX: usize = 256;
+/// Streams that a message may have been republished by: they may form a circle.
+const REPUBLISHED_MAX: usize = 8;
 /// Progress that nobody waits for is logged within this time.
 const PROGRESS_NANOS: u64 = 50 * MILLISECOND;
 /// Messages expire at most so often, many at once.
@@ -99,6 +104,11 @@ impl Stream {
         else {
             return;
         };
+        let hops =
+            message.headers.split(|&byte| byte == b'\n').filter(|line| line.starts_with(b"Nats-Stream:"));
+        if hops.count() >= REPUBLISHED_MAX || is_request(subject.as_bytes()) {
+            return;
+        }
         let (config, counters) = (&self.machine.config, &self.machine.counters);
         let stored = Stored {
             sequence: counters.last,
@@ -169,6 +179,9 @@ impl Stream {
             return None;
         }
         let (now, unix) = (turn.clock.now, turn.clock.unix);
+        if self.is_full && self.spares_log(now) {
+            return Some(now + SECOND / 2);
+        }
         self.release(turn);
         self.log_progress(turn);
         if turn.common.is_leaving {
@@ -191,10 +204,29 @@ impl Stream {
         ])
     }
 
+    /// On a full disk the log does not grow: it is used once a second, and at last not at all.
+    fn spares_log(&mut self, now: u64) -> bool {
+        if !self.is_cramped && now >= self.spent_at + SECOND {
+            self.spent_at = now;
+            return false;
+        }
+        let machine = &mut self.machine;
+        self.settled.retain(|&sequence| {
+            machine.config.retention != Retention::Limits && machine.messages.get(sequence).is_some()
+        });
+        self.settled.drain(..).for_each(|sequence| machine.counters.releasing.insert(sequence));
+        self.acknowledgers.truncate(UNCONFIRMED_MAX);
+        self.has_put_off = true;
+        true
+    }
+
     /// Orders the removal of what consumers are done with. It is in the log before their progress, so that no
     /// crash leaves an acknowledged message behind.
     fn release(&mut self, turn: &mut Turn<'_>) {
         let (machine, budget) = (&mut self.machine, &mut turn.budget);
+        if std::mem::take(&mut self.has_put_off) {
+            self.settled.extend(std::mem::take(&mut machine.counters.releasing).iter());
+        }
         let (messages, consumers) = (&machine.messages, &machine.consumers);
         match machine.config.retention {
             Retention::Limits => self.settled.clear(),
@@ -251,12 +283,13 @@ impl Stream {
 
     fn dismantle(&mut self, turn: &mut Turn<'_>) {
         self.refuse(true, &crate::error::NO_STREAM, turn);
+        self.reads.give_up(&self.machine, turn);
         while turn.budget.take(1).is_ready() {
             let name = self.machine.consumers.names.keys().next().cloned();
             if let Some(mut consumer) = name.and_then(|name| self.machine.consumers.remove(&name)) {
                 self.dismissed(&mut consumer, turn);
             } else if !self.machine.messages.dismantle(&mut turn.budget) {
-                self.is_gone = self.calls.is_empty() && self.log.is_empty();
+                self.is_gone = self.calls.is_empty() && self.log.is_empty() && self.reads.bytes == 0;
                 return;
             }
         }

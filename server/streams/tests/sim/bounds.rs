@@ -115,3 +115,41 @@ fn who_does_not_read_is_sent_nothing_and_looked_at_seldom() {
     world.pass(SECOND / 5);
     assert_eq!(world.take("out").len(), 100);
 }
+
+#[test]
+fn a_long_pattern_is_not_compared_with_every_message() {
+    let (mut world, pattern) = (large(json!({}), 50_000, 1), format!("{}.*", "a".repeat(60_000)));
+    world.turns = 0;
+    let name = "Nats-Expected-Last-Subject-Sequence";
+    assert_eq!(world.publish("S.a", &format!("{name}: 1\r\n{name}-Subject: {pattern}"), ""), 10071);
+    assert_eq!(world.api("STREAM.MSG.GET.S", json!({ "next_by_subj": pattern }))["error"]["code"], 404);
+    assert!(world.turns < 5, "{}", world.turns);
+}
+
+#[test]
+fn no_stream_copies_its_own_copies() {
+    let mut world = World::with(json!({ "sources": [{ "name": "T", "filter_subject": "T.>" }] }));
+    for (filter, is_cycle) in [("T.a", true), ("", true), ("S.>", false)] {
+        let config = stream_config("T", json!({ "sources": [{ "name": "S", "filter_subject": filter }] }));
+        assert_eq!(
+            world.api("STREAM.CREATE.T", config)["error"]["description"] == "detected cycle",
+            is_cycle
+        );
+    }
+}
+
+#[test]
+fn acknowledgements_do_not_use_up_the_log_that_a_purge_of_a_full_disk_needs() {
+    let mut world = World::with(json!({}));
+    world.consume("S", json!({}));
+    world.disk.capacity = Some(600 << 10);
+    while world.publish("S.a", "", &"x".repeat(3000)) < 10_000 {}
+    let sent = world.pull("S", 1).remove(0);
+    for _ in 0..200 {
+        world.ask(&sent.reply, "", "");
+        world.pass(SECOND);
+    }
+    world.must("STREAM.PURGE.S", json!({}));
+    world.pass(2 * SECOND);
+    assert!((1..10_000).contains(&world.publish("S.a", "", "")));
+}
