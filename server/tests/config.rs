@@ -95,7 +95,7 @@ fn check_config_names_everything_that_is_wrong_in_one_run() {
     let path = file(directory.path(), "outbox_byte_max = 1\nwait = \"fast\"\nnative = true\n");
     let (code, stdout, stderr) = output(
         server()
-            .args(["check-config", "--config", &path, "--payload-bytes-max", "1TiB"])
+            .args(["check-config", "--config", &path, "--payload-bytes-max", "1XiB"])
             .args(["--slow-consumer-by-subject", "a..b=drop-oldest,c.>=drop-oldest,d=wait"])
             .env("RINGBOLT_PING_INTERVALL", "10s")
             .env("RINGBOLT_HELLO_TIMEOUT", "10"),
@@ -107,7 +107,7 @@ fn check_config_names_everything_that_is_wrong_in_one_run() {
         "RINGBOLT_PING_INTERVALL: is not a setting (from the environment): did you mean ping_interval?"
             .into(),
         format!("wait: 'fast' is not one of latency, balanced, efficient (from {path})"),
-        "payload_bytes_max: '1TiB' is not a size: write bytes, or 64KiB, 1MiB, 2GiB \
+        "payload_bytes_max: '1XiB' is not a size: write bytes, or 64KiB, 1MiB, 2GiB \
          (from --payload-bytes-max)"
             .into(),
         "slow_consumer_by_subject: 'a..b' is no pattern: the subject has an empty token \

@@ -18,8 +18,7 @@ const WORKERS_MAX: u32 = 64;
 
 impl Ring {
     /// Answered by [`Completion::File`]. Tickets are small numbers; each has one call at a time. What is
-    /// urgent is begun within the submitting call, as far as that does not block; all else by a worker of the
-    /// kernel.
+    /// urgent is begun within the submitting call, unless that blocks; all else by a worker of the kernel.
     pub fn call(&mut self, ticket: u32, file: Arc<File>, call: FileCall, is_urgent: bool) -> io::Result<()> {
         let index = ticket as usize;
         if self.files.len() <= index {
@@ -38,8 +37,8 @@ impl Ring {
         self.queue(&close.user_data(Kind::Release.token(0)))
     }
 
-    /// Keeps a file open, and so locked, until the ring's last write has landed, even if the process is
-    /// killed. It takes the last slot.
+    /// Keeps a file open, and so locked, until the ring's last write has landed, even after a kill.
+    /// It takes the last slot.
     pub fn hold(&mut self, lock: OwnedFd) -> io::Result<()> {
         let slot = Slot(self.slots() - 1);
         self.held = Some(slot);

@@ -44,7 +44,8 @@ impl Server {
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         members["server"] = json!({
             "name": self.name, "host": self.host, "id": self.id, "ver": COMPATIBLE_VERSION, "tags": self.tags,
-            "jetstream": self.streams_domain.is_some(), "flags": 0, "seq": sequence, "time": moment::text(now),
+            "jetstream": self.streams_domain.is_some(), "flags": 0, "seq": sequence,
+            "time": moment::text(now),
         });
         if let Some(domain) = self.streams_domain.as_ref().filter(|domain| !domain.is_empty()) {
             members["server"]["domain"] = json!(domain);

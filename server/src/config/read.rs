@@ -2,9 +2,14 @@
 
 use super::parse::{Reader, YES_OR_NO};
 use super::read_streams::streams;
-use super::{Config, ConfigError, ConfigFile, LogFormat, Sources, WaitMode};
+use super::{
+    Config, ConfigError, ConfigFile, Listener, LogFormat, Sources, TlsSettings, WaitMode, WebSocket,
+};
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::SlowConsumerPolicy;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
 
 const WAIT_MODES: &[(&str, WaitMode)] =
     &[("latency", WaitMode::Latency), ("balanced", WaitMode::Balanced), ("efficient", WaitMode::Efficient)];
@@ -17,13 +22,7 @@ impl Config {
     pub fn from_sources(sources: &Sources) -> Result<Config, Vec<ConfigError>> {
         let mut read = Reader::new(sources);
         let (cores, tls) = (read.cores(), read.tls());
-        let [native, nats, admin] = ["native", "nats", "admin"].map(|key| read.optional_address(key));
-        let native_unix = read.socket_path("native_unix");
-        let websocket = read.websocket(native.is_some() || native_unix.is_some(), &tls);
-        read.reachable(
-            [native, nats, websocket.as_ref().map(|own| own.address), admin],
-            native_unix.is_some(),
-        );
+        let ([native, nats, admin], native_unix, websocket) = listeners(&mut read, &tls);
         let config = Config {
             cores,
             wait: read.choice("wait", WAIT_MODES),
@@ -87,4 +86,17 @@ impl Config {
         };
         read.finish(config)
     }
+}
+
+/// The native, the NATS and the admin address, the Unix socket, and WebSocket.
+fn listeners(
+    read: &mut Reader<'_>,
+    tls: &BTreeMap<Listener, TlsSettings>,
+) -> ([Option<SocketAddr>; 3], Option<PathBuf>, Option<WebSocket>) {
+    let [native, nats, admin] = ["native", "nats", "admin"].map(|key| read.optional_address(key));
+    let native_unix = read.socket_path("native_unix");
+    let websocket = read.websocket(native.is_some() || native_unix.is_some(), tls);
+    let by_websocket = websocket.as_ref().map(|websocket| websocket.address);
+    read.reachable([native, nats, by_websocket, admin], native_unix.is_some());
+    ([native, nats, admin], native_unix, websocket)
 }

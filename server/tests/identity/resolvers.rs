@@ -223,7 +223,7 @@ fn an_update_that_multiplies_with_its_connections_has_them_connect_anew() {
 fn an_account_has_the_streams_that_its_latest_jwt_allows() {
     let (operator, account) = (Operator::new(), KeyPair::new_account());
     let place = Place::with(&operator.file(&json!({}), FULL, &[]));
-    let server = place.start("-js -sd store");
+    let server = place.start("--streams-directory store");
     let mut nsc = Nats::administrator(&server, &operator);
     for (limits, storage) in [
         (json!({ "disk_storage": 5000 }), Some(5000)),

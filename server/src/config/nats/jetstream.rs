@@ -33,7 +33,7 @@ pub(super) fn server(section: &Entry, context: &mut Context<'_>) {
             "enabled" | "enable" => context.jetstream = context.flag(&entry.node).then(|| origin(section)),
             "store_dir" | "store" | "storedir" => store_directory(entry, context),
             "max_memory_store" | "max_mem_store" | "max_mem" => {
-                size_to("streams_memory_bytes_max", entry, context)
+                size_to("streams_memory_bytes_max", entry, context);
             }
             "max_file_store" | "max_file" => size_to("streams_file_bytes_max", entry, context),
             "sync_interval" | "sync" => match &entry.node.value {
@@ -93,7 +93,7 @@ pub(super) fn account(section: &Entry, context: &mut Context<'_>) -> Option<Acco
             "mem_max_stream_bytes" | "memory_max_stream_bytes" => limits.memory_max_stream_bytes = most(),
             "disk_max_stream_bytes" | "store_max_stream_bytes" => limits.storage_max_stream_bytes = most(),
             "max_bytes_required" | "max_stream_bytes" | "max_bytes" => {
-                limits.max_bytes_required = context.flag(&entry.node)
+                limits.max_bytes_required = context.flag(&entry.node);
             }
             "cluster_traffic" => drop(context.text(&entry.node)),
             _ => context.unknown(entry),

@@ -61,8 +61,8 @@ impl Descriptors {
         self.open.remove(&name).into_iter().flat_map(|open| open.files).flatten()
     }
 
-    /// The one to close, if there are too many. The kernel may forget that it failed to write a file that nobody
-    /// has open, and a flush must not wait for a descriptor.
+    /// The one to close, if there are too many. The kernel may forget that it failed to write a file that
+    /// nobody has open, and a flush must not wait for a descriptor.
     pub fn excess(&self) -> Option<FileName> {
         let idle =
             self.open.iter().filter(|(name, open)| name.kind != FileKind::Wal && open.synced == open.begun);

@@ -1,6 +1,6 @@
 //! For tests of a debug build: with `RINGBOLT_LOSE_UNSYNCED=1` the end of the process is a power cut.
 //!
-//! Before each change a record says how to undo it. A sync that succeeds removes the records that it covers, and
+//! Before each change a record says how to undo it. A sync that succeeds removes those that it covers, and
 //! the next start undoes the rest: writes, and files that came or went. The operations stay the real ones.
 
 use ringbolt_streams::{Action, Operation};

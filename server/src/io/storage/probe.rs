@@ -60,7 +60,7 @@ impl Probe {
         Ok([50, 99].map(|percent| times[(times.len() - 1) * percent / 100].as_micros()))
     }
 
-    /// Whether the device can write past its cache. Where it cannot, `RWF_DSYNC` ends in a thread of the kernel
+    /// Whether the device can write past its cache. Where it cannot, `RWF_DSYNC` ends in a kernel thread
     /// that is bound to one core, and takes milliseconds once that is busy, however quick it is at the start.
     fn has_fua(&self) -> io::Result<bool> {
         let device = self.file.metadata()?.dev();
@@ -89,7 +89,7 @@ pub(super) fn choose(directory: &Path) -> io::Result<Manner> {
     Ok(Manner { form, is_direct: probe.is_direct, ..Manner::USUAL })
 }
 
-/// A table of both forms as a shard on the first core has them, while no core, all others, or all are kept busy.
+/// A table of both forms as a shard on the first core has them, while no core, all others, or all are busy.
 pub fn measure(directory: &Path) -> io::Result<String> {
     let cores = allowed_cores();
     pin(cores[0])?;

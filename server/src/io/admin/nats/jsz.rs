@@ -40,7 +40,7 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer
     match &state.facts.streams {
         Some(settings) => (page["config"], page["limits"]) = configuration(settings),
         None => {
-            (page["config"], page["disabled"]) = (json!({ "max_memory": 0, "max_storage": 0 }), json!(true))
+            (page["config"], page["disabled"]) = (json!({ "max_memory": 0, "max_storage": 0 }), json!(true));
         }
     }
     let wanted = query.text("acc");
