@@ -42,7 +42,7 @@ pub struct Limits {
     pub disallow_bearer: bool,
     #[serde(flatten)]
     pub untiered: StreamLimits,
-    /// By the number of replicas: `R1`, `R3`.
+    /// By the number of replicas, in lower case as all names are read: `r1`, `r3`.
     pub tiered_limits: BTreeMap<String, StreamLimits>,
 }
 
@@ -62,7 +62,7 @@ pub struct StreamLimits {
 impl Limits {
     /// An account without any storage has no streams.
     pub fn streams(&self) -> Option<AccountLimits> {
-        let own = self.tiered_limits.get("R1").unwrap_or(&self.untiered);
+        let own = self.tiered_limits.get("r1").unwrap_or(&self.untiered);
         (own.mem_storage != 0 || own.disk_storage != 0).then_some(AccountLimits {
             max_memory: own.mem_storage,
             max_storage: own.disk_storage,
