@@ -215,7 +215,7 @@ mod tests {
         assert!(crowd.gather(3, 70));
         crowd.0.leave_line(&mut crowd.1[4]);
         assert_eq!((crowd.call(), crowd.call()), (Some(id(6)), None));
-        crowd.0.check([0, 0, 99, 0, 0, 0, 0]);
+        crowd.0.check([0, 0, 99, 0, 0, 0, 0, 0]);
     }
 
     #[test]
