@@ -32,8 +32,14 @@ const METHOD_FILES_MAX: usize = 8;
 const WIDE_TYPES: &[(&str, &str, usize)] = &[];
 
 /// Where the modules of each of our crates are.
-const CRATES: &[&str] =
-    &["protocol/src/", "server/ring/src/", "server/shard/src/", "server/src/", "loadgen/src/"];
+const CRATES: &[&str] = &[
+    "protocol/src/",
+    "server/ring/src/",
+    "server/streams/src/",
+    "server/shard/src/",
+    "server/src/",
+    "loadgen/src/",
+];
 
 /// Written by a program, not by us.
 const GENERATED: &str = "protocol/src/native/generated/";
@@ -60,8 +66,9 @@ const SERVER_LAYERS: &[(&str, &[&str])] = &[
 const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
     ("server/ring", &[]),
-    ("server/shard", &["ringbolt-protocol"]),
-    ("server", &["ringbolt-protocol", "ringbolt-ring", "ringbolt-shard"]),
+    ("server/streams", &["ringbolt-protocol"]),
+    ("server/shard", &["ringbolt-protocol", "ringbolt-streams"]),
+    ("server", &["ringbolt-protocol", "ringbolt-ring", "ringbolt-shard", "ringbolt-streams"]),
     ("loadgen", &["ringbolt-protocol", "ringbolt-ring"]),
     ("benches", &[]),
     ("benches/instructions", &[]),
@@ -100,7 +107,7 @@ const IMPURE: &[&str] = &[
     "libc",
     "tracing",
 ];
-const PURE: &[&str] = &["protocol/src/", "server/shard/src/"];
+const PURE: &[&str] = &["protocol/src/", "server/streams/src/", "server/shard/src/"];
 
 const BANNED_MACROS: &[&str] = &["dbg!", "todo!", "unimplemented!"];
 const PRINTING_MACROS: &[&str] = &["println!", "print!", "eprintln!", "eprint!"];

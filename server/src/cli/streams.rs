@@ -12,7 +12,7 @@ Checks or repairs the files of streams while no server uses them, or measures a 
 
 {usage-heading} ringbolt-server streams check|repair|measure DIR
 
-  check     Reads as a start would, and writes nothing. Exits with 1 if a volume is damaged
+  check     Reads everything, and writes nothing. Exits with 1 if anything is wrong
   repair    Gives up what cannot be read, so that a damaged volume takes writes again. Copy DIR first
   measure   Times both forms of a flush, also while cores are kept busy; takes some seconds
   DIR       streams_directory, or store_dir
@@ -51,6 +51,9 @@ fn examine(path: &Path, mode: Mode) -> Result<String, String> {
             "volume {} is damaged: `streams repair` gives up what is lost",
             damaged.volume()
         ));
+    }
+    if mode == Mode::Check && volumes.iter().any(|volume| !volume.findings.is_empty()) {
+        return Err("it can be served, but it is not whole".to_owned());
     }
     let streams: usize = volumes.iter().map(|volume| volume.listings().len()).sum();
     Ok(format!("{} can be served; volumes: {}, streams: {streams}\n", path.display(), volumes.len()))

@@ -174,7 +174,7 @@ impl Catalogue {
         turn: &mut Turn<'_>,
     ) -> Poll<Result<()>> {
         let (known, begun) = (directory.get(&call.account, &call.stream), proposal.take());
-        let limits = turn.host.limits(&call.account).ok_or(NOT_ENABLED)?;
+        let limits = turn.host.allowance(&call.account).ok_or(NOT_ENABLED)?;
         turn.budget.charge(if begun.is_none() { json::steps(call.payload.len()) } else { 0 });
         let id = match (call.verb, known) {
             (Verb::Account | Verb::Names | Verb::List, _) => {

@@ -136,7 +136,7 @@ pub trait Host {
     fn slow_down(&mut self, asker: Asker, bytes: usize);
 
     /// `None`: the account may have no streams.
-    fn limits(&mut self, account: &str) -> Option<AccountLimits>;
+    fn allowance(&mut self, account: &str) -> Option<AccountLimits>;
 
     fn report(&mut self, incident: Incident, words: std::fmt::Arguments<'_>);
 }

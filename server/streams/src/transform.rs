@@ -19,6 +19,7 @@ enum Part {
 
 /// What a subject may grow to.
 const SUBJECT_BYTES_MAX: usize = 32 << 10;
+const TOKENS_MAX: usize = 32;
 
 impl Transform {
     /// An empty source is every subject; an empty destination changes nothing.
@@ -27,11 +28,15 @@ impl Transform {
         if !filter::is_valid(source) {
             return Err("invalid subject");
         }
+        if [source, destination].iter().any(|text| text.split('.').count() > TOKENS_MAX) {
+            return Err("a transform has at most 32 tokens");
+        }
         if destination.is_empty() {
             return Ok(Transform { source: source.to_owned(), parts: vec![Part::Rest(0)] });
         }
+        let tokens: Vec<&str> = source.split('.').collect();
         let places = |wildcard| {
-            source.split('.').enumerate().filter(move |&(_, token)| token == wildcard).map(|(place, _)| place)
+            tokens.iter().enumerate().filter(move |&(_, &token)| token == wildcard).map(|(place, _)| place)
         };
         let part = |token: &str| {
             let call = token.strip_prefix("{{").and_then(|call| call.strip_suffix("}}"));

@@ -25,7 +25,7 @@ pub struct Common {
     /// By account: requests of the API that were answered here, and those with an error.
     pub calls: BTreeMap<String, [u64; 2]>,
     pub scratch: Vec<u8>,
-    /// Streams hold all the memory they may.
+    /// The account whose turn it is holds all the memory it may.
     pub is_tight: bool,
     /// The server ends: nothing more is delivered.
     pub is_leaving: bool,

@@ -133,6 +133,14 @@ fn a_damaged_log_is_reported_and_left_as_it_is_until_it_is_repaired() {
     let (server, address) = store.start("");
     await_trouble(&address, "lost: 1");
     assert_eq!((messages(&server), request(&server, "S", "fifth")["seq"].take()), (json!(3), json!(5)));
+    drop(server);
+    let (segment, _) = store
+        .files()
+        .into_iter()
+        .find(|(path, _)| path.extension().is_some_and(|kind| kind == "segment"))
+        .expect("a segment");
+    fs::remove_file(segment).expect("removes");
+    assert!(!store.passes("check"), "messages cannot be read");
 }
 
 const ACCOUNTS: &str = "

@@ -315,6 +315,7 @@ impl Desk<'_, '_> {
                     true => self.port.deliver_to_member(&found, to, message),
                     false => {}
                 }
+                self.port.known.shared = None;
                 self.watch(from, to);
             }
             Parcel::Congested(shard, account, subject, is_so) => {

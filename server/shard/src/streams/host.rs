@@ -46,8 +46,10 @@ impl Port<'_, '_> {
             );
             return;
         }
+        debug_assert!(self.known.shared.is_none(), "it would be another message");
         self.spread(&found, to, message);
         self.beyond(&found).iter().for_each(|there| self.spread(there, to, message));
+        self.known.shared = None;
     }
 }
 
@@ -96,7 +98,7 @@ impl Host for Port<'_, '_> {
     }
 
     fn tell(&mut self, shard: u16, note: &[u8]) {
-        self.post(shard, &Parcel::Note(note));
+        self.post(shard, &Parcel::Note(note.into()));
     }
 
     fn disk(&mut self, operation: Operation) {
@@ -110,7 +112,7 @@ impl Host for Port<'_, '_> {
         }
     }
 
-    fn limits(&mut self, account: &str) -> Option<AccountLimits> {
+    fn allowance(&mut self, account: &str) -> Option<AccountLimits> {
         self.bus.accounts.access().account(self.known.accounts.get(account)?.0)?.streams
     }
 

@@ -11,7 +11,7 @@ pub const OPERATOR: ConnectionId = ConnectionId { slot: u32::MAX, generation: 2 
 pub enum Parcel<'a> {
     /// For that stream, or a request. It is the first: see `mesh::batch::may_be_dropped`.
     Incoming(Option<StreamId>, #[serde(borrow)] Incoming<'a>),
-    Note(#[serde(serialize_with = "serde_bytes::serialize")] &'a [u8]),
+    Note(&'a serde_bytes::Bytes),
     /// From that shard, to be routed by the shard of who asked for it.
     Answer(u16, Address<'a>, Outgoing<'a>),
     /// From that shard, for the plain subscriptions here, or for a member of the address's group.

@@ -27,6 +27,8 @@ pub struct Known {
     pub watched: BTreeMap<(ShardId, AccountId, String), String>,
     /// By kind of incident: when the log may have its next line.
     pub lines_due: [Nanos; 3],
+    /// The message that is being delivered, if it is large: its receivers share it.
+    pub shared: Option<bytes::Bytes>,
     scratch: Vec<u8>,
 }
 

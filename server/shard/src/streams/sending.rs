@@ -209,14 +209,22 @@ impl Port<'_, '_> {
         to: Address<'_>,
         message: Outgoing<'_>,
     ) -> bool {
-        self.turn.charge(steps_of(message.whole.len()));
+        self.turn.charge(steps_of(if self.known.shared.is_some() {
+            message.header_bytes
+        } else {
+            message.whole.len()
+        }));
+        if message.whole.len() >= self.bus.limits().shared_payload_bytes_min {
+            self.known.shared.get_or_insert_with(|| bytes::Bytes::copy_from_slice(message.whole));
+        }
         let (delivery, shown) = (
             &mut self.bus.outlets.delivery,
             if message.shown.is_empty() { &found.subject } else { message.shown },
         );
         let subscription = delivery.subscriptions.at_mut(target.subscription);
         let marks = marks_of(to, message, subscription.is_native());
-        let publication = publication_of(found.account, message, &marks);
+        let mut publication = publication_of(found.account, message, &marks);
+        publication.payload = self.known.shared.as_ref().map_or(publication.payload, Payload::Shared);
         if subscription.is_native()
             && [shown.as_bytes()].into_iter().chain(publication.reply).any(|text| Subject::new(text).is_err())
         {

@@ -238,6 +238,8 @@ impl StreamConfig {
             }
         }
         refuse! { self.sources.len() > SOURCES_MAX => 10052, "a stream has at most {SOURCES_MAX} sources"; }
+        let transforms: usize = self.sources.iter().map(|source| source.subject_transforms.len()).sum();
+        refuse! { transforms > SOURCES_MAX => 10052, "a stream has at most {SOURCES_MAX} transforms"; }
         let mut keys = BTreeSet::new();
         for origin in self.origins() {
             origin.check(self.mirror.is_some())?;

@@ -158,7 +158,8 @@ impl Streams {
             let is_too_new = level.is_some_and(|text| {
                 decimal::parse(text, 9).is_none_or(|level| level > COMPATIBLE_API_LEVEL.into())
             });
-            let is_enabled = turn.host.limits(incoming.account).is_some();
+            turn.common.is_tight = engine.memory_for(incoming.account, turn).1;
+            let is_enabled = turn.host.allowance(incoming.account).is_some();
             if let Asks::Call(verb, kind) = target.asks {
                 let [account, kind, stream, rest] =
                     [incoming.account, kind, target.stream, target.rest].map(str::to_owned);

@@ -76,7 +76,7 @@ impl Engine {
         if stream.calls.len() > crate::catalogue::CALLS_AT_EASE {
             turn.host.slow_down(call.reply.asker, call.bytes());
         }
-        match stream.make_room(&call.reply, call.bytes(), turn) {
+        match Stream::make_room(stream.calls_bytes, &call.reply, call.bytes(), turn) {
             Err(error) if !is_change => {
                 let error = turn.refusal(&call.account, &call.stream, error);
                 turn.answer(call.address(), &call.kind, Err(error));
@@ -86,7 +86,7 @@ impl Engine {
     }
 
     fn make(&mut self, id: StreamId, call: &Call, turn: &mut Turn<'_>) -> Result<()> {
-        SERVER_FULL.when(self.held_bytes() > turn.common.settings.held_bytes_max() / 8 * 7)?;
+        SERVER_FULL.when(self.memory_for(&call.account, turn).0 == 0)?;
         let birth = Birth { account: call.account.clone(), created: turn.clock.unix, seed: turn.random() };
         let settings = &turn.common.settings;
         let machine =

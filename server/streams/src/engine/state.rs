@@ -45,6 +45,24 @@ impl Engine {
         self.usage.all.here[Amount::Held] as usize + self.directory.bytes + self.catalogue.bytes
     }
 
+    /// Bytes of memory that an account may add with messages, and whether its consumers and requests may add
+    /// none either. Messages leave some to the consumers that are to take them away, and large accounts some
+    /// to small ones. An account with limits gets no more than those could need.
+    pub fn memory_for(&self, account: &str, turn: &mut Turn<'_>) -> (usize, bool) {
+        let (part, all) = (turn.common.settings.held_bytes_max() / 16, self.held_bytes());
+        let own = self.usage.accounts.get(account).map_or(0, |share| share.here[Amount::Held] as usize);
+        let mut left = (part * if own < part / 2 { 16 } else { 14 }).saturating_sub(all);
+        if own > part
+            && let Some([Some(memory), Some(files)]) =
+                turn.host.allowance(account).map(|limits| limits.stored_bytes_max())
+        {
+            left = left.min(
+                ((memory + files) as usize).saturating_mul(4).saturating_add(2 * part).saturating_sub(own),
+            );
+        }
+        (left.saturating_sub(part), left == 0)
+    }
+
     pub fn add(&mut self, mut stream: Box<Stream>) {
         let id = stream.id;
         stream.is_read_only = stream.is_on_disk() && self.volumes[&id.volume].has_failed;
@@ -67,6 +85,8 @@ impl Engine {
 
     /// Gives a stream its turn, and takes over what it leaves.
     pub fn work(&mut self, id: StreamId, turn: &mut Turn<'_>) {
+        turn.common.is_tight =
+            self.streams.get(&id).is_some_and(|(stream, _)| self.memory_for(stream.account(), turn).1);
         let volume = &self.volumes[&id.volume];
         let room = (volume.is_full, volume.is_cramped(turn.common.settings.sizes));
         let due = self.change(id, |stream| {
@@ -111,12 +131,11 @@ impl Engine {
     pub fn room(&self, id: StreamId, bytes: usize, turn: &mut Turn<'_>) -> Result<()> {
         let Some((stream, _)) = self.streams.get(&id) else { return Ok(()) };
         let (storage, limits) =
-            (stream.machine.config.storage, turn.host.limits(stream.account()).ok_or(NOT_ENABLED)?);
+            (stream.machine.config.storage, turn.host.allowance(stream.account()).ok_or(NOT_ENABLED)?);
         if storage == Storage::File {
             self.volumes[&id.volume].takes_messages()?;
         }
-        // Messages leave some memory to the consumers that are to take them away.
-        SERVER_FULL.when(self.held_bytes() + bytes > turn.common.settings.held_bytes_max() / 8 * 7)?;
+        SERVER_FULL.when(bytes > self.memory_for(stream.account(), turn).0)?;
         let most = [turn.common.settings.stored_bytes_max, limits.stored_bytes_max()]
             .map(|most| most[storage as usize]);
         self.usage.admit(

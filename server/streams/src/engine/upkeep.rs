@@ -22,7 +22,7 @@ impl Engine {
         while turn.budget.take(4).is_ready()
             && let Some(Extent { stream, key, place, .. }) = self.volume(number).relocating.pop()
         {
-            if !is_last && !turn.common.is_tight {
+            if !is_last && self.held_bytes() < turn.common.settings.held_bytes_max() / 4 * 3 {
                 self.volume(number).changed_since.get_or_insert(now);
                 self.rouse(StreamId { volume: number, number: stream }, |stream| {
                     if !stream.machine.is_deleted {

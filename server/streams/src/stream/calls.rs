@@ -96,8 +96,8 @@ impl Stream {
                 self.order(&Command::Remove(sequence), turn)?;
             }
             Request::Get(get) => {
-                let reply = self.take_call().reply;
-                self.reads.push(Read::new(&get, reply, false, &self.machine));
+                self.reads.push(Read::new(&get, call.reply.clone(), false, &self.machine), turn)?;
+                self.take_call();
             }
             Request::Define(define) => self.define(define, turn)?,
             Request::Consumers(page) => self.step = Step::Listing(page),

@@ -23,7 +23,7 @@ const COMPARED_BYTES_MAX: usize = 4 << 20;
 
 impl Stream {
     pub fn define(&mut self, mut define: Box<Define>, turn: &mut Turn<'_>) -> Result<()> {
-        let (config, limits) = (&mut define.config, turn.host.limits(self.account()).ok_or(NOT_ENABLED)?);
+        let (config, limits) = (&mut define.config, turn.host.allowance(self.account()).ok_or(NOT_ENABLED)?);
         if config.name.is_empty() {
             config.name = turn.random_name(8);
         }

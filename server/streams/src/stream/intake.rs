@@ -21,8 +21,8 @@ const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 impl Stream {
     /// Slows down who adds to a long backlog, and refuses what would make it too long.
-    pub fn make_room(&self, reply: &Reply, bytes: usize, turn: &mut Turn<'_>) -> Result<()> {
-        let (backlog, most) = (self.backlog_bytes(), turn.common.settings.backlog_bytes_max());
+    pub fn make_room(backlog: usize, reply: &Reply, bytes: usize, turn: &mut Turn<'_>) -> Result<()> {
+        let most = turn.common.settings.backlog_bytes_max();
         if backlog > most / 8 || turn.common.is_tight {
             turn.host.slow_down(reply.asker, bytes);
         }
@@ -37,7 +37,9 @@ impl Stream {
             incoming.reply()
         };
         let fits = Error::new(10077, "message too large").when(incoming.bytes() >= MESSAGE_BYTES_MAX);
-        if let Err(error) = fits.and(room).and(self.make_room(&reply, incoming.bytes(), turn)) {
+        if let Err(error) =
+            fits.and(room).and(Stream::make_room(self.log.bytes, &reply, incoming.bytes(), turn))
+        {
             let error = turn.refusal(self.account(), &self.machine.config.name, error);
             return self.confirm(&reply, 0, Err(error), turn);
         }
@@ -98,7 +100,7 @@ impl Stream {
                 });
                 if is_known
                     && !reply.subject.is_empty()
-                    && self.make_room(&reply, incoming.bytes(), turn).is_ok()
+                    && Stream::make_room(self.log.bytes, &reply, incoming.bytes(), turn).is_ok()
                 {
                     if is_logged || !self.is_on_disk() {
                         self.acknowledgers.push(reply);
@@ -138,11 +140,10 @@ impl Stream {
         if !get.is_sound() || wildcards.map(String::len).sum::<usize>() > 16 << 10 {
             return Err("408 Bad Request");
         }
-        if let Err(error) = self.make_room(&reply, incoming.bytes(), turn) {
+        if let Err(error) = self.reads.push(Read::new(&get, reply, true, &self.machine), turn) {
             turn.refusal(incoming.account, &self.machine.config.name, error);
             return Err("429 Too Many Requests");
         }
-        self.reads.push(Read::new(&get, reply, true, &self.machine));
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use crate::agenda::earliest;
 use crate::api::requests::Get;
 use crate::budget::Budget;
 use crate::consumer::serve::{Halt, retry_time};
-use crate::error::{LOST, NO_MESSAGE};
+use crate::error::{Error, LOST, NO_MESSAGE, TOO_MANY};
 use crate::filter::Filter;
 use crate::host::{Address, Outgoing, Reach, Reply};
 use crate::index::messages::{Messages, Stored, Unread};
@@ -15,7 +15,7 @@ use crate::turn::{Turn, put, put_headers};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::json;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::task::{Poll, ready};
 
@@ -59,13 +59,30 @@ pub struct Reads {
     /// Their receivers have no room.
     resting: Vec<Read>,
     rested: Option<u64>,
+    by_client: BTreeMap<(u16, u32), usize>,
     pub bytes: usize,
 }
 
 impl Reads {
-    pub fn push(&mut self, read: Read) {
-        self.bytes += read.bytes();
+    /// A client may have as much waiting as it leaves to others.
+    pub fn push(&mut self, read: Read, turn: &mut Turn<'_>) -> Result<(), Error> {
+        let (own, bytes) = (self.by_client.entry(read.client()).or_default(), read.bytes());
+        let most = if turn.common.is_tight { 0 } else { turn.common.settings.backlog_bytes_max() / 2 };
+        if *own > most / 8 {
+            turn.host.slow_down(read.reply.asker, bytes);
+        }
+        TOO_MANY.when(*own > most.saturating_sub(self.bytes))?;
+        (*own, self.bytes) = (*own + bytes, self.bytes + bytes);
         self.ready.push_back(read);
+        Ok(())
+    }
+
+    fn forget(&mut self, read: &Read) {
+        let (own, bytes) = (self.by_client.entry(read.client()).or_default(), read.bytes());
+        (*own, self.bytes) = (*own - bytes, self.bytes - bytes);
+        if *own == 0 {
+            self.by_client.remove(&read.client());
+        }
     }
 
     pub fn thaw(&mut self) {
@@ -78,7 +95,7 @@ impl Reads {
             && let Some(read) =
                 self.ready.pop_front().or_else(|| self.cold.pop()).or_else(|| self.resting.pop())
         {
-            self.bytes -= read.bytes();
+            self.forget(&read);
             read.end(NOT_FOUND, machine, turn);
         }
     }
@@ -98,7 +115,7 @@ impl Reads {
                     self.rested = earliest([self.rested, Some(due)]);
                     self.resting.push(read);
                 }
-                Poll::Ready(Halt::Dry | Halt::Blocked) => self.bytes -= read.bytes(),
+                Poll::Ready(Halt::Dry | Halt::Blocked) => self.forget(&read),
             }
         }
         if self.bytes == 0 && self.ready.capacity() > 1024 {
@@ -145,6 +162,10 @@ impl Read {
             previous: 0,
             sent_at: 0,
         }
+    }
+
+    fn client(&self) -> (u16, u32) {
+        (self.reply.asker.shard, self.reply.asker.slot)
     }
 
     fn bytes(&self) -> usize {

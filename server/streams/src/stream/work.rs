@@ -21,7 +21,7 @@ const SHARE_STEPS: i64 = 4096;
 /// Acknowledgements that wait for a full disk; further ones count, and are not confirmed.
 const UNCONFIRMED_MAX: usize = 256;
 /// Streams that a message may have been republished by: they may form a circle.
-const REPUBLISHED_MAX: usize = 8;
+const REPUBLISHED_MAX: usize = 4;
 /// Progress that nobody waits for is logged within this time.
 const PROGRESS_NANOS: u64 = 50 * MILLISECOND;
 /// Messages expire at most so often, many at once.

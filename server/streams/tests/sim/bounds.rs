@@ -153,3 +153,31 @@ fn acknowledgements_do_not_use_up_the_log_that_a_purge_of_a_full_disk_needs() {
     world.pass(2 * SECOND);
     assert!((1..10_000).contains(&world.publish("S.a", "", "")));
 }
+
+#[test]
+fn gets_that_are_not_read_keep_no_message_out() {
+    let mut world = World::new(0);
+    world.settings.memory_bytes_max = 4 << 20;
+    let mut world = world.having(json!({}));
+    world.fill("S", 1, 1);
+    world.bus.reaches.insert("deaf".to_owned(), Reach::Full);
+    (0..9000).for_each(|_| world.send_from("deaf", "$JS.API.DIRECT.GET.S", "", br#"{"seq":1,"batch":9}"#));
+    assert_eq!((world.publish("S.a", "", ""), &world.state("S")["messages"]), (2, &json!(2)));
+}
+
+#[test]
+fn an_account_that_may_store_little_holds_little() {
+    let mut world = World::new(0);
+    world.settings.memory_bytes_max = 16 << 20;
+    world.bus.limits = Some(AccountLimits { max_storage: 100_000, max_memory: 0, ..AccountLimits::NONE });
+    let mut world = world.having(json!({ "max_msgs": 1 }));
+    world.consume("S", json!({ "max_waiting": 4096, "filter_subject": "none" }));
+    for number in 0..80_000 {
+        world.send_from("", "S.a", &format!("Nats-Msg-Id: {number}"), b"");
+        if number % 20 == 0 {
+            world.send_from(&"r".repeat(4000), "$JS.API.CONSUMER.MSG.NEXT.S.C", "", b"");
+            world.settle();
+        }
+    }
+    assert!(world.shards[0].memory_bytes() < 3 << 20);
+}

@@ -73,7 +73,7 @@ impl Host for Bus {
 
     fn slow_down(&mut self, _: Asker, _: usize) {}
 
-    fn limits(&mut self, _: &str) -> Option<AccountLimits> {
+    fn allowance(&mut self, _: &str) -> Option<AccountLimits> {
         Some(self.limits.unwrap_or(AccountLimits::NONE))
     }
 
