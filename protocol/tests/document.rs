@@ -5,6 +5,7 @@ mod vectors;
 use ringbolt_protocol::limits;
 use ringbolt_protocol::native::control::{CloseCode, RefusalCode, SlowConsumer};
 use ringbolt_protocol::native::header::{FrameType, MAGIC, VERSION};
+use ringbolt_protocol::native::streams::Operation;
 use ringbolt_protocol::varint;
 use std::collections::HashSet;
 use std::path::Path;
@@ -57,12 +58,12 @@ fn every_hex_example_is_a_golden_vector() {
         assert_eq!(&bytes, golden, "{name}");
         types_shown.insert(bytes[2]);
     }
-    assert_eq!(types_shown.len(), 20, "an example of every frame type");
+    assert_eq!(types_shown.len(), 21, "an example of every frame type");
 }
 
 #[test]
 fn frame_types_have_their_numbers() {
-    let here: Vec<_> = (1..=20u8)
+    let here: Vec<_> = (1..=21u8)
         .map(|number| (u16::from(number), format!("{:?}", FrameType::from_number(number)).to_uppercase()))
         .collect();
     let documented: Vec<_> = numbered("Transport and frames")
@@ -73,7 +74,7 @@ fn frame_types_have_their_numbers() {
         .map(|(number, name)| (number, format!("SOME({})", name.replace('_', ""))))
         .collect();
     assert_eq!(documented, here);
-    assert!(FrameType::from_number(21).is_none());
+    assert!(FrameType::from_number(22).is_none());
 }
 
 #[test]
@@ -92,6 +93,11 @@ fn codes_have_their_numbers() {
     for (number, name) in closes {
         assert_eq!(format!("{:?}", CloseCode::from_number(number)), name);
     }
+    let operations = numbered("Operations on streams");
+    assert_eq!(operations.len(), usize::from(Operation::ENUM_MAX));
+    for (number, name) in operations {
+        assert_eq!(Operation(number as u8).variant_name(), Some(name));
+    }
     let policies = numbered("Slow consumers");
     assert_eq!(policies.len(), 5);
     for (number, name) in policies {
@@ -106,7 +112,7 @@ fn control_frames_have_the_fields_of_the_schema() {
         .into_iter()
         .filter(|row| row.len() == 4 && row[0].parse::<u8>().is_ok())
         .filter(|row| {
-            ["bool", "ubyte", "ushort", "uint", "ulong", "string"].contains(&row[2])
+            ["bool", "ubyte", "ushort", "uint", "ulong", "string", "[ubyte]", "Operation"].contains(&row[2])
                 || row[2].ends_with("Code")
                 || row[2] == "SlowConsumer"
         })

@@ -9,6 +9,7 @@ use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_fra
 use ringbolt_protocol::native::encode;
 use ringbolt_protocol::native::header::FrameType;
 use ringbolt_protocol::native::peek_frame;
+use ringbolt_protocol::native::streams::{Operation, StreamAnswer, StreamRequest};
 use std::fmt::Write;
 
 const LIMITS: DecodeLimits = DecodeLimits { body_bytes_max: 1 << 20 };
@@ -27,7 +28,21 @@ fn frames() -> Vec<(String, Frame<'static>)> {
     }
     frames.extend(edges().map(|(name, frame)| (name.to_owned(), frame)));
     frames.extend(batches().map(|(name, frame)| (name.to_owned(), frame)));
+    frames.extend(of_streams().map(|(name, frame)| (name.to_owned(), frame)));
     frames
+}
+
+fn of_streams() -> [(&'static str, Frame<'static>); 2] {
+    let (operation, stream, subject) = (Operation::Last, "S", "orders.eu");
+    let request = StreamRequest { operation, inbox: 1, stream, subject, ..StreamRequest::default() };
+    let answer =
+        StreamAnswer { is_message: true, stream, sequence: 7, payload: b"hello", ..StreamAnswer::default() };
+    let (body, payload) = (&*request.to_bytes().leak(), &*answer.to_bytes().leak());
+    assert_eq!((StreamRequest::read(body), StreamAnswer::read(payload)), (Some(request), Some(answer)));
+    [
+        ("stream.last", Frame::Control(Control::Stream(Stream { correlation_id: CORRELATION_ID, body }))),
+        ("deliver.stream_answer", Frame::Deliver(Deliver { payload, ..deliver(Flags(0)) })),
+    ]
 }
 
 fn flag_combinations() -> Vec<(String, Flags)> {
@@ -197,6 +212,7 @@ fn server_controls() -> Vec<(&'static str, Control<'static>)> {
         account: "",
         user: "",
         expires_unix_millis: 0,
+        streams: false,
     };
     let refusal = Refusal {
         correlation_id: CORRELATION_ID,
@@ -208,6 +224,7 @@ fn server_controls() -> Vec<(&'static str, Control<'static>)> {
     let stale = Close { correlation_id: 0, code: CloseCode::Stale, message: "two pings unanswered" };
     vec![
         ("welcome", Control::Welcome(welcome)),
+        ("welcome.streams", Control::Welcome(Welcome { streams: true, ..welcome })),
         (
             "welcome.user",
             Control::Welcome(Welcome {
@@ -290,7 +307,7 @@ fn golden_bytes_decode_to_their_frame() {
 fn every_frame_type_has_a_vector() {
     let seen: std::collections::HashSet<u8> =
         vectors::all().iter().map(|(_, bytes)| peek_frame(bytes).expect("a whole header").0 as u8).collect();
-    for number in 1..=20 {
+    for number in 1..=21 {
         assert!(seen.contains(&number), "frame type {number} has no vector");
     }
 }

@@ -197,6 +197,7 @@ impl Table {
             account: "",
             user: "",
             expires_unix_millis: 0,
+            streams: false,
         })
     }
 }

@@ -52,6 +52,7 @@ fn rust_type(name: &str) -> &str {
         "uint" => "u32",
         "ulong" => "u64",
         "string" => "::flatbuffers::ForwardsUOffset<&str>",
+        "[ubyte]" => "::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>",
         enumeration => enumeration,
     }
 }
@@ -99,7 +100,7 @@ fn schema_and_generated_code_have_the_same_tables_fields_and_numbers() {
     let schema = shape_of_schema();
     assert_eq!(schema, shape_of_generated());
     let count = |start: &str| schema.iter().filter(|line| line.starts_with(start)).count();
-    assert_eq!((count("enum "), count("table ")), (3, 16), "the whole schema was read");
+    assert_eq!((count("enum "), count("table ")), (4, 18), "the whole schema was read");
 }
 
 /// The crate's own enums repeat the schema's numbers, because they must be exhaustive.
@@ -119,6 +120,8 @@ fn the_codes_of_the_crate_are_those_of_the_schema() {
                 let value = SlowConsumer::from_number(number as u8);
                 (format!("{value:?}"), value as u16)
             }
+            // The generated one is used.
+            "Operation" => continue,
             "RefusalCode" => {
                 let value = RefusalCode::from_number(number);
                 (format!("{value:?}"), value as u16)

@@ -90,7 +90,7 @@ fn bytes_behind_a_frame_change_nothing() {
 fn wild_lengths_are_rejected_from_the_header_alone() {
     for (name, bytes) in vectors::all() {
         let body_bytes_max = match bytes[2] {
-            9 | 10 | 15 | 16 => LIMITS.body_bytes_max,
+            9 | 10 | 15 | 16 | 21 => LIMITS.body_bytes_max,
             19 => PROOF_BODY_BYTES_MAX,
             _ => CONTROL_BODY_BYTES_MAX,
         };

@@ -152,6 +152,16 @@ pub struct Welcome<'a> {
     pub user: &'a str,
     /// When its credentials expire; 0: never.
     pub expires_unix_millis: u64,
+    /// The server takes STREAM.
+    pub streams: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Stream<'a> {
+    pub correlation_id: u64,
+    /// A [`super::streams::StreamRequest`], which is too large to be part of every frame. Who reads it
+    /// verifies it.
+    pub body: &'a [u8],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -206,6 +216,7 @@ pub enum Control<'a> {
     Challenge(Challenge<'a>),
     Proof(Proof<'a>),
     Renew(Renew),
+    Stream(Stream<'a>),
 }
 
 fn root<'a, T>(header: &Header, body: &'a [u8]) -> Result<T::Inner, DecodeError>
@@ -309,6 +320,7 @@ pub(super) fn decode<'a>(header: &Header, body: &'a [u8]) -> Result<Control<'a>,
             root::<table::Renew<'_>>(header, body)?;
             Control::Renew(Renew { correlation_id })
         }
+        FrameType::Stream => Control::Stream(Stream { correlation_id, body }),
         FrameType::Publish | FrameType::Deliver | FrameType::PublishBatch | FrameType::DeliverBatch => {
             unreachable!("messages are not control frames")
         }
@@ -334,6 +346,7 @@ fn decode_welcome<'a>(header: &Header, body: &'a [u8]) -> Result<Welcome<'a>, De
         account: welcome.account().unwrap_or(""),
         user: welcome.user().unwrap_or(""),
         expires_unix_millis: welcome.expires_unix_millis(),
+        streams: welcome.streams(),
     })
 }
 
@@ -342,9 +355,9 @@ fn decode_welcome<'a>(header: &Header, body: &'a [u8]) -> Result<Welcome<'a>, De
 pub fn encode_control(control: &Control<'_>, out: &mut Vec<u8>) {
     let mut builder = FlatBufferBuilder::with_capacity(256);
     let (frame_type, correlation_id) = build(control, &mut builder);
-    let body = builder.finished_data();
+    let body = if let Control::Stream(stream) = control { stream.body } else { builder.finished_data() };
     let fits = body.len() <= CONTROL_BODY_BYTES_MAX as usize;
-    assert!(fits || frame_type == FrameType::Proof, "texts were cut to fit");
+    assert!(fits || matches!(frame_type, FrameType::Proof | FrameType::Stream), "texts were cut to fit");
     let header = Header {
         frame_type,
         flags: Flags::default(),
@@ -408,6 +421,7 @@ fn build(control: &Control<'_>, to: &mut FlatBufferBuilder<'_>) -> (FrameType, u
                 account,
                 user,
                 expires_unix_millis: welcome.expires_unix_millis,
+                streams: welcome.streams,
             };
             finish!(Welcome, welcome, table::Welcome::create(to, &arguments))
         }
@@ -447,6 +461,7 @@ fn build(control: &Control<'_>, to: &mut FlatBufferBuilder<'_>) -> (FrameType, u
             };
             finish!(Refusal, it, table::Refusal::create(to, &arguments))
         }
+        Control::Stream(it) => (FrameType::Stream, it.correlation_id),
         Control::Ping(it) => finish!(Ping, it, table::Ping::create(to, &table::PingArgs {})),
         Control::Pong(it) => finish!(Pong, it, table::Pong::create(to, &table::PongArgs {})),
         Control::Renew(it) => finish!(Renew, it, table::Renew::create(to, &table::RenewArgs {})),

@@ -44,6 +44,7 @@ pub fn decode_frame<'a>(input: &'a [u8], limits: &DecodeLimits) -> Result<Decode
     };
     let body_bytes_max = match header.frame_type {
         kind if kind.is_message() => limits.body_bytes_max,
+        FrameType::Stream => limits.body_bytes_max,
         FrameType::Proof => PROOF_BODY_BYTES_MAX.min(limits.body_bytes_max),
         _ => CONTROL_BODY_BYTES_MAX.min(limits.body_bytes_max),
     };

@@ -33,6 +33,7 @@ pub enum FrameType {
     Challenge = 18,
     Proof = 19,
     Renew = 20,
+    Stream = 21,
 }
 
 impl FrameType {
@@ -59,6 +60,7 @@ impl FrameType {
             18 => FrameType::Challenge,
             19 => FrameType::Proof,
             20 => FrameType::Renew,
+            21 => FrameType::Stream,
             _ => return None,
         })
     }

@@ -7,6 +7,7 @@ pub mod decode;
 pub mod encode;
 pub mod header;
 mod run;
+pub mod streams;
 
 pub use run::scan_run;
 

@@ -4,7 +4,8 @@ use crate::access::Access;
 use crate::accounts::Accounts;
 use crate::closing::CloseReason;
 use crate::event::Close;
-use crate::identity::{AccountId, ConnectionId, HashSeed, Nanos, ShardId};
+use crate::for_streams::ForStreams;
+use crate::identity::{ConnectionId, HashSeed, Nanos, ShardId};
 use crate::incident_log::Incidents;
 use crate::incidents::{self, Cut};
 use crate::ledger::Kind;
@@ -51,14 +52,6 @@ impl ServerIdentity {
     pub fn time_text(&self, at: Nanos) -> String {
         moment::text(self.unix_epoch_nanos.saturating_add(at.0))
     }
-}
-
-/// What the bus knows of streams, and has to tell them.
-#[derive(Debug, Default)]
-pub struct ForStreams {
-    pub domain: String,
-    /// Patterns that somebody has begun or ceased to listen to, since their last turn.
-    pub interest: Vec<(AccountId, Box<str>)>,
 }
 
 /// See the module.

@@ -37,6 +37,7 @@ pub mod turn;
 pub mod work;
 
 mod door;
+mod for_streams;
 mod notices;
 mod parts;
 mod pieces;
@@ -45,6 +46,7 @@ mod streams;
 mod subscriptions;
 mod system;
 pub mod tally;
+mod typed;
 mod wide;
 
 pub use bus::ServerIdentity;
@@ -55,3 +57,4 @@ pub use event::{
 pub use identity::{AccountId, ConnectionId, HashSeed, Nanos, PublisherId, ShardId, TICK_NANOS};
 pub use secured::{Secured, Shown, Tls};
 pub use shard::Shard;
+pub use streams::letters::{LETTERS_STREAM, REPLAY_LETTER};

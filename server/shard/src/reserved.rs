@@ -41,6 +41,7 @@ pub fn is_refused(subject: &[u8]) -> bool {
 /// Whether the server alone publishes to a subject.
 pub fn is_servers(subject: &[u8]) -> bool {
     is_below(subject, DEAD_LETTERS.as_bytes())
+        || is_below(subject, ringbolt_streams::GROUPS.as_bytes())
         || is_below(subject, EVENTS.as_bytes())
         || SYSTEM_EVENTS.iter().any(|prefix| is_below(subject, prefix))
         || subject == CALLOUT.as_bytes()

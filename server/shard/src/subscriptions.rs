@@ -3,6 +3,7 @@
 use crate::access::Permissions;
 use crate::bus::Bus;
 use crate::delivery::subscription::{SUBSCRIPTION_BYTES, Subscription};
+use crate::for_streams::{Application, Said};
 use crate::identity::{AccountId, ConnectionId, ShardId};
 use crate::ledger::{Kind, may_have};
 use crate::limits::SlowConsumerPolicy;
@@ -11,8 +12,9 @@ use crate::router::{Router, Target, WIDTH_MAX};
 use crate::steps::{INTEREST_STEPS, NODE_STEPS, steps_of_text};
 use crate::table::Key;
 use crate::turn::Turn;
-use crate::work::options::WorkOptions;
+use crate::work::options::{WorkOptions, durable_name};
 use ringbolt_protocol::subject::Pattern;
+use ringbolt_streams::GROUPS;
 use std::rc::Rc;
 
 /// Subscriptions that may end at once.
@@ -35,6 +37,17 @@ pub struct Wanted<'a> {
     pub policy: Option<SlowConsumerPolicy>,
 }
 
+impl Wanted<'_> {
+    pub fn is_durable(&self) -> bool {
+        self.group.and_then(durable_name).is_some()
+    }
+}
+
+/// Where the members of a durable group are routed to. Their pattern is only what their rights are about.
+pub fn address_of(name: &str) -> String {
+    format!("{GROUPS}{name}")
+}
+
 impl Bus {
     /// Puts a subscription of a client in force, whose name for it is free. Returns its key.
     pub fn subscribe(&mut self, id: ConnectionId, wanted: Wanted<'_>, turn: &mut Turn<'_>) -> Option<Key> {
@@ -44,7 +57,8 @@ impl Bus {
         debug_assert!(receiver.open, "a client that was told to close is not heard");
         debug_assert_eq!(sid.is_empty(), client_id > 0, "it has the name of one dialect");
         debug_assert!(work.is_none() || group.is_some(), "who acknowledges is a member of a group");
-        let exact = !pattern.has_wildcard();
+        let durable = group.and_then(durable_name);
+        let exact = !pattern.has_wildcard() && durable.is_none();
         let key = delivery.subscriptions.insert(Subscription {
             slot: id.slot,
             account,
@@ -65,7 +79,7 @@ impl Bus {
         delivery.subscriptions_made += 1;
         receiver.subscriptions.insert((client_id, sid), key, self.outlets.seed);
         let mut member_bytes = 0;
-        if let (Some(options), Some(name)) = (work, group) {
+        if let (Some(options), Some(name), None) = (work, group, durable) {
             let member = (key, id, sid.is_empty());
             let before = self.outlets.work.groups_bytes();
             let group = self.outlets.work.join(account, name, options, pattern.as_str(), member);
@@ -73,6 +87,13 @@ impl Bus {
             turn.charge(self.outlets.work.membership_steps(group));
             self.outlets.delivery.subscriptions[key].work = Some(group);
         }
+        if let (Some(streams), Some(name)) = (&mut self.for_streams, durable) {
+            let is_new = streams.members.insert((id.slot, name.to_owned(), key.index()));
+            debug_assert!(is_new, "who had its index before has left");
+        }
+        debug_assert!(durable.is_none() || self.for_streams.is_some(), "streams have let it join");
+        let address = durable.map(address_of);
+        let pattern = address.as_ref().map_or(pattern, |address| Pattern::trusted(address, false));
         let target = Target { subscription: key.index(), slot: id.slot };
         let router = &mut self.accounts.space(account).router;
         let before = router.bytes();
@@ -91,6 +112,30 @@ impl Bus {
         self.interest_changed(account, pattern, group, (count, count == 1), turn);
         self.hold_back_who_floods(id, turn);
         Some(key)
+    }
+
+    /// Has streams look for the durable group that a client wants to join. The error says why not.
+    #[cold]
+    pub fn apply(
+        &mut self,
+        client: ConnectionId,
+        wanted: Wanted<'_>,
+        said: Said,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), &'static str> {
+        debug_assert!(wanted.is_durable(), "other groups are joined at once");
+        let streams = self.for_streams.as_mut().ok_or("this server has no streams")?;
+        let (group, options) = wanted.group.zip(wanted.work).expect("a durable group acknowledges");
+        if !durable_name(group).is_some_and(ringbolt_streams::is_name) {
+            return Err("the name of a durable group is one token, without *, > and slashes");
+        }
+        if wanted.filter.is_some() {
+            return Err("a member of a durable group must be allowed all of its subjects");
+        }
+        let (pattern, group) = (wanted.pattern.as_str().to_owned(), group.to_owned());
+        streams.applications.push(Application { client, pattern, group, options, said });
+        self.outlets.delivery.hold_back_and_end(client, turn);
+        Ok(())
     }
 
     /// Ends a connection's subscription after so many deliveries since it began; at once, if it had them.
@@ -120,7 +165,13 @@ impl Bus {
             receiver.interest_bytes -= subscription.bytes;
         }
         self.outlets.ledger.subtract(Kind::Interest, subscription.own_bytes());
-        let (account, pattern) = (subscription.account, subscription.pattern.as_bytes());
+        let durable = subscription.group.as_deref().and_then(durable_name);
+        if let Some(streams) = &mut self.for_streams {
+            streams.inboxes.remove(&key.index());
+            streams.members.remove(&(subscription.slot, durable.unwrap_or_default().to_owned(), key.index()));
+        }
+        let (account, address) = (subscription.account, durable.map(address_of));
+        let pattern = address.as_deref().unwrap_or(&subscription.pattern).as_bytes();
         let pattern = Pattern::relaxed(pattern).expect("validated when subscribed");
         turn.charge(interest_steps(pattern));
         if !self.accounts.has(account) {

@@ -91,7 +91,7 @@ impl NativeFilter {
     fn head(&mut self, chunk: &[u8], spans: &mut Vec<Span>) -> usize {
         if self.head.is_empty()
             && let Ok(Decoded::Frame { frame, consumed }) = decode_frame(chunk, &LIMITS)
-            && !matches!(frame, Frame::Control(Control::Proof(_)))
+            && !matches!(frame, Frame::Control(Control::Proof(_) | Control::Stream(_)))
         {
             whole(&frame, consumed, spans);
             return consumed;
@@ -211,6 +211,10 @@ fn head_of(head: &[u8]) -> Result<Head, DecodeError> {
     let body_bytes = header.body_bytes as usize;
     if header.frame_type == FrameType::Proof && (1..=PROOF_BODY_BYTES_MAX).contains(&header.body_bytes) {
         return Ok(Head::Proof(body_bytes));
+    }
+    // A server that captures has no streams, and does not look into it.
+    if header.frame_type == FrameType::Stream && header.body_bytes <= FRAME_BODY_BYTES_CEILING {
+        return Ok(Head::Body(Body { kept: 0, omitted: body_bytes }));
     }
     if !header.frame_type.is_message() {
         let longest = CONTROL_BODY_BYTES_MAX as usize;

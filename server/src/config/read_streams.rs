@@ -30,11 +30,15 @@ pub(super) fn streams(read: &mut Reader<'_>) -> Option<StreamSettings> {
         sync,
         strict: read.choice("streams_strict", YES_OR_NO),
         stored_bytes_max,
+        keeps_letters: read.choice("dead_letters", &[("memory", false), ("stream", true)]),
         ack_pending_max,
         request_batch_max,
         duplicate_window_max: read.is_said(window).then(|| read.duration(window) as i64),
         ..Settings::default()
     };
+    if rules.keeps_letters && read.path("streams_directory").is_none() {
+        read.fail("dead_letters", "there are no streams: set streams_directory".to_owned());
+    }
     let directory = read.path("streams_directory")?;
     if read.path("capture_directory").is_some() {
         let message = "a capture cannot replay what streams have stored: start without one of them";

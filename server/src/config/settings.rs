@@ -511,6 +511,12 @@ pub const SETTINGS: &[Setting] = &[
         "Bytes of dead letters a shard keeps to be shown and replayed, a sixteenth of its memory at most; \
          beyond, the oldest go. 0: none.",
     ),
+    row(
+        "dead_letters",
+        "memory|stream",
+        "memory",
+        "Where dead letters are kept. Those of durable groups are in the stream DEAD_LETTERS in any case.",
+    ),
     row("streams_directory", "PATH", "", "Folder that streams are kept in. Unset: there are no streams."),
     row(
         "streams_sync",

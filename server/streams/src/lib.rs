@@ -26,12 +26,15 @@ mod transform;
 mod turn;
 
 pub use api::subjects::is_request;
+pub use config::shared::is_name;
 pub use consumer::letters::GROUPS;
 pub use engine::Streams;
+pub use filter::covers;
 pub use host::{ADVISED, Address, Asker, Gauges, Host, Incident, Incoming, Outgoing, Reach, StreamId};
 pub use note::Listing;
 pub use settings::{AccountLimits, Settings, Sizes, SyncPolicy};
 pub use store::disk::{Action, BLOCK_BYTES, Done, Failure, FileKind, FileName, Files, Operation, Tag};
 pub use store::recovery::{Mode, Recovered, recover};
 pub use store::root::{Root, open};
-pub use time::{Clock, parse_duration};
+pub use time::{Clock, Time, parse_duration};
+pub use turn::without_headers;

@@ -35,6 +35,8 @@ pub struct Settings {
     pub sync: SyncPolicy,
     /// Unknown members of a request are refused.
     pub strict: bool,
+    /// Dead letters are moved from memory to a stream.
+    pub keeps_letters: bool,
     /// Bytes of messages in all memory streams of the server, and in all file streams.
     pub stored_bytes_max: [Option<u64>; 2],
     /// Memory of this shard for streams, with its cache.

@@ -4,7 +4,7 @@ use crate::client::{Client, publish_frame, publish_frame_with};
 use crate::server::Server;
 use std::process::{Command, Output};
 
-fn dlq(server: &Server, arguments: &[&str]) -> (Option<i32>, String, String) {
+pub fn dlq(server: &Server, arguments: &[&str]) -> (Option<i32>, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
     command.args(["dlq", "--admin", &server.admin]).args(arguments);
     let Output { status, stdout, stderr } = command.output().expect("it runs");

@@ -382,6 +382,134 @@ impl<'a> ::flatbuffers::Verifiable for CloseCode {
 }
 
 impl ::flatbuffers::SimpleToVerifyInSlice for CloseCode {}
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+pub const ENUM_MIN_OPERATION: u8 = 0;
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+pub const ENUM_MAX_OPERATION: u8 = 12;
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+#[allow(non_camel_case_types)]
+pub const ENUM_VALUES_OPERATION: [Operation; 13] = [
+  Operation::None,
+  Operation::Publish,
+  Operation::Create,
+  Operation::Delete,
+  Operation::Consume,
+  Operation::Fetch,
+  Operation::Ack,
+  Operation::Nak,
+  Operation::Progress,
+  Operation::Term,
+  Operation::Replay,
+  Operation::Watch,
+  Operation::Last,
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[repr(transparent)]
+pub struct Operation(pub u8);
+#[allow(non_upper_case_globals)]
+impl Operation {
+  pub const None: Self = Self(0);
+  pub const Publish: Self = Self(1);
+  pub const Create: Self = Self(2);
+  pub const Delete: Self = Self(3);
+  pub const Consume: Self = Self(4);
+  pub const Fetch: Self = Self(5);
+  pub const Ack: Self = Self(6);
+  pub const Nak: Self = Self(7);
+  pub const Progress: Self = Self(8);
+  pub const Term: Self = Self(9);
+  pub const Replay: Self = Self(10);
+  pub const Watch: Self = Self(11);
+  pub const Last: Self = Self(12);
+
+  pub const ENUM_MIN: u8 = 0;
+  pub const ENUM_MAX: u8 = 12;
+  pub const ENUM_VALUES: &'static [Self] = &[
+    Self::None,
+    Self::Publish,
+    Self::Create,
+    Self::Delete,
+    Self::Consume,
+    Self::Fetch,
+    Self::Ack,
+    Self::Nak,
+    Self::Progress,
+    Self::Term,
+    Self::Replay,
+    Self::Watch,
+    Self::Last,
+  ];
+  /// Returns the variant's name or "" if unknown.
+  pub fn variant_name(self) -> Option<&'static str> {
+    match self {
+      Self::None => Some("None"),
+      Self::Publish => Some("Publish"),
+      Self::Create => Some("Create"),
+      Self::Delete => Some("Delete"),
+      Self::Consume => Some("Consume"),
+      Self::Fetch => Some("Fetch"),
+      Self::Ack => Some("Ack"),
+      Self::Nak => Some("Nak"),
+      Self::Progress => Some("Progress"),
+      Self::Term => Some("Term"),
+      Self::Replay => Some("Replay"),
+      Self::Watch => Some("Watch"),
+      Self::Last => Some("Last"),
+      _ => None,
+    }
+  }
+}
+impl ::core::fmt::Debug for Operation {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
+    if let Some(name) = self.variant_name() {
+      f.write_str(name)
+    } else {
+      f.write_fmt(format_args!("<UNKNOWN {:?}>", self.0))
+    }
+  }
+}
+impl<'a> ::flatbuffers::Follow<'a> for Operation {
+  type Inner = Self;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    let b = unsafe { ::flatbuffers::read_scalar_at::<u8>(buf, loc) };
+    Self(b)
+  }
+}
+
+impl ::flatbuffers::Push for Operation {
+    type Output = Operation;
+    #[inline]
+    unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
+        unsafe { ::flatbuffers::emplace_scalar::<u8>(dst, self.0) };
+    }
+}
+
+impl ::flatbuffers::EndianScalar for Operation {
+  type Scalar = u8;
+  #[inline]
+  fn to_little_endian(self) -> u8 {
+    self.0.to_le()
+  }
+  #[inline]
+  #[allow(clippy::wrong_self_convention)]
+  fn from_little_endian(v: u8) -> Self {
+    let b = u8::from_le(v);
+    Self(b)
+  }
+}
+
+impl<'a> ::flatbuffers::Verifiable for Operation {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    u8::run_verifier(v, pos)
+  }
+}
+
+impl ::flatbuffers::SimpleToVerifyInSlice for Operation {}
 pub enum HelloOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
@@ -611,6 +739,7 @@ impl<'a> Welcome<'a> {
   pub const VT_ACCOUNT: ::flatbuffers::VOffsetT = 28;
   pub const VT_USER: ::flatbuffers::VOffsetT = 30;
   pub const VT_EXPIRES_UNIX_MILLIS: ::flatbuffers::VOffsetT = 32;
+  pub const VT_STREAMS: ::flatbuffers::VOffsetT = 34;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -636,6 +765,7 @@ impl<'a> Welcome<'a> {
     if let Some(x) = args.server_id { builder.add_server_id(x); }
     builder.add_subject_bytes_max(args.subject_bytes_max);
     builder.add_shard(args.shard);
+    builder.add_streams(args.streams);
     builder.add_version(args.version);
     builder.finish()
   }
@@ -746,6 +876,13 @@ impl<'a> Welcome<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u64>(Welcome::VT_EXPIRES_UNIX_MILLIS, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn streams(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(Welcome::VT_STREAMS, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Welcome<'_> {
@@ -769,6 +906,7 @@ impl ::flatbuffers::Verifiable for Welcome<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("account", Self::VT_ACCOUNT, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("user", Self::VT_USER, false)?
      .visit_field::<u64>("expires_unix_millis", Self::VT_EXPIRES_UNIX_MILLIS, false)?
+     .visit_field::<bool>("streams", Self::VT_STREAMS, false)?
      .finish();
     Ok(())
   }
@@ -789,6 +927,7 @@ pub struct WelcomeArgs<'a> {
     pub account: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub user: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub expires_unix_millis: u64,
+    pub streams: bool,
 }
 impl<'a> Default for WelcomeArgs<'a> {
   #[inline]
@@ -809,6 +948,7 @@ impl<'a> Default for WelcomeArgs<'a> {
       account: None,
       user: None,
       expires_unix_millis: 0,
+      streams: false,
     }
   }
 }
@@ -879,6 +1019,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> WelcomeBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<u64>(Welcome::VT_EXPIRES_UNIX_MILLIS, expires_unix_millis, 0);
   }
   #[inline]
+  pub fn add_streams(&mut self, streams: bool) {
+    self.fbb_.push_slot::<bool>(Welcome::VT_STREAMS, streams, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> WelcomeBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     WelcomeBuilder {
@@ -911,6 +1055,7 @@ impl ::core::fmt::Debug for Welcome<'_> {
       ds.field("account", &self.account());
       ds.field("user", &self.user());
       ds.field("expires_unix_millis", &self.expires_unix_millis());
+      ds.field("streams", &self.streams());
       ds.finish()
   }
 }
@@ -2460,6 +2605,742 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> RenewBuilder<'a, 'b, A> {
 impl ::core::fmt::Debug for Renew<'_> {
   fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
     let mut ds = f.debug_struct("Renew");
+      ds.finish()
+  }
+}
+pub enum StreamRequestOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct StreamRequest<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for StreamRequest<'a> {
+  type Inner = StreamRequest<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> StreamRequest<'a> {
+  pub const VT_OPERATION: ::flatbuffers::VOffsetT = 4;
+  pub const VT_INBOX: ::flatbuffers::VOffsetT = 6;
+  pub const VT_FLAGS: ::flatbuffers::VOffsetT = 8;
+  pub const VT_STREAM: ::flatbuffers::VOffsetT = 10;
+  pub const VT_CONSUMER: ::flatbuffers::VOffsetT = 12;
+  pub const VT_SUBJECT: ::flatbuffers::VOffsetT = 14;
+  pub const VT_SEQUENCE: ::flatbuffers::VOffsetT = 16;
+  pub const VT_UNIX_NANOS: ::flatbuffers::VOffsetT = 18;
+  pub const VT_WAIT_NANOS: ::flatbuffers::VOffsetT = 20;
+  pub const VT_MESSAGES_MAX: ::flatbuffers::VOffsetT = 22;
+  pub const VT_BYTES_MAX: ::flatbuffers::VOffsetT = 24;
+  pub const VT_DELIVERIES_MAX: ::flatbuffers::VOffsetT = 26;
+  pub const VT_HISTORY: ::flatbuffers::VOffsetT = 28;
+  pub const VT_MEMORY: ::flatbuffers::VOffsetT = 30;
+  pub const VT_WORK_QUEUE: ::flatbuffers::VOffsetT = 32;
+  pub const VT_EXPECTS_LAST: ::flatbuffers::VOffsetT = 34;
+  pub const VT_EXPECTS_LAST_OF_SUBJECT: ::flatbuffers::VOffsetT = 36;
+  pub const VT_MESSAGE_ID: ::flatbuffers::VOffsetT = 38;
+  pub const VT_HEADERS: ::flatbuffers::VOffsetT = 40;
+  pub const VT_PAYLOAD: ::flatbuffers::VOffsetT = 42;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    StreamRequest { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args StreamRequestArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<StreamRequest<'bldr>> {
+    let mut builder = StreamRequestBuilder::new(_fbb);
+    builder.add_bytes_max(args.bytes_max);
+    builder.add_messages_max(args.messages_max);
+    builder.add_wait_nanos(args.wait_nanos);
+    builder.add_unix_nanos(args.unix_nanos);
+    builder.add_sequence(args.sequence);
+    if let Some(x) = args.payload { builder.add_payload(x); }
+    if let Some(x) = args.headers { builder.add_headers(x); }
+    if let Some(x) = args.message_id { builder.add_message_id(x); }
+    builder.add_history(args.history);
+    builder.add_deliveries_max(args.deliveries_max);
+    if let Some(x) = args.subject { builder.add_subject(x); }
+    if let Some(x) = args.consumer { builder.add_consumer(x); }
+    if let Some(x) = args.stream { builder.add_stream(x); }
+    builder.add_inbox(args.inbox);
+    builder.add_expects_last_of_subject(args.expects_last_of_subject);
+    builder.add_expects_last(args.expects_last);
+    builder.add_work_queue(args.work_queue);
+    builder.add_memory(args.memory);
+    builder.add_flags(args.flags);
+    builder.add_operation(args.operation);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn operation(&self) -> Operation {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<Operation>(StreamRequest::VT_OPERATION, Some(Operation::None)).unwrap()}
+  }
+  #[inline]
+  pub fn inbox(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(StreamRequest::VT_INBOX, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn flags(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(StreamRequest::VT_FLAGS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn stream(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(StreamRequest::VT_STREAM, None)}
+  }
+  #[inline]
+  pub fn consumer(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(StreamRequest::VT_CONSUMER, None)}
+  }
+  #[inline]
+  pub fn subject(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(StreamRequest::VT_SUBJECT, None)}
+  }
+  #[inline]
+  pub fn sequence(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(StreamRequest::VT_SEQUENCE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn unix_nanos(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(StreamRequest::VT_UNIX_NANOS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn wait_nanos(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(StreamRequest::VT_WAIT_NANOS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn messages_max(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(StreamRequest::VT_MESSAGES_MAX, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn bytes_max(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(StreamRequest::VT_BYTES_MAX, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn deliveries_max(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(StreamRequest::VT_DELIVERIES_MAX, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn history(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(StreamRequest::VT_HISTORY, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn memory(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(StreamRequest::VT_MEMORY, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn work_queue(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(StreamRequest::VT_WORK_QUEUE, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn expects_last(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(StreamRequest::VT_EXPECTS_LAST, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn expects_last_of_subject(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(StreamRequest::VT_EXPECTS_LAST_OF_SUBJECT, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn message_id(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(StreamRequest::VT_MESSAGE_ID, None)}
+  }
+  #[inline]
+  pub fn headers(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(StreamRequest::VT_HEADERS, None)}
+  }
+  #[inline]
+  pub fn payload(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(StreamRequest::VT_PAYLOAD, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for StreamRequest<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<Operation>("operation", Self::VT_OPERATION, false)?
+     .visit_field::<u32>("inbox", Self::VT_INBOX, false)?
+     .visit_field::<u8>("flags", Self::VT_FLAGS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("stream", Self::VT_STREAM, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("consumer", Self::VT_CONSUMER, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("subject", Self::VT_SUBJECT, false)?
+     .visit_field::<u64>("sequence", Self::VT_SEQUENCE, false)?
+     .visit_field::<u64>("unix_nanos", Self::VT_UNIX_NANOS, false)?
+     .visit_field::<u64>("wait_nanos", Self::VT_WAIT_NANOS, false)?
+     .visit_field::<u64>("messages_max", Self::VT_MESSAGES_MAX, false)?
+     .visit_field::<u64>("bytes_max", Self::VT_BYTES_MAX, false)?
+     .visit_field::<u32>("deliveries_max", Self::VT_DELIVERIES_MAX, false)?
+     .visit_field::<u32>("history", Self::VT_HISTORY, false)?
+     .visit_field::<bool>("memory", Self::VT_MEMORY, false)?
+     .visit_field::<bool>("work_queue", Self::VT_WORK_QUEUE, false)?
+     .visit_field::<bool>("expects_last", Self::VT_EXPECTS_LAST, false)?
+     .visit_field::<bool>("expects_last_of_subject", Self::VT_EXPECTS_LAST_OF_SUBJECT, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("message_id", Self::VT_MESSAGE_ID, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("headers", Self::VT_HEADERS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("payload", Self::VT_PAYLOAD, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct StreamRequestArgs<'a> {
+    pub operation: Operation,
+    pub inbox: u32,
+    pub flags: u8,
+    pub stream: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub consumer: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub subject: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub sequence: u64,
+    pub unix_nanos: u64,
+    pub wait_nanos: u64,
+    pub messages_max: u64,
+    pub bytes_max: u64,
+    pub deliveries_max: u32,
+    pub history: u32,
+    pub memory: bool,
+    pub work_queue: bool,
+    pub expects_last: bool,
+    pub expects_last_of_subject: bool,
+    pub message_id: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub headers: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub payload: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+}
+impl<'a> Default for StreamRequestArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    StreamRequestArgs {
+      operation: Operation::None,
+      inbox: 0,
+      flags: 0,
+      stream: None,
+      consumer: None,
+      subject: None,
+      sequence: 0,
+      unix_nanos: 0,
+      wait_nanos: 0,
+      messages_max: 0,
+      bytes_max: 0,
+      deliveries_max: 0,
+      history: 0,
+      memory: false,
+      work_queue: false,
+      expects_last: false,
+      expects_last_of_subject: false,
+      message_id: None,
+      headers: None,
+      payload: None,
+    }
+  }
+}
+
+pub struct StreamRequestBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> StreamRequestBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_operation(&mut self, operation: Operation) {
+    self.fbb_.push_slot::<Operation>(StreamRequest::VT_OPERATION, operation, Operation::None);
+  }
+  #[inline]
+  pub fn add_inbox(&mut self, inbox: u32) {
+    self.fbb_.push_slot::<u32>(StreamRequest::VT_INBOX, inbox, 0);
+  }
+  #[inline]
+  pub fn add_flags(&mut self, flags: u8) {
+    self.fbb_.push_slot::<u8>(StreamRequest::VT_FLAGS, flags, 0);
+  }
+  #[inline]
+  pub fn add_stream(&mut self, stream: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(StreamRequest::VT_STREAM, stream);
+  }
+  #[inline]
+  pub fn add_consumer(&mut self, consumer: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(StreamRequest::VT_CONSUMER, consumer);
+  }
+  #[inline]
+  pub fn add_subject(&mut self, subject: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(StreamRequest::VT_SUBJECT, subject);
+  }
+  #[inline]
+  pub fn add_sequence(&mut self, sequence: u64) {
+    self.fbb_.push_slot::<u64>(StreamRequest::VT_SEQUENCE, sequence, 0);
+  }
+  #[inline]
+  pub fn add_unix_nanos(&mut self, unix_nanos: u64) {
+    self.fbb_.push_slot::<u64>(StreamRequest::VT_UNIX_NANOS, unix_nanos, 0);
+  }
+  #[inline]
+  pub fn add_wait_nanos(&mut self, wait_nanos: u64) {
+    self.fbb_.push_slot::<u64>(StreamRequest::VT_WAIT_NANOS, wait_nanos, 0);
+  }
+  #[inline]
+  pub fn add_messages_max(&mut self, messages_max: u64) {
+    self.fbb_.push_slot::<u64>(StreamRequest::VT_MESSAGES_MAX, messages_max, 0);
+  }
+  #[inline]
+  pub fn add_bytes_max(&mut self, bytes_max: u64) {
+    self.fbb_.push_slot::<u64>(StreamRequest::VT_BYTES_MAX, bytes_max, 0);
+  }
+  #[inline]
+  pub fn add_deliveries_max(&mut self, deliveries_max: u32) {
+    self.fbb_.push_slot::<u32>(StreamRequest::VT_DELIVERIES_MAX, deliveries_max, 0);
+  }
+  #[inline]
+  pub fn add_history(&mut self, history: u32) {
+    self.fbb_.push_slot::<u32>(StreamRequest::VT_HISTORY, history, 0);
+  }
+  #[inline]
+  pub fn add_memory(&mut self, memory: bool) {
+    self.fbb_.push_slot::<bool>(StreamRequest::VT_MEMORY, memory, false);
+  }
+  #[inline]
+  pub fn add_work_queue(&mut self, work_queue: bool) {
+    self.fbb_.push_slot::<bool>(StreamRequest::VT_WORK_QUEUE, work_queue, false);
+  }
+  #[inline]
+  pub fn add_expects_last(&mut self, expects_last: bool) {
+    self.fbb_.push_slot::<bool>(StreamRequest::VT_EXPECTS_LAST, expects_last, false);
+  }
+  #[inline]
+  pub fn add_expects_last_of_subject(&mut self, expects_last_of_subject: bool) {
+    self.fbb_.push_slot::<bool>(StreamRequest::VT_EXPECTS_LAST_OF_SUBJECT, expects_last_of_subject, false);
+  }
+  #[inline]
+  pub fn add_message_id(&mut self, message_id: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(StreamRequest::VT_MESSAGE_ID, message_id);
+  }
+  #[inline]
+  pub fn add_headers(&mut self, headers: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(StreamRequest::VT_HEADERS, headers);
+  }
+  #[inline]
+  pub fn add_payload(&mut self, payload: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(StreamRequest::VT_PAYLOAD, payload);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> StreamRequestBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    StreamRequestBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<StreamRequest<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for StreamRequest<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("StreamRequest");
+      ds.field("operation", &self.operation());
+      ds.field("inbox", &self.inbox());
+      ds.field("flags", &self.flags());
+      ds.field("stream", &self.stream());
+      ds.field("consumer", &self.consumer());
+      ds.field("subject", &self.subject());
+      ds.field("sequence", &self.sequence());
+      ds.field("unix_nanos", &self.unix_nanos());
+      ds.field("wait_nanos", &self.wait_nanos());
+      ds.field("messages_max", &self.messages_max());
+      ds.field("bytes_max", &self.bytes_max());
+      ds.field("deliveries_max", &self.deliveries_max());
+      ds.field("history", &self.history());
+      ds.field("memory", &self.memory());
+      ds.field("work_queue", &self.work_queue());
+      ds.field("expects_last", &self.expects_last());
+      ds.field("expects_last_of_subject", &self.expects_last_of_subject());
+      ds.field("message_id", &self.message_id());
+      ds.field("headers", &self.headers());
+      ds.field("payload", &self.payload());
+      ds.finish()
+  }
+}
+pub enum StreamAnswerOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct StreamAnswer<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for StreamAnswer<'a> {
+  type Inner = StreamAnswer<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> StreamAnswer<'a> {
+  pub const VT_IS_MESSAGE: ::flatbuffers::VOffsetT = 4;
+  pub const VT_STATUS: ::flatbuffers::VOffsetT = 6;
+  pub const VT_ERROR: ::flatbuffers::VOffsetT = 8;
+  pub const VT_DESCRIPTION: ::flatbuffers::VOffsetT = 10;
+  pub const VT_STREAM: ::flatbuffers::VOffsetT = 12;
+  pub const VT_CONSUMER: ::flatbuffers::VOffsetT = 14;
+  pub const VT_SEQUENCE: ::flatbuffers::VOffsetT = 16;
+  pub const VT_UNIX_NANOS: ::flatbuffers::VOffsetT = 18;
+  pub const VT_DELIVERIES: ::flatbuffers::VOffsetT = 20;
+  pub const VT_CONSUMER_SEQUENCE: ::flatbuffers::VOffsetT = 22;
+  pub const VT_PENDING: ::flatbuffers::VOffsetT = 24;
+  pub const VT_DUPLICATE: ::flatbuffers::VOffsetT = 26;
+  pub const VT_HEADERS: ::flatbuffers::VOffsetT = 28;
+  pub const VT_PAYLOAD: ::flatbuffers::VOffsetT = 30;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    StreamAnswer { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args StreamAnswerArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<StreamAnswer<'bldr>> {
+    let mut builder = StreamAnswerBuilder::new(_fbb);
+    builder.add_pending(args.pending);
+    builder.add_consumer_sequence(args.consumer_sequence);
+    builder.add_deliveries(args.deliveries);
+    builder.add_unix_nanos(args.unix_nanos);
+    builder.add_sequence(args.sequence);
+    if let Some(x) = args.payload { builder.add_payload(x); }
+    if let Some(x) = args.headers { builder.add_headers(x); }
+    if let Some(x) = args.consumer { builder.add_consumer(x); }
+    if let Some(x) = args.stream { builder.add_stream(x); }
+    if let Some(x) = args.description { builder.add_description(x); }
+    builder.add_error(args.error);
+    builder.add_status(args.status);
+    builder.add_duplicate(args.duplicate);
+    builder.add_is_message(args.is_message);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn is_message(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(StreamAnswer::VT_IS_MESSAGE, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn status(&self) -> u16 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u16>(StreamAnswer::VT_STATUS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn error(&self) -> u16 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u16>(StreamAnswer::VT_ERROR, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn description(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(StreamAnswer::VT_DESCRIPTION, None)}
+  }
+  #[inline]
+  pub fn stream(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(StreamAnswer::VT_STREAM, None)}
+  }
+  #[inline]
+  pub fn consumer(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(StreamAnswer::VT_CONSUMER, None)}
+  }
+  #[inline]
+  pub fn sequence(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(StreamAnswer::VT_SEQUENCE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn unix_nanos(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(StreamAnswer::VT_UNIX_NANOS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn deliveries(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(StreamAnswer::VT_DELIVERIES, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn consumer_sequence(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(StreamAnswer::VT_CONSUMER_SEQUENCE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn pending(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(StreamAnswer::VT_PENDING, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn duplicate(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(StreamAnswer::VT_DUPLICATE, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn headers(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(StreamAnswer::VT_HEADERS, None)}
+  }
+  #[inline]
+  pub fn payload(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(StreamAnswer::VT_PAYLOAD, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for StreamAnswer<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<bool>("is_message", Self::VT_IS_MESSAGE, false)?
+     .visit_field::<u16>("status", Self::VT_STATUS, false)?
+     .visit_field::<u16>("error", Self::VT_ERROR, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("description", Self::VT_DESCRIPTION, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("stream", Self::VT_STREAM, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("consumer", Self::VT_CONSUMER, false)?
+     .visit_field::<u64>("sequence", Self::VT_SEQUENCE, false)?
+     .visit_field::<u64>("unix_nanos", Self::VT_UNIX_NANOS, false)?
+     .visit_field::<u64>("deliveries", Self::VT_DELIVERIES, false)?
+     .visit_field::<u64>("consumer_sequence", Self::VT_CONSUMER_SEQUENCE, false)?
+     .visit_field::<u64>("pending", Self::VT_PENDING, false)?
+     .visit_field::<bool>("duplicate", Self::VT_DUPLICATE, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("headers", Self::VT_HEADERS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("payload", Self::VT_PAYLOAD, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct StreamAnswerArgs<'a> {
+    pub is_message: bool,
+    pub status: u16,
+    pub error: u16,
+    pub description: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub stream: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub consumer: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub sequence: u64,
+    pub unix_nanos: u64,
+    pub deliveries: u64,
+    pub consumer_sequence: u64,
+    pub pending: u64,
+    pub duplicate: bool,
+    pub headers: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub payload: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+}
+impl<'a> Default for StreamAnswerArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    StreamAnswerArgs {
+      is_message: false,
+      status: 0,
+      error: 0,
+      description: None,
+      stream: None,
+      consumer: None,
+      sequence: 0,
+      unix_nanos: 0,
+      deliveries: 0,
+      consumer_sequence: 0,
+      pending: 0,
+      duplicate: false,
+      headers: None,
+      payload: None,
+    }
+  }
+}
+
+pub struct StreamAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> StreamAnswerBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_is_message(&mut self, is_message: bool) {
+    self.fbb_.push_slot::<bool>(StreamAnswer::VT_IS_MESSAGE, is_message, false);
+  }
+  #[inline]
+  pub fn add_status(&mut self, status: u16) {
+    self.fbb_.push_slot::<u16>(StreamAnswer::VT_STATUS, status, 0);
+  }
+  #[inline]
+  pub fn add_error(&mut self, error: u16) {
+    self.fbb_.push_slot::<u16>(StreamAnswer::VT_ERROR, error, 0);
+  }
+  #[inline]
+  pub fn add_description(&mut self, description: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(StreamAnswer::VT_DESCRIPTION, description);
+  }
+  #[inline]
+  pub fn add_stream(&mut self, stream: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(StreamAnswer::VT_STREAM, stream);
+  }
+  #[inline]
+  pub fn add_consumer(&mut self, consumer: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(StreamAnswer::VT_CONSUMER, consumer);
+  }
+  #[inline]
+  pub fn add_sequence(&mut self, sequence: u64) {
+    self.fbb_.push_slot::<u64>(StreamAnswer::VT_SEQUENCE, sequence, 0);
+  }
+  #[inline]
+  pub fn add_unix_nanos(&mut self, unix_nanos: u64) {
+    self.fbb_.push_slot::<u64>(StreamAnswer::VT_UNIX_NANOS, unix_nanos, 0);
+  }
+  #[inline]
+  pub fn add_deliveries(&mut self, deliveries: u64) {
+    self.fbb_.push_slot::<u64>(StreamAnswer::VT_DELIVERIES, deliveries, 0);
+  }
+  #[inline]
+  pub fn add_consumer_sequence(&mut self, consumer_sequence: u64) {
+    self.fbb_.push_slot::<u64>(StreamAnswer::VT_CONSUMER_SEQUENCE, consumer_sequence, 0);
+  }
+  #[inline]
+  pub fn add_pending(&mut self, pending: u64) {
+    self.fbb_.push_slot::<u64>(StreamAnswer::VT_PENDING, pending, 0);
+  }
+  #[inline]
+  pub fn add_duplicate(&mut self, duplicate: bool) {
+    self.fbb_.push_slot::<bool>(StreamAnswer::VT_DUPLICATE, duplicate, false);
+  }
+  #[inline]
+  pub fn add_headers(&mut self, headers: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(StreamAnswer::VT_HEADERS, headers);
+  }
+  #[inline]
+  pub fn add_payload(&mut self, payload: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(StreamAnswer::VT_PAYLOAD, payload);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> StreamAnswerBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    StreamAnswerBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<StreamAnswer<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for StreamAnswer<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("StreamAnswer");
+      ds.field("is_message", &self.is_message());
+      ds.field("status", &self.status());
+      ds.field("error", &self.error());
+      ds.field("description", &self.description());
+      ds.field("stream", &self.stream());
+      ds.field("consumer", &self.consumer());
+      ds.field("sequence", &self.sequence());
+      ds.field("unix_nanos", &self.unix_nanos());
+      ds.field("deliveries", &self.deliveries());
+      ds.field("consumer_sequence", &self.consumer_sequence());
+      ds.field("pending", &self.pending());
+      ds.field("duplicate", &self.duplicate());
+      ds.field("headers", &self.headers());
+      ds.field("payload", &self.payload());
       ds.finish()
   }
 }

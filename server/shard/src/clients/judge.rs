@@ -6,9 +6,12 @@ use super::principal::Judged;
 use super::sender::Stage;
 use crate::bus::Bus;
 use crate::closing::CloseReason;
+use crate::for_streams::{Application, Said};
 use crate::steps::{CLOSE_STEPS, JUDGE_STEPS};
 use crate::table::Key;
 use crate::turn::Turn;
+use ringbolt_protocol::native::control::{RefusalCode, Subscribe};
+use ringbolt_protocol::native::header::FrameType;
 use ringbolt_protocol::subject::Pattern;
 
 impl Client {
@@ -27,6 +30,38 @@ impl Client {
             self.sender_mut().take_partial(bus)
         } else {
             Vec::new()
+        }
+    }
+
+    /// Streams have the durable group that it wants to join, or say why not. Its rights are judged anew.
+    pub fn join(
+        &mut self,
+        application: &Application,
+        verdict: Result<(), String>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        debug_assert_eq!(application.client, self.id(), "it has applied");
+        let Application { pattern, group, said, .. } = application;
+        bus.outlets.delivery.let_go(self.id(), turn);
+        if bus.draining || !bus.outlets.delivery.is_open(self.id()) {
+            return;
+        }
+        match (self, said, verdict) {
+            (Client::Nats(client), Said::Nats { sid }, Ok(())) => {
+                client.subscribe(pattern.as_bytes(), Some(group.as_bytes()), (sid, true), bus, turn);
+            }
+            (Client::Nats(client), _, Err(why)) => client.refuse_group(&why, bus, turn),
+            (Client::Native(client), &Said::Native { correlation_id, id, slow_consumer }, Ok(())) => {
+                let subscribe =
+                    Subscribe { correlation_id, id, pattern, queue_group: Some(group), slow_consumer };
+                client.subscribe_command(&subscribe, true, bus, turn);
+            }
+            (Client::Native(client), &Said::Native { correlation_id, id, .. }, Err(why)) => {
+                let refusal = (RefusalCode::InvalidPattern, &*why);
+                client.refuse(FrameType::Subscribe, (correlation_id, id), refusal, bus, turn);
+            }
+            _ => unreachable!("a connection keeps its dialect"),
         }
     }
 
@@ -88,8 +123,8 @@ impl Client {
         let Some(subscription) = bus.outlets.delivery.subscriptions.get_mut(key) else { return };
         debug_assert_eq!(subscription.slot, self.id().slot, "it is its own");
         if self.sender().may_subscribe(&subscription.pattern, subscription.group.as_deref(), turn) {
-            subscription.filter =
-                self.sender().filter_of(Pattern::trusted(&subscription.pattern, !subscription.exact));
+            let pattern = Pattern::relaxed(subscription.pattern.as_bytes()).expect("it was subscribed to");
+            subscription.filter = self.sender().filter_of(pattern);
             return;
         }
         let (pattern, group) = (subscription.pattern.clone(), subscription.group.clone());

@@ -47,6 +47,9 @@ impl Sender {
     /// Whether it may publish an answer there all the same; counts it.
     #[cold]
     pub fn may_answer(&self, subject: &[u8], bus: &mut Bus, turn: &Turn<'_>) -> bool {
+        if bus.for_streams.as_ref().is_some_and(|streams| streams.acknowledges_at(self.id.slot, subject)) {
+            return true;
+        }
         let receiver = bus.outlets.delivery.receivers.get_mut(self.id);
         let replies = receiver.and_then(|receiver| receiver.watch.as_mut()?.replies.as_mut());
         replies.is_some_and(|replies| replies.take(turn.now, subject))

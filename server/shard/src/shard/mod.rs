@@ -15,7 +15,7 @@ mod turns;
 mod who;
 
 use crate::access::Access;
-use crate::bus::{Bus, ForStreams, ServerIdentity};
+use crate::bus::{Bus, ServerIdentity};
 use crate::clients::native::NativeClient;
 use crate::clients::nats::NatsClient;
 use crate::clients::sender::{Sender, Stage};
@@ -24,6 +24,7 @@ use crate::closing::CloseReason;
 use crate::delivery::Segment;
 use crate::delivery::receiver::Receiver;
 use crate::event::{Departure, Dialect, Effects, Event, Opening, Room, StreamsEvent};
+use crate::for_streams::ForStreams;
 use crate::identity::{ConnectionId, HashSeed, Nanos, ShardId};
 use crate::ledger::Kind;
 use crate::limits::Limits;
@@ -405,7 +406,12 @@ impl Members {
     #[cold]
     #[inline(never)]
     fn serve_streams(&mut self, event: StreamsEvent<'_>, turn: &mut Turn<'_>) {
-        self.streams.as_mut().expect("they were started").handle(event, &self.clients, &mut self.bus, turn);
+        self.streams.as_mut().expect("they were started").handle(
+            event,
+            &mut self.clients,
+            &mut self.bus,
+            turn,
+        );
         self.look_at_memory(turn);
         self.finish_further(turn);
         self.check_drained(turn);

@@ -1,7 +1,9 @@
 //! The turn of a shard's streams: what has come for them is taken in, then they work.
 
+use super::clerk::{Clerk, Question};
+use super::letters::{LETTERS_STREAM, REPLAY_LETTER};
 use super::listening::{listen, stream_of};
-use super::parcel::{OPERATOR, Parcel, asker_of, publisher_of};
+use super::parcel::{CLERK, OPERATOR, Parcel, asker_of, publisher_of};
 use super::port::{Known, Port};
 use super::sending::Destination;
 use crate::bus::Bus;
@@ -28,6 +30,7 @@ const WATCH_NANOS: u64 = 1_000_000;
 pub struct Bridge {
     pub streams: Streams,
     known: Known,
+    clerk: Clerk,
     /// By number, the accounts that are listened in.
     names: Vec<String>,
     /// A batch that a turn had no time for, and how many of its records are done.
@@ -37,11 +40,18 @@ pub struct Bridge {
 
 impl Bridge {
     pub fn new(streams: Streams) -> Bridge {
-        Bridge { streams, known: Known::default(), names: Vec::new(), begun: None, watch_due: Nanos(0) }
+        Bridge {
+            streams,
+            known: Known::default(),
+            clerk: Clerk::default(),
+            names: Vec::new(),
+            begun: None,
+            watch_due: Nanos(0),
+        }
     }
 
     pub fn has_mail(&self, bus: &Bus) -> bool {
-        self.begun.is_some() || bus.outlets.mesh.has_own()
+        self.begun.is_some() || !self.known.answers.is_empty() || bus.outlets.mesh.has_own()
     }
 
     pub fn due(&self, bus: &Bus) -> Option<Nanos> {
@@ -53,6 +63,7 @@ impl Bridge {
             .map(Nanos)
             .into_iter()
             .chain(self.known.watched.first_key_value().map(|_| self.watch_due))
+            .chain(self.clerk.due(bus, &self.streams))
             .min()
     }
 
@@ -92,11 +103,23 @@ impl Bridge {
         self.known.routed.0 = None;
         let clock = Clock { now: turn.now.0, unix: bus.identity.unix_epoch_nanos + turn.now.0 };
         let port = Port { known: &mut self.known, clients, bus, told: turn.taken(), turn };
-        act(&mut Desk { port, streams: &mut self.streams, names: &self.names, clock });
+        act(&mut Desk {
+            port,
+            streams: &mut self.streams,
+            names: &self.names,
+            clerk: &mut self.clerk,
+            clock,
+        });
         bus.outlets.ledger.set(Kind::Streams, self.streams.memory_bytes());
     }
 
-    pub fn handle(&mut self, event: StreamsEvent<'_>, clients: &Clients, bus: &mut Bus, turn: &mut Turn<'_>) {
+    pub fn handle(
+        &mut self,
+        event: StreamsEvent<'_>,
+        clients: &mut Clients,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
         let (mut begun, watches) = (self.begun.take(), self.watch_due <= turn.now);
         if watches {
             self.watch_due = Nanos(turn.now.0 + WATCH_NANOS);
@@ -107,20 +130,28 @@ impl Bridge {
             }
             match event {
                 StreamsEvent::Disk(done) => desk.call(|streams, host, clock| streams.disk(done, host, clock)),
+                StreamsEvent::Ask { ticket, account, subject, payload }
+                    if subject.strip_prefix("$JS.API.") == Some(REPLAY_LETTER) =>
+                {
+                    if let Some(&account) = desk.port.known.accounts.get(account) {
+                        let which = serde_json::from_slice(payload).unwrap_or_default();
+                        desk.clerk.replay(account, (ticket, which), &desk.port);
+                        desk.ask_for_clerk();
+                    }
+                }
                 StreamsEvent::Ask { ticket, account, subject, payload } => {
-                    let asker = Asker {
-                        correlation_id: ticket,
-                        ..asker_of(PublisherId { shard: desk.port.bus.outlets.own, connection: OPERATOR })
-                    };
-                    desk.pass_on(
-                        None,
-                        Incoming { account, asker, subject, reply: "operator", headers: b"", payload },
-                    );
+                    let (asker, reply) = (desk.operator(ticket), "operator");
+                    desk.pass_on(None, Incoming { account, asker, subject, reply, headers: b"", payload });
                 }
                 StreamsEvent::Turn => desk.take_turn(&mut begun),
             }
         });
         self.begun = begun;
+        for (application, verdict) in self.clerk.verdicts.drain(..) {
+            if let Some(client) = clients.get_mut(application.client) {
+                client.join(&application, verdict, bus, turn);
+            }
+        }
     }
 
     pub fn leave(&mut self, clients: &Clients, bus: &mut Bus, turn: &mut Turn<'_>) {
@@ -155,6 +186,7 @@ struct Desk<'a, 't> {
     port: Port<'a, 't>,
     streams: &'a mut Streams,
     names: &'a [String],
+    clerk: &'a mut Clerk,
     clock: Clock,
 }
 
@@ -167,6 +199,20 @@ impl Desk<'_, '_> {
         self.port.turn.charge(steps.saturating_sub((self.port.told - before) as usize));
     }
 
+    fn operator(&self, ticket: u64) -> Asker {
+        let operator = PublisherId { shard: self.port.bus.outlets.own, connection: OPERATOR };
+        Asker { correlation_id: ticket, ..asker_of(operator) }
+    }
+
+    fn ask_for_clerk(&mut self) {
+        // Nothing is begun once other shards were told that this one ends.
+        let question = self.clerk.question.take().filter(|_| !self.port.bus.draining);
+        if let Some(Question { ticket, account, stream, subject, headers, payload }) = &question {
+            let (account, asker) = (&self.names[usize::from(account.0)], self.operator(*ticket));
+            self.pass_on(*stream, Incoming { account, asker, subject, reply: CLERK, headers, payload });
+        }
+    }
+
     fn take_turn(&mut self, begun: &mut Option<(MeshBatch, usize)>) {
         let (own, steps) = (self.port.bus.outlets.own, i64::from(self.port.bus.limits().turn_steps));
         let news = self.port.bus.for_streams.as_mut().expect("there are streams");
@@ -175,6 +221,9 @@ impl Desk<'_, '_> {
                 .get(usize::from(account.0))
                 .into_iter()
                 .for_each(|name| self.streams.interest(name, &pattern));
+        }
+        while self.port.turn.taken() <= steps / 2 && self.clerk.step(self.streams, &mut self.port) {
+            self.ask_for_clerk();
         }
         while self.port.turn.taken() < steps
             && let Some((batch, done)) =
@@ -228,6 +277,10 @@ impl Desk<'_, '_> {
             ..asker_of(publication.publisher)
         };
         let (account, reply) = (&self.names[usize::from(publication.account.0)], reply.unwrap_or_default());
+        // These are kept in memory, from where the clerk may file them.
+        if publication.publisher.is_of_letters() && stream == self.streams.find(account, LETTERS_STREAM) {
+            return;
+        }
         self.pass_on(
             stream,
             Incoming { account, asker, subject: &subject, reply, headers: &headers, payload },

@@ -1,14 +1,18 @@
 //! What streams ask of the shard, done.
 
 use super::listening::listen;
-use super::parcel::{OPERATOR, Parcel, publisher_of};
+use super::parcel::{CLERK, OPERATOR, Parcel, publisher_of};
 use super::port::Port;
 use super::sending::{Destination, marks_of, publication_of};
 use crate::clients::Client;
 use crate::identity::Nanos;
 use crate::metrics::Counter;
 use crate::reserved::{self, ACKNOWLEDGEMENTS, DEAD_LETTERS};
-use ringbolt_streams::{AccountLimits, Address, Asker, Host, Incident, Operation, Outgoing, Reach, StreamId};
+use crate::router::Target;
+use crate::work::options::durable_name;
+use ringbolt_streams::{
+    AccountLimits, Address, Asker, GROUPS, Host, Incident, Operation, Outgoing, Reach, StreamId,
+};
 
 /// Between two lines of the log about incidents of one kind.
 const LINE_NANOS: u64 = 1_000_000_000;
@@ -18,7 +22,9 @@ impl Port<'_, '_> {
         let is_letter = found.subject.starts_with(DEAD_LETTERS)
             && message.shown.is_empty()
             && message.reply.starts_with(ACKNOWLEDGEMENTS);
-        let speaks_as_server = reserved::is_special(found.subject.as_bytes()) && !is_letter;
+        let is_of_group =
+            to.subject.starts_with(GROUPS) && !message.shown.is_empty() && durable_name(to.group).is_some();
+        let speaks_as_server = reserved::is_special(found.subject.as_bytes()) && !is_letter && !is_of_group;
         if speaks_as_server || !self.find_route(found.account, &found.subject) {
             return;
         }
@@ -35,10 +41,14 @@ impl Port<'_, '_> {
             found.only = Some(client);
         }
         let route = &self.known.route;
+        let is_inbox = |target: &Target| {
+            to.asker.is_some_and(|asker| asker.slot == target.slot) && self.lane_of_inbox(*target).is_some()
+        };
+        let is_typed = || route.plain.iter().any(is_inbox);
         let is_simple = route.groups.is_empty()
             && !route.has_many_alike()
             && !self.bus.accounts.links.concern(found.account);
-        if message.shown.is_empty() && found.only.is_none() && !is_simple {
+        if message.shown.is_empty() && found.only.is_none() && !is_simple && !is_typed() {
             self.bus.say(
                 &found.subject,
                 &publication_of(found.account, message, &marks_of(to, message, true)),
@@ -62,7 +72,12 @@ impl Host for Port<'_, '_> {
                 self.post_unless_full(asker.shard, &Parcel::Answer(own, to, message));
             }
             Some(asker) if publisher_of(asker).connection == OPERATOR => {
-                self.turn.effects.stream_answers.push((asker.correlation_id, message.whole.to_vec()));
+                let answer = (asker.correlation_id, message.whole.to_vec());
+                if to.subject == CLERK {
+                    self.known.answers.push_back(answer);
+                } else {
+                    self.turn.effects.stream_answers.push(answer);
+                }
             }
             _ => self.resolve(to).into_iter().for_each(|found| self.route(found, to, message)),
         }

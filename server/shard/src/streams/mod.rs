@@ -5,7 +5,10 @@
 //! emptied once a turn: into the streams of this shard, or to the shard of another.
 
 pub mod bridge;
+mod clerk;
+mod groups;
 mod host;
+pub mod letters;
 mod listening;
 mod parcel;
 mod port;

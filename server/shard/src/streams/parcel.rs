@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 /// Asks on behalf of the admin address; the correlation id is its ticket.
 pub const OPERATOR: ConnectionId = ConnectionId { slot: u32::MAX, generation: 2 };
 
+/// Where it is answered if the shard itself has asked.
+pub const CLERK: &str = "_INBOX.ringbolt";
+
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Parcel<'a> {
     /// For that stream, or a request. It is the first: see `mesh::batch::may_be_dropped`.

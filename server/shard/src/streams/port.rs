@@ -9,7 +9,7 @@ use crate::router::Route;
 use crate::steps::{steps_of, steps_of_text};
 use crate::turn::Turn;
 use ringbolt_protocol::subject::Subject;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const SCRATCH_BYTES_MAX: usize = 256 << 10;
 
@@ -29,6 +29,8 @@ pub struct Known {
     pub lines_due: [Nanos; 3],
     /// The message that is being delivered, if it is large: its receivers share it.
     pub shared: Option<bytes::Bytes>,
+    /// To what the shard itself has asked, by ticket.
+    pub answers: VecDeque<(u64, Vec<u8>)>,
     scratch: Vec<u8>,
 }
 

@@ -12,10 +12,10 @@ use crate::metrics::Counter;
 use crate::reserved::SERVICE_REPLIES;
 use crate::router::{GroupRoute, Route, Target};
 use crate::steps::{MEMBER_STEPS, steps_of, steps_of_text};
-use ringbolt_protocol::command::Flags;
+use ringbolt_protocol::command::{Flags, Priority};
 use ringbolt_protocol::headers::ServerHeaders;
 use ringbolt_protocol::subject::Subject;
-use ringbolt_streams::{ADVISED, Address, GROUPS, Outgoing, Reach};
+use ringbolt_streams::{ADVISED, Address, GROUPS, Outgoing, Reach, covers};
 use std::borrow::Cow;
 
 /// What an outbox is filled to.
@@ -202,6 +202,11 @@ impl Port<'_, '_> {
         self.turn.counters.add(Counter::DropsNoQueueMember, 1);
     }
 
+    /// If it gets typed answers.
+    pub fn lane_of_inbox(&self, target: Target) -> Option<Priority> {
+        self.bus.for_streams.as_ref()?.inboxes.get(&target.subscription).copied()
+    }
+
     fn deliver(
         &mut self,
         target: Target,
@@ -217,14 +222,29 @@ impl Port<'_, '_> {
         if message.whole.len() >= self.bus.limits().shared_payload_bytes_min {
             self.known.shared.get_or_insert_with(|| bytes::Bytes::copy_from_slice(message.whole));
         }
+        let is_native = self.bus.outlets.delivery.subscriptions.at(target.subscription).is_native();
+        let (mut marks, lane) = (marks_of(to, message, is_native), self.lane_of_inbox(target));
+        let typed = lane.map(|lane| {
+            self.turn.charge(MEMBER_STEPS + steps_of_text(message.whole.len()));
+            if to.asker.is_none() {
+                marks.flags = Flags::new(lane, marks.flags.compression());
+            }
+            crate::typed::answer(message)
+        });
+        let message = typed.as_ref().map_or(message, |(shown, whole)| Outgoing {
+            shown,
+            header_bytes: 0,
+            whole,
+            ..message
+        });
         let (delivery, shown) = (
             &mut self.bus.outlets.delivery,
             if message.shown.is_empty() { &found.subject } else { message.shown },
         );
         let subscription = delivery.subscriptions.at_mut(target.subscription);
-        let marks = marks_of(to, message, subscription.is_native());
         let mut publication = publication_of(found.account, message, &marks);
-        publication.payload = self.known.shared.as_ref().map_or(publication.payload, Payload::Shared);
+        let shared = self.known.shared.as_ref().filter(|_| typed.is_none());
+        publication.payload = shared.map_or(publication.payload, Payload::Shared);
         if subscription.is_native()
             && [shown.as_bytes()].into_iter().chain(publication.reply).any(|text| Subject::new(text).is_err())
         {
@@ -233,11 +253,15 @@ impl Port<'_, '_> {
         }
         // Rights are about what was subscribed to.
         let judged = if to.subject.starts_with(GROUPS) { shown } else { &found.subject };
+        // A group may have been made anew, of other subjects.
+        if to.subject.starts_with(GROUPS) && !covers(&subscription.pattern, shown) {
+            return false;
+        }
         if subscription.filter.is_some() && !subscription.passes(judged, self.turn) {
             return false;
         }
         let (filter, was_exact) = (subscription.filter.take(), subscription.exact);
-        if was_exact && *subscription.pattern != *shown {
+        if was_exact && (typed.is_some() || *subscription.pattern != *shown) {
             // Its deliveries have named its pattern without looking.
             let line = Subscription::nats_line("", false, subscription.sid());
             self.bus.outlets.ledger.subtract(Kind::Interest, subscription.line.len() - line.len());

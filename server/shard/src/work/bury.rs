@@ -65,16 +65,13 @@ impl Bus {
         }
     }
 
-    /// Publishes one, and keeps it.
-    fn publish_letter(&mut self, letter: Letter, turn: &mut Turn<'_>) {
-        let Letter { death, ref task, .. } = letter;
-        let unroutable = death == Death::Unroutable;
-        debug_assert_eq!(unroutable, task.group == Key::NOTHING, "who died in a group was routed to it");
+    /// Its subject and its headers.
+    pub fn head_of_letter(&self, Letter { death, task, .. }: &Letter) -> (String, Vec<u8>) {
         let subject = format!("{DEAD_LETTERS}{}.{}", death.name(), task.subject);
         let attempts = task.attempts.to_string();
         let (accepted, delivered) =
             (self.identity.time_text(task.accepted), self.identity.time_text(task.delivered));
-        let (block, rest) = task.parts();
+        let (block, _) = task.parts();
         let mut lines: SmallVec<[(&str, &[u8]); 8]> = SmallVec::new();
         // A letter outlives the message's deadline.
         lines.push((headers::DEADLINE, b""));
@@ -88,7 +85,15 @@ impl Bus {
         lines.extend(task.reply.as_deref().map(|reply| (headers::REPLY, reply)));
         let mut payload = Vec::new();
         headers::with(block, &lines, &mut payload);
-        drop(lines);
+        (subject, payload)
+    }
+
+    /// Publishes one, and keeps it.
+    fn publish_letter(&mut self, letter: Letter, turn: &mut Turn<'_>) {
+        let Letter { death, ref task, .. } = letter;
+        let unroutable = death == Death::Unroutable;
+        debug_assert_eq!(unroutable, task.group == Key::NOTHING, "who died in a group was routed to it");
+        let ((subject, mut payload), (_, rest)) = (self.head_of_letter(&letter), task.parts());
         let header_bytes = payload.len() as u32;
         turn.charge(KEEP_STEPS + steps_of_text(payload.len()));
         payload.extend_from_slice(rest);

@@ -132,6 +132,10 @@ impl Letters {
         forgotten
     }
 
+    pub fn get(&self, number: u64) -> Option<&Letter> {
+        self.kept.get(&number)
+    }
+
     pub fn take(&mut self, number: u64) -> Option<Letter> {
         tally::did(2);
         let letter = self.kept.remove(&number)?;

@@ -100,7 +100,7 @@ pub struct Book {
     changing: Vec<Key>,
     seen: Seen,
     /// Messages that died.
-    letters: Letters,
+    pub letters: Letters,
     pub unpublished: Unpublished,
     /// Members can say that they have done something.
     pub hears: bool,

@@ -63,6 +63,14 @@ impl fmt::Display for OptionError {
 /// What stands between a group's name and the header of its keys in the name it is routed by.
 const KEYED: &str = ";ack;key=";
 
+/// How the name ends that a durable group is routed by.
+const DURABLE: &str = ";ack;durable";
+
+/// The own name of a group that is routed by that one, if it is durable.
+pub fn durable_name(routed_name: &str) -> Option<&str> {
+    routed_name.strip_suffix(DURABLE).filter(|&name| name == own_name(routed_name))
+}
+
 /// A group's own name: without the options behind it.
 pub fn own_name(text: &str) -> &str {
     match text.split_once(';') {
@@ -72,9 +80,13 @@ pub fn own_name(text: &str) -> &str {
     }
 }
 
-/// The group's own name, and the one that it is routed by: members that name a key are a group of their own.
+/// The group's own name, and the one that it is routed by: members that name a key, or are durable, are a
+/// group of their own.
 pub fn group_name(text: &str) -> (&str, Cow<'_, str>) {
     let own = own_name(text);
+    if text[own.len()..].split(';').any(|option| option == "durable") {
+        return (own, Cow::Owned(format!("{own}{DURABLE}")));
+    }
     let key = text[own.len()..].split(';').filter_map(|option| option.strip_prefix("key=")).next_back();
     (own, key.map_or(Cow::Borrowed(own), |header| Cow::Owned(format!("{own}{KEYED}{header}"))))
 }
@@ -93,9 +105,14 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<WorkOptions>), Op
     }
     let parts = text[name.len()..].split(';').skip(2);
     let mut options = WorkOptions::default();
+    let is_durable = parts.clone().any(|part| part == "durable");
     for part in parts {
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
         let understood = match key {
+            "durable" if part == key => Some(()),
+            "reserve" | "poison" | "balance" | "breaker" | "key" if is_durable => {
+                return Err(OptionError(format!("a durable group has no option '{key}'")));
+            }
             "wait" => time(value).map(|nanos| options.wait_nanos = nanos),
             "max" => number(value, 1, u16::MAX.into()).map(|most| options.deliveries_max = most as u16),
             "inflight" => number(value, 1, PENDING_MAX).map(|most| options.in_flight_max = most),
@@ -118,7 +135,7 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<WorkOptions>), Op
             return Err(OptionError(format!(
                 "'{part}' is no option of a queue group: write wait=TIME, max=N, inflight=N, pending=N, \
                  reserve=N, poison=N, backoff=TIME..TIME, balance=NAME, \
-                 key=HEADER or breaker=off"
+                 key=HEADER, breaker=off or durable"
             )));
         }
     }

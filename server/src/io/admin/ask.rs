@@ -4,6 +4,7 @@ use super::state::{AdminState, Answer, TEXT};
 use crate::io::shard_loop::Inquiry;
 use glommio::timer::sleep;
 use ringbolt_shard::ShardId;
+use serde_json::Value;
 use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
 use std::time::{Duration, Instant};
 
@@ -37,4 +38,23 @@ pub(super) async fn answer_of<T>(answers: &Receiver<T>) -> Option<T> {
             Err(_) => return None,
         }
     }
+}
+
+/// Asks below `$JS.API` of an account.
+pub(super) fn request(
+    state: &AdminState,
+    account: &str,
+    subject: &str,
+    payload: String,
+) -> Receiver<Vec<u8>> {
+    let (answer, answers) = mpsc::channel();
+    if let Some(inquirer) = &state.inquirer {
+        let (account, subject) = (account.to_owned(), format!("$JS.API.{subject}"));
+        inquirer.ask(0, Inquiry::Streams { account, subject, payload, answer });
+    }
+    answers
+}
+
+pub(super) async fn response(answers: Receiver<Vec<u8>>) -> Result<Value, Answer> {
+    answer_of(&answers).await.and_then(|bytes| serde_json::from_slice(&bytes).ok()).ok_or_else(|| silent(0))
 }

@@ -3,14 +3,13 @@
 use super::ask::{ask, silent};
 use super::query::Query;
 use super::state::{AdminState, Answer, JSON, TEXT};
+use super::stored_letters::{Action, Shelf};
 use crate::io::shard_loop::Inquiry;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringbolt_shard::ShardId;
 use ringbolt_shard::work::letters::LetterReport;
-use ringbolt_shard::{LettersDone, ShardId};
 use serde_json::{Value, json};
-use std::ops::RangeInclusive;
-use std::sync::mpsc::Sender;
 
 pub(super) const PATH: &str = "/dead-letters";
 pub(super) const REPLAY: &str = "/dead-letters/replay";
@@ -29,66 +28,82 @@ fn no_such(id: &str) -> Answer {
     (404, TEXT, format!("there is no dead letter {id}\n"))
 }
 
-/// `?id=SHARD-NUMBER`: that letter and what is in it; else the oldest of every shard.
+/// `?id=NAME`: that letter and what is in it; else the oldest of every shard, and of every stream of letters.
 pub(super) async fn list(state: &AdminState, query: &Query<'_>) -> Answer {
-    let shards = state.counters.len();
-    if let Some(id) = query.get("id").as_deref() {
-        let Some((shard, number)) = parse_id(id, shards) else { return no_such(id) };
-        let inquiry = |answer| Inquiry::Letters { from: number, most: 1, contents: true, answer };
-        let Some(letters) = ask(state, shard, inquiry).await else { return silent(shard) };
-        return match letters.iter().find(|letter| letter.number == number) {
-            Some(letter) => (200, JSON, told(state, shard, letter).to_string()),
-            None => no_such(id),
-        };
-    }
-    let most = query.get("limit").map_or(Some(LIST_MAX), |text| text.parse().ok());
-    let Some(most) = most else { return (400, TEXT, "limit: a number\n".to_owned()) };
-    let mut letters = Vec::new();
-    for shard in 0..shards as ShardId {
-        let inquiry =
-            |answer| Inquiry::Letters { from: 0, most: most.min(LIST_MAX), contents: false, answer };
-        let Some(more) = ask(state, shard, inquiry).await else { return silent(shard) };
-        letters.extend(more.iter().map(|letter| told(state, shard, letter)));
-    }
-    (200, JSON, Value::Array(letters).to_string())
+    page(match query.get("id").as_deref() {
+        Some(id) => one(state, id).await,
+        None => oldest(state, query).await,
+    })
 }
 
 pub(super) async fn replay(state: &AdminState, query: &Query<'_>) -> Answer {
-    each(state, query, |numbers, answer| Inquiry::Replay { numbers, answer }).await
+    page(each(state, query, Action::Replay).await)
 }
 
 pub(super) async fn purge(state: &AdminState, query: &Query<'_>) -> Answer {
-    each(state, query, |numbers, answer| Inquiry::Purge { numbers, answer }).await
+    page(each(state, query, Action::Purge).await)
 }
 
-/// `?id=SHARD-NUMBER` or `?all=1`. A shard is asked until it has had time for all of them.
-async fn each(
-    state: &AdminState,
-    query: &Query<'_>,
-    inquiry: impl Fn(RangeInclusive<u64>, Sender<LettersDone>) -> Inquiry,
-) -> Answer {
+fn page(found: Result<Value, Answer>) -> Answer {
+    found.map_or_else(|refusal| refusal, |value| (200, JSON, value.to_string()))
+}
+
+async fn one(state: &AdminState, id: &str) -> Result<Value, Answer> {
+    if let Some(shelf) = Shelf::named(state, id) {
+        return shelf.list(state, 1, true).await?.pop().ok_or_else(|| no_such(id));
+    }
+    let (shard, number) = parse_id(id, state.counters.len()).ok_or_else(|| no_such(id))?;
+    let inquiry = |answer| Inquiry::Letters { from: number, most: 1, contents: true, answer };
+    let letters = ask(state, shard, inquiry).await.ok_or_else(|| silent(shard))?;
+    let letter = letters.iter().find(|letter| letter.number == number).ok_or_else(|| no_such(id))?;
+    Ok(told(state, shard, letter))
+}
+
+async fn oldest(state: &AdminState, query: &Query<'_>) -> Result<Value, Answer> {
+    let most = query.get("limit").map_or(Some(LIST_MAX), |text| text.parse().ok());
+    let most = most.ok_or((400, TEXT, "limit: a number\n".to_owned()))?.min(LIST_MAX);
+    let mut letters = Vec::new();
+    for shard in 0..state.counters.len() as ShardId {
+        let inquiry = |answer| Inquiry::Letters { from: 0, most, contents: false, answer };
+        let more = ask(state, shard, inquiry).await.ok_or_else(|| silent(shard))?;
+        letters.extend(more.iter().map(|letter| told(state, shard, letter)));
+    }
+    for shelf in Shelf::all(state).await? {
+        letters.extend(shelf.list(state, most, false).await?);
+    }
+    Ok(letters.into())
+}
+
+/// `?id=NAME` or `?all=1`. A shard is asked until it has had time for all of them.
+async fn each(state: &AdminState, query: &Query<'_>, action: Action) -> Result<Value, Answer> {
     let shards = state.counters.len();
-    let wanted: Vec<(ShardId, RangeInclusive<u64>)> =
-        match (query.get("id").as_deref(), query.get("all").as_deref()) {
-            (Some(id), None) => match parse_id(id, shards) {
-                Some((shard, number)) => vec![(shard, number..=number)],
-                None => return no_such(id),
-            },
-            (None, Some("1")) => (0..shards as ShardId).map(|shard| (shard, 0..=u64::MAX)).collect(),
-            _ => return (400, TEXT, "either ?id=SHARD-NUMBER or ?all=1\n".to_owned()),
-        };
+    let (wanted, shelves) = match (query.get("id").as_deref(), query.get("all").as_deref()) {
+        (Some(id), None) => match parse_id(id, shards) {
+            Some((shard, number)) => (vec![(shard, number..=number)], Vec::new()),
+            None => (Vec::new(), vec![Shelf::named(state, id).ok_or_else(|| no_such(id))?]),
+        },
+        (None, Some("1")) => {
+            ((0..shards as ShardId).map(|shard| (shard, 0..=u64::MAX)).collect(), Shelf::all(state).await?)
+        }
+        _ => return Err((400, TEXT, "either ?id=SHARD-NUMBER or ?all=1\n".to_owned())),
+    };
     let mut count = 0;
     for (shard, numbers) in wanted {
         let mut left = Some(numbers);
         while let Some(numbers) = left {
-            let Some(done) = ask(state, shard, |answer| inquiry(numbers, answer)).await else {
-                return silent(shard);
+            let inquiry = |answer| match action {
+                Action::Replay => Inquiry::Replay { numbers, answer },
+                Action::Purge => Inquiry::Purge { numbers, answer },
             };
+            let done = ask(state, shard, inquiry).await.ok_or_else(|| silent(shard))?;
             count += done.count;
             left = done.left;
         }
     }
-    (200, JSON, json!({ "count": count }).to_string())
+    for shelf in shelves {
+        count += shelf.act(state, action).await?;
+    }
+    Ok(json!({ "count": count }))
 }
 
 fn told(state: &AdminState, shard: ShardId, letter: &LetterReport) -> Value {

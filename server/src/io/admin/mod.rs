@@ -17,6 +17,7 @@ mod safety;
 mod server;
 mod settings;
 mod state;
+mod stored_letters;
 mod system;
 #[cfg(test)]
 mod tests;

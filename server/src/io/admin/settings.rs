@@ -88,6 +88,10 @@ impl Settings {
         self.in_force.keys().cloned().collect()
     }
 
+    pub fn account_numbers(&self) -> Vec<u16> {
+        self.accounts.keys().copied().collect()
+    }
+
     /// The name of an account, by the number that shards know it by.
     pub fn account(&self, number: u16) -> Option<&str> {
         self.accounts.get(&number).map(String::as_str)

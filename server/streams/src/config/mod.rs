@@ -1,6 +1,6 @@
 //! Configurations as clients write them: their defaults, and what is refused.
 
 pub mod consumer;
-mod shared;
+pub mod shared;
 pub mod source;
 pub mod stream;

@@ -139,6 +139,8 @@ impl StreamConfig {
         refuse! {
             !shared::is_name(&self.name)
                 => 10052, "stream name is required and can not contain {NOT_IN_NAMES}";
+            self.name.as_bytes() == ringbolt_protocol::headers::CONFIRMING
+                => 10052, "this stream name is reserved for groups that acknowledge";
             self.name.len() > NAME_BYTES_MAX => 10052, "stream name is too long, maximum allowed is 255";
             self.description.len() > DESCRIPTION_BYTES_MAX
                 => 10052, "stream description is too long, maximum allowed is 4096";

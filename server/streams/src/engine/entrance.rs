@@ -82,8 +82,12 @@ impl Streams {
             .flat_map(|listing| listing.subjects.iter().map(|subject| (subject.as_str(), listing.id)))
     }
 
-    pub fn has(&self, account: &str, name: &str) -> bool {
-        self.engine.directory.get(account, name).is_some()
+    pub fn keeps_letters(&self) -> bool {
+        self.common.settings.keeps_letters
+    }
+
+    pub fn find(&self, account: &str, name: &str) -> Option<StreamId> {
+        self.engine.directory.get(account, name).map(|listing| listing.id)
     }
 
     /// Where [`Streams::request`] is to be called.

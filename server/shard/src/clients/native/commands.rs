@@ -3,6 +3,7 @@
 use super::{NUMBER_BYTES, NativeClient};
 use crate::bus::Bus;
 use crate::closing::CloseReason;
+use crate::for_streams::Said;
 use crate::ledger::{Kind, may_have};
 use crate::limits::SlowConsumerPolicy;
 use crate::reserved;
@@ -29,7 +30,8 @@ impl NativeClient {
     pub(super) fn control(&mut self, control: &Control<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         bus.remove_expired(turn);
         match control {
-            Control::Subscribe(subscribe) => self.subscribe_command(subscribe, bus, turn),
+            Control::Subscribe(subscribe) => self.subscribe_command(subscribe, false, bus, turn),
+            Control::Stream(stream) => self.stream(stream, bus, turn),
             Control::Unsubscribe(unsubscribe) => self.unsubscribe_command(unsubscribe, bus, turn),
             Control::Intern(intern) => self.intern(intern, bus, turn),
             Control::Ping(ping) => {
@@ -69,7 +71,14 @@ impl NativeClient {
         bus.hold_answer(id, Cow::Owned(frame));
     }
 
-    fn subscribe_command(&mut self, subscribe: &Subscribe<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+    /// `is_kept`: if the group is durable, streams have said that it is there.
+    pub fn subscribe_command(
+        &mut self,
+        subscribe: &Subscribe<'_>,
+        is_kept: bool,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
         let about = (subscribe.correlation_id, subscribe.id);
         if bus.has_no_room_for_answers() {
             let refusal = (RefusalCode::Overloaded, OVERLOADED);
@@ -78,8 +87,9 @@ impl NativeClient {
         if !self.sender.may_subscribe(subscribe.pattern, subscribe.queue_group, turn) {
             return self.refuse_subscription_to(subscribe.pattern, subscribe.queue_group, about, bus, turn);
         }
-        match self.subscribe(subscribe, bus, turn) {
-            Ok(()) => {
+        match self.subscribe(subscribe, is_kept, bus, turn) {
+            Ok(false) => {}
+            Ok(true) => {
                 let (correlation_id, id) = about;
                 self.answer_in_force(&Control::Subscribed(Subscribed { correlation_id, id }), bus, turn);
             }
@@ -104,12 +114,14 @@ impl NativeClient {
         self.refuse(FrameType::Subscribe, about, refusal, bus, turn);
     }
 
+    /// Returns whether it was made: else it waits for streams.
     fn subscribe(
         &mut self,
         subscribe: &Subscribe<'_>,
+        is_kept: bool,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<bool, Refusal> {
         let invalid = |error: &dyn std::fmt::Display| (RefusalCode::InvalidPattern, error.to_string());
         let pattern = Pattern::new(subscribe.pattern.as_bytes()).map_err(|error| invalid(&error))?;
         let (group, work): (Option<Cow<'_, str>>, Option<WorkOptions>) = match subscribe.queue_group {
@@ -147,8 +159,16 @@ impl NativeClient {
             let message = "subscriptions take all that they may".to_owned();
             return Err((RefusalCode::SubscriptionLimit, message));
         }
+        if wanted.is_durable() && !is_kept {
+            let Subscribe { correlation_id, id, slow_consumer, .. } = *subscribe;
+            let said = Said::Native { correlation_id, id, slow_consumer };
+            return bus
+                .apply(self.sender.id, wanted, said, turn)
+                .map(|()| false)
+                .map_err(|why| invalid(&why));
+        }
         bus.subscribe(self.sender.id, wanted, turn);
-        Ok(())
+        Ok(true)
     }
 
     /// Whether the client may have one more, of that number.

@@ -129,6 +129,7 @@ impl NativeClient {
             ping_interval_millis: (limits.ping_interval_nanos / 1_000_000) as u32,
             account: account.map_or("", |account| &account.name),
             user: user.as_deref().unwrap_or_default(),
+            streams: bus.for_streams.is_some(),
             expires_unix_millis: self.sender.principal.expires().unwrap_or_default() / 1_000_000,
         };
         bus.outlets.delivery.send_control(id, &Control::Welcome(welcome), turn);

@@ -5,6 +5,7 @@ mod greeting;
 mod hello;
 mod publish;
 mod receive;
+mod streams;
 
 use super::sender::{Sender, Stage};
 use crate::bus::Bus;
@@ -139,7 +140,7 @@ impl NativeClient {
     }
 
     /// Answers a frame that was not accepted. `about`: its correlation id, and the number it is about.
-    fn refuse(
+    pub(super) fn refuse(
         &mut self,
         frame_type: FrameType,
         about: (u64, u32),

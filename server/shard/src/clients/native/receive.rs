@@ -199,6 +199,17 @@ impl NativeClient {
                 let bytes = batch.messages.payloads().map(<[u8]>::len).sum();
                 (Load::of(batch.messages.count(), bytes), FrameType::PublishBatch, batch.correlation_id)
             }
+            Frame::Control(Control::Stream(stream)) if bus.for_streams.is_some() => {
+                let publish = super::streams::read(&stream)
+                    .and_then(|request| self.translate(&request, stream.correlation_id, bus, turn).ok());
+                return match self.screen(&publish.unwrap_or_default(), bus, turn) {
+                    Screened::Skip(_) if bus.outlets.delivery.is_open(self.sender.id) => {
+                        Screened::Skip(consumed)
+                    }
+                    Screened::Skip(_) => all,
+                    screened => screened,
+                };
+            }
             Frame::Control(Control::Subscribe(_) | Control::Unsubscribe(_)) => {
                 (Load::CHANGE, FrameType::Subscribe, 0)
             }
@@ -217,7 +228,7 @@ impl NativeClient {
         if bus.outlets.delivery.is_open(self.sender.id) { Screened::Skip(consumed) } else { all }
     }
 
-    fn gathered_frame(
+    pub(super) fn gathered_frame(
         &mut self,
         bytes: &[u8],
         backing: Option<&Bytes>,

@@ -5,11 +5,13 @@ use crate::access::{Claim, Program};
 use crate::bus::Bus;
 use crate::clients::admission::{Finding, Identity, Plea};
 use crate::closing::CloseReason;
+use crate::for_streams::Said;
 use crate::ledger::Kind;
 use crate::router::subjects::SubjectId;
 use crate::subscriptions::Wanted;
 use crate::turn::Turn;
 use crate::work::options::parse_group;
+use ringbolt_protocol::headers::one_line;
 use ringbolt_protocol::subject::Pattern;
 
 /// The versions of the protocol a client may name.
@@ -101,11 +103,12 @@ impl NatsClient {
         self.answer_ok(bus, turn);
     }
 
-    pub(super) fn subscribe(
+    /// `is_kept`: if the group is durable, streams have said that it is there.
+    pub fn subscribe(
         &mut self,
         pattern: &[u8],
         group: Option<&[u8]>,
-        sid: &[u8],
+        (sid, is_kept): (&[u8], bool),
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
@@ -140,8 +143,18 @@ impl NatsClient {
         if !bus.has_room_for(self.sender.id, &wanted, turn) {
             return self.refuse_more_subscriptions(bus, turn);
         }
+        if wanted.is_durable() && !is_kept {
+            let applied = bus.apply(self.sender.id, wanted, Said::Nats { sid: sid.to_vec() }, turn);
+            return applied.unwrap_or_else(|why| self.refuse_group(why, bus, turn));
+        }
         bus.subscribe(self.sender.id, wanted, turn);
         self.answer_ok(bus, turn);
+    }
+
+    pub fn refuse_group(&mut self, why: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let words = format!("Invalid Durable Group: {}", one_line(why));
+        self.report(|| words.clone(), bus, turn);
+        self.error(&words, bus, turn);
     }
 
     fn refuse_more_subscriptions(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {

@@ -303,7 +303,9 @@ impl NatsClient {
         });
         match *command {
             Command::Publish(ref publish) => self.publish(publish, backing, bus, turn),
-            Command::Subscribe { pattern, group, sid } => self.subscribe(pattern, group, sid, bus, turn),
+            Command::Subscribe { pattern, group, sid } => {
+                self.subscribe(pattern, group, (sid, false), bus, turn);
+            }
             Command::Unsubscribe { sid, deliveries_max } => {
                 self.unsubscribe(sid, deliveries_max, bus, turn);
             }

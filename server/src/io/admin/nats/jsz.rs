@@ -1,16 +1,14 @@
 //! `/jsz`, and what other pages say of streams: the answers of `$JS.API`, put together.
 
-use super::super::ask::{answer_of, silent};
+use super::super::ask::{request, response};
 use super::super::query::Query;
 use super::super::state::{AdminState, Answer, TEXT};
 use super::absent;
 use crate::config::StreamSettings;
-use crate::io::shard_loop::Inquiry;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_streams::SyncPolicy;
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{self, Receiver};
 
 const ACCOUNTS_A_PAGE: usize = 1024;
 /// Accounts that a shard is asked about in one turn.
@@ -158,19 +156,6 @@ async fn list(state: &AdminState, account: &str, subject: &str, key: &str) -> Re
             return Ok(all);
         }
     }
-}
-
-fn request(state: &AdminState, account: &str, subject: &str, payload: String) -> Receiver<Vec<u8>> {
-    let (answer, answers) = mpsc::channel();
-    if let Some(inquirer) = &state.inquirer {
-        let (account, subject) = (account.to_owned(), format!("$JS.API.{subject}"));
-        inquirer.ask(0, Inquiry::Streams { account, subject, payload, answer });
-    }
-    answers
-}
-
-async fn response(answers: Receiver<Vec<u8>>) -> Result<Value, Answer> {
-    answer_of(&answers).await.and_then(|bytes| serde_json::from_slice(&bytes).ok()).ok_or_else(|| silent(0))
 }
 
 fn put(object: &mut Value, key: &str, list: Vec<Value>) {

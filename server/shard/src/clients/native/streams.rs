@@ -1,0 +1,86 @@
+//! A STREAM is handled as the PUBLISH that it stands for: with its rights, rates and refusals.
+
+use super::NativeClient;
+use crate::bus::Bus;
+use crate::steps::{REFUSAL_STEPS, steps_of_text};
+use crate::turn::Turn;
+use crate::typed::{Equivalent, equivalent};
+use ringbolt_protocol::command::{Flags, Priority, Publish, SubjectRef};
+use ringbolt_protocol::native::control::{RefusalCode, Stream};
+use ringbolt_protocol::native::encode;
+use ringbolt_protocol::native::header::FrameType;
+use ringbolt_protocol::native::streams::{Operation, StreamRequest};
+
+const TOO_LARGE: (RefusalCode, &str) =
+    (RefusalCode::PayloadTooLarge, "the payload exceeds payload_bytes_max");
+
+impl NativeClient {
+    #[cold]
+    #[inline(never)]
+    pub(super) fn stream(&mut self, stream: &Stream<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if bus.for_streams.is_none() {
+            return self.violation("this server has no streams", bus, turn);
+        }
+        let Some(request) = read(stream) else {
+            return self.violation("the body of a STREAM is no valid StreamRequest", bus, turn);
+        };
+        let handled = self
+            .translate(&request, stream.correlation_id, bus, turn)
+            .and_then(|frame| self.gathered_frame(&frame, None, bus, turn).or(Err(TOO_LARGE)));
+        if let Err(refusal) = handled {
+            self.refuse(FrameType::Stream, (stream.correlation_id, 0), refusal, bus, turn);
+        }
+    }
+
+    /// The PUBLISH frame. What streams send to its inbox is typed from now on.
+    pub(super) fn translate(
+        &self,
+        request: &StreamRequest<'_>,
+        correlation_id: u64,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Result<Vec<u8>, (RefusalCode, &'static str)> {
+        turn.charge(REFUSAL_STEPS + steps_of_text(request.headers.len() + request.subject.len()));
+        let streams = bus.for_streams.as_mut().expect("it was looked at before");
+        let (delivery, flags) = (&bus.outlets.delivery, Flags(request.flags));
+        let key =
+            delivery.receivers.get(self.sender.id).and_then(|own| own.subscriptions.by_number(request.inbox));
+        let inbox =
+            key.map(|key| &delivery.subscriptions[key]).filter(|inbox| inbox.exact && inbox.group.is_none());
+        if inbox.is_none() && request.inbox > 0 {
+            return Err((
+                RefusalCode::UnknownSubscription,
+                "an inbox is a subscription without wildcard or group",
+            ));
+        }
+        let reply = inbox.map(|inbox| &*inbox.pattern);
+        let Equivalent { subject, header_bytes, whole } =
+            equivalent(request, reply).map_err(|words| (RefusalCode::InvalidSubject, words))?;
+        if whole.len() > self.promise.payload_bytes_max as usize {
+            return Err(TOO_LARGE);
+        }
+        if let Some(key) = key {
+            let lane = streams.inboxes.entry(key.index()).or_insert(Priority::Normal);
+            if matches!(request.operation, Operation::Replay | Operation::Watch) {
+                *lane = flags.priority();
+            }
+        }
+        let publish = Publish {
+            flags,
+            timestamp_nanos: 0,
+            correlation_id,
+            subject: SubjectRef::Literal(subject.as_bytes()),
+            reply: reply.map(str::as_bytes),
+            header_bytes: header_bytes as u32,
+            payload: &whole,
+        };
+        let mut frame = Vec::new();
+        encode::publish(&mut frame, &publish);
+        Ok(frame)
+    }
+}
+
+pub(super) fn read<'a>(stream: &Stream<'a>) -> Option<StreamRequest<'a>> {
+    StreamRequest::read(stream.body)
+        .filter(|request| request.flags < Flags::INTERNED && Flags(request.flags).is_valid())
+}

@@ -1,0 +1,134 @@
+//! Dead letters in the streams of accounts. The name of one is `sACCOUNT-SEQUENCE`.
+
+use super::ask::{request, response};
+use super::state::{AdminState, Answer};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ringbolt_protocol::headers::{
+    self, ACCEPTED, CLASS, DELIVERED, DELIVERIES, ERROR, REASON, REPLY, SUBJECT,
+};
+use ringbolt_shard::{LETTERS_STREAM, REPLAY_LETTER};
+use serde_json::{Value, json};
+use std::ops::RangeInclusive;
+
+/// Requests that are under way together.
+const AT_ONCE: usize = 64;
+
+/// Letters of one account.
+pub(super) struct Shelf {
+    number: u16,
+    account: String,
+    sequences: RangeInclusive<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Replay,
+    Purge,
+}
+
+fn at(verb: &str) -> String {
+    format!("STREAM.{verb}.{LETTERS_STREAM}")
+}
+
+impl Shelf {
+    fn new(state: &AdminState, number: u16, sequence: u64) -> Option<Shelf> {
+        state.facts.streams.as_ref()?;
+        Some(Shelf {
+            number,
+            account: state.settings().account(number)?.to_owned(),
+            sequences: sequence..=sequence,
+        })
+    }
+
+    /// The one letter of that name.
+    pub fn named(state: &AdminState, id: &str) -> Option<Shelf> {
+        let (number, sequence) = id.strip_prefix('s')?.split_once('-')?;
+        Shelf::new(
+            state,
+            number.parse().ok()?,
+            sequence.parse().ok().filter(|&sequence| sequence < u64::MAX)?,
+        )
+    }
+
+    /// All that are there now.
+    pub async fn all(state: &AdminState) -> Result<Vec<Shelf>, Answer> {
+        let (numbers, mut all) = (state.settings().account_numbers(), Vec::new());
+        for some in numbers.chunks(AT_ONCE) {
+            let shelves = some.iter().filter_map(|&number| Shelf::new(state, number, 0));
+            let ask = |shelf: Shelf| (request(state, &shelf.account, &at("INFO"), String::new()), shelf);
+            for (asked, shelf) in shelves.map(ask).collect::<Vec<_>>() {
+                let last = response(asked).await?["state"]["last_seq"].as_u64();
+                all.extend(last.map(|last| Shelf { sequences: 1..=last, ..shelf }));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Asks the same about each of the next few sequences; about none, if no letter is left.
+    async fn next(&mut self, state: &AdminState, subject: &str) -> Result<Vec<Value>, Answer> {
+        let ask = |subject: &str, words: Value| request(state, &self.account, subject, words.to_string());
+        let (first, last) = self.sequences.clone().into_inner();
+        let found = response(ask(&at("MSG.GET"), json!({ "seq": first, "next_by_subj": ">" }))).await?;
+        let (first, mut answers) = (found["message"]["seq"].as_u64().unwrap_or(last + 1), Vec::new());
+        let asked: Vec<_> =
+            (first..=last).take(AT_ONCE).map(|sequence| ask(subject, json!({ "seq": sequence }))).collect();
+        self.sequences = first + asked.len() as u64..=last;
+        for asked in asked {
+            answers.push(response(asked).await?);
+        }
+        Ok(answers)
+    }
+
+    pub async fn list(
+        mut self,
+        state: &AdminState,
+        most: usize,
+        contents: bool,
+    ) -> Result<Vec<Value>, Answer> {
+        let mut letters = Vec::new();
+        while letters.len() < most && !self.sequences.is_empty() {
+            let answers = self.next(state, &at("MSG.GET")).await?;
+            letters.extend(
+                answers.iter().filter_map(|answer| Some(self.told(answer.get("message")?, contents))),
+            );
+        }
+        letters.truncate(most);
+        Ok(letters)
+    }
+
+    /// Returns with how many it was done.
+    pub async fn act(mut self, state: &AdminState, action: Action) -> Result<u64, Answer> {
+        if action == Action::Purge && *self.sequences.start() == 1 {
+            let below = json!({ "seq": self.sequences.end() + 1 }).to_string();
+            let answer = response(request(state, &self.account, &at("PURGE"), below)).await?;
+            return Ok(answer["purged"].as_u64().unwrap_or(0));
+        }
+        let subject = if action == Action::Purge { at("MSG.DELETE") } else { REPLAY_LETTER.to_owned() };
+        let mut count = 0;
+        while !self.sequences.is_empty() {
+            count +=
+                self.next(state, &subject).await?.iter().filter(|answer| answer["success"] == true).count();
+        }
+        Ok(count as u64)
+    }
+
+    fn told(&self, message: &Value, contents: bool) -> Value {
+        let encoded = ["hdrs", "data"].map(|part| message[part].as_str().unwrap_or_default());
+        let [block, payload] = encoded.map(|text| STANDARD.decode(text).unwrap_or_default());
+        let said = |name| headers::find(&block, name).map(String::from_utf8_lossy);
+        let own = headers::without_owned(&block).unwrap_or_default();
+        let mut value = json!({
+            "id": format!("s{}-{}", self.number, message["seq"]), "account": self.account,
+            "reason": said(REASON), "class": said(CLASS), "subject": said(SUBJECT),
+            "deliveries": said(DELIVERIES).and_then(|text| text.parse::<u64>().ok()),
+            "accepted": said(ACCEPTED), "delivered": said(DELIVERED), "buried": message["time"],
+            "error": said(ERROR), "reply": said(REPLY), "bytes": own.len() + payload.len(),
+        });
+        if contents {
+            (value["headers"], value["payload_base64"]) =
+                (json!(String::from_utf8_lossy(&own)), json!(encoded[1]));
+        }
+        value
+    }
+}

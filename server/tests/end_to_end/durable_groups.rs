@@ -1,0 +1,172 @@
+//! Groups whose messages and dead letters outlast the server.
+
+use crate::client::{Client, Delivery, Got, publish_frame, publish_frame_with};
+use crate::dead_letters::dlq;
+use crate::server::{PATIENCE, Server, await_some};
+use crate::store::{Store, connect_as};
+use ringbolt_protocol::native::control::{Control, RefusalCode, SlowConsumer, Subscribe};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+
+const GROUP: Option<&str> = Some("w;ack;durable");
+
+/// What a NATS client is told up to the answer to a PING behind those words.
+fn told(server: &Server, user: &str, words: &str) -> String {
+    told_until(server, user, &format!("{words}\r\nPING"), "PONG")
+}
+
+fn told_until(server: &Server, user: &str, words: &str, end: &str) -> String {
+    let mut stream = TcpStream::connect(&server.nats).expect("it accepts");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    let hello = serde_json::json!({ "user": user, "pass": user, "verbose": false });
+    stream.write_all(format!("CONNECT {hello}\r\n{words}\r\n").as_bytes()).expect("it takes bytes");
+    let lines = BufReader::new(stream).lines().map(|line| line.expect("a line"));
+    lines.take_while(|line| line != end).filter(|line| !line.starts_with("INFO")).collect()
+}
+
+fn request(server: &Server, subject: &str, payload: &str) -> String {
+    let mut client = server.connect();
+    client.subscribe("answer", None);
+    client.write(&publish_frame(subject, Some("answer"), 0, payload.as_bytes()));
+    String::from_utf8(client.delivery().payload).expect("JSON")
+}
+
+fn settle(member: &mut Client, job: &Delivery, words: &str) {
+    member.publish(job.reply.as_deref().expect("a reply subject"), words.as_bytes());
+}
+
+/// The names of the letters, once there are so many and all in a stream.
+fn letters(server: &Server, count: usize) -> Vec<String> {
+    await_some("dead letters", || {
+        let list = dlq(server, &["list"]).1;
+        let names: Vec<String> =
+            list.lines().skip(1).flat_map(|line| line.split(' ').next()).map(Into::into).collect();
+        (names.len() == count && names.iter().all(|name| name.starts_with('s'))).then_some(names)
+    })
+}
+
+#[test]
+fn what_is_not_acknowledged_outlasts_a_crash_and_nothing_else() {
+    let store = Store::new();
+    let server = store.start(&[]);
+    let words = "SUB jobs.* w;ack;durable;wait=500ms;max=99 1\r\nPUB jobs.a 5\r\nfirst";
+    assert!(told_until(&server, "all", words, "first").starts_with("MSG jobs.a 1 $JS.ACK.GROUP_w."));
+    let mut member = server.connect_to_shard(0);
+    let inbox = member.subscribe("done", None);
+    member.subscribe("jobs.*", GROUP);
+    let job = member.delivery();
+    assert_eq!((&*job.subject, &*job.payload), ("jobs.a", &b"first"[..]));
+    member.write(&publish_frame(&job.reply.expect("a reply subject"), Some("done"), 0, b""));
+    while member.delivery().subscription != inbox {}
+    assert_eq!(request(&server, "jobs.b", "second"), r#"{"stream":"GROUP_w","seq":2}"#);
+    drop(server);
+
+    let server = store.start(&[]);
+    let mut member = server.connect_to_shard(1);
+    member.subscribe("jobs.*", GROUP);
+    assert_eq!(member.delivery().payload, b"second");
+    server.await_metric("ringbolt_stream_messages", |kept| kept == 1.0);
+}
+
+#[test]
+fn a_group_that_cannot_be_is_refused_with_the_reason() {
+    let store = Store::new();
+    let server = store.start(&[]);
+    assert_eq!(told(&server, "all", "SUB jobs.* w;ack;durable 1"), "");
+    for (user, words, why) in [
+        ("all", "SUB mine w;ack;durable 1", "another pattern"),
+        ("all", "SUB $GROUP.w w;ack;durable 1", "another pattern"),
+        ("all", "SUB jobs.a v;ack;durable 1", "overlap"),
+        ("all", "SUB mine a.b;ack;durable 1", "one token"),
+        ("all", "SUB mine v;ack;key=A;durable 1", "Options"),
+        ("all", "PUB $GROUP.w 0\r\n", "Permissions Violation"),
+        ("worker", "SUB mine v;ack;durable 1", "may not create"),
+        ("half", "SUB jobs.* w;ack;durable 1", "all of its subjects"),
+    ] {
+        let told = told(&server, user, words);
+        assert!(told.starts_with("-ERR") && told.contains(why), "{words}: {told}");
+    }
+    let (mut client, slow_consumer) = (server.connect(), SlowConsumer::Default);
+    client.send(&Control::Subscribe(Subscribe {
+        correlation_id: 9,
+        id: 1,
+        pattern: "mine",
+        queue_group: GROUP,
+        slow_consumer,
+    }));
+    client.expect(&Got::Refused { code: RefusalCode::InvalidPattern, correlation_id: 9 });
+    assert_eq!(client.subscribe("mine", None), 1, "its number is free");
+    assert!(
+        request(&server, "$JS.API.STREAM.CREATE.ringbolt", r#"{"name":"ringbolt"}"#).contains("reserved")
+    );
+    assert!(told(&Server::start(&[]), "", "SUB a w;ack;durable 1").contains("no streams"));
+}
+
+#[test]
+fn members_alone_read_and_acknowledge_without_a_right_to_publish() {
+    let store = Store::new();
+    let server = store.start(&[]);
+    told(&server, "all", "SUB jobs w;ack;durable 1\r\nUNSUB 1");
+    let (mut member, mut other) = (connect_as(&server, "worker"), connect_as(&server, "worker"));
+    for group in [None, Some("w"), Some("w;ack")] {
+        other.subscribe("$GROUP.w", group);
+    }
+    member.subscribe("jobs", GROUP);
+    request(&server, "jobs", "mend it");
+    let job = member.delivery();
+    settle(&mut other, &job, "+ACK");
+    assert_eq!(other.next(), Some(Got::Refused { code: RefusalCode::NotPermitted, correlation_id: 0 }));
+    server.await_metric("ringbolt_stream_messages", |kept| kept == 1.0);
+    settle(&mut member, &job, "+ACK");
+    server.await_metric("ringbolt_stream_messages", |kept| kept == 0.0);
+}
+
+#[test]
+fn its_dead_letters_outlast_a_crash_and_stay_until_it_has_room_for_them() {
+    let store = Store::new();
+    let server = store.start(&[]);
+    let mut member = server.connect();
+    member.subscribe("jobs", Some("w;ack;durable;max=1;pending=1"));
+    for (dead, words) in [(1, "+TERM"), (2, "-NAK")] {
+        request(&server, "jobs", words);
+        let job = member.delivery();
+        settle(&mut member, &job, words);
+        letters(&server, dead);
+        let is_empty = || request(&server, "$JS.API.STREAM.INFO.GROUP_w", "").contains(r#""messages":0"#);
+        await_some("an empty group", || is_empty().then_some(()));
+    }
+    drop(server);
+
+    let server = store.start(&[]);
+    let names = letters(&server, 2);
+    let shown = dlq(&server, &["show", &names[1]]).1;
+    assert!(["exhausted", "subject     jobs", "-NAK"].iter().all(|part| shown.contains(part)), "{shown}");
+    assert_eq!(dlq(&server, &["replay", &names[0]]).1, "1 replayed\n");
+    assert_eq!(dlq(&server, &["replay", "--all"]).1, "0 replayed\n", "the group is full");
+    let mut member = server.connect();
+    member.subscribe("jobs", GROUP);
+    assert_eq!(member.delivery().payload, b"+TERM");
+    assert_eq!(dlq(&server, &["purge", &names[1]]).1, "1 purged\n");
+    letters(&server, 0);
+}
+
+#[test]
+fn all_dead_letters_outlast_a_crash_if_the_operator_says_so() {
+    let store = Store::new();
+    let server = store.start(&["--dead-letters", "stream"]);
+    let lines = "Ringbolt-Unroutable: dead-letter\r\nNats-Msg-Id: same\r\nTrace: 7\r\n";
+    for (shard, subject) in [(0, "wanted"), (1, "unwanted")] {
+        let mut client = server.connect_to_shard(shard);
+        client.write(&publish_frame_with(lines, subject, None, b"pear").repeat(70));
+        client.barrier();
+    }
+    letters(&server, 140);
+    drop(server);
+
+    let server = store.start(&[]);
+    let mut client = server.connect();
+    client.subscribe("wanted", None);
+    assert_eq!(dlq(&server, &["replay", "--all"]).1, "70 replayed\n");
+    assert!(client.delivery().payload.ends_with(b"Trace: 7\r\n\r\npear"));
+    assert_eq!(dlq(&server, &["purge", "--all"]).1, "70 purged\n");
+}
