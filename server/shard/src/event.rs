@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 /// The only way in. Events are plain data, so that they can be recorded and replayed; what an event is
 /// answered is in the [`Effects`].
 #[derive(Debug)]
+// A tag of its own is read sooner than one that is hidden in that of a variant.
+#[repr(u8)]
 pub enum Event<'a> {
     /// The edge accepted a connection.
     Opened(ConnectionId, Opening),
@@ -68,14 +70,10 @@ pub enum Event<'a> {
 pub enum StreamsEvent<'a> {
     /// Wanted once in a turn of the edge, when [`super::Shard::streams_due`] has come.
     Turn,
-    Disk(ringbolt_streams::Done),
+    /// What was read is taken out: an event that owned it would make all others dearer.
+    Disk(&'a mut ringbolt_streams::Done),
     /// A request of the operator to the API of an account, answered in [`Effects::stream_answers`].
-    Ask {
-        ticket: u64,
-        account: &'a str,
-        subject: &'a str,
-        payload: &'a [u8],
-    },
+    Ask { ticket: u64, account: &'a str, subject: &'a str, payload: &'a [u8] },
 }
 
 /// What is known of a connection from the start.
@@ -215,9 +213,10 @@ impl Effects {
         self.forgotten.clear();
         self.incidents.clear();
         self.notices.clear();
-        self.disk.clear();
-        self.stream_lines.clear();
-        self.stream_answers.clear();
+        debug_assert!(
+            self.disk.is_empty() && self.stream_lines.is_empty() && self.stream_answers.is_empty(),
+            "those of streams are taken out"
+        );
         self.letters = None;
         self.drained = false;
     }

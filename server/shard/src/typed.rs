@@ -96,7 +96,12 @@ fn consumer_of(request: &StreamRequest<'_>, inbox: Option<&str>) -> Value {
     } else {
         json!({ "deliver_subject": inbox, "mem_storage": true })
     };
-    config["filter_subject"] = json!(request.subject);
+    config["filter_subject"] =
+        json!(if request.subject.is_empty() && request.operation == Operation::Watch {
+            ">"
+        } else {
+            request.subject
+        });
     if request.sequence > 0 {
         (config["deliver_policy"], config["opt_start_seq"]) =
             (json!("by_start_sequence"), json!(request.sequence));

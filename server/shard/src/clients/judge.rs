@@ -10,6 +10,7 @@ use crate::for_streams::{Application, Said};
 use crate::steps::{CLOSE_STEPS, JUDGE_STEPS};
 use crate::table::Key;
 use crate::turn::Turn;
+use crate::work::options::durable_name;
 use ringbolt_protocol::native::control::{RefusalCode, Subscribe};
 use ringbolt_protocol::native::header::FrameType;
 use ringbolt_protocol::subject::Pattern;
@@ -122,9 +123,14 @@ impl Client {
         turn.charge(JUDGE_STEPS);
         let Some(subscription) = bus.outlets.delivery.subscriptions.get_mut(key) else { return };
         debug_assert_eq!(subscription.slot, self.id().slot, "it is its own");
-        if self.sender().may_subscribe(&subscription.pattern, subscription.group.as_deref(), turn) {
-            let pattern = Pattern::relaxed(subscription.pattern.as_bytes()).expect("it was subscribed to");
-            subscription.filter = self.sender().filter_of(pattern);
+        let pattern = Pattern::relaxed(subscription.pattern.as_bytes()).expect("it was subscribed to");
+        let filter = self.sender().filter_of(pattern);
+        // What a member of a durable group declines would count as delivered.
+        let declines = filter.is_some() && subscription.group.as_deref().and_then(durable_name).is_some();
+        if !declines
+            && self.sender().may_subscribe(&subscription.pattern, subscription.group.as_deref(), turn)
+        {
+            subscription.filter = filter;
             return;
         }
         let (pattern, group) = (subscription.pattern.clone(), subscription.group.clone());

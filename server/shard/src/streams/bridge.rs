@@ -19,7 +19,7 @@ use crate::reserved::ACKNOWLEDGEMENTS;
 use crate::steps::{steps_of, steps_of_text};
 use crate::turn::Turn;
 use ringbolt_protocol::headers::{self, ServerHeaders};
-use ringbolt_streams::{Address, Asker, Clock, Host, Incoming, Reach, StreamId, Streams};
+use ringbolt_streams::{Address, Asker, Clock, Done, Host, Incoming, Reach, StreamId, Streams};
 use std::borrow::Cow;
 
 /// Subjects that other shards are told are congested, and how often they are looked at.
@@ -129,7 +129,10 @@ impl Bridge {
                 desk.look_at_watched();
             }
             match event {
-                StreamsEvent::Disk(done) => desk.call(|streams, host, clock| streams.disk(done, host, clock)),
+                StreamsEvent::Disk(Done { tag, result }) => {
+                    let done = Done { tag: *tag, result: std::mem::replace(result, Ok(Vec::new())) };
+                    desk.call(|streams, host, clock| streams.disk(done, host, clock));
+                }
                 StreamsEvent::Ask { ticket, account, subject, payload }
                     if subject.strip_prefix("$JS.API.") == Some(REPLAY_LETTER) =>
                 {

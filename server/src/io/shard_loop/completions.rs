@@ -39,9 +39,9 @@ impl<P: Platform> ShardLoop<P> {
                 }
                 Completion::Peer { slot, address } => self.looked_up(now, slot, address)?,
                 Completion::File { ticket, outcome } => {
-                    if let Some(done) = self.ring.advance_disk(ticket, outcome)? {
+                    if let Some(mut done) = self.ring.advance_disk(ticket, outcome)? {
                         self.awaited.disk -= 1;
-                        self.handle(now, Event::Streams(StreamsEvent::Disk(done)))?;
+                        self.handle(now, Event::Streams(StreamsEvent::Disk(&mut done)))?;
                     }
                 }
                 Completion::Closed { slot } => self.closed(slot),
