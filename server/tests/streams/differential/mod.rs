@@ -1,0 +1,146 @@
+//! ringbolt beside nats-server: the same answers and deliveries, but for what docs/NATS.md lists.
+//!
+//! Nothing tells when nats-server has done all that follows from a step. So what differs is played again
+//! with longer rests, and counts if it differs at every pace.
+
+mod make;
+mod play;
+mod view;
+mod words;
+
+use crate::server::Server;
+use crate::wire::{Store, ours, theirs};
+use make::Maker;
+use play::Play;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+use view::Difference;
+
+const ACCOUNTS: usize = 100;
+/// Milliseconds of rest after a step, and how many play at a time.
+const PACES: [(u64, usize); 4] = [(3, 24), (8, 50), (20, ACCOUNTS), (50, ACCOUNTS)];
+
+struct Failure {
+    name: String,
+    steps: Vec<String>,
+    difference: Difference,
+}
+
+/// Both servers, with an account for each player.
+struct Stage {
+    servers: [Server; 2],
+    _stores: [Store; 2],
+}
+
+impl Stage {
+    fn new() -> Option<Stage> {
+        let account =
+            |n| format!("a{n} {{ jetstream: enabled, users: [{{ user: u{n}, password: u{n} }}] }}\n");
+        let conf = format!("accounts {{\n{}}}", (0..ACCOUNTS).map(account).collect::<String>());
+        let (theirs, stores) = (theirs()?, [Store::in_memory(), Store::in_memory()]);
+        let servers = [stores[0].start(ours(2), &conf), stores[1].start(theirs, &conf)];
+        Some(Stage { servers, _stores: stores })
+    }
+
+    fn seed(&self, user: &str, rest: Duration, seed: u64) -> Option<Failure> {
+        let (mut play, mut maker) = (Play::new(&self.servers, user, rest), Maker::new(seed, rest * 120));
+        let mut steps = Vec::new();
+        loop {
+            let step = maker.step()?;
+            steps.push(step.clone());
+            match play.step(&step) {
+                Ok(heard) => maker.learn(&step, &heard),
+                Err(difference) => {
+                    return Some(Failure { name: format!("RINGBOLT_SEED={seed}"), steps, difference });
+                }
+            }
+        }
+    }
+
+    fn script(&self, user: &str, rest: Duration, name: &str, steps: &[String]) -> Option<Failure> {
+        let mut play = Play::new(&self.servers, user, rest);
+        steps.iter().enumerate().find_map(|(place, step)| {
+            let difference = play.step(step).err()?;
+            Some(Failure { name: name.to_owned(), steps: steps[..=place].to_vec(), difference })
+        })
+    }
+
+    /// Without the steps that the difference does not need, as far as that is found soon.
+    fn shrink(&self, user: &str, mut failure: Failure) -> Failure {
+        let (began, rest) = (std::time::Instant::now(), Duration::from_millis(PACES[1].0));
+        for place in (0..failure.steps.len() - 1).rev().take_while(|_| began.elapsed().as_secs() < 15) {
+            let mut steps = failure.steps.clone();
+            steps.remove(place);
+            let shorter = self.script(user, rest, &failure.name, &steps).filter(|shorter| {
+                shorter.steps == steps && shorter.difference.kind == failure.difference.kind
+            });
+            failure = shorter.unwrap_or(failure);
+        }
+        failure
+    }
+}
+
+/// What comes of the jobs, done by so many users at a time.
+fn share<J: Send, R: Send>(jobs: Vec<J>, users: usize, work: impl Fn(&str, J) -> Option<R> + Sync) -> Vec<R> {
+    let (users, jobs) = (users.min(jobs.len()), Mutex::new(jobs.into_iter()));
+    let player = &|user: usize| {
+        let jobs = std::iter::from_fn(|| jobs.lock().expect("a lock").next());
+        jobs.filter_map(|job| work(&format!("u{user}"), job)).collect::<Vec<_>>()
+    };
+    std::thread::scope(|scope| {
+        let players: Vec<_> = (0..users).map(|user| scope.spawn(move || player(user))).collect();
+        players.into_iter().flat_map(|player| player.join().expect("it plays to the end")).collect()
+    })
+}
+
+/// The failures of those jobs that fail at every pace.
+fn lasting<J: Send>(
+    mut jobs: Vec<J>,
+    play: impl Fn(&str, Duration, &J) -> Option<Failure> + Sync,
+) -> Vec<Failure> {
+    let mut failures = Vec::new();
+    for (millis, users) in PACES {
+        let (played, rest) = (jobs.len(), Duration::from_millis(millis));
+        (failures, jobs) =
+            share(jobs, users, |user, job| Some((play(user, rest, &job)?, job))).into_iter().unzip();
+        println!("with rests of {millis} ms, {} of {played} differ", jobs.len());
+    }
+    failures
+}
+
+fn transcript(failure: &Failure) -> String {
+    let steps: String = failure.steps.iter().map(|step| format!("  {step:.400}\n")).collect();
+    format!("{}\n{steps}{}\n", failure.name, failure.difference.detail)
+}
+
+#[test]
+fn random_sequences_get_the_answers_and_deliveries_of_nats_server() {
+    let Some(stage) = Stage::new() else { return };
+    let mut kinds = BTreeMap::<String, Vec<Failure>>::new();
+    for failure in
+        lasting(crate::seeds::range(100).collect(), |user, rest, seed| stage.seed(user, rest, *seed))
+    {
+        kinds.entry(failure.difference.kind.clone()).or_default().push(failure);
+    }
+    let reports = share(kinds.into_values().collect(), ACCOUNTS, |user, failures| {
+        let count = failures.len();
+        let shortest = failures.into_iter().min_by_key(|failure| failure.steps.len())?;
+        Some(format!("{count} like {}", transcript(&stage.shrink(user, shortest))))
+    });
+    assert!(reports.is_empty(), "{}", reports.concat());
+}
+
+#[test]
+fn scripts_get_the_answers_and_deliveries_of_nats_server() {
+    let Some(stage) = Stage::new() else { return };
+    let text = std::fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/streams/differential/scripts.txt"
+    ));
+    let text = text.expect("the scripts").replace("\n    ", "").replace("LARGE", &"x".repeat(400_000));
+    let scripts = text.split("\n\n").map(|script| script.lines().map(str::to_owned).collect::<Vec<_>>());
+    let failures =
+        lasting(scripts.collect(), |user, rest, lines| stage.script(user, rest, &lines[0], &lines[1..]));
+    assert!(failures.is_empty(), "{}", failures.iter().map(transcript).collect::<String>());
+}
