@@ -222,7 +222,6 @@ impl Catalogue {
                 config.mirror_direct && config.mirror.is_none()
                     => 10052, "stream has no mirror but does have mirror direct";
             }
-            REPLICATED.when(config.num_replicas > 1)?;
         }
         turn.budget.charge(256 + config.subjects.len().min(256).pow(2));
         config.normalise(&turn.common.settings)?;
@@ -235,6 +234,14 @@ impl Catalogue {
             config.mirror.as_ref().and_then(|mirror| directory.get(&call.account, &mirror.name))
         {
             config.mirror_direct = origin.allows_direct;
+        }
+        for origin in config.origins().filter_map(|origin| directory.get(&call.account, &origin.name)) {
+            let is_narrower = (1..origin.message_bytes_max).contains(&config.max_msg_size);
+            refuse! {
+                is_narrower && config.mirror.is_some()
+                    => 10030, "stream mirror must have max message size >= source";
+                is_narrower => 10046, "stream source must have max message size >= target";
+            }
         }
         let load = |volume: &u16| {
             [directory, &self.changing].iter().filter_map(|all| all.loads.get(volume)).sum::<u64>()
@@ -363,7 +370,7 @@ fn survey(call: &Call, limits: AccountLimits, directory: &Directory, turn: &mut 
         let meant = all.filter(is_meant).collect::<Vec<&Listing>>().into_iter();
         if call.verb == Verb::Names {
             let (mut answer, names) = page.of(meant.map(|listing| &listing.name), NAMES_A_PAGE, |_| 0);
-            answer["streams"] = if answer["total"] == 0 { Value::Null } else { json!(names) };
+            answer["streams"] = if names.is_empty() { Value::Null } else { json!(names) };
             turn.answer(call.address(), &call.kind, Ok(answer));
             return Ok(());
         }

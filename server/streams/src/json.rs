@@ -18,6 +18,7 @@ pub fn parse<T: DeserializeOwned>(text: &[u8], strict: bool) -> Result<T> {
     if text.len() > REQUEST_BYTES_MAX {
         return Err(invalid(&"a request has at most 256KiB"));
     }
+    let text = if text.is_empty() { b"{}" } else { text };
     let object = serde_json::from_slice(text).map_err(|error| invalid(&error))?;
     let mut unknown = None;
     let note = |path: serde_ignored::Path<'_>| {

@@ -20,6 +20,7 @@ pub struct Listing {
     /// The streams that it copies, each with a pattern that has all that it takes.
     pub(crate) origins: Vec<(String, String)>,
     pub(crate) allows_direct: bool,
+    pub(crate) message_bytes_max: i64,
     pub(crate) storage: Storage,
     pub(crate) reserved: u64,
     pub(crate) config_bytes: usize,
@@ -37,6 +38,7 @@ impl Listing {
             subjects: config.subjects.clone(),
             origins: config.origins().map(|origin| (origin.name.clone(), taken(origin))).collect(),
             allows_direct: config.allow_direct,
+            message_bytes_max: config.max_msg_size,
             storage: config.storage,
             reserved: config.max_bytes.max(0) as u64,
             config_bytes: config.to_json().to_string().len(),

@@ -137,6 +137,7 @@ impl StreamConfig {
     pub fn normalise(&mut self, settings: &Settings) -> Result<()> {
         let pedantic = std::mem::take(&mut self.pedantic);
         refuse! {
+            i32::try_from(self.max_msg_size).is_err() => 10025, "invalid JSON: max_msg_size has 32 bits";
             !shared::is_name(&self.name)
                 => 10052, "stream name is required and can not contain {NOT_IN_NAMES}";
             self.name.as_bytes() == ringbolt_protocol::headers::CONFIRMING
@@ -165,7 +166,7 @@ impl StreamConfig {
         self.normalise_features(pedantic)?;
         self.check_origins()?;
         self.normalise_subjects()?;
-        self.normalise_transforms()?;
+        self.normalise_transforms(pedantic)?;
         let level = if self.persist_mode == PersistMode::Async { 2 } else { self.allow_msg_ttl.into() };
         shared::stamp(&mut self.metadata, level);
         Ok(())
@@ -271,7 +272,6 @@ impl StreamConfig {
             }
             for other in &self.subjects[place + 1..] {
                 refuse! {
-                    subject == other => 10052, "duplicate subjects detected";
                     overlap(subject, other) => 10052, "subject {subject:?} overlaps with {other:?}";
                 }
             }
@@ -279,9 +279,10 @@ impl StreamConfig {
         Ok(())
     }
 
-    fn normalise_transforms(&mut self) -> Result<()> {
+    fn normalise_transforms(&mut self, pedantic: bool) -> Result<()> {
         if let Some(Republish { src, dest, .. }) = &mut self.republish {
             if src.is_empty() {
+                refuse! { pedantic => 10157, "pedantic mode: republish source can not be empty"; }
                 src.push('>');
             }
             let what = "stream configuration for republish";

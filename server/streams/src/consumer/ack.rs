@@ -1,6 +1,6 @@
 //! What a client says to a consumer: acknowledgements and pull requests.
 
-use super::progress::{Death, Next, Standing};
+use super::progress::{Death, Next, Pair, Standing};
 use super::pull::Pull;
 use super::serve::Origin;
 use super::state::Consumer;
@@ -49,17 +49,17 @@ impl Consumer {
         let words = &words[..words.len().min(WORDS_BYTES_MAX)];
         let pending = self.progress.pending.get(&sequence).copied();
         match (words, pending) {
-            (b"" | b"+ACK" | b"+OK", _) => self.settle(sequence, origin, turn),
+            (b"" | b"+ACK" | b"+OK", _) => self.settle(delivery, origin, turn),
             ([b'+', b'N', b'X', b'T', request @ ..], _) => {
-                self.settle(sequence, origin, turn);
+                self.settle(delivery, origin, turn);
                 self.pull(request, reply.clone(), origin, turn);
                 return false;
             }
             (_, Some(pending)) if pending.death.is_some() && words.starts_with(br#"{"stream""#) => {
-                self.settle(sequence, origin, turn);
+                self.settle(delivery, origin, turn);
             }
             (_, Some(pending)) if pending.death.is_some() => {}
-            (b"+WPI", Some(pending)) => {
+            (b"+WPI", Some(pending)) if !matches!(pending.next, Next::Line(_)) => {
                 self.progress.reschedule(sequence, Next::Timer(now + self.config.wait(pending.deliveries)));
             }
             ([b'-', b'N', b'A', b'K', rest @ ..], Some(pending)) => {
@@ -69,25 +69,27 @@ impl Consumer {
                         self.progress.reschedule(sequence, Next::Timer(now.saturating_add(nanos)));
                     }
                     (None, Next::Line(_)) => {}
-                    (None, _) => self.retry(sequence, origin, turn),
+                    (None, _) if self.is_of_group() => self.retry(sequence, origin, turn),
+                    (None, _) => self.progress.line_up(sequence),
                 }
             }
             ([b'+', b'T', b'E', b'R', b'M', reason @ ..], _) => {
                 if !self.condemn(sequence, Death::Rejected) {
-                    self.settle(sequence, origin, turn);
+                    self.settle(delivery, origin, turn);
                 }
                 let mut about = about();
                 about["reason"] = String::from_utf8_lossy(reason.trim_ascii()).into();
                 self.advise(("MSG_TERMINATED", "terminated"), about, origin, turn);
             }
             // A member of a group may add how busy it is.
-            _ if words.starts_with(b"+ACK ") && self.is_of_group() => self.settle(sequence, origin, turn),
+            _ if words.starts_with(b"+ACK ") && self.is_of_group() => self.settle(delivery, origin, turn),
             _ => {}
         }
         true
     }
 
-    fn settle(&mut self, last: u64, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+    fn settle(&mut self, delivery: Delivery, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+        let (last, floor) = (delivery.sequence, self.progress.floor);
         self.times.acknowledged = turn.clock.unix;
         while self.config.ack_policy == AckPolicy::All
             && let Some((&first, _)) = self.progress.pending.range(..last).next()
@@ -99,6 +101,10 @@ impl Consumer {
         if self.progress.is_open(last) {
             self.progress.set(last, Standing::Settled);
             origin.settled.push(last);
+        }
+        if self.config.ack_policy == AckPolicy::All && last > floor.stream_seq {
+            let consumer_seq = delivery.consumer_seq.min(self.progress.delivered.consumer_seq);
+            self.progress.floor = Pair { consumer_seq, stream_seq: last };
         }
         self.has_moved = true;
     }

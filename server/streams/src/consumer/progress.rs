@@ -79,7 +79,8 @@ pub struct Progress {
 
 impl Progress {
     pub fn new(start: u64) -> Progress {
-        Progress { delivered: Pair { consumer_seq: 0, stream_seq: start - 1 }, ..Progress::default() }
+        let delivered = Pair { consumer_seq: 0, stream_seq: start - 1 };
+        Progress { delivered, floor: delivered, ..Progress::default() }
     }
 
     pub fn bytes(&self) -> usize {

@@ -222,6 +222,12 @@ impl Consumer {
             Ok(sequence) => sequence,
             Err(halt) => return Poll::Ready(Some(halt)),
         };
+        if sequence < self.next
+            && self.progress.pending[&sequence].deliveries >= self.config.max_deliver as u64
+        {
+            self.retry(sequence, origin, turn);
+            return Poll::Ready(None);
+        }
         let reach = if self.config.is_push() {
             turn.reach(self.address(origin.account))
         } else {

@@ -1,6 +1,6 @@
 //! One consumer: what it is, which messages it wants, and how many of them there are.
 
-use super::progress::{Progress, Standing};
+use super::progress::{Next, Pending, Progress, Standing};
 use super::pull::Pulls;
 use super::push::Window;
 use crate::budget::Budget;
@@ -100,6 +100,15 @@ impl Consumer {
         if config.deliver_subject != self.config.deliver_subject {
             let pending: Vec<u64> = self.progress.pending.keys().copied().collect();
             pending.into_iter().for_each(|sequence| self.progress.line_up(sequence));
+        } else if (config.ack_wait, &config.backoff) != (self.config.ack_wait, &self.config.backoff) {
+            for (sequence, Pending { deliveries, next, .. }) in self.progress.pending.clone() {
+                if let Next::Timer(due) = next {
+                    let due = due
+                        .saturating_add(config.wait(deliveries))
+                        .saturating_sub(self.config.wait(deliveries));
+                    self.progress.reschedule(sequence, Next::Timer(due));
+                }
+            }
         }
         (self.definition, self.config, self.filter, self.times.active) = (definition, config, filter, None);
     }
@@ -157,6 +166,15 @@ impl Consumer {
         }
     }
 
+    /// A purge has left nothing below that sequence.
+    pub fn purged(&mut self, first: u64) {
+        let Progress { delivered, floor, .. } = &mut self.progress;
+        if floor.stream_seq < first - 1 {
+            (delivered.stream_seq, floor.stream_seq) = (delivered.stream_seq.max(first - 1), first - 1);
+            (self.next, self.has_moved) = (self.next.max(first), true);
+        }
+    }
+
     /// The first that it wants from `from` on and below `end`; `from` moves up to it.
     pub fn seek(
         &self,
@@ -194,7 +212,8 @@ impl Consumer {
         Poll::Ready(())
     }
 
-    pub fn info(&self, stream: &str, unix: u64) -> Value {
+    /// `is_alone`: it is not in a list.
+    pub fn info(&self, stream: &str, is_alone: bool, unix: u64) -> Value {
         let progress = &self.progress;
         let with_time = |mut pair: Value, time: u64| {
             if time > 0 {
@@ -206,7 +225,7 @@ impl Consumer {
             if self.config.max_deliver == 1 { 0 } else { progress.redelivered + progress.exhausted.count() };
         let info = json!({
             "stream_name": stream, "name": self.config.name, "created": Time(self.definition.created),
-            "config": self.config.shown(),
+            "config": if is_alone { self.config.shown() } else { self.config.to_json() },
             "delivered": with_time(json!(progress.delivered), self.times.delivered),
             "ack_floor": with_time(json!(progress.floor), self.times.acknowledged),
             "num_ack_pending": progress.pending.len(), "num_redelivered": redelivered,

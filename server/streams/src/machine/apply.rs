@@ -13,6 +13,7 @@ use std::task::{Poll, ready};
 
 impl Machine {
     pub fn apply(&mut self, time: u64, command: &Command<'_>, budget: &mut Budget) -> Poll<Outcome> {
+        self.markers.clear();
         if self.outcome.is_none() {
             if self.has_stepped_back(time) {
                 self.counters.stepped = (self.counters.last, time);
@@ -86,6 +87,9 @@ impl Machine {
                 return Outcome::Refused(Error::new(10057, "stream store EOF"));
             }
             None if self.write_off(&(sequence..sequence.saturating_add(1))) => {}
+            None if sequence < self.first() && self.config.storage == Storage::File => {
+                return Outcome::Refused(Error::new(10057, "no message found"));
+            }
             None => return Outcome::Refused(Error::new(10043, format!("sequence {sequence} not found"))),
         }
         Outcome::Done

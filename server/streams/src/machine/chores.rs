@@ -1,7 +1,7 @@
 //! Removals that may be many: purges, limits and expiry, over as many turns as they take.
 
 use super::command::Outcome;
-use super::state::{Chore, Machine};
+use super::state::{Chore, Machine, Marker};
 use crate::agenda::earliest;
 use crate::budget::Budget;
 use crate::config::stream::Discard;
@@ -15,12 +15,20 @@ const IDS_GRACE: u64 = 10 * SECOND;
 
 impl Machine {
     pub(super) fn do_chores(&mut self, budget: &mut Budget) -> Poll<()> {
+        // The limits of the whole come before a rollup, and before those of subjects.
+        if matches!(self.chore, Some(Chore::Purge(..) | Chore::Thin(_))) {
+            ready!(self.trim(budget));
+        }
         if let Some(mut chore) = self.chore.take()
             && self.do_chore(&mut chore, budget).is_pending()
         {
             self.chore = Some(chore);
             return Poll::Pending;
         }
+        self.trim(budget)
+    }
+
+    fn trim(&mut self, budget: &mut Budget) -> Poll<()> {
         let (count_max, bytes_max) = (self.config.max_msgs as u64, self.config.max_bytes as u64);
         while self.config.discard == Discard::Old
             && (self.messages.count > count_max || self.messages.bytes > bytes_max)
@@ -131,7 +139,11 @@ impl Machine {
                 flags: IS_MARKER,
                 ttl_seconds: ttl / SECOND,
             };
-            self.store(self.stamp(time), marker, budget);
+            let at = (self.end(), self.stamp(time));
+            if self.store(at.1, marker, budget) && self.config.republish.is_some() {
+                budget.charge(16);
+                self.markers.push(Marker { subject, headers, at, before: entry.sequence });
+            }
         }
     }
 }

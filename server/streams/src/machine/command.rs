@@ -67,8 +67,8 @@ pub enum Command<'a> {
 #[derive(Debug)]
 pub enum Outcome {
     Done,
-    /// Its sequence, and that of the one before with the same subject.
-    Stored(u64, u64),
+    /// Its sequence, and if it is kept, that of the one before with the same subject.
+    Stored(u64, Option<u64>),
     Duplicate(u64),
     Purged(u64),
     Defined(usize),

@@ -67,6 +67,7 @@ impl<'a> Asked<'a> {
     fn life(&self) -> Option<(u8, u64)> {
         match self.ttl {
             None => Some((0, 0)),
+            Some(b"0") => None,
             Some(text) if text.eq_ignore_ascii_case(b"never") => Some((IS_AGELESS, 0)),
             Some(text) => {
                 let with_unit = || {
@@ -123,12 +124,12 @@ impl Machine {
             *end = range.end;
             last_of_subject = ready!(found).map_or(0, |entry| entry.sequence);
         }
-        self.check_expectations(asked, last_of_subject)?;
+        self.check_expectations(message, asked, last_of_subject)?;
         if let Some(first) = self.duplicate_of(asked, time) {
             return Poll::Ready(Ok(Some(first)));
         }
         self.check_form(message, asked)?;
-        Poll::Ready(self.check_room(message, asked).map(|()| None))
+        Poll::Ready(self.check_room(message, asked, budget).map(|()| None))
     }
 
     fn duplicate_of(&self, asked: &Asked<'_>, time: u64) -> Option<u64> {
@@ -136,12 +137,19 @@ impl Machine {
         (time < self.aged(first, self.config.duplicate_window)).then_some(first.0)
     }
 
-    fn check_expectations(&self, asked: &Asked<'_>, last_of_subject: u64) -> Result<()> {
+    fn check_expectations(
+        &self,
+        message: Message<'_>,
+        asked: &Asked<'_>,
+        last_of_subject: u64,
+    ) -> Result<()> {
         SEALED.when(self.config.sealed)?;
         let (last, differs) = (self.counters.last, |text: Option<&[u8]>, is: u64| {
             text.is_some_and(|text| number(text) != Some(is))
         });
         refuse! {
+            message.headers.len() + message.payload.len() > self.config.max_msg_size as usize
+                => 10054, "message size exceeds maximum allowed";
             asked.batch.is_some() => 10174, "atomic publish is disabled";
             asked.increment.is_some() => 10168, "message counters is disabled";
             asked.stream.is_some_and(|name| name != self.config.name.as_bytes())
@@ -172,18 +180,16 @@ impl Machine {
             }
         }
         refuse! {
-            message.headers.len() + message.payload.len() > self.config.max_msg_size as usize
-                => 10054, "message size exceeds maximum allowed";
             message.headers.len() > u16::MAX.into() => 10097, "header size exceeds maximum allowed of 64k";
             asked.life().is_none() => 10165, "invalid per-message TTL";
         }
         Ok(())
     }
 
-    fn check_room(&self, message: Message<'_>, asked: &Asked<'_>) -> Result<()> {
+    fn check_room(&self, message: Message<'_>, asked: &Asked<'_>, budget: &mut Budget) -> Result<()> {
         let (config, messages) = (&self.config, &self.messages);
         let is_limited = config.max_msgs > 0 || config.max_bytes > 0 || config.discard_new_per_subject;
-        if config.discard == Discard::Old || !is_limited {
+        if config.discard == Discard::Old || !is_limited || self.is_unwanted(message.subject, budget) {
             return Ok(());
         }
         let siblings = messages.subjects.sequences(message.subject);
@@ -208,10 +214,32 @@ impl Machine {
         Ok(())
     }
 
+    fn is_unwanted(&self, subject: &str, budget: &mut Budget) -> bool {
+        self.config.retention == Retention::Interest
+            && self.consumers.matching(subject, budget).next().is_none()
+    }
+
     /// Stamps rise, unless the clock has gone back far.
     pub(super) fn stamp(&self, time: u64) -> u64 {
         let last = self.counters.last_time;
         if last > time + CLOCK_STEP_MAX { time } else { time.max(last + 1) }
+    }
+
+    /// Other headers and seconds to live, for a message that would go sooner than a marker does.
+    pub fn with_longer_life(&self, headers: &[u8]) -> Option<(Vec<u8>, u64)> {
+        let (seconds, mut raised) = (self.config.subject_delete_marker_ttl as u64 / SECOND, Vec::new());
+        if seconds == 0
+            || self.config.max_msgs_per_subject == 1
+            || !(1..seconds).contains(&Asked::read(headers).life()?.1)
+        {
+            return None;
+        }
+        put_headers(
+            &mut raised,
+            &without_headers(headers, &["Nats-TTL:"]),
+            format_args!("Nats-TTL: {seconds}"),
+        );
+        Some((raised, seconds))
     }
 
     fn accept(
@@ -225,15 +253,9 @@ impl Machine {
         let (mut flags, mut ttl_seconds) =
             asked.life().filter(|_| self.config.allow_msg_ttl).unwrap_or_default();
         flags |= if asked.marker.is_some() { IS_MARKER } else { 0 };
-        let (marker_seconds, mut raised) =
-            (self.config.subject_delete_marker_ttl as u64 / SECOND, Vec::new());
-        if (1..marker_seconds).contains(&ttl_seconds) && self.config.max_msgs_per_subject != 1 {
-            put_headers(
-                &mut raised,
-                &without_headers(headers, &["Nats-TTL:"]),
-                format_args!("Nats-TTL: {marker_seconds}"),
-            );
-            (headers, ttl_seconds) = (&raised, marker_seconds);
+        let raised = self.with_longer_life(headers);
+        if let Some((raised, seconds)) = &raised {
+            (headers, ttl_seconds) = (raised, *seconds);
         }
         let before = self
             .config
@@ -251,16 +273,14 @@ impl Machine {
             let filter = if asked.rolls_up(b"all") { Filter::default() } else { Filter::only(subject) };
             self.chore = Some(Chore::Purge(filter, 0..sequence, 0));
         }
-        Outcome::Stored(sequence, before.unwrap_or(0))
+        Outcome::Stored(sequence, is_kept.then_some(before.unwrap_or(0)))
     }
 
     /// Gives a message the next sequence. Returns whether it is kept.
     pub(super) fn store(&mut self, stamp: u64, message: Fresh<'_>, budget: &mut Budget) -> bool {
         (self.counters.last, self.counters.last_time, self.counters.last_id) =
             (self.end(), stamp, Vec::new());
-        if self.config.retention == Retention::Interest
-            && self.consumers.matching(message.subject, budget).next().is_none()
-        {
+        if self.is_unwanted(message.subject, budget) {
             return false;
         }
         let entry = self.messages.push(self.counters.last, stamp, message, budget);
@@ -282,7 +302,9 @@ impl Machine {
         if self.counters.positions.get(origin).copied().unwrap_or_default() != after {
             return Outcome::Done;
         }
-        if let Err(error) = SEALED.when(self.config.sealed).and_then(|()| self.check_room(message, &asked)) {
+        if let Err(error) =
+            SEALED.when(self.config.sealed).and_then(|()| self.check_room(message, &asked, budget))
+        {
             return Outcome::Refused(error);
         }
         self.counters.positions.insert(origin.to_owned(), at);

@@ -38,6 +38,16 @@ pub struct Counters {
     pub releasing: Sequences,
 }
 
+/// It says that the last message of a subject has expired.
+#[derive(Debug)]
+pub struct Marker {
+    pub subject: String,
+    pub headers: String,
+    /// Its sequence and stamp, and the sequence of that message.
+    pub at: (u64, u64),
+    pub before: u64,
+}
+
 /// What a command leaves to be done before the next is applied.
 #[derive(Debug)]
 pub enum Chore {
@@ -59,6 +69,8 @@ pub struct Machine {
     pub duplicates: Duplicates,
     pub consumers: Consumers,
     pub is_deleted: bool,
+    /// Those that the last call of `apply` has stored, if they are to be republished.
+    pub markers: Vec<Marker>,
     /// Of the command that is being applied: its outcome once that is known, and what is left to do.
     pub(super) outcome: Option<Outcome>,
     pub(super) chore: Option<Chore>,
@@ -77,6 +89,7 @@ impl Machine {
             consumers: Consumers::default(),
             config_text: config_text.to_owned(),
             is_deleted: false,
+            markers: Vec::new(),
             outcome: None,
             chore: None,
             cursor: None,
@@ -134,7 +147,7 @@ impl Machine {
         let (messages, counters) = (&self.messages, &self.counters);
         let mut state = json!({
             "messages": messages.count, "bytes": messages.bytes,
-            "first_seq": if counters.last == 0 { self.config.first_seq.min(1) } else { self.first() },
+            "first_seq": if counters.last == 0 && self.config.first_seq != 1 { 0 } else { self.first() },
             "first_ts": Time(messages.at_least(0).map_or(0, |entry| entry.time)),
             "last_seq": counters.last, "last_ts": Time(counters.last_time),
             "num_subjects": messages.subjects.count(),

@@ -143,7 +143,14 @@ impl Stream {
         let mut answer = json!({ "success": true });
         match (outcome, self.first_call().verb) {
             (Outcome::Refused(error), _) => return self.answer(Err(error), turn),
-            (Outcome::Purged(count), _) => answer["purged"] = count.into(),
+            (Outcome::Purged(count), _) => {
+                let (first, consumers) = (self.machine.first(), &mut self.machine.consumers);
+                turn.budget.charge(consumers.all.len());
+                for key in consumers.names.values().copied().collect::<Vec<usize>>() {
+                    consumers.change(key, |consumer| consumer.purged(first));
+                }
+                answer["purged"] = count.into();
+            }
             (Outcome::Defined(key), _) => return self.defined(key, turn),
             (Outcome::Dismissed(mut consumer), _) => self.dismissed(&mut consumer, turn),
             (_, verb @ (Verb::Create | Verb::Update | Verb::Delete)) => {

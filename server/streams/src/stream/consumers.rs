@@ -84,12 +84,12 @@ impl Stream {
         refuse! {
             is_new && config.ack_policy != AckPolicy::Explicit
                 => 10098, "workqueue stream requires explicit ack";
+            is_new && config.deliver_policy != DeliverPolicy::All
+                => 10101, "consumer must be deliver all on workqueue stream";
             is_unfiltered(config) && others().next().is_some()
                 => 10099, "multiple non-filtered consumers not allowed on workqueue stream";
             compared > COMPARED_BYTES_MAX => 10012, "too many filters on workqueue stream";
             others().any(competes) => 10100, "filtered consumer not unique on workqueue stream";
-            is_new && config.deliver_policy != DeliverPolicy::All
-                => 10101, "consumer must be deliver all on workqueue stream";
         }
         Ok(())
     }
@@ -109,6 +109,7 @@ impl Stream {
             DeliverPolicy::ByStartTime => {
                 config.opt_start_time.and_then(|time| messages.since(time.0)).unwrap_or(end)
             }
+            DeliverPolicy::Last if config.patterns().next().is_none() => first.max(end - 1),
             DeliverPolicy::Last => {
                 let last = messages.next_back(&Filter::new(config.patterns()), range, &mut turn.budget);
                 turn.budget.charge(4 * config.filter_subjects.len());
@@ -168,7 +169,7 @@ impl Stream {
         Poll::Ready(self.with_consumer(key, |consumer, origin| {
             consumer.look(origin.account, turn);
             consumer.is_held = false;
-            consumer.info(origin.name, turn.clock.unix)
+            consumer.info(origin.name, true, turn.clock.unix)
         }))
     }
 
@@ -185,9 +186,18 @@ impl Stream {
         for &key in &keys {
             ready!(self.count(key, turn));
         }
+        // Those that there are no steps for have looked within the last second.
+        for &key in &keys {
+            if !turn.budget.is_spent() {
+                self.with_consumer(key, |consumer, origin| consumer.look(origin.account, turn));
+                self.machine.consumers.agenda.wake(key);
+            }
+        }
         answer["consumers"] = keys
             .iter()
-            .map(|&key| self.machine.consumers.all[key].info(&self.machine.config.name, turn.clock.unix))
+            .map(|&key| {
+                self.machine.consumers.all[key].info(&self.machine.config.name, false, turn.clock.unix)
+            })
             .collect();
         Poll::Ready(answer)
     }

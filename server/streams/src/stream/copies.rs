@@ -82,12 +82,13 @@ impl Copies {
         }
     }
 
-    pub fn info(&self, now: u64) -> Vec<Value> {
-        let info = |Copier { source, lag, heard, error, .. }: &Copier| {
+    pub fn info(&self, is_mirror: bool, now: u64) -> Vec<Value> {
+        let info = |Copier { source, lag, heard, error, position, .. }: &Copier| {
             let info = json!({
                 "name": source.name, "lag": lag, "active": heard.map_or(-1, |heard| (now - heard) as i64),
                 "error": error, "filter_subject": source.filter_subject,
                 "subject_transforms": source.subject_transforms,
+                "seq": (!is_mirror).then_some(position.sequence),
             });
             without_empty(info, "lag active")
         };

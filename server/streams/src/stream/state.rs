@@ -157,7 +157,7 @@ impl Stream {
             "created": Time(self.machine.birth.created), "state": self.machine.state(),
             "ts": Time(turn.clock.unix),
         });
-        match self.copies.info(turn.clock.now) {
+        match self.copies.info(config.mirror.is_some(), turn.clock.now) {
             origins if origins.is_empty() => {}
             mut origins if config.mirror.is_some() => info["mirror"] = origins.remove(0),
             origins => info["sources"] = origins.into(),

@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::host::{Address, Incident, Outgoing, Reply};
 use crate::index::messages::Stored;
 use crate::machine::command::{self, Command, Message, Outcome};
+use crate::machine::state::Marker;
 use crate::time::{MILLISECOND, SECOND};
 use crate::turn::{Turn, put};
 use std::task::Poll;
@@ -61,13 +62,21 @@ impl Stream {
                     format_args!("stream {:?}: the clock has gone back", self.machine.config.name),
                 );
             }
-            let Poll::Ready(outcome) = self.machine.apply(time, &command, &mut turn.budget) else { break };
+            let outcome = self.machine.apply(time, &command, &mut turn.budget);
+            for Marker { subject, headers, at, before } in &self.machine.markers {
+                let message = Message { subject, headers: headers.as_bytes(), payload: b"" };
+                self.publish_again(message, *at, *before, turn);
+            }
+            let Poll::Ready(outcome) = outcome else { break };
             turn.budget.charge(2);
             applied = commands.len() - rest.len();
-            if let (Command::Publish(message) | Command::Copy { message, .. }, &Outcome::Stored(_, before)) =
-                (&command, &outcome)
+            if let (
+                Command::Publish(message) | Command::Copy { message, .. },
+                &Outcome::Stored(_, Some(before)),
+            ) = (&command, &outcome)
             {
-                self.publish_again(*message, before, turn);
+                let counters = &self.machine.counters;
+                self.publish_again(*message, (counters.last, counters.last_time), before, turn);
             }
             self.tell(waiters.pop_front().expect("each command has one").1, outcome, turn);
         }
@@ -99,7 +108,13 @@ impl Stream {
         }
     }
 
-    fn publish_again(&self, message: Message<'_>, before: u64, turn: &mut Turn<'_>) {
+    fn publish_again(
+        &self,
+        message: Message<'_>,
+        (sequence, time): (u64, u64),
+        before: u64,
+        turn: &mut Turn<'_>,
+    ) {
         let Some(subject) = self.republish.as_ref().and_then(|transform| transform.apply(message.subject))
         else {
             return;
@@ -109,14 +124,11 @@ impl Stream {
         if hops.count() >= REPUBLISHED_MAX || is_request(subject.as_bytes()) {
             return;
         }
-        let (config, counters) = (&self.machine.config, &self.machine.counters);
-        let stored = Stored {
-            sequence: counters.last,
-            time: counters.last_time,
-            subject: message.subject,
-            header_bytes: message.headers.len(),
-            whole: message.headers,
-        };
+        let config = &self.machine.config;
+        let raised = self.machine.with_longer_life(message.headers);
+        let headers = raised.as_ref().map_or(message.headers, |(headers, _)| headers);
+        let stored =
+            Stored { sequence, time, subject: message.subject, header_bytes: headers.len(), whole: headers };
         turn.compose(Address::new(self.account(), &subject), Outgoing::default(), |out| {
             describe(out, stored, &config.name);
             put(out, format_args!("Nats-Last-Sequence: {before}\r\n"));

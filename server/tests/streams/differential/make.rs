@@ -1,5 +1,6 @@
 //! Steps at random. Each is chosen knowing what was answered so far, so that most of them do something.
 
+use super::known::deliveries;
 use super::words::{self, Rows};
 use crate::dice::Dice;
 use crate::wire::INBOX;
@@ -11,7 +12,7 @@ const STEPS: usize = 32;
 const ENDING: [&str; 3] = [
     "api CONSUMER.LIST.S",
     r#"api STREAM.INFO.S {"deleted_details":true,"subjects_filter":">"}"#,
-    r#"say $JS.API.DIRECT.GET.S {"seq":1,"batch":50}"#,
+    r#"ask $JS.API.DIRECT.GET.S {"seq":1,"batch":50}"#,
 ];
 
 /// The one kind of time that runs out in a sequence: two would race. All steps together are shorter than
@@ -30,6 +31,8 @@ pub struct Maker {
     timer: Option<Timer>,
     short: Duration,
     has_consumers: bool,
+    /// Which consumer is durable, how it says so, and whether it delivers to a group.
+    naming: u64,
     made: usize,
     stream: Option<Value>,
     consumers: BTreeMap<String, Value>,
@@ -46,7 +49,19 @@ impl Maker {
         let timer = timers.get(dice.below(25) as usize).copied();
         let has_consumers = timer.is_some() || dice.chance(70);
         let (made, stream, consumers, last, delivered, pulls) = Default::default();
-        Maker { dice, timer, short, has_consumers, made, stream, consumers, last, delivered, pulls }
+        Maker {
+            dice,
+            naming: seed % 3,
+            timer,
+            short,
+            has_consumers,
+            made,
+            stream,
+            consumers,
+            last,
+            delivered,
+            pulls,
+        }
     }
 
     pub fn step(&mut self) -> Option<String> {
@@ -55,7 +70,7 @@ impl Maker {
             1 => "sub r.>".to_owned(),
             made if made > STEPS => (*ENDING.get(made - STEPS - 1)?).to_owned(),
             24 if self.timer.is_some() => {
-                let times = if self.timer == Some(Timer::AckWait) { 4 } else { 2 };
+                let times = if matches!(self.timer, Some(Timer::AckWait | Timer::MaxAge)) { 4 } else { 2 };
                 format!("wait {}", self.short.as_millis() * times)
             }
             _ if self.stream.is_none() => self.create_stream("S"),
@@ -67,9 +82,7 @@ impl Maker {
     }
 
     pub fn learn(&mut self, step: &str, heard: &Value) {
-        let lists = heard.as_object().into_iter().flatten().filter_map(|(_, list)| list.as_array());
-        let replies = lists.flatten().filter_map(|message| message["reply"].as_str());
-        self.delivered.extend(replies.filter(|reply| reply.starts_with("$JS.ACK")).map(str::to_owned));
+        self.delivered.extend(deliveries(heard).map(str::to_owned));
         let answer = &heard[INBOX][0]["body"];
         if answer.get("error").is_some() {
             return;
@@ -97,8 +110,10 @@ impl Maker {
         let filled = choice.chars().map(|letter| match letter {
             '%' if self.dice.chance(25) => self.last.to_string(),
             '%' => self.dice.below(self.last + 3).to_string(),
+            '&' => self.dice.below(self.last + 1).to_string(),
+            '^' if self.dice.chance(10) => ">".to_owned(),
             '~' => self.one(words::SUBJECTS),
-            '^' => self.one(words::FILTERS),
+            '^' | '?' => self.one(words::FILTERS),
             _ => letter.to_string(),
         });
         filled.collect()
@@ -140,13 +155,17 @@ impl Maker {
 
     fn publish(&mut self) -> String {
         let mut parts = self.some(words::HEADERS);
+        // nats-server does not read it of a message that nobody wants.
+        if self.stream.as_ref().is_some_and(|stream| stream["retention"] != "interest") {
+            parts.extend(self.some(words::BAD_TTL));
+        }
         parts.push(format!("m{}", self.made).repeat([0, 1, 1, 1, 2, 12][self.dice.below(6) as usize]));
         format!("ask {} {}", self.one("~"), parts.join("|"))
     }
 
     fn stream_step(&mut self) -> String {
         let stream = self.stream.clone().unwrap_or_default();
-        let direct = |request: Value| format!("say $JS.API.DIRECT.GET.S {request}");
+        let direct = |request: Value| format!("ask $JS.API.DIRECT.GET.S {request}");
         match self.dice.below(if self.has_consumers { 12 } else { 26 }) {
             0..3 => format!("api STREAM.PURGE.S {}", self.object(&[words::PURGE])),
             3..7 => format!("api STREAM.MSG.DELETE.S {}", self.one(r#"{"seq":%};{"seq":%,"no_erase":true}"#)),
@@ -160,7 +179,7 @@ impl Maker {
             19 | 20 => direct(self.object(&[&[(97, words::GET)], words::ODD_GET])),
             21 | 22 => direct(self.object(&[&[(97, words::GET)], words::BATCH])),
             23 | 24 => direct(self.object(&[words::MULTI_LAST])),
-            _ => format!("say $JS.API.DIRECT.GET.{}", self.one(r#"S.~;S.~;S.~ {"seq":1};S.~ {};S;X"#)),
+            _ => format!("ask $JS.API.DIRECT.GET.{}", self.one(r#"S.~;S.~;S.~ {"seq":1};S.~ {};S;X"#)),
         }
     }
 
@@ -186,7 +205,7 @@ impl Maker {
     }
 
     fn create_consumer(&mut self, name: &str) -> String {
-        let mut config = match self.dice.below(3) {
+        let mut config = match (self.naming + u64::from(name == "A")) % 3 {
             0 => json!({ "name": name, "inactive_threshold": 300_000_000_000_u64 }),
             1 => json!({ "name": name, "durable_name": name }),
             _ => json!({ "durable_name": name }),
@@ -194,6 +213,7 @@ impl Maker {
         let is_pushed = self.dice.chance(30);
         if is_pushed {
             config["deliver_subject"] = json!(format!("d.{name}"));
+            config["deliver_group"] = json!((self.naming == 0).then_some("g"));
         }
         let config =
             self.with(config, &[words::CONSUMER, if is_pushed { words::PUSHED } else { words::PULLED }]);

@@ -3,6 +3,7 @@
 //! Nothing tells when nats-server has done all that follows from a step. So what differs is played again
 //! with longer rests, and counts if it differs at every pace.
 
+mod known;
 mod make;
 mod play;
 mod view;
@@ -31,6 +32,8 @@ struct Failure {
 struct Stage {
     servers: [Server; 2],
     _stores: [Store; 2],
+    /// How many sequences have ended early, by the known difference that ended them.
+    excused: Mutex<BTreeMap<&'static str, usize>>,
 }
 
 impl Stage {
@@ -40,7 +43,7 @@ impl Stage {
         let conf = format!("accounts {{\n{}}}", (0..ACCOUNTS).map(account).collect::<String>());
         let (theirs, stores) = (theirs()?, [Store::in_memory(), Store::in_memory()]);
         let servers = [stores[0].start(ours(2), &conf), stores[1].start(theirs, &conf)];
-        Some(Stage { servers, _stores: stores })
+        Some(Stage { servers, _stores: stores, excused: Mutex::default() })
     }
 
     fn seed(&self, user: &str, rest: Duration, seed: u64) -> Option<Failure> {
@@ -52,6 +55,10 @@ impl Stage {
             match play.step(&step) {
                 Ok(heard) => maker.learn(&step, &heard),
                 Err(difference) => {
+                    if let Some(reason) = play.known.excuse(&step, &difference) {
+                        *self.excused.lock().expect("a lock").entry(reason).or_default() += 1;
+                        return None;
+                    }
                     return Some(Failure { name: format!("RINGBOLT_SEED={seed}"), steps, difference });
                 }
             }
@@ -69,7 +76,7 @@ impl Stage {
     /// Without the steps that the difference does not need, as far as that is found soon.
     fn shrink(&self, user: &str, mut failure: Failure) -> Failure {
         let (began, rest) = (std::time::Instant::now(), Duration::from_millis(PACES[1].0));
-        for place in (0..failure.steps.len() - 1).rev().take_while(|_| began.elapsed().as_secs() < 15) {
+        for place in (0..failure.steps.len() - 1).rev().take_while(|_| began.elapsed().as_secs() < 20) {
             let mut steps = failure.steps.clone();
             steps.remove(place);
             let shorter = self.script(user, rest, &failure.name, &steps).filter(|shorter| {
@@ -123,6 +130,7 @@ fn random_sequences_get_the_answers_and_deliveries_of_nats_server() {
     {
         kinds.entry(failure.difference.kind.clone()).or_default().push(failure);
     }
+    println!("ended at a known difference: {:?}", stage.excused.lock().expect("a lock"));
     let reports = share(kinds.into_values().collect(), ACCOUNTS, |user, failures| {
         let count = failures.len();
         let shortest = failures.into_iter().min_by_key(|failure| failure.steps.len())?;

@@ -8,6 +8,7 @@
 //! - `flow`: the last request of flow control is answered;
 //! - `mark`: from here on `MARK` is the time of this step.
 
+use super::known::Known;
 use super::view::{Difference, difference, view};
 use crate::server::Server;
 use crate::wire::{INBOX, Nats};
@@ -21,6 +22,7 @@ pub struct Play {
     mark: jiff::Timestamp,
     /// Where flow control last asked for an answer.
     flow: [String; 2],
+    pub known: Known,
 }
 
 impl Play {
@@ -28,12 +30,24 @@ impl Play {
     pub fn new(servers: &[Server; 2], user: &str, rest: Duration) -> Play {
         let clients = servers.each_ref().map(|server| {
             let mut client = Nats::connect(server, user);
-            for name in client.api("STREAM.NAMES", "")["streams"].as_array().into_iter().flatten() {
-                client.api(&format!("STREAM.DELETE.{}", name.as_str().expect("a name")), "");
-            }
+            // Answers to the last player may still come.
+            client.subscribe("clean");
+            let names = ["M", "S", "T"];
+            names
+                .iter()
+                .for_each(|name| client.publish(&format!("$JS.API.STREAM.DELETE.{name}"), "clean", &[], ""));
+            names.iter().for_each(|_| drop(client.message("clean")));
+            client.drain();
+            assert_eq!(client.api("STREAM.NAMES", "")["total"], 0);
             client
         });
-        Play { clients, rest, mark: jiff::Timestamp::now(), flow: Default::default() }
+        Play {
+            clients,
+            rest,
+            mark: jiff::Timestamp::now(),
+            flow: Default::default(),
+            known: Known::default(),
+        }
     }
 
     /// What both have sent to each subscription, in order.
@@ -53,7 +67,9 @@ impl Play {
             let is_late = Instant::now() > limit;
             std::thread::sleep(self.rest);
             self.listen(false, &mut heard);
-            match difference(&heard[0], &heard[1]) {
+            self.known.learn(&step, &heard[1]);
+            let [ours, theirs] = self.known.pardon(&step, heard.clone());
+            match difference(&ours, &theirs) {
                 None => return Ok(heard[0].take()),
                 Some(difference) if is_late => return Err(difference),
                 Some(_) => {}

@@ -23,7 +23,8 @@ pub fn view(message: &Message) -> Value {
     let mut body = serde_json::from_slice(&message.payload)
         .unwrap_or_else(|_| json!(String::from_utf8_lossy(&message.payload)));
     level("", &mut body);
-    json!({ "subject": message.subject, "reply": reply.join("."), "head": head(&message.headers), "body": body })
+    let (reply, head) = (reply.join("."), head(&message.headers));
+    json!({ "subject": message.subject, "reply": reply, "head": head, "body": body })
 }
 
 /// Times that a test chose, and the zero time, are not.
@@ -35,6 +36,10 @@ fn is_of_the_clock(text: &str) -> bool {
 fn head(block: &str) -> String {
     let lines = block.split("\r\n").map(|line| match line.split_once(": ") {
         Some((name, value)) if is_of_the_clock(value) || value.starts_with("$JS.FC.") => name,
+        // Without the identity of the origin, which only nats-server adds.
+        Some(("Nats-Stream-Source", _)) => {
+            line.match_indices(' ').nth(5).map_or(line, |(end, _)| &line[..end])
+        }
         _ => line,
     });
     lines.collect::<Vec<_>>().join("|")
@@ -58,6 +63,7 @@ fn level(key: &str, value: &mut Value) {
         }
         Value::String(text) if is_of_the_clock(text) => *text = "time".to_owned(),
         Value::String(text) if key == "name" && text.len() == 8 => *text = "made up".to_owned(),
+        Value::String(text) if key == "description" => *text = text.replace("start start", "start"),
         Value::String(text) if key == "hdrs" => {
             let block = base64::engine::general_purpose::STANDARD.decode(&text).expect("base64");
             *text = head(&String::from_utf8_lossy(&block));

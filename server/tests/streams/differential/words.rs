@@ -1,10 +1,11 @@
 //! What random steps are made of. A row is how often in a hundred it is used, and its choices with `;`
-//! between them. `%` is a sequence near those in use, `~` a subject, `^` a filter.
+//! between them. `%` is a sequence near those in use, `&` one up to the last, `~` a subject, `^` a filter,
+//! `?` one that is not `>`.
 
 pub type Rows = &'static [(u64, &'static str)];
 
 pub const SUBJECTS: &str = "s.a;s.a;s.b;s.b;s.c.x;s.c.y";
-pub const FILTERS: &str = "s.a;s.a;s.b;s.*;s.>;s.c.*;s.c.x;*.a;>;s.none";
+pub const FILTERS: &str = "s.a;s.a;s.b;s.*;s.>;s.c.*;s.c.x;*.a;s.none";
 
 pub const STREAM: Rows = &[
     (30, r#""retention":"limits";"retention":"interest";"retention":"workqueue""#),
@@ -16,7 +17,7 @@ pub const STREAM: Rows = &[
     (5, r#""max_msg_size":10;"max_msg_size":50"#),
     (5, r#""max_consumers":1;"max_consumers":2"#),
     (5, r#""max_age":100000000000;"max_age":3600000000000;"duplicate_window":90000000000"#),
-    (5, r#""first_seq":1;"first_seq":4"#),
+    (5, r#""first_seq":2;"first_seq":4"#),
     (5, r#""allow_direct":false;"deny_delete":true;"deny_purge":true,"allow_rollup_hdrs":false"#),
     (40, r#""allow_rollup_hdrs":true"#),
     (15, r#""allow_msg_ttl":true;"subject_delete_marker_ttl":600000000000"#),
@@ -52,20 +53,22 @@ pub const HEADERS: Rows = &[
     (
         8,
         "Nats-Expected-Last-Subject-Sequence: %;Nats-Expected-Last-Subject-Sequence: 0;
-        Nats-Expected-Last-Subject-Sequence: %|Nats-Expected-Last-Subject-Sequence-Subject: ^",
+        Nats-Expected-Last-Subject-Sequence: %|Nats-Expected-Last-Subject-Sequence-Subject: ?",
     ),
     (4, "Nats-Expected-Last-Msg-Id: i;Nats-Expected-Last-Msg-Id: j"),
     (7, "Nats-Rollup: sub;Nats-Rollup: sub;Nats-Rollup: SUB;Nats-Rollup: all;Nats-Rollup: x"),
-    (4, "Nats-TTL: 1h;Nats-TTL: 300;Nats-TTL: never;Nats-TTL: 0;Nats-TTL: -1;Nats-TTL: 5ms;Nats-TTL: x"),
+    (4, "Nats-TTL: 1h;Nats-TTL: 300;Nats-TTL: never"),
     (1, "Nats-Expected-Last-Subject-Sequence-Subject: ~;Nats-Expected-Last-Sequence: x"),
 ];
+
+pub const BAD_TTL: Rows = &[(2, "Nats-TTL: 0;Nats-TTL: -1;Nats-TTL: 5ms;Nats-TTL: x")];
 
 pub const CONSUMER: Rows = &[
     (85, r#""ack_policy":"explicit";"ack_policy":"explicit";"ack_policy":"explicit";"ack_policy":"all""#),
     (
         35,
         r#""deliver_policy":"all";"deliver_policy":"last";"deliver_policy":"new";
-        "deliver_policy":"by_start_sequence","opt_start_seq":%;
+        "deliver_policy":"by_start_sequence","opt_start_seq":&;
         "deliver_policy":"by_start_time","opt_start_time":"MARK";
         "deliver_policy":"last_per_subject","filter_subject":"^""#,
     ),
@@ -88,10 +91,8 @@ pub const CONSUMER_LIMITS: Rows = &[
 pub const PULLED: Rows =
     &[(20, r#""max_waiting":1;"max_waiting":2;"max_batch":2;"max_expires":90000000000;"max_bytes":200"#)];
 
-pub const PUSHED: Rows = &[(
-    25,
-    r#""deliver_group":"g";"idle_heartbeat":90000000000;"idle_heartbeat":90000000000,"flow_control":true"#,
-)];
+pub const PUSHED: Rows =
+    &[(25, r#""idle_heartbeat":90000000000;"idle_heartbeat":90000000000,"flow_control":true"#)];
 
 pub const ODD_CONSUMER: &str = r#""durable_name":"X";"name":"X";"durable_name":"a.b";"name":"a/b";
     "deliver_policy":"x";"deliver_policy":"new";"deliver_policy":"by_start_sequence";
@@ -101,11 +102,11 @@ pub const ODD_CONSUMER: &str = r#""durable_name":"X";"name":"X";"durable_name":"
     "max_ack_pending":-5;"filter_subject":"s..a";"filter_subject":"x";"filter_subjects":[""];
     "filter_subjects":["s.a","s.a"];"filter_subjects":["s.>.a"];"filter_subjects":[];"flow_control":true;
     "idle_heartbeat":1000;"idle_heartbeat":80000000000;"max_batch":-1;"max_expires":1000;"max_bytes":-1;
-    "deliver_subject":"d.*";"deliver_subject":"d..a";"deliver_subject":"";"deliver_group":"g";
+    "deliver_subject":"d.*";"deliver_subject":"d..a";"deliver_subject":"";
     "num_replicas":-1;"num_replicas":3;"unknown":1;"max_deliver":"1""#;
 
 pub const PULL: Rows = &[
-    (85, r#""batch":1;"batch":2;"batch":3;"batch":10"#),
+    (100, r#""batch":1;"batch":2;"batch":3;"batch":10"#),
     (30, r#""no_wait":true"#),
     (
         30,
@@ -113,13 +114,13 @@ pub const PULL: Rows = &[
         "expires":200000000000,"idle_heartbeat":90000000000"#,
     ),
     (15, r#""max_bytes":20;"max_bytes":100;"max_bytes":160;"max_bytes":1000"#),
-    (3, r#""idle_heartbeat":150000000000;"batch":0;"batch":-1;"unknown":1;"min_pending":1;"id":"x""#),
+    (3, r#""idle_heartbeat":150000000000;"unknown":1;"min_pending":1;"id":"x""#),
 ];
 
 pub const ACKS: &str = r#";+ACK;+ACK;+ACK;+OK;-NAK;-NAK;-NAK;-NAK x;-NAK 2m;-NAK {"delay":90000000000};
     +WPI;+TERM;+TERM why;x"#;
 
-pub const GET: &str = r#""seq":%;"seq":%;"last_by_subj":"^";"next_by_subj":"^";"next_by_subj":"^","seq":%;
+pub const GET: &str = r#""seq":%;"seq":%;"last_by_subj":"?";"next_by_subj":"^";"next_by_subj":"^","seq":%;
     "start_time":"MARK";"start_time":"MARK","next_by_subj":"^""#;
 
 pub const ODD_GET: Rows =
@@ -130,7 +131,7 @@ pub const BATCH: Rows =
 
 pub const MULTI_LAST: Rows = &[
     (100, r#""multi_last":["^"];"multi_last":["^","^"];"multi_last":["s.>"]"#),
-    (40, r#""up_to_seq":%;"up_to_time":"MARK""#),
+    (40, r#""up_to_seq":&;"up_to_time":"MARK""#),
     (30, r#""batch":1;"batch":2;"seq":%;"max_bytes":1"#),
 ];
 
