@@ -1,5 +1,6 @@
 //! Streams, consumers, buckets and object stores of a real process.
 
+mod bus;
 #[path = "../end_to_end/client.rs"]
 #[allow(dead_code, reason = "other tests use more of it")]
 mod client;

@@ -64,6 +64,8 @@ pub struct Progress {
     pub pending: BTreeMap<u64, Pending>,
     /// Those of them that were delivered more than once.
     pub redelivered: u64,
+    /// Those that wait to be stored as dead letters.
+    pub condemned: usize,
     /// Delivered as often as they may be. They stay in the stream.
     pub exhausted: Sequences,
     timers: BTreeSet<(u64, u64)>,
@@ -98,6 +100,7 @@ impl Progress {
         };
         if let Some(before) = before {
             self.redelivered -= u64::from(before.deliveries > 1);
+            self.condemned -= usize::from(before.death.is_some());
             match before.next {
                 Next::Timer(due) => drop(self.timers.remove(&(due, sequence))),
                 Next::Line(place) => drop(self.line.remove(&place)),
@@ -107,6 +110,7 @@ impl Progress {
         match standing {
             Standing::Pending(pending) => {
                 self.redelivered += u64::from(pending.deliveries > 1);
+                self.condemned += usize::from(pending.death.is_some());
                 match pending.next {
                     Next::Timer(due) => drop(self.timers.insert((due, sequence))),
                     Next::Line(place) => drop(self.line.insert(place, sequence)),

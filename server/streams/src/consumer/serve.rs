@@ -144,7 +144,8 @@ impl Consumer {
                             Outgoing { reply: &reply, ..Outgoing::default() },
                             write,
                         );
-                        5 * SECOND
+                        // The more are stuck, the less often each is tried.
+                        5 * SECOND + self.progress.condemned as u64 * 10 * MILLISECOND
                     }
                     Err(unread) => {
                         if unread == Unread::Cold {
@@ -262,7 +263,12 @@ impl Consumer {
             return Poll::Ready(Ok(again));
         }
         let pending = self.progress.pending.len();
-        if pending > 0 && pending >= (self.config.max_ack_pending as usize).min(PENDING_MAX) {
+        if pending > 0
+            && pending
+                >= (self.config.max_ack_pending as usize)
+                    .saturating_add(self.progress.condemned)
+                    .min(PENDING_MAX)
+        {
             return Poll::Ready(Err(Halt::Blocked));
         }
         if turn.common.is_tight && pending >= PENDING_TIGHT_MAX {

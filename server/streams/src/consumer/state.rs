@@ -166,6 +166,26 @@ impl Consumer {
         }
     }
 
+    /// All below that sequence is about to be removed.
+    pub fn forget_below(&mut self, end: u64, budget: &mut Budget) -> Poll<()> {
+        if self.next < end {
+            (self.next, self.wanted, self.counting) = (end, 0, Some(end));
+        }
+        loop {
+            ready!(budget.take(4));
+            let firsts = self
+                .progress
+                .pending
+                .keys()
+                .next()
+                .copied()
+                .into_iter()
+                .chain(self.progress.exhausted.at_least(0));
+            let Some(first) = firsts.min().filter(|&first| first < end) else { return Poll::Ready(()) };
+            self.progress.set(first, Standing::Settled);
+        }
+    }
+
     /// A purge has left nothing below that sequence.
     pub fn purged(&mut self, first: u64) {
         let Progress { delivered, floor, .. } = &mut self.progress;

@@ -101,6 +101,8 @@ impl Machine {
         if filter.is_all() && purge.keep == 0 {
             self.counters.last = self.counters.last.max(end - 1);
             self.write_off(&(0..end));
+            self.chore = Some(Chore::Clear(end, 0));
+            return Outcome::Purged(0);
         }
         self.chore = Some(Chore::Purge(filter, 0..end, purge.keep));
         Outcome::Purged(0)

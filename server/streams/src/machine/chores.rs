@@ -52,6 +52,7 @@ impl Machine {
                     }
                 }
             }
+            Chore::Clear(end, key) => return self.clear(*end, key, budget),
             Chore::Thin(number) => {
                 while *number < self.messages.subjects.numbers() {
                     ready!(budget.take(1));
@@ -59,6 +60,25 @@ impl Machine {
                 }
             }
             Chore::Expire(time) => return self.expire(*time, budget),
+        }
+        Poll::Ready(())
+    }
+
+    fn clear(&mut self, end: u64, key: &mut usize, budget: &mut Budget) -> Poll<()> {
+        while *key < self.consumers.all.capacity() {
+            if self.consumers.all.contains(*key) {
+                ready!(self.consumers.change(*key, |consumer| consumer.forget_below(end, budget)));
+                self.consumers.agenda.wake(*key);
+            }
+            *key += 1;
+        }
+        while let Some(entry) = self.messages.at_least(0).filter(|entry| entry.sequence < end) {
+            ready!(budget.take(1));
+            self.messages.remove(entry, budget);
+            self.counters.releasing.remove(entry.sequence);
+            if let Some(Outcome::Purged(count)) = &mut self.outcome {
+                *count += 1;
+            }
         }
         Poll::Ready(())
     }

@@ -53,6 +53,8 @@ pub struct Marker {
 pub enum Chore {
     /// All that match in the range, but for the last so many.
     Purge(Filter, Range<u64>, u64),
+    /// All below that sequence. Consumers from that one on are yet to be told, once and not of each message.
+    Clear(u64, usize),
     /// Subjects from that number on may have too many messages.
     Thin(u32),
     Expire(u64),

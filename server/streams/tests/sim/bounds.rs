@@ -181,3 +181,21 @@ fn an_account_that_may_store_little_holds_little() {
     }
     assert!(world.shards[0].memory_bytes() < 3 << 20);
 }
+
+#[test]
+fn a_purge_of_everything_does_not_tell_each_consumer_of_each_message() {
+    let mut world = large(json!({}), 20_000, 1);
+    (0..200).for_each(|number| drop(world.consume("S", json!({ "durable_name": format!("C{number}") }))));
+    world.turns = 0;
+    assert_eq!(world.must("STREAM.PURGE.S", json!({}))["purged"], 20_000);
+    assert!(world.turns < 30, "{}", world.turns);
+    world.check();
+}
+
+#[test]
+fn dead_letters_that_are_not_stored_stay_and_do_not_stop_their_group() {
+    let mut world = large(json!({ "retention": "workqueue" }), 10, 1);
+    world.consume("S", json!({ "deliver_subject": "$GROUP.g", "max_deliver": 1, "max_ack_pending": 2 }));
+    world.pass(200 * SECOND);
+    assert_eq!((world.take("$GROUP.g").len(), world.sequences("S").len()), (10, 10));
+}
