@@ -120,7 +120,8 @@ impl Consumer {
         };
         self.times.active = Some(turn.clock.now);
         // Many are looked at once a second anyway.
-        if self.pulls.is_full(&self.config) && self.pulls.count() <= LOOKED_AT_MAX {
+        let competes = pull.no_wait && self.wanted > 0 && self.pulls.count() > 0;
+        if (competes || self.pulls.is_full(&self.config)) && self.pulls.count() <= LOOKED_AT_MAX {
             self.look(origin.account, turn);
         }
         let ready = self.wanted + self.progress.line().len() as u64;

@@ -33,6 +33,7 @@ pub struct Known {
     was_cut: bool,
     /// The inbox of a pull was given up.
     has_left: bool,
+    has_new_window: bool,
     /// Why the consumers of the two may have gone different ways.
     parted: Option<&'static str>,
 }
@@ -71,7 +72,9 @@ impl Known {
             self.consumers.remove(name);
         } else if answer["config"]["name"] == "S" {
             self.is_retained |= answer["config"]["retention"] != "limits";
-            if self.stream.get("retention").is_some_and(|old| *old != answer["config"]["retention"]) {
+            let changes = |key: &str| self.stream.get(key).is_some_and(|old| *old != answer["config"][key]);
+            self.has_new_window |= changes("duplicate_window");
+            if changes("retention") {
                 self.parted = Some("retention changes");
             }
             self.stream = answer["config"].clone();
@@ -107,13 +110,11 @@ impl Known {
             let is_blocked =
                 config["max_ack_pending"].as_i64().is_some_and(|most| (1..=open).contains(&most));
             let is_refused = || heard.to_string().contains("Exceeds MaxBytes");
+            let is_narrow = past.is_filtered() || step.contains("seq");
+            let miscounts = purges && is_narrow && (is_partial || open > 0);
             let reasons = [
                 ("a purge while deliveries wait", purges && (past.has_redeliveries || is_blocked)),
-                (
-                    "a purge of a part",
-                    is_partial && (open > 0 || step.contains("seq"))
-                        || purges && past.is_filtered() && open > 0,
-                ),
+                ("a purge of a part", is_partial && open > 0 || miscounts),
                 (
                     "ack policy all gives one up",
                     self.is_retained && is_cumulative && past.has_last_try && past.has_redeliveries,
@@ -177,6 +178,15 @@ impl Known {
         match kind {
             "[Some(10099), None]" | "[Some(10099), Some(10012)]" if self.consumers.len() > 1 => {
                 Some("a worker drops its filter")
+            }
+            _ if self.has_new_window && self.is_retained && kind.ends_with("duplicate [true, false]") => {
+                Some("ids outlast an update")
+            }
+            _ if self.stream["discard"] == "new"
+                && step.starts_with("wait")
+                && difference.detail.contains("Marker-Reason") =>
+            {
+                Some("a marker needs no room")
             }
             _ if self.has_left && difference.detail.contains("Exceeded MaxWaiting") => {
                 Some("a pull was left")
