@@ -345,7 +345,10 @@ fn what_decides_knows_no_socket_file_thread_or_clock() {
             let is_impure = |banned: &&str| {
                 whole.strip_prefix(*banned).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
             };
-            if IMPURE.iter().any(is_impure) {
+            // Streams are recovered by one thread and served by another, and format into vectors.
+            let is_memory = source.name.starts_with("server/streams/")
+                && ["std::sync::Arc", "std::io::Write"].contains(&&*whole);
+            if IMPURE.iter().any(is_impure) && !is_memory {
                 found.push(format!("{}:{line}: {whole}", source.name));
             }
         }

@@ -91,8 +91,7 @@ pub struct Copied {
     pub at: Position,
     pub subject: String,
     pub header_bytes: usize,
-    #[serde(with = "serde_bytes")]
-    pub whole: Vec<u8>,
+    pub whole: serde_bytes::ByteBuf,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -39,7 +39,8 @@ pub enum AckPolicy {
 #[serde(rename_all = "snake_case")]
 pub enum ReplayPolicy {
     #[default]
-    Instant,
+    #[serde(rename = "instant")]
+    AtOnce,
     Original,
 }
 

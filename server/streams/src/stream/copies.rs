@@ -263,7 +263,7 @@ impl Follower {
                         at,
                         subject: message.subject.to_owned(),
                         header_bytes: message.header_bytes,
-                        whole: message.whole.to_vec(),
+                        whole: message.whole.to_vec().into(),
                     });
                 }
                 Err(Unread::Cold) => {
