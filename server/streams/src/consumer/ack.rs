@@ -103,7 +103,8 @@ impl Consumer {
             origin.settled.push(last);
         }
         if self.config.ack_policy == AckPolicy::All && last > floor.stream_seq {
-            let consumer_seq = delivery.consumer_seq.min(self.progress.delivered.consumer_seq);
+            let consumer_seq =
+                delivery.consumer_seq.max(floor.consumer_seq).min(self.progress.delivered.consumer_seq);
             self.progress.floor = Pair { consumer_seq, stream_seq: last };
         }
         self.has_moved = true;

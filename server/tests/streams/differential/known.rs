@@ -81,7 +81,8 @@ impl Known {
         } else if let Some(name) = answer["name"].as_str() {
             let (past, config) = (self.consumers.entry(name.to_owned()).or_default(), &answer["config"]);
             let has_chosen = past.config["filter_subjects"].is_array()
-                || past.config["deliver_policy"] == "last_per_subject";
+                || past.config["deliver_policy"] == "last_per_subject"
+                || past.is_filtered() && FILTERS.iter().all(|key| config[key].is_null());
             if (past.has_looked || has_chosen) && FILTERS.iter().any(|key| past.config[key] != config[key]) {
                 self.parted = Some("a filter changes");
             }
@@ -112,6 +113,8 @@ impl Known {
             let is_refused = || heard.to_string().contains("Exceeds MaxBytes");
             let is_narrow = past.is_filtered() || step.contains("seq");
             let miscounts = purges && is_narrow && (is_partial || open > 0);
+            let is_of_redelivery =
+                step.split_once(&format!("ACK.S.{name}.")).is_some_and(|(_, rest)| !rest.starts_with("1."));
             let reasons = [
                 ("a purge while deliveries wait", purges && (past.has_redeliveries || is_blocked)),
                 ("a purge of a part", is_partial && open > 0 || miscounts),
@@ -119,6 +122,7 @@ impl Known {
                     "ack policy all gives one up",
                     self.is_retained && is_cumulative && past.has_last_try && past.has_redeliveries,
                 ),
+                ("ack policy all out of order", is_cumulative && is_of_redelivery && open > 0),
                 ("a limit unblocks a consumer", evicts && is_blocked),
                 ("a removal under ack policy all", makes_gap && is_cumulative && open > 1),
                 (
