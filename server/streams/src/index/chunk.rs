@@ -1,6 +1,7 @@
 //! Up to 512 messages of one stream, in order: what is written, read and cached together.
 
 use super::sequences::{bit, first_bit, last_bit};
+use super::subjects::Subjects;
 use crate::store::frame::{self, Place};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -38,7 +39,8 @@ struct Slot {
     end: u32,
 }
 
-/// The same, on disk. Sequence and time count from the message before; an empty subject is that one's.
+/// The same, on disk. Sequence and time count from the message before; so many bytes of its subject are
+/// that one's.
 #[derive(Serialize, Deserialize)]
 pub struct Record<'a> {
     pub sequence: u64,
@@ -46,6 +48,7 @@ pub struct Record<'a> {
     pub flags: u8,
     pub bytes: usize,
     pub ttl_seconds: u64,
+    pub shared: usize,
     pub subject: &'a str,
 }
 
@@ -162,27 +165,40 @@ impl Chunk {
     }
 
     /// To be called before [`Chunk::push_slot`].
-    pub fn push_record(&mut self, entry: Entry, subject: &str, ttl_seconds: u64) {
+    pub fn push_record(&mut self, entry: Entry, subjects: &Subjects, ttl_seconds: u64) {
         let before = self.slots.last().copied().unwrap_or_default();
         // The number of a subject whose messages are gone may be another's.
-        let is_same = self
-            .slots()
-            .checked_sub(1)
-            .is_some_and(|at| self.is_live(at) && self.entry(at).subject == entry.subject);
+        let previous =
+            self.slots().checked_sub(1).filter(|&at| self.is_live(at)).map(|at| self.entry(at).subject);
+        let subject = subjects.at(entry.subject).name.as_str();
+        let shared = match previous {
+            Some(same) if same == entry.subject => subject.len(),
+            Some(other) => subject.floor_char_boundary(
+                subject
+                    .bytes()
+                    .zip(subjects.at(other).name.bytes())
+                    .take_while(|(own, other)| own == other)
+                    .count(),
+            ),
+            None => 0,
+        };
         let record = Record {
             sequence: entry.sequence - before.sequence,
             time: entry.time.wrapping_sub(before.time),
             flags: entry.flags,
             bytes: entry.bytes,
             ttl_seconds,
-            subject: if is_same { "" } else { subject },
+            shared,
+            subject: &subject[shared..],
         };
         frame::append(&record, Arc::make_mut(&mut self.index));
     }
 
-    pub fn reserve(&mut self, slots: usize, bytes: usize) {
+    /// Room for as much as another one has.
+    pub fn reserve(&mut self, [slots, bodies, index]: [usize; 3]) {
         self.slots.reserve((slots + slots / 16).min(SLOTS_MAX));
-        self.bodies_mut().reserve((bytes + bytes / 16).min(bytes.next_power_of_two()));
+        self.bodies_mut().reserve(if slots == SLOTS_MAX { bodies } else { bodies.next_power_of_two() });
+        Arc::make_mut(&mut self.index).reserve(index + index / 16);
     }
 
     pub fn bodies_mut(&mut self) -> &mut Vec<u8> {

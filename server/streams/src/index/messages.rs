@@ -122,13 +122,14 @@ impl Messages {
             .then(|| self.chunks.around(key))
             .flatten()
             .filter(|(_, before)| before.place.is_none());
-        let expected = before.map(|(_, before)| (before.slots(), before.bytes().min(self.chunk_bytes)));
+        let expected = before
+            .map(|(_, before)| [before.slots(), before.bytes().min(self.chunk_bytes), before.index.len()]);
         let entry = self.count_in(Entry { sequence, time, subject: 0, flags, bytes }, subject, ttl_seconds);
         self.versions += 1;
         self.chunks.change(key, |chunk| {
-            expected.into_iter().for_each(|(slots, bytes)| chunk.reserve(slots, bytes));
+            expected.into_iter().for_each(|amounts| chunk.reserve(amounts));
             if self.storage == Storage::File {
-                chunk.push_record(entry, subject, ttl_seconds);
+                chunk.push_record(entry, &self.subjects, ttl_seconds);
             }
             chunk.push_slot(entry);
             chunk.push_body(entry, headers, payload);
@@ -202,7 +203,7 @@ impl Messages {
                 if self.storage == Storage::File {
                     new.push_record(
                         entry,
-                        self.subject(entry),
+                        &self.subjects,
                         self.ttls.get(&entry.sequence).copied().unwrap_or(0),
                     );
                 }
@@ -313,16 +314,17 @@ impl Messages {
         mut index: &[u8],
         removed: &Removed,
     ) -> postcard::Result<()> {
-        let (mut new, mut sequence, mut time, mut subject) = (Chunk::default(), 0, 0u64, "");
+        let (mut new, mut sequence, mut time, mut subject) = (Chunk::default(), 0, 0u64, String::new());
         while !index.is_empty() {
             let record: Record<'_>;
             (record, index) = postcard::take_from_bytes(index)?;
             (sequence, time) = (sequence + record.sequence, time.wrapping_add(record.time));
-            subject = if record.subject.is_empty() { subject } else { record.subject };
+            subject.truncate(record.shared);
+            subject.push_str(record.subject);
             let (at, entry) =
                 (new.slots(), Entry { sequence, time, subject: 0, flags: record.flags, bytes: record.bytes });
             if removed[at / 64] & bit(at as u64) == 0 {
-                new.push_slot(self.count_in(entry, subject, record.ttl_seconds));
+                new.push_slot(self.count_in(entry, &subject, record.ttl_seconds));
             } else {
                 new.push_slot(entry);
                 new.remove(at);

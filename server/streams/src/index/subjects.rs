@@ -89,7 +89,9 @@ impl Subjects {
     fn make(&mut self, name: &str) -> u32 {
         let number = self.free.pop().unwrap_or(self.numbers);
         if number == self.numbers {
-            self.pages.resize_with(number as usize / PAGE + 1, Vec::new);
+            // Only the first grows: most streams have few subjects.
+            self.pages
+                .resize_with(number as usize / PAGE + 1, || Vec::with_capacity(PAGE.min(number as usize)));
             self.pages[number as usize / PAGE].push(Subject::default());
             self.numbers += 1;
         }

@@ -58,6 +58,7 @@ impl Stream {
             return Ok(());
         };
         config.succeed(&old.config)?;
+        turn.budget.charge(8 * old.progress.pending.len());
         let moves = config.deliver_subject != old.config.deliver_subject;
         let is_bound = moves && turn.reach(old.address(self.account())) != Reach::Nobody;
         refuse! { is_bound => 10013, "consumer name already in use"; }

@@ -103,7 +103,7 @@ impl World {
                 &format!("{name}.{}", number % subjects),
                 "",
                 format!("message {number:032}").as_bytes(),
-            )
+            );
         });
         self.settle();
     }

@@ -132,7 +132,7 @@ impl Disk {
                 return Err(broken());
             }
             _ if sync && !self.lies.contains(&Some(name.kind)) => {
-                file.unsynced.drain(..).for_each(|(offset, bytes)| put(&mut file.durable, offset, &bytes))
+                file.unsynced.drain(..).for_each(|(offset, bytes)| put(&mut file.durable, offset, &bytes));
             }
             _ => {}
         }

@@ -1,5 +1,7 @@
 //! The streams of several shards over a simulated disk, in simulated time.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_macros, reason = "it is told its seeds, and reports")]
+
 mod bounds;
 mod client;
 mod dice;

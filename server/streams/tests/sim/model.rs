@@ -72,7 +72,7 @@ impl Model {
             Command::Delete => *self = Model::default(),
             Command::Acknowledge(_) if self.kind != Some(Kind::Queue) => {}
             Command::Remove(sequence) | Command::Acknowledge(sequence) => {
-                drop(self.contents.remove(&sequence))
+                drop(self.contents.remove(&sequence));
             }
             Command::Purge(ref subject, count) => self.keep(subject, count),
             Command::Publish { ref subject, expected: Some(last), .. }

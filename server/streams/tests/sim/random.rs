@@ -287,11 +287,11 @@ impl Run {
                 world.disk.fault = Some((
                     world.dice.below(12),
                     world.dice.pick(&[Fault::Write, Fault::Short, Fault::Sync, Fault::Full, Fault::Busy]),
-                ))
+                ));
             }
             6 | 7 => {
                 world.disk.capacity =
-                    world.dice.one_in(3).then(|| world.disk.used() + world.dice.below(20_000))
+                    world.dice.one_in(3).then(|| world.disk.used() + world.dice.below(20_000));
             }
             8..18 => {
                 let nanos = world.dice.pick(&[MILLISECOND, 60 * MILLISECOND, SECOND, 31 * SECOND]);

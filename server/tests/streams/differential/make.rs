@@ -121,7 +121,9 @@ impl Maker {
 
     fn some(&mut self, rows: &[(u64, &str)]) -> Vec<String> {
         rows.iter()
-            .filter_map(|(often, choices)| self.dice.chance(*often).then(|| self.one(choices)))
+            .filter_map(
+                |(often, choices)| if self.dice.chance(*often) { Some(self.one(choices)) } else { None },
+            )
             .collect()
     }
 
