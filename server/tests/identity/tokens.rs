@@ -135,7 +135,10 @@ fn cve_2020_26521_nulls_and_giants_in_signed_tokens_admit_nobody_whom_nats_serve
                 creds.jwt = changed(&creds.jwt, &at, text, &key);
             }
             let mut admits = servers.iter().zip(&mut administrators).map(|((server, _), administrator)| {
-                administrator.push(&account) && Nats::with(server, &creds).is_ok()
+                // nats-server tells a client that it has let in, and that may have no subscription, so:
+                // before or after the PONG.
+                let is_let_in = |told: String| told.contains("maximum subscriptions exceeded");
+                administrator.push(&account) && Nats::with(server, &creds).err().is_none_or(is_let_in)
             });
             if admits.next() == Some(true) && (text != "null" || admits.next() == Some(false)) {
                 wrong.push(format!("{is_account} {at} {text:.8}"));

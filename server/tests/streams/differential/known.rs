@@ -112,7 +112,7 @@ impl Known {
                 config["max_ack_pending"].as_i64().is_some_and(|most| (1..=open).contains(&most));
             let is_refused = || heard.to_string().contains("Exceeds MaxBytes");
             let is_narrow = past.is_filtered() || step.contains("seq");
-            let miscounts = purges && is_narrow && (is_partial || open > 0);
+            let miscounts = purges && is_narrow && (is_partial || open > 0 || step.contains("keep"));
             let is_of_redelivery =
                 step.split_once(&format!("ACK.S.{name}.")).is_some_and(|(_, rest)| !rest.starts_with("1."));
             let reasons = [
