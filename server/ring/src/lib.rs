@@ -19,6 +19,7 @@ mod memory;
 mod operations;
 mod ring;
 mod send;
+mod slices;
 mod slot;
 mod token;
 
@@ -33,4 +34,5 @@ pub use file::{FileCall, FileOutcome, FlushForm};
 pub use memory::{Region, RegionBacking};
 pub use ring::{Ring, RingConfig, Wait};
 pub use send::Chunk;
+pub use slices::ask_for_short_slices;
 pub use slot::Slot;

@@ -71,12 +71,19 @@ impl Ring {
         Ok(is_known)
     }
 
+    /// Bytes that the kernel copies for one operation that is begun from now on: a receive ends with them, if
+    /// it has a limit at all, and a send goes on after [`Completion::SentPart`].
+    pub fn set_portions(&mut self, receive_bytes: u32, send_bytes: u32) {
+        assert!(receive_bytes > 0 && send_bytes > 0, "an operation gets on");
+        (self.receive_portion, self.send_portion) = (receive_bytes, send_bytes);
+    }
+
     /// Receives into provided buffers until end, error, cancellation, lack of buffers, or the limit.
     pub fn receive(&mut self, slot: Slot) -> io::Result<()> {
         let receive = opcode::RecvMulti::new(types::Fixed(slot.0), BUFFER_GROUP)
             .build()
             .user_data(Kind::Receive.token(slot.0));
-        self.queue(&with_optlen(receive, self.receive_bytes_max))
+        self.queue(&with_optlen(receive, self.receive_bytes_max.min(self.receive_portion)))
     }
 
     /// Likewise, into one buffer.
@@ -104,7 +111,7 @@ impl Ring {
         assert!(self.sends[index].is_none(), "one send at a time a slot");
         let mut operation = self.idle_sends.pop().unwrap_or_else(|| Box::new(SendOperation::new()));
         operation.load(chunks);
-        let entry = operation.entry(slot);
+        let entry = operation.entry(slot, self.send_portion);
         self.sends[index] = Some(operation);
         self.queue(&entry)
     }
@@ -260,7 +267,7 @@ impl Ring {
         if error.is_none() && result > 0 {
             operation.advance(result as usize);
             if !operation.done() {
-                let rest = operation.entry(slot);
+                let rest = operation.entry(slot, self.send_portion);
                 *place = Some(operation);
                 self.queue(&rest).expect("the submission queue takes an entry after an enter");
                 return Completion::SentPart { slot };

@@ -69,6 +69,9 @@ pub struct Ring {
     pub(crate) in_flight: usize,
     /// Of one multishot receive; 0: no limit.
     pub(crate) receive_bytes_max: u32,
+    /// See [`Ring::set_portions`].
+    pub(crate) receive_portion: u32,
+    pub(crate) send_portion: u32,
     slots: u32,
     /// SINGLE_ISSUER: the ring stays with the thread that made it.
     _not_send: std::marker::PhantomData<*const ()>,
@@ -102,6 +105,8 @@ impl Ring {
             shutting: HashMap::new(),
             in_flight: 0,
             receive_bytes_max: 0,
+            receive_portion: u32::MAX,
+            send_portion: u32::MAX,
             slots: config.slots,
             _not_send: std::marker::PhantomData,
         })

@@ -81,12 +81,12 @@ impl SendOperation {
         self.sent_bytes == self.total_bytes
     }
 
-    /// The submission for what is left. The operation must stay where it is until it completes.
-    pub(crate) fn entry(&mut self, slot: Slot) -> squeue::Entry {
+    /// The submission for a portion of what is left. The operation must stay where it is until it completes.
+    pub(crate) fn entry(&mut self, slot: Slot, portion: u32) -> squeue::Entry {
         // With MSG_WAITALL the kernel itself would go on after a short send, and nobody would see that the
         // peer takes something.
         let flags = libc::MSG_NOSIGNAL;
-        let mut skip = self.sent_bytes;
+        let (mut skip, mut room) = (self.sent_bytes, portion as usize);
         self.vectors.clear();
         for chunk in &self.chunks {
             let bytes = chunk.bytes();
@@ -94,14 +94,17 @@ impl SendOperation {
                 skip -= bytes.len();
                 continue;
             }
-            let rest = &bytes[skip..];
-            skip = 0;
+            let rest = &bytes[skip..bytes.len().min(skip + room)];
+            (skip, room) = (0, room - rest.len());
             let iov_base = rest.as_ptr().cast_mut().cast();
             self.vectors.push(libc::iovec { iov_base, iov_len: rest.len() });
+            if room == 0 {
+                break;
+            }
         }
         let token = Kind::Send.token(slot.0);
         if let [only] = self.vectors[..] {
-            let bytes = u32::try_from(only.iov_len).unwrap_or(u32::MAX);
+            let bytes = only.iov_len as u32;
             let send = opcode::Send::new(types::Fixed(slot.0), only.iov_base.cast(), bytes).flags(flags);
             return send.build().user_data(token);
         }

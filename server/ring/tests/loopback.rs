@@ -157,6 +157,24 @@ fn a_send_larger_than_the_socket_buffer_reports_its_parts_and_completes_once_and
 }
 
 #[test]
+fn a_send_leaves_in_portions_wherever_they_cut_its_chunks() {
+    let mut ring = ring(8, 1024);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+    let (slot, mut client) = accept(&mut ring, &listener);
+    for portion in 1..=9 {
+        ring.set_portions(1, portion);
+        ring.send(slot, ["abc", "d", "efgh"].map(|text| Chunk::Owned(text.into())).into()).expect("send");
+        for _ in 1..8u32.div_ceil(portion) {
+            assert!(matches!(next(&mut ring), Completion::SentPart { .. }));
+        }
+        assert!(matches!(next(&mut ring), Completion::Sent { bytes: 8, error: None, .. }));
+        let mut got = [0; 8];
+        client.read_exact(&mut got).expect("read");
+        assert_eq!(&got, b"abcdefgh");
+    }
+}
+
+#[test]
 fn a_doorbell_wakes_a_blocked_ring_and_can_ring_again() {
     let mut ring = ring(2, 256);
     let doorbell = Doorbell::new().expect("eventfd");

@@ -156,6 +156,11 @@ impl Bus {
         self.outlets.expire_further(turn);
     }
 
+    /// Steps of a piece of what goes on over several turns.
+    pub fn piece_steps(&self) -> i64 {
+        self.outlets.delivery.turns.of(self.limits().piece_steps as usize) as i64
+    }
+
     /// Looks at what has bounds of its own, and grows slowly.
     pub fn weigh_others(&mut self, closed_bytes: usize) {
         let subjects = self.accounts.spaces().map(|space| space.subjects.bytes()).sum::<usize>();

@@ -190,7 +190,8 @@ impl Bus {
             if alone || route.is_wide(0, &self.outlets.limits) {
                 return run.first(0);
             }
-            run = run.within(route.bytes_within(turn.left().max(RUN_STEPS)));
+            let steps = self.outlets.delivery.turns.of(RUN_STEPS) as i64;
+            run = run.within(route.bytes_within(turn.left().max(steps)));
             turn.charge(route.steps(run.bytes()));
         }
         turn.charge(run.messages() as usize);

@@ -9,6 +9,7 @@ use crate::incidents::Incident;
 use crate::limits::Limits;
 use crate::post::{Decree, Notice};
 use crate::secured::{Secured, Tls};
+use crate::steps::TurnLength;
 use core::net::SocketAddr;
 use core::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
@@ -48,6 +49,11 @@ pub enum Event<'a> {
     Continue,
     /// The wall clock was set: the Unix time of the beginning of the shards' clock is another.
     ClockSet(u64),
+    /// Turns are of that length from now on. The first ones are long.
+    Turns(TurnLength),
+    /// The turn is spent, but the next bytes of this connection are few: they may have its reserve. The edge
+    /// says so because a capture does not keep how many they were.
+    Brief(ConnectionId),
     /// Time passed. Wanted about every [`super::TICK_NANOS`].
     Tick,
     /// Who may connect from now on, and the limits; clients that no longer may are closed. Only those of

@@ -57,4 +57,5 @@ pub use event::{
 pub use identity::{AccountId, ConnectionId, HashSeed, Nanos, PublisherId, ShardId, TICK_NANOS};
 pub use secured::{Secured, Shown, Tls};
 pub use shard::Shard;
+pub use steps::TurnLength;
 pub use streams::letters::{LETTERS_STREAM, REPLAY_LETTER};

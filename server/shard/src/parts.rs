@@ -107,7 +107,8 @@ impl<K: Eq + Hash, V> Parts<K, V> {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.tables.0.iter().flat_map(HashTable::iter).map(|(key, value)| (key, value))
+        let tables = if self.is_empty() { &[] } else { &self.tables.0[..] };
+        tables.iter().filter(|table| !table.is_empty()).flatten().map(|(key, value)| (key, value))
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &K> {

@@ -73,7 +73,7 @@ impl Bus {
 
     /// Goes on with messages to very many, as far as so many steps allow, or to the end of one piece.
     pub fn deliver_on(&mut self, steps: i64, turn: &mut Turn<'_>) {
-        let piece = i64::from(self.limits().piece_steps);
+        let piece = self.piece_steps();
         let mut left = steps;
         while let Some(publisher) = self.wide.next() {
             left -= self.deliver_piece(publisher, piece, turn);

@@ -1,6 +1,26 @@
 //! What work is counted in: steps of about 50 ns. A receiver or a node visited is one, an operation on a
 //! table, a record for another shard.
 
+/// How much a shard does before it looks for what has come meanwhile. Long turns take less time of the
+/// processor for a message, short ones keep others waiting less.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum TurnLength {
+    #[default]
+    Long,
+    Short,
+}
+
+impl TurnLength {
+    /// What such a turn has of something of which a long one has `long`.
+    #[inline]
+    pub fn of(self, long: usize) -> usize {
+        match self {
+            TurnLength::Long => long,
+            TurnLength::Short => long.div_ceil(4),
+        }
+    }
+}
+
 /// Bytes that are copied in a step.
 pub const BYTES_A_STEP: usize = 512;
 
@@ -36,7 +56,7 @@ pub const CLOSE_STEPS: usize = 64;
 
 /// Steps that a run of messages may take though its client has fewer left. A turn that sends to a thousand
 /// receivers takes long anyway, and what it sends to each of them had better be much.
-pub const RUN_STEPS: i64 = 1 << 16;
+pub const RUN_STEPS: usize = 1 << 16;
 
 /// Steps that it takes to make or to end a subscription, its announcement to other shards included.
 pub const INTEREST_STEPS: usize = 64;

@@ -20,7 +20,7 @@ use twox_hash::XxHash3_64;
 
 const MAGIC: &[u8; 16] = b"ringbolt-capture";
 /// Changed with every change of what stands in a file.
-const VERSION: u32 = 7;
+const VERSION: u32 = 8;
 pub const START_BYTES: usize = MAGIC.len() + 4;
 /// Kind, length, records, checksum.
 const BLOCK_HEAD_BYTES: usize = 1 + 4 + 4 + 8;
@@ -86,6 +86,8 @@ pub enum Entry<'a> {
     Secured(ConnectionId, Box<Secured>),
     Left(ConnectionId, CloseReason),
     Decree(Box<Decree>),
+    ShortTurns(bool),
+    Brief(ConnectionId),
 }
 
 /// A part of received bytes.

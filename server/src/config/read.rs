@@ -5,12 +5,15 @@ use super::read_streams::streams;
 use super::{
     Config, ConfigError, ConfigFile, Listener, LogFormat, Sources, TlsSettings, WaitMode, WebSocket,
 };
+use ringbolt_shard::TurnLength;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::SlowConsumerPolicy;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+const TURNS: &[(&str, Option<TurnLength>)] =
+    &[("auto", None), ("short", Some(TurnLength::Short)), ("long", Some(TurnLength::Long))];
 const WAIT_MODES: &[(&str, WaitMode)] =
     &[("latency", WaitMode::Latency), ("balanced", WaitMode::Balanced), ("efficient", WaitMode::Efficient)];
 
@@ -26,6 +29,7 @@ impl Config {
         let config = Config {
             cores,
             wait: read.choice("wait", WAIT_MODES),
+            turns: read.choice("turns", TURNS),
             native,
             native_unix,
             nats,

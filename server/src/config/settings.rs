@@ -49,6 +49,13 @@ pub const SETTINGS: &[Setting] = &[
          efficient (sleeps at once).",
     ),
     row(
+        "turns",
+        "LENGTH",
+        "auto",
+        "How much a busy shard does before it looks for new requests: short (others wait less), long (less \
+         CPU a message), auto (short while some client publishes only a little at a time).",
+    ),
+    row(
         "native",
         "ADDR|off",
         "127.0.0.1:7700",

@@ -4,6 +4,7 @@ use super::{Listener, Security, TlsSettings};
 use crate::authority::trust::Trust;
 use crate::capture::Payloads;
 use ringbolt_protocol::websocket::upgrade::Rules;
+use ringbolt_shard::TurnLength;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::{Shares, SlowConsumerPolicy};
 use ringbolt_shard::rates::settings::Rates;
@@ -41,6 +42,8 @@ pub struct Config {
     /// Cores to pin shards to, one a shard.
     pub cores: Vec<usize>,
     pub wait: WaitMode,
+    /// None: short while some client converses.
+    pub turns: Option<TurnLength>,
     pub native: Option<SocketAddr>,
     pub native_unix: Option<PathBuf>,
     pub nats: Option<SocketAddr>,

@@ -98,6 +98,10 @@ pub struct Connection {
     pub fed_in: u64,
     /// That filled a buffer: there is probably more.
     pub filled_buffer: bool,
+    /// Until then it counts as one who says much at once.
+    pub bulk_until: Nanos,
+    /// It has said a little: the next that it is sent until then is probably waited for.
+    pub waits_until: Nanos,
     /// It waits to be received from.
     pub queued: bool,
     /// Its place among the NATS clients of all shards.
@@ -123,6 +127,8 @@ impl Connection {
             departure: Departure::Ordinary,
             fed_in: 0,
             filled_buffer: false,
+            bulk_until: Nanos(0),
+            waits_until: Nanos(0),
             queued: false,
             place: None,
         }

@@ -10,12 +10,19 @@ use crate::config::{Config, Listener};
 use ringbolt_shard::{Dialect, Transport};
 use std::os::fd::OwnedFd;
 
+/// More than shards look up at once.
+const DESCRIPTORS_PREPARED: u32 = 4096;
+
 /// Those of one shard.
 pub type Entrances = Vec<(Entrance, OwnedFd)>;
 
 /// Returns them by shard, and the addresses that were bound.
 pub fn bind(config: &Config, protections: &Protections) -> Result<(Vec<Entrances>, Bound), RunError> {
     let _ = ringbolt_ring::raise_descriptor_limit();
+    // A connection has a descriptor while its peer is looked up. Whoever makes the table of those grow waits
+    // 10 ms and more for the kernel, so that is done now; it never shrinks.
+    let highest = DESCRIPTORS_PREPARED.min(ringbolt_ring::descriptor_limit()) - 1;
+    let _ = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), highest as i32);
     let shards = config.cores.len();
     let mut all: Vec<Entrances> = (0..shards).map(|_| Vec::new()).collect();
     let mut add = |entrance: Entrance, sockets: Vec<OwnedFd>| {

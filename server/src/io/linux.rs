@@ -129,6 +129,10 @@ impl Ring for LinuxRing {
         self.ring.receive_once(slot)
     }
 
+    fn set_portions(&mut self, receive_bytes: u32, send_bytes: u32) {
+        self.ring.set_portions(receive_bytes, send_bytes);
+    }
+
     fn cancel_receive(&mut self, slot: Slot) -> io::Result<()> {
         self.ring.cancel_receive(slot)
     }

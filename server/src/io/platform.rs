@@ -50,6 +50,8 @@ pub trait Ring {
     fn receive(&mut self, slot: Slot) -> io::Result<()>;
     /// Likewise, into one buffer.
     fn receive_once(&mut self, slot: Slot) -> io::Result<()>;
+    /// Bytes that one receive, and one send, copies at once from now on.
+    fn set_portions(&mut self, receive_bytes: u32, send_bytes: u32);
     fn cancel_receive(&mut self, slot: Slot) -> io::Result<()>;
     /// One send at a time a slot.
     fn send(&mut self, slot: Slot, chunks: Vec<Chunk>) -> io::Result<()>;

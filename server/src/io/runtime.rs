@@ -33,7 +33,7 @@ use ringbolt_ring::{BufferRingConfig, Doorbell, RegionBacking, Ring, RingConfig}
 use ringbolt_shard::access::{Access, Verification};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{ServerIdentity, ShardId};
+use ringbolt_shard::{ServerIdentity, ShardId, TurnLength};
 use signal_hook::iterator::Signals;
 use std::cell::RefCell;
 use std::hash::{BuildHasher, RandomState};
@@ -100,6 +100,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
             orders: Arc::clone(orders),
             report: report.clone(),
             wait: config.wait,
+            turns: config.turns,
             traced_payload_bytes_max: config.traced_payload_bytes_max,
             huge_pages: config.huge_pages,
             limits: limits.clone(),
@@ -119,7 +120,6 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     admin_state.ready.store(true, Ordering::Relaxed);
     bound.admin = admin.as_ref().map(|admin| admin.address);
     announce::announce(config, &bound, &identity).map_err(RunError)?;
-
     let (access, limits) = (RefCell::new(config.access.clone()), RefCell::new(limits.clone()));
     let ending = Ending { config, limits, orders, admin: &admin_state, proven, wake_all, reload, access };
     let left_open = ending.serve(shards, &mut signals)?;
@@ -208,6 +208,7 @@ struct Seat {
     orders: Arc<Orders>,
     report: mpsc::Sender<Report>,
     wait: WaitMode,
+    turns: Option<TurnLength>,
     traced_payload_bytes_max: usize,
     huge_pages: bool,
     limits: Limits,
@@ -258,6 +259,7 @@ fn serve(seat: Seat) -> io::Result<usize> {
     let capture = seat
         .capture
         .map(|file| Box::new(Recorder::new(header, file.settings.bytes_max as u64, Box::new(file))));
+    ringbolt_ring::ask_for_short_slices();
     // Made here, on the pinned thread: its memory is touched first, and so placed, by this core.
     let built = build_ring(&limits, seat.huge_pages).and_then(|mut ring| {
         let memory = (ring.buffers_backing(), ring.buffers_locked());
@@ -282,10 +284,11 @@ fn serve(seat: Seat) -> io::Result<usize> {
             orders: seat.orders,
             shared: seat.shared,
             wait: seat.wait,
+            turns: seat.turns,
             nats_connections_max: limits.nats_connections_max,
             hello_timeout_nanos: limits.hello_timeout_nanos,
             proofs_waiting_max: PROOFS_WAITING_MAX,
-            send_steps: limits.turn_steps.into(),
+            send_steps: limits.turn_steps as usize,
             receive_buffer_bytes: limits.receive_buffer_bytes as usize,
             capture,
             traced_payload_bytes_max: seat.traced_payload_bytes_max,

@@ -17,7 +17,7 @@ use ringbolt_shard::mesh::MeshBatch;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{
     Close, CloseReason, ConnectionId, Departure, Effects, Event, Nanos, Opening, Receive, ServerIdentity,
-    Shard, ShardId, tally,
+    Shard, ShardId, TurnLength, tally,
 };
 use std::collections::{BTreeSet, VecDeque};
 
@@ -283,7 +283,9 @@ impl World {
             Some(Sabotage::SwapTwoBatches)
                 if ring.iter().filter(|batch| batch.messages() > 0).count() > 1 =>
             {
-                ring.swap(0, 1);
+                let with_messages: Vec<usize> =
+                    (0..ring.len()).filter(|&at| ring[at].messages() > 0).collect();
+                ring.swap(with_messages[0], with_messages[1]);
                 self.sabotage = None;
             }
             _ => {}
@@ -356,6 +358,10 @@ impl World {
         for shard in 0..self.shards.len() as ShardId {
             self.handle(shard, Event::Tick);
         }
+    }
+
+    pub fn change_turns(&mut self, shard: ShardId, length: TurnLength) {
+        self.handle(shard, Event::Turns(length));
     }
 
     pub fn lame_duck(&mut self) {

@@ -37,6 +37,7 @@ pub fn ringbolt(fixed: &mut Random, random: &mut Random) -> (String, u64) {
     if once_in(fixed, 2) {
         text.push_str("slow_consumer_by_subject = \"a.>=drop-oldest,b.*=pause-publisher\"\n");
     }
+    text.push_str(&format!("turns = \"{}\"\n", pick(fixed, &["auto", "long"])));
     let ping = pick(random, &["2s", "30s"]);
     text.push_str(&format!(
         "ping_interval = \"{ping}\"\nhello_timeout = \"1s\"\nsend_stall_time_max = \"1s\"\n"

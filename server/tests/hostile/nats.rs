@@ -117,7 +117,7 @@ impl Nats {
 
     /// Reads until that was said, and forgets what came before it. Asked whether it is there, it answers.
     pub fn await_word(&mut self, word: &str) -> Vec<u8> {
-        let mut buffer = vec![0; 1 << 16];
+        let mut buffer = [0; 1 << 16];
         let (mut searched, mut answered) = (0, 0);
         loop {
             let new = &self.heard[searched..];

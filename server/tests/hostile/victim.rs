@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Barrier, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -124,9 +124,10 @@ impl Victims {
         asked.elapsed()
     }
 
-    fn ask_while(&mut self, goes_on: impl Fn() -> bool + Sync) -> Times {
+    fn ask_while(&mut self, ready: &Barrier, goes_on: impl Fn() -> bool + Sync) -> Times {
         let ask = || {
             step_forward();
+            ready.wait();
             let mut times = Times::default();
             while goes_on() {
                 let before: Vec<Duration> = self.shards.iter().map(run_delay).collect();
@@ -142,20 +143,22 @@ impl Victims {
 
     fn calm(&mut self) -> Times {
         let since = Instant::now();
-        self.ask_while(|| since.elapsed() < CALM)
+        self.ask_while(&Barrier::new(1), || since.elapsed() < CALM)
     }
 
     /// Asks while the attack goes on. Returns also how the attack ended.
     pub fn attacked(&mut self, attack: impl FnOnce() + Send) -> (Times, thread::Result<()>) {
-        let over = AtomicBool::new(false);
+        let (over, ready) = (AtomicBool::new(false), Barrier::new(2));
         thread::scope(|scope| {
             let attacking = scope.spawn(|| {
                 let _over = Over(&over);
                 // As if from another machine: it is the server's time that it takes, not the victims'.
                 rustix::process::setpriority_process(None, NICE).expect("everyone may step back");
+                schedule("--idle", "0");
+                ready.wait();
                 attack();
             });
-            let times = self.ask_while(|| !over.load(Ordering::Relaxed));
+            let times = self.ask_while(&ready, || !over.load(Ordering::Relaxed));
             (times, attacking.join())
         })
     }
@@ -203,14 +206,14 @@ pub fn during_on<T>(server: Server, name: &str, attack: impl Fn(&Server) -> T + 
     let (connections, before) = (server.metric("ringbolt_connections"), server.anonymous_bytes());
     // The program's own pages.
     let other = server.resident_bytes() - before;
-    let lent = time_of_host();
+    let (lent, began) = (time_of_host(), Instant::now());
     let (attacked, ended) = victims.attacked(|| {
         drop(attack(&server));
         let gone = || (server.metric("ringbolt_connections") == connections).then_some(());
         await_some("the end of the attacker's connections", gone);
     });
     ended.expect("the attack goes as written");
-    let lent = time_of_host() - lent;
+    let (lent, lasted) = (time_of_host() - lent, began.elapsed());
     let noticed = Noticed { calm, attacked };
     let most = server.status_bytes("VmHWM").saturating_sub(other);
     // What it had said before it left is still carried out; memory goes back to the system a little later.
@@ -221,11 +224,13 @@ pub fn during_on<T>(server: Server, name: &str, attack: impl Fn(&Server) -> T + 
         (server.cpu_time() - before < REST / 4).then_some(())
     });
     let (left, worked) = (left.elapsed(), server.cpu_time() - worked);
+    let published = server.metric("ringbolt_messages_in_total") - 2.0 * victims.number as f64;
     let after = server.anonymous_bytes();
     let [before_mib, most_mib, after_mib] = [before, most, after].map(|bytes| bytes >> 20);
     println!("{name}: {noticed}; memory {before_mib} MiB, {most_mib} at most, {after_mib} after");
     println!("  and {worked:?} of work in the {left:?} after it; the host took the cores for {lent:?}");
     println!("  P99 {:?} less what a shard waited for its core", noticed.attacked.p99_on_own_cores());
+    println!("  the attack lasted {lasted:?}, and published {published} messages");
     let longest = noticed.attacked.longest();
     assert!(longest < ANSWERED_WITHIN.mul_f64(crowd()), "{name}: {longest:?}");
     assert_eq!(server.metric("ringbolt_subscriptions"), 2.0, "{name}: nothing is left of the attacker");
@@ -275,6 +280,20 @@ fn beside<T>(attack: &(impl Fn(&Server) -> T + Sync)) {
 /// allowed.
 fn step_forward() {
     let _refused = rustix::process::setpriority_process(None, -NICE);
+    schedule("--fifo", "1");
+}
+
+/// Gives the calling thread another policy, where there is chrt(1) and that is allowed. With `nice` alone,
+/// who has a core keeps it until the next tick of the scheduler, and 4 ms are measured that are not the
+/// server's.
+fn schedule(policy: &str, priority: &str) {
+    if std::env::var_os("RINGBOLT_HOSTILE_NICE_ONLY").is_none() {
+        let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
+        let done = Command::new("chrt").args([policy, "--pid", priority, &thread]).output();
+        if !done.is_ok_and(|done| done.status.success()) {
+            println!("skipped: chrt {policy}; times include more of the scheduler's");
+        }
+    }
 }
 
 /// Answers until it is asked for the end.

@@ -10,6 +10,7 @@ mod letters;
 mod offers;
 mod operators;
 mod overload;
+mod prices;
 mod requests;
 mod runs;
 mod table;

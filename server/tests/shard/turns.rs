@@ -253,13 +253,13 @@ fn what_waits_for_a_turn_is_published_before_its_client_is_closed() {
 }
 
 /// A shard by itself, and how many connections it ended.
-struct Lone {
+pub struct Lone {
     shard: Shard,
     closed: usize,
 }
 
 impl Lone {
-    fn new(limits: &Limits, access: &Access) -> Lone {
+    pub fn new(limits: &Limits, access: &Access) -> Lone {
         let identity = ServerIdentity {
             server_id: String::new(),
             server_name: String::new(),
@@ -273,35 +273,35 @@ impl Lone {
     }
 
     /// Returns the messages delivered so far, the connections it ended, and whether somebody waits.
-    fn handle(&mut self, now: u64, event: Event<'_>) -> (u64, usize, bool) {
+    pub fn handle(&mut self, now: u64, event: Event<'_>) -> (u64, usize, bool) {
         let mut effects = Effects::default();
         self.shard.handle(Nanos(now), event, &mut effects);
         self.closed += effects.close.len();
         (self.shard.counters().get(Counter::MessagesOut), self.closed, self.shard.is_behind())
     }
 
-    fn connect(&mut self, slot: u32) {
+    pub fn connect(&mut self, slot: u32) {
         let opening = Opening { dialect: Dialect::Nats, ..Opening::NATIVE };
         self.handle(1, Event::Opened(client(slot), opening));
         self.say(slot, "CONNECT {\"verbose\":false,\"user\":\"a\",\"pass\":\"x\"}\r\n");
     }
 
-    fn say(&mut self, slot: u32, words: &str) -> (u64, usize, bool) {
+    pub fn say(&mut self, slot: u32, words: &str) -> (u64, usize, bool) {
         self.handle(1, Event::Bytes(client(slot), words.as_bytes()))
     }
 
-    fn count(&mut self, counter: Counter) -> u64 {
+    pub fn count(&mut self, counter: Counter) -> u64 {
         self.shard.refresh_gauges();
         self.shard.counters().get(counter)
     }
 
-    fn catch_up(&mut self) -> (u64, usize, bool) {
+    pub fn catch_up(&mut self) -> (u64, usize, bool) {
         while self.handle(1, Event::Continue).2 {}
         self.handle(1, Event::Continue)
     }
 }
 
-fn client(slot: u32) -> ConnectionId {
+pub fn client(slot: u32) -> ConnectionId {
     ConnectionId { slot, generation: 1 }
 }
 

@@ -20,7 +20,7 @@ fn roomy() -> Limits {
     Limits { outbox_bytes_max: 4 << 20, ..limits(1) }
 }
 
-fn client(world: &mut World, shard: u16) -> usize {
+pub fn client(world: &mut World, shard: u16) -> usize {
     let client = world.connect(shard);
     world.clients[client].hello();
     world.write(client);
@@ -43,7 +43,7 @@ fn receivers(world: &mut World) -> Vec<usize> {
     all
 }
 
-fn publish(world: &mut World, client: usize, subject: &str, numbers: std::ops::Range<u64>) {
+pub fn publish(world: &mut World, client: usize, subject: &str, numbers: std::ops::Range<u64>) {
     for number in numbers {
         world.clients[client].publish_as(SubjectRef::Literal(subject.as_bytes()), None, number, b"");
     }

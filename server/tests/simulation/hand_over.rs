@@ -8,6 +8,7 @@ use crate::seeds;
 use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{Received, World, small_limits, some_pieces, some_steps};
+use ringbolt_shard::TurnLength;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::random::Random;
@@ -60,6 +61,7 @@ impl Run {
             ..small_limits(shards)
         };
         let mut world = World::new(limits, seed);
+        world.change_turns(0, TurnLength::Short);
         let producer = world.connect(random.below(shards as u32) as ShardId);
         world.clients[producer].hello();
         world.clients[producer].subscribe(9, "inbox.*", None, SlowConsumer::PausePublisher);

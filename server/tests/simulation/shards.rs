@@ -9,6 +9,7 @@ use ringbolt_protocol::subject::{Pattern, Subject};
 use ringbolt_server::sim::{
     Received, Sabotage, World, small_limits, some_pieces, some_policy, some_room, some_steps,
 };
+use ringbolt_shard::TurnLength;
 use ringbolt_shard::delivery::slow_consumer::hard_limit_bytes;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
@@ -271,7 +272,10 @@ impl Run {
             }
             7 => drop(self.world.send_batch(from, to)),
             8 => drop(self.world.receive_batch(from, to)),
-            9 if self.random.below(20) == 0 => self.world.tick(1_000_000),
+            9 if self.random.below(20) == 0 => {
+                self.world.tick(1_000_000);
+                self.world.change_turns(from, if from <= to { TurnLength::Short } else { TurnLength::Long });
+            }
             _ => {
                 self.world.go_on(from);
                 self.world.finish_ending(client);

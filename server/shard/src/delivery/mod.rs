@@ -34,6 +34,7 @@ use crate::message::Message;
 use crate::metrics::Counter;
 use crate::outcome::Outcome;
 use crate::router::Target;
+use crate::steps::TurnLength;
 use crate::table::{Key, Table};
 use crate::turn::Turn;
 use common::Doubled;
@@ -60,12 +61,15 @@ const ANSWER_BYTES_TYPICAL: usize = 256;
 const FAIR_BYTES_MIN: usize = 2 << 10;
 /// Steps that it may take to make room for one message: enough to drop a MiB of the smallest.
 const ROOM_STEPS_MAX: usize = 42_000;
+/// Of these, in a short turn, for passing answers, which make no room.
+const PASSING_STEPS_MAX: usize = 1024;
 /// What answers may add to a full outbox.
 const ANSWERS_SLACK_BYTES: usize = 1 << 20;
 
 /// See the module.
 #[derive(Debug)]
 pub struct Delivery {
+    pub turns: TurnLength,
     own: ShardId,
     seed: HashSeed,
     limits: Rc<Limits>,
@@ -100,6 +104,7 @@ pub struct Delivery {
 impl Delivery {
     pub fn new(own: ShardId, limits: Rc<Limits>, seed: HashSeed) -> Delivery {
         Delivery {
+            turns: TurnLength::Long,
             own,
             seed,
             receivers: Receivers::default(),
@@ -438,7 +443,8 @@ impl Delivery {
     fn make_room(&mut self, slot: u32, own: bool, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let Some(receiver) = self.receivers.at(slot) else { return false };
         let payload_bytes = message.publication.payload.bytes().len();
-        let (held, mut taken) = (receiver.outbox.held_bytes(), 0);
+        let (held, mut taken, mut in_vain) = (receiver.outbox.held_bytes(), 0, 0);
+        let in_vain_max = if self.turns == TurnLength::Short { PASSING_STEPS_MAX } else { ROOM_STEPS_MAX };
         let fits = loop {
             if receiver.outbox.queued_bytes() + payload_bytes <= self.limits.outbox_bytes_max {
                 break true;
@@ -447,7 +453,8 @@ impl Delivery {
                 receiver.outbox.drop_oldest(message.publication.lane(), own, &mut self.pool);
             turn.counters.add(Counter::DropsSlowConsumerOldest, dropped);
             taken += steps;
-            if steps == 0 || taken > ROOM_STEPS_MAX {
+            in_vain += if dropped == 0 { steps } else { 0 };
+            if steps == 0 || taken > ROOM_STEPS_MAX || in_vain > in_vain_max {
                 break false;
             }
         };

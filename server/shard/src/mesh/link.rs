@@ -7,6 +7,7 @@ use crate::lanes::{LANES, Lane, Scheduler};
 use crate::limits::{Limits, Shares};
 use crate::message::Message;
 use crate::metrics::Counter;
+use crate::steps::TurnLength;
 use crate::tally;
 use crate::turn::Turn;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -32,6 +33,8 @@ pub struct Mesh {
     own: ShardId,
     limits: Rc<Limits>,
     links: Vec<Link>,
+    /// Smaller in short turns: a request waits behind several.
+    batch_bytes: usize,
     pub interest: Interest,
 }
 
@@ -50,17 +53,29 @@ pub enum Forwarded {
 
 impl Mesh {
     pub fn new(own: ShardId, limits: Rc<Limits>) -> Mesh {
-        let careful_from = careful_from(&limits);
+        let careful_from = careful_from(limits.mesh_batch_bytes, &limits);
         // Its link to itself leads to its streams, and is not the edge's to be told of.
         let links = (0..limits.shards)
             .map(|shard| Link { careful_from, announced: shard == usize::from(own), ..Link::default() })
             .collect();
-        Mesh { own, interest: Interest::new(limits.shards, own), links, limits }
+        Mesh {
+            own,
+            interest: Interest::new(limits.shards, own),
+            links,
+            batch_bytes: limits.mesh_batch_bytes,
+            limits,
+        }
     }
 
     pub fn change_limits(&mut self, limits: Rc<Limits>) {
         debug_assert_eq!(limits.shards, self.links.len(), "shards are as many as at the start");
         self.limits = limits;
+    }
+
+    pub fn change_turns(&mut self, length: TurnLength) {
+        self.batch_bytes = length.of(self.limits.mesh_batch_bytes);
+        // The next message has it worked out.
+        self.links.iter_mut().for_each(|link| link.careful_from = 0);
     }
 
     /// Hands one message to a link.
@@ -78,7 +93,7 @@ impl Mesh {
     #[inline]
     fn push_message(&mut self, shard: ShardId, forward: &Forward<'_>, turn: &mut Turn<'_>) {
         turn.counters.add(Counter::MeshMessagesOut, 1);
-        if self.links[usize::from(shard)].push_message(forward, self.limits.mesh_batch_bytes) {
+        if self.links[usize::from(shard)].push_message(forward, self.batch_bytes) {
             turn.effects.mesh.push(shard);
         }
     }
@@ -104,7 +119,7 @@ impl Mesh {
         // hold back.
         let may_wait = from == self.own && !publisher.is_server();
         let is_new = may_wait
-            && (is_full || link.has_added_enough(forward, &self.limits, turn.now))
+            && (is_full || link.has_added_enough(forward, self.batch_bytes, &self.limits, turn.now))
             && link.paused.insert(connection);
         // The server cannot be held back: what it says has no part of what is left for those who are.
         if is_full && publisher.is_server() {
@@ -130,7 +145,7 @@ impl Mesh {
         }
         link.forget_slowed(turn.now);
         if link.slowed.is_empty() {
-            link.careful_from = careful_from(&self.limits);
+            link.careful_from = careful_from(self.batch_bytes, &self.limits);
         }
         if link.is_slowed(connection, turn.now) { Forwarded::TakenOutrunning } else { Forwarded::Taken }
     }
@@ -157,7 +172,7 @@ impl Mesh {
         let room = link.pending_bytes() <= self.limits.mesh_pending_bytes_max;
         if room {
             turn.counters.add(Counter::MeshMessagesOut, 1);
-            if link.push_offer(number, offer, self.limits.mesh_batch_bytes) {
+            if link.push_offer(number, offer, self.batch_bytes) {
                 turn.effects.mesh.push(shard);
             }
         }
@@ -195,7 +210,7 @@ impl Mesh {
             shard != self.own || matches!(record, Record::Streams { .. }),
             "only streams are there"
         );
-        if self.links[usize::from(shard)].push(record, self.limits.mesh_batch_bytes) {
+        if self.links[usize::from(shard)].push(record, self.batch_bytes) {
             turn.effects.mesh.push(shard);
         }
     }
@@ -223,7 +238,7 @@ impl Mesh {
         }
         let is_over = link.added.as_ref().is_none_or(|added| turn.now >= added.until);
         let has_room = is_over && link.pending_bytes() <= self.limits.mesh_pending_bytes_max / 2;
-        if !has_room && link.message_bytes() >= careful_from(&self.limits) {
+        if !has_room && link.message_bytes() >= careful_from(self.batch_bytes, &self.limits) {
             return BTreeSet::new();
         }
         link.added = None;
@@ -251,8 +266,8 @@ impl Mesh {
 }
 
 /// Bytes that wait for a link from which on it is counted who adds how much.
-fn careful_from(limits: &Limits) -> usize {
-    limits.mesh_batch_bytes.min(limits.mesh_pending_bytes_max)
+fn careful_from(batch_bytes: usize, limits: &Limits) -> usize {
+    batch_bytes.min(limits.mesh_pending_bytes_max)
 }
 
 /// What is pending for one other shard.
@@ -306,8 +321,8 @@ struct Added {
 
 impl Link {
     /// Counts what a message adds while much waits. Returns whether its publisher has added enough.
-    fn has_added_enough(&mut self, forward: &Forward<'_>, limits: &Limits, now: Nanos) -> bool {
-        if self.message_bytes() < careful_from(limits) {
+    fn has_added_enough(&mut self, forward: &Forward<'_>, batch: usize, limits: &Limits, now: Nanos) -> bool {
+        if self.message_bytes() < careful_from(batch, limits) {
             return false;
         }
         let Message { subject, publication } = forward.message;
@@ -315,7 +330,7 @@ impl Link {
         let none = || Box::new(Added { bytes: [0; COUNTS], until: Nanos(now.0 + HELD_NANOS) });
         let added = &mut self.added.get_or_insert_with(none).bytes[place];
         *added += HEAD_BYTES + subject.len() + publication.payload.bytes().len();
-        *added > limits.mesh_part_bytes()
+        *added > batch / 4
     }
 
     fn is_slowed(&self, publisher: ConnectionId, now: Nanos) -> bool {

@@ -189,6 +189,8 @@ impl Shard {
             Event::ReplayLetters(numbers) => members.bus.each_letter(numbers, Bus::replay_letter, turn),
             Event::PurgeLetters(numbers) => members.bus.each_letter(numbers, Bus::purge_letter, turn),
             Event::ClockSet(unix_epoch_nanos) => members.bus.identity.unix_epoch_nanos = unix_epoch_nanos,
+            Event::Turns(length) => members.change_turns(length),
+            Event::Brief(id) => members.pace.expect_brief(id),
             Event::Streams(event) => members.serve_streams(event, turn),
             Event::LameDuck => members.begin_leaving(turn),
             Event::Drain => {
@@ -237,7 +239,7 @@ impl Shard {
         dues.into_iter().flatten().min()
     }
 
-    /// Whether what has come of other shards is to wait for the turn after this one.
+    /// Whether the steps of the turn of that time are spent.
     pub fn is_spent(&mut self, now: Nanos) -> bool {
         !self.members.pace.has_left(now)
     }
@@ -292,7 +294,7 @@ impl Shard {
         }
     }
 
-    /// Bytes queued in a connection's outbox, for the simulator's oracle.
+    /// Bytes queued in a connection's outbox.
     pub fn queued_bytes(&self, id: ConnectionId) -> usize {
         self.receiver(id).map_or(0, |receiver| receiver.outbox.queued_bytes())
     }
@@ -302,7 +304,7 @@ impl Shard {
         self.members.bus.memory_bytes()
     }
 
-    /// Memory that its outbox takes, likewise.
+    /// Memory that an outbox takes, for the simulator's oracle.
     pub fn held_bytes(&self, id: ConnectionId) -> usize {
         self.receiver(id).map_or(0, |receiver| receiver.outbox.held_bytes() + receiver.outbox.lent_bytes())
     }
@@ -364,14 +366,14 @@ impl Members {
             Client::Native(speaker) => {
                 speaker.sender.heard(turn.now);
                 if speaker.sender.waits() || !goes_on {
-                    return self.wait_turn(id, input, turn);
+                    return self.hear_late(id, input, turn);
                 }
                 speaker.receive(input, &mut self.bus, turn)
             }
             Client::Nats(speaker) => {
                 speaker.sender.heard(turn.now);
                 if speaker.sender.waits() || !goes_on {
-                    return self.wait_turn(id, input, turn);
+                    return self.hear_late(id, input, turn);
                 }
                 speaker.receive(input, &mut self.bus, turn)
             }

@@ -7,6 +7,7 @@
 
 use crate::identity::{ConnectionId, Nanos};
 use crate::limits::Limits;
+use crate::steps::TurnLength;
 use std::collections::VecDeque;
 
 /// See the module.
@@ -19,6 +20,10 @@ pub struct Pace {
     began: Nanos,
     /// Steps that are left of it.
     left: i64,
+    /// A turn has as much again for those who say little: what was left of that in which turn, and who is
+    /// next.
+    reserve: (Nanos, i64),
+    brief: Option<ConnectionId>,
     /// Who came when the turn was over, and has spent nothing too much.
     fresh: VecDeque<ConnectionId>,
     /// Who has spent more than its share.
@@ -32,6 +37,9 @@ pub struct Pace {
 /// Of a turn those who come next get so much in any case, as one in so many steps.
 const NEXT_OF_TURN: i64 = 4;
 
+/// What one connection has of the reserve: a request, with a subscription for its reply.
+const BRIEF_STEPS: i64 = 128;
+
 /// Once in so many turns those who have spent too much come first, or others could keep them waiting.
 const DEBTORS_FIRST_EVERY: u64 = 4;
 
@@ -44,11 +52,37 @@ impl Pace {
             client_steps,
             began: Nanos(0),
             left: turn_steps,
+            brief: None,
+            reserve: (Nanos(0), 0),
             fresh,
             debtors,
             leaving,
             turns: 0,
         }
+    }
+
+    /// Holds from the next turn on.
+    pub fn change_length(&mut self, length: TurnLength, limits: &Limits) {
+        self.turn_steps = length.of(limits.turn_steps as usize) as i64;
+        self.client_steps = length.of(limits.client_steps as usize) as i64;
+    }
+
+    pub fn expect_brief(&mut self, id: ConnectionId) {
+        self.brief = Some(id);
+    }
+
+    /// Goes on with the reserve, if it is for that connection and any is left. Returns the usual share, for
+    /// [`Pace::close_reserve`].
+    pub fn open_reserve(&mut self, id: ConnectionId) -> Option<i64> {
+        debug_assert!(self.is_spent(), "the reserve comes last");
+        self.brief.take().filter(|&brief| brief == id)?;
+        self.left = if self.reserve.0 == self.began { self.reserve.1 } else { self.turn_steps };
+        let share = self.client_steps.min(BRIEF_STEPS);
+        (!self.is_spent()).then(|| std::mem::replace(&mut self.client_steps, share))
+    }
+
+    pub fn close_reserve(&mut self, share: i64) {
+        (self.reserve, self.client_steps) = ((self.began, std::mem::take(&mut self.left)), share);
     }
 
     #[inline]

@@ -58,7 +58,7 @@ impl Members {
     pub(super) fn begin_news(&mut self, leaving: bool, turn: &mut Turn<'_>) {
         let leaving = leaving || self.news.as_ref().is_some_and(|news| news.leaving);
         self.news = Some(News { leaving, ..News::default() });
-        self.spread_news(self.bus.limits().piece_steps.into(), turn);
+        self.spread_news(self.bus.piece_steps(), turn);
     }
 
     /// The news go on for a part of the turn.

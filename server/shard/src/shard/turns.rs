@@ -5,6 +5,7 @@ use crate::clients::Client;
 use crate::clients::sender::Stage;
 use crate::identity::{ConnectionId, PublisherId};
 use crate::metrics::Counter;
+use crate::steps::TurnLength;
 use crate::turn::{Turn, UNBOUNDED};
 use bytes::Bytes;
 
@@ -76,6 +77,27 @@ impl Members {
     pub(super) fn line_up_again(&mut self, id: ConnectionId) {
         if self.clients.get_mut(id).is_some_and(|client| client.sender_mut().unpark()) {
             self.pace.line_up(id, false);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    pub(super) fn change_turns(&mut self, length: TurnLength) {
+        self.pace.change_length(length, self.bus.limits());
+        self.bus.outlets.mesh.change_turns(length);
+        self.bus.outlets.delivery.turns = length;
+    }
+
+    /// A turn that is over has a reserve for what is brief; all else waits.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn hear_late(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
+        let is_first = self.clients.get(id).is_some_and(|client| !client.sender().waits());
+        if is_first && let Some(share) = self.pace.open_reserve(id) {
+            self.take_in(id, input, turn);
+            self.pace.close_reserve(share);
+        } else {
+            self.wait_turn(id, input, turn);
         }
     }
 

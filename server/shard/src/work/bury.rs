@@ -52,7 +52,7 @@ impl Bus {
     /// Publishes so many dead letters, if those who read them can be told and a piece of a turn allows.
     #[cold]
     pub fn publish_letters(&mut self, most: usize, turn: &mut Turn<'_>) {
-        let until = turn.left().saturating_sub(self.limits().piece_steps.into());
+        let until = turn.left().saturating_sub(self.piece_steps());
         for _ in 0..most {
             if turn.left() < until || self.letters_wait() {
                 break;
@@ -135,7 +135,7 @@ impl Bus {
     ) {
         let (mut next, last) = (*numbers.start(), self.outlets.work.letters.last().min(*numbers.end()));
         let mut count = 0;
-        turn.allow(self.limits().piece_steps.into());
+        turn.allow(self.piece_steps());
         let left = loop {
             // A range that is over has no number.
             let first = if next <= last { self.outlets.work.letters.first_of(next..=last) } else { None };

@@ -17,7 +17,7 @@ use crate::turn::Turn;
 use ringbolt_protocol::subject::Subject;
 
 /// Steps after which no further group or message is looked at in one go.
-const STEPS_AT_ONCE: i64 = 1 << 13;
+const STEPS_AT_ONCE: usize = 1 << 13;
 
 /// Groups that are looked at in one go when accounts went.
 pub const PLACES_AT_ONCE: usize = 64;
@@ -45,7 +45,7 @@ impl Bus {
     /// Offers what nobody here wants, of what is to be looked at.
     pub fn hand_over(&mut self, turn: &mut Turn<'_>) {
         let (groups, messages) = self.outlets.work.stranded.take();
-        let until = turn.left() - STEPS_AT_ONCE;
+        let until = turn.left() - self.outlets.delivery.turns.of(STEPS_AT_ONCE) as i64;
         let mut took = false;
         for (place, &group) in groups.iter().enumerate() {
             if turn.left() <= until {

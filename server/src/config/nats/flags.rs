@@ -90,6 +90,7 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
     (&["cores"], "LIST", "ringbolt: cores to pin shards to, one shard each: 0,1 or 0-3"),
     (&["shards"], "N", "ringbolt: number of shards"),
     (&["wait"], "MODE", "ringbolt: how a shard waits: latency, balanced or efficient"),
+    (&["turns"], "LENGTH", "ringbolt: how much a busy shard does at once: auto, short or long"),
     (&["native"], "ADDR|off", "ringbolt: address of the native protocol (default off)"),
     (&["admin_hosts"], "LIST", "ringbolt: names by which monitoring may be asked; *: any"),
     (

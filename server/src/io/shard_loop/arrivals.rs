@@ -19,8 +19,9 @@ use std::time::Duration;
 /// Who is refused learns so only after this time, so that a client in a loop is slow. So many may wait.
 const REFUSAL_NANOS: u64 = 100_000_000;
 const REFUSALS_WAITING_MAX: usize = 32;
-/// Connections with layers that are begun in a turn: a fleet comes at once, and others would wait for all.
-const ARRIVALS_A_TURN: usize = 2;
+/// Connections without layers, and with, that are begun in a turn: a fleet comes at once, and others would
+/// wait for all.
+const ARRIVALS_A_TURN: [usize; 2] = [32, 2];
 /// What connections count as whose peers the kernel cannot tell any more, as after a reset.
 const UNKNOWN: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
@@ -36,10 +37,8 @@ impl<P: Platform> ShardLoop<P> {
                     Transport::Tcp | Transport::WebSocket => {
                         connection.looking_up = true;
                         self.opening.push_back(connection.id);
-                        if self.entrances[listener as usize].wrap.is_none() {
-                            return self.ring.look_up_peer(slot);
-                        }
-                        self.strangers.arrived.push_back(connection.id);
+                        let is_layered = self.entrances[listener as usize].wrap.is_some();
+                        self.strangers.arrived[usize::from(is_layered)].push_back(connection.id);
                         Ok(())
                     }
                     // It has no address.
@@ -62,11 +61,14 @@ impl<P: Platform> ShardLoop<P> {
     /// Begins with the next of those who have arrived: with more, the more wait, lest a flood fill all
     /// places.
     pub(super) fn take_arrivals(&mut self, now: Nanos) -> io::Result<()> {
-        for _ in 0..ARRIVALS_A_TURN + self.strangers.arrived.len() * 64 / self.connections_max {
-            let Some(id) = self.strangers.arrived.pop_front() else { break };
-            match self.connections.get(id).is_some_and(|connection| connection.is_open()) {
-                true => self.ring.look_up_peer(Slot(id.slot))?,
-                false => self.looked_up(now, Slot(id.slot), None)?,
+        for (line, most) in ARRIVALS_A_TURN.into_iter().enumerate() {
+            let more = self.strangers.arrived[line].len() * 32 * most / self.connections_max;
+            for _ in 0..self.tempo.length.of(most) + more {
+                let Some(id) = self.strangers.arrived[line].pop_front() else { break };
+                match self.connections.get(id).is_some_and(|connection| connection.is_open()) {
+                    true => self.ring.look_up_peer(Slot(id.slot))?,
+                    false => self.looked_up(now, Slot(id.slot), None)?,
+                }
             }
         }
         Ok(())

@@ -4,10 +4,12 @@ use super::super::connection::{Arrival, Connection, Ending, Receiving};
 use super::ShardLoop;
 use super::client_log::{is_traced, trace};
 use super::recorded::decide;
+use super::tempo::{BRIEF_BYTES_MAX, MEMORY_NANOS};
 use crate::io::platform::{Platform, Ring};
 use crate::io::trace::Speaker;
 use ringbolt_ring::{Chunk, Completion, ReceiveOutcome, Slot};
 use ringbolt_shard::delivery::Segment;
+use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{ConnectionId, Departure, Dialect, Event, Nanos, StreamsEvent};
 use std::io;
 
@@ -106,14 +108,27 @@ impl<P: Platform> ShardLoop<P> {
             return Ok(());
         };
         connection.fed_in = self.turns;
-        connection.filled_buffer = self.ring.bytes(&buffer).len() == self.receive_buffer_bytes;
+        let bytes = self.ring.bytes(&buffer).len();
+        connection.filled_buffer = bytes == self.receive_buffer_bytes;
+        if bytes > BRIEF_BYTES_MAX || connection.filled_buffer {
+            connection.bulk_until = Nanos(now.0 + MEMORY_NANOS);
+        }
+        let is_brief = now >= connection.bulk_until;
+        connection.waits_until = if is_brief { Nanos(now.0 + MEMORY_NANOS) } else { now };
         if !armed {
             connection.receiving = Receiving::Idle;
         }
         if connection.is_open() {
             let &mut Connection { id, arrival, .. } = connection;
             if arrival == Arrival::Done {
+                if is_brief && self.shard.is_spent(now) {
+                    self.handle(now, Event::Brief(id))?;
+                }
+                let published = self.shard.counters().get(Counter::MessagesIn);
                 self.hear(now, id, buffer, 0)?;
+                if is_brief && self.shard.counters().get(Counter::MessagesIn) > published {
+                    self.tempo.tell(now, &self.orders.conversations);
+                }
             } else if let Some(from) = self.screen(now, id, &buffer)? {
                 self.hear(now, id, buffer, from)?;
                 self.note_admission(id);

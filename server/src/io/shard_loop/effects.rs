@@ -12,11 +12,14 @@ use ringbolt_shard::delivery::Segment;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{Close, CloseReason, ConnectionId, Dialect, Event, Nanos, Receive};
 use ringbolt_streams::Incident;
+use std::collections::VecDeque;
 use std::io;
 
 /// Steps that a send takes beside its bytes, and bytes that are sent in a step.
 const SEND_STEPS: i64 = 40;
 const SENT_BYTES_A_STEP: usize = 256;
+/// More does not leave before what others are sent.
+const FIRST_BYTES_MAX: usize = 8 << 10;
 
 impl<P: Platform> ShardLoop<P> {
     pub(super) fn handle(&mut self, now: Nanos, event: Event<'_>) -> io::Result<()> {
@@ -26,7 +29,15 @@ impl<P: Platform> ShardLoop<P> {
 
     /// Applies the effects in full and empties them.
     pub(super) fn apply(&mut self, now: Nanos) -> io::Result<()> {
-        self.send.extend(self.effects.send.drain(..));
+        for id in self.effects.send.drain(..) {
+            let is_first = self.tempo.is_short()
+                && self
+                    .connections
+                    .get(id)
+                    .is_some_and(|connection| now < std::mem::take(&mut connection.waits_until))
+                && self.shard.queued_bytes(id) <= FIRST_BYTES_MAX;
+            if is_first { &mut self.send_first } else { &mut self.send }.push_back(id);
+        }
         self.links.append(&mut self.effects.mesh);
         self.drained |= std::mem::take(&mut self.effects.drained);
         if self.effects.is_empty() {
@@ -53,9 +64,7 @@ impl<P: Platform> ShardLoop<P> {
                 Close::Now => self.cut(now, id)?,
             }
         }
-        for place in 0..self.effects.forgotten.len() {
-            self.close_forgotten(self.effects.forgotten[place])?;
-        }
+        self.forgotten.extend(self.effects.forgotten.iter().map(|id| Slot(id.slot)));
         for notice in self.effects.notices.drain(..) {
             let is_dropped = self.post.send(notice);
             self.shard.counters_mut().add(Counter::SystemRequestsDropped, is_dropped.into());
@@ -149,15 +158,29 @@ impl<P: Platform> ShardLoop<P> {
 
     pub(super) fn send_outboxes(&mut self, now: Nanos) -> io::Result<()> {
         // Of very many, those announced last wait for the next turn: a send takes the kernel microseconds.
-        let mut left = self.send_steps;
+        let steps = self.tempo.length.of(self.send_steps) as i64;
+        self.send_from(now, steps, |own| &mut own.send_first)?;
+        let left = self.send_from(now, steps - self.send_debt, |own| &mut own.send)?;
+        self.send_debt = if self.tempo.is_short() { (-left).clamp(0, 4 * steps) } else { 0 };
+        Ok(())
+    }
+
+    /// Sends to those of a line as far as so many steps go. Returns what is left of them.
+    #[inline]
+    fn send_from(
+        &mut self,
+        now: Nanos,
+        mut left: i64,
+        line: fn(&mut Self) -> &mut VecDeque<ConnectionId>,
+    ) -> io::Result<i64> {
         self.layers.spent_nanos = 0;
         while left > 0
             && !self.layers.are_spent()
-            && let Some(id) = self.send.pop_front()
+            && let Some(id) = line(self).pop_front()
         {
             left -= send_steps(self.send_outbox(now, id)?);
         }
-        Ok(())
+        Ok(left)
     }
 
     /// Begins the next send of a connection. Returns its bytes.

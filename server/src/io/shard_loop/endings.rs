@@ -8,6 +8,9 @@ use ringbolt_ring::Slot;
 use ringbolt_shard::{CloseReason, ConnectionId, Event, Nanos};
 use std::io;
 
+/// Each takes the kernel microseconds.
+const CLOSES_A_TURN: usize = 32;
+
 impl<P: Platform> ShardLoop<P> {
     pub(super) fn flush_then_close(
         &mut self,
@@ -104,12 +107,21 @@ impl<P: Platform> ShardLoop<P> {
         Ok(some)
     }
 
-    /// The shard has forgotten a connection: its slot may be another's.
-    pub(super) fn close_forgotten(&mut self, id: ConnectionId) -> io::Result<()> {
-        let Some(connection) = self.connections.get(id) else { return Ok(()) };
-        debug_assert_eq!(connection.ending, Ending::Forgetting, "it was told that nothing is left");
-        connection.ending = Ending::Closing;
-        self.ring.close(Slot(id.slot))
+    /// Closes sockets that the shard has forgotten, whose slots may then be others': more, the more wait.
+    /// Returns whether there were some.
+    pub(super) fn close_forgotten(&mut self) -> io::Result<bool> {
+        let waiting = self.forgotten.len();
+        if waiting == 0 {
+            return Ok(false);
+        }
+        let most = self.tempo.length.of(CLOSES_A_TURN) + waiting * 1024 / self.connections_max;
+        for slot in self.forgotten.drain(..waiting.min(most)) {
+            let connection = self.connections.at(slot).expect("it is there until it is closed");
+            debug_assert_eq!(connection.ending, Ending::Forgetting, "it was told that nothing is left");
+            connection.ending = Ending::Closing;
+            self.ring.close(slot)?;
+        }
+        Ok(true)
     }
 
     pub(super) fn overdue_endings(&mut self, now: Nanos) -> io::Result<()> {

@@ -31,7 +31,7 @@ impl<P: Platform> ShardLoop<P> {
     ) -> io::Result<()> {
         let began = self.platform.now();
         let next = self.layers.receive(now, id, &mut self.ring.bytes_mut(&mut buffer)[from..]);
-        self.layers.spent_nanos += self.platform.now().since(began);
+        self.layers.spend_on(self.ring.bytes(&buffer).len() - from, self.platform.now().since(began));
         self.ring.recycle(buffer);
         if let Some(next) = next {
             return self.unpacked(now, id, next);
@@ -251,11 +251,11 @@ impl<P: Platform> ShardLoop<P> {
 
     /// Packs the next of what was taken.
     fn pack(&mut self, id: ConnectionId) {
-        let pack_bytes = self.layers.pack_bytes();
+        let (pack_bytes, turns) = (self.layers.pack_bytes(), self.layers.turns);
         let Some(layered) = self.layers.for_packing(id) else { return };
         let mut parts = SmallVec::<[&[u8]; 16]>::new();
         let (mut left, mut skip, mut whole) =
-            (pack_bytes.min(layered.layer.pack_bytes_max()), layered.begun_bytes, 0);
+            (pack_bytes.min(turns.of(layered.layer.pack_bytes_max())), layered.begun_bytes, 0);
         for segment in &layered.taken {
             let rest = &segment.bytes()[skip..];
             let part = &rest[..rest.len().min(left)];

@@ -5,7 +5,7 @@ use crate::io::handshakes::Handshakes;
 use crate::io::tls::Protections;
 use ringbolt_ring::{Chunk, Slot};
 use ringbolt_shard::delivery::Segment;
-use ringbolt_shard::{CloseReason, ConnectionId, Nanos, Secured, Tls};
+use ringbolt_shard::{CloseReason, ConnectionId, Nanos, Secured, Tls, TurnLength};
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
@@ -17,11 +17,11 @@ const PACKED_AT_ONCE_MAX: usize = 256 << 10;
 /// Who makes so much of what it holds is no idle holder.
 const PROGRESS_BYTES_MIN: usize = 1 << 10;
 /// So much of a turn they may take for what comes, and as much for what leaves.
-const TURN_NANOS: u64 = 250_000;
-/// What is no longer is unpacked at once in any case: a request waits behind no stream.
+const TURN_NANOS: usize = 250_000;
+/// What is no longer has as much time again: a request waits behind no stream.
 const SHORT_BYTES_MAX: usize = 1 << 10;
 /// Reads of those who are not admitted, in a turn: the end of a handshake and its answer take 30 µs.
-const STRANGERS_A_TURN: u8 = 2;
+const STRANGERS_A_TURN: usize = 2;
 /// Connections whose certificates are looked at with a tick, after a renewal.
 const RECHECKED_AT_ONCE: usize = 1024;
 /// Of so many that wait for a heavy step the last one comes first: the others would be too late.
@@ -150,7 +150,10 @@ pub(super) struct Layers {
     pub packed_bytes: usize,
     /// Time that this turn has spent in layers.
     pub spent_nanos: u64,
-    strangers_heard: u8,
+    /// Of that, for short reads when they had no more.
+    brief_nanos: u64,
+    pub turns: TurnLength,
+    strangers_heard: usize,
 }
 
 impl Layers {
@@ -202,12 +205,12 @@ impl Layers {
 
     #[inline]
     pub fn begin_turn(&mut self) {
-        (self.spent_nanos, self.strangers_heard) = (0, 0);
+        (self.spent_nanos, self.brief_nanos, self.strangers_heard) = (0, 0, 0);
     }
 
     /// The next stranger that this turn has time for. Those who have gone are none.
     pub fn next_stranger(&mut self) -> Option<ConnectionId> {
-        while self.strangers_heard < STRANGERS_A_TURN {
+        while self.strangers_heard < self.turns.of(STRANGERS_A_TURN) {
             let id = self.strangers.pop_front()?;
             if self.get(id).is_some() {
                 self.strangers_heard += 1;
@@ -219,7 +222,13 @@ impl Layers {
 
     /// Whether what is left of a turn is not theirs.
     pub fn are_spent(&self) -> bool {
-        self.spent_nanos >= TURN_NANOS
+        self.spent_nanos >= self.turns.of(TURN_NANOS) as u64
+    }
+
+    /// A read of so many bytes took that long.
+    pub fn spend_on(&mut self, bytes: usize, nanos: u64) {
+        self.brief_nanos += if self.are_spent() && bytes <= SHORT_BYTES_MAX { nanos } else { 0 };
+        self.spent_nanos += nanos;
     }
 
     /// Whether less is to be received.
@@ -253,14 +262,16 @@ impl Layers {
     /// Has a layer unpack what came. `None`: that waits for a turn.
     pub fn receive(&mut self, now: Nanos, id: ConnectionId, received: &mut [u8]) -> Option<Next> {
         // Nobody is cut to save time: short of room there are rations, which bound a turn too.
-        let has_no_time = self.are_spent()
-            && received.len() > SHORT_BYTES_MAX
-            && self.held_bytes() < self.held_bytes_max() / 4 * 3;
+        // What is short takes less as it is than unpacked.
+        let has_no_time = match received.len() > SHORT_BYTES_MAX {
+            true => self.are_spent() && self.held_bytes() < self.held_bytes_max() / 4 * 3,
+            false => self.brief_nanos >= self.turns.of(TURN_NANOS) as u64,
+        };
         let layered = self.slots.get_mut(id.slot as usize)?.as_deref_mut()?;
         let waits = layered.has_more();
-        let is_too_many = !layered.admitted && self.strangers_heard == STRANGERS_A_TURN;
+        let is_too_many = !layered.admitted && self.strangers_heard == self.turns.of(STRANGERS_A_TURN);
         if !waits && !has_no_time && !is_too_many {
-            self.strangers_heard += u8::from(!layered.admitted);
+            self.strangers_heard += usize::from(!layered.admitted);
             return Some(layered.unpack(now, received, &mut self.unpacked));
         }
         let backlog = layered.backlog.get_or_insert_default();
@@ -515,7 +526,7 @@ mod tests {
 
     #[test]
     fn when_time_is_up_streams_wait_in_order_and_requests_do_not() {
-        let mut layers = Layers { spent_nanos: TURN_NANOS, bytes_max: 1 << 20, ..Layers::default() };
+        let mut layers = Layers { spent_nanos: TURN_NANOS as u64, bytes_max: 1 << 20, ..Layers::default() };
         let [stream, asker] = [0, 1].map(|slot| ConnectionId { slot, generation: 1 });
         [stream, asker].into_iter().for_each(|id| layers.insert(id, Box::new(Holder(0)), None));
         [stream, asker].into_iter().for_each(|id| layers.admit(id));

@@ -19,6 +19,7 @@ mod rations;
 mod receiving;
 mod recorded;
 mod strangers;
+mod tempo;
 
 pub use orders::{Changed, Inquiry, Orders};
 
@@ -29,6 +30,7 @@ use orders::Obeyed;
 use proofs::Proofs;
 use rations::Rations;
 use strangers::Strangers;
+use tempo::Tempo;
 
 use super::connection::{Connections, Entrance};
 use super::gate::Gate;
@@ -41,10 +43,10 @@ use super::trace::Traces;
 use super::wait::Waiter;
 use crate::capture::Recorder;
 use crate::config::WaitMode;
-use ringbolt_ring::{Chunk, Wait, collect_free_pages};
+use ringbolt_ring::{Chunk, Slot, Wait, collect_free_pages};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{
-    CloseReason, ConnectionId, Effects, Event, Nanos, Shard, ShardId, StreamsEvent, TICK_NANOS,
+    CloseReason, ConnectionId, Effects, Event, Nanos, Shard, ShardId, StreamsEvent, TICK_NANOS, TurnLength,
 };
 use std::collections::VecDeque;
 use std::io;
@@ -60,6 +62,12 @@ const FAILURES_REPORTED_EVERY: Duration = Duration::from_secs(10);
 const FAULTS_REPORTED_EVERY: Duration = Duration::from_secs(1);
 /// Batches taken from one other shard a turn, so that none starves the sockets.
 const BATCHES_A_TURN: usize = 64;
+/// What a short turn has for batches when its steps are spent.
+const BATCHES_NANOS: u64 = 100_000;
+/// Time for a reply to come from a client nearby.
+const REST_NANOS: u64 = 250_000;
+/// Bytes that the kernel copies at once in short turns, for a receive and for a send.
+const SHORT_PORTIONS: (u32, u32) = (32 << 10, 128 << 10);
 
 /// Less than this is not worth the time it takes to give it back.
 const GIVEN_BACK_BYTES_MIN: usize = 4 << 20;
@@ -100,20 +108,29 @@ pub struct ShardLoop<P: Platform> {
     capture: Option<Box<Recorder>>,
     /// Connections to send to, links to take from, receives to arm again: at the end of the turn.
     send: VecDeque<ConnectionId>,
+    /// In short turns, those who converse: they wait behind no fan-out.
+    send_first: VecDeque<ConnectionId>,
     /// What the sends of a turn may take, in steps of the pure half; one more is begun.
-    send_steps: i64,
+    send_steps: usize,
+    /// What they took beyond that in short turns, where a large send goes on in the next ones.
+    send_debt: i64,
     links: Vec<ShardId>,
     rations: Rations,
     receive_buffer_bytes: usize,
     turns: u64,
+    tempo: Tempo,
     /// The last turn began with what had been put off.
     went_on: bool,
+    /// None does before then.
+    rests_until: Nanos,
     /// Whose batches came first in the last turn.
     heard_first: ShardId,
     /// Connections whose peers are or were looked up, in the order they were accepted, looked at every tick.
     opening: VecDeque<ConnectionId>,
     /// Connections that the kernel holds nothing of any more, which the shard is yet to be told.
     quiet: Vec<ConnectionId>,
+    /// Those that it has forgotten, whose sockets are yet to be closed.
+    forgotten: VecDeque<Slot>,
     /// Connections that are flushing or lingering, looked at every tick.
     ending: Vec<ConnectionId>,
     idle_chunks: Vec<Vec<Chunk>>,
@@ -151,11 +168,13 @@ pub struct Parts<P: Platform> {
     pub orders: Arc<Orders>,
     pub shared: Arc<SharedCounters>,
     pub wait: WaitMode,
+    /// None: as clients need them.
+    pub turns: Option<TurnLength>,
     pub nats_connections_max: usize,
     pub hello_timeout_nanos: u64,
     /// Proofs of identity of one kind that may wait.
     pub proofs_waiting_max: usize,
-    pub send_steps: i64,
+    pub send_steps: usize,
     pub receive_buffer_bytes: usize,
     pub capture: Option<Box<Recorder>>,
     /// Of a payload in the log.
@@ -210,15 +229,20 @@ impl<P: Platform> ShardLoop<P> {
             effects: Effects::default(),
             capture: parts.capture,
             send: VecDeque::new(),
+            send_first: VecDeque::new(),
             send_steps: parts.send_steps,
+            send_debt: 0,
             links: Vec::new(),
             rations: Rations::default(),
             receive_buffer_bytes: parts.receive_buffer_bytes,
             turns: 0,
+            tempo: Tempo::new(parts.turns),
+            rests_until: Nanos(0),
             went_on: false,
             heard_first: 0,
             opening: VecDeque::new(),
             quiet: Vec::new(),
+            forgotten: VecDeque::new(),
             ending: Vec::new(),
             idle_chunks: Vec::new(),
             segments: Vec::new(),
@@ -288,6 +312,9 @@ impl<P: Platform> ShardLoop<P> {
     /// One turn over everything that is there. Returns whether there was anything.
     fn turn(&mut self, now: Nanos) -> io::Result<bool> {
         self.turns += 1;
+        if self.tempo.changes(now, &self.orders.conversations) {
+            self.change_turns(now)?;
+        }
         self.layers.begin_turn();
         // Orders come before batches: another shard may have taken settings that a batch of its presumes, and
         // they were published before it sent that.
@@ -301,13 +328,13 @@ impl<P: Platform> ShardLoop<P> {
         // sends that wait it would not be, and each of them would carry less.
         self.went_on = worked && (!self.went_on || !self.send.is_empty());
         worked |= has_mail;
-        if self.went_on {
-            self.handle(now, Event::Continue)?;
+        if self.went_on && now >= self.rests_until {
+            self.catch_up(now)?;
         }
         self.overdue_layers(now)?;
         worked |= self.layers.are_behind() && self.layers_go_on(now)?;
         worked |= self.completions(now)?;
-        if !self.strangers.arrived.is_empty() {
+        if self.strangers.have_arrived() {
             self.take_arrivals(now)?;
             worked = true;
         }
@@ -331,7 +358,7 @@ impl<P: Platform> ShardLoop<P> {
         if self.layers.heavy() > 0 {
             worked |= self.heavy_step(now, !worked)?;
         }
-        worked |= self.tell_of_quiet(now)?;
+        worked |= self.tell_of_quiet(now)? | self.close_forgotten()?;
         if self.shard.streams_due().is_some_and(|due| due <= now) {
             self.handle(now, Event::Streams(StreamsEvent::Turn))?;
             worked = true;
@@ -339,18 +366,49 @@ impl<P: Platform> ShardLoop<P> {
         self.hand_out()?;
         self.send_links(now)?;
         self.send_outboxes(now)?;
-        Ok(worked || !self.send.is_empty())
+        Ok(worked || !self.send.is_empty() || !self.send_first.is_empty())
+    }
+
+    #[cold]
+    fn change_turns(&mut self, now: Nanos) -> io::Result<()> {
+        let is_short = self.tempo.is_short();
+        let (receive_bytes, send_bytes) = if is_short { SHORT_PORTIONS } else { (u32::MAX, u32::MAX) };
+        self.ring.set_portions(receive_bytes, send_bytes);
+        self.layers.turns = self.tempo.length;
+        self.shard.counters_mut().set(Counter::ShortTurns, is_short.into());
+        self.handle(now, Event::Turns(self.tempo.length))
+    }
+
+    /// Goes on with what was put off. If that took long, as one operation may, the requests that waited for
+    /// it get time for their replies to pass before the next.
+    fn catch_up(&mut self, now: Nanos) -> io::Result<()> {
+        self.handle(now, Event::Continue)?;
+        let ended = self.platform.now();
+        if self.tempo.is_short() && ended.since(now) > 2 * REST_NANOS {
+            self.rests_until = Nanos(ended.0 + REST_NANOS);
+        }
+        Ok(())
+    }
+
+    /// Whether a turn takes a further batch. A short one has time of its own for them, from the first time
+    /// that this is asked: what was accepted comes before what is new, so that links stay short.
+    fn has_time_for_batch(&mut self, now: Nanos, since: &mut Option<Nanos>) -> bool {
+        !self.shard.is_spent(now)
+            || self.tempo.is_short() && {
+                let now = self.platform.now();
+                now.since(*since.get_or_insert(now)) < BATCHES_NANOS
+            }
     }
 
     fn inbound(&mut self, now: Nanos) -> io::Result<bool> {
-        let (mut worked, shards) = (false, self.mesh.shards());
+        let (mut worked, mut since, shards) = (false, None, self.mesh.shards());
         self.heard_first = (self.heard_first + 1) % shards;
         for from in (self.heard_first..shards).chain(0..self.heard_first) {
             let (mut taken, mut had_messages) = (0, false);
             // What a turn has no time for waits in the links, and one of each shard is taken in any case. Of
             // the first, one with messages: interest leaves before them, and there may be more each turn.
             while taken < BATCHES_A_TURN
-                && (taken == 0 || !worked && !had_messages || !self.shard.is_spent(now))
+                && (taken == 0 || !worked && !had_messages || self.has_time_for_batch(now, &mut since))
                 && let Some(batch) = self.mesh.receive(from)
             {
                 self.handle(now, Event::Mesh(from, &batch))?;
@@ -410,10 +468,12 @@ impl<P: Platform> ShardLoop<P> {
             || self.offload.is_ready()
             || self.post.has_mail()
             || self.layers.are_behind()
-            || !self.strangers.arrived.is_empty()
+            || self.strangers.have_arrived()
             || !self.unproven.is_empty()
             || !self.quiet.is_empty()
+            || !self.forgotten.is_empty()
             || !self.send.is_empty()
+            || !self.send_first.is_empty()
             || self.rations.are_asked_for()
             || ordered;
         waits || self.links.iter().any(|&shard| self.mesh.would_move(shard))

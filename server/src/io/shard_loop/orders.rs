@@ -27,6 +27,8 @@ pub struct Orders {
     pub(super) inquiries: Mutex<Vec<(ShardId, Inquiry)>>,
     pub(super) inquiries_asked: AtomicU64,
     pub(super) nats_clients: Crowd,
+    /// Counted up now and then while clients converse.
+    pub(super) conversations: AtomicU64,
 }
 
 /// The NATS clients of all shards, by their places in the order they came. A shard takes the lock when one

@@ -3,7 +3,7 @@
 //! little waits neither behind all of those, nor while all buffers are filled.
 
 use crate::io::connection::Connection;
-use ringbolt_shard::ConnectionId;
+use ringbolt_shard::{ConnectionId, TurnLength};
 use std::collections::VecDeque;
 
 /// Turns without a reason after which receives go on by themselves again.
@@ -47,9 +47,9 @@ impl Rations {
         }
     }
 
-    pub fn end_turn(&mut self, turn: u64) {
+    pub fn end_turn(&mut self, turn: u64, length: TurnLength) {
         self.waiting.extend(self.fed.drain(..));
-        self.bulk_left = BULK_A_TURN;
+        self.bulk_left = length.of(BULK_A_TURN);
         if !self.aside.is_empty() {
             self.begin(turn);
         }

@@ -19,7 +19,8 @@ impl<P: Platform> ShardLoop<P> {
         if !connection.wants_more() || connection.receiving != Receiving::Idle {
             return Ok(());
         }
-        if !rationed {
+        let is_bulk = connection.filled_buffer && self.tempo.is_short();
+        if !rationed && !is_bulk {
             connection.receiving = Receiving::Armed;
             return self.ring.receive(slot);
         }
@@ -58,7 +59,7 @@ impl<P: Platform> ShardLoop<P> {
         if self.shard.is_short_of_room() || self.layers.are_short_of_room() {
             self.rations.begin(self.turns);
         }
-        self.rations.end_turn(self.turns);
+        self.rations.end_turn(self.turns, self.tempo.length);
         let mut free = self.ring.buffers_free();
         while free > 0
             && let Some(id) = self.rations.next()

@@ -9,8 +9,8 @@ use std::sync::Arc;
 #[derive(Default, Debug)]
 pub(super) struct Strangers {
     pub gate: Arc<Gate>,
-    /// Accepted, and to have a layer; their peers are yet to be looked up.
-    pub arrived: VecDeque<ConnectionId>,
+    /// Accepted and not begun: without layers, and with.
+    pub arrived: [VecDeque<ConnectionId>; 2],
     /// Of those whose addresses are limited.
     pub passes: BTreeMap<ConnectionId, Pass>,
     /// Those of them that are not admitted, by when they were accepted.
@@ -20,6 +20,10 @@ pub(super) struct Strangers {
 }
 
 impl Strangers {
+    pub fn have_arrived(&self) -> bool {
+        self.arrived.iter().any(|line| !line.is_empty())
+    }
+
     /// The address of a connection that is yet to prove who it is, if that has guessed too often.
     pub fn barred(&self, now: Nanos, id: ConnectionId, shard: &Shard) -> Option<IpAddr> {
         let address = self.passes.get(&id)?.address;

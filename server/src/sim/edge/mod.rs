@@ -20,7 +20,7 @@ use crate::io::{Changed, Entrance, Listening, Orders, Parts, ShardLoop, Step, Wr
 use ringbolt_shard::access::{Access, Verdict, Verification};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{Dialect, Nanos, ServerIdentity, ShardId, Transport};
+use ringbolt_shard::{Dialect, Nanos, ServerIdentity, ShardId, Transport, TurnLength};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -54,6 +54,7 @@ pub struct Shape {
     pub limits: Limits,
     pub access: Access,
     pub wait: WaitMode,
+    pub turns: Option<TurnLength>,
     /// Sockets a shard may have.
     pub slots: usize,
     /// Proofs of one kind that may wait on a shard.
@@ -113,7 +114,7 @@ impl Server {
         wrap: Option<Wrap>,
         capture: impl Fn(Header) -> Option<Box<Recorder>>,
     ) -> Server {
-        let Shape { limits, access, wait, slots, proofs_waiting_max, seed } = shape;
+        let Shape { limits, access, wait, turns, slots, proofs_waiting_max, seed } = shape;
         let entrance =
             |listening| Entrance { listening, wrap: wrap.clone(), proxied: false, is_local: false };
         let gate = Arc::default();
@@ -159,10 +160,11 @@ impl Server {
                 orders: Arc::clone(&orders),
                 shared: Arc::default(),
                 wait: *wait,
+                turns: *turns,
                 nats_connections_max: limits.nats_connections_max,
                 hello_timeout_nanos: limits.hello_timeout_nanos,
                 proofs_waiting_max: *proofs_waiting_max,
-                send_steps: limits.turn_steps.into(),
+                send_steps: limits.turn_steps as usize,
                 receive_buffer_bytes: limits.receive_buffer_bytes as usize,
                 capture: capture(header),
                 traced_payload_bytes_max: 0,

@@ -129,6 +129,9 @@ impl Ring for SimRing {
         Ok(())
     }
 
+    /// Its kernel takes portions of any size as it is.
+    fn set_portions(&mut self, _receive_bytes: u32, _send_bytes: u32) {}
+
     fn cancel_receive(&mut self, slot: Slot) -> io::Result<()> {
         self.kernel().cancel_receive(slot);
         Ok(())

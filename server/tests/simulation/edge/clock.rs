@@ -4,6 +4,7 @@ use super::drain::{connect, step};
 use ringbolt_server::config::WaitMode;
 use ringbolt_server::sim::edge::{Server, Shape};
 use ringbolt_server::sim::small_limits;
+use ringbolt_shard::TurnLength;
 use ringbolt_shard::access::Access;
 
 const DAY_NANOS: u64 = 86_400_000_000_000;
@@ -14,7 +15,15 @@ const HELLO: &str = "CONNECT {\"verbose\":false,\"headers\":true}\r\n";
 /// message with that header is published to `a`. Returns what a subscriber heard each time.
 fn heard_as_the_clock_is_set(pattern: &str, header: &str) -> [String; 3] {
     let (limits, access, wait) = (small_limits(1), Access::default(), WaitMode::Efficient);
-    let mut server = Server::new(&Shape { limits, access, wait, slots: 4, proofs_waiting_max: 1, seed: 1 });
+    let mut server = Server::new(&Shape {
+        limits,
+        access,
+        wait,
+        turns: Some(TurnLength::Long),
+        slots: 4,
+        proofs_waiting_max: 1,
+        seed: 1,
+    });
     let subscriber = connect(&mut server, 0, &format!("{HELLO}SUB {pattern} 1\r\n"));
     let steps = |server: &mut Server| (0..300).for_each(|_| step(server, 0));
     steps(&mut server);

@@ -3,6 +3,7 @@
 use ringbolt_server::config::WaitMode;
 use ringbolt_server::sim::edge::{NATS, Server, Shape, Whim};
 use ringbolt_server::sim::small_limits;
+use ringbolt_shard::TurnLength;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;
 
@@ -30,7 +31,15 @@ pub(super) fn connect(server: &mut Server, shard: u16, words: &str) -> usize {
 fn a_shard_without_clients_sends_what_it_accepted_before_it_ends() {
     let limits = Limits { mesh_ring_batches: 1, mesh_batch_bytes: 64, ..small_limits(2) };
     let (access, wait) = (Access::default(), WaitMode::Efficient);
-    let mut server = Server::new(&Shape { limits, access, wait, slots: 4, proofs_waiting_max: 1, seed: 1 });
+    let mut server = Server::new(&Shape {
+        limits,
+        access,
+        wait,
+        turns: Some(TurnLength::Long),
+        slots: 4,
+        proofs_waiting_max: 1,
+        seed: 1,
+    });
     let subscriber = connect(&mut server, 1, "SUB a 1\r\nPING\r\n");
     for _ in 0..100 {
         (0..2).for_each(|shard| step(&mut server, shard));
@@ -55,7 +64,15 @@ fn a_shard_without_clients_sends_what_it_accepted_before_it_ends() {
 #[test]
 fn who_goes_on_talking_after_an_error_is_cut_off_soon() {
     let (limits, access, wait) = (small_limits(1), Access::default(), WaitMode::Efficient);
-    let mut server = Server::new(&Shape { limits, access, wait, slots: 4, proofs_waiting_max: 1, seed: 1 });
+    let mut server = Server::new(&Shape {
+        limits,
+        access,
+        wait,
+        turns: Some(TurnLength::Long),
+        slots: 4,
+        proofs_waiting_max: 1,
+        seed: 1,
+    });
     let talker = connect(&mut server, 0, "NONSENSE\r\n");
     let milliseconds = (1..2000).find(|_| {
         server.network.borrow_mut().write(talker, b"PING\r\n");
@@ -69,7 +86,15 @@ fn who_goes_on_talking_after_an_error_is_cut_off_soon() {
 #[test]
 fn who_is_silent_after_an_error_reads_the_end_right_behind_it() {
     let (limits, access, wait) = (small_limits(1), Access::default(), WaitMode::Efficient);
-    let mut server = Server::new(&Shape { limits, access, wait, slots: 4, proofs_waiting_max: 1, seed: 1 });
+    let mut server = Server::new(&Shape {
+        limits,
+        access,
+        wait,
+        turns: Some(TurnLength::Long),
+        slots: 4,
+        proofs_waiting_max: 1,
+        seed: 1,
+    });
     let wire = connect(&mut server, 0, "NONSENSE\r\n");
     (0..20).for_each(|_| step(&mut server, 0));
     let mut network = server.network.borrow_mut();
@@ -80,7 +105,15 @@ fn who_is_silent_after_an_error_reads_the_end_right_behind_it() {
 #[test]
 fn a_connection_ends_though_its_receive_does_not_notice_the_shutdown() {
     let (limits, access, wait) = (small_limits(1), Access::default(), WaitMode::Efficient);
-    let mut server = Server::new(&Shape { limits, access, wait, slots: 4, proofs_waiting_max: 1, seed: 1 });
+    let mut server = Server::new(&Shape {
+        limits,
+        access,
+        wait,
+        turns: Some(TurnLength::Long),
+        slots: 4,
+        proofs_waiting_max: 1,
+        seed: 1,
+    });
     connect(&mut server, 0, "NONSENSE\r\n");
     (0..20).for_each(|_| step(&mut server, 0));
     assert_eq!(server.connections(), 1, "it lingers");

@@ -4,6 +4,7 @@ use super::drain::step;
 use ringbolt_server::config::WaitMode;
 use ringbolt_server::sim::edge::{NATS, Server, Shape, Whim};
 use ringbolt_server::sim::small_limits;
+use ringbolt_shard::TurnLength;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;
 
@@ -17,8 +18,15 @@ fn crowd(buffers: u16, clients: usize) -> (Server, Vec<usize>) {
     let small = Limits { connections_max: clients, nats_connections_max: clients, ..small_limits(1) };
     let limits = Limits { receive_buffers: buffers, receive_buffer_bytes: BUFFER_BYTES as u32, ..small };
     let (access, wait) = (Access::default(), WaitMode::Efficient);
-    let mut server =
-        Server::new(&Shape { limits, access, wait, slots: clients, proofs_waiting_max: 1, seed: 1 });
+    let mut server = Server::new(&Shape {
+        limits,
+        access,
+        wait,
+        turns: Some(TurnLength::Long),
+        slots: clients,
+        proofs_waiting_max: 1,
+        seed: 1,
+    });
     let wires: Vec<usize> = (0..clients).map(|_| server.connect(0, NATS)).collect();
     let settle = |server: &mut Server| {
         for _ in 0..100 {

@@ -9,7 +9,7 @@ use ringbolt_server::sim::small_limits;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{CloseReason, Nanos};
+use ringbolt_shard::{CloseReason, Nanos, TurnLength};
 use std::sync::Arc;
 
 const SEEDS: u64 = 300;
@@ -114,7 +114,15 @@ impl Layer for Signals {
 
 fn server(limits: Limits) -> Server {
     let (access, wait) = (Access::default(), WaitMode::Efficient);
-    let shape = Shape { limits, access, wait, slots: 8, proofs_waiting_max: 1, seed: 1 };
+    let shape = Shape {
+        limits,
+        access,
+        wait,
+        turns: Some(TurnLength::Long),
+        slots: 8,
+        proofs_waiting_max: 1,
+        seed: 1,
+    };
     Server::layered(&shape, Arc::new(|_| Box::new(Signals)))
 }
 

@@ -3,6 +3,7 @@
 use ringbolt_server::config::WaitMode;
 use ringbolt_server::sim::edge::{LISTENERS, Server, Shape, Whim};
 use ringbolt_server::sim::small_limits;
+use ringbolt_shard::TurnLength;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::metrics::Counter;
 use std::io::{self, Write};
@@ -28,7 +29,15 @@ fn accepts_that_fail_at_every_tick_are_reported_now_and_then() {
     let writer = lines.clone();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
     let (limits, access, wait) = (small_limits(1), Access::default(), WaitMode::Efficient);
-    let mut server = Server::new(&Shape { limits, access, wait, slots: 0, proofs_waiting_max: 1, seed: 1 });
+    let mut server = Server::new(&Shape {
+        limits,
+        access,
+        wait,
+        turns: Some(TurnLength::Long),
+        slots: 0,
+        proofs_waiting_max: 1,
+        seed: 1,
+    });
     LISTENERS.into_iter().for_each(|listener| assert!(server.connect(0, listener) < LISTENERS.len()));
     tracing::subscriber::with_default(subscriber, || {
         for _ in 0..250 {

@@ -5,6 +5,7 @@ use ringbolt_server::config::WaitMode;
 use ringbolt_server::io::platform::WorkKind;
 use ringbolt_server::sim::edge::{NATS, Server, Shape, Whim};
 use ringbolt_server::sim::small_limits;
+use ringbolt_shard::TurnLength;
 use ringbolt_shard::access::{Access, Credential, Secret, User};
 use ringbolt_shard::metrics::Counter;
 
@@ -16,7 +17,15 @@ fn server(proofs_waiting_max: usize) -> Server {
     let hashed = Credential::Password(Secret::Bcrypt("right".to_owned()));
     access.add_users(vec![User::new("ann", hashed, 0), User::new("d", Credential::Nkey, 0)]);
     let (limits, wait) = (small_limits(1), WaitMode::Efficient);
-    Server::new(&Shape { limits, access, wait, slots: 32, proofs_waiting_max, seed: 1 })
+    Server::new(&Shape {
+        limits,
+        access,
+        wait,
+        turns: Some(TurnLength::Long),
+        slots: 32,
+        proofs_waiting_max,
+        seed: 1,
+    })
 }
 
 fn settle(server: &mut Server) {

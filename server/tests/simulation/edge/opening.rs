@@ -5,6 +5,7 @@ use ringbolt_server::io::Listening;
 use ringbolt_server::sim::edge::{LISTENERS, NATIVE_UNIX, NATS, Server, Shape, Whim};
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::Transport;
+use ringbolt_shard::TurnLength;
 use ringbolt_shard::access::{Access, Credential, Secret, User};
 use ringbolt_shard::metrics::Counter;
 
@@ -16,7 +17,15 @@ fn server() -> (Server, u64) {
     access.add_users(vec![User::new("ann", Credential::Password(Secret::new("a")), 0)]);
     let (limits, wait) = (small_limits(1), WaitMode::Efficient);
     let timeout_nanos = limits.hello_timeout_nanos;
-    let shape = Shape { limits, access, wait, slots: 2, proofs_waiting_max: 1, seed: 1 };
+    let shape = Shape {
+        limits,
+        access,
+        wait,
+        turns: Some(TurnLength::Long),
+        slots: 2,
+        proofs_waiting_max: 1,
+        seed: 1,
+    };
     (Server::new(&shape), timeout_nanos)
 }
 

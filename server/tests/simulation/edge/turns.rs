@@ -4,6 +4,7 @@ use super::drain::{connect, step};
 use ringbolt_server::config::WaitMode;
 use ringbolt_server::sim::edge::{Server, Shape, Whim};
 use ringbolt_server::sim::small_limits;
+use ringbolt_shard::TurnLength;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::{Limits, SlowConsumerPolicy};
 use ringbolt_shard::metrics::Counter;
@@ -12,7 +13,15 @@ const MILLISECOND: u64 = 1_000_000;
 
 fn server(limits: Limits) -> Server {
     let (access, wait) = (Access::default(), WaitMode::Efficient);
-    Server::new(&Shape { limits, access, wait, slots: 60, proofs_waiting_max: 1, seed: 1 })
+    Server::new(&Shape {
+        limits,
+        access,
+        wait,
+        turns: Some(TurnLength::Long),
+        slots: 60,
+        proofs_waiting_max: 1,
+        seed: 1,
+    })
 }
 
 /// Turns of which a message to `wide` takes half, and a client that is subscribed to it so often.
@@ -27,13 +36,13 @@ fn busy(shards: usize) -> (Server, usize) {
     (server, listener)
 }
 
-fn settle(server: &mut Server, steps: usize) {
+pub fn settle(server: &mut Server, steps: usize) {
     for _ in 0..steps {
         (0..server.shards()).for_each(|shard| step(server, shard));
     }
 }
 
-fn read(server: &Server, wire: usize) -> String {
+pub fn read(server: &Server, wire: usize) -> String {
     String::from_utf8(server.network.borrow_mut().read(wire, usize::MAX)).expect("UTF-8")
 }
 

@@ -218,7 +218,7 @@ impl NativeClient {
         let shared_min = bus.limits().shared_payload_bytes_min;
         let payload_bytes_max = shared_min.saturating_sub(1).min(self.promise.payload_bytes_max as usize);
         let body_bytes_max = (self.limits.body_bytes_max as usize).saturating_sub(number_bytes);
-        let input_bytes_max = bus.limits().outbox_segment_bytes / 2;
+        let input_bytes_max = bus.outlets.delivery.turns.of(bus.limits().outbox_segment_bytes / 2);
         let mut spans = std::mem::take(&mut bus.outlets.delivery.spans);
         let most = payload_bytes_max.min(body_bytes_max);
         scan_run(input, first, number_bytes, most, input_bytes_max, &mut spans);

@@ -202,7 +202,7 @@ impl NatsClient {
             return None;
         }
         let payload_bytes_max = bus.limits().shared_payload_bytes_min.saturating_sub(1);
-        let input_bytes_max = bus.limits().outbox_segment_bytes / 2;
+        let input_bytes_max = bus.outlets.delivery.turns.of(bus.limits().outbox_segment_bytes / 2);
         let mut spans = std::mem::take(&mut bus.outlets.delivery.spans);
         scan_run(input, head, &self.limits, payload_bytes_max, input_bytes_max, &mut spans);
         let run = Run::new(Form::Nats, input, &spans);

@@ -1,0 +1,55 @@
+//! Whether turns are long or short (docs/decisions/0028-short-turns.md).
+//!
+//! A client *converses* if it publishes, and says only a little at a time: it probably waits for an answer,
+//! or somebody does. While one does on any shard, all shards take short turns.
+
+use ringbolt_shard::{Nanos, TICK_NANOS, TurnLength};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// A little, of what is read at once.
+pub const BRIEF_BYTES_MAX: usize = 2 << 10;
+/// For so long it is remembered that somebody conversed, or that a client said much at once.
+pub const MEMORY_NANOS: u64 = 2_000_000_000;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Tempo {
+    fixed: Option<TurnLength>,
+    pub length: TurnLength,
+    /// The count of all shards when it was looked at last. They have no clock in common.
+    seen: u64,
+    short_until: Nanos,
+    /// The count is written seldom, so that it stays in the caches of all cores.
+    tells_at: Nanos,
+}
+
+impl Tempo {
+    pub fn new(fixed: Option<TurnLength>) -> Tempo {
+        Tempo { fixed, ..Tempo::default() }
+    }
+
+    #[inline]
+    pub fn is_short(&self) -> bool {
+        self.length == TurnLength::Short
+    }
+
+    /// A client of this shard converses.
+    #[inline]
+    pub fn tell(&mut self, now: Nanos, conversations: &AtomicU64) {
+        if now >= self.tells_at {
+            self.tells_at = Nanos(now.0 + TICK_NANOS);
+            conversations.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// A turn begins. Returns whether it has another length than the last.
+    #[inline]
+    pub fn changes(&mut self, now: Nanos, conversations: &AtomicU64) -> bool {
+        let count = conversations.load(Ordering::Relaxed);
+        if std::mem::replace(&mut self.seen, count) != count {
+            self.short_until = Nanos(now.0 + MEMORY_NANOS);
+        }
+        let wanted = if now < self.short_until { TurnLength::Short } else { TurnLength::Long };
+        std::mem::replace(&mut self.length, self.fixed.unwrap_or(wanted)) != self.length
+    }
+}

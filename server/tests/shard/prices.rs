@@ -1,0 +1,142 @@
+//! What grows with a number that a client chooses is paid for, or is not done for each event. Where a test
+//! asserts little, it builds the state in which `tally` stops at a scan.
+
+use crate::turns::{self, Lone};
+use crate::wide::{client, publish};
+use ringbolt_protocol::native::control::SlowConsumer;
+use ringbolt_server::sim::{World, small_limits};
+use ringbolt_shard::Event;
+use ringbolt_shard::access::{Access, Credential, Permissions, Responses, Rule, Rules, Secret, User};
+use ringbolt_shard::limits::{Limits, SlowConsumerPolicy};
+use ringbolt_shard::metrics::Counter;
+use std::collections::BTreeSet;
+
+/// Of 5000 messages of a client that has said `before`, how many one turn hears. All are heard in the end.
+fn heard_in_a_turn(permissions: Permissions, before: &str, message: impl Fn(u32) -> String) -> u64 {
+    let limits = Limits {
+        turn_steps: 4000,
+        client_steps: 4000,
+        subscriptions_max: 1000,
+        outbox_bytes_max: 1 << 24,
+        ..small_limits(1)
+    };
+    let mut access = Access::default();
+    access.add_user(User {
+        permissions: Some(permissions),
+        ..User::new("a", Credential::Password(Secret::new("x")), 0)
+    });
+    let mut lone = Lone::new(&limits, &access);
+    lone.connect(0);
+    lone.say(
+        0,
+        &format!("CONNECT {{\"verbose\":false,\"headers\":true,\"user\":\"a\",\"pass\":\"x\"}}\r\n{before}"),
+    );
+    lone.catch_up();
+    let all: String = (0..5000).map(message).collect();
+    lone.handle(2, Event::Bytes(turns::client(0), all.as_bytes()));
+    let heard = lone.count(Counter::MessagesIn);
+    lone.catch_up();
+    assert_eq!(lone.count(Counter::MessagesIn), 5000);
+    heard
+}
+
+fn rule(pattern: String) -> Rule {
+    Rule { pattern, group: None }
+}
+
+fn to_a_new_subject(number: u32) -> String {
+    format!("PUB a.{number} 0\r\n\r\n")
+}
+
+#[test]
+fn headers_are_paid_for_as_text() {
+    let block = format!("NATS/1.0\r\n{}\r\n", "A: b\r\n".repeat(50));
+    let heard = heard_in_a_turn(Permissions::default(), "", |_| {
+        format!("HPUB a {0} {0}\r\n{block}\r\n", block.len())
+    });
+    assert!((100..400).contains(&heard), "{heard}");
+}
+
+#[test]
+fn members_that_are_copied_to_a_new_route_are_paid_for() {
+    let members: String = (0..500).map(|id| format!("SUB a.* g {id}\r\n")).collect();
+    let heard = heard_in_a_turn(Permissions::default(), &members, to_a_new_subject);
+    assert!((1..=8).contains(&heard), "{heard}");
+}
+
+#[test]
+fn rules_that_a_new_subject_is_held_against_are_paid_for() {
+    let deny = (0..200).map(|number| rule(format!("b.*.{number}"))).collect();
+    let publish = Rules { deny, ..Rules::default() };
+    let heard = heard_in_a_turn(Permissions { publish, ..Permissions::default() }, "", to_a_new_subject);
+    assert!((1..=20).contains(&heard), "{heard}");
+}
+
+#[test]
+fn a_request_to_a_service_looks_at_none_of_its_open_answers() {
+    let responses = Some(Responses { messages_max: Some(1), nanos_max: None });
+    let publish = Rules { allow: Some(vec![rule("b".to_owned())]), ..Rules::default() };
+    let service = Permissions { publish, responses, ..Permissions::default() };
+    assert!(heard_in_a_turn(service, "SUB a 1\r\n", |number| format!("PUB a r.{number} 0\r\n\r\n")) > 100);
+}
+
+#[test]
+fn a_batch_takes_no_more_than_a_turn_has() {
+    let mut world = World::new(
+        Limits {
+            turn_steps: 100,
+            client_steps: 100,
+            mesh_batch_bytes: 1 << 16,
+            mesh_pending_bytes_max: 1 << 20,
+            ..small_limits(2)
+        },
+        1,
+    );
+    let [listener, publisher] = [0, 1].map(|shard| client(&mut world, shard));
+    world.clients[listener].subscribe(1, "a", None, SlowConsumer::Default);
+    world.write(listener);
+    world.settle(&BTreeSet::new());
+    publish(&mut world, publisher, "a", 0..100);
+    while world.receive(publisher, usize::MAX) | world.go_on(1) {}
+    assert!(world.send_batch(1, 0) && world.receive_batch(1, 0));
+    assert_eq!(world.count(Counter::MeshMessagesIn), 100);
+    assert!(world.count(Counter::MessagesOut) <= 26);
+    world.settle(&BTreeSet::new());
+    assert_eq!(world.count(Counter::MessagesOut), 100);
+}
+
+#[test]
+fn who_is_closed_looks_at_no_answer_that_others_wait_for() {
+    let mut world = World::new(small_limits(2), 1);
+    let [waiting, closed] = [(); 2].map(|()| client(&mut world, 0));
+    world.settle(&BTreeSet::new());
+    world.clients[waiting].subscribe(1, "a", None, SlowConsumer::Default);
+    (0..3000).for_each(|number| world.clients[waiting].ping(number));
+    world.clients[closed].hello();
+    for client in [waiting, closed] {
+        world.write(client);
+        while world.receive(client, usize::MAX) {}
+    }
+    assert_eq!(world.queued_bytes(waiting), 0, "they wait for the other shard");
+    assert!(world.queued_bytes(closed) > 0, "a second HELLO ends a connection");
+}
+
+#[test]
+fn a_publisher_that_is_held_back_looks_at_none_of_the_others() {
+    let slow_consumer = SlowConsumerPolicy::PausePublisher;
+    let mut world = World::new(
+        Limits { slow_consumer, connections_max: 1000, outbox_bytes_max: 1 << 16, ..small_limits(1) },
+        1,
+    );
+    let all: Vec<usize> = (0..500).map(|_| client(&mut world, 0)).collect();
+    world.clients[all[0]].subscribe(1, "a", None, SlowConsumer::Default);
+    world.write(all[0]);
+    world.settle(&BTreeSet::new());
+    for &publisher in &all[1..] {
+        while !world.is_paused(publisher) {
+            publish(&mut world, publisher, "a", 0..1);
+            world.receive(publisher, usize::MAX);
+            assert!(world.count(Counter::MessagesIn) < 10_000, "each is held back");
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! When turns are short, and what those gain by it who say little.
+
+use super::drain::{connect, step};
+use super::turns::{read, settle};
+use ringbolt_server::config::WaitMode;
+use ringbolt_server::sim::edge::{Server, Shape};
+use ringbolt_server::sim::small_limits;
+use ringbolt_shard::TurnLength::{self, Long, Short};
+use ringbolt_shard::access::Access;
+use ringbolt_shard::limits::Limits;
+use ringbolt_shard::metrics::Counter;
+
+const MESSAGE: &str = "PUB a r 0\r\n\r\n";
+
+fn server(shards: usize, turns: Option<TurnLength>) -> Server {
+    let limits = Limits {
+        turn_steps: 400,
+        client_steps: 400,
+        receive_buffers: 64,
+        receive_buffer_bytes: 4096,
+        ..small_limits(shards)
+    };
+    let (access, wait) = (Access::default(), WaitMode::Efficient);
+    Server::new(&Shape { limits, access, wait, turns, slots: 60, proofs_waiting_max: 1, seed: 1 })
+}
+
+fn say(server: &Server, wire: usize, words: &str) {
+    server.network.borrow_mut().write(wire, words.as_bytes());
+}
+
+/// How many shards take short turns after so many milliseconds.
+fn short_after(server: &mut Server, milliseconds: u64) -> u64 {
+    settle(server, 50);
+    server.pass(milliseconds * 1_000_000);
+    settle(server, 5);
+    server.count(Counter::ShortTurns)
+}
+
+fn turns_until_pong(server: &mut Server, wire: usize) -> usize {
+    say(server, wire, "PING\r\n");
+    let is_answered = |_: &usize| {
+        step(server, 0);
+        read(server, wire) == "PONG\r\n"
+    };
+    (1..200).find(is_answered).expect("it is answered")
+}
+
+#[test]
+fn all_shards_take_short_turns_while_a_client_of_one_publishes_a_little_at_a_time() {
+    for (turns, calm, conversing) in [(None, 0, 2), (Some(Long), 0, 0), (Some(Short), 2, 2)] {
+        let mut server = server(2, turns);
+        let [bulk, modest] = [(); 2].map(|()| connect(&mut server, 0, "PING\r\n"));
+        assert_eq!(short_after(&mut server, 100), calm, "a PING is no message");
+        for words in [&MESSAGE.repeat(200), MESSAGE] {
+            say(&server, bulk, words);
+            assert_eq!(short_after(&mut server, 100), calm, "neither much counts, nor the end of it");
+        }
+        say(&server, modest, MESSAGE);
+        assert_eq!(short_after(&mut server, 100), conversing);
+        assert_eq!(short_after(&mut server, 1400), conversing);
+        assert_eq!(short_after(&mut server, 600), calm, "it is over");
+    }
+}
+
+#[test]
+fn a_short_turn_has_a_quarter_of_the_steps() {
+    let [long, short] = [Long, Short].map(|turns| {
+        let mut server = server(1, Some(turns));
+        connect(&mut server, 0, &MESSAGE.repeat(5000));
+        let heard = (0..40).map(|_| {
+            let before = server.count(Counter::MessagesIn);
+            step(&mut server, 0);
+            server.count(Counter::MessagesIn) - before
+        });
+        heard.max().expect("there were turns")
+    });
+    assert_eq!((long, short), (100, 25));
+}
+
+#[test]
+fn who_says_little_stands_in_no_line_with_those_who_say_much() {
+    let mut server = server(1, Some(Short));
+    let all = [(); 41].map(|()| connect(&mut server, 0, ""));
+    settle(&mut server, 200);
+    read(&server, all[40]);
+    all[..40].iter().for_each(|&wire| say(&server, wire, &MESSAGE.repeat(250)));
+    let turns = [(); 5].map(|()| turns_until_pong(&mut server, all[40]));
+    assert!(turns.iter().all(|&turns| turns <= 3), "{turns:?}");
+    assert!(server.count(Counter::MessagesIn) < 1000, "the others wait");
+}
+
+#[test]
+fn very_many_who_say_little_take_no_more_than_the_reserve_of_a_turn() {
+    let mut server = server(1, Some(Short));
+    let all = [(); 40].map(|()| connect(&mut server, 0, ""));
+    settle(&mut server, 200);
+    all.iter().for_each(|&wire| say(&server, wire, &MESSAGE.repeat(5)));
+    while server.count(Counter::MessagesIn) == 0 {
+        step(&mut server, 0);
+    }
+    assert!(server.count(Counter::MessagesIn) <= 2 * 25 + 5);
+    settle(&mut server, 100);
+    assert_eq!(server.count(Counter::MessagesIn), 200);
+}
+
+#[test]
+fn an_answer_leaves_before_the_sends_of_a_fan_out() {
+    let mut server = server(1, Some(Short));
+    let many = [(); 50].map(|()| connect(&mut server, 0, "SUB a 1\r\n"));
+    let [publisher, modest] = [(); 2].map(|()| connect(&mut server, 0, ""));
+    settle(&mut server, 200);
+    server.pass(2_100_000_000);
+    read(&server, modest);
+    say(&server, publisher, MESSAGE);
+    settle(&mut server, 2);
+    assert!(turns_until_pong(&mut server, modest) <= 3);
+    let served = many.iter().filter(|&&wire| read(&server, wire).contains("MSG")).count();
+    assert!((1..25).contains(&served), "{served}");
+}
