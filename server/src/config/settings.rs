@@ -104,8 +104,8 @@ pub const SETTINGS: &[Setting] = &[
         "websocket_handshake_timeout",
         "TIME",
         "5s",
-        "Time a WebSocket client has from accept until its request is whole; hello_timeout is \
-         counted from accept as well.",
+        "Time a WebSocket client has until its request is whole, from when the server turns to it; \
+         hello_timeout runs meanwhile.",
     ),
     row(
         "websocket_hello_timeout",
@@ -159,7 +159,12 @@ pub const SETTINGS: &[Setting] = &[
         "",
         "SHA-256 of clients' public keys (SPKI) in hexadecimal; others are closed.",
     ),
-    row("tls_timeout", "TIME", "5s", "Time from accept until the handshake is done."),
+    row(
+        "tls_timeout",
+        "TIME",
+        "5s",
+        "Time until the handshake is done, from when the server turns to a new connection.",
+    ),
     row(
         "tls_min_version",
         "VERSION",

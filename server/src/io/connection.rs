@@ -11,6 +11,9 @@ pub const FLUSH_TIME_MAX: Duration = Duration::from_secs(5);
 /// connection, and the peer could lose the frame that tells it why.
 pub const LINGER_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// For so long what a peer has said is still handled after a send to it has failed.
+pub const HEARD_OUT_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// Who still says something so much later has been told, and does not listen.
 pub const TOLD_AFTER: Duration = Duration::from_millis(100);
 
@@ -92,6 +95,7 @@ pub struct Connection {
     /// That has enough to do for now.
     pub held: bool,
     pub sending: bool,
+    pub send_failed_at: Option<Nanos>,
     pub ending: Ending,
     pub departure: Departure,
     /// The turn in which it last received something.
@@ -123,6 +127,7 @@ impl Connection {
             layered: false,
             held: false,
             sending: false,
+            send_failed_at: None,
             ending: Ending::No,
             departure: Departure::Ordinary,
             fed_in: 0,

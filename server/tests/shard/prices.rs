@@ -140,3 +140,23 @@ fn a_publisher_that_is_held_back_looks_at_none_of_the_others() {
         }
     }
 }
+
+#[test]
+fn neither_a_close_nor_a_word_of_interest_looks_at_all_groups() {
+    const GROUPS: u32 = 3000;
+    let limits = Limits { subscriptions_max: GROUPS as usize, outbox_bytes_max: 1 << 20, ..small_limits(2) };
+    let mut world = World::new(limits, 1);
+    let [member, closed, other] = [0, 0, 1].map(|shard| client(&mut world, shard));
+    for id in 1..=GROUPS {
+        let (pattern, group) = (format!("a.{id}"), format!("w{id};ack"));
+        world.clients[member].subscribe(id, &pattern, Some(&group), SlowConsumer::Default);
+    }
+    world.write(member);
+    world.settle(&BTreeSet::new());
+    assert_eq!(world.count(Counter::Subscriptions), u64::from(GROUPS));
+    world.clients[other].subscribe(1, "b", None, SlowConsumer::Default);
+    world.write(other);
+    world.crash(closed);
+    world.settle(&BTreeSet::new());
+    assert!(world.is_forgotten(closed));
+}

@@ -190,7 +190,7 @@ impl Shard {
             Event::PurgeLetters(numbers) => members.bus.each_letter(numbers, Bus::purge_letter, turn),
             Event::ClockSet(unix_epoch_nanos) => members.bus.identity.unix_epoch_nanos = unix_epoch_nanos,
             Event::Turns(length) => members.change_turns(length),
-            Event::Brief(id) => members.pace.expect_brief(id),
+            Event::Brief(id) => members.pace.expect_brief(now, id),
             Event::Streams(event) => members.serve_streams(event, turn),
             Event::LameDuck => members.begin_leaving(turn),
             Event::Drain => {

@@ -21,9 +21,11 @@ pub struct Pace {
     /// Steps that are left of it.
     left: i64,
     /// A turn has as much again for those who say little: what was left of that in which turn, and who is
-    /// next.
+    /// next in which.
     reserve: (Nanos, i64),
-    brief: Option<ConnectionId>,
+    brief: Option<(Nanos, ConnectionId)>,
+    /// While the reserve is open, what a share of it is less than the usual one.
+    withheld: i64,
     /// Who came when the turn was over, and has spent nothing too much.
     fresh: VecDeque<ConnectionId>,
     /// Who has spent more than its share.
@@ -53,6 +55,7 @@ impl Pace {
             began: Nanos(0),
             left: turn_steps,
             brief: None,
+            withheld: 0,
             reserve: (Nanos(0), 0),
             fresh,
             debtors,
@@ -61,28 +64,39 @@ impl Pace {
         }
     }
 
-    /// Holds from the next turn on.
+    /// Holds for a turn that has not begun, and for shares of any.
     pub fn change_length(&mut self, length: TurnLength, limits: &Limits) {
         self.turn_steps = length.of(limits.turn_steps as usize) as i64;
         self.client_steps = length.of(limits.client_steps as usize) as i64;
     }
 
-    pub fn expect_brief(&mut self, id: ConnectionId) {
-        self.brief = Some(id);
+    pub fn expect_brief(&mut self, now: Nanos, id: ConnectionId) {
+        self.brief = Some((now, id));
     }
 
-    /// Goes on with the reserve, if it is for that connection and any is left. Returns the usual share, for
-    /// [`Pace::close_reserve`].
-    pub fn open_reserve(&mut self, id: ConnectionId) -> Option<i64> {
+    /// Goes on with the reserve, if it is for that connection and any is left. Returns whether it does.
+    pub fn open_reserve(&mut self, id: ConnectionId) -> bool {
         debug_assert!(self.is_spent(), "the reserve comes last");
-        self.brief.take().filter(|&brief| brief == id)?;
+        if self.brief.take() != Some((self.began, id)) {
+            return false;
+        }
         self.left = if self.reserve.0 == self.began { self.reserve.1 } else { self.turn_steps };
-        let share = self.client_steps.min(BRIEF_STEPS);
-        (!self.is_spent()).then(|| std::mem::replace(&mut self.client_steps, share))
+        if !self.is_spent() {
+            self.withheld = (self.client_steps - BRIEF_STEPS).max(0);
+            self.client_steps -= self.withheld;
+        }
+        !self.is_spent()
     }
 
-    pub fn close_reserve(&mut self, share: i64) {
-        (self.reserve, self.client_steps) = ((self.began, std::mem::take(&mut self.left)), share);
+    pub fn close_reserve(&mut self) {
+        self.reserve = (self.began, std::mem::take(&mut self.left));
+        self.client_steps += std::mem::take(&mut self.withheld);
+    }
+
+    /// What a connection owes that took so many steps beyond its share: the reserve makes nobody a debtor who
+    /// would be none without it.
+    pub fn debt(&self, overdrawn: i64) -> i64 {
+        (overdrawn - self.withheld).max(0)
     }
 
     #[inline]

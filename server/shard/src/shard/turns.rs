@@ -93,9 +93,9 @@ impl Members {
     #[inline(never)]
     pub(super) fn hear_late(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
         let is_first = self.clients.get(id).is_some_and(|client| !client.sender().waits());
-        if is_first && let Some(share) = self.pace.open_reserve(id) {
+        if is_first && self.pace.open_reserve(id) {
             self.take_in(id, input, turn);
-            self.pace.close_reserve(share);
+            self.pace.close_reserve();
         } else {
             self.wait_turn(id, input, turn);
         }
@@ -117,7 +117,7 @@ impl Members {
     /// A connection has said, or spent, more than a turn gives it: the rest is heard in a later one.
     #[cold]
     pub(super) fn fall_behind(&mut self, id: ConnectionId, rest: &[u8], turn: &mut Turn<'_>) {
-        let over = turn.overdrawn();
+        let over = self.pace.debt(turn.overdrawn());
         if !self.bus.outlets.delivery.is_open(id) || over == 0 && rest.is_empty() {
             return;
         }

@@ -1,6 +1,6 @@
 //! What the kernel finished, told to the shard.
 
-use super::super::connection::{Arrival, Connection, Ending, Receiving};
+use super::super::connection::{Arrival, Connection, Ending, HEARD_OUT_TIME_MAX, Receiving};
 use super::ShardLoop;
 use super::client_log::{is_traced, trace};
 use super::recorded::decide;
@@ -27,6 +27,7 @@ impl<P: Platform> ShardLoop<P> {
                 Completion::Received { slot, outcome } => self.received(now, slot, outcome)?,
                 Completion::Sent { slot, error, chunks, .. } => self.sent(now, slot, error, chunks)?,
                 Completion::SentPart { slot } => {
+                    self.sends.continued += 1;
                     if let Some(&mut Connection { id, layered, .. }) = self.connections.at(slot)
                         && (!layered || self.layers.owe(id))
                     {
@@ -219,10 +220,7 @@ impl<P: Platform> ShardLoop<P> {
         let Some(connection) = self.connections.at(slot) else { return Ok(()) };
         connection.sending = false;
         let id = connection.id;
-        if error.is_some() {
-            if connection.is_open() {
-                connection.departure = Departure::Failed;
-            }
+        if error.is_some() && !self.is_heard_out(now, id) {
             return self.shut_down(now, slot);
         }
         if layered {
@@ -231,6 +229,19 @@ impl<P: Platform> ShardLoop<P> {
             self.handle(now, Event::Sent(id))?;
         }
         self.advance_ending(now, slot)
+    }
+
+    /// A send has failed, as it does to who closed its socket with something unread. Returns whether the
+    /// connection stays for what it said before; what it is sent meanwhile is lost.
+    #[cold]
+    fn is_heard_out(&mut self, now: Nanos, id: ConnectionId) -> bool {
+        let Some(connection) = self.connections.get(id).filter(|connection| connection.is_open()) else {
+            return false;
+        };
+        connection.departure = Departure::Failed;
+        let failed_at = *connection.send_failed_at.get_or_insert(now);
+        (connection.held || self.shard.has_more_of(id))
+            && now.since(failed_at) < HEARD_OUT_TIME_MAX.as_nanos() as u64
     }
 
     pub(super) fn closed(&mut self, slot: Slot) {

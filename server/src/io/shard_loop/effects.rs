@@ -4,6 +4,7 @@ use super::super::connection::{Arrival, Ending, Receiving};
 use super::ShardLoop;
 use super::client_log::{is_traced, log_closed, log_incident, trace};
 use super::recorded::decide;
+use super::sends::{Line, SMALL_BYTES_MAX, send_steps};
 use crate::io::gate::Deed;
 use crate::io::platform::{Mesh, Offload, Platform, READY_MAX, Ring, WorkKind};
 use crate::io::trace::Speaker;
@@ -12,14 +13,7 @@ use ringbolt_shard::delivery::Segment;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{Close, CloseReason, ConnectionId, Dialect, Event, Nanos, Receive};
 use ringbolt_streams::Incident;
-use std::collections::VecDeque;
 use std::io;
-
-/// Steps that a send takes beside its bytes, and bytes that are sent in a step.
-const SEND_STEPS: i64 = 40;
-const SENT_BYTES_A_STEP: usize = 256;
-/// More does not leave before what others are sent.
-const FIRST_BYTES_MAX: usize = 8 << 10;
 
 impl<P: Platform> ShardLoop<P> {
     pub(super) fn handle(&mut self, now: Nanos, event: Event<'_>) -> io::Result<()> {
@@ -34,9 +28,8 @@ impl<P: Platform> ShardLoop<P> {
                 && self
                     .connections
                     .get(id)
-                    .is_some_and(|connection| now < std::mem::take(&mut connection.waits_until))
-                && self.shard.queued_bytes(id) <= FIRST_BYTES_MAX;
-            if is_first { &mut self.send_first } else { &mut self.send }.push_back(id);
+                    .is_some_and(|connection| now < std::mem::take(&mut connection.waits_until));
+            self.sends.line_up(if is_first { Line::First } else { Line::Small }, id);
         }
         self.links.append(&mut self.effects.mesh);
         self.drained |= std::mem::take(&mut self.effects.drained);
@@ -157,30 +150,39 @@ impl<P: Platform> ShardLoop<P> {
     }
 
     pub(super) fn send_outboxes(&mut self, now: Nanos) -> io::Result<()> {
-        // Of very many, those announced last wait for the next turn: a send takes the kernel microseconds.
-        let steps = self.tempo.length.of(self.send_steps) as i64;
-        self.send_from(now, steps, |own| &mut own.send_first)?;
-        let left = self.send_from(now, steps - self.send_debt, |own| &mut own.send)?;
-        self.send_debt = if self.tempo.is_short() { (-left).clamp(0, 4 * steps) } else { 0 };
+        if !self.sends.is_empty() {
+            self.send_from(now, Line::First, 0)?;
+            let taken = self.send_from(now, Line::Small, 0)?;
+            self.send_from(now, Line::Large, taken)?;
+        }
+        self.sends.continued = 0;
         Ok(())
     }
 
-    /// Sends to those of a line as far as so many steps go. Returns what is left of them.
+    /// Sends to those of a line as far as its steps go, less those taken before. Returns what it took.
     #[inline]
-    fn send_from(
-        &mut self,
-        now: Nanos,
-        mut left: i64,
-        line: fn(&mut Self) -> &mut VecDeque<ConnectionId>,
-    ) -> io::Result<i64> {
+    fn send_from(&mut self, now: Nanos, line: Line, taken_before: i64) -> io::Result<i64> {
+        let length = self.tempo.length;
+        let (steps, mut taken) = (self.sends.steps(line, taken_before, length), 0);
         self.layers.spent_nanos = 0;
-        while left > 0
+        while taken < steps
             && !self.layers.are_spent()
-            && let Some(id) = line(self).pop_front()
+            && let Some(id) = self.sends.next(line)
         {
-            left -= send_steps(self.send_outbox(now, id)?);
+            if line != Line::Large && self.tempo.is_short() && self.is_large(id) {
+                self.sends.line_up(Line::Large, id);
+                taken += 1;
+            } else {
+                taken += send_steps(self.send_outbox(now, id)?, length);
+            }
         }
-        Ok(left)
+        Ok(taken)
+    }
+
+    #[inline]
+    fn is_large(&mut self, id: ConnectionId) -> bool {
+        self.shard.queued_bytes(id) > SMALL_BYTES_MAX
+            || self.layers.get(id).is_some_and(|layered| !layered.taken.is_empty())
     }
 
     /// Begins the next send of a connection. Returns its bytes.
@@ -243,9 +245,4 @@ impl<P: Platform> ShardLoop<P> {
         }
         Ok(())
     }
-}
-
-/// Steps that it takes to send so many bytes: most of it is the kernel's way, whatever their number.
-fn send_steps(bytes: usize) -> i64 {
-    if bytes == 0 { 1 } else { SEND_STEPS + (bytes / SENT_BYTES_A_STEP) as i64 }
 }

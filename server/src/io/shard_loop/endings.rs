@@ -81,14 +81,13 @@ impl<P: Platform> ShardLoop<P> {
                     Ending::Lingering { until: Nanos(now.0 + LINGER_TIME_MAX.as_nanos() as u64) };
                 self.ring.shut_down_writes(slot)
             }
-            Ending::ShutDown if connection.is_quiet() && connection.announced => {
-                connection.ending = Ending::Forgetting;
-                self.quiet.push(connection.id);
-                Ok(())
-            }
             Ending::ShutDown if connection.is_quiet() => {
-                connection.ending = Ending::Closing;
-                self.ring.close(slot)
+                connection.ending = Ending::Forgetting;
+                match connection.announced {
+                    true => self.quiet.push(connection.id),
+                    false => self.forgotten.push_back(slot),
+                }
+                Ok(())
             }
             _ => Ok(()),
         }

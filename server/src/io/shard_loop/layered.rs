@@ -3,6 +3,7 @@
 use super::super::layer::{Next, Unpacked};
 use super::ShardLoop;
 use super::client_log::{is_traced, log_seldom, trace};
+use super::sends::Line;
 use crate::audit;
 use crate::io::handshakes::Handshakes;
 use crate::io::platform::{Platform, Ring};
@@ -31,7 +32,7 @@ impl<P: Platform> ShardLoop<P> {
     ) -> io::Result<()> {
         let began = self.platform.now();
         let next = self.layers.receive(now, id, &mut self.ring.bytes_mut(&mut buffer)[from..]);
-        self.layers.spend_on(self.ring.bytes(&buffer).len() - from, self.platform.now().since(began));
+        self.layers.spend_on(id, self.ring.bytes(&buffer).len() - from, self.platform.now().since(began));
         self.ring.recycle(buffer);
         if let Some(next) = next {
             return self.unpacked(now, id, next);
@@ -50,7 +51,7 @@ impl<P: Platform> ShardLoop<P> {
         }
         let began = self.platform.now();
         let next = self.layers.go_on(now, id);
-        self.layers.spent_nanos += self.platform.now().since(began);
+        self.layers.spend_on(id, usize::MAX, self.platform.now().since(began));
         next.map_or(Ok(()), |next| self.unpacked(now, id, next))
     }
 
@@ -86,6 +87,7 @@ impl<P: Platform> ShardLoop<P> {
         let is_open = layered.layer.is_open();
         let was_open = std::mem::replace(&mut layered.was_open, is_open);
         layered.behind = matches!(next, Next::Turn | Next::HeavyTurn);
+        layered.is_heavy = next == Next::HeavyTurn;
         layered.packed.append(&mut unpacked.answer);
         layered.secured = unpacked.secured.take().or(layered.secured.take());
         let (answers, secured) = (layered.packed.len(), layered.secured.take_if(|_| is_open));
@@ -102,7 +104,7 @@ impl<P: Platform> ShardLoop<P> {
         }
         if answers > 0 || is_open && !was_open {
             // What the shard announced before it could be packed was not taken.
-            self.send.push_back(id);
+            self.sends.line_up(Line::Small, id);
         }
         let made_bytes = unpacked.plain.len();
         if made_bytes > 0 {
@@ -142,7 +144,7 @@ impl<P: Platform> ShardLoop<P> {
                 self.hold(id, false)
             }
             Next::Peer | Next::Turn | Next::HeavyTurn => {
-                self.layers.line_up(id, next == Next::HeavyTurn);
+                self.layers.line_up(id);
                 self.hold(id, true)
             }
             Next::End => self.peer_ended(now, id),
@@ -194,7 +196,7 @@ impl<P: Platform> ShardLoop<P> {
         }
         let is_flushed = layered.packed.is_empty();
         if !is_flushed {
-            self.send.push_back(id);
+            self.sends.line_up(Line::Small, id);
         }
         is_flushed
     }
@@ -291,7 +293,7 @@ impl<P: Platform> ShardLoop<P> {
         let is_last = !is_part && std::mem::take(&mut layered.owes);
         if is_part || !is_last || !layered.packed.is_empty() {
             // What the shard announced while only an answer was under way was not taken.
-            self.send.push_back(id);
+            self.sends.line_up(Line::Small, id);
         }
         match (is_part, is_last) {
             (true, _) => self.handle(now, Event::SentPart(id)),
@@ -328,6 +330,11 @@ impl<P: Platform> ShardLoop<P> {
 
     fn take_turn(&mut self, now: Nanos, id: ConnectionId) -> io::Result<()> {
         self.called(id);
+        // A deadline may have brought it to a heavy step while it stood in another line.
+        if self.layers.get(id).is_some_and(|layered| layered.is_heavy) {
+            self.layers.line_up(id);
+            return Ok(());
+        }
         // Whom the shard holds back is lined up again when it is resumed.
         if self.connections.get(id).is_some_and(|connection| connection.wanted) {
             self.go_on(now, id)

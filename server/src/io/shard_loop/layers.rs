@@ -1,6 +1,7 @@
 //! The layers of a shard's connections, and what lies between them and their sockets.
 
 use super::super::layer::{Absent, Layer, Next, Unpacked};
+use super::tempo::BRIEF_BYTES_MAX;
 use crate::io::handshakes::Handshakes;
 use crate::io::tls::Protections;
 use ringbolt_ring::{Chunk, Slot};
@@ -16,12 +17,14 @@ const PACKED_AT_ONCE_MIN: usize = 4 << 10;
 const PACKED_AT_ONCE_MAX: usize = 256 << 10;
 /// Who makes so much of what it holds is no idle holder.
 const PROGRESS_BYTES_MIN: usize = 1 << 10;
-/// So much of a turn they may take for what comes, and as much for what leaves.
+/// So much of a turn they may take for what comes, and as much for each line of what leaves. What is brief
+/// has as much again: a request waits behind no stream.
 const TURN_NANOS: usize = 250_000;
-/// What is no longer has as much time again: a request waits behind no stream.
-const SHORT_BYTES_MAX: usize = 1 << 10;
-/// Reads of those who are not admitted, in a turn: the end of a handshake and its answer take 30 µs.
-const STRANGERS_A_TURN: usize = 2;
+/// Of that, for reads of those who are not admitted. The end of a handshake takes most of it; a byte that
+/// completes nothing takes little, so that those who send such keep nobody from being admitted in time.
+const STRANGERS_NANOS: usize = 48_000;
+/// What each of these reads takes outside its layer.
+const READ_NANOS: u64 = 1_000;
 /// Connections whose certificates are looked at with a tick, after a renewal.
 const RECHECKED_AT_ONCE: usize = 1024;
 /// Of so many that wait for a heavy step the last one comes first: the others would be too late.
@@ -40,6 +43,8 @@ pub(super) struct Layered {
     backlog: Option<Box<Backlog>>,
     /// Its layer has asked for a turn.
     pub behind: bool,
+    /// For a heavy step.
+    pub is_heavy: bool,
     /// Its layer knows that the shard has admitted it.
     pub admitted: bool,
     /// Packed, to leave with the next send.
@@ -153,7 +158,8 @@ pub(super) struct Layers {
     /// Of that, for short reads when they had no more.
     brief_nanos: u64,
     pub turns: TurnLength,
-    strangers_heard: usize,
+    /// And for those who are not admitted.
+    strangers_nanos: u64,
 }
 
 impl Layers {
@@ -178,6 +184,7 @@ impl Layers {
             secured: None,
             backlog: None,
             behind: false,
+            is_heavy: false,
             admitted: false,
             packed: Vec::new(),
             taken: VecDeque::new(),
@@ -205,19 +212,23 @@ impl Layers {
 
     #[inline]
     pub fn begin_turn(&mut self) {
-        (self.spent_nanos, self.brief_nanos, self.strangers_heard) = (0, 0, 0);
+        (self.spent_nanos, self.brief_nanos, self.strangers_nanos) = (0, 0, 0);
     }
 
     /// The next stranger that this turn has time for. Those who have gone are none.
     pub fn next_stranger(&mut self) -> Option<ConnectionId> {
-        while self.strangers_heard < self.turns.of(STRANGERS_A_TURN) {
+        while self.has_time_for_strangers() {
             let id = self.strangers.pop_front()?;
             if self.get(id).is_some() {
-                self.strangers_heard += 1;
+                self.strangers_nanos += READ_NANOS;
                 return Some(id);
             }
         }
         None
+    }
+
+    fn has_time_for_strangers(&self) -> bool {
+        self.strangers_nanos < self.turns.of(STRANGERS_NANOS) as u64
     }
 
     /// Whether what is left of a turn is not theirs.
@@ -226,8 +237,9 @@ impl Layers {
     }
 
     /// A read of so many bytes took that long.
-    pub fn spend_on(&mut self, bytes: usize, nanos: u64) {
-        self.brief_nanos += if self.are_spent() && bytes <= SHORT_BYTES_MAX { nanos } else { 0 };
+    pub fn spend_on(&mut self, id: ConnectionId, bytes: usize, nanos: u64) {
+        self.strangers_nanos += if self.get(id).is_some_and(|layered| !layered.admitted) { nanos } else { 0 };
+        self.brief_nanos += if self.are_spent() && bytes <= BRIEF_BYTES_MAX { nanos } else { 0 };
         self.spent_nanos += nanos;
     }
 
@@ -263,22 +275,22 @@ impl Layers {
     pub fn receive(&mut self, now: Nanos, id: ConnectionId, received: &mut [u8]) -> Option<Next> {
         // Nobody is cut to save time: short of room there are rations, which bound a turn too.
         // What is short takes less as it is than unpacked.
-        let has_no_time = match received.len() > SHORT_BYTES_MAX {
+        let has_no_time = match received.len() > BRIEF_BYTES_MAX {
             true => self.are_spent() && self.held_bytes() < self.held_bytes_max() / 4 * 3,
             false => self.brief_nanos >= self.turns.of(TURN_NANOS) as u64,
         };
+        let hears_strangers = self.has_time_for_strangers();
         let layered = self.slots.get_mut(id.slot as usize)?.as_deref_mut()?;
         let waits = layered.has_more();
-        let is_too_many = !layered.admitted && self.strangers_heard == self.turns.of(STRANGERS_A_TURN);
-        if !waits && !has_no_time && !is_too_many {
-            self.strangers_heard += usize::from(!layered.admitted);
+        if !waits && !has_no_time && (layered.admitted || hears_strangers) {
+            self.strangers_nanos += if layered.admitted { 0 } else { READ_NANOS };
             return Some(layered.unpack(now, received, &mut self.unpacked));
         }
         let backlog = layered.backlog.get_or_insert_default();
         backlog.reads.push_back(Box::from(&*received));
         backlog.bytes += received.len();
         if !waits {
-            self.line_up(id, false);
+            self.line_up(id);
         }
         None
     }
@@ -445,16 +457,16 @@ impl Layers {
     /// of its own: the shard is not told anything while what it decided is being done.
     pub fn resume(&mut self, id: ConnectionId) {
         if self.get(id).is_some_and(|layered| layered.ended || layered.has_more()) {
-            self.line_up(id, false);
+            self.line_up(id);
         }
     }
 
     /// A connection waits for a turn, unless it does so already.
-    pub fn line_up(&mut self, id: ConnectionId, heavy: bool) {
+    pub fn line_up(&mut self, id: ConnectionId) {
         let Some(layered) = self.get(id) else { return };
         if !std::mem::replace(&mut layered.in_line, true) {
             match layered.admitted {
-                _ if heavy => self.heavy.push_back(id),
+                _ if layered.is_heavy => self.heavy.push_back(id),
                 true => self.further.push_back(id),
                 false => self.strangers.push_back(id),
             }
@@ -463,122 +475,4 @@ impl Layers {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Holds so many bytes.
-    #[derive(Debug)]
-    struct Holder(usize);
-
-    impl Layer for Holder {
-        fn unpack(&mut self, _now: Nanos, _received: &mut [u8], _into: &mut Unpacked) -> Next {
-            Next::Peer
-        }
-
-        fn is_open(&self) -> bool {
-            true
-        }
-
-        fn pack(&mut self, _parts: &[&[u8]], _into: &mut Vec<u8>) {}
-
-        fn close(&mut self, _reason: CloseReason, _into: &mut Vec<u8>) {}
-
-        fn deadline(&self) -> Option<Nanos> {
-            None
-        }
-
-        fn held_bytes(&self) -> usize {
-            self.0
-        }
-    }
-
-    #[test]
-    fn the_idlest_holders_go_once_there_is_no_room_and_never_who_came_last() {
-        let mut layers = Layers { bytes_max: 100_000, ..Layers::default() };
-        let id = |slot: u32| ConnectionId { slot, generation: 1 };
-        for (slot, bytes) in (0..).zip([20_000, 4_000, 20_000, 15_000]) {
-            assert_eq!(layers.shed(Nanos(0)), None);
-            layers.insert(id(slot), Box::new(Holder(bytes)), None);
-            layers.weigh(Nanos(slot.into()), id(slot), 0);
-        }
-        layers.weigh(Nanos(9), id(0), PROGRESS_BYTES_MIN);
-        layers.weigh(Nanos(9), id(1), 1);
-        assert_eq!([(); 3].map(|()| layers.shed(Nanos(9))), [Some(id(1)), Some(id(2)), None]);
-        (0..4).for_each(|slot| layers.remove(Slot(slot)));
-        assert_eq!((layers.bytes(), layers.holders[0].idlest.len()), (0, 0));
-    }
-
-    #[test]
-    fn strangers_and_admitted_clients_do_not_crowd_each_other_out() {
-        for first_is_admitted in [true, false] {
-            let mut layers = Layers { bytes_max: 100_000, ..Layers::default() };
-            for slot in 0..100 {
-                let id = ConnectionId { slot, generation: 1 };
-                layers.insert(id, Box::new(Holder(5_000)), None);
-                layers.weigh(Nanos(slot.into()), id, 0);
-                if (slot == 0) == first_is_admitted {
-                    layers.admit(id);
-                }
-                assert_eq!(layers.shed(Nanos(0)).map(|id| id.slot), (slot >= 10).then(|| slot - 9));
-            }
-        }
-    }
-
-    #[test]
-    fn when_time_is_up_streams_wait_in_order_and_requests_do_not() {
-        let mut layers = Layers { spent_nanos: TURN_NANOS as u64, bytes_max: 1 << 20, ..Layers::default() };
-        let [stream, asker] = [0, 1].map(|slot| ConnectionId { slot, generation: 1 });
-        [stream, asker].into_iter().for_each(|id| layers.insert(id, Box::new(Holder(0)), None));
-        [stream, asker].into_iter().for_each(|id| layers.admit(id));
-        assert_eq!(layers.receive(Nanos(0), stream, &mut [0; 5000]), None);
-        assert_eq!(layers.receive(Nanos(0), stream, &mut [0; 10]), None);
-        assert_eq!(layers.receive(Nanos(0), asker, &mut [0; 10]), Some(Next::Peer));
-        assert_eq!(layers.further, [stream]);
-        layers.go_on(Nanos(0), stream);
-        layers.weigh(Nanos(0), stream, 0);
-        assert_eq!(layers.bytes(), 10);
-    }
-
-    #[test]
-    fn a_burst_of_strangers_is_heard_a_few_a_turn_in_order() {
-        let mut layers = Layers::default();
-        for slot in 0..6 {
-            let id = ConnectionId { slot, generation: 1 };
-            layers.insert(id, Box::new(Holder(0)), None);
-            assert_eq!(layers.receive(Nanos(0), id, &mut [0]).is_some(), slot < 2);
-        }
-        layers.remove(Slot(3));
-        layers.begin_turn();
-        assert_eq!([(); 3].map(|()| layers.next_stranger().map(|id| id.slot)), [Some(2), Some(4), None]);
-        assert!(layers.are_behind());
-    }
-
-    #[test]
-    fn in_a_long_line_the_last_one_comes_first_and_who_has_gone_is_passed_over() {
-        let mut layers = Layers::default();
-        let id = |slot: u32| ConnectionId { slot, generation: 1 };
-        for slot in 0..100 {
-            layers.insert(id(slot), Box::new(Holder(0)), None);
-            layers.line_up(id(slot), true);
-        }
-        layers.remove(Slot(99));
-        assert_eq!(layers.next_heavy(), Some(id(98)));
-        (64..98).rev().for_each(|slot| assert_eq!(layers.next_heavy(), Some(id(slot))));
-        assert_eq!([layers.next_heavy(), layers.next_heavy()], [Some(id(0)), Some(id(1))]);
-        (2..50).for_each(|slot| layers.remove(Slot(slot)));
-        assert_eq!((layers.next_heavy(), layers.heavy()), (Some(id(50)), 13), "who has gone is in no line");
-    }
-
-    #[test]
-    fn less_is_packed_at_once_the_more_waits_and_what_has_left_makes_room() {
-        let mut layers = Layers { bytes_max: 64 << 20, ..Layers::default() };
-        assert_eq!(layers.pack_bytes(), PACKED_AT_ONCE_MAX);
-        layers.packed_bytes = (32 << 20) - (512 << 10);
-        assert_eq!(layers.pack_bytes(), 64 << 10);
-        layers.packed_bytes = 40 << 20;
-        assert_eq!(layers.pack_bytes(), PACKED_AT_ONCE_MIN);
-        let mut chunks = vec![Chunk::Owned(Vec::with_capacity(40 << 20))];
-        layers.take_back(&mut chunks);
-        assert_eq!(layers.packed_bytes, 0);
-    }
-}
+mod tests;

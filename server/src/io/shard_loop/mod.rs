@@ -18,6 +18,7 @@ mod proofs;
 mod rations;
 mod receiving;
 mod recorded;
+mod sends;
 mod strangers;
 mod tempo;
 
@@ -29,8 +30,9 @@ use layers::Layers;
 use orders::Obeyed;
 use proofs::Proofs;
 use rations::Rations;
+use sends::Sends;
 use strangers::Strangers;
-use tempo::Tempo;
+use tempo::{SHORT_RECEIVE_BYTES, SHORT_SEND_BYTES, Tempo};
 
 use super::connection::{Connections, Entrance};
 use super::gate::Gate;
@@ -66,8 +68,6 @@ const BATCHES_A_TURN: usize = 64;
 const BATCHES_NANOS: u64 = 100_000;
 /// Time for a reply to come from a client nearby.
 const REST_NANOS: u64 = 250_000;
-/// Bytes that the kernel copies at once in short turns, for a receive and for a send.
-const SHORT_PORTIONS: (u32, u32) = (32 << 10, 128 << 10);
 
 /// Less than this is not worth the time it takes to give it back.
 const GIVEN_BACK_BYTES_MIN: usize = 4 << 20;
@@ -107,13 +107,7 @@ pub struct ShardLoop<P: Platform> {
     /// Records what the shard is told and answers, if that is wanted.
     capture: Option<Box<Recorder>>,
     /// Connections to send to, links to take from, receives to arm again: at the end of the turn.
-    send: VecDeque<ConnectionId>,
-    /// In short turns, those who converse: they wait behind no fan-out.
-    send_first: VecDeque<ConnectionId>,
-    /// What the sends of a turn may take, in steps of the pure half; one more is begun.
-    send_steps: usize,
-    /// What they took beyond that in short turns, where a large send goes on in the next ones.
-    send_debt: i64,
+    sends: Sends,
     links: Vec<ShardId>,
     rations: Rations,
     receive_buffer_bytes: usize,
@@ -129,7 +123,7 @@ pub struct ShardLoop<P: Platform> {
     opening: VecDeque<ConnectionId>,
     /// Connections that the kernel holds nothing of any more, which the shard is yet to be told.
     quiet: Vec<ConnectionId>,
-    /// Those that it has forgotten, whose sockets are yet to be closed.
+    /// Those that it has forgotten or never knew, whose sockets are yet to be closed.
     forgotten: VecDeque<Slot>,
     /// Connections that are flushing or lingering, looked at every tick.
     ending: Vec<ConnectionId>,
@@ -228,10 +222,7 @@ impl<P: Platform> ShardLoop<P> {
             awaited: Awaited::default(),
             effects: Effects::default(),
             capture: parts.capture,
-            send: VecDeque::new(),
-            send_first: VecDeque::new(),
-            send_steps: parts.send_steps,
-            send_debt: 0,
+            sends: Sends::new(parts.send_steps),
             links: Vec::new(),
             rations: Rations::default(),
             receive_buffer_bytes: parts.receive_buffer_bytes,
@@ -326,7 +317,7 @@ impl<P: Platform> ShardLoop<P> {
         let mut worked = self.shard.is_behind() || self.shard.due().is_some_and(|due| due <= now);
         // What was put off has every other turn: what arrived during one is answered before the next. Behind
         // sends that wait it would not be, and each of them would carry less.
-        self.went_on = worked && (!self.went_on || !self.send.is_empty());
+        self.went_on = worked && (!self.went_on || self.sends.are_behind());
         worked |= has_mail;
         if self.went_on && now >= self.rests_until {
             self.catch_up(now)?;
@@ -366,13 +357,14 @@ impl<P: Platform> ShardLoop<P> {
         self.hand_out()?;
         self.send_links(now)?;
         self.send_outboxes(now)?;
-        Ok(worked || !self.send.is_empty() || !self.send_first.is_empty())
+        Ok(worked || !self.sends.is_empty())
     }
 
     #[cold]
     fn change_turns(&mut self, now: Nanos) -> io::Result<()> {
         let is_short = self.tempo.is_short();
-        let (receive_bytes, send_bytes) = if is_short { SHORT_PORTIONS } else { (u32::MAX, u32::MAX) };
+        let (receive_bytes, send_bytes) =
+            if is_short { (SHORT_RECEIVE_BYTES, SHORT_SEND_BYTES) } else { (u32::MAX, u32::MAX) };
         self.ring.set_portions(receive_bytes, send_bytes);
         self.layers.turns = self.tempo.length;
         self.shard.counters_mut().set(Counter::ShortTurns, is_short.into());
@@ -472,8 +464,7 @@ impl<P: Platform> ShardLoop<P> {
             || !self.unproven.is_empty()
             || !self.quiet.is_empty()
             || !self.forgotten.is_empty()
-            || !self.send.is_empty()
-            || !self.send_first.is_empty()
+            || !self.sends.is_empty()
             || self.rations.are_asked_for()
             || ordered;
         waits || self.links.iter().any(|&shard| self.mesh.would_move(shard))

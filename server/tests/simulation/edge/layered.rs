@@ -4,13 +4,14 @@ use super::drain::{connect, step};
 use super::run::Run;
 use ringbolt_server::config::WaitMode;
 use ringbolt_server::io::{Layer, Next, Unpacked, Wrap};
-use ringbolt_server::sim::edge::{Server, Shape};
+use ringbolt_server::sim::edge::{NATS, Server, Shape};
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{CloseReason, Nanos, TurnLength};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 const SEEDS: u64 = 300;
 
@@ -113,17 +114,21 @@ impl Layer for Signals {
 }
 
 fn server(limits: Limits) -> Server {
+    server_with(limits, Arc::new(|_| Box::new(Signals)))
+}
+
+fn server_with(limits: Limits, wrap: Wrap) -> Server {
     let (access, wait) = (Access::default(), WaitMode::Efficient);
     let shape = Shape {
         limits,
         access,
         wait,
         turns: Some(TurnLength::Long),
-        slots: 8,
+        slots: 400,
         proofs_waiting_max: 1,
         seed: 1,
     };
-    Server::layered(&shape, Arc::new(|_| Box::new(Signals)))
+    Server::layered(&shape, wrap)
 }
 
 fn read(server: &Server, wire: usize) -> Vec<u8> {
@@ -182,4 +187,61 @@ fn who_asks_its_layer_on_and_on_without_reading_is_cut_at_once() {
     }
     assert_eq!(server.connections(), 0);
     assert_eq!(server.count(Counter::ConnectionsClosedSlowConsumer), 1);
+}
+
+/// Is to be called at a deadline unless something came before, and takes one heavy step for that.
+#[derive(Debug)]
+struct Agreeing {
+    deadline: Option<Nanos>,
+    agreed: Arc<AtomicUsize>,
+}
+
+impl Layer for Agreeing {
+    fn unpack(&mut self, _now: Nanos, received: &mut [u8], _into: &mut Unpacked) -> Next {
+        if self.deadline.take().is_some() {
+            assert!(!received.is_empty(), "all have said something by then");
+            return Next::HeavyTurn;
+        }
+        self.agreed.fetch_add(1, Ordering::Relaxed);
+        Next::Peer
+    }
+
+    fn is_open(&self) -> bool {
+        false
+    }
+
+    fn pack(&mut self, _parts: &[&[u8]], _into: &mut Vec<u8>) {}
+
+    fn close(&mut self, _reason: CloseReason, _into: &mut Vec<u8>) {}
+
+    fn deadline(&self) -> Option<Nanos> {
+        self.deadline
+    }
+
+    fn held_bytes(&self) -> usize {
+        0
+    }
+}
+
+#[test]
+fn a_turn_has_one_heavy_step_also_of_those_whose_deadline_passed_while_they_waited() {
+    const STRANGERS: usize = 200;
+    let agreed = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&agreed);
+    let wrap: Wrap = Arc::new(move |accepted| {
+        let deadline = Some(Nanos(accepted.0 + 500_000_000));
+        Box::new(Agreeing { deadline, agreed: Arc::clone(&count) })
+    });
+    let limits = Limits { connections_max: 400, receive_buffers: 256, ..small_limits(1) };
+    let mut server = server_with(limits, wrap);
+    let wires = [(); STRANGERS].map(|()| server.connect(0, NATS));
+    (0..120).for_each(|_| step(&mut server, 0));
+    wires.iter().for_each(|&wire| server.network.borrow_mut().write(wire, b"hello"));
+    step(&mut server, 0);
+    server.pass(500_000_000);
+    for turns in 2..2 * STRANGERS {
+        step(&mut server, 0);
+        assert!(agreed.load(Ordering::Relaxed) <= turns, "after {turns} turns");
+    }
+    assert_eq!(agreed.load(Ordering::Relaxed), STRANGERS);
 }

@@ -12,14 +12,21 @@ use ringbolt_shard::metrics::Counter;
 
 const MESSAGE: &str = "PUB a r 0\r\n\r\n";
 
-fn server(shards: usize, turns: Option<TurnLength>) -> Server {
-    let limits = Limits {
+fn limits(shards: usize) -> Limits {
+    Limits {
         turn_steps: 400,
         client_steps: 400,
         receive_buffers: 64,
         receive_buffer_bytes: 4096,
         ..small_limits(shards)
-    };
+    }
+}
+
+fn server(shards: usize, turns: Option<TurnLength>) -> Server {
+    server_with(limits(shards), turns)
+}
+
+fn server_with(limits: Limits, turns: Option<TurnLength>) -> Server {
     let (access, wait) = (Access::default(), WaitMode::Efficient);
     Server::new(&Shape { limits, access, wait, turns, slots: 60, proofs_waiting_max: 1, seed: 1 })
 }
@@ -116,4 +123,52 @@ fn an_answer_leaves_before_the_sends_of_a_fan_out() {
     assert!(turns_until_pong(&mut server, modest) <= 3);
     let served = many.iter().filter(|&&wire| read(&server, wire).contains("MSG")).count();
     assert!((1..25).contains(&served), "{served}");
+}
+
+#[test]
+fn who_says_more_than_the_reserve_gives_it_is_not_behind_those_who_owe() {
+    let limits = Limits { turn_steps: 1600, client_steps: 1600, subscriptions_max: 1000, ..limits(1) };
+    let mut server = server_with(limits, Some(Short));
+    let all = [(); 41].map(|()| connect(&mut server, 0, ""));
+    settle(&mut server, 200);
+    // Each ends its share within an operation, and owes the rest of it.
+    let flood = "SUB b 1\r\nUNSUB 1\r\n".repeat(200);
+    all[..40].iter().for_each(|&wire| say(&server, wire, &flood));
+    settle(&mut server, 150);
+    read(&server, all[40]);
+    // What was put off has every other turn.
+    let turns = [0, 1, 0, 1].map(|pause| {
+        settle(&mut server, pause);
+        say(&server, all[40], "SUB inbox 1\r\nUNSUB 1\r\n");
+        turns_until_pong(&mut server, all[40])
+    });
+    assert!(turns.iter().all(|&turns| turns <= 12), "{turns:?}");
+}
+
+/// Fifty are sent 12 KB each, and the last one a few bytes after that. Returns the turns that these take.
+fn turns_behind_large_sends(word: &str) -> usize {
+    let mut server = server_with(Limits { outbox_bytes_max: 1 << 20, ..limits(1) }, Some(Short));
+    let many = [(); 50].map(|()| connect(&mut server, 0, "SUB a 1\r\nSUB a 2\r\nSUB a 3\r\nSUB a 4\r\n"));
+    let [publisher, listener] = ["", "SUB b 1\r\n"].map(|words| connect(&mut server, 0, words));
+    settle(&mut server, 200);
+    server.pass(2_100_000_000);
+    many.iter().for_each(|&wire| say(&server, wire, word));
+    settle(&mut server, 20);
+    read(&server, listener);
+    say(&server, publisher, &format!("PUB a 3000\r\n{:3000}\r\nPUB b 0\r\n\r\n", ""));
+    while server.count(Counter::MessagesIn) < 2 {
+        step(&mut server, 0);
+    }
+    let has_arrived = |_: &usize| {
+        step(&mut server, 0);
+        !read(&server, listener).is_empty()
+    };
+    (1..200).find(has_arrived).expect("it arrives")
+}
+
+#[test]
+fn a_few_bytes_leave_before_much_that_others_are_sent_whatever_those_say() {
+    for word in ["", "PONG\r\n"] {
+        assert!(turns_behind_large_sends(word) <= 2, "{word}");
+    }
 }

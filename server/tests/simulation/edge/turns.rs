@@ -170,3 +170,34 @@ fn a_message_of_another_shard_does_not_wait_a_turn_for_each_word_of_interest_bef
     step(&mut server, 0);
     assert_eq!(server.count(Counter::MessagesOut), 1);
 }
+
+/// As one does that closes its socket with answers unread.
+#[test]
+fn what_a_client_said_arrives_though_it_cannot_be_answered_any_more() {
+    let (mut server, _) = busy(1);
+    let publisher = connect(&mut server, 0, "");
+    settle(&mut server, 20);
+    server.network.borrow_mut().write(publisher, "PING\r\nPUB wide 0\r\n\r\n".repeat(10).as_bytes());
+    settle(&mut server, 2);
+    assert_eq!(server.network.borrow().unreceived(publisher), 0);
+    server.network.borrow_mut().reset(publisher);
+    assert!(server.count(Counter::MessagesIn) < 5, "most of it waits");
+    settle(&mut server, 200);
+    assert_eq!((server.count(Counter::MessagesIn), server.connections()), (10, 1));
+}
+
+/// Meanwhile what it is sent is lost, which other members of its groups could have had.
+#[test]
+fn who_cannot_be_answered_is_heard_for_a_second_at_most() {
+    let (mut server, _) = busy(1);
+    let publisher = connect(&mut server, 0, "");
+    settle(&mut server, 20);
+    server.network.borrow_mut().write(publisher, "PING\r\nPUB wide 0\r\n\r\n".repeat(40).as_bytes());
+    settle(&mut server, 2);
+    server.network.borrow_mut().reset(publisher);
+    settle(&mut server, 10);
+    server.pass(1000 * MILLISECOND);
+    settle(&mut server, 15);
+    assert!(server.count(Counter::MessagesIn) < 40);
+    assert_eq!(server.connections(), 1);
+}
