@@ -2,7 +2,6 @@
 
 use super::header::{FrameType, Header};
 use crate::command::{Deliver, Flags, Publish, SubjectRef};
-use crate::limits::HEADER_BYTES;
 use crate::varint;
 
 /// Appends a whole PUBLISH frame.
@@ -72,7 +71,7 @@ impl<'a> Head<'a> {
 }
 
 /// Appends a head that announces `payload_bytes`, and as much of that payload as is `payload`: all or
-/// nothing. Room is made for what is appended only, because a shared payload lies elsewhere.
+/// nothing, if a shared payload lies elsewhere.
 #[inline]
 fn append(out: &mut Vec<u8>, head: &Head<'_>, payload_bytes: usize, payload: &[u8]) {
     debug_assert!(payload.is_empty() || payload.len() == payload_bytes, "all of the payload or nothing");
@@ -103,7 +102,6 @@ fn append(out: &mut Vec<u8>, head: &Head<'_>, payload_bytes: usize, payload: &[u
         timestamp_nanos: head.timestamp_nanos,
         correlation_id: head.correlation_id,
     };
-    out.reserve(HEADER_BYTES + head_bytes + payload.len());
     out.extend_from_slice(&header.encode());
     if let Some(id) = head.subscription_id {
         varint::encode(id, out);

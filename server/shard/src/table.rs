@@ -21,92 +21,110 @@ impl Key {
     }
 }
 
+/// `N` places whose things lie side by side.
 #[derive(Debug)]
-struct Place<T> {
-    /// Uses of this place so far.
-    generation: u32,
-    /// Apart from the place: a table that grows moves all its places.
-    value: Option<Box<T>>,
+struct Chunk<T, const N: usize> {
+    /// Uses of each place so far.
+    generations: [u32; N],
+    used: u32,
+    /// Apart from the chunk, since a table that grows moves all its chunks; and only while a place is used.
+    values: Option<Box<[Option<T>; N]>>,
 }
 
-/// What a thing takes in a table beside itself: the table is two thirds full.
-pub const PLACE_BYTES: usize = size_of::<Place<()>>() * 3 / 2;
-
+/// Things are allocated `N` at a time. Where many are visited in about the order they were made, the processor
+/// then fetches them ahead; a table of which there are many small ones has 1.
 #[derive(Debug)]
-pub struct Table<T> {
-    places: Vec<Place<T>>,
+pub struct Table<T, const N: usize = 1> {
+    chunks: Vec<Chunk<T, N>>,
     /// Places that are free; the last is used next.
     free: Vec<u32>,
 }
 
-impl<T> Default for Table<T> {
-    fn default() -> Table<T> {
-        Table { places: Vec::new(), free: Vec::new() }
+impl<T, const N: usize> Default for Table<T, N> {
+    fn default() -> Table<T, N> {
+        Table { chunks: Vec::new(), free: Vec::new() }
     }
 }
 
-impl<T> Table<T> {
+impl<T, const N: usize> Table<T, N> {
+    /// What a thing takes in a table that is two thirds full.
+    pub const BYTES: usize = size_of::<Option<T>>() + size_of::<Chunk<T, N>>() * 3 / 2 / N;
+
     pub fn insert(&mut self, value: T) -> Key {
         tally::did(1);
         let index = self.free.pop().unwrap_or_else(|| {
-            let index = u32::try_from(self.places.len()).expect("fewer than 2^32 places");
-            assert_ne!(index, Key::NOTHING.index, "the last place is nobody's");
-            self.places.push(Place { generation: 0, value: None });
-            index
+            let end = u32::try_from(self.places() + N).expect("the last of 2^32 places is nobody's");
+            let first = end - N as u32;
+            self.chunks.push(Chunk { generations: [0; N], used: 0, values: None });
+            self.free.extend((first + 1..end).rev());
+            first
         });
-        let place = &mut self.places[index as usize];
-        debug_assert!(place.value.is_none(), "a free place is empty");
+        let (chunk, place) = (&mut self.chunks[index as usize / N], index as usize % N);
+        let values = chunk.values.get_or_insert_with(|| Box::new([const { None }; N]));
+        debug_assert!(values[place].is_none(), "a free place is empty");
+        values[place] = Some(value);
+        chunk.used += 1;
         // Number 0 is nobody's, also after four billion uses.
-        place.generation = place.generation.wrapping_add(1).max(1);
-        place.value = Some(Box::new(value));
-        Key { index, generation: place.generation }
+        chunk.generations[place] = chunk.generations[place].wrapping_add(1).max(1);
+        Key { index, generation: chunk.generations[place] }
     }
 
     pub fn remove(&mut self, key: Key) -> Option<T> {
         tally::did(1);
-        let place = self.places.get_mut(key.index as usize)?;
-        let value = place.value.take_if(|_| place.generation == key.generation)?;
-        debug_assert!(self.free.len() < self.places.len(), "a place in use was not free");
+        let (chunk, place) = (self.chunks.get_mut(key.index as usize / N)?, key.index as usize % N);
+        let value = chunk.values.as_mut()?[place].take_if(|_| chunk.generations[place] == key.generation)?;
+        chunk.used -= 1;
+        if chunk.used == 0 {
+            chunk.values = None;
+        }
+        debug_assert!(self.free.len() < self.places(), "a place in use was not free");
         self.free.push(key.index);
-        Some(*value)
+        Some(value)
     }
 
     #[inline]
     pub fn get(&self, key: Key) -> Option<&T> {
-        let place = self.places.get(key.index as usize)?;
-        place.value.as_deref().filter(|_| place.generation == key.generation)
+        let (chunk, place) = (self.chunks.get(key.index as usize / N)?, key.index as usize % N);
+        chunk.values.as_ref()?[place].as_ref().filter(|_| chunk.generations[place] == key.generation)
     }
 
     #[inline]
     pub fn get_mut(&mut self, key: Key) -> Option<&mut T> {
-        let place = self.places.get_mut(key.index as usize)?;
-        place.value.as_deref_mut().filter(|_| place.generation == key.generation)
+        let (chunk, place) = (self.chunks.get_mut(key.index as usize / N)?, key.index as usize % N);
+        chunk.values.as_mut()?[place].as_mut().filter(|_| chunk.generations[place] == key.generation)
     }
 
     /// What is at a place now, if anything is: it may be another thing than was there.
+    #[inline]
     pub fn now_at(&self, index: u32) -> Option<&T> {
-        self.places.get(index as usize)?.value.as_deref()
+        self.chunks.get(index as usize / N)?.values.as_ref()?[index as usize % N].as_ref()
     }
 
     /// By place alone, for those who are told when a thing goes and forget its place then.
     #[inline]
     pub fn at(&self, index: u32) -> &T {
-        self.places[index as usize].value.as_deref().expect("nobody remembers the place of what is gone")
+        self.now_at(index).expect("nobody remembers the place of what is gone")
     }
 
     #[inline]
     pub fn at_mut(&mut self, index: u32) -> &mut T {
-        self.places[index as usize].value.as_deref_mut().expect("nobody remembers the place of what is gone")
+        let values = self.chunks.get_mut(index as usize / N).and_then(|chunk| chunk.values.as_mut());
+        let value = values.and_then(|values| values[index as usize % N].as_mut());
+        value.expect("nobody remembers the place of what is gone")
     }
 
     /// The key of what is at a place now.
     pub fn key_at(&self, index: u32) -> Key {
-        debug_assert!(self.places[index as usize].value.is_some(), "what is gone has no key");
-        Key { index, generation: self.places[index as usize].generation }
+        debug_assert!(self.now_at(index).is_some(), "what is gone has no key");
+        Key { index, generation: self.chunks[index as usize / N].generations[index as usize % N] }
+    }
+
+    fn places(&self) -> usize {
+        self.chunks.len() * N
     }
 
     pub fn len(&self) -> usize {
-        self.places.len() - self.free.len()
+        self.places() - self.free.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -114,37 +132,36 @@ impl<T> Table<T> {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
-        self.iter_from(0, usize::MAX)
-    }
-
-    fn iter_from(&self, from: usize, most: usize) -> impl Iterator<Item = (Key, &T)> {
-        self.places.iter().enumerate().skip(from).take(most).filter_map(|(index, place)| {
-            let key = Key { index: index as u32, generation: place.generation };
-            place.value.as_deref().map(|value| (key, value))
-        })
+        self.part(0, usize::MAX).0
     }
 
     /// What stands in `most` places from that one on, and the next place, if there is one.
     pub fn part(&self, from: usize, most: usize) -> (impl Iterator<Item = (Key, &T)>, Option<usize>) {
-        let end = from.saturating_add(most);
-        (self.iter_from(from, most), Some(end).filter(|&end| end < self.places.len()))
+        let end = from.saturating_add(most).min(self.places());
+        let indices = (from..end).map(|index| index as u32);
+        let things = indices.filter_map(|index| self.now_at(index).map(|value| (self.key_at(index), value)));
+        (things, Some(end).filter(|&end| end < self.places()))
     }
 
     pub fn keys(&self) -> impl Iterator<Item = Key> {
         self.iter().map(|(key, _)| key)
     }
 
-    /// Recounts what `free` says.
+    /// Recounts what `free` and the chunks say.
     pub fn check(&self) {
         let used: usize = self.iter().map(|_| 1).sum();
         assert_eq!(self.len(), used, "every empty place is free");
-        assert!(self.free.iter().all(|&index| self.places[index as usize].value.is_none()));
+        assert!(self.free.iter().all(|&index| self.now_at(index).is_none()));
         assert!(self.iter().all(|(key, _)| key.generation != Key::NOTHING.generation), "a use has a number");
+        for Chunk { used, values, .. } in &self.chunks {
+            let there = values.as_ref().map(|values| values.iter().flatten().count() as u32);
+            assert_eq!(there, Some(*used).filter(|&used| used > 0), "an empty chunk takes no memory");
+        }
     }
 }
 
 /// For keys of what is known to be there.
-impl<T> Index<Key> for Table<T> {
+impl<T, const N: usize> Index<Key> for Table<T, N> {
     type Output = T;
 
     #[inline]
@@ -153,7 +170,7 @@ impl<T> Index<Key> for Table<T> {
     }
 }
 
-impl<T> IndexMut<Key> for Table<T> {
+impl<T, const N: usize> IndexMut<Key> for Table<T, N> {
     #[inline]
     fn index_mut(&mut self, key: Key) -> &mut T {
         self.get_mut(key).expect("the key of something that is there")
@@ -167,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_key_names_nothing_once_its_thing_is_gone() {
-        let mut table = Table::default();
+        let mut table = Table::<_>::default();
         let first = table.insert("first");
         assert_eq!(table.remove(first), Some("first"));
         let second = table.insert("second");
@@ -184,7 +201,7 @@ mod tests {
         fn it_holds_what_a_list_of_pairs_holds(
             steps in prop::collection::vec((any::<bool>(), 0usize..8), 0..200),
         ) {
-            let mut table = Table::default();
+            let mut table = Table::<_, 4>::default();
             let mut known: Vec<(Key, usize)> = Vec::new();
             let mut gone: Vec<Key> = Vec::new();
             for (number, (inserts, place)) in steps.into_iter().enumerate() {

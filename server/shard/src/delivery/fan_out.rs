@@ -1,6 +1,8 @@
 //! One message meeting its route: those who want it here, on other shards, and one of each queue group.
 
+use super::receiver::Receiver;
 use super::run::{Form, Run};
+use super::subscription::Subscription;
 use super::{Delivery, write_native, write_nats};
 use crate::event::Dialect;
 use crate::identity::{ConnectionId, ShardId};
@@ -411,9 +413,7 @@ impl Delivery {
         if !receiver.open || subscription.delivered >= subscription.deliveries_max {
             return false;
         }
-        if receiver.watch.is_some()
-            && receiver.declines(subscription, message.subject, (publication.publisher, self.own))
-        {
+        if receiver.watch.is_some() && declines(receiver, subscription, message, self.own) {
             return false;
         }
         if subscription.filter.is_some() && !subscription.passes(message.subject, turn) {
@@ -465,4 +465,10 @@ impl Delivery {
         turn.counters.add(Counter::MessageBytesOut, payload_bytes as u64);
         true
     }
+}
+
+/// Out of line: what it takes of a message would be fetched for every delivery.
+#[inline(never)]
+fn declines(receiver: &Receiver, subscription: &Subscription, message: &Message<'_>, own: ShardId) -> bool {
+    receiver.declines(subscription, message.subject, (message.publication.publisher, own))
 }

@@ -35,7 +35,7 @@ use crate::metrics::Counter;
 use crate::outcome::Outcome;
 use crate::router::Target;
 use crate::steps::TurnLength;
-use crate::table::{Key, Table};
+use crate::table::Key;
 use crate::turn::Turn;
 use common::Doubled;
 use emergency::Emergency;
@@ -50,7 +50,7 @@ use run::Encoded;
 use slow_consumer::Admission;
 use std::collections::VecDeque;
 use std::rc::Rc;
-use subscription::Subscription;
+use subscription::SubscriptionTable;
 
 /// Times that some expired messages are dropped for one that comes.
 const EXPIRED_FOR_ROOM_MAX: usize = 64;
@@ -74,7 +74,7 @@ pub struct Delivery {
     seed: HashSeed,
     limits: Rc<Limits>,
     pub receivers: Receivers,
-    pub subscriptions: Table<Subscription>,
+    pub subscriptions: SubscriptionTable,
     /// How many were made so far.
     pub subscriptions_made: u64,
     pub pool: BufferPool,
@@ -108,7 +108,7 @@ impl Delivery {
             own,
             seed,
             receivers: Receivers::default(),
-            subscriptions: Table::default(),
+            subscriptions: SubscriptionTable::default(),
             subscriptions_made: 0,
             pool: BufferPool::new(limits.buffer_pool_max, limits.outbox_segment_bytes),
             outbox_bytes: 0,

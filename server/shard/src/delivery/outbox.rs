@@ -121,9 +121,11 @@ impl Outbox {
     fn tell_of(&mut self, bytes: usize) -> bool {
         debug_assert!(bytes > 0, "what was written has a length");
         self.queued_bytes += bytes;
-        let tell = !self.announced && self.flight_bytes == 0;
-        self.announced |= tell;
-        tell
+        if self.announced || self.flight_bytes > 0 {
+            return false;
+        }
+        self.announced = true;
+        true
     }
 
     /// Makes sure that a message with a deadline may overtake others; to be called before it is written.

@@ -182,12 +182,17 @@ impl Encoded {
         self.common = None;
     }
 
+    #[inline(always)]
     pub fn fill(&mut self, shape: Shape, subscription: &Subscription, run: &Run<'_>, common: &Message<'_>) {
         let known = self.shape == Some(shape)
             && (shape != Shape::Lines || subscription.begins(common.subject, &self.line));
-        if known {
-            return;
+        if !known {
+            self.fill_anew(shape, subscription, run, common);
         }
+    }
+
+    #[inline(never)]
+    fn fill_anew(&mut self, shape: Shape, subscription: &Subscription, run: &Run<'_>, common: &Message<'_>) {
         self.forget();
         self.shape = Some(shape);
         self.bytes.clear();

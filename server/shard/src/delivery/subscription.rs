@@ -4,9 +4,10 @@ use crate::access::{GroupName, Permissions};
 use crate::identity::AccountId;
 use crate::limits::SlowConsumerPolicy;
 use crate::steps::steps_of_rules;
-use crate::table::{Key, PLACE_BYTES};
+use crate::table::{Key, Table};
 use crate::turn::Turn;
 use crate::work::options::{group_name, own_name};
+use ringbolt_protocol::swar;
 use std::rc::Rc;
 
 #[derive(Debug)]
@@ -37,8 +38,11 @@ pub struct Subscription {
     pub bytes: usize,
 }
 
+/// Those of a shard. With each allocated by itself, messages to 10 000 in turn took a third more time.
+pub type SubscriptionTable = Table<Subscription, 32>;
+
 /// What a subscription takes in the shard's table and among those of its client, beside its texts.
-pub const SUBSCRIPTION_BYTES: usize = size_of::<Subscription>() + PLACE_BYTES + 64;
+pub const SUBSCRIPTION_BYTES: usize = SubscriptionTable::BYTES + 64;
 
 impl Subscription {
     /// Whether its client may read a subject that the pattern matches.
@@ -105,9 +109,10 @@ impl Subscription {
     }
 
     /// Whether that is `line`.
+    #[inline]
     pub fn begins(&self, subject: &str, line: &[u8]) -> bool {
         if self.exact {
-            return self.line[1..] == *line;
+            return swar::same(&self.line[1..], line);
         }
         line.len() == 4 + subject.len() + self.line.len() && line.ends_with(&self.line)
     }

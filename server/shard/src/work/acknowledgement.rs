@@ -102,20 +102,29 @@ pub fn reply_subject(
     let mut subject = Vec::with_capacity(PREFIX.len() + group.len() + 64);
     subject.extend_from_slice(PREFIX.as_bytes());
     put_token(own_name(group), &mut subject);
-    for number in [u64::from(deliveries), task, task, timestamp_nanos, waiting as u64] {
-        subject.push(b'.');
-        decimal::put(&mut subject, number);
-    }
+    put_number(deliveries.into(), &mut subject);
+    // Its number stands for those in a stream and in a consumer.
+    let before = subject.len();
+    put_number(task, &mut subject);
+    subject.extend_from_within(before..);
+    put_number(timestamp_nanos, &mut subject);
+    put_number(waiting as u64, &mut subject);
     debug_assert_eq!(task_of(&subject), Some(task), "a reply subject leads back to its message");
     debug_assert!(reserved::refuses_reply(&subject), "nobody is asked to answer there");
     subject
+}
+
+#[inline]
+fn put_number(number: u64, out: &mut Vec<u8>) {
+    out.push(b'.');
+    decimal::put(out, number);
 }
 
 /// A group's name as one token that is no wildcard.
 fn put_token(name: &str, out: &mut Vec<u8>) {
     let odd =
         |letter: char| matches!(letter, '.' | '*' | '>') || letter.is_control() || letter.is_whitespace();
-    if name.contains(odd) {
+    if !name.bytes().all(|byte| byte.is_ascii_alphanumeric()) && name.contains(odd) {
         out.extend_from_slice(name.replace(odd, "_").as_bytes());
     } else {
         out.extend_from_slice(name.as_bytes());

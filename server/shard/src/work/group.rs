@@ -11,7 +11,7 @@ use crate::identity::{AccountId, ConnectionId, HashSeed};
 use crate::lanes::{LANES, Lane, Scheduler};
 use crate::parts::Parts;
 use crate::steps::{MEMBERS_A_STEP, steps_of_text};
-use crate::table::{Key, PLACE_BYTES};
+use crate::table::{Key, Table};
 use crate::tally;
 use crate::turn::Turn;
 use ringbolt_protocol::headers;
@@ -74,7 +74,7 @@ pub struct Group {
 }
 
 /// What a group takes in the tables it stands in, beside its members and texts.
-const GROUP_BYTES: usize = size_of::<Group>() + PLACE_BYTES + 384;
+const GROUP_BYTES: usize = Table::<Group>::BYTES + 384;
 
 impl Group {
     /// Memory it takes, roughly, beside its messages.

@@ -8,7 +8,7 @@ use super::task::{Envelope, Task, TaskId};
 use crate::delivery::Delivery;
 use crate::identity::{ConnectionId, HashSeed};
 use crate::lanes::Lane;
-use crate::table::{Key, PLACE_BYTES, Table};
+use crate::table::{Key, Table};
 use crate::tally;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -91,7 +91,7 @@ pub struct Members {
 }
 
 /// What a member takes in the tables it stands in, with what is known of its connection.
-const MEMBER_BYTES: usize = size_of::<Member>() + PLACE_BYTES + 2 * size_of::<(Key, Key)>();
+const MEMBER_BYTES: usize = Table::<Member>::BYTES + 2 * size_of::<(Key, Key)>();
 
 impl Members {
     /// Memory that those take who are given messages, roughly.

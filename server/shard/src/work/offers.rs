@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn who_has_no_room_is_offered_one_when_time_passed_and_then_what_it_takes() {
-        let mut table = Table::default();
+        let mut table = Table::<_>::default();
         let (group, other) = (table.insert(()), table.insert(()));
         let mut offers = Offers::default();
         assert!(offers.admits(3, group) && !offers.is_open(3));

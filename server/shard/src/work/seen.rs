@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn an_id_is_known_for_its_window_and_in_its_group() {
-        let mut groups = Table::default();
+        let mut groups = Table::<_>::default();
         let (first, other) = (groups.insert(()), groups.insert(()));
         let mut seen = Seen::new(HashSeed::new(1));
         assert_eq!(seen.find(first, b"a", Nanos(0)), None);
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn ids_that_are_over_are_forgotten_a_few_at_a_time_and_known_no_more() {
-        let group = Table::default().insert(());
+        let group = Table::<_>::default().insert(());
         let mut seen = Seen::new(HashSeed::new(1));
         (0..100u8).for_each(|id| seen.note(group, &[id], id.into(), Nanos(0)));
         let later = Nanos(WINDOW_NANOS + 1);
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn ids_are_bounded() {
-        let group = Table::default().insert(());
+        let group = Table::<_>::default().insert(());
         let mut seen = Seen::new(HashSeed::new(1));
         for number in 0..2 * IDS_MAX as u64 {
             let id = number.to_le_bytes();

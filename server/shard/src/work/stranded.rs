@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn what_was_put_off_is_looked_at_first() {
-        let mut table = Table::default();
+        let mut table = Table::<_>::default();
         let keys: Vec<Key> = (0..4).map(|number| table.insert(number)).collect();
         let mut stranded = Stranded::default();
         let mut looked_at = Vec::new();
