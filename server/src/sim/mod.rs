@@ -14,6 +14,7 @@ use ringbolt_shard::access::Access;
 use ringbolt_shard::delivery::Segment;
 use ringbolt_shard::limits::{Limits, Shares, SlowConsumerPolicy};
 use ringbolt_shard::mesh::MeshBatch;
+use ringbolt_shard::mesh::batch::Read;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{
     Close, CloseReason, ConnectionId, Departure, Effects, Event, Nanos, Opening, Receive, ServerIdentity,
@@ -120,6 +121,18 @@ pub enum Sabotage {
     LoseABatch,
     SwapTwoBatches,
     DeliverABatchTwice,
+}
+
+/// Whether both have a message of one publisher and subject: to swap others breaks no promise.
+fn are_ordered(first: &MeshBatch, second: &MeshBatch) -> bool {
+    let flows = |batch: &MeshBatch| -> BTreeSet<_> {
+        let flow = |read| match read {
+            Read::Publish(publish) => Some((publish.publication.publisher, publish.subject.to_vec())),
+            Read::Control(_) => None,
+        };
+        batch.records().filter_map(flow).collect()
+    };
+    !flows(first).is_disjoint(&flows(second))
 }
 
 #[derive(Debug)]
@@ -280,13 +293,11 @@ impl World {
                 ring.pop_front();
                 self.sabotage = None;
             }
-            Some(Sabotage::SwapTwoBatches)
-                if ring.iter().filter(|batch| batch.messages() > 0).count() > 1 =>
-            {
-                let with_messages: Vec<usize> =
-                    (0..ring.len()).filter(|&at| ring[at].messages() > 0).collect();
-                ring.swap(with_messages[0], with_messages[1]);
-                self.sabotage = None;
+            Some(Sabotage::SwapTwoBatches) => {
+                if let Some(later) = (1..ring.len()).find(|&at| are_ordered(&ring[0], &ring[at])) {
+                    ring.swap(0, later);
+                    self.sabotage = None;
+                }
             }
             _ => {}
         }
