@@ -31,8 +31,8 @@ struct Chunk<T, const N: usize> {
     values: Option<Box<[Option<T>; N]>>,
 }
 
-/// Things are allocated `N` at a time. Where many are visited in about the order they were made, the processor
-/// then fetches them ahead; a table of which there are many small ones has 1.
+/// Things are allocated `N` at a time. Where many are visited in about the order they were made, the
+/// processor then fetches them ahead; a table of which there are many small ones has 1.
 #[derive(Debug)]
 pub struct Table<T, const N: usize = 1> {
     chunks: Vec<Chunk<T, N>>,

@@ -1,8 +1,8 @@
 //! Who is sent to in a turn. A send takes the kernel microseconds, so of very many most wait for a later one.
 //!
-//! In short turns they wait in three lines, each first in, first out: a few bytes are not behind megabytes for
-//! others, and an answer is not behind a few bytes for thousands. Long turns have one, in which all wait alike
-//! and sends are larger. A line orders connections, never the bytes of one.
+//! In short turns they wait in three lines, each first in, first out: a few bytes are not behind megabytes
+//! for others, and an answer is not behind a few bytes for thousands. Long turns have one, in which all wait
+//! alike and sends are larger. A line orders connections, never the bytes of one.
 
 use super::tempo::SHORT_SEND_BYTES;
 use ringbolt_shard::{ConnectionId, TurnLength};
