@@ -75,7 +75,7 @@ fn rules_that_a_new_subject_is_held_against_are_paid_for() {
 #[test]
 fn a_request_to_a_service_looks_at_none_of_its_open_answers() {
     let responses = Some(Responses { messages_max: Some(1), nanos_max: None });
-    let publish = Rules { allow: Some(vec![rule("b".to_owned())]), ..Rules::default() };
+    let publish = Rules { allow: Some(vec![rule("a".to_owned())]), ..Rules::default() };
     let service = Permissions { publish, responses, ..Permissions::default() };
     assert!(heard_in_a_turn(service, "SUB a 1\r\n", |number| format!("PUB a r.{number} 0\r\n\r\n")) > 100);
 }
@@ -159,4 +159,21 @@ fn neither_a_close_nor_a_word_of_interest_looks_at_all_groups() {
     world.crash(closed);
     world.settle(&BTreeSet::new());
     assert!(world.is_forgotten(closed));
+}
+
+#[test]
+fn who_takes_more_than_the_reserve_gives_it_and_less_than_a_share_owes_nothing() {
+    let limits = Limits { turn_steps: 400, client_steps: 400, ..small_limits(1) };
+    let mut lone = Lone::new(&limits, &Access::default());
+    for number in 0..2 {
+        lone.connect(number);
+        lone.say(number, "CONNECT {\"verbose\":false}\r\n");
+        lone.catch_up();
+    }
+    let (bulk, brief) = (turns::client(0), turns::client(1));
+    lone.handle(1000, Event::Bytes(bulk, "PUB a r 0\r\n\r\n".repeat(200).as_bytes()));
+    let deferred = lone.count(Counter::ClientsDeferred);
+    lone.handle(1000, Event::Brief(brief));
+    lone.handle(1000, Event::Bytes(brief, b"SUB b 1\r\nSUB c 2\r\n"));
+    assert_eq!((lone.count(Counter::Subscriptions), lone.count(Counter::ClientsDeferred)), (2, deferred));
 }

@@ -125,26 +125,6 @@ fn an_answer_leaves_before_the_sends_of_a_fan_out() {
     assert!((1..25).contains(&served), "{served}");
 }
 
-#[test]
-fn who_says_more_than_the_reserve_gives_it_is_not_behind_those_who_owe() {
-    let limits = Limits { turn_steps: 1600, client_steps: 1600, subscriptions_max: 1000, ..limits(1) };
-    let mut server = server_with(limits, Some(Short));
-    let all = [(); 41].map(|()| connect(&mut server, 0, ""));
-    settle(&mut server, 200);
-    // Each ends its share within an operation, and owes the rest of it.
-    let flood = "SUB b 1\r\nUNSUB 1\r\n".repeat(200);
-    all[..40].iter().for_each(|&wire| say(&server, wire, &flood));
-    settle(&mut server, 150);
-    read(&server, all[40]);
-    // What was put off has every other turn.
-    let turns = [0, 1, 0, 1].map(|pause| {
-        settle(&mut server, pause);
-        say(&server, all[40], "SUB inbox 1\r\nUNSUB 1\r\n");
-        turns_until_pong(&mut server, all[40])
-    });
-    assert!(turns.iter().all(|&turns| turns <= 12), "{turns:?}");
-}
-
 /// Fifty are sent 12 KB each, and the last one a few bytes after that. Returns the turns that these take.
 fn turns_behind_large_sends(word: &str) -> usize {
     let mut server = server_with(Limits { outbox_bytes_max: 1 << 20, ..limits(1) }, Some(Short));
