@@ -70,8 +70,8 @@ impl<'a> Head<'a> {
     }
 }
 
-/// Appends a head that announces `payload_bytes`, and as much of that payload as is `payload`: all or
-/// nothing, if a shared payload lies elsewhere.
+/// Appends a head that announces `payload_bytes`, and as much of that payload as is `payload`: all of it,
+/// or none if it is shared and lies elsewhere.
 #[inline]
 fn append(out: &mut Vec<u8>, head: &Head<'_>, payload_bytes: usize, payload: &[u8]) {
     debug_assert!(payload.is_empty() || payload.len() == payload_bytes, "all of the payload or nothing");

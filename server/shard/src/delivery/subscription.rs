@@ -38,7 +38,7 @@ pub struct Subscription {
     pub bytes: usize,
 }
 
-/// Those of a shard. With each allocated by itself, messages to 10 000 in turn took a third more time.
+/// Those of a shard. They lie side by side, for messages that go to thousands of them in turn.
 pub type SubscriptionTable = Table<Subscription, 32>;
 
 /// What a subscription takes in the shard's table and among those of its client, beside its texts.

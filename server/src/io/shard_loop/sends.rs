@@ -86,7 +86,7 @@ impl Sends {
     }
 }
 
-/// Steps that it takes to begin a send of so many bytes, mostly on the kernel's way, whatever their number.
+/// Steps that it takes to begin a send of so many bytes. A short turn copies only the first portion.
 #[inline]
 pub fn send_steps(bytes: usize, length: TurnLength) -> i64 {
     let copied = if length == TurnLength::Short { bytes.min(SHORT_SEND_BYTES as usize) } else { bytes };
