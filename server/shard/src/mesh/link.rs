@@ -24,6 +24,9 @@ const CONTROL_BYTES_MAX: usize = 32 << 10;
 /// may hold is free, since what waits may be others'.
 const HELD_NANOS: u64 = 20_000_000;
 
+/// In a flood a request waits behind about eight batches, each way.
+const SHORT_BATCH_BYTES_MAX: usize = 4 << 10;
+
 /// Publishers share so many counts of what they have added.
 const COUNTS: usize = 64;
 
@@ -73,7 +76,8 @@ impl Mesh {
     }
 
     pub fn change_turns(&mut self, length: TurnLength) {
-        self.batch_bytes = length.of(self.limits.mesh_batch_bytes);
+        let most = if length == TurnLength::Short { SHORT_BATCH_BYTES_MAX } else { usize::MAX };
+        self.batch_bytes = length.of(self.limits.mesh_batch_bytes).min(most);
         // The next message has it worked out.
         self.links.iter_mut().for_each(|link| link.careful_from = 0);
     }
