@@ -170,8 +170,6 @@ pub(super) fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Exit
     if checked != ExitCode::SUCCESS {
         return checked;
     }
-    // A page of 2 MiB is cleared while everybody waits, for up to 5 ms on a virtual machine.
-    let _refused = rustix::thread::disable_transparent_huge_pages(true);
     let ran = runtime::run(config, limits, reload);
     log::flush();
     match ran {

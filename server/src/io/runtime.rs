@@ -117,6 +117,9 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
         give_up(config, shards, orders, wake_all);
         return Err(error);
     }
+    // A page of 2 MiB is cleared while everybody waits, for up to 5 ms on a virtual machine. What was touched
+    // until now keeps those it has: receive buffers, and what every turn reads.
+    let _refused = rustix::thread::disable_transparent_huge_pages(true);
     admin_state.ready.store(true, Ordering::Relaxed);
     bound.admin = admin.as_ref().map(|admin| admin.address);
     announce::announce(config, &bound, &identity).map_err(RunError)?;

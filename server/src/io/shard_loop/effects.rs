@@ -121,9 +121,6 @@ impl<P: Platform> ShardLoop<P> {
     }
 
     pub(super) fn send_links(&mut self, now: Nanos) -> io::Result<()> {
-        if self.links.is_empty() {
-            return Ok(());
-        }
         for shard in std::mem::take(&mut self.links) {
             let mut sent = self.mesh.send_stuck(shard);
             while self.mesh.has_room(shard) {

@@ -93,26 +93,20 @@ impl<P: Platform> ShardLoop<P> {
         }
     }
 
-    /// Tells the shard of connections that the kernel holds nothing of any more. Returns whether there were
-    /// some.
-    pub(super) fn tell_of_quiet(&mut self, now: Nanos) -> io::Result<bool> {
-        let some = !self.quiet.is_empty();
+    /// Tells the shard of connections that the kernel holds nothing of any more.
+    pub(super) fn tell_of_quiet(&mut self, now: Nanos) -> io::Result<()> {
         while let Some(id) = self.quiet.pop() {
             let Some(connection) = self.connections.get(id) else { continue };
             let departure = connection.departure;
             log_departure(&self.shard, id, departure);
             self.handle(now, Event::Closed(id, departure))?;
         }
-        Ok(some)
+        Ok(())
     }
 
     /// Closes sockets that the shard has forgotten, whose slots may then be others': more, the more wait.
-    /// Returns whether there were some.
-    pub(super) fn close_forgotten(&mut self) -> io::Result<bool> {
+    pub(super) fn close_forgotten(&mut self) -> io::Result<()> {
         let waiting = self.forgotten.len();
-        if waiting == 0 {
-            return Ok(false);
-        }
         let most = self.tempo.length.of(CLOSES_A_TURN) + waiting * 1024 / self.connections_max;
         for slot in self.forgotten.drain(..waiting.min(most)) {
             let connection = self.connections.at(slot).expect("it is there until it is closed");
@@ -120,7 +114,7 @@ impl<P: Platform> ShardLoop<P> {
             connection.ending = Ending::Closing;
             self.ring.close(slot)?;
         }
-        Ok(true)
+        Ok(())
     }
 
     pub(super) fn overdue_endings(&mut self, now: Nanos) -> io::Result<()> {

@@ -407,9 +407,6 @@ impl<P: Platform> ShardLoop<P> {
 
     /// Calls the layers whose deadlines have passed.
     pub(super) fn overdue_layers(&mut self, now: Nanos) -> io::Result<()> {
-        if self.layers.due().is_none_or(|due| due > now) {
-            return Ok(());
-        }
         self.layers.due = None;
         self.layers.looked_at = now;
         for id in std::mem::take(&mut self.layers.timed) {

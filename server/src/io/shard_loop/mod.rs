@@ -269,8 +269,8 @@ impl<P: Platform> ShardLoop<P> {
             self.publish_counters();
             return Ok(Step::Over(self.connections.len()));
         }
-        let ended = self.platform.now();
         if worked {
+            let ended = self.platform.now();
             self.waiter.worked();
             let counters = self.shard.counters_mut();
             counters.observe_turn(ended.since(started));
@@ -280,9 +280,9 @@ impl<P: Platform> ShardLoop<P> {
                 self.publish_counters();
             }
             self.ring.turn(Wait::Poll)?;
-        } else if self.awaited.disk > 0 || self.waiter.should_sleep(ended) {
+        } else if self.awaited.disk > 0 || self.waiter.should_sleep(started) {
             // The kernel's worker for the disk needs this core, and would wait milliseconds behind a spin.
-            return self.sleep(ended);
+            return self.sleep(started);
         } else {
             self.shard.counters_mut().add(Counter::Spins, 1);
             std::hint::spin_loop();
@@ -322,7 +322,10 @@ impl<P: Platform> ShardLoop<P> {
         if self.went_on && now >= self.rests_until {
             self.catch_up(now)?;
         }
-        self.overdue_layers(now)?;
+        // Most turns have none of what follows to do, and after a sleep no cache has the code that does it.
+        if self.layers.due().is_some_and(|due| due <= now) {
+            self.overdue_layers(now)?;
+        }
         worked |= self.layers.are_behind() && self.layers_go_on(now)?;
         worked |= self.completions(now)?;
         if self.strangers.have_arrived() {
@@ -349,13 +352,21 @@ impl<P: Platform> ShardLoop<P> {
         if self.layers.heavy() > 0 {
             worked |= self.heavy_step(now, !worked)?;
         }
-        worked |= self.tell_of_quiet(now)? | self.close_forgotten()?;
+        if !self.quiet.is_empty() || !self.forgotten.is_empty() {
+            self.tell_of_quiet(now)?;
+            self.close_forgotten()?;
+            worked = true;
+        }
         if self.shard.streams_due().is_some_and(|due| due <= now) {
             self.handle(now, Event::Streams(StreamsEvent::Turn))?;
             worked = true;
         }
-        self.hand_out()?;
-        self.send_links(now)?;
+        if self.rations_are_due() {
+            self.hand_out()?;
+        }
+        if !self.links.is_empty() {
+            self.send_links(now)?;
+        }
         self.send_outboxes(now)?;
         Ok(worked || !self.sends.is_empty())
     }
@@ -428,7 +439,9 @@ impl<P: Platform> ShardLoop<P> {
                 }
             }
         }
-        self.hand_proofs_over(now);
+        if self.proofs.iter().any(|proofs| !proofs.is_empty()) {
+            self.hand_proofs_over(now);
+        }
         Ok(())
     }
 

@@ -72,7 +72,8 @@ impl Rations {
     }
 
     /// Whether somebody waits.
+    #[inline]
     pub fn are_asked_for(&self) -> bool {
-        !self.waiting.is_empty() || !self.aside.is_empty()
+        !self.waiting.is_empty() || !self.fed.is_empty() || !self.aside.is_empty()
     }
 }

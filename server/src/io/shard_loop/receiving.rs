@@ -55,11 +55,17 @@ impl<P: Platform> ShardLoop<P> {
         Ok(())
     }
 
-    /// Receives from those whose turn it is; all buffers of this turn are back by now.
-    pub(super) fn hand_out(&mut self) -> io::Result<()> {
+    /// Whether somebody waits for a ration; they begin where room is short.
+    #[inline]
+    pub(super) fn rations_are_due(&mut self) -> bool {
         if self.shard.is_short_of_room() || self.layers.are_short_of_room() {
             self.rations.begin(self.turns);
         }
+        self.rations.are_asked_for()
+    }
+
+    /// Receives from those whose turn it is; all buffers of this turn are back by now.
+    pub(super) fn hand_out(&mut self) -> io::Result<()> {
         self.rations.end_turn(self.turns, self.tempo.length);
         let mut free = self.ring.buffers_free();
         while free > 0
