@@ -12,6 +12,9 @@ const PARTS: usize = 64;
 /// The bits of a hash that say which part: a part takes the lowest and the highest for itself.
 const PART_SHIFT: u32 = 40;
 
+/// A part of so many places is not worth making smaller.
+const SMALL_PLACES: usize = 64;
+
 /// The parts alone, each for hashes of its own.
 #[derive(Debug)]
 pub struct Tables<T>(Box<[HashTable<T>; PARTS]>);
@@ -36,6 +39,14 @@ impl<T> Tables<T> {
     /// What there is, counted anew.
     pub fn count(&self) -> usize {
         self.0.iter().map(HashTable::len).sum()
+    }
+}
+
+/// Makes a part smaller that is nearly empty. That moves a fraction of what was removed since it grew.
+#[inline]
+pub fn shrink<T>(part: &mut HashTable<T>, hasher: impl Fn(&T) -> u64) {
+    if part.num_buckets() > SMALL_PLACES && part.len() < part.num_buckets() / 16 {
+        part.shrink_to(2 * part.len(), hasher);
     }
 }
 
@@ -92,8 +103,9 @@ impl<K: Eq + Hash, V> Parts<K, V> {
 
     pub fn remove<Q: Hash + Equivalent<K> + ?Sized>(&mut self, key: &Q) -> Option<V> {
         let hash = self.state.hash_one(key);
-        let found = self.tables.of_mut(hash).find_entry(hash, |(own, _)| key.equivalent(own));
-        let ((_, value), _) = found.ok()?.remove();
+        let part = self.tables.of_mut(hash);
+        let ((_, value), _) = part.find_entry(hash, |(own, _)| key.equivalent(own)).ok()?.remove();
+        shrink(part, |(own, _)| self.state.hash_one(own));
         self.count -= 1;
         Some(value)
     }
@@ -201,6 +213,7 @@ mod tests {
         assert_eq!((parts.len(), parts.keys().count()), (100_000, 100_000));
         assert!((0..100_000).all(|number| parts.get(&number) == Some(&number)));
         assert!((0..100_000).all(|number| parts.remove(&number) == Some(number)) && parts.is_empty());
+        assert!(parts.tables.0.iter().all(|part| part.num_buckets() <= SMALL_PLACES), "it is small again");
         assert!(parts.remove(&1).is_none() && parts.get(&1).is_none());
     }
 }

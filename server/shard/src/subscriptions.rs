@@ -1,47 +1,21 @@
 //! Subscriptions of this shard: made, counted down, removed, and announced to the other shards.
 
-use crate::access::Permissions;
 use crate::bus::Bus;
-use crate::delivery::subscription::{SUBSCRIPTION_BYTES, Subscription};
+use crate::delivery::subscription::{SUBSCRIPTION_BYTES, Subscription, Wanted};
 use crate::for_streams::{Application, Said};
 use crate::identity::{AccountId, ConnectionId, ShardId};
 use crate::ledger::{Kind, may_have};
-use crate::limits::SlowConsumerPolicy;
 use crate::mesh::batch::Record;
 use crate::router::{Router, Target, WIDTH_MAX};
 use crate::steps::{INTEREST_STEPS, NODE_STEPS, steps_of_text};
 use crate::table::Key;
 use crate::turn::Turn;
-use crate::work::options::{WorkOptions, durable_name};
+use crate::work::options::durable_name;
 use ringbolt_protocol::subject::Pattern;
 use ringbolt_streams::GROUPS;
-use std::rc::Rc;
 
 /// Subscriptions that may end at once.
 const FEW: usize = 64;
-
-/// What a new subscription is made of.
-pub struct Wanted<'a> {
-    pub account: AccountId,
-    /// A native client's number for it, or 0.
-    pub client_id: u32,
-    /// A NATS client's id for it, or nothing.
-    pub sid: &'a [u8],
-    /// What each of its deliveries is checked by.
-    pub filter: Option<Rc<Permissions>>,
-    pub pattern: Pattern<'a>,
-    pub group: Option<&'a str>,
-    /// Deliveries are acknowledged.
-    pub work: Option<WorkOptions>,
-    /// What its client asked for when its outbox is full.
-    pub policy: Option<SlowConsumerPolicy>,
-}
-
-impl Wanted<'_> {
-    pub fn is_durable(&self) -> bool {
-        self.group.and_then(durable_name).is_some()
-    }
-}
 
 /// Where the members of a durable group are routed to. Their pattern is only what their rights are about.
 pub fn address_of(name: &str) -> String {
@@ -50,32 +24,22 @@ pub fn address_of(name: &str) -> String {
 
 impl Bus {
     /// Puts a subscription of a client in force, whose name for it is free. Returns its key.
-    pub fn subscribe(&mut self, id: ConnectionId, wanted: Wanted<'_>, turn: &mut Turn<'_>) -> Option<Key> {
-        let Wanted { account, client_id, sid, filter, pattern, group, work, policy } = wanted;
+    pub fn subscribe(
+        &mut self,
+        id: ConnectionId,
+        mut wanted: Wanted<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Option<Key> {
+        let Wanted { account, client_id, sid, pattern, group, .. } = wanted;
+        let work = wanted.work.take();
         let delivery = &mut self.outlets.delivery;
         let receiver = delivery.receivers.get_mut(id)?;
         debug_assert!(receiver.open, "a client that was told to close is not heard");
         debug_assert_eq!(sid.is_empty(), client_id > 0, "it has the name of one dialect");
         debug_assert!(work.is_none() || group.is_some(), "who acknowledges is a member of a group");
         let durable = group.and_then(durable_name);
-        let exact = !pattern.has_wildcard() && durable.is_none();
-        let key = delivery.subscriptions.insert(Subscription {
-            slot: id.slot,
-            account,
-            client_id,
-            line: Subscription::nats_line(pattern.as_str(), exact, sid),
-            sid_bytes: sid.len() as u32,
-            filter,
-            exact,
-            policy,
-            work: None,
-            made: delivery.subscriptions_made,
-            delivered: 0,
-            deliveries_max: u64::MAX,
-            pattern: pattern.as_str().into(),
-            group: group.map(Into::into),
-            bytes: 0,
-        });
+        let key =
+            delivery.subscriptions.insert(Subscription::new(wanted, id.slot, delivery.subscriptions_made));
         delivery.subscriptions_made += 1;
         receiver.subscriptions.insert((client_id, sid), key, self.outlets.seed);
         let mut member_bytes = 0;
@@ -85,7 +49,7 @@ impl Bus {
             let group = self.outlets.work.join(account, name, options, pattern.as_str(), member);
             member_bytes = self.outlets.work.groups_bytes() - before;
             turn.charge(self.outlets.work.membership_steps(group));
-            self.outlets.delivery.subscriptions[key].work = Some(group);
+            self.outlets.delivery.subscriptions[key].join(group);
         }
         if let (Some(streams), Some(name)) = (&mut self.for_streams, durable) {
             let is_new = streams.members.insert((id.slot, name.to_owned(), key.index()));
@@ -103,8 +67,8 @@ impl Bus {
         self.patterns_take(before, after);
         let subscription = &mut self.outlets.delivery.subscriptions[key];
         let own_bytes = subscription.own_bytes();
-        subscription.bytes = own_bytes + member_bytes + after.saturating_sub(before);
-        let bytes = subscription.bytes;
+        subscription.details.bytes = own_bytes + member_bytes + after.saturating_sub(before);
+        let bytes = subscription.details.bytes;
         self.outlets.ledger.add(Kind::Interest, own_bytes);
         if let Some(receiver) = self.outlets.delivery.receivers.get_mut(id) {
             receiver.interest_bytes += bytes;
@@ -141,8 +105,8 @@ impl Bus {
     /// Ends a connection's subscription after so many deliveries since it began; at once, if it had them.
     pub fn end_subscription_after(&mut self, key: Key, deliveries_max: u64, turn: &mut Turn<'_>) {
         let Some(subscription) = self.outlets.delivery.subscriptions.get_mut(key) else { return };
-        if deliveries_max > subscription.delivered {
-            subscription.deliveries_max = deliveries_max;
+        if deliveries_max > subscription.delivered() {
+            subscription.end_after(deliveries_max);
         } else {
             self.remove_subscription(key, false, turn);
         }
@@ -151,42 +115,46 @@ impl Bus {
     /// `gone`: with its connection, or its rights.
     pub fn remove_subscription(&mut self, key: Key, gone: bool, turn: &mut Turn<'_>) {
         let Some(subscription) = self.outlets.delivery.subscriptions.remove(key) else { return };
-        if let Some(group) = subscription.work {
+        if let Some(group) = subscription.work() {
             turn.charge(self.outlets.work.membership_steps(group));
             self.outlets.work.leave(group, key);
         }
         debug_assert!(
-            self.outlets.delivery.receivers.has(subscription.slot),
+            self.outlets.delivery.receivers.has(subscription.details.slot),
             "it ends before its connection"
         );
-        if let Some(receiver) = self.outlets.delivery.receivers.at(subscription.slot) {
+        if let Some(receiver) = self.outlets.delivery.receivers.at(subscription.details.slot) {
             receiver.subscriptions.remove((subscription.client_id, subscription.sid()), key);
-            debug_assert!(receiver.interest_bytes >= subscription.bytes, "what it takes was counted");
-            receiver.interest_bytes -= subscription.bytes;
+            debug_assert!(receiver.interest_bytes >= subscription.details.bytes, "what it takes was counted");
+            receiver.interest_bytes -= subscription.details.bytes;
         }
         self.outlets.ledger.subtract(Kind::Interest, subscription.own_bytes());
-        let durable = subscription.group.as_deref().and_then(durable_name);
+        let durable = subscription.details.group.as_deref().and_then(durable_name);
         if let Some(streams) = &mut self.for_streams {
             streams.inboxes.remove(&key.index());
-            streams.members.remove(&(subscription.slot, durable.unwrap_or_default().to_owned(), key.index()));
+            streams.members.remove(&(
+                subscription.details.slot,
+                durable.unwrap_or_default().to_owned(),
+                key.index(),
+            ));
         }
-        let (account, address) = (subscription.account, durable.map(address_of));
-        let pattern = address.as_deref().unwrap_or(&subscription.pattern).as_bytes();
+        let (account, address) = (subscription.details.account, durable.map(address_of));
+        let pattern = address.as_deref().unwrap_or(&subscription.details.pattern).as_bytes();
         let pattern = Pattern::relaxed(pattern).expect("validated when subscribed");
         turn.charge(interest_steps(pattern));
         if !self.accounts.has(account) {
             // All patterns of an account that went have gone with it, here and in the other shards.
             return;
         }
-        let group = subscription.group.as_deref();
-        let target = Target { subscription: key.index(), slot: subscription.slot };
+        let group = subscription.details.group.as_deref();
+        let target = Target { subscription: key.index(), slot: subscription.details.slot };
         let router = &mut self.accounts.space(account).router;
         let before = router.bytes();
         let left = router.unsubscribe(pattern, group, target);
         let after = router.bytes();
         self.patterns_take(before, after);
         self.interest_changed(account, pattern, group, (left, left == 0), turn);
-        if !gone && let Some(receiver) = self.outlets.delivery.receivers.at(subscription.slot) {
+        if !gone && let Some(receiver) = self.outlets.delivery.receivers.at(subscription.details.slot) {
             let id = receiver.id;
             self.hold_back_who_floods(id, turn);
         }
@@ -216,7 +184,7 @@ impl Bus {
             return false;
         }
         let keys = receiver.subscriptions.keys();
-        let works = |&key: &Key| self.outlets.delivery.subscriptions[key].work.is_some();
+        let works = |&key: &Key| self.outlets.delivery.subscriptions[key].work().is_some();
         if keys.iter().any(works) || self.outlets.work.has_left_with_something(id) {
             return false;
         }

@@ -34,7 +34,7 @@ pub const CHECKS: &[(&str, &str)] = &[
     ("server/shard/src/router/entry.rs", "groups-without-members-stay"),
     ("server/shard/src/router/mod.rs", "memory-of-patterns-stays-counted"),
     ("server/shard/src/router/mod.rs", "patterns-that-nobody-wants-stay"),
-    ("server/shard/src/router/subjects.rs", "numbers-are-given-from-a-full-table"),
+    ("server/shard/src/router/subjects/mod.rs", "numbers-are-given-from-a-full-table"),
     ("server/shard/src/router/subscribers.rs", "places-of-those-that-ended-are-not-counted"),
     ("server/shard/src/router/trie.rs", "nodes-that-lead-nowhere-are-lost"),
     ("server/shard/src/shard/mod.rs", "bytes-of-who-is-admitted-stay-counted"),

@@ -1,5 +1,6 @@
 //! However much is due at once, it is done in pieces, and others are heard between them.
 
+use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{World, small_limits};
 use ringbolt_shard::limits::Limits;
@@ -13,7 +14,7 @@ const PIECE: u64 = 128;
 
 /// A shard whose clients may keep much, one that publishes, and one that is subscribed.
 fn world(pattern: &str, group: Option<&str>) -> (World, usize, usize) {
-    let limits = Limits { outbox_bytes_max: 1 << 20, ..small_limits(1) };
+    let limits = Limits { outbox_bytes_max: 1 << 20, subjects_max: 1 << 10, ..small_limits(1) };
     let mut world = World::new(limits, 1);
     let [publisher, subscriber] = [(); 2].map(|()| {
         let client = world.connect(0);
@@ -158,4 +159,31 @@ fn requests_end_in_pieces() {
         left = now;
     }
     assert_eq!(left, 0);
+}
+
+#[test]
+fn subjects_that_nobody_uses_any_more_are_forgotten_in_pieces() {
+    let (mut world, publisher, _) = world("s.>", None);
+    let publish = |world: &mut World, subjects: u64| {
+        for subject in (0..subjects).map(|number| format!("s.{number}")) {
+            world.clients[publisher].publish_as(SubjectRef::Literal(subject.as_bytes()), None, 0, b"");
+        }
+        world.write(publisher);
+        world.settle(&BTreeSet::new());
+    };
+    publish(&mut world, MANY);
+    for _ in 0..2 {
+        assert_eq!(world.count(Counter::SubjectsCached), MANY);
+        publish(&mut world, 3);
+        world.tick(2 * SECOND);
+        let mut before = MANY;
+        while world.go_on(0) {
+            let now = world.count(Counter::SubjectsCached);
+            assert!(before - now <= PIECE, "from {before} to {now}");
+            before = now;
+        }
+    }
+    assert_eq!(world.count(Counter::SubjectsCached), 3);
+    publish(&mut world, MANY);
+    assert_eq!(world.count(Counter::MessagesOut), 2 * (MANY + 3), "they are found again");
 }

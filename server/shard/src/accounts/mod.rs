@@ -6,9 +6,13 @@ pub mod space;
 use crate::access::{Access, Delegation, Permissions, Transport, User};
 use crate::identity::{AccountId, HashSeed};
 use crate::limits::Limits;
+use crate::router::subjects::Round;
 use links::Links;
 use space::{Removed, Space};
 use std::rc::Rc;
+
+/// What forgetting takes of a turn.
+const FORGETTING_STEPS: usize = 1024;
 
 #[derive(Debug)]
 pub struct Accounts {
@@ -20,7 +24,9 @@ pub struct Accounts {
     nothing: Rc<Permissions>,
     /// By number of account; empty where an account went.
     spaces: Vec<Space>,
-    pub removed: Removed,
+    removed: Removed,
+    /// The account whose unused subjects are being forgotten, by number; those before it follow.
+    forgetting: Option<(usize, Round)>,
     seed: HashSeed,
     subjects_max: usize,
     routes_bytes_max: usize,
@@ -34,6 +40,7 @@ impl Accounts {
             nothing: Rc::new(Permissions::nothing()),
             spaces: Vec::new(),
             removed: Removed::default(),
+            forgetting: None,
             seed,
             subjects_max: limits.subjects_max,
             routes_bytes_max: limits.routes_bytes_max(),
@@ -141,11 +148,41 @@ impl Accounts {
             if was_there && self.access.account(number as u16).is_none() {
                 bytes += self.spaces[number].router.bytes();
                 let space = self.new_space();
+                self.forgetting = None;
                 self.removed.add(std::mem::replace(&mut self.spaces[number], space));
                 debug_assert_eq!(self.spaces[number].router.bytes(), 0, "nobody wants anything there");
             }
         }
         bytes
+    }
+
+    /// Begins a round that forgets the subjects which were not used since the last, unless one goes on.
+    pub fn begin_forgetting(&mut self) {
+        let mut spaces = self.spaces.iter().enumerate().rev();
+        let first = || spaces.find_map(|(number, space)| Some((number, space.subjects.round()?)));
+        self.forgetting = self.forgetting.or_else(first);
+    }
+
+    /// Whether something is yet to be given back.
+    pub fn are_behind(&self) -> bool {
+        self.forgetting.is_some() || !self.removed.is_empty()
+    }
+
+    /// Gives a piece of that back. Returns the steps that it took to forget subjects.
+    pub fn give_back(&mut self) -> usize {
+        self.removed.give_back();
+        let mut steps = FORGETTING_STEPS;
+        while steps > 0
+            && let Some((number, round)) = &mut self.forgetting
+        {
+            steps = self.spaces[*number].subjects.forget_unused(round, steps);
+            if steps > 0 {
+                steps -= 1;
+                let round_of = |next: usize| (next, self.spaces[next].subjects.round().unwrap_or_default());
+                self.forgetting = number.checked_sub(1).map(round_of);
+            }
+        }
+        FORGETTING_STEPS - steps
     }
 
     /// Recounts the subjects of all accounts. Returns how often they are pinned.

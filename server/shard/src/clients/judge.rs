@@ -122,18 +122,24 @@ impl Client {
     fn judge_subscription(&mut self, key: Key, bus: &mut Bus, turn: &mut Turn<'_>) {
         turn.charge(JUDGE_STEPS);
         let Some(subscription) = bus.outlets.delivery.subscriptions.get_mut(key) else { return };
-        debug_assert_eq!(subscription.slot, self.id().slot, "it is its own");
-        let pattern = Pattern::relaxed(subscription.pattern.as_bytes()).expect("it was subscribed to");
+        debug_assert_eq!(subscription.details.slot, self.id().slot, "it is its own");
+        let pattern =
+            Pattern::relaxed(subscription.details.pattern.as_bytes()).expect("it was subscribed to");
         let filter = self.sender().filter_of(pattern);
         // What a member of a durable group declines would count as delivered.
-        let declines = filter.is_some() && subscription.group.as_deref().and_then(durable_name).is_some();
+        let declines =
+            filter.is_some() && subscription.details.group.as_deref().and_then(durable_name).is_some();
         if !declines
-            && self.sender().may_subscribe(&subscription.pattern, subscription.group.as_deref(), turn)
+            && self.sender().may_subscribe(
+                &subscription.details.pattern,
+                subscription.details.group.as_deref(),
+                turn,
+            )
         {
-            subscription.filter = filter;
+            subscription.replace_filter(filter);
             return;
         }
-        let (pattern, group) = (subscription.pattern.clone(), subscription.group.clone());
+        let (pattern, group) = (subscription.details.pattern.clone(), subscription.details.group.clone());
         let (sid, number) = (subscription.sid().to_vec(), subscription.client_id);
         match self {
             Client::Native(client) => {

@@ -40,14 +40,16 @@ impl Delivery {
         tally::did(1 + run.bytes() / BYTES_A_STEP);
         let subscription = self.subscriptions.at_mut(target.subscription);
         let Some(receiver) = self.receivers.at(target.slot) else { return };
-        debug_assert_eq!(subscription.slot, target.slot, "a target names the slot of its subscription");
-        let after = subscription.delivered + run.messages();
+        debug_assert_eq!(
+            subscription.details.slot, target.slot,
+            "a target names the slot of its subscription"
+        );
         // A long line before each of many small messages may be far more than they are.
         let line_bytes = subscription.line.len() + common.subject.len() + HEAD_BYTES_MAX;
         let run_bytes = run.payload_bytes + run.messages() as usize * line_bytes;
         let plain = common.publication.lane() == Lane::Normal
-            && (subscription.filter.is_none() || subscription.passes(common.subject, turn))
-            && after < subscription.deliveries_max
+            && (!subscription.is_filtered() || subscription.passes(common.subject, turn))
+            && run.messages() < subscription.left
             && receiver.open
             && receiver.watch.is_none()
             && run_bytes <= 2 * self.limits.outbox_segment_bytes;
@@ -84,7 +86,7 @@ impl Delivery {
         }
         receiver.messages_out += run.messages();
         receiver.bytes_out += run.payload_bytes as u64;
-        subscription.delivered = after;
+        subscription.left -= run.messages();
         turn.counters.add(Counter::MessagesOut, run.messages());
         turn.counters.add(Counter::MessageBytesOut, run.payload_bytes as u64);
     }

@@ -98,8 +98,8 @@ impl FanOut<'_> {
     ) {
         for &target in targets {
             let subscription = self.outlets.delivery.subscriptions.now_at(target.subscription);
-            let is_there = subscription
-                .is_some_and(|subscription| subscription.made < made && subscription.slot == target.slot);
+            // One that has taken the place of a target since was made later.
+            let is_there = subscription.is_some_and(|subscription| subscription.made < made);
             let is_spared = except.is_some_and(|connection| connection.slot == target.slot);
             if is_there && !is_spared && !self.spares(target, turn) {
                 self.outlets.delivery.deliver(target, message, turn);
@@ -244,7 +244,7 @@ impl FanOut<'_> {
         let is_past = publication.marks.is_past(turn.now);
         turn.charge(if is_past { group.local.len() / MEMBERS_A_STEP } else { 0 });
         let subscriptions = &self.outlets.delivery.subscriptions;
-        let acknowledges = |target: &Target| subscriptions.at(target.subscription).work.is_some();
+        let acknowledges = |target: &Target| subscriptions.at(target.subscription).work().is_some();
         // What other shards do with it, they decide.
         let drops = is_past && !group.local.is_empty() && !group.local.iter().any(acknowledges);
         turn.counters.add(Counter::DropsExpired, u64::from(drops));
@@ -271,13 +271,14 @@ impl FanOut<'_> {
         message: &Message<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let members = group.local.len();
+        let (local, members) = (&group.local[..], group.local.len());
         debug_assert!(members == 0 || (choice as usize) < members, "the choice is one of these");
         debug_assert!(self.hops <= HOPS_MAX, "it was passed on so often at most");
         let mut refused = None;
         for step in 0..members {
-            let target = group.local[(choice as usize + step) % members];
-            if let Some(work) = self.outlets.delivery.subscriptions.at(target.subscription).work {
+            let place = choice as usize + step;
+            let target = *local.get(place).unwrap_or_else(|| &local[place - members]);
+            if let Some(work) = self.outlets.delivery.subscriptions.at(target.subscription).work() {
                 if refused != Some(work) && self.outlets.has_member_for(work, message, self.foreign, turn) {
                     return self.outlets.work_off(work, message, turn);
                 }
@@ -309,7 +310,7 @@ impl FanOut<'_> {
         for step in 0..members.min(PLAIN_MEMBERS_MAX) {
             let target = group.local[(first + step) % members];
             let delivery = &mut self.outlets.delivery;
-            if delivery.subscriptions.at(target.subscription).work.is_some()
+            if delivery.subscriptions.at(target.subscription).work().is_some()
                 || self.foreign && delivery.is_native(target)
                 || !delivery.target_may_have(target, message)
             {
@@ -409,14 +410,17 @@ impl Delivery {
         let publication = message.publication;
         let subscription = self.subscriptions.at_mut(target.subscription);
         let Some(receiver) = self.receivers.at(target.slot) else { return false };
-        debug_assert_eq!(subscription.slot, target.slot, "a target names the slot of its subscription");
-        if !receiver.open || subscription.delivered >= subscription.deliveries_max {
+        debug_assert_eq!(
+            subscription.details.slot, target.slot,
+            "a target names the slot of its subscription"
+        );
+        if !receiver.open || subscription.left == 0 {
             return false;
         }
         if receiver.watch.is_some() && declines(receiver, subscription, message, self.own) {
             return false;
         }
-        if subscription.filter.is_some() && !subscription.passes(message.subject, turn) {
+        if subscription.is_filtered() && !subscription.passes(message.subject, turn) {
             return false;
         }
         let payload_bytes = publication.payload.bytes().len();
@@ -456,9 +460,8 @@ impl Delivery {
         }
         receiver.messages_out += 1;
         receiver.bytes_out += payload_bytes as u64;
-        subscription.delivered += 1;
-        debug_assert!(subscription.delivered <= subscription.deliveries_max, "the last one ends it");
-        if subscription.delivered == subscription.deliveries_max {
+        subscription.left -= 1;
+        if subscription.left == 0 {
             self.expired.push(self.subscriptions.key_at(target.subscription));
         }
         turn.counters.add(Counter::MessagesOut, 1);

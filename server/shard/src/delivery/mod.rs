@@ -205,7 +205,7 @@ impl Delivery {
     /// Whether there may be a message for a subscription that its client may not have, or declines.
     pub fn is_choosy(&self, subscription: Key, client: ConnectionId) -> bool {
         self.receivers.get(client).is_some_and(|receiver| receiver.watch.is_some())
-            || self.subscriptions.get(subscription).is_some_and(|subscription| subscription.filter.is_some())
+            || self.subscriptions.get(subscription).is_some_and(|own| own.is_filtered())
     }
 
     /// A subscription that had its last delivery and is still there.
@@ -219,7 +219,7 @@ impl Delivery {
         loop {
             let key = self.expired.pop()?;
             let subscription = self.subscriptions.get(key);
-            if subscription.is_some_and(|had| had.delivered >= had.deliveries_max) {
+            if subscription.is_some_and(|had| had.left == 0) {
                 return Some(key);
             }
         }
@@ -489,11 +489,14 @@ impl Delivery {
         assert_eq!(self.subscriptions.len(), subscriptions, "subscriptions of all connections");
         self.subscriptions.check();
         let interest: usize = receivers().map(|receiver| receiver.interest_bytes).sum();
-        let of_each = self.subscriptions.iter().map(|(_, subscription)| subscription.bytes).sum::<usize>();
+        let of_each =
+            self.subscriptions.iter().map(|(_, subscription)| subscription.details.bytes).sum::<usize>();
         assert_eq!(interest, of_each, "memory of each connection's subscriptions");
         for (_, subscription) in self.subscriptions.iter() {
-            assert!(self.receivers.has(subscription.slot), "a subscription ends before its connection");
-            assert!(subscription.delivered <= subscription.deliveries_max, "the last delivery ends it");
+            assert!(
+                self.receivers.has(subscription.details.slot),
+                "a subscription ends before its connection"
+            );
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Buffers and queues of one shard, used again instead of freed.
 
 use super::segment::Segment;
+use crate::identity::Nanos;
 use std::collections::VecDeque;
 
 /// Capacity of a fresh buffer: one small message should not cost a large buffer.
@@ -11,11 +12,20 @@ const LENT_BYTES: usize = FRESH_BYTES + 4 * size_of::<Segment>();
 /// A queue that once was longer is freed rather than kept.
 const QUEUE_SEGMENTS_MAX: usize = 16;
 
+/// A buffer that was not lent for so long, or twice as long, is freed; so many with a tick.
+const UNUSED_NANOS: u64 = 1_000_000_000;
+const FREED_AT_ONCE: usize = 128;
+
 /// A bounded stack of empty buffers, and one of empty queues; the last returned is the first lent, and still
 /// in the cache.
 #[derive(Debug)]
 pub struct BufferPool {
     free: Vec<Vec<u8>>,
+    /// The bottom of that stack: buffers that were not lent since `aged_at`.
+    aged: Vec<Vec<u8>>,
+    aged_at: Nanos,
+    /// What these leave of `buffers_max`.
+    free_max: usize,
     queues: Vec<VecDeque<Segment>>,
     buffers_max: usize,
     /// A larger buffer is freed rather than kept.
@@ -28,39 +38,55 @@ pub struct BufferPool {
 
 impl BufferPool {
     pub fn new(buffers_max: usize, segment_bytes: usize) -> BufferPool {
-        let (free, queues) = (Vec::new(), Vec::new());
-        let capacity_max = 2 * segment_bytes;
-        BufferPool { free, queues, buffers_max, capacity_max, hits: 0, misses: 0, lent_bytes: 0 }
+        BufferPool {
+            free: Vec::new(),
+            aged: Vec::new(),
+            aged_at: Nanos(0),
+            free_max: buffers_max,
+            queues: Vec::new(),
+            buffers_max,
+            capacity_max: 2 * segment_bytes,
+            hits: 0,
+            misses: 0,
+            lent_bytes: 0,
+        }
     }
 
     pub fn take(&mut self) -> Vec<u8> {
-        if let Some(buffer) = self.free.pop() {
-            self.hits += 1;
-            debug_assert!(buffer.is_empty(), "what is lent is empty");
-            return buffer;
-        }
-        self.misses += 1;
-        Vec::with_capacity(FRESH_BYTES)
+        self.take_or_make(FRESH_BYTES)
     }
 
     /// One with room for so many bytes from the beginning, unless one is free that has less.
     #[cold]
     pub fn take_whole(&mut self, bytes: usize) -> Vec<u8> {
-        match self.free.is_empty() {
-            true => {
-                self.misses += 1;
-                Vec::with_capacity(bytes)
-            }
-            false => self.take(),
-        }
+        self.take_or_make(bytes)
+    }
+
+    #[inline]
+    fn take_or_make(&mut self, bytes: usize) -> Vec<u8> {
+        let Some(buffer) = self.free.pop() else { return self.take_aged_or_make(bytes) };
+        self.hits += 1;
+        debug_assert!(buffer.is_empty(), "what is lent is empty");
+        buffer
+    }
+
+    #[cold]
+    fn take_aged_or_make(&mut self, bytes: usize) -> Vec<u8> {
+        let Some(buffer) = self.aged.pop() else {
+            self.misses += 1;
+            return Vec::with_capacity(bytes);
+        };
+        self.hits += 1;
+        self.free_max += 1;
+        buffer
     }
 
     pub fn give(&mut self, mut buffer: Vec<u8>) {
         let worth_keeping = (FRESH_BYTES..=self.capacity_max).contains(&buffer.capacity());
-        if worth_keeping && self.free.len() < self.buffers_max {
+        if worth_keeping && self.free.len() < self.free_max {
             buffer.clear();
             self.free.push(buffer);
-            debug_assert!(self.free.len() <= self.buffers_max, "idle memory is bounded");
+            debug_assert!(self.free() <= self.buffers_max, "idle memory is bounded");
         }
     }
 
@@ -106,8 +132,22 @@ impl BufferPool {
         self.lent_bytes
     }
 
+    /// Buffers that wait to be lent.
     pub fn free(&self) -> usize {
-        self.free.len()
+        self.free.len() + self.aged.len()
+    }
+
+    /// Frees some of those that nobody has needed for a while.
+    pub fn pass_time(&mut self, now: Nanos) {
+        if now.since(self.aged_at) < UNUSED_NANOS {
+            return;
+        }
+        self.aged.truncate(self.aged.len().saturating_sub(FREED_AT_ONCE));
+        if self.aged.is_empty() {
+            std::mem::swap(&mut self.aged, &mut self.free);
+            self.aged_at = now;
+        }
+        self.free_max = self.buffers_max - self.aged.len();
     }
 }
 
@@ -130,5 +170,19 @@ mod tests {
         assert_eq!(pool.free(), 2);
         assert!(pool.take().is_empty());
         assert_eq!((pool.hits, pool.misses), (1, 0));
+    }
+
+    #[test]
+    fn the_pool_keeps_as_many_buffers_as_are_needed_and_no_more() {
+        let mut pool = BufferPool::new(1000, 4096);
+        (0..1000).for_each(|_| pool.give(vec![1; 4096]));
+        for tick in 1..=40 {
+            let before = pool.free();
+            pool.pass_time(Nanos(tick * UNUSED_NANOS / 10));
+            assert!(before - pool.free() <= FREED_AT_ONCE);
+            let needed = [(); 3].map(|()| pool.take());
+            needed.into_iter().for_each(|buffer| pool.give(buffer));
+        }
+        assert_eq!((pool.free(), pool.misses), (3, 0));
     }
 }

@@ -6,76 +6,184 @@ use crate::limits::SlowConsumerPolicy;
 use crate::steps::steps_of_rules;
 use crate::table::{Key, Table};
 use crate::turn::Turn;
-use crate::work::options::{group_name, own_name};
+use crate::work::options::{WorkOptions, durable_name, group_name, own_name};
+use ringbolt_protocol::subject::Pattern;
 use ringbolt_protocol::swar;
 use std::rc::Rc;
 
+/// What every delivery reads. It is small, because among thousands each is a wait for memory.
 #[derive(Debug)]
 pub struct Subscription {
-    pub slot: u32,
-    pub account: AccountId,
     /// A native client's number for it.
     pub client_id: u32,
     /// What a NATS client's deliveries say of it; empty for a native client.
     pub line: Box<[u8]>,
-    /// Length of the NATS client's id for it, which stands before the last blank of `line`.
-    pub sid_bytes: u32,
-    /// A wildcard that may not take everything it matches.
-    pub filter: Option<Rc<Permissions>>,
+    /// Whether `details` has a filter, and a group that acknowledges.
+    is_filtered: bool,
+    acknowledges: bool,
     /// No wildcard: every delivery has the pattern as its subject.
     pub exact: bool,
     /// What its client asked for when its outbox is full.
     pub policy: Option<SlowConsumerPolicy>,
-    /// The group of acknowledged messages it is a member of.
-    pub work: Option<Key>,
     /// Subscriptions that were made on this shard before it.
     pub made: u64,
-    pub delivered: u64,
-    pub deliveries_max: u64,
+    /// Deliveries until it ends.
+    pub left: u64,
+    pub details: Box<Details>,
+}
+
+const _: () = assert!(size_of::<Option<Subscription>>() <= 48);
+
+/// What a plain delivery does not read.
+#[derive(Debug)]
+pub struct Details {
+    pub slot: u32,
+    pub account: AccountId,
+    /// Length of the NATS client's id for it, which stands before the last blank of `line`.
+    sid_bytes: u32,
+    /// A wildcard that may not take everything it matches.
+    filter: Option<Rc<Permissions>>,
+    work: Option<Key>,
+    /// Those that it had, and those that are left.
+    deliveries_max: u64,
     pub pattern: Box<str>,
     pub group: Option<Box<str>>,
     /// Memory it takes, with what it was the first to add to the patterns.
     pub bytes: usize,
 }
 
+/// What a new subscription is made of.
+pub struct Wanted<'a> {
+    pub account: AccountId,
+    /// A native client's number for it, or 0.
+    pub client_id: u32,
+    /// A NATS client's id for it, or nothing.
+    pub sid: &'a [u8],
+    /// What each of its deliveries is checked by.
+    pub filter: Option<Rc<Permissions>>,
+    pub pattern: Pattern<'a>,
+    pub group: Option<&'a str>,
+    /// Deliveries are acknowledged.
+    pub work: Option<WorkOptions>,
+    /// What its client asked for when its outbox is full.
+    pub policy: Option<SlowConsumerPolicy>,
+}
+
+impl Wanted<'_> {
+    pub fn is_durable(&self) -> bool {
+        self.group.and_then(durable_name).is_some()
+    }
+}
+
 /// Those of a shard. They lie side by side, for messages that go to thousands of them in turn.
 pub type SubscriptionTable = Table<Subscription, 32>;
 
 /// What a subscription takes in the shard's table and among those of its client, beside its texts.
-pub const SUBSCRIPTION_BYTES: usize = SubscriptionTable::BYTES + 64;
+pub const SUBSCRIPTION_BYTES: usize = SubscriptionTable::BYTES + size_of::<Details>() + 64;
 
 impl Subscription {
+    /// Of the connection in `slot`, after `made` others. It is in no group that acknowledges yet.
+    pub fn new(wanted: Wanted<'_>, slot: u32, made: u64) -> Subscription {
+        let exact = !wanted.pattern.has_wildcard() && !wanted.is_durable();
+        let Wanted { account, client_id, sid, filter, pattern, group, policy, .. } = wanted;
+        Subscription {
+            client_id,
+            line: Subscription::nats_line(pattern.as_str(), exact, sid),
+            is_filtered: filter.is_some(),
+            acknowledges: false,
+            exact,
+            policy,
+            made,
+            left: u64::MAX,
+            details: Box::new(Details {
+                slot,
+                account,
+                sid_bytes: sid.len() as u32,
+                filter,
+                work: None,
+                deliveries_max: u64::MAX,
+                pattern: pattern.as_str().into(),
+                group: group.map(Into::into),
+                bytes: 0,
+            }),
+        }
+    }
+
+    /// Deliveries since it began.
+    pub fn delivered(&self) -> u64 {
+        self.details.deliveries_max - self.left
+    }
+
+    /// After how many deliveries since it began it ends, if its client said so.
+    pub fn deliveries_max(&self) -> Option<u64> {
+        Some(self.details.deliveries_max).filter(|&most| most != u64::MAX)
+    }
+
+    /// Has it end after so many deliveries since it began, which are more than it had.
+    pub fn end_after(&mut self, deliveries_max: u64) {
+        assert!(deliveries_max > self.delivered(), "one that had them has ended");
+        self.left = deliveries_max - self.delivered();
+        self.details.deliveries_max = deliveries_max;
+    }
+
+    /// The group of acknowledged messages it is a member of.
+    #[inline]
+    pub fn work(&self) -> Option<Key> {
+        if self.acknowledges { self.details.work } else { None }
+    }
+
+    /// It has become a member of such a group.
+    pub fn join(&mut self, group: Key) {
+        (self.acknowledges, self.details.work) = (true, Some(group));
+    }
+
+    /// Whether it may not take everything it matches.
+    #[inline]
+    pub fn is_filtered(&self) -> bool {
+        self.is_filtered
+    }
+
+    /// Sets what each of its deliveries is checked by. Returns what that was.
+    pub fn replace_filter(&mut self, filter: Option<Rc<Permissions>>) -> Option<Rc<Permissions>> {
+        self.is_filtered = filter.is_some();
+        std::mem::replace(&mut self.details.filter, filter)
+    }
+
     /// Whether its client may read a subject that the pattern matches.
     #[inline(never)]
     pub fn may_have(&self, subject: &str) -> bool {
-        self.filter.as_ref().is_none_or(|filter| self.reaches(subject, filter))
+        !self.is_filtered || self.details.filter.as_ref().is_none_or(|filter| self.reaches(subject, filter))
     }
 
     /// Likewise, and it is paid for.
     #[cold]
     #[inline(never)]
     pub fn passes(&self, subject: &str, turn: &mut Turn<'_>) -> bool {
-        let Some(filter) = &self.filter else { return true };
+        let Some(filter) = &self.details.filter else { return true };
         turn.charge(steps_of_rules(filter.subscribe.deny.len(), subject.len()));
         self.reaches(subject, filter)
     }
 
     /// Whether who may do that may read a subject that the pattern matches.
     pub fn reaches(&self, subject: &str, rights: &Permissions) -> bool {
-        rights.may_receive(subject, self.group.as_deref().map(own_name))
+        rights.may_receive(subject, self.details.group.as_deref().map(own_name))
     }
 
     /// Whether who may do that may have it.
     pub fn is_allowed(&self, rights: &Permissions) -> bool {
-        let names = self.group.as_deref().map(group_name);
+        let names = self.details.group.as_deref().map(group_name);
         let name = names.as_ref().map(|(own, whole)| GroupName { own, whole });
-        rights.may_subscribe(&self.pattern, name)
+        rights.may_subscribe(&self.details.pattern, name)
     }
 
     /// Memory it takes, roughly, beside what the patterns do.
     pub fn own_bytes(&self) -> usize {
-        let group = self.group.as_ref().map_or(0, |group| group.len());
-        SUBSCRIPTION_BYTES + self.line.len() + self.sid_bytes as usize + self.pattern.len() + group
+        let group = self.details.group.as_ref().map_or(0, |group| group.len());
+        SUBSCRIPTION_BYTES
+            + self.line.len()
+            + self.details.sid_bytes as usize
+            + self.details.pattern.len()
+            + group
     }
 
     /// The part of a delivery's line that is the same for every message: for an exact pattern up to
@@ -99,7 +207,10 @@ impl Subscription {
     /// Appends what a delivery without headers begins with, up to the blank before its size.
     pub fn begin(&self, subject: &str, out: &mut Vec<u8>) {
         debug_assert!(!self.is_native(), "a native client's deliveries have no line");
-        debug_assert!(!self.exact || *subject == *self.pattern, "an exact pattern matches itself alone");
+        debug_assert!(
+            !self.exact || *subject == *self.details.pattern,
+            "an exact pattern matches itself alone"
+        );
         if self.exact {
             return out.extend_from_slice(&self.line[1..]);
         }
@@ -120,8 +231,8 @@ impl Subscription {
     /// The client's id for it, byte for byte; empty for a native client.
     pub fn sid(&self) -> &[u8] {
         let end = self.line.len().saturating_sub(1);
-        debug_assert!(self.sid_bytes as usize <= end, "the id is a part of the line");
-        &self.line[end - self.sid_bytes as usize..end]
+        debug_assert!(self.details.sid_bytes as usize <= end, "the id is a part of the line");
+        &self.line[end - self.details.sid_bytes as usize..end]
     }
 
     /// Whether a native client gets its deliveries.

@@ -16,6 +16,8 @@ const SCAN_NANOS: u64 = 1_000_000_000;
 /// many connections with one tick.
 const SCANS_A_PING: u64 = 4;
 const SCANNED_FOR_PINGS_MAX: u64 = 1024;
+/// Subjects that were not used for so long, or twice as long, are forgotten.
+const UNUSED_NANOS: u64 = 2_000_000_000;
 
 enum Finding {
     /// It is to be asked whether it is there.
@@ -38,6 +40,10 @@ impl Members {
         if turn.now.0 / SCAN_NANOS != self.scanned_at.0 / SCAN_NANOS {
             self.bus.count_subjects(turn.counters);
         }
+        if turn.now.0 / UNUSED_NANOS != self.scanned_at.0 / UNUSED_NANOS {
+            self.bus.accounts.begin_forgetting();
+        }
+        self.bus.outlets.delivery.pool.pass_time(turn.now);
         self.scanned_at = turn.now;
         self.bus.incidents.catch_up(turn);
         self.leave_further(turn);

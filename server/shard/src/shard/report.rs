@@ -49,7 +49,7 @@ impl Shard {
     ) -> (Vec<PatternReport>, Option<usize>) {
         let delivery = &self.members.bus.outlets.delivery;
         let report = |(_, subscription): (Key, &Subscription)| {
-            let connection = delivery.receivers.id_at(subscription.slot)?;
+            let connection = delivery.receivers.id_at(subscription.details.slot)?;
             if is_wanted(connection) {
                 self.members.report_of_pattern(connection, subscription)
             } else {
@@ -68,16 +68,16 @@ impl Members {
         subscription: &Subscription,
     ) -> Option<PatternReport> {
         let Client::Nats(client) = self.clients.get(connection)? else { return None };
-        let account = self.bus.accounts.access().account(subscription.account.0);
+        let account = self.bus.accounts.access().account(subscription.details.account.0);
         Some(PatternReport {
             connection,
             number: client.sender.number,
             account: account.map(|account| account.name.clone()).unwrap_or_default(),
-            pattern: subscription.pattern.to_string(),
-            group: subscription.group.as_ref().map(|name| name.to_string()),
+            pattern: subscription.details.pattern.to_string(),
+            group: subscription.details.group.as_ref().map(|name| name.to_string()),
             id: String::from_utf8_lossy(subscription.sid()).into_owned(),
-            delivered: subscription.delivered,
-            deliveries_max: Some(subscription.deliveries_max).filter(|&max| max != u64::MAX),
+            delivered: subscription.delivered(),
+            deliveries_max: subscription.deliveries_max(),
         })
     }
 

@@ -158,7 +158,7 @@ impl Members {
         self.deliver_on(turn);
         self.pace.leave_a_part();
         self.go_on_with_news(turn);
-        self.bus.accounts.removed.give_back();
+        turn.charge(self.bus.accounts.give_back());
         // Who owes pays though the turn was over before it came to it, and stays first in line.
         let share = self.pace.share();
         for id in self.pace.debtors().take(debtors) {
@@ -182,10 +182,7 @@ impl Members {
     /// Whether somebody waits for the next turn, or something.
     pub(super) fn is_behind(&self) -> bool {
         let is_waited_for = self.pace.is_behind() || !self.bus.wide.is_empty() || self.bus.is_behind();
-        is_waited_for
-            || self.news.is_some()
-            || !self.unjudged.is_empty()
-            || !self.bus.accounts.removed.is_empty()
+        is_waited_for || self.news.is_some() || !self.unjudged.is_empty() || self.bus.accounts.are_behind()
     }
 
     fn go_on_with(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {

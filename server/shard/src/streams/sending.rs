@@ -103,8 +103,7 @@ impl Port<'_, '_> {
         for target in plain.iter().chain(groups.clone().flat_map(|group| &group.local)) {
             self.turn.charge(1);
             let subscription = outlets.delivery.subscriptions.at(target.subscription);
-            let listens = subscription.delivered < subscription.deliveries_max
-                && found.only.is_none_or(|only| only.slot == target.slot);
+            let listens = subscription.left > 0 && found.only.is_none_or(|only| only.slot == target.slot);
             match outlets.delivery.receivers.at(target.slot).filter(|receiver| listens && receiver.open) {
                 Some(receiver) if receiver.outbox.queued_bytes() <= most => return (Reach::Ready, elsewhere),
                 Some(_) => here = Reach::Full,
@@ -254,14 +253,14 @@ impl Port<'_, '_> {
         // Rights are about what was subscribed to.
         let judged = if to.subject.starts_with(GROUPS) { shown } else { &found.subject };
         // A group may have been made anew, of other subjects.
-        if to.subject.starts_with(GROUPS) && !covers(&subscription.pattern, shown) {
+        if to.subject.starts_with(GROUPS) && !covers(&subscription.details.pattern, shown) {
             return false;
         }
-        if subscription.filter.is_some() && !subscription.passes(judged, self.turn) {
+        if subscription.is_filtered() && !subscription.passes(judged, self.turn) {
             return false;
         }
-        let (filter, was_exact) = (subscription.filter.take(), subscription.exact);
-        if was_exact && (typed.is_some() || *subscription.pattern != *shown) {
+        let (filter, was_exact) = (subscription.replace_filter(None), subscription.exact);
+        if was_exact && (typed.is_some() || *subscription.details.pattern != *shown) {
             // Its deliveries have named its pattern without looking.
             let line = Subscription::nats_line("", false, subscription.sid());
             self.bus.outlets.ledger.subtract(Kind::Interest, subscription.line.len() - line.len());
@@ -270,7 +269,7 @@ impl Port<'_, '_> {
         let is_taken =
             delivery.deliver_shown(target, &Message { subject: shown, publication: &publication }, self.turn);
         let subscription = delivery.subscriptions.at_mut(target.subscription);
-        subscription.filter = filter;
+        subscription.replace_filter(filter);
         subscription.exact |= was_exact && subscription.is_native();
         is_taken
     }

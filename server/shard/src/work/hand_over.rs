@@ -165,7 +165,7 @@ impl Bus {
         let outlets = &mut self.outlets;
         let subscriptions = &outlets.delivery.subscriptions;
         // All members of a name that acknowledge are one group.
-        let work = group.local.iter().find_map(|target| subscriptions.at(target.subscription).work);
+        let work = group.local.iter().find_map(|target| subscriptions.at(target.subscription).work());
         if let Some(work) = work
             && let Some(own) = outlets.work.groups.get(work)
             && own.is_wanted_for(Envelope::of(&message, foreign), &outlets.delivery, turn)

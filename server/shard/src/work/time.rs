@@ -37,8 +37,8 @@ impl Outlets {
         let mut groups = BTreeSet::new();
         for key in self.work.changing.drain(first..).collect::<Vec<Key>>() {
             let Some(own) = self.delivery.subscriptions.get(key) else { continue };
-            own.work.into_iter().for_each(|group| self.work.rights_changed_in(group));
-            groups.extend(own.group.as_deref().map(|name| (own.account, name)));
+            own.work().into_iter().for_each(|group| self.work.rights_changed_in(group));
+            groups.extend(own.details.group.as_deref().map(|name| (own.details.account, name)));
         }
         turn.charge(groups.len() * KEEP_STEPS);
         for (account, group) in groups {

@@ -3,12 +3,12 @@
 use super::{NUMBER_BYTES, NativeClient};
 use crate::bus::Bus;
 use crate::closing::CloseReason;
+use crate::delivery::subscription::Wanted;
 use crate::for_streams::Said;
 use crate::ledger::{Kind, may_have};
 use crate::limits::SlowConsumerPolicy;
 use crate::reserved;
 use crate::router::subjects::SubjectId;
-use crate::subscriptions::Wanted;
 use crate::turn::Turn;
 use crate::work::options::{WorkOptions, parse_group};
 use hashbrown::HashMap;

@@ -45,15 +45,16 @@ impl NativeClient {
         let (delivery, flags) = (&bus.outlets.delivery, Flags(request.flags));
         let key =
             delivery.receivers.get(self.sender.id).and_then(|own| own.subscriptions.by_number(request.inbox));
-        let inbox =
-            key.map(|key| &delivery.subscriptions[key]).filter(|inbox| inbox.exact && inbox.group.is_none());
+        let inbox = key
+            .map(|key| &delivery.subscriptions[key])
+            .filter(|inbox| inbox.exact && inbox.details.group.is_none());
         if inbox.is_none() && request.inbox > 0 {
             return Err((
                 RefusalCode::UnknownSubscription,
                 "an inbox is a subscription without wildcard or group",
             ));
         }
-        let reply = inbox.map(|inbox| &*inbox.pattern);
+        let reply = inbox.map(|inbox| &*inbox.details.pattern);
         let Equivalent { subject, header_bytes, whole } =
             equivalent(request, reply).map_err(|words| (RefusalCode::InvalidSubject, words))?;
         if whole.len() > self.promise.payload_bytes_max as usize {

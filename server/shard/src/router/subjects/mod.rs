@@ -3,17 +3,21 @@
 //! The table is bounded. A subject that a connection interned is pinned; the others are evicted by a
 //! clock hand when the table is full. When everything is pinned, a subject is routed through a
 //! scratch entry that is overwritten by the next one. Routes take a bounded amount of memory beside: those
-//! found first are forgotten first, and found anew when they are asked for.
+//! found first are forgotten first, and found anew when they are asked for. What nobody uses any more is
+//! forgotten in rounds.
 
 use super::{Route, Router, kind_of};
 use crate::HashSeed;
-use crate::parts::Tables;
+use crate::parts::{Tables, shrink};
+use crate::steps::{BYTES_A_STEP, FORGET_STEPS};
+use crate::tally;
 use compact_str::CompactString;
 use foldhash::fast::FixedState;
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::swar;
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
+use std::ops::{Index, IndexMut};
 
 /// Index of a subject in its shard's table.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -33,7 +37,9 @@ const TEXT_BYTES_MAX: usize = 256;
 /// Subjects in the table beyond which those of keys are routed through the scratch entry too.
 const KEYS_MAX: usize = 4096;
 /// A place of the index, which is two thirds full, and a byte of its hash.
-const INDEX_BYTES: usize = (size_of::<(u64, u32)>() + 1) * 3 / 2;
+const INDEX_BYTES: usize = (size_of::<u32>() + 1) * 3 / 2;
+/// Subjects and routes that take no more are kept, used or not.
+const KEPT_BYTES_MAX: usize = 1 << 20;
 /// Generation of a route that was never computed.
 const NEVER: u64 = 0;
 
@@ -54,14 +60,67 @@ struct Entry {
     recent: bool,
 }
 
+impl Entry {
+    fn empty(pins: u32) -> Box<Entry> {
+        Box::new(Entry {
+            text: CompactString::default(),
+            hash: 0,
+            stamp: 0,
+            route: Route::default(),
+            generation: NEVER,
+            kind: 0,
+            heavy: false,
+            pins,
+            recent: false,
+        })
+    }
+
+    fn is_unused(&self) -> bool {
+        self.pins == 0 && !self.recent
+    }
+}
+
+/// By number, and each in its own place: a vector that grows moves all that is in it.
+#[derive(Debug)]
+struct Entries(Vec<Option<Box<Entry>>>);
+
+impl Entries {
+    fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.0.iter().flatten().map(|entry| &**entry)
+    }
+}
+
+impl Index<u32> for Entries {
+    type Output = Entry;
+
+    #[inline]
+    fn index(&self, number: u32) -> &Entry {
+        self.0[number as usize].as_ref().expect("it was just looked up, or is pinned")
+    }
+}
+
+impl IndexMut<u32> for Entries {
+    #[inline]
+    fn index_mut(&mut self, number: u32) -> &mut Entry {
+        self.0[number as usize].as_mut().expect("it was just looked up, or is pinned")
+    }
+}
+
+/// What a round of [`Subjects::forget_unused`] has yet to look at.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Round {
+    routes: usize,
+    numbers: usize,
+}
+
 /// See the module.
 #[derive(Debug)]
 pub struct Subjects {
-    /// By its hash, which stands beside its number: a table that grows looks at no entry.
-    index: Tables<(u64, u32)>,
-    /// Each in its own place, for the same reason.
-    #[expect(clippy::vec_box, reason = "a vector that grows moves all that is in it")]
-    entries: Vec<Box<Entry>>,
+    /// Numbers alone, by hash: the smaller it is, the fewer look-ups wait for memory.
+    index: Tables<u32>,
+    entries: Entries,
+    /// Numbers of those that were forgotten.
+    free: Vec<u32>,
     hand: u32,
     /// Given so far.
     stamps: u64,
@@ -83,25 +142,15 @@ pub struct Subjects {
 impl Subjects {
     /// All that it is made of, to be given back one by one.
     pub fn into_parts(self) -> impl Iterator<Item = ()> {
-        self.entries.into_iter().map(drop)
+        self.entries.0.into_iter().map(drop)
     }
 
     pub fn new(seed: HashSeed, subjects_max: usize, routes_bytes_max: usize) -> Subjects {
         assert!(subjects_max < u32::MAX as usize, "every subject has a number");
-        let scratch = Entry {
-            text: CompactString::default(),
-            hash: 0,
-            stamp: 0,
-            route: Route::default(),
-            generation: NEVER,
-            kind: 0,
-            heavy: false,
-            pins: 1,
-            recent: false,
-        };
         Subjects {
             index: Tables::default(),
-            entries: vec![Box::new(scratch)],
+            entries: Entries(vec![Some(Entry::empty(1))]),
+            free: Vec::new(),
             hand: 0,
             stamps: 0,
             subjects_max,
@@ -144,7 +193,7 @@ impl Subjects {
     }
 
     /// Resolves the bytes of a subject that another shard has in its table, with that table's hash.
-    #[inline]
+    #[inline(always)]
     pub fn resolve_of_shard(&mut self, text: &[u8], hash: u64) -> SubjectId {
         debug_assert_eq!(self.state.hash_one(text), hash, "shards hash alike");
         match self.find(hash, text) {
@@ -160,34 +209,49 @@ impl Subjects {
     }
 
     /// A subject that is in the table; this counts as a use.
-    #[inline]
+    #[inline(always)]
     fn find(&mut self, hash: u64, text: &[u8]) -> Option<SubjectId> {
-        let entries = &self.entries;
-        let same = |&(known, index): &(u64, u32)| {
-            known == hash && swar::same(entries[index as usize].text.as_bytes(), text)
-        };
-        let &(_, index) = self.index.of(hash).find(hash, same)?;
-        self.entries[index as usize].recent = true;
+        // The first that may be it nearly always is, and a search that compares texts would be a call.
+        let &index = self.index.of(hash).find(hash, |_| true)?;
+        let entry = &mut self.entries[index];
+        if !swar::same(entry.text.as_bytes(), text) {
+            return self.find_further(hash, text);
+        }
+        entry.recent = true;
         Some(SubjectId(index))
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn find_further(&mut self, hash: u64, text: &[u8]) -> Option<SubjectId> {
+        self.find_by_text(hash, text).inspect(|id| self.entries[id.0].recent = true)
+    }
+
+    /// Looks at all that may be it; this does not count as a use.
+    fn find_by_text(&self, hash: u64, text: &[u8]) -> Option<SubjectId> {
+        let found = self.index.of(hash).find(hash, |&index| self.entries[index].text.as_bytes() == text);
+        found.map(|&index| SubjectId(index))
     }
 
     /// Whether a number still stands for that text; a yes counts as a use.
     #[inline]
     pub fn is(&mut self, id: SubjectId, text: &[u8]) -> bool {
-        let Some(entry) = self.entries.get_mut(id.0 as usize) else { return false };
-        let same = swar::same(entry.text.as_bytes(), text);
-        entry.recent |= same;
-        same
+        let Some(Some(entry)) = self.entries.0.get_mut(id.0 as usize) else { return false };
+        if !swar::same(entry.text.as_bytes(), text) {
+            return false;
+        }
+        entry.recent = true;
+        true
     }
 
     /// A number that no other text of this table ever has, unlike its place.
     #[inline]
     pub fn stamp(&self, id: SubjectId) -> u64 {
-        self.entries[id.0 as usize].stamp
+        self.entries[id.0].stamp
     }
 
     pub fn text(&self, id: SubjectId) -> &str {
-        &self.entries[id.0 as usize].text
+        &self.entries[id.0].text
     }
 
     /// Resolves and pins, for as long as a connection has it interned. `None`: the table is full of
@@ -197,12 +261,12 @@ impl Subjects {
         if id == SCRATCH {
             return None;
         }
-        self.entries[id.0 as usize].pins += 1;
+        self.entries[id.0].pins += 1;
         Some(id)
     }
 
     pub fn unpin(&mut self, id: SubjectId) {
-        let entry = &mut self.entries[id.0 as usize];
+        let entry = &mut self.entries[id.0];
         assert!(entry.pins > 0 && id != SCRATCH, "unpinned more often than pinned");
         entry.pins -= 1;
     }
@@ -210,10 +274,10 @@ impl Subjects {
     /// The route of a subject, computed again if interest changed since.
     #[inline]
     pub fn route(&mut self, id: SubjectId, router: &Router) -> (&str, u64, &Route) {
-        let entry = &self.entries[id.0 as usize];
+        let entry = &self.entries[id.0];
         let entry = if entry.generation == router.generation(entry.kind) {
             self.hits += 1;
-            &self.entries[id.0 as usize]
+            &self.entries[id.0]
         } else {
             self.refresh(id, router)
         };
@@ -222,11 +286,8 @@ impl Subjects {
 
     /// Forgets the cached route of exactly this subject.
     pub fn invalidate(&mut self, subject: Subject<'_>) {
-        let hash = self.hash(subject);
-        let entries = &self.entries;
-        let same = |&(_, index): &(u64, u32)| *entries[index as usize].text == *subject.as_str();
-        if let Some(&(_, index)) = self.index.of(hash).find(hash, same) {
-            self.entries[index as usize].generation = NEVER;
+        if let Some(id) = self.find_by_text(self.hash(subject), subject.as_bytes()) {
+            self.entries[id.0].generation = NEVER;
         }
         self.entries[0].generation = NEVER;
     }
@@ -234,6 +295,7 @@ impl Subjects {
     /// Recounts the subjects. Returns how often they are pinned.
     pub fn check(&self) -> u64 {
         assert_eq!(self.index.count(), self.len(), "all but the scratch entry are found");
+        assert_eq!(self.entries.iter().count(), 1 + self.len(), "every empty place is free");
         assert_eq!(self.entries[0].pins, 1, "the scratch entry is nobody's");
         let routes = self.entries.iter().map(|entry| entry.route.heap_bytes());
         assert_eq!(self.routes_bytes, routes.sum::<usize>(), "bytes of routes");
@@ -242,8 +304,8 @@ impl Subjects {
         let heavy = self.entries.iter().filter(|entry| entry.heavy);
         assert_eq!(self.heavy.len(), heavy.count(), "routes that take memory are found");
         let light = |entry: &Entry| entry.heavy || entry.route.heap_bytes() == 0;
-        assert!(self.entries.iter().all(|entry| light(entry)), "a route that takes memory can be forgotten");
-        self.entries[1..].iter().map(|entry| u64::from(entry.pins)).sum()
+        assert!(self.entries.iter().all(light), "a route that takes memory can be forgotten");
+        self.entries.iter().skip(1).map(|entry| u64::from(entry.pins)).sum()
     }
 
     /// What the routes take beside the table.
@@ -253,14 +315,20 @@ impl Subjects {
 
     /// What the table takes, and the routes.
     pub fn bytes(&self) -> usize {
-        let entries = self.entries.len() * size_of::<Entry>() + self.entries.capacity() * size_of::<usize>();
-        let table = entries + self.len() * INDEX_BYTES;
+        let numbers =
+            self.entries.0.capacity() * size_of::<usize>() + self.free.capacity() * size_of::<u32>();
+        numbers + self.own_bytes()
+    }
+
+    /// What is given back when all subjects are forgotten.
+    fn own_bytes(&self) -> usize {
+        let table = self.len() * (size_of::<Entry>() + INDEX_BYTES);
         table + self.texts_bytes + self.routes_bytes
     }
 
     /// Subjects in the table.
     pub fn len(&self) -> usize {
-        self.entries.len() - 1
+        self.entries.0.len() - 1 - self.free.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -281,22 +349,16 @@ impl Subjects {
         let index = if passes || subject.as_str().len() > TEXT_BYTES_MAX {
             SCRATCH.0
         } else if self.len() < self.subjects_max {
-            self.entries.push(Box::new(Entry {
-                text: CompactString::default(),
-                hash: 0,
-                stamp: 0,
-                route: Route::default(),
-                generation: NEVER,
-                kind: 0,
-                heavy: false,
-                pins: 0,
-                recent: true,
-            }));
-            (self.entries.len() - 1) as u32
+            let number = self.free.pop().unwrap_or_else(|| {
+                self.entries.0.push(None);
+                (self.entries.0.len() - 1) as u32
+            });
+            self.entries.0[number as usize] = Some(Entry::empty(0));
+            number
         } else {
             self.evict()
         };
-        let entry = &mut self.entries[index as usize];
+        let entry = &mut self.entries[index];
         self.texts_bytes -= text_bytes(&entry.text);
         entry.text = subject.as_str().into();
         self.texts_bytes += text_bytes(&entry.text);
@@ -307,7 +369,7 @@ impl Subjects {
         entry.generation = NEVER;
         if index != SCRATCH.0 {
             entry.recent = true;
-            self.index.of_mut(hash).insert_unique(hash, (hash, index), |&(hash, _)| hash);
+            self.index.of_mut(hash).insert_unique(hash, index, |&own| self.entries[own].hash);
         }
         debug_assert!(self.len() <= self.subjects_max, "the table is bounded");
         SubjectId(index)
@@ -317,7 +379,7 @@ impl Subjects {
     #[inline(never)]
     fn refresh(&mut self, id: SubjectId, router: &Router) -> &Entry {
         self.misses += 1;
-        let entry = &mut self.entries[id.0 as usize];
+        let entry = &mut self.entries[id.0];
         debug_assert_ne!(router.generation(entry.kind), NEVER, "a route that is computed has a generation");
         let before = entry.route.heap_bytes();
         router.match_into(Subject::trusted(&entry.text), &mut entry.route);
@@ -335,7 +397,7 @@ impl Subjects {
             }
             while self.routes_bytes > self.routes_bytes_max && self.forget_oldest_route(id) {}
         }
-        &self.entries[id.0 as usize]
+        &self.entries[id.0]
     }
 
     /// Makes room, but not of that one. Returns whether there was another.
@@ -345,18 +407,81 @@ impl Subjects {
             self.heavy.push_back(kept);
             return self.heavy.len() > 1;
         }
-        let entry = &mut self.entries[oldest.0 as usize];
+        self.forget_route(oldest);
+        true
+    }
+
+    /// Of one that has been taken from among those whose routes take memory.
+    fn forget_route(&mut self, id: SubjectId) {
+        let entry = &mut self.entries[id.0];
         entry.heavy = false;
         entry.generation = NEVER;
         let route = std::mem::take(&mut entry.route);
         debug_assert!(route.heap_bytes() <= self.routes_bytes, "it was counted when it was found");
         self.routes_bytes -= route.heap_bytes();
-        true
+    }
+
+    /// A round over all that is there now, unless that is little.
+    pub fn round(&self) -> Option<Round> {
+        let is_much = self.own_bytes() > KEPT_BYTES_MAX || self.len() > self.subjects_max / 2;
+        is_much.then(|| Round { routes: self.heavy.len(), numbers: self.entries.0.len() - 1 })
+    }
+
+    /// Goes on with a round, which forgets what was not used since the last, for about so many steps. Returns
+    /// those that are left: none, unless the round is over.
+    pub fn forget_unused(&mut self, round: &mut Round, mut steps: usize) -> usize {
+        while steps > 0 && round.routes > 0 {
+            round.routes -= 1;
+            steps = steps.saturating_sub(self.forget_unused_route());
+        }
+        while steps > 0 && round.numbers > 0 {
+            steps = steps.saturating_sub(self.forget_unused_subject(round.numbers as u32));
+            round.numbers -= 1;
+        }
+        steps
+    }
+
+    /// Looks at the oldest route that takes memory. Returns the steps that took.
+    fn forget_unused_route(&mut self) -> usize {
+        tally::did(1);
+        let Some(oldest) = self.heavy.pop_front() else { return 1 };
+        let entry = &self.entries[oldest.0];
+        if !entry.is_unused() {
+            self.heavy.push_back(oldest);
+            return 1;
+        }
+        let steps = FORGET_STEPS + entry.route.groups.len() + entry.route.heap_bytes() / BYTES_A_STEP;
+        self.forget_route(oldest);
+        steps
+    }
+
+    /// Likewise, at the subject of a number.
+    fn forget_unused_subject(&mut self, number: u32) -> usize {
+        tally::did(1);
+        let Some(entry) = &mut self.entries.0[number as usize] else { return 1 };
+        if !entry.is_unused() || entry.heavy {
+            entry.recent = false;
+            return 1;
+        }
+        self.texts_bytes -= text_bytes(&entry.text);
+        self.remove_from_index(number);
+        self.entries.0[number as usize] = None;
+        self.free.push(number);
+        FORGET_STEPS
+    }
+
+    fn remove_from_index(&mut self, number: u32) {
+        let hash = self.entries[number].hash;
+        let part = self.index.of_mut(hash);
+        let place = part.find_entry(hash, |&own| own == number);
+        place.expect("all but the scratch entry are found").remove();
+        shrink(part, |&own| self.entries[own].hash);
     }
 
     /// Frees the next unpinned entry that was not used for a whole round of the hand.
     fn evict(&mut self) -> u32 {
-        let count = self.entries.len() as u32;
+        debug_assert!(self.free.is_empty(), "the table is full");
+        let count = self.entries.0.len() as u32;
         // Two rounds clear every `recent`; a bounded look keeps one message from paying for a large
         // table full of pins.
         for _ in 0..(2 * count).min(256) {
@@ -364,7 +489,7 @@ impl Subjects {
             if self.hand >= count {
                 break;
             }
-            let entry = &mut self.entries[self.hand as usize];
+            let entry = &mut self.entries[self.hand];
             if entry.pins > 0 {
                 continue;
             }
@@ -372,11 +497,8 @@ impl Subjects {
                 continue;
             }
             debug_assert_ne!(self.hand, SCRATCH.0, "the scratch entry is nobody's to evict");
-            let (hash, hand) = (entry.hash, self.hand);
-            if let Ok(place) = self.index.of_mut(hash).find_entry(hash, |&(_, index)| index == hand) {
-                place.remove();
-            }
-            return hand;
+            self.remove_from_index(self.hand);
+            return self.hand;
         }
         SCRATCH.0
     }
@@ -387,113 +509,4 @@ fn text_bytes(text: &CompactString) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::router::Target;
-    use ringbolt_protocol::subject::Pattern;
-
-    fn subject(text: &str) -> Subject<'_> {
-        Subject::new(text.as_bytes()).expect("a subject")
-    }
-
-    #[test]
-    fn a_subject_keeps_its_number_and_a_pinned_one_survives_a_flood() {
-        let mut subjects = Subjects::new(HashSeed::new(1), 64, 1 << 20);
-        let pinned = subjects.pin(subject("keep.me")).expect("room");
-        for number in 0..10_000 {
-            subjects.resolve(subject(&format!("flood.{number}")));
-            assert!(subjects.len() <= 64);
-        }
-        assert_eq!(subjects.resolve(subject("keep.me")), pinned);
-    }
-
-    #[test]
-    fn a_table_full_of_pins_still_routes_and_refuses_further_pins() {
-        let mut subjects = Subjects::new(HashSeed::new(1), 4, 1 << 20);
-        for number in 0..4 {
-            subjects.pin(subject(&format!("pin.{number}"))).expect("room");
-        }
-        assert_eq!(subjects.pin(subject("one.more")), None);
-        let mut router = Router::new(HashSeed::new(1));
-        let pattern = Pattern::new(b"other.*").expect("pattern");
-        router.subscribe(pattern, None, Target { subscription: 9, slot: 0 });
-        for text in ["other.a", "else", "other.b"] {
-            let id = subjects.resolve(subject(text));
-            let (name, _, route) = subjects.route(id, &router);
-            assert_eq!(name, text);
-            assert_eq!(route.plain.len(), usize::from(text.starts_with("other")), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_cached_route_follows_changes_of_interest() {
-        let mut subjects = Subjects::new(HashSeed::new(1), 16, 1 << 20);
-        let mut router = Router::new(HashSeed::new(1));
-        let id = subjects.resolve(subject("a.b"));
-        assert!(subjects.route(id, &router).2.is_empty());
-        let target = Target { subscription: 1, slot: 1 };
-        let exact = Pattern::new(b"a.b").expect("pattern");
-        router.subscribe(exact, None, target);
-        subjects.invalidate(subject("a.b"));
-        assert_eq!(subjects.route(id, &router).2.plain[..], [target]);
-        let wild = Pattern::new(b"a.*").expect("pattern");
-        router.set_remote(wild, None, 3, 1);
-        assert!(subjects.route(id, &router).2.remote.contains(3));
-        router.unsubscribe(exact, None, target);
-        subjects.invalidate(subject("a.b"));
-        assert!(subjects.route(id, &router).2.plain.is_empty());
-    }
-
-    #[test]
-    fn a_wildcard_outdates_routes_of_subjects_that_begin_like_it_and_no_others() {
-        let mut subjects = Subjects::new(HashSeed::new(1), 16, 1 << 20);
-        let mut router = Router::new(HashSeed::new(1));
-        let ids = ["a.b", "b.b", "a", "c"].map(|text| subjects.resolve(subject(text)));
-        let target = Target { subscription: 1, slot: 1 };
-        for (pattern, matched, outdated) in [
-            ("a.*", [true, false, false, false], 2),
-            ("b.>", [false, true, false, false], 1),
-            ("*.b", [true, true, false, false], 4),
-            (">", [true; 4], 4),
-            ("d.>", [false; 4], 0),
-        ] {
-            for id in ids {
-                subjects.route(id, &router);
-            }
-            let before = subjects.misses;
-            let pattern = Pattern::new(pattern.as_bytes()).expect("pattern");
-            router.subscribe(pattern, None, target);
-            let found = ids.map(|id| !subjects.route(id, &router).2.is_empty());
-            assert_eq!((found, subjects.misses - before), (matched, outdated), "{pattern:?}");
-            router.unsubscribe(pattern, None, target);
-        }
-    }
-
-    #[test]
-    fn routes_take_a_bounded_amount_of_memory_and_stay_true() {
-        const ROUTES_BYTES_MAX: usize = 64 << 10;
-        let mut subjects = Subjects::new(HashSeed::new(1), 256, ROUTES_BYTES_MAX);
-        let mut router = Router::new(HashSeed::new(1));
-        let everything = Pattern::new(b">").expect("pattern");
-        for number in 0..1000 {
-            router.subscribe(everything, None, Target { subscription: number, slot: number });
-        }
-        let one_route = 8 * 1024;
-        for number in 0..1000 {
-            let id = subjects.resolve(subject(&format!("s.{}", number % 200)));
-            assert_eq!(subjects.route(id, &router).2.plain.len(), 1000);
-            subjects.check();
-            assert!(subjects.routes_bytes <= ROUTES_BYTES_MAX.max(one_route));
-        }
-        // One that is larger than all may be is there as long as nothing else is asked for.
-        for number in 1000..20_000 {
-            router.subscribe(everything, None, Target { subscription: number, slot: number });
-        }
-        for text in ["s.1", "s.2", "s.1"] {
-            let id = subjects.resolve(subject(text));
-            assert_eq!(subjects.route(id, &router).2.plain.len(), 20_000);
-            subjects.check();
-            assert_eq!(subjects.heavy.len(), 1);
-        }
-    }
-}
+mod tests;
