@@ -1,6 +1,6 @@
 //! Attacks by very many connections, or by very many messages between shards.
 
-use crate::nats::Nats;
+use crate::nats::{Nats, give_way};
 use crate::victim::during;
 use socket2::SockRef;
 use std::io::Write;
@@ -25,6 +25,7 @@ fn connections_are_opened_and_reset_while_buffers_run_out() {
             stream.set_nonblocking(true).expect("a socket option");
             let _as_much_as_fits = stream.write(&begun[..1 + number % begun.len()]);
             SockRef::from(&stream).set_linger(Some(Duration::ZERO)).expect("a socket option");
+            give_way();
         }
     });
 }

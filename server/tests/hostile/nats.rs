@@ -1,15 +1,29 @@
 //! A NATS client that says what an attack says, and reads or does not.
 
+use memchr::memmem;
 use socket2::{Domain, Socket, Type};
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// Only a broken server takes this long to take or to answer something.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
+const PING: &[u8] = b"PING\r\n";
+
 /// Who is not read from gives up.
 const PATIENCE_OF_DEAF: Duration = Duration::from_secs(2);
+
+/// An attacker shares the server's cores. Once the scheduler has given it one, it would keep that from a shard
+/// until the next tick, whatever its policy, and 4 ms would be measured that are not the server's.
+pub fn give_way() {
+    std::thread::yield_now();
+}
+
+/// Writes in pieces, each of which takes the kernel little time.
+pub fn write_all(stream: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+    bytes.chunks(256 << 10).try_for_each(|piece| stream.write_all(piece).map(|()| give_way()))
+}
 
 /// A socket that takes little, from the start: one that takes back a window it has offered drops what comes,
 /// acknowledgements too, and can say no more itself.
@@ -55,7 +69,7 @@ impl Nats {
     }
 
     pub fn say(&mut self, words: &str) {
-        self.stream.write_all(words.as_bytes()).expect("the server takes it");
+        write_all(&mut self.stream, words.as_bytes()).expect("the server takes it");
     }
 
     /// Says line by line, in parts, and waits until the server has handled them.
@@ -73,13 +87,13 @@ impl Nats {
 
     /// Says something, and reads nothing, until the server has had enough of it. Returns whether it took all.
     pub fn say_deaf(&mut self, words: &str) -> bool {
-        self.stream.write_all(words.as_bytes()).is_ok()
+        write_all(&mut self.stream, words.as_bytes()).is_ok()
     }
 
     /// Says as much as the server takes within a moment.
     pub fn say_in_vain(&mut self, words: &str) {
         self.stream.set_write_timeout(Some(Duration::from_millis(50))).expect("a time");
-        let _all = self.stream.write_all(words.as_bytes());
+        let _all = write_all(&mut self.stream, words.as_bytes());
     }
 
     /// Waits until all it said was handled, or the server ends the connection.
@@ -92,7 +106,7 @@ impl Nats {
             match self.stream.read(&mut buffer) {
                 Ok(0) | Err(_) => return,
                 Ok(read) if buffer[..read].ends_with(b"PONG\r\n") => return,
-                Ok(_) => {}
+                Ok(_) => give_way(),
             }
         }
     }
@@ -107,7 +121,9 @@ impl Nats {
     pub fn listen(&mut self) {
         let mut buffer = vec![0; 1 << 16];
         self.stream.set_read_timeout(Some(Duration::from_millis(300))).expect("a time");
-        while self.stream.read(&mut buffer).is_ok_and(|read| read > 0) {}
+        while self.stream.read(&mut buffer).is_ok_and(|read| read > 0) {
+            give_way();
+        }
     }
 
     fn last_words(&self) -> String {
@@ -118,20 +134,20 @@ impl Nats {
     /// Reads until that was said, and forgets what came before it. Asked whether it is there, it answers.
     pub fn await_word(&mut self, word: &str) -> Vec<u8> {
         let mut buffer = [0; 1 << 16];
-        let (mut searched, mut answered) = (0, 0);
+        let (mut searched, mut answered_to) = (0, 0);
         loop {
-            let new = &self.heard[searched..];
-            let found = new.windows(word.len()).position(|window| window == word.as_bytes());
-            if let Some(place) = found {
-                return self.heard.drain(..searched + place + word.len()).collect();
+            if let Some(place) = memmem::find(&self.heard[searched..], word.as_bytes()) {
+                let rest = self.heard.split_off(searched + place + word.len());
+                return std::mem::replace(&mut self.heard, rest);
             }
             searched = self.heard.len().saturating_sub(word.len());
             let read = self.stream.read(&mut buffer).expect("the server answers");
             assert!(read > 0, "the server ended the connection: {}", self.last_words());
             self.heard.extend_from_slice(&buffer[..read]);
-            let asked = self.heard.windows(6).filter(|window| window == b"PING\r\n").count();
-            self.say(&"PONG\r\n".repeat(asked - answered));
-            answered = asked;
+            let asked = memmem::find_iter(&self.heard[answered_to..], PING).count();
+            self.say(&"PONG\r\n".repeat(asked));
+            answered_to = self.heard.len().saturating_sub(PING.len() - 1);
+            give_way();
         }
     }
 }

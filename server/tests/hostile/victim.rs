@@ -1,7 +1,8 @@
 //! Two honest clients of different shards, one of which asks the other all the time.
 
-use crate::nats::{Nats, PATIENCE};
+use crate::nats::{Nats, PATIENCE, give_way};
 use crate::server::{Server, await_some};
+use core_affinity::CoreId;
 use std::fmt;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -24,8 +25,17 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
 /// One attack at a time: another one's victims are not to notice.
 static ATTACKING: Mutex<()> = Mutex::new(());
 
+/// A server has the first cores.
+const SERVER_CORES: usize = 2;
+
 /// After the attack, the server does next to nothing for this long.
 const REST: Duration = Duration::from_secs(1);
+
+/// What nobody uses is given back within this time, but for so many bytes.
+const RETURNS_WITHIN: Duration = Duration::from_secs(5);
+const NEXT_TO_NOTHING: u64 = 8 << 20;
+/// Tables stay as long as they were, and the allocator keeps pages in which something is left.
+const LEFT_BYTES_MAX: u64 = 24 << 20;
 
 /// How long requests took, and of each how long a shard had work but not its core meanwhile.
 #[derive(Default)]
@@ -125,8 +135,13 @@ impl Victims {
     }
 
     fn ask_while(&mut self, ready: &Barrier, goes_on: impl Fn() -> bool + Sync) -> Times {
+        let over = AtomicBool::new(false);
+        let cores = core_affinity::get_core_ids().expect("it has some");
+        let awake = Barrier::new(SERVER_CORES.min(cores.len()) + 1);
         let ask = || {
+            let _over = Over(&over);
             step_forward();
+            awake.wait();
             ready.wait();
             let mut times = Times::default();
             while goes_on() {
@@ -138,7 +153,14 @@ impl Victims {
             }
             times
         };
-        thread::scope(|scope| scope.spawn(ask).join()).expect("everyone is answered")
+        let asker = thread::Builder::new().name("asker".to_owned());
+        thread::scope(|scope| {
+            for core in cores.iter().take(SERVER_CORES) {
+                scope.spawn(|| keep_awake(*core, &awake, &over));
+            }
+            asker.spawn_scoped(scope, ask).expect("a thread").join()
+        })
+        .expect("everyone is answered")
     }
 
     fn calm(&mut self) -> Times {
@@ -153,8 +175,7 @@ impl Victims {
             let attacking = scope.spawn(|| {
                 let _over = Over(&over);
                 // As if from another machine: it is the server's time that it takes, not the victims'.
-                rustix::process::setpriority_process(None, NICE).expect("everyone may step back");
-                schedule("--idle", "0");
+                step_back();
                 ready.wait();
                 attack();
             });
@@ -200,7 +221,7 @@ pub fn during<T>(name: &str, flags: &[&str], attack: impl Fn(&Server) -> T + Syn
 
 /// Likewise, on a server that was started for it.
 pub fn during_on<T>(server: Server, name: &str, attack: impl Fn(&Server) -> T + Sync) -> Taken {
-    let _alone = ATTACKING.lock().unwrap_or_else(PoisonError::into_inner);
+    let alone = ATTACKING.lock().unwrap_or_else(PoisonError::into_inner);
     let mut victims = Victims::of(&server);
     let calm = victims.calm();
     let (connections, before) = (server.metric("ringbolt_connections"), server.anonymous_bytes());
@@ -212,6 +233,7 @@ pub fn during_on<T>(server: Server, name: &str, attack: impl Fn(&Server) -> T + 
         let gone = || (server.metric("ringbolt_connections") == connections).then_some(());
         await_some("the end of the attacker's connections", gone);
     });
+    drop(alone);
     ended.expect("the attack goes as written");
     let (lent, lasted) = (time_of_host() - lent, began.elapsed());
     let noticed = Noticed { calm, attacked };
@@ -225,9 +247,10 @@ pub fn during_on<T>(server: Server, name: &str, attack: impl Fn(&Server) -> T + 
     });
     let (left, worked) = (left.elapsed(), server.cpu_time() - worked);
     let published = server.metric("ringbolt_messages_in_total") - 2.0 * victims.number as f64;
-    let after = server.anonymous_bytes();
-    let [before_mib, most_mib, after_mib] = [before, most, after].map(|bytes| bytes >> 20);
+    let (after, kept) = memory_at_rest(&server, before);
+    let [before_mib, most_mib, after_mib, kept_mib] = [before, most, after, kept].map(|bytes| bytes >> 20);
     println!("{name}: {noticed}; memory {before_mib} MiB, {most_mib} at most, {after_mib} after");
+    println!("  {kept_mib} MiB are messages and dead letters that it has promised to keep");
     println!("  and {worked:?} of work in the {left:?} after it; the host took the cores for {lent:?}");
     println!("  P99 {:?} less what a shard waited for its core", noticed.attacked.p99_on_own_cores());
     println!("  the attack lasted {lasted:?}, and published {published} messages");
@@ -235,10 +258,27 @@ pub fn during_on<T>(server: Server, name: &str, attack: impl Fn(&Server) -> T + 
     assert!(longest < ANSWERED_WITHIN.mul_f64(crowd()), "{name}: {longest:?}");
     assert_eq!(server.metric("ringbolt_subscriptions"), 2.0, "{name}: nothing is left of the attacker");
     assert_eq!(server.metric("ringbolt_emergency_level"), 0.0, "{name}: what it left is in nobody's way");
+    assert!(after < before + kept + LEFT_BYTES_MAX, "{name}: {after_mib} MiB are left");
     victims.end();
     drop(server);
     beside(&attack);
     Taken { most: most.saturating_sub(before), after: after.saturating_sub(before) }
+}
+
+/// Waits until the server takes hardly more than `before`, beside messages that it keeps, or has had time for
+/// that. Returns what it takes, and what those do.
+fn memory_at_rest(server: &Server, before: u64) -> (u64, u64) {
+    let since = Instant::now();
+    loop {
+        let after = server.anonymous_bytes();
+        let kept = server.metric("ringbolt_work_bytes") + server.metric("ringbolt_dead_letters_bytes");
+        let left = after.saturating_sub(before + kept as u64);
+        let time_max = if left < LEFT_BYTES_MAX { RETURNS_WITHIN } else { PATIENCE };
+        if left <= NEXT_TO_NOTHING || since.elapsed() > time_max {
+            return (after, kept as u64);
+        }
+        thread::sleep(REST / 4);
+    }
 }
 
 /// For how long a virtual machine's host has run something else on its cores, when they had work to do.
@@ -281,6 +321,23 @@ fn beside<T>(attack: &(impl Fn(&Server) -> T + Sync)) {
 fn step_forward() {
     let _refused = rustix::process::setpriority_process(None, -NICE);
     schedule("--fifo", "1");
+}
+
+/// The calling thread runs when no other wants to.
+fn step_back() {
+    rustix::process::setpriority_process(None, NICE).expect("everyone may step back");
+    schedule("--idle", "0");
+}
+
+/// Keeps a core from halting, as `idle=poll` does: a busy host takes milliseconds to run one of a virtual
+/// machine again.
+fn keep_awake(core: CoreId, ready: &Barrier, over: &AtomicBool) {
+    core_affinity::set_for_current(core);
+    step_back();
+    ready.wait();
+    while !over.load(Ordering::Relaxed) {
+        give_way();
+    }
 }
 
 /// Gives the calling thread another policy, where there is chrt(1) and that is allowed. With `nice` alone,
