@@ -19,7 +19,18 @@ impl TurnLength {
             TurnLength::Short => long.div_ceil(4),
         }
     }
+
+    /// Likewise, of the bytes of a batch to another shard.
+    pub fn of_batch(self, long: usize) -> usize {
+        if self == TurnLength::Short { self.of(long).min(SHORT_BATCH_BYTES_MAX) } else { long }
+    }
 }
+
+/// In a flood a request waits behind about eight batches, each way.
+const SHORT_BATCH_BYTES_MAX: usize = 4 << 10;
+
+/// What a request of who says little adds to a link, with its head: too little to be held back for.
+pub const LITTLE_BYTES: usize = 2304;
 
 /// Bytes that are copied in a step.
 pub const BYTES_A_STEP: usize = 512;

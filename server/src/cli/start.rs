@@ -170,6 +170,7 @@ pub(super) fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Exit
     if checked != ExitCode::SUCCESS {
         return checked;
     }
+    crate::io::pages::keep_small();
     let ran = runtime::run(config, limits, reload);
     log::flush();
     match ran {

@@ -22,6 +22,7 @@ pub mod log;
 pub mod mesh;
 mod office;
 mod offload;
+pub mod pages;
 pub mod platform;
 pub mod post;
 mod purge;

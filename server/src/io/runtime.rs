@@ -19,12 +19,12 @@ use super::metrics::SharedCounters;
 use super::office;
 use super::offload::{self, OffloadEnd};
 use super::post::{self, Post, PostEnd};
-use super::purge;
 use super::run_error::failed;
 use super::shard_loop::{Inquiry, Orders, Parts, ShardLoop};
 use super::storage::{Share, Store};
 use super::tls::{Protections, Renewal};
 use super::verifier::Proven;
+use super::{pages, purge};
 use crate::authority::Server;
 use crate::capture::{Header, Payloads, Recorder};
 use crate::config::{Config, Listener, WaitMode};
@@ -117,9 +117,6 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
         give_up(config, shards, orders, wake_all);
         return Err(error);
     }
-    // A page of 2 MiB is cleared while everybody waits, for up to 5 ms on a virtual machine. What was touched
-    // until now keeps those it has: receive buffers, and what every turn reads.
-    let _refused = rustix::thread::disable_transparent_huge_pages(true);
     admin_state.ready.store(true, Ordering::Relaxed);
     bound.admin = admin.as_ref().map(|admin| admin.address);
     announce::announce(config, &bound, &identity).map_err(RunError)?;
@@ -264,7 +261,7 @@ fn serve(seat: Seat) -> io::Result<usize> {
         .map(|file| Box::new(Recorder::new(header, file.settings.bytes_max as u64, Box::new(file))));
     ringbolt_ring::ask_for_short_slices();
     // Made here, on the pinned thread: its memory is touched first, and so placed, by this core.
-    let built = build_ring(&limits, seat.huge_pages).and_then(|mut ring| {
+    let built = pages::allow_huge(|| build_ring(&limits, seat.huge_pages)).and_then(|mut ring| {
         let memory = (ring.buffers_backing(), ring.buffers_locked());
         let huge = memory.0 == RegionBacking::HugePages;
         shard.counters_mut().set(Counter::MemoryHugePages, u64::from(huge));

@@ -103,6 +103,24 @@ fn long_subjects(server: &Server) -> Vec<Nats> {
 }
 
 #[test]
+fn subjects_are_many_and_come_to_many_accounts() {
+    let importer =
+        |number| format!("B{number} {{imports: [{{stream: {{account: A, subject: \"e.>\"}}}}]}}\n");
+    let own = "A {users: [{user: a, password: a}], exports: [{stream: \"e.>\"}]}";
+    let importers: String = (0..200).map(importer).collect();
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let file = folder.path().join("accounts.conf");
+    std::fs::write(&file, format!("no_auth_user: a\naccounts {{\n{own}\n{importers}}}")).expect("a file");
+    let flags = [FLAGS, &["--access-file", file.to_str().expect("text")]].concat();
+    let taken = during("1700 subjects for 200 accounts that import them", &flags, |server| {
+        let mut nats = Nats::connect(&server.nats);
+        nats.say_all((0..1700).map(|number| format!("PUB e.{number:0240} 0\r\n\r\n")));
+        nats
+    });
+    assert!(taken.most < BYTES_MAX, "took {} MiB", taken.most >> 20);
+}
+
+#[test]
 fn messages_are_begun_and_not_ended() {
     within_memory("C3 600 unfinished messages", unfinished_messages);
 }

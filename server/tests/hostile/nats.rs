@@ -14,8 +14,8 @@ const PING: &[u8] = b"PING\r\n";
 /// Who is not read from gives up.
 const PATIENCE_OF_DEAF: Duration = Duration::from_secs(2);
 
-/// An attacker shares the server's cores. Once the scheduler has given it one, it would keep that from a shard
-/// until the next tick, whatever its policy, and 4 ms would be measured that are not the server's.
+/// An attacker shares the server's cores. Once the scheduler has given it one, it would keep that from a
+/// shard until the next tick, whatever its policy, and 4 ms would be measured that are not the server's.
 pub fn give_way() {
     std::thread::yield_now();
 }

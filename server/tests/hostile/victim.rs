@@ -22,7 +22,8 @@ const CALM: Duration = Duration::from_millis(500);
 const NICE: i32 = 19;
 /// Whatever others do, a request is answered within this, on a machine that does nothing else.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
-/// One attack at a time: another one's victims are not to notice.
+/// One attack at a time: another one's victims are not to notice. Its server may come to rest meanwhile, so
+/// figures count only with one thread of tests.
 static ATTACKING: Mutex<()> = Mutex::new(());
 
 /// A server has the first cores.
@@ -32,7 +33,7 @@ const SERVER_CORES: usize = 2;
 const REST: Duration = Duration::from_secs(1);
 
 /// What nobody uses is given back within this time, but for so many bytes.
-const RETURNS_WITHIN: Duration = Duration::from_secs(5);
+const RETURNS_WITHIN: Duration = Duration::from_secs(10);
 const NEXT_TO_NOTHING: u64 = 8 << 20;
 /// Tables stay as long as they were, and the allocator keeps pages in which something is left.
 const LEFT_BYTES_MAX: u64 = 24 << 20;
@@ -223,7 +224,9 @@ pub fn during<T>(name: &str, flags: &[&str], attack: impl Fn(&Server) -> T + Syn
 pub fn during_on<T>(server: Server, name: &str, attack: impl Fn(&Server) -> T + Sync) -> Taken {
     let alone = ATTACKING.lock().unwrap_or_else(PoisonError::into_inner);
     let mut victims = Victims::of(&server);
+    let worked = server.cpu_time();
     let calm = victims.calm();
+    let calm_work = (server.cpu_time() - worked).mul_f64(REST.div_duration_f64(CALM));
     let (connections, before) = (server.metric("ringbolt_connections"), server.anonymous_bytes());
     // The program's own pages.
     let other = server.resident_bytes() - before;
@@ -235,26 +238,21 @@ pub fn during_on<T>(server: Server, name: &str, attack: impl Fn(&Server) -> T + 
     });
     drop(alone);
     ended.expect("the attack goes as written");
-    let (lent, lasted) = (time_of_host() - lent, began.elapsed());
+    let (lent, lasted, left) = (time_of_host() - lent, began.elapsed(), Instant::now());
     let noticed = Noticed { calm, attacked };
-    let most = server.status_bytes("VmHWM").saturating_sub(other);
-    // What it had said before it left is still carried out; memory goes back to the system a little later.
-    let (left, worked) = (Instant::now(), server.cpu_time());
-    await_some("an end of the work it left", || {
-        let before = server.cpu_time();
-        thread::sleep(REST);
-        (server.cpu_time() - before < REST / 4).then_some(())
-    });
-    let (left, worked) = (left.elapsed(), server.cpu_time() - worked);
+    let (afterwards, ended) = victims.attacked(|| await_rest(&server, calm_work, before));
+    ended.expect("the server comes to rest");
     let published = server.metric("ringbolt_messages_in_total") - 2.0 * victims.number as f64;
-    let (after, kept) = memory_at_rest(&server, before);
+    let most = server.status_bytes("VmHWM").saturating_sub(other);
+    let (after, kept, left) = (server.anonymous_bytes(), kept_bytes(&server), left.elapsed());
     let [before_mib, most_mib, after_mib, kept_mib] = [before, most, after, kept].map(|bytes| bytes >> 20);
     println!("{name}: {noticed}; memory {before_mib} MiB, {most_mib} at most, {after_mib} after");
     println!("  {kept_mib} MiB are messages and dead letters that it has promised to keep");
-    println!("  and {worked:?} of work in the {left:?} after it; the host took the cores for {lent:?}");
-    println!("  P99 {:?} less what a shard waited for its core", noticed.attacked.p99_on_own_cores());
+    println!("  P99 {:?} and longest {:?} in the {left:?} after it", afterwards.p99(), afterwards.longest());
     println!("  the attack lasted {lasted:?}, and published {published} messages");
-    let longest = noticed.attacked.longest();
+    println!("  P99 {:?} less what a shard waited for its core", noticed.attacked.p99_on_own_cores());
+    println!("  the host took the cores for {lent:?}");
+    let longest = noticed.attacked.longest().max(afterwards.longest());
     assert!(longest < ANSWERED_WITHIN.mul_f64(crowd()), "{name}: {longest:?}");
     assert_eq!(server.metric("ringbolt_subscriptions"), 2.0, "{name}: nothing is left of the attacker");
     assert_eq!(server.metric("ringbolt_emergency_level"), 0.0, "{name}: what it left is in nobody's way");
@@ -265,17 +263,25 @@ pub fn during_on<T>(server: Server, name: &str, attack: impl Fn(&Server) -> T + 
     Taken { most: most.saturating_sub(before), after: after.saturating_sub(before) }
 }
 
-/// Waits until the server takes hardly more than `before`, beside messages that it keeps, or has had time for
-/// that. Returns what it takes, and what those do.
-fn memory_at_rest(server: &Server, before: u64) -> (u64, u64) {
-    let since = Instant::now();
+/// Of messages and dead letters, which are kept whoever left.
+fn kept_bytes(server: &Server) -> u64 {
+    (server.metric("ringbolt_work_bytes") + server.metric("ringbolt_dead_letters_bytes")) as u64
+}
+
+/// Waits until what an attacker said before it left has been carried out, and the server takes hardly more
+/// memory than `before` or has had time for that. The victims alone are `calm_work` in a rest.
+fn await_rest(server: &Server, calm_work: Duration, before: u64) {
+    await_some("an end of the work it left", || {
+        let worked = server.cpu_time();
+        thread::sleep(REST);
+        (server.cpu_time() - worked < calm_work + REST / 4).then_some(())
+    });
+    let (since, kept) = (Instant::now(), kept_bytes(server));
     loop {
-        let after = server.anonymous_bytes();
-        let kept = server.metric("ringbolt_work_bytes") + server.metric("ringbolt_dead_letters_bytes");
-        let left = after.saturating_sub(before + kept as u64);
-        let time_max = if left < LEFT_BYTES_MAX { RETURNS_WITHIN } else { PATIENCE };
-        if left <= NEXT_TO_NOTHING || since.elapsed() > time_max {
-            return (after, kept as u64);
+        let left = server.anonymous_bytes().saturating_sub(before + kept);
+        let time_max = if left < LEFT_BYTES_MAX { RETURNS_WITHIN / 2 } else { RETURNS_WITHIN };
+        if left <= NEXT_TO_NOTHING || since.elapsed() > time_max.mul_f64(crowd()) {
+            return;
         }
         thread::sleep(REST / 4);
     }
@@ -294,12 +300,14 @@ fn crowd() -> f64 {
     let text = std::fs::read_to_string("/proc/loadavg").expect("a Linux system");
     let wanting: f64 = text.split(' ').next().and_then(|mean| mean.parse().ok()).expect("a number");
     let cores = thread::available_parallelism().expect("it has some").get();
-    (wanting / cores as f64).max(1.0)
+    // Those that keep cores awake want nothing.
+    ((wanting - SERVER_CORES as f64) / cores as f64).max(1.0)
 }
 
 /// What the same does to a nats-server, where one is named.
 fn beside<T>(attack: &(impl Fn(&Server) -> T + Sync)) {
     let Some(program) = std::env::var_os("RINGBOLT_HOSTILE_BESIDE") else { return };
+    let _alone = ATTACKING.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new(program);
     command.args(["-a", "127.0.0.1", "-p", "-1", "-m", "-1"]);

@@ -6,13 +6,16 @@ pub mod space;
 use crate::access::{Access, Delegation, Permissions, Transport, User};
 use crate::identity::{AccountId, HashSeed};
 use crate::limits::Limits;
-use crate::router::subjects::Round;
+use crate::router::subjects::{Quota, Round};
+use crate::steps::TurnLength;
 use links::Links;
 use space::{Removed, Space};
 use std::rc::Rc;
 
-/// What forgetting takes of a turn.
+/// What forgetting takes of a long turn.
 const FORGETTING_STEPS: usize = 1024;
+/// After the last round that had much to look at: one finds what is unused, and one forgets it.
+const LAST_ROUNDS: u8 = 2;
 
 #[derive(Debug)]
 pub struct Accounts {
@@ -27,9 +30,10 @@ pub struct Accounts {
     removed: Removed,
     /// The account whose unused subjects are being forgotten, by number; those before it follow.
     forgetting: Option<(usize, Round)>,
+    /// Rounds that follow though little is left: that little is spread over many pages.
+    rounds_left: u8,
     seed: HashSeed,
-    subjects_max: usize,
-    routes_bytes_max: usize,
+    quota: Rc<Quota>,
 }
 
 impl Accounts {
@@ -41,9 +45,9 @@ impl Accounts {
             spaces: Vec::new(),
             removed: Removed::default(),
             forgetting: None,
+            rounds_left: 0,
             seed,
-            subjects_max: limits.subjects_max,
-            routes_bytes_max: limits.routes_bytes_max(),
+            quota: Quota::new(limits.subjects_max, limits.routes_bytes_max()),
             access: access.clone(),
         };
         accounts.make_spaces(access.account_numbers());
@@ -158,9 +162,18 @@ impl Accounts {
 
     /// Begins a round that forgets the subjects which were not used since the last, unless one goes on.
     pub fn begin_forgetting(&mut self) {
-        let mut spaces = self.spaces.iter().enumerate().rev();
-        let first = || spaces.find_map(|(number, space)| Some((number, space.subjects.round()?)));
-        self.forgetting = self.forgetting.or_else(first);
+        if self.quota.is_much(self.spaces().map(|space| space.subjects.bytes()).sum()) {
+            self.rounds_left = LAST_ROUNDS + 1;
+        }
+        if self.forgetting.is_none() && self.rounds_left > 0 {
+            self.rounds_left -= 1;
+            self.forgetting = self.round_before(self.spaces.len());
+        }
+    }
+
+    /// The round of the account before that one.
+    fn round_before(&self, number: usize) -> Option<(usize, Round)> {
+        number.checked_sub(1).map(|next| (next, self.spaces[next].subjects.round()))
     }
 
     /// Whether something is yet to be given back.
@@ -169,26 +182,30 @@ impl Accounts {
     }
 
     /// Gives a piece of that back. Returns the steps that it took to forget subjects.
-    pub fn give_back(&mut self) -> usize {
+    pub fn give_back(&mut self, length: TurnLength) -> usize {
         self.removed.give_back();
-        let mut steps = FORGETTING_STEPS;
+        let most = length.of(FORGETTING_STEPS);
+        let mut steps = most;
         while steps > 0
             && let Some((number, round)) = &mut self.forgetting
         {
             steps = self.spaces[*number].subjects.forget_unused(round, steps);
             if steps > 0 {
                 steps -= 1;
-                let round_of = |next: usize| (next, self.spaces[next].subjects.round().unwrap_or_default());
-                self.forgetting = number.checked_sub(1).map(round_of);
+                let number = *number;
+                self.forgetting = self.round_before(number);
             }
         }
-        FORGETTING_STEPS - steps
+        most - steps
     }
 
     /// Recounts the subjects of all accounts. Returns how often they are pinned.
     pub fn check(&self) -> u64 {
         assert!(self.access.account_numbers() <= self.spaces.len(), "every account has its space");
         assert_eq!(self.permissions.len(), self.access.users().len(), "what each user may do");
+        let subjects = self.spaces().map(|space| space.subjects.len()).sum();
+        let routes_bytes = self.spaces().map(|space| space.subjects.routes_bytes()).sum();
+        assert_eq!(self.quota.taken(), (subjects, routes_bytes), "subjects and routes of all accounts");
         self.spaces.iter().map(Space::check).sum()
     }
 
@@ -201,7 +218,7 @@ impl Accounts {
     }
 
     fn new_space(&self) -> Space {
-        Space::new(self.seed, self.subjects_max, self.routes_bytes_max)
+        Space::new(self.seed, Rc::clone(&self.quota))
     }
 
     /// Accounts are known by numbers below this.

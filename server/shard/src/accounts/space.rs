@@ -1,11 +1,12 @@
 //! The subjects of one account: who wants which, and what was found so far.
 
 use crate::identity::HashSeed;
-use crate::router::subjects::{SubjectId, Subjects};
+use crate::router::subjects::{Quota, SubjectId, Subjects};
 use crate::router::{Route, Router, Stale};
 use ringbolt_protocol::subject::{Pattern, Subject};
 use std::collections::VecDeque;
 use std::fmt;
+use std::rc::Rc;
 
 /// Patterns, nodes or subjects that are given back in a turn.
 const PARTS_AT_ONCE: usize = 2048;
@@ -17,8 +18,8 @@ pub struct Space {
 }
 
 impl Space {
-    pub fn new(hash_seed: HashSeed, subjects_max: usize, routes_bytes_max: usize) -> Space {
-        let subjects = Subjects::new(hash_seed, subjects_max, routes_bytes_max);
+    pub fn new(hash_seed: HashSeed, quota: Rc<Quota>) -> Space {
+        let subjects = Subjects::new(hash_seed, quota);
         Space { router: Router::new(hash_seed), subjects }
     }
 

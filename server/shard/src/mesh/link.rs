@@ -7,7 +7,7 @@ use crate::lanes::{LANES, Lane, Scheduler};
 use crate::limits::{Limits, Shares};
 use crate::message::Message;
 use crate::metrics::Counter;
-use crate::steps::TurnLength;
+use crate::steps::{LITTLE_BYTES, TurnLength};
 use crate::tally;
 use crate::turn::Turn;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,9 +23,6 @@ const CONTROL_BYTES_MAX: usize = 32 << 10;
 /// waits: nobody's request is behind all that others say. After so long it is enough if half of what the link
 /// may hold is free, since what waits may be others'.
 const HELD_NANOS: u64 = 20_000_000;
-
-/// In a flood a request waits behind about eight batches, each way.
-const SHORT_BATCH_BYTES_MAX: usize = 4 << 10;
 
 /// Publishers share so many counts of what they have added.
 const COUNTS: usize = 64;
@@ -76,8 +73,7 @@ impl Mesh {
     }
 
     pub fn change_turns(&mut self, length: TurnLength) {
-        let most = if length == TurnLength::Short { SHORT_BATCH_BYTES_MAX } else { usize::MAX };
-        self.batch_bytes = length.of(self.limits.mesh_batch_bytes).min(most);
+        self.batch_bytes = length.of_batch(self.limits.mesh_batch_bytes);
         // The next message has it worked out.
         self.links.iter_mut().for_each(|link| link.careful_from = 0);
     }
@@ -334,7 +330,7 @@ impl Link {
         let none = || Box::new(Added { bytes: [0; COUNTS], until: Nanos(now.0 + HELD_NANOS) });
         let added = &mut self.added.get_or_insert_with(none).bytes[place];
         *added += HEAD_BYTES + subject.len() + publication.payload.bytes().len();
-        *added > batch / 4
+        *added > (batch / 4).max(LITTLE_BYTES.min(limits.mesh_batch_bytes / 16))
     }
 
     fn is_slowed(&self, publisher: ConnectionId, now: Nanos) -> bool {

@@ -158,7 +158,9 @@ impl Members {
         self.deliver_on(turn);
         self.pace.leave_a_part();
         self.go_on_with_news(turn);
-        turn.charge(self.bus.accounts.give_back());
+        let steps = self.bus.accounts.give_back(self.bus.outlets.delivery.turns);
+        turn.charge(steps);
+        self.pace.spend(steps as i64);
         // Who owes pays though the turn was over before it came to it, and stays first in line.
         let share = self.pace.share();
         for id in self.pace.debtors().take(debtors) {

@@ -282,7 +282,8 @@ impl<P: Platform> ShardLoop<P> {
             self.ring.turn(Wait::Poll)?;
         } else if self.awaited.disk > 0 || self.waiter.should_sleep(started) {
             // The kernel's worker for the disk needs this core, and would wait milliseconds behind a spin.
-            return self.sleep(started);
+            // A turn without work takes no time, unless it had the tick.
+            return self.sleep(if self.ticked_at == started { self.platform.now() } else { started });
         } else {
             self.shard.counters_mut().add(Counter::Spins, 1);
             std::hint::spin_loop();

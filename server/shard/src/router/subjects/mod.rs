@@ -6,6 +6,10 @@
 //! found first are forgotten first, and found anew when they are asked for. What nobody uses any more is
 //! forgotten in rounds.
 
+mod quota;
+
+pub use quota::Quota;
+
 use super::{Route, Router, kind_of};
 use crate::HashSeed;
 use crate::parts::{Tables, shrink};
@@ -18,6 +22,7 @@ use ringbolt_protocol::swar;
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
 use std::ops::{Index, IndexMut};
+use std::rc::Rc;
 
 /// Index of a subject in its shard's table.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -38,8 +43,8 @@ const TEXT_BYTES_MAX: usize = 256;
 const KEYS_MAX: usize = 4096;
 /// A place of the index, which is two thirds full, and a byte of its hash.
 const INDEX_BYTES: usize = (size_of::<u32>() + 1) * 3 / 2;
-/// Subjects and routes that take no more are kept, used or not.
-const KEPT_BYTES_MAX: usize = 1 << 20;
+/// Free numbers that are passed in a step.
+const NUMBERS_A_STEP: usize = 32;
 /// Generation of a route that was never computed.
 const NEVER: u64 = 0;
 
@@ -107,7 +112,7 @@ impl IndexMut<u32> for Entries {
 }
 
 /// What a round of [`Subjects::forget_unused`] has yet to look at.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub struct Round {
     routes: usize,
     numbers: usize,
@@ -124,12 +129,11 @@ pub struct Subjects {
     hand: u32,
     /// Given so far.
     stamps: u64,
-    subjects_max: usize,
+    quota: Rc<Quota>,
     /// What texts take beside their entries.
     texts_bytes: usize,
     /// What routes take beside their entries, and those who have such, the oldest first.
     routes_bytes: usize,
-    routes_bytes_max: usize,
     heavy: VecDeque<SubjectId>,
     state: FixedState,
     pub hits: u64,
@@ -142,21 +146,21 @@ pub struct Subjects {
 impl Subjects {
     /// All that it is made of, to be given back one by one.
     pub fn into_parts(self) -> impl Iterator<Item = ()> {
+        self.quota.subjects.update(|all| all - self.len());
+        self.quota.routes_bytes.update(|all| all - self.routes_bytes);
         self.entries.0.into_iter().map(drop)
     }
 
-    pub fn new(seed: HashSeed, subjects_max: usize, routes_bytes_max: usize) -> Subjects {
-        assert!(subjects_max < u32::MAX as usize, "every subject has a number");
+    pub fn new(seed: HashSeed, quota: Rc<Quota>) -> Subjects {
         Subjects {
             index: Tables::default(),
             entries: Entries(vec![Some(Entry::empty(1))]),
             free: Vec::new(),
             hand: 0,
             stamps: 0,
-            subjects_max,
+            quota,
             texts_bytes: 0,
             routes_bytes: 0,
-            routes_bytes_max,
             heavy: VecDeque::new(),
             state: seed.table(),
             hits: 0,
@@ -257,7 +261,11 @@ impl Subjects {
     /// Resolves and pins, for as long as a connection has it interned. `None`: the table is full of
     /// pinned subjects.
     pub fn pin(&mut self, subject: Subject<'_>) -> Option<SubjectId> {
-        let id = self.resolve(subject);
+        let hash = self.hash(subject);
+        let id = self.find(hash, subject.as_bytes()).unwrap_or_else(|| {
+            let place = self.place_for(subject, true);
+            self.put(subject, hash, place)
+        });
         if id == SCRATCH {
             return None;
         }
@@ -317,13 +325,8 @@ impl Subjects {
     pub fn bytes(&self) -> usize {
         let numbers =
             self.entries.0.capacity() * size_of::<usize>() + self.free.capacity() * size_of::<u32>();
-        numbers + self.own_bytes()
-    }
-
-    /// What is given back when all subjects are forgotten.
-    fn own_bytes(&self) -> usize {
         let table = self.len() * (size_of::<Entry>() + INDEX_BYTES);
-        table + self.texts_bytes + self.routes_bytes
+        numbers + table + self.texts_bytes + self.routes_bytes
     }
 
     /// Subjects in the table.
@@ -346,18 +349,28 @@ impl Subjects {
 
     #[cold]
     fn insert(&mut self, subject: Subject<'_>, hash: u64, passes: bool) -> SubjectId {
-        let index = if passes || subject.as_str().len() > TEXT_BYTES_MAX {
-            SCRATCH.0
-        } else if self.len() < self.subjects_max {
-            let number = self.free.pop().unwrap_or_else(|| {
-                self.entries.0.push(None);
-                (self.entries.0.len() - 1) as u32
-            });
-            self.entries.0[number as usize] = Some(Entry::empty(0));
-            number
-        } else {
-            self.evict()
-        };
+        let place = if passes { SCRATCH.0 } else { self.place_for(subject, false) };
+        self.put(subject, hash, place)
+    }
+
+    /// The number of an entry that is in no index: a new one, one that was evicted, or the scratch entry.
+    fn place_for(&mut self, subject: Subject<'_>, is_pinned: bool) -> u32 {
+        if subject.as_str().len() > TEXT_BYTES_MAX {
+            return SCRATCH.0;
+        }
+        if !self.quota.has_place(self.len(), is_pinned) {
+            return self.evict();
+        }
+        let number = self.free.pop().unwrap_or_else(|| {
+            self.entries.0.push(None);
+            (self.entries.0.len() - 1) as u32
+        });
+        self.entries.0[number as usize] = Some(Entry::empty(0));
+        self.quota.subjects.update(|all| all + 1);
+        number
+    }
+
+    fn put(&mut self, subject: Subject<'_>, hash: u64, index: u32) -> SubjectId {
         let entry = &mut self.entries[index];
         self.texts_bytes -= text_bytes(&entry.text);
         entry.text = subject.as_str().into();
@@ -371,7 +384,6 @@ impl Subjects {
             entry.recent = true;
             self.index.of_mut(hash).insert_unique(hash, index, |&own| self.entries[own].hash);
         }
-        debug_assert!(self.len() <= self.subjects_max, "the table is bounded");
         SubjectId(index)
     }
 
@@ -392,10 +404,11 @@ impl Subjects {
         let after = entry.route.heap_bytes();
         if after != before {
             self.routes_bytes = self.routes_bytes - before + after;
+            self.quota.routes_bytes.update(|all| all - before + after);
             if !std::mem::replace(&mut entry.heavy, true) {
                 self.heavy.push_back(id);
             }
-            while self.routes_bytes > self.routes_bytes_max && self.forget_oldest_route(id) {}
+            while !self.quota.holds_routes(self.routes_bytes) && self.forget_oldest_route(id) {}
         }
         &self.entries[id.0]
     }
@@ -419,12 +432,12 @@ impl Subjects {
         let route = std::mem::take(&mut entry.route);
         debug_assert!(route.heap_bytes() <= self.routes_bytes, "it was counted when it was found");
         self.routes_bytes -= route.heap_bytes();
+        self.quota.routes_bytes.update(|all| all - route.heap_bytes());
     }
 
-    /// A round over all that is there now, unless that is little.
-    pub fn round(&self) -> Option<Round> {
-        let is_much = self.own_bytes() > KEPT_BYTES_MAX || self.len() > self.subjects_max / 2;
-        is_much.then(|| Round { routes: self.heavy.len(), numbers: self.entries.0.len() - 1 })
+    /// A round over all that is there now.
+    pub fn round(&self) -> Round {
+        Round { routes: self.heavy.len(), numbers: self.entries.0.len() - 1 }
     }
 
     /// Goes on with a round, which forgets what was not used since the last, for about so many steps. Returns
@@ -437,8 +450,28 @@ impl Subjects {
         while steps > 0 && round.numbers > 0 {
             steps = steps.saturating_sub(self.forget_unused_subject(round.numbers as u32));
             round.numbers -= 1;
+            if round.numbers == 0 {
+                steps = steps.saturating_sub(self.forget_last_numbers());
+            }
         }
         steps
+    }
+
+    /// Gives back the numbers above the highest in use, if those are most. Returns the steps that took.
+    fn forget_last_numbers(&mut self) -> usize {
+        let before = self.entries.0.len();
+        if self.free.len() < before / 2 {
+            return 0;
+        }
+        let count = 1 + self.entries.0.iter().rposition(Option::is_some).expect("the scratch entry is there");
+        if count <= before / 2 {
+            self.entries.0.truncate(count);
+            self.entries.0.shrink_to_fit();
+            self.free.retain(|&number| (number as usize) < count);
+            self.free.shrink_to_fit();
+            self.heavy.shrink_to_fit();
+        }
+        (before - count) / NUMBERS_A_STEP
     }
 
     /// Looks at the oldest route that takes memory. Returns the steps that took.
@@ -467,6 +500,7 @@ impl Subjects {
         self.remove_from_index(number);
         self.entries.0[number as usize] = None;
         self.free.push(number);
+        self.quota.subjects.update(|all| all - 1);
         FORGET_STEPS
     }
 
@@ -480,7 +514,6 @@ impl Subjects {
 
     /// Frees the next unpinned entry that was not used for a whole round of the hand.
     fn evict(&mut self) -> u32 {
-        debug_assert!(self.free.is_empty(), "the table is full");
         let count = self.entries.0.len() as u32;
         // Two rounds clear every `recent`; a bounded look keeps one message from paying for a large
         // table full of pins.
@@ -489,7 +522,7 @@ impl Subjects {
             if self.hand >= count {
                 break;
             }
-            let entry = &mut self.entries[self.hand];
+            let Some(entry) = &mut self.entries.0[self.hand as usize] else { continue };
             if entry.pins > 0 {
                 continue;
             }

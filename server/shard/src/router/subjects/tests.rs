@@ -4,33 +4,33 @@ use super::*;
 use crate::router::Target;
 use ringbolt_protocol::subject::Pattern;
 
-fn subject(text: &str) -> Subject<'_> {
+fn subject_of(text: &str) -> Subject<'_> {
     Subject::new(text.as_bytes()).expect("a subject")
 }
 
 #[test]
 fn a_subject_keeps_its_number_and_a_pinned_one_survives_a_flood() {
-    let mut subjects = Subjects::new(HashSeed::new(1), 64, 1 << 20);
-    let pinned = subjects.pin(subject("keep.me")).expect("room");
+    let mut subjects = Subjects::new(HashSeed::new(1), Quota::new(64, 1 << 20));
+    let pinned = subjects.pin(subject_of("keep.me")).expect("room");
     for number in 0..10_000 {
-        subjects.resolve(subject(&format!("flood.{number}")));
+        subjects.resolve(subject_of(&format!("flood.{number}")));
         assert!(subjects.len() <= 64);
     }
-    assert_eq!(subjects.resolve(subject("keep.me")), pinned);
+    assert_eq!(subjects.resolve(subject_of("keep.me")), pinned);
 }
 
 #[test]
 fn a_table_full_of_pins_still_routes_and_refuses_further_pins() {
-    let mut subjects = Subjects::new(HashSeed::new(1), 4, 1 << 20);
+    let mut subjects = Subjects::new(HashSeed::new(1), Quota::new(4, 1 << 20));
     for number in 0..4 {
-        subjects.pin(subject(&format!("pin.{number}"))).expect("room");
+        subjects.pin(subject_of(&format!("pin.{number}"))).expect("room");
     }
-    assert_eq!(subjects.pin(subject("one.more")), None);
+    assert_eq!(subjects.pin(subject_of("one.more")), None);
     let mut router = Router::new(HashSeed::new(1));
     let pattern = Pattern::new(b"other.*").expect("pattern");
     router.subscribe(pattern, None, Target { subscription: 9, slot: 0 });
     for text in ["other.a", "else", "other.b"] {
-        let id = subjects.resolve(subject(text));
+        let id = subjects.resolve(subject_of(text));
         let (name, _, route) = subjects.route(id, &router);
         assert_eq!(name, text);
         assert_eq!(route.plain.len(), usize::from(text.starts_with("other")), "{text}");
@@ -39,28 +39,28 @@ fn a_table_full_of_pins_still_routes_and_refuses_further_pins() {
 
 #[test]
 fn a_cached_route_follows_changes_of_interest() {
-    let mut subjects = Subjects::new(HashSeed::new(1), 16, 1 << 20);
+    let mut subjects = Subjects::new(HashSeed::new(1), Quota::new(16, 1 << 20));
     let mut router = Router::new(HashSeed::new(1));
-    let id = subjects.resolve(subject("a.b"));
+    let id = subjects.resolve(subject_of("a.b"));
     assert!(subjects.route(id, &router).2.is_empty());
     let target = Target { subscription: 1, slot: 1 };
     let exact = Pattern::new(b"a.b").expect("pattern");
     router.subscribe(exact, None, target);
-    subjects.invalidate(subject("a.b"));
+    subjects.invalidate(subject_of("a.b"));
     assert_eq!(subjects.route(id, &router).2.plain[..], [target]);
     let wild = Pattern::new(b"a.*").expect("pattern");
     router.set_remote(wild, None, 3, 1);
     assert!(subjects.route(id, &router).2.remote.contains(3));
     router.unsubscribe(exact, None, target);
-    subjects.invalidate(subject("a.b"));
+    subjects.invalidate(subject_of("a.b"));
     assert!(subjects.route(id, &router).2.plain.is_empty());
 }
 
 #[test]
 fn a_wildcard_outdates_routes_of_subjects_that_begin_like_it_and_no_others() {
-    let mut subjects = Subjects::new(HashSeed::new(1), 16, 1 << 20);
+    let mut subjects = Subjects::new(HashSeed::new(1), Quota::new(16, 1 << 20));
     let mut router = Router::new(HashSeed::new(1));
-    let ids = ["a.b", "b.b", "a", "c"].map(|text| subjects.resolve(subject(text)));
+    let ids = ["a.b", "b.b", "a", "c"].map(|text| subjects.resolve(subject_of(text)));
     let target = Target { subscription: 1, slot: 1 };
     for (pattern, matched, outdated) in [
         ("a.*", [true, false, false, false], 2),
@@ -84,7 +84,7 @@ fn a_wildcard_outdates_routes_of_subjects_that_begin_like_it_and_no_others() {
 #[test]
 fn routes_take_a_bounded_amount_of_memory_and_stay_true() {
     const ROUTES_BYTES_MAX: usize = 64 << 10;
-    let mut subjects = Subjects::new(HashSeed::new(1), 256, ROUTES_BYTES_MAX);
+    let mut subjects = Subjects::new(HashSeed::new(1), Quota::new(256, ROUTES_BYTES_MAX));
     let mut router = Router::new(HashSeed::new(1));
     let everything = Pattern::new(b">").expect("pattern");
     for number in 0..1000 {
@@ -92,7 +92,7 @@ fn routes_take_a_bounded_amount_of_memory_and_stay_true() {
     }
     let one_route = 8 * 1024;
     for number in 0..1000 {
-        let id = subjects.resolve(subject(&format!("s.{}", number % 200)));
+        let id = subjects.resolve(subject_of(&format!("s.{}", number % 200)));
         assert_eq!(subjects.route(id, &router).2.plain.len(), 1000);
         subjects.check();
         assert!(subjects.routes_bytes <= ROUTES_BYTES_MAX.max(one_route));
@@ -102,7 +102,7 @@ fn routes_take_a_bounded_amount_of_memory_and_stay_true() {
         router.subscribe(everything, None, Target { subscription: number, slot: number });
     }
     for text in ["s.1", "s.2", "s.1"] {
-        let id = subjects.resolve(subject(text));
+        let id = subjects.resolve(subject_of(text));
         assert_eq!(subjects.route(id, &router).2.plain.len(), 20_000);
         subjects.check();
         assert_eq!(subjects.heavy.len(), 1);
@@ -110,7 +110,7 @@ fn routes_take_a_bounded_amount_of_memory_and_stay_true() {
 }
 
 fn whole_round(subjects: &mut Subjects) {
-    let mut round = Round { routes: subjects.heavy.len(), numbers: subjects.entries.0.len() - 1 };
+    let mut round = subjects.round();
     while subjects.forget_unused(&mut round, 100) == 0 {
         subjects.check();
     }
@@ -118,14 +118,14 @@ fn whole_round(subjects: &mut Subjects) {
 
 #[test]
 fn what_was_not_used_for_a_round_is_forgotten_and_its_number_stands_for_nothing() {
-    let mut subjects = Subjects::new(HashSeed::new(1), 1024, 1 << 20);
+    let mut subjects = Subjects::new(HashSeed::new(1), Quota::new(1024, 1 << 20));
     let mut router = Router::new(HashSeed::new(1));
     for number in 0..10 {
         let everything = Pattern::new(b">").expect("pattern");
         router.subscribe(everything, None, Target { subscription: number, slot: number });
     }
     let route = |subjects: &mut Subjects, text: &str| {
-        let id = subjects.resolve(subject(text));
+        let id = subjects.resolve(subject_of(text));
         assert_eq!(subjects.route(id, &router).2.plain.len(), 10);
         id
     };
@@ -135,14 +135,16 @@ fn what_was_not_used_for_a_round_is_forgotten_and_its_number_stands_for_nothing(
         let ids: Vec<_> =
             (0..count).map(|number| route(&mut subjects, &format!("{long}.{number}"))).collect();
         whole_round(&mut subjects);
-        let pinned = subjects.pin(subject("pinned")).expect("room");
+        let pinned = subjects.pin(subject_of("pinned")).expect("room");
+        route(&mut subjects, "pinned");
         let used = route(&mut subjects, "used");
         let misses = subjects.misses;
         for _ in 0..2 {
             whole_round(&mut subjects);
             assert_eq!(route(&mut subjects, "used"), used);
         }
-        assert_eq!((subjects.len(), subjects.heavy.len(), subjects.misses), (2, 1, misses));
+        let routes = subjects.heavy.iter().filter(|&&id| id != SCRATCH).count();
+        assert_eq!((subjects.len(), routes, subjects.misses), (2, 2, misses));
         assert_eq!((subjects.text(pinned), subjects.texts_bytes), ("pinned", 0));
         assert!(!subjects.is(ids[9], format!("{long}.9").as_bytes()));
     }
@@ -150,7 +152,36 @@ fn what_was_not_used_for_a_round_is_forgotten_and_its_number_stands_for_nothing(
 
 #[test]
 fn subjects_of_one_hash_are_told_apart() {
-    let mut subjects = Subjects::new(HashSeed::new(1), 16, 1 << 20);
-    let ids = ["a", "b"].map(|text| Some(subjects.insert(subject(text), 7, false)));
+    let mut subjects = Subjects::new(HashSeed::new(1), Quota::new(16, 1 << 20));
+    let ids = ["a", "b"].map(|text| Some(subjects.insert(subject_of(text), 7, false)));
     assert_eq!([b"a", b"b", b"c"].map(|text| subjects.find(7, text)), [ids[0], ids[1], None]);
+}
+
+#[test]
+fn accounts_together_have_twice_what_one_may_and_leave_room_for_another() {
+    let (quota, mut router) = (Quota::new(1000, 100_000), Router::new(HashSeed::new(1)));
+    for number in 0..100 {
+        let everything = Pattern::new(b">").expect("pattern");
+        router.subscribe(everything, None, Target { subscription: number, slot: number });
+    }
+    let mut all: Vec<Subjects> =
+        (0..20).map(|_| Subjects::new(HashSeed::new(1), Rc::clone(&quota))).collect();
+    let mut other = all.pop().expect("twenty");
+    for number in 0..2000 {
+        for subjects in &mut all {
+            let id = subjects.resolve(subject_of(&format!("s.{number}")));
+            assert_eq!(subjects.route(id, &router).2.plain.len(), 100);
+        }
+    }
+    assert!(matches!(quota.taken(), (1800..2000, 150_000..200_000)), "{:?}", quota.taken());
+    (0..40).for_each(|number| assert_ne!(other.resolve(subject_of(&format!("s.{number}"))), SCRATCH));
+    assert_eq!(other.len(), 40);
+    let pinned = (0..2000).filter_map(|number| other.pin(subject_of(&format!("s.{number}"))));
+    assert_eq!(pinned.count(), 1000, "what others only use takes no place from pins");
+    other.into_parts().for_each(drop);
+    for subjects in &mut all {
+        (0..2).for_each(|_| whole_round(subjects));
+        assert!(subjects.bytes() < 64, "{}", subjects.bytes());
+    }
+    assert_eq!(quota.taken(), (0, 0));
 }

@@ -1,0 +1,52 @@
+//! What the tables of all accounts of a shard may hold. One message may come to very many accounts, so a
+//! bound for each would be none.
+//!
+//! An account has no more than it leaves to the others: one that is alone has the limit, and all together
+//! twice that.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+/// Subjects that an account has places for, whatever others take.
+const OWN_SUBJECTS_MIN: usize = 8;
+/// Subjects and routes that take no more are kept, used or not.
+const KEPT_BYTES_MAX: usize = 1 << 20;
+
+/// See the module.
+#[derive(Debug)]
+pub struct Quota {
+    subjects_max: usize,
+    routes_bytes_max: usize,
+    /// Of all accounts.
+    pub(super) subjects: Cell<usize>,
+    pub(super) routes_bytes: Cell<usize>,
+}
+
+impl Quota {
+    pub fn new(subjects_max: usize, routes_bytes_max: usize) -> Rc<Quota> {
+        assert!(subjects_max < u32::MAX as usize, "every subject has a number");
+        Rc::new(Quota { subjects_max, routes_bytes_max, subjects: Cell::new(0), routes_bytes: Cell::new(0) })
+    }
+
+    /// Whether an account that has so many subjects may have another. Those that are to be pinned cannot do
+    /// without a place, and have as many again.
+    pub(super) fn has_place(&self, own: usize, is_pinned: bool) -> bool {
+        let left = (self.subjects_max * if is_pinned { 4 } else { 2 }).saturating_sub(self.subjects.get());
+        own < left.max(OWN_SUBJECTS_MIN).min(self.subjects_max)
+    }
+
+    /// Whether an account's routes may take so much.
+    pub(super) fn holds_routes(&self, own_bytes: usize) -> bool {
+        own_bytes + self.routes_bytes.get() <= self.routes_bytes_max.saturating_mul(2)
+    }
+
+    /// Whether it is worth looking for what nobody uses, where all tables take so many bytes.
+    pub fn is_much(&self, bytes: usize) -> bool {
+        bytes > KEPT_BYTES_MAX || self.subjects.get() > self.subjects_max / 2
+    }
+
+    /// Subjects, and bytes of routes.
+    pub fn taken(&self) -> (usize, usize) {
+        (self.subjects.get(), self.routes_bytes.get())
+    }
+}
