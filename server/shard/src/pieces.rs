@@ -8,6 +8,7 @@ use crate::mesh::batch::{MeshPublish, Reader, Way};
 use crate::message::{Marks, Message, Publication};
 use crate::metrics::Counter;
 use crate::outcome::Outcome;
+use crate::router::Route;
 use crate::steps::{BYTES_A_STEP, MEMBER_STEPS};
 use crate::turn::Turn;
 use crate::wide::{Part, To};
@@ -135,17 +136,21 @@ impl Bus {
         // Its account may have gone meanwhile, and with it all who wanted the message.
         let Some(space) = self.accounts.known_space(part.account) else { return true };
         publication.subject = space.subjects.resolve(Subject::trusted(&part.subject));
-        let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
-        let message = Message { subject, publication: &publication };
+        let most = most as usize;
+        // While its subscriptions come or go, each piece would find all of the route anew.
+        let needs_route = rest.as_ref().is_none_or(|rest| rest.comes_to_groups(most));
+        let route = needs_route.then(|| space.route(publication.subject).2);
+        let (message, subject_hash) =
+            (Message { subject: &part.subject, publication: &publication }, part.subject_hash);
         let rest_of = rest.get_or_insert_with(|| {
+            let route = route.expect("the first piece needs it");
             turn.charge(route.plain.len() / 64 + route.groups.len());
             part.begin(route)
         });
-        let foreign = route.foreign || publication.foreign;
+        let foreign = rest_of.foreign || publication.foreign;
         let mut fan_out = FanOut { outlets: &mut self.outlets, subject_hash, hops: part.hops(), foreign };
         let each = 1 + publication.payload.bytes().len() / BYTES_A_STEP;
         let targets = &rest_of.targets[rest_of.next_target..];
-        let most = most as usize;
         let mut taken = 0;
         if marks.is_past(turn.now) && !targets.is_empty() {
             turn.counters.add(Counter::DropsExpired, 1);
@@ -161,19 +166,13 @@ impl Bus {
             turn.charge(taken);
             rest_of.next_target += some.len();
         }
-        let groups = &rest_of.groups[rest_of.next_group..];
-        let left = most.saturating_sub(taken);
-        let some = groups.len().min((left / MEMBER_STEPS).max(usize::from(taken == 0)));
-        for name in &groups[..some] {
-            match (route.group(name), &part.to) {
-                (Some(group), To::Everyone(_)) => {
-                    fan_out.member(group, &message, turn);
-                }
-                (Some(group), To::OfShard { .. }) => fan_out.chosen(group, &message, turn),
-                (None, _) => turn.counters.add(Counter::DropsNoQueueMember, 1),
-            }
+        if let Some(route) = route {
+            let groups = &rest_of.groups[rest_of.next_group..];
+            let count = most.saturating_sub(taken) / (MEMBER_STEPS + route.search_steps());
+            let some = &groups[..groups.len().min(count.max(usize::from(taken == 0)))];
+            deliver_to_groups(&mut fan_out, (route, some), &part.to, &message, turn);
+            rest_of.next_group += some.len();
         }
-        rest_of.next_group += some;
         let over = rest_of.is_over();
         part.rest = rest;
         over
@@ -200,5 +199,25 @@ impl Bus {
         turn.charge(part.payload.len() / BYTES_A_STEP);
         let publish = MeshPublish { subject: part.subject.as_bytes(), publication, way };
         !self.publish_from_shard(publish, true, turn)
+    }
+}
+
+/// To one member of each of those groups of a route.
+fn deliver_to_groups(
+    fan_out: &mut FanOut<'_>,
+    (route, names): (&Route, &[Rc<str>]),
+    to: &To,
+    message: &Message<'_>,
+    turn: &mut Turn<'_>,
+) {
+    turn.charge(names.len() * route.search_steps());
+    for name in names {
+        match (route.group(name), to) {
+            (Some(group), To::Everyone(_)) => {
+                fan_out.member(group, message, turn);
+            }
+            (Some(group), To::OfShard { .. }) => fan_out.chosen(group, message, turn),
+            (None, _) => turn.counters.add(Counter::DropsNoQueueMember, 1),
+        }
     }
 }

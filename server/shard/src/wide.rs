@@ -68,6 +68,8 @@ pub struct Rest {
     pub next_target: usize,
     pub groups: Box<[Rc<str>]>,
     pub next_group: usize,
+    /// Of the route.
+    pub foreign: bool,
 }
 
 impl Wide {
@@ -215,7 +217,7 @@ impl Part {
             }
         };
         let targets = if plain { route.plain.to_vec().into_boxed_slice() } else { Box::default() };
-        Rest { targets, next_target: 0, groups, next_group: 0 }
+        Rest { targets, next_target: 0, groups, next_group: 0, foreign: route.foreign }
     }
 
     pub fn bytes(&self) -> usize {
@@ -231,6 +233,11 @@ impl Part {
 impl Rest {
     fn bytes(&self) -> usize {
         self.targets.len() * size_of::<Target>() + self.groups.len() * size_of::<Rc<str>>()
+    }
+
+    /// Whether a piece of so many steps may come to groups, whose members are those of that moment.
+    pub fn comes_to_groups(&self, steps: usize) -> bool {
+        self.next_group < self.groups.len() && self.targets.len() - self.next_target <= steps
     }
 
     pub fn is_over(&self) -> bool {

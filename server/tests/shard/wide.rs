@@ -384,3 +384,21 @@ fn small_messages_behind_others_do_not_wait_for_a_piece_of_everyone_elses_each()
     }
     assert!(heard == 40 && turns < 20, "{heard} in {turns} turns");
 }
+
+#[test]
+fn the_route_is_not_found_anew_for_each_piece_while_subscriptions_end() {
+    let mut world = World::new(limits(1), 1);
+    let all = receivers(&mut world);
+    let publisher = client(&mut world, 0);
+    publish(&mut world, publisher, "wide", 1..2);
+    assert!(world.receive(publisher, usize::MAX) && world.go_on(0));
+    let (found, got_first) = (world.count(Counter::RouteCacheMisses), all_got(&mut world, &all));
+    for id in 1..=EACH {
+        world.clients[all[0]].unsubscribe(id, 0);
+        world.write(all[0]);
+        world.receive(all[0], usize::MAX);
+        world.go_on(0);
+    }
+    assert!(got_first > 0 && all_got(&mut world, &all) > got_first, "it was under way");
+    assert_eq!(world.count(Counter::RouteCacheMisses), found);
+}

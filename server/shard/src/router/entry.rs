@@ -329,6 +329,11 @@ impl Route {
         self.plain.len() + self.remote.len()
     }
 
+    /// Steps that [`Route::group`] takes: among very many, each comparison waits for memory.
+    pub fn search_steps(&self) -> usize {
+        if self.groups.len() > ASKED_FOR_NOTHING { 3 * self.groups.len().ilog2() as usize } else { 0 }
+    }
+
     pub fn group(&self, name: &str) -> Option<&GroupRoute> {
         let place = self.groups.binary_search_by(|group| (*group.name).cmp(name)).ok()?;
         Some(&self.groups[place])
@@ -387,8 +392,7 @@ impl Route {
 
     fn merge_many(&mut self, interest: &Interest) {
         tally::did(interest.plain.len() / 16 + interest.groups.len());
-        self.plain.reserve(interest.plain.len());
-        self.plain.extend(interest.plain.iter());
+        interest.plain.append_to(&mut self.plain);
         self.remote = self.remote.union(interest.remote);
         self.groups.extend(interest.groups.iter().map(|(name, group)| GroupRoute {
             name: Rc::clone(name),

@@ -61,6 +61,22 @@ impl Subscribers {
         self.list.iter().copied().filter(|&target| target != NOBODY)
     }
 
+    /// Appends all of them, as fast as memory is copied: they may be a million.
+    pub fn append_to(&self, targets: &mut SmallVec<[Target; 2]>) {
+        let (first, mut kept) = (targets.len(), targets.len());
+        targets.extend_from_slice(&self.list);
+        if self.gone > 0 {
+            let all = &mut targets[..];
+            // Without a branch, which could not be predicted.
+            for place in first..all.len() {
+                let target = all[place];
+                all[kept] = target;
+                kept += usize::from(target.subscription != NOBODY.subscription);
+            }
+            targets.truncate(kept);
+        }
+    }
+
     pub fn push(&mut self, target: Target) {
         tally::did(1);
         debug_assert_ne!(target, NOBODY, "the last place of a table is never given out");

@@ -145,7 +145,8 @@ fn what_was_not_used_for_a_round_is_forgotten_and_its_number_stands_for_nothing(
         }
         let routes = subjects.heavy.iter().filter(|&&id| id != SCRATCH).count();
         assert_eq!((subjects.len(), routes, subjects.misses), (2, 2, misses));
-        assert_eq!((subjects.text(pinned), subjects.texts_bytes), ("pinned", 0));
+        let texts_bytes = subjects.texts_bytes - text_bytes(&subjects.entries[SCRATCH.0].text);
+        assert_eq!((subjects.text(pinned), texts_bytes), ("pinned", 0));
         assert!(!subjects.is(ids[9], format!("{long}.9").as_bytes()));
     }
 }
