@@ -64,7 +64,7 @@ impl<'a> Marks<'a> {
     /// `unix_epoch_nanos`: Unix time of the beginning of the shards' clock.
     #[cold]
     pub fn read(block: &'a [u8], unix_epoch_nanos: u64) -> Marks<'a> {
-        let said = ServerHeaders::read(block);
+        let said = ServerHeaders::read(heeded(block));
         let deadline = said.deadline.and_then(moment::parse);
         let only = |word: &[u8]| [&b"true"[..], b"1", b"on"].iter().any(|yes| word.eq_ignore_ascii_case(yes));
         let gather = said.gather.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
@@ -183,6 +183,18 @@ impl<'a> Headed<'a> {
     }
 }
 
+/// The lines of a header block that the server heeds. A megabyte of short ones would take 2 ms to read,
+/// in one operation.
+#[inline]
+fn heeded(block: &[u8]) -> &[u8] {
+    const HEEDED_BYTES_MAX: usize = 64 << 10;
+    if block.len() <= HEEDED_BYTES_MAX {
+        return block;
+    }
+    let end = block[..HEEDED_BYTES_MAX].iter().rposition(|&byte| byte == b'\n');
+    &block[..end.map_or(0, |end| end + 1)]
+}
+
 /// A publication and the text of its subject, on the way to those who want it.
 #[derive(Clone, Copy, Debug)]
 pub struct Message<'a> {
@@ -193,6 +205,16 @@ pub struct Message<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_whole_lines_of_the_first_64_kib_ask_for_something() {
+        let (first, id) = ("NATS/1.0\r\nA: \r\n", "Nats-Msg-Id: 1234\r\n");
+        for (beyond, expected) in [(0, Some(&b"1234"[..])), (1, None), (4, None)] {
+            let long = "x".repeat((64 << 10) + beyond - first.len() - id.len());
+            let block = format!("NATS/1.0\r\nA: {long}\r\n{id}B: b\r\n\r\n");
+            assert_eq!(Marks::read(block.as_bytes(), 0).message_id, expected, "{beyond}");
+        }
+    }
 
     #[test]
     fn headers_ask_for_what_they_say_and_nonsense_for_nothing() {

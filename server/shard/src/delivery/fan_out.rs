@@ -5,7 +5,7 @@ use super::run::{Form, Run};
 use super::subscription::Subscription;
 use super::{Delivery, write_native, write_nats};
 use crate::event::Dialect;
-use crate::identity::{ConnectionId, ShardId};
+use crate::identity::{ConnectionId, PublisherId, ShardId};
 use crate::mesh::Forwarded;
 use crate::mesh::batch::{Forward, Way};
 use crate::message::{Message, Publication};
@@ -274,7 +274,7 @@ impl FanOut<'_> {
         let (local, members) = (&group.local[..], group.local.len());
         debug_assert!(members == 0 || (choice as usize) < members, "the choice is one of these");
         debug_assert!(self.hops <= HOPS_MAX, "it was passed on so often at most");
-        let mut refused = None;
+        let (mut refused, mut deaf) = (None, u32::MAX);
         for step in 0..members {
             let place = choice as usize + step;
             let target = *local.get(place).unwrap_or_else(|| &local[place - members]);
@@ -285,9 +285,16 @@ impl FanOut<'_> {
                 refused = Some(work);
                 continue;
             }
+            if target.slot == deaf {
+                continue;
+            }
             if !self.spares(target, turn) && self.outlets.delivery.deliver(target, message, turn) {
                 turn.charge(step / MEMBERS_A_STEP);
                 return true;
+            }
+            // One connection may be tens of thousands of members.
+            if self.outlets.delivery.takes_nothing_of(target.slot, message.publication.publisher) {
+                deaf = target.slot;
             }
         }
         turn.charge(members / MEMBERS_A_STEP);
@@ -385,6 +392,15 @@ impl FanOut<'_> {
 }
 
 impl Delivery {
+    /// Whether no subscription of a connection takes what a publisher sends: it ends, or wants no echo.
+    #[cold]
+    fn takes_nothing_of(&mut self, slot: u32, publisher: PublisherId) -> bool {
+        let own = self.own;
+        self.receivers
+            .at(slot)
+            .is_none_or(|receiver| !receiver.open || receiver.declines_echo(publisher, own))
+    }
+
     /// Puts one message into one outbox. Returns whether it was taken.
     #[inline]
     pub fn deliver(&mut self, target: Target, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {

@@ -204,8 +204,14 @@ impl Receiver {
         let may_have = |rights: &Rc<Permissions>| {
             subscription.is_allowed(rights) && subscription.reaches(subject, rights)
         };
-        watch.no_echo && publisher == PublisherId { shard: own, connection: self.id }
-            || !watch.rights.as_ref().is_none_or(may_have)
+        self.declines_echo(publisher, own) || !watch.rights.as_ref().is_none_or(may_have)
+    }
+
+    /// Whether that publisher is itself, and it asked not to get what it sends.
+    #[inline]
+    pub fn declines_echo(&self, publisher: PublisherId, own: ShardId) -> bool {
+        let is_itself = publisher == PublisherId { shard: own, connection: self.id };
+        is_itself && self.watch.as_ref().is_some_and(|watch| watch.no_echo)
     }
 
     /// Sets why its deliveries are looked at; not at all if there is no reason.
