@@ -421,7 +421,7 @@ pub const SETTINGS: &[Setting] = &[
     row("subscriptions_max", "N", "65536", "Subscriptions a connection may hold."),
     row("nats_pattern_tokens_max", "N", "65536", "Tokens of a pattern that a NATS client subscribes to."),
     row("interned_subjects_max", "N", "4096", "Subject numbers a connection may define."),
-    row("subjects_max", "N", "262144", "Subjects a shard keeps routes of; others are evicted."),
+    row("subjects_max", "N", "262144", "Subjects a shard keeps routes of; twice that for all accounts."),
     row("payload_bytes_max", "SIZE", "1MiB", "Largest payload."),
     row(
         "control_line_bytes_max",
@@ -464,7 +464,7 @@ pub const SETTINGS: &[Setting] = &[
         "Bytes waiting for another shard before all who add to them are held back; less where memory or \
          outbox_bytes_max is little.",
     ),
-    row("mesh_batch_bytes", "SIZE", "64KiB", "Bytes of messages sent to another shard at once."),
+    row("mesh_batch_bytes", "SIZE", "64KiB", "Bytes sent to another shard at once; less in short turns."),
     row(
         "mesh_ring_batches",
         "N",

@@ -497,6 +497,8 @@ impl Delivery {
                 self.receivers.has(subscription.details.slot),
                 "a subscription ends before its connection"
             );
+            let most = subscription.deliveries_max().unwrap_or(u64::MAX);
+            assert!(subscription.left <= most, "the last delivery ends it");
         }
     }
 }

@@ -384,6 +384,7 @@ impl Subjects {
             entry.recent = true;
             self.index.of_mut(hash).insert_unique(hash, index, |&own| self.entries[own].hash);
         }
+        debug_assert!(self.len() <= self.quota.subjects_max, "the table is bounded");
         SubjectId(index)
     }
 

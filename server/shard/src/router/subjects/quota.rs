@@ -15,7 +15,7 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 /// See the module.
 #[derive(Debug)]
 pub struct Quota {
-    subjects_max: usize,
+    pub(super) subjects_max: usize,
     routes_bytes_max: usize,
     /// Of all accounts.
     pub(super) subjects: Cell<usize>,
