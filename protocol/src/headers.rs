@@ -77,7 +77,7 @@ pub fn find<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
 #[inline(always)]
 fn behind<'a>(name: &str, text: &'a [u8]) -> Option<&'a [u8]> {
     let (own, rest) = text.split_at_checked(name.len())?;
-    rest.strip_prefix(b":").filter(|_| own == name.as_bytes())
+    rest.strip_prefix(b":").filter(|_| own.first() == name.as_bytes().first() && own == name.as_bytes())
 }
 
 /// A text up to the end of its line, without the blanks around it.
@@ -94,7 +94,29 @@ pub fn without_owned(block: &[u8]) -> Option<Vec<u8>> {
     if !places(block, b'-').any(begins_owned) {
         return None;
     }
-    Some(without(block, &OWNED)).filter(|kept| kept.len() < block.len())
+    let mut kept = without(block, &OWNED);
+    // Some readers pass over as many bytes as the first line should have, whatever they are.
+    let second = kept.get(VERSION_LINE.len()..).and_then(|rest| rest.split_inclusive(ends_line).next());
+    if let Some(line) = second.filter(|line| is_named(line, &OWNED)) {
+        kept.splice(..VERSION_LINE.len() + line.len(), VERSION_LINE.iter().copied());
+    }
+    Some(kept).filter(|kept| kept.len() < block.len())
+}
+
+/// Whether some reader takes that for the end of a line.
+fn ends_line(byte: &u8) -> bool {
+    matches!(byte, b'\n' | 0x0b..=0x0d | 0x1c..=0x1e)
+}
+
+/// Whether a line is a header of one of these names, in capitals or not, and whatever blanks and control
+/// characters stand around it.
+fn is_named(line: &[u8], names: &[&str]) -> bool {
+    let name = line.split(|&byte| byte == b':').next().unwrap_or_default();
+    let is_letter = |&byte: &u8| byte > b' ';
+    let ends = name.iter().position(is_letter).zip(name.iter().rposition(is_letter));
+    ends.is_some_and(|(first, last)| {
+        names.iter().any(|own| name[first..=last].eq_ignore_ascii_case(own.as_bytes()))
+    })
 }
 
 /// The block with a header that its reader will trust: nothing of what `block` holds stands before it,
@@ -108,24 +130,25 @@ pub fn vouched(block: &[u8], name: &str, value: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The block without headers of these names. They are known in capitals or not, and behind whatever some
-/// reader takes for the end of a line.
+/// The block without headers of these names.
 fn without(block: &[u8], names: &[&str]) -> Vec<u8> {
-    let ends_line = |byte: &u8| matches!(byte, b'\n' | 0x0b..=0x0d | 0x1c..=0x1e);
+    // There may be a million lines, of which each is to take next to no time.
+    let shortest = names.iter().map(|name| name.len()).min().unwrap_or(usize::MAX);
     let mut kept = Vec::with_capacity(block.len());
-    let (mut takes_out, mut cut) = (false, b'\n');
+    let (mut takes_out, mut cut, mut kept_from, mut at) = (false, b'\n', 0, 0);
     for line in block.split_inclusive(ends_line) {
-        let name = line.split(|&byte| byte == b':').next().unwrap_or_default().trim_ascii();
-        let owned = names.iter().any(|owned| name.eq_ignore_ascii_case(owned.as_bytes()));
         // A header goes with the lines that continue it, and with the whole of its end.
-        let follows = matches!(line.first(), Some(b' ' | b'\t')) || line == b"\n" && cut == b'\r';
-        takes_out = owned || takes_out && follows;
+        let follows = || matches!(line.first(), Some(b' ' | b'\t')) || line == b"\n" && cut == b'\r';
+        takes_out = takes_out && follows() || line.len() >= shortest && is_named(line, names);
         if takes_out {
-            cut = *line.last().unwrap_or(&b'\n');
-        } else {
-            kept.extend_from_slice(line);
+            if kept_from < at {
+                kept.extend_from_slice(&block[kept_from..at]);
+            }
+            (cut, kept_from) = (*line.last().unwrap_or(&b'\n'), at + line.len());
         }
+        at += line.len();
     }
+    kept.extend_from_slice(&block[kept_from..]);
     kept
 }
 
@@ -248,9 +271,16 @@ pub fn with(block: &[u8], lines: &[(&str, &[u8])], out: &mut Vec<u8>) {
         let name = line.split(|&byte| byte == b':').next().unwrap_or_default();
         lines.iter().any(|(other, _)| other.as_bytes() == name)
     };
-    rest.split_inclusive(|&byte| byte == b'\n')
-        .filter(|line| !replaced(line))
-        .for_each(|line| out.extend(line));
+    let shortest = lines.iter().map(|(name, _)| name.len()).min().unwrap_or(usize::MAX);
+    let (mut kept_from, mut at) = (0, 0);
+    for line in rest.split_inclusive(|&byte| byte == b'\n') {
+        if line.len() >= shortest && replaced(line) {
+            out.extend_from_slice(&rest[kept_from..at]);
+            kept_from = at + line.len();
+        }
+        at += line.len();
+    }
+    out.extend_from_slice(&rest[kept_from..]);
 }
 
 #[cfg(test)]
@@ -327,6 +357,13 @@ mod tests {
                 let cleaned = without_owned(&block(&format!("{before}{hidden}{behind}")));
                 assert_eq!(cleaned, Some(block(&format!("{before}{behind}"))), "{hidden:?}");
             }
+        }
+        for hidden in
+            ["NATS/1.0\r\nRingbolt-Reply\x0b: a", "NATS/1.0--Ringbolt-Reply: a", "12345678\n-Ringbolt-Reply:"]
+        {
+            let cleaned = without_owned(format!("{hidden}\r\nB: c\r\n\r\n").as_bytes()).expect("it had one");
+            assert!(cleaned.starts_with(VERSION_LINE) && !cleaned.contains(&b'R'), "{hidden:?}");
+            assert_eq!(find(&cleaned, "B"), Some(&b"c"[..]));
         }
         let cleaned = without_owned(b"NATS/1.0\r\nA: b\rRingbolt-Reply: c\r\n\r\n");
         assert_eq!(cleaned.as_deref(), Some(&b"NATS/1.0\r\nA: b\r\r\n"[..]), "a bare return hides nothing");

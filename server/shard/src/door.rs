@@ -8,10 +8,10 @@ use crate::delivery::run::{COMMON_BYTES_MIN, Run};
 use crate::identity::{AccountId, ConnectionId, PublisherId};
 use crate::limits::Limits;
 use crate::mesh::batch::{MeshPublish, TEXT_BYTES_MAX};
-use crate::message::{Marks, Message, Payload, Publication};
+use crate::message::{Marks, Message, Payload, Publication, steps_of_heeding};
 use crate::metrics::Counter;
-use crate::router::Route;
 use crate::router::subjects::SubjectId;
+use crate::router::{Route, Size};
 use crate::steps::{RUN_STEPS, steps_of, steps_of_rules, steps_of_text};
 use crate::system;
 use crate::turn::Turn;
@@ -81,7 +81,7 @@ impl Bus {
         let account = publication.account;
         let (subject, _, route) = self.accounts.space(account).route(publication.subject);
         // What is delivered in pieces would come after word that it was the last.
-        let is_wide = route.is_wide(publication.payload.bytes().len(), &self.outlets.limits);
+        let is_wide = route.is_wide(publication.size(), &self.outlets.limits);
         if is_wide || !self.requests.concern(account, subject) {
             return None;
         }
@@ -100,14 +100,14 @@ impl Bus {
         let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
         if route.is_costly() {
             turn.charge(route.walk_steps());
-            let bytes = publication.payload.bytes().len();
+            let size = publication.size();
             // In a batch, what one message has taken too much the next ones wait for, in order.
             let waits = turn.overdrawn() > self.outlets.limits.piece_steps.into()
                 || !self.wide.is_empty() && self.wide.concerns(publication.publisher);
-            if route.is_wide(bytes, &self.outlets.limits) || waits && !publication.publisher.is_server() {
+            if route.is_wide(size, &self.outlets.limits) || waits && !publication.publisher.is_server() {
                 return self.publish_wide(publication, except, turn);
             }
-            turn.charge(route.steps(bytes));
+            turn.charge(route.steps(size.bytes));
             if except.is_none() && is_written_once(route, publication, &self.outlets.limits) {
                 return self.publish_alike(publication, turn);
             }
@@ -187,7 +187,7 @@ impl Bus {
             // written once only if it is by itself.
             let is_large = run.payload_bytes >= COMMON_BYTES_MIN * run.messages() as usize;
             let alone = is_large && route.has_many_alike() && self.outlets.delivery.emergency.is_tight();
-            if alone || route.is_wide(0, &self.outlets.limits) {
+            if alone || route.is_wide(Size::default(), &self.outlets.limits) {
                 return run.first(0);
             }
             let steps = self.outlets.delivery.turns.of(RUN_STEPS) as i64;
@@ -247,6 +247,7 @@ impl Bus {
             let reply = hop.reply.as_deref();
             let foreign = self.outlets.delivery.is_foreign(reply);
             let mut there = Publication { account: hop.account, subject, reply, foreign, ..*publication };
+            let marks;
             if hop.is_request {
                 let asker = (publication.publisher.connection, hop.account);
                 // Who answers does not wait for what the reply subject of another leads to.
@@ -255,7 +256,11 @@ impl Bus {
                 let (whole, header_bytes) = requests
                     .entry(hop.asker.0)
                     .or_insert_with(|| self.with_asker(hop.asker, publication, turn));
+                // As other shards read them: what is heeded may end sooner now.
+                turn.charge(steps_of_heeding(*header_bytes));
+                marks = Marks::read(&whole[..*header_bytes as usize], self.identity.unix_epoch_nanos);
                 there = Publication {
+                    marks: &marks,
                     payload: Payload::Copied(whole),
                     backing: Some(whole),
                     header_bytes: *header_bytes,
@@ -342,8 +347,7 @@ impl Bus {
         let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
         turn.charge(steps_of(0));
         if route.is_costly() {
-            let bytes = publication.payload.bytes().len();
-            if is_too_dear(route, bytes, !now, &self.outlets.limits, turn) {
+            if is_too_dear(route, publication.size(), !now, &self.outlets.limits, turn) {
                 return true;
             }
             let alike = is_written_once(route, &publication, &self.outlets.limits);
@@ -384,12 +388,12 @@ impl Bus {
 /// is charged.
 #[cold]
 #[inline(never)]
-fn is_too_dear(route: &Route, bytes: usize, may_wait: bool, limits: &Limits, turn: &mut Turn<'_>) -> bool {
+fn is_too_dear(route: &Route, size: Size, may_wait: bool, limits: &Limits, turn: &mut Turn<'_>) -> bool {
     turn.charge(route.walk_steps());
     let over = turn.taken() > limits.turn_steps.into();
-    let waits = may_wait && (over || route.is_wide(bytes, limits));
+    let waits = may_wait && (over || route.is_wide(size, limits));
     if !waits {
-        turn.charge(route.steps(bytes));
+        turn.charge(route.steps(size.bytes));
     }
     waits
 }

@@ -3,7 +3,9 @@
 use crate::identity::{AccountId, ConnectionId, Nanos, PublisherId};
 use crate::lanes::Lane;
 use crate::moment;
+use crate::router::Size;
 use crate::router::subjects::SubjectId;
+use crate::steps::steps_of_text;
 use bytes::Bytes;
 use ringbolt_protocol::command::Flags;
 use ringbolt_protocol::headers::{self, CONFIRMING, DEAD_LETTER, ServerHeaders};
@@ -141,6 +143,10 @@ impl Publication<'_> {
         Lane::of(self.flags)
     }
 
+    pub fn size(&self) -> Size {
+        Size { bytes: self.payload.bytes().len(), heeding_steps: steps_of_heeding(self.header_bytes) }
+    }
+
     /// Headers, and what follows them.
     pub fn parts(&self) -> (&[u8], &[u8]) {
         self.payload.bytes().split_at(self.header_bytes as usize)
@@ -183,11 +189,18 @@ impl<'a> Headed<'a> {
     }
 }
 
+const HEEDED_BYTES_MAX: usize = 64 << 10;
+
+/// Steps that it takes to look for what the server heeds in a header block of so many bytes.
+#[inline]
+pub fn steps_of_heeding(header_bytes: u32) -> usize {
+    steps_of_text((header_bytes as usize).min(HEEDED_BYTES_MAX))
+}
+
 /// The lines of a header block that the server heeds. A megabyte of short ones would take 2 ms to read,
 /// in one operation.
 #[inline]
-fn heeded(block: &[u8]) -> &[u8] {
-    const HEEDED_BYTES_MAX: usize = 64 << 10;
+pub fn heeded(block: &[u8]) -> &[u8] {
     if block.len() <= HEEDED_BYTES_MAX {
         return block;
     }

@@ -50,6 +50,13 @@ pub fn shrink<T>(part: &mut HashTable<T>, hasher: impl Fn(&T) -> u64) {
     }
 }
 
+/// Likewise a map of which there may be very many, so that each takes about what its entries do.
+pub fn shrink_map<K: Hash + Eq, V>(map: &mut HashMap<K, V, FixedState>) {
+    if map.allocation_size() > (4 * map.len() + 8) * (size_of::<(K, V)>() + 1) {
+        map.shrink_to(map.len() + map.len() / 2);
+    }
+}
+
 #[inline]
 fn part_of(hash: u64) -> usize {
     (hash >> PART_SHIFT) as usize % PARTS
@@ -174,7 +181,19 @@ impl<K: Eq + Hash, V> Spilling<K, V> {
     }
 
     pub fn remove<Q: Hash + Equivalent<K> + ?Sized>(&mut self, key: &Q) -> Option<V> {
-        self.first.remove(key).or_else(|| self.more.as_mut()?.remove(key))
+        let value = self.first.remove(key).or_else(|| self.more.as_mut()?.remove(key));
+        if self.count() < FIRST_MAX / 4 {
+            self.shrink();
+        }
+        value
+    }
+
+    /// Few take the memory of few, however many there were.
+    fn shrink(&mut self) {
+        if let Some(more) = self.more.take() {
+            self.first.extend(*more);
+        }
+        shrink_map(&mut self.first);
     }
 
     pub fn count(&self) -> usize {
@@ -198,6 +217,8 @@ mod tests {
         assert!((0..10_000).step_by(2).all(|number| table.remove(&number) == Some(number)));
         assert!((0..10_000).all(|number| table.get(&number) == (number % 2 == 1).then_some(&number)));
         assert_eq!((table.count(), table.values().sum::<u64>()), (5000, 5000 * 5000));
+        assert!((1..10_000).step_by(2).all(|number| table.remove(&number) == Some(number)));
+        assert!(table.more.is_none() && table.first.capacity() < 8, "it is small again");
     }
 
     #[test]

@@ -5,10 +5,10 @@ use crate::delivery::fan_out::FanOut;
 use crate::identity::{ConnectionId, PublisherId};
 use crate::ledger::Kind;
 use crate::mesh::batch::{MeshPublish, Reader, Way};
-use crate::message::{Marks, Message, Publication};
+use crate::message::{Marks, Message, Publication, steps_of_heeding};
 use crate::metrics::Counter;
 use crate::outcome::Outcome;
-use crate::router::Route;
+use crate::router::{Route, Size};
 use crate::steps::{BYTES_A_STEP, MEMBER_STEPS};
 use crate::turn::Turn;
 use crate::wide::{Part, To};
@@ -136,10 +136,14 @@ impl Bus {
         // Its account may have gone meanwhile, and with it all who wanted the message.
         let Some(space) = self.accounts.known_space(part.account) else { return true };
         publication.subject = space.subjects.resolve(Subject::trusted(&part.subject));
-        let most = most as usize;
+        let (most, size) = (most as usize, publication.size());
+        let each = 1 + size.bytes / BYTES_A_STEP;
+        let targets_max = (most / each).max(1);
         // While its subscriptions come or go, each piece would find all of the route anew.
-        let needs_route = rest.as_ref().is_none_or(|rest| rest.comes_to_groups(most));
+        let needs_route = rest.as_ref().is_none_or(|rest| rest.comes_to_groups(targets_max));
         let route = needs_route.then(|| space.route(publication.subject).2);
+        turn.charge(size.heeding_steps + route.map_or(0, Route::walk_steps));
+        let copy_steps = size.copied_bytes(&self.outlets.limits) / BYTES_A_STEP;
         let (message, subject_hash) =
             (Message { subject: &part.subject, publication: &publication }, part.subject_hash);
         let rest_of = rest.get_or_insert_with(|| {
@@ -149,7 +153,6 @@ impl Bus {
         });
         let foreign = rest_of.foreign || publication.foreign;
         let mut fan_out = FanOut { outlets: &mut self.outlets, subject_hash, hops: part.hops(), foreign };
-        let each = 1 + publication.payload.bytes().len() / BYTES_A_STEP;
         let targets = &rest_of.targets[rest_of.next_target..];
         let mut taken = 0;
         if marks.is_past(turn.now) && !targets.is_empty() {
@@ -160,7 +163,7 @@ impl Bus {
                 To::Everyone(except) => except,
                 To::OfShard { .. } => None,
             };
-            let some = &targets[..targets.len().min((most / each).max(1))];
+            let some = &targets[..targets.len().min(targets_max)];
             fan_out.plain_as_of(some, (part.made, except), &message, turn);
             taken = some.len() * each;
             turn.charge(taken);
@@ -168,8 +171,10 @@ impl Bus {
         }
         if let Some(route) = route {
             let groups = &rest_of.groups[rest_of.next_group..];
-            let count = most.saturating_sub(taken) / (MEMBER_STEPS + route.search_steps());
+            let beside = route.search_steps() + copy_steps;
+            let count = most.saturating_sub(taken) / (MEMBER_STEPS + size.heeding_steps + beside);
             let some = &groups[..groups.len().min(count.max(usize::from(taken == 0)))];
+            turn.charge(some.len() * beside);
             deliver_to_groups(&mut fan_out, (route, some), &part.to, &message, turn);
             rest_of.next_group += some.len();
         }
@@ -188,7 +193,8 @@ impl Bus {
         let Some(space) = self.accounts.known_space(part.account) else { return false };
         let subject = space.subjects.resolve(Subject::trusted(&part.subject));
         let (_, _, route) = space.route(subject);
-        plain && route.is_wide(part.payload.len(), &limits)
+        let size = Size { bytes: part.payload.len(), heeding_steps: steps_of_heeding(part.header_bytes) };
+        plain && route.is_wide(size, &limits)
     }
 
     /// One that another shard sent, and that waited only for those before it. It is the last piece.
@@ -210,7 +216,6 @@ fn deliver_to_groups(
     message: &Message<'_>,
     turn: &mut Turn<'_>,
 ) {
-    turn.charge(names.len() * route.search_steps());
     for name in names {
         match (route.group(name), to) {
             (Some(group), To::Everyone(_)) => {

@@ -72,6 +72,9 @@ pub const RUN_STEPS: usize = 1 << 16;
 /// Steps that it takes to make or to end a subscription, its announcement to other shards included.
 pub const INTEREST_STEPS: usize = 64;
 
+/// Steps that it takes to make or to forget a group that acknowledges, which has a dozen allocations.
+pub const GROUP_STEPS: usize = 192;
+
 /// Steps that it takes to make or to forget a node of the trie.
 pub const NODE_STEPS: usize = 3;
 
@@ -87,6 +90,9 @@ pub const MEMBERS_A_STEP: usize = 4;
 /// Steps that it takes to keep a message, to give it to a member, and to let go of it.
 pub const KEEP_STEPS: usize = 32;
 
+/// Steps that it takes to write the subject and the headers of a dead letter, and to keep it.
+pub const LETTER_STEPS: usize = 96;
+
 /// Steps that it takes to forget a kept message.
 pub const FORGET_STEPS: usize = 16;
 
@@ -99,4 +105,11 @@ pub const TIMED_STEPS: usize = 48;
 /// Steps that it takes to hold a text of so many bytes against so many rules.
 pub fn steps_of_rules(rules: usize, bytes: usize) -> usize {
     rules * (1 + steps_of_text(bytes))
+}
+
+/// Whether what takes so many steps is left for later by an event that has taken so many: it is much, and
+/// not the first such thing.
+#[inline]
+pub fn is_put_off(steps: usize, taken: i64) -> bool {
+    steps > 128 && taken > 1024
 }

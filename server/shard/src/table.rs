@@ -38,11 +38,13 @@ pub struct Table<T, const N: usize = 1> {
     chunks: Vec<Chunk<T, N>>,
     /// Places that are free; the last is used next.
     free: Vec<u32>,
+    /// No place that was given back had more uses.
+    forgotten_uses: u32,
 }
 
 impl<T, const N: usize> Default for Table<T, N> {
     fn default() -> Table<T, N> {
-        Table { chunks: Vec::new(), free: Vec::new() }
+        Table { chunks: Vec::new(), free: Vec::new(), forgotten_uses: 0 }
     }
 }
 
@@ -55,7 +57,7 @@ impl<T, const N: usize> Table<T, N> {
         let index = self.free.pop().unwrap_or_else(|| {
             let end = u32::try_from(self.places() + N).expect("the last of 2^32 places is nobody's");
             let first = end - N as u32;
-            self.chunks.push(Chunk { generations: [0; N], used: 0, values: None });
+            self.chunks.push(Chunk { generations: [self.forgotten_uses; N], used: 0, values: None });
             self.free.extend((first + 1..end).rev());
             first
         });
@@ -119,7 +121,24 @@ impl<T, const N: usize> Table<T, N> {
         Key { index, generation: self.chunks[index as usize / N].generations[index as usize % N] }
     }
 
-    fn places(&self) -> usize {
+    /// Gives back the places behind the last that is used, if they are most. It may look at all.
+    pub fn shrink(&mut self) {
+        let count = self.chunks.iter().rposition(|chunk| chunk.used > 0).map_or(0, |last| last + 1);
+        if count <= self.chunks.len() / 2 {
+            let uses = self.chunks.drain(count..).flat_map(|chunk| chunk.generations);
+            self.forgotten_uses = uses.fold(self.forgotten_uses, u32::max);
+            self.chunks.shrink_to_fit();
+            self.free.retain(|&index| (index as usize) < count * N);
+            self.free.shrink_to_fit();
+        }
+    }
+
+    /// Memory that it takes beside its things.
+    pub fn places_bytes(&self) -> usize {
+        self.chunks.capacity() * (size_of::<Chunk<T, N>>() + N * size_of::<u32>())
+    }
+
+    pub fn places(&self) -> usize {
         self.chunks.len() * N
     }
 
@@ -211,6 +230,8 @@ mod tests {
                     let (key, value) = known.swap_remove(place % known.len());
                     prop_assert_eq!(table.remove(key), Some(value));
                     gone.push(key);
+                    table.shrink();
+                    prop_assert!(!table.is_empty() || table.places_bytes() == 0);
                 }
                 prop_assert_eq!(table.len(), known.len());
                 prop_assert!(known.iter().all(|&(key, value)| table.get(key) == Some(&value)));

@@ -235,9 +235,9 @@ impl Rest {
         self.targets.len() * size_of::<Target>() + self.groups.len() * size_of::<Rc<str>>()
     }
 
-    /// Whether a piece of so many steps may come to groups, whose members are those of that moment.
-    pub fn comes_to_groups(&self, steps: usize) -> bool {
-        self.next_group < self.groups.len() && self.targets.len() - self.next_target <= steps
+    /// Whether a piece for so many subscriptions may come to groups, whose members are those of that moment.
+    pub fn comes_to_groups(&self, targets: usize) -> bool {
+        self.next_group < self.groups.len() && self.targets.len() - self.next_target <= targets
     }
 
     pub fn is_over(&self) -> bool {

@@ -179,3 +179,34 @@ fn who_comes_takes_very_much_and_settles_nothing_in_time() {
         (member, nats)
     });
 }
+
+#[test]
+fn many_groups_look_for_their_key_in_large_headers() {
+    during("500 groups with a key, and 879 KiB of headers without it", &[], |server| {
+        let mut nats = Nats::connect(&server.nats);
+        nats.say_all((0..500).map(|id| format!("SUB keyed k{id};ack;key=K;wait=100ms;max=1 {id}\r\n")));
+        let block = format!("NATS/1.0\r\n{}\r\n", "A: b\r\n".repeat(150_000));
+        let publish = format!("HPUB keyed {0} {0}\r\n{block}\r\n", block.len());
+        publish_thrice(server, &publish);
+        nats
+    });
+}
+
+#[test]
+fn a_large_request_is_written_anew_for_many_groups() {
+    during("500 groups that acknowledge, and requests of 1 MB", &[], |server| {
+        let mut nats = Nats::connect(&server.nats);
+        nats.say_all((0..500).map(|id| format!("SUB asked a{id};ack;wait=100ms;max=1 {id}\r\n")));
+        let publish = format!("PUB asked inbox 1000000\r\n{}\r\n", "x".repeat(1_000_000));
+        publish_thrice(server, &publish);
+        nats
+    });
+}
+
+/// And gives those who get it time to fail it.
+fn publish_thrice(server: &Server, publish: &str) {
+    let mut publisher = Nats::connect(&server.nats);
+    (0..3).for_each(|_| publisher.say(publish));
+    publisher.sync();
+    std::thread::sleep(Duration::from_millis(500));
+}

@@ -203,6 +203,28 @@ pub const ALL: &[State] = &[
         let id = bed.nats();
         bed.many(id, 5000, |number| format!("SUB g g{number} {number}\r\n"));
     }),
+    ("subjects with a group each", Once, |bed| {
+        let id = bed.nats();
+        bed.many(id, 5000, |number| format!("SUB g.{number} g {number}\r\n"));
+    }),
+    ("subjects whose groups have left", Once, |bed| {
+        let id = bed.nats();
+        bed.many(id, 10_000, |number| format!("SUB g.{} {number}\r\n", number / 2));
+        bed.many(id, 5000, |number| format!("SUB g.{number} g g\r\nUNSUB g\r\n"));
+    }),
+    ("wildcards that had many sisters", Once, |bed| {
+        once_many(bed, |round, number| format!("p{round}.{number}.a.>"));
+    }),
+    ("groups that had many members", Once, |bed| once_many(bed, |round, _| format!("s g{round};ack"))),
+    ("subjects that had many subscriptions", Once, |bed| once_many(bed, |round, _| format!("s{round}"))),
+    ("wildcards with long tokens", Once, |bed| {
+        let id = bed.nats();
+        bed.many(id, 500, |number| format!("SUB {number:03000}.* {number}\r\n"));
+    }),
+    ("members with long subjects", Once, |bed| {
+        let id = bed.nats();
+        bed.many(id, 500, |number| format!("SUB {number:03000} g;ack {number}\r\n"));
+    }),
     ("groups that acknowledge", Once, |bed| {
         let id = bed.nats();
         bed.many(id, 2000, |number| format!("SUB g g{number};ack {number}\r\n"));
@@ -355,3 +377,12 @@ pub const ALL: &[State] = &[
         bed.read(id);
     }),
 ];
+
+/// In each of many rounds a hundred subscribe to what is said here, and all but the first two leave again.
+fn once_many(bed: &mut Bed, wanted: fn(usize, usize) -> String) {
+    let id = bed.nats();
+    for round in 0..1000 {
+        bed.many(id, 100, |number| format!("SUB {} {round}-{number}\r\n", wanted(round, number)));
+        bed.many(id, 98, |number| format!("UNSUB {round}-{}\r\n", number + 2));
+    }
+}

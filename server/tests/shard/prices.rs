@@ -5,10 +5,10 @@ use crate::turns::{self, Lone};
 use crate::wide::{client, publish};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{World, small_limits};
-use ringbolt_shard::Event;
 use ringbolt_shard::access::{Access, Credential, Permissions, Responses, Rule, Rules, Secret, User};
 use ringbolt_shard::limits::{Limits, SlowConsumerPolicy};
 use ringbolt_shard::metrics::Counter;
+use ringbolt_shard::{Departure, Event};
 use std::collections::BTreeSet;
 
 /// Of 5000 messages of a client that has said `before`, how many one turn hears. All are heard in the end.
@@ -176,4 +176,97 @@ fn who_takes_more_than_the_reserve_gives_it_and_less_than_a_share_owes_nothing()
     lone.handle(1000, Event::Brief(brief));
     lone.handle(1000, Event::Bytes(brief, b"SUB b 1\r\nSUB c 2\r\n"));
     assert_eq!((lone.count(Counter::Subscriptions), lone.count(Counter::ClientsDeferred)), (2, deferred));
+}
+
+/// A shard with pieces of 2048 steps, whose client has said that.
+fn having_heard(words: &str) -> Lone {
+    let large = Limits { payload_bytes_max: 1 << 20, outbox_bytes_max: 1 << 26, ..small_limits(1) };
+    let paced = Limits {
+        piece_steps: 2048,
+        turn_steps: 2048,
+        client_steps: 2048,
+        mesh_pending_bytes_max: 1 << 22,
+        ..large
+    };
+    let limits = Limits { subscriptions_max: 1000, work_bytes_max: 1 << 26, ..paced };
+    let mut lone = Lone::new(&limits, &Access::default());
+    lone.connect(0);
+    lone.say(0, &format!("CONNECT {{\"verbose\":false,\"headers\":true}}\r\n{words}"));
+    lone.catch_up();
+    lone
+}
+
+#[test]
+fn groups_that_look_for_their_key_in_large_headers_do_so_in_pieces() {
+    let groups: String = (0..50).map(|id| format!("SUB a g{id};ack;key=K {id}\r\n")).collect();
+    let mut lone = having_heard(&groups);
+    let block = format!("NATS/1.0\r\n{}\r\n", "A: b\r\n".repeat(5000));
+    lone.say(0, &format!("HPUB a {0} {0}\r\n{block}\r\n", block.len()));
+    assert_eq!((lone.count(Counter::MessagesInPieces), lone.count(Counter::MessagesOut)), (1, 0));
+    assert_eq!(lone.catch_up().0, 50);
+}
+
+#[test]
+fn a_large_request_is_written_anew_once_for_all_groups() {
+    let groups: String = (0..50).map(|id| format!("SUB a g{id};ack {id}\r\n")).collect();
+    let mut lone = having_heard(&groups);
+    let (at_once, _, _) = lone.say(0, &format!("PUB a r 500000\r\n{}\r\n", "x".repeat(500_000)));
+    assert_eq!(at_once, 50, "for each of them it would be more than is done at once");
+}
+
+#[test]
+fn large_messages_that_are_delivered_again_are_written_anew_few_at_a_time() {
+    let mut lone = having_heard("SUB a g;ack 1\r\n");
+    for _ in 0..20 {
+        lone.say(0, &format!("PUB a 100000\r\n{}\r\n", "x".repeat(100_000)));
+        lone.catch_up();
+    }
+    lone.connect(1);
+    lone.say(1, "SUB a g;ack 1\r\n");
+    let mut out = lone.catch_up().0;
+    assert_eq!(out, 20);
+    for turn in 2..50 {
+        let event =
+            if turn == 2 { Event::Closed(turns::client(0), Departure::Ordinary) } else { Event::Continue };
+        let before = std::mem::replace(&mut out, lone.handle(turn, event).0);
+        assert!(out - before <= 6, "{out} after {before}");
+    }
+    assert_eq!(out, 40);
+}
+
+#[test]
+fn of_many_large_messages_that_die_at_once_few_become_letters_at_a_time() {
+    let groups: String = (0..50).map(|id| format!("SUB a g{id};ack;max=1;wait=1s {id}\r\n")).collect();
+    let mut lone = having_heard(&format!("{groups}SUB $DLQ.> letters\r\n"));
+    lone.say(0, &format!("PUB a 100000\r\n{}\r\n", "x".repeat(100_000)));
+    assert_eq!(lone.catch_up().0, 50);
+    let mut letters = lone.handle(2_000_000_000, Event::Tick).0 - 50;
+    assert!(letters <= 15, "{letters}");
+    for turn in 1..100 {
+        let before =
+            std::mem::replace(&mut letters, lone.handle(2_000_000_000 + turn, Event::Continue).0 - 50);
+        assert!(letters - before <= 15, "{letters} after {before}");
+    }
+    assert_eq!(letters, 50);
+}
+
+#[test]
+fn a_route_with_a_group_is_not_found_anew_for_each_piece_of_a_large_message() {
+    let plain: String = (0..500).map(|id| format!("SUB a {id}\r\n")).collect();
+    let mut lone = having_heard(&format!("{plain}SUB a g g\r\n"));
+    lone.connect(1);
+    let more: String = (0..900).map(|id| format!("SUB a {id}\r\n")).collect();
+    for slot in 2..4 {
+        lone.connect(slot);
+        lone.say(slot, &more);
+    }
+    lone.catch_up();
+    lone.say(1, &format!("PUB a 8000\r\n{}\r\n", "x".repeat(8000)));
+    let found = lone.count(Counter::RouteCacheMisses);
+    for now in 2..100 {
+        lone.handle(2 * now, Event::Bytes(turns::client(0), b"SUB a x\r\nUNSUB x\r\n"));
+        lone.handle(2 * now + 1, Event::Continue);
+    }
+    assert_eq!(lone.count(Counter::MessagesOut), 2301);
+    assert!(lone.count(Counter::RouteCacheMisses) - found <= 3);
 }

@@ -407,6 +407,8 @@ fn what_takes_longer_costs_more() {
         |group: &'static str| heard(&move |number| format!("SUB wide {group} {number}\r\n"), subscribed);
     let (plain, keyed) = (joins("g;ack"), joins("g;ack;key=K"));
     assert!(keyed < plain / 2, "{keyed} of {plain}");
+    let founded = heard(&|number| format!("SUB wide g{number};ack {number}\r\n"), subscribed);
+    assert!(founded < plain / 2, "{founded} of {plain}");
 }
 
 /// Each subscription to a group with a key takes more to end than a turn has.

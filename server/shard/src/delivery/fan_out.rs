@@ -8,7 +8,7 @@ use crate::event::Dialect;
 use crate::identity::{ConnectionId, PublisherId, ShardId};
 use crate::mesh::Forwarded;
 use crate::mesh::batch::{Forward, Way};
-use crate::message::{Message, Publication};
+use crate::message::{Message, Publication, heeded, steps_of_heeding};
 use crate::metrics::Counter;
 use crate::outlets::Outlets;
 use crate::router::{GroupRoute, Route, Target};
@@ -207,7 +207,7 @@ impl FanOut<'_> {
             if self.drops_expired_for(group, message.publication, turn) {
                 return true;
             }
-            home = self.home(group, message.publication);
+            home = self.home(group, message.publication, turn);
         }
         let (choice, shard) = match home {
             Some(home) => (0, (home != self.outlets.own).then_some(home)),
@@ -254,9 +254,16 @@ impl FanOut<'_> {
     /// The shard a message must go to, wherever it is published: that of its key, or the one that
     /// remembers whether it was published before.
     #[cold]
-    pub fn home(&self, group: &GroupRoute, publication: &Publication<'_>) -> Option<ShardId> {
-        let (block, _) = publication.parts();
-        let key = key_header(&group.name).and_then(|header| headers::find(block, header));
+    pub fn home(
+        &self,
+        group: &GroupRoute,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Option<ShardId> {
+        let key = key_header(&group.name).and_then(|header| {
+            turn.charge(steps_of_heeding(publication.header_bytes));
+            headers::find(heeded(publication.parts().0), header)
+        });
         let id = key.or(publication.marks.message_id)?;
         let state = self.outlets.seed.digest();
         Some(group.home(self.outlets.own, &state, state.hash_one(id)))

@@ -1,6 +1,6 @@
 //! The interest in one pattern, and its union over all patterns a subject matches: the route.
 
-use super::subscribers::{Subscribers, Target};
+use super::subscribers::{Subscribers, Target, spilled_bytes};
 use crate::identity::{ShardId, ShardSet};
 use crate::limits::Limits;
 use crate::steps::{BYTES_A_STEP, MEMBER_STEPS};
@@ -15,6 +15,9 @@ use std::rc::Rc;
 
 /// Few, as most subjects have; two take no more room than the head of a longer list.
 pub type Targets = SmallVec<[Target; 2]>;
+
+/// Other shards, in order, and how many members of a group each has.
+pub type Shares = SmallVec<[(ShardId, u32); 2]>;
 
 /// Interest in one pattern. Nearly always it is one subscription, which stands where the pattern does:
 /// among very many patterns, every pointer followed is a wait for memory.
@@ -31,17 +34,20 @@ pub(super) enum Entry {
 pub(super) struct Interest {
     plain: Subscribers,
     remote: ShardSet,
-    groups: BTreeMap<Rc<str>, Group>,
+    /// Each in its own place: most patterns have one, and a node of the map has room for eleven.
+    groups: BTreeMap<Rc<str>, Box<Group>>,
 }
 
-/// What a group takes in its map, which is two thirds full, and its name beside its letters.
-const GROUP_BYTES: usize = (size_of::<Group>() + size_of::<Rc<str>>()) * 3 / 2 + 16;
+const PLACE_BYTES: usize = size_of::<(Rc<str>, Box<Group>)>();
+const FIRST_NODE_BYTES: usize = 11 * PLACE_BYTES;
+/// What a group takes, also in its map, which is two thirds full, and its name beside its letters.
+const GROUP_BYTES: usize = size_of::<Group>() + PLACE_BYTES * 3 / 2 + 16;
 
 /// One queue group of one pattern.
 #[derive(Debug, Default)]
 struct Group {
     local: Subscribers,
-    remote: Vec<(ShardId, u32)>,
+    remote: Shares,
 }
 
 impl Entry {
@@ -74,7 +80,7 @@ impl Entry {
             None => interest.remote.remove(shard),
             Some(name) => {
                 let remote = &mut interest.group(name).remote;
-                remote.retain(|&(other, _)| other != shard);
+                remote.retain(|&mut (other, _)| other != shard);
                 if count > 0 {
                     remote.push((shard, count));
                     remote.sort_unstable();
@@ -146,6 +152,10 @@ impl Entry {
             && group.remote.is_empty()
         {
             interest.groups.remove(name);
+            if interest.groups.is_empty() {
+                // Or it would keep its first node.
+                interest.groups.clear();
+            }
         }
         if interest.remote.is_empty() && interest.groups.is_empty() {
             match interest.plain.only() {
@@ -159,14 +169,15 @@ impl Entry {
 
 impl Group {
     fn heap_bytes(&self, name: &str) -> usize {
-        self.local.heap_bytes() + self.remote.capacity() * size_of::<(ShardId, u32)>() + name.len()
+        self.local.heap_bytes() + spilled_bytes(&self.remote) + name.len()
     }
 }
 
 impl Interest {
     /// Without what groups take beyond being there.
     fn heap_bytes(&self) -> usize {
-        size_of::<Interest>() + self.plain.heap_bytes() + self.groups.len() * GROUP_BYTES
+        let first_node = if self.groups.is_empty() { 0 } else { FIRST_NODE_BYTES };
+        size_of::<Interest>() + self.plain.heap_bytes() + first_node + self.groups.len() * GROUP_BYTES
     }
 
     fn subscribers(&mut self, group: Option<&str>) -> &mut Subscribers {
@@ -178,7 +189,7 @@ impl Interest {
 
     fn group(&mut self, name: &str) -> &mut Group {
         if !self.groups.contains_key(name) {
-            self.groups.insert(name.into(), Group::default());
+            self.groups.insert(name.into(), Box::default());
         }
         self.groups.get_mut(name).expect("inserted above")
     }
@@ -198,10 +209,14 @@ pub struct Route {
     pub by_receiver: bool,
     /// The subject is beyond what native clients are promised.
     pub foreign: bool,
+    /// Until it is settled: its groups are of more than one pattern.
+    mixed: bool,
     /// Every message costs more than its bytes, which whoever sent them pays for anyway.
     dear: bool,
     /// The next one does.
     costly: Cell<bool>,
+    /// Where the search among many groups begins.
+    next_group: Cell<u16>,
     /// Steps that finding the route took, for the first message to pay.
     unpaid: Cell<u32>,
 }
@@ -219,12 +234,30 @@ const COPIES_IN_PIECES: usize = 8;
 /// Members of a group that may be asked whether they take a message, for what its bytes cost.
 const ASKED_FOR_NOTHING: usize = 64;
 
+/// Groups that are looked at one after the other before all are searched.
+const NEAR: usize = 8;
+
+/// What of a message decides how long it takes to deliver it.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Size {
+    pub bytes: usize,
+    /// Each group may look for its key among the headers.
+    pub heeding_steps: usize,
+}
+
+impl Size {
+    /// For each who gets it.
+    pub fn copied_bytes(self, limits: &Limits) -> usize {
+        if self.bytes < limits.shared_payload_bytes_min { self.bytes } else { 0 }
+    }
+}
+
 /// A queue group over all patterns the subject matches: members of one name are one group.
 #[derive(Debug)]
 pub struct GroupRoute {
     pub name: Rc<str>,
     pub local: Targets,
-    pub remote: Vec<(ShardId, u32)>,
+    pub remote: Shares,
 }
 
 impl GroupRoute {
@@ -307,12 +340,11 @@ impl Route {
         self.plain.len() > FEW && !self.foreign
     }
 
-    /// Whether a message of so many bytes to those here is more than one piece.
+    /// Whether a message of that size to those here is more than one piece.
     #[cold]
-    pub fn is_wide(&self, bytes: usize, limits: &Limits) -> bool {
-        let copied = if bytes < limits.shared_payload_bytes_min { bytes } else { 0 };
-        let steps = self.plain.len() + self.groups.len() * MEMBER_STEPS;
-        let copies = self.plain.len() * copied / BYTES_A_STEP;
+    pub fn is_wide(&self, size: Size, limits: &Limits) -> bool {
+        let steps = self.plain.len() + self.groups.len() * (MEMBER_STEPS + size.heeding_steps);
+        let copies = (self.plain.len() + self.groups.len()) * size.copied_bytes(limits) / BYTES_A_STEP;
         let most = limits.piece_steps as usize;
         (steps > most || steps + copies > COPIES_IN_PIECES * most)
             && self.plain.len() + self.groups.len() > FEW
@@ -335,20 +367,30 @@ impl Route {
     }
 
     pub fn group(&self, name: &str) -> Option<&GroupRoute> {
-        let place = self.groups.binary_search_by(|group| (*group.name).cmp(name)).ok()?;
-        Some(&self.groups[place])
+        let is_among_many = self.groups.len() > ASKED_FOR_NOTHING;
+        let place = if is_among_many { self.place_among_many(name) } else { self.place_of(name) };
+        Some(&self.groups[place?])
+    }
+
+    fn place_of(&self, name: &str) -> Option<usize> {
+        self.groups.binary_search_by(|group| (*group.name).cmp(name)).ok()
+    }
+
+    /// A message comes to its groups in their order, also from another shard.
+    #[cold]
+    fn place_among_many(&self, name: &str) -> Option<usize> {
+        let next = usize::from(self.next_group.get());
+        let near = self.groups.iter().skip(next).take(NEAR).position(|group| *group.name == *name);
+        let place = near.map(|place| next + place).or_else(|| self.place_of(name))?;
+        self.next_group.set(u16::try_from(place + 1).unwrap_or(0));
+        Some(place)
     }
 
     /// What it takes beside itself, names of groups aside.
     pub(super) fn heap_bytes(&self) -> usize {
-        let targets = |targets: &Targets| {
-            if targets.spilled() { targets.capacity() * size_of::<Target>() } else { 0 }
-        };
-        let group = |group: &GroupRoute| {
-            targets(&group.local) + group.remote.capacity() * size_of::<(ShardId, u32)>()
-        };
+        let group = |group: &GroupRoute| spilled_bytes(&group.local) + spilled_bytes(&group.remote);
         let groups = self.groups.capacity() * size_of::<GroupRoute>();
-        targets(&self.plain) + groups + self.groups.iter().map(group).sum::<usize>()
+        spilled_bytes(&self.plain) + groups + self.groups.iter().map(group).sum::<usize>()
     }
 
     /// To be called once all entries are merged, for which so many nodes were visited.
@@ -357,8 +399,10 @@ impl Route {
         let merged = self.plain.len() + self.groups.iter().map(members).sum::<usize>();
         self.unpaid.set((nodes + merged) as u32);
         self.costly.set(true);
-        self.groups.sort_by(|one, other| one.name.cmp(&other.name));
-        self.groups.dedup_by(|more, kept| kept.takes_in(more));
+        if std::mem::take(&mut self.mixed) {
+            self.groups.sort_by(|one, other| one.name.cmp(&other.name));
+            self.groups.dedup_by(|more, kept| kept.takes_in(more));
+        }
         debug_assert!(self.groups.iter().all(|group| group.members() > 0), "one of each can be chosen");
         let asks_many = self.groups.iter().any(|group| group.local.len() > ASKED_FOR_NOTHING);
         self.dear = self.copies() > FEW || self.groups.len() > FEW || asks_many;
@@ -394,10 +438,18 @@ impl Route {
         tally::did(interest.plain.len() / 16 + interest.groups.len());
         interest.plain.append_to(&mut self.plain);
         self.remote = self.remote.union(interest.remote);
+        if interest.groups.is_empty() {
+            return;
+        }
+        // A loop this short has many of them fetched from memory at a time; the next would wait for each.
+        for (name, group) in &interest.groups {
+            std::hint::black_box(Rc::strong_count(name) + group.local.len() + group.remote.len());
+        }
+        self.mixed |= !self.groups.is_empty();
         self.groups.extend(interest.groups.iter().map(|(name, group)| GroupRoute {
             name: Rc::clone(name),
             local: group.local.iter().collect(),
-            remote: group.remote.clone(),
+            remote: Shares::from_slice(&group.remote),
         }));
     }
 }
@@ -413,6 +465,25 @@ mod tests {
             name: "g".into(),
             local: (0..count).map(target).collect(),
             remote: members.iter().copied().filter(|&(shard, _)| shard != own).collect(),
+        }
+    }
+
+    #[test]
+    fn each_of_many_groups_is_found_in_whatever_order_they_are_asked_for() {
+        let (mut route, mut entries) = (Route::default(), [Entry::default(), Entry::default()]);
+        for number in 0..300 {
+            let target = Target { subscription: number, slot: 0 };
+            entries[number as usize % 2].add_local(Some(&format!("g{:03}", number % 199)), target);
+        }
+        entries.iter().for_each(|entry| route.merge(entry));
+        route.settle(0);
+        for stride in [1, 3, NEAR, NEAR + 1, 198] {
+            for number in (0..400).map(|step| step * stride % 199) {
+                let group = route.group(&format!("g{number:03}")).expect("it is there");
+                assert!(group.local.iter().all(|target| target.subscription as usize % 199 == number));
+                assert_eq!(group.members(), if number <= 100 { 2 } else { 1 });
+                assert!(route.group(&format!("g{number:03}x")).is_none());
+            }
         }
     }
 

@@ -10,7 +10,7 @@ mod subscribers;
 pub mod trie;
 mod width;
 
-pub use entry::{GroupRoute, Route};
+pub use entry::{GroupRoute, Route, Size};
 pub use subscribers::Target;
 pub use width::WIDTH_MAX;
 
@@ -115,7 +115,7 @@ impl Router {
     /// Memory that a pattern takes at most, as the first to be subscribed to.
     pub fn bytes_of(pattern: Pattern<'_>) -> usize {
         if pattern.has_wildcard() {
-            pattern.tokens().count() * NODE_BYTES
+            pattern.tokens().count() * NODE_BYTES + pattern.as_str().len()
         } else {
             exact_bytes(pattern.as_str())
         }

@@ -25,6 +25,11 @@ const NOBODY: Target = Target { subscription: u32::MAX, slot: u32::MAX };
 /// Places that are swept with each that leaves, once half of them are nobody's.
 const SWEPT_AT_ONCE: usize = 8;
 
+/// Memory that a list takes beside itself.
+pub(super) fn spilled_bytes<T>(list: &SmallVec<[T; 2]>) -> usize {
+    if list.spilled() { list.capacity() * size_of::<T>() } else { 0 }
+}
+
 /// See the module. To add, to remove and to count takes a time that does not depend on how many there are.
 #[derive(Debug, Default)]
 pub struct Subscribers {
@@ -44,8 +49,7 @@ impl Subscribers {
 
     /// Memory taken beside the struct itself, roughly.
     pub fn heap_bytes(&self) -> usize {
-        let list = if self.list.spilled() { self.list.capacity() * size_of::<Target>() } else { 0 };
-        list + self.places.as_ref().map_or(0, |places| places.len() * PLACE_BYTES)
+        spilled_bytes(&self.list) + self.places.as_ref().map_or(0, |places| places.len() * PLACE_BYTES)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -95,7 +99,7 @@ impl Subscribers {
         let Some(places) = &mut self.places else {
             let place = self.list.iter().position(|&other| other == target);
             self.list.remove(place.expect("the subscription was added"));
-            return;
+            return self.shrink();
         };
         let place = places.remove(&target.subscription).expect("the subscription was added") as usize;
         debug_assert_eq!(self.list[place], target, "it is where it was put");
@@ -128,6 +132,14 @@ impl Subscribers {
         if self.list.len() <= SEARCHED_MAX {
             self.list.retain(|target| *target != NOBODY);
             (self.places, self.gone) = (None, 0);
+        }
+        self.shrink();
+    }
+
+    /// Those who stay do not keep the memory of all who were there.
+    fn shrink(&mut self) {
+        if self.list.spilled() && self.list.capacity() > 3 * self.list.len() {
+            self.list.shrink_to_fit();
         }
     }
 
@@ -187,6 +199,7 @@ mod tests {
                 subscribers.check();
             }
             assert!(subscribers.is_empty() && subscribers.only().is_none());
+            assert_eq!(subscribers.heap_bytes(), 0);
         }
     }
 

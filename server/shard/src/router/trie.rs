@@ -2,6 +2,7 @@
 
 use super::entry::Entry;
 use super::width::{Widths, width_of_node};
+use crate::parts::shrink_map;
 use crate::tally;
 use compact_str::CompactString;
 use foldhash::fast::FixedState;
@@ -36,6 +37,11 @@ struct Literals {
 /// What a node takes, in its arena and in the map of the one above: most have no sister.
 pub(super) const NODE_BYTES: usize = 250;
 
+/// What a token takes beside its node.
+fn token_bytes(token: &str) -> usize {
+    if token.len() > size_of::<CompactString>() { token.len() } else { 0 }
+}
+
 impl Node {
     fn child(&self, token: &str) -> Option<NodeId> {
         match token {
@@ -68,11 +74,12 @@ pub(super) struct Trie {
     free: Vec<NodeId>,
     state: FixedState,
     patterns: usize,
+    tokens_bytes: usize,
 }
 
 impl Trie {
     pub(super) fn new(state: FixedState) -> Trie {
-        Trie { nodes: vec![Box::default()], free: Vec::new(), state, patterns: 0 }
+        Trie { nodes: vec![Box::default()], free: Vec::new(), state, patterns: 0, tokens_bytes: 0 }
     }
 
     pub(super) fn into_parts(self) -> impl Iterator<Item = ()> {
@@ -86,7 +93,7 @@ impl Trie {
     /// Memory that nodes take, roughly; those that are free stay.
     pub(super) fn nodes_bytes(&self) -> usize {
         let used = self.nodes.len() - 1 - self.free.len();
-        used * NODE_BYTES + self.free.len() * size_of::<Node>()
+        used * NODE_BYTES + self.tokens_bytes + self.free.len() * size_of::<Node>()
     }
 
     /// Edits the entry of a pattern, made if it is new and removed if it ends empty.
@@ -192,6 +199,13 @@ impl Trie {
             self.free.iter().all(|&node| self.nodes[node as usize].is_bare()),
             "a free node leads nowhere"
         );
+        let literals = self.nodes.iter().filter_map(|node| node.literals.as_ref());
+        let tokens = literals.flat_map(|literals| literals.nodes.keys());
+        assert_eq!(
+            self.tokens_bytes,
+            tokens.map(|token| token_bytes(token)).sum::<usize>(),
+            "bytes of tokens"
+        );
         self.check_widths();
     }
 
@@ -237,6 +251,7 @@ impl Trie {
                 Box::new(Literals { nodes: HashMap::with_hasher(state), widths: Widths::default() })
             });
             literals.nodes.insert(token.into(), child);
+            self.tokens_bytes += token_bytes(token);
         }
         child
     }
@@ -263,6 +278,8 @@ impl Trie {
                 literals.widths.change(before, after);
                 if is_bare {
                     literals.nodes.remove(token);
+                    self.tokens_bytes -= token_bytes(token);
+                    shrink_map(&mut literals.nodes);
                 }
             }
             node = parent;

@@ -240,8 +240,8 @@ impl Shard {
     }
 
     /// Whether the steps of the turn of that time are spent.
-    pub fn is_spent(&mut self, now: Nanos) -> bool {
-        !self.members.pace.has_left(now)
+    pub fn is_spent(&self, now: Nanos) -> bool {
+        self.members.pace.is_spent_at(now)
     }
 
     /// Whether what clients have said takes so much memory that less of it is to be received.

@@ -184,6 +184,11 @@ impl Pace {
         self.left <= 0
     }
 
+    /// Likewise, of the turn of that time, which may not have begun.
+    pub fn is_spent_at(&self, now: Nanos) -> bool {
+        self.began == now && self.is_spent()
+    }
+
     /// Who waits, in turn: those who have spent too much come after those who have not, mostly.
     pub fn next(&mut self, fresh_left: &mut usize, debtors_left: &mut usize) -> Option<ConnectionId> {
         let debtors_first = self.turns.is_multiple_of(DEBTORS_FIRST_EVERY);

@@ -10,7 +10,7 @@ use crate::identity::{ConnectionId, PublisherId};
 use crate::message::{Marks, Message, Payload, Publication};
 use crate::metrics::Counter;
 use crate::reserved::DEAD_LETTERS;
-use crate::steps::{FORGET_STEPS, KEEP_STEPS, steps_of, steps_of_text};
+use crate::steps::{FORGET_STEPS, KEEP_STEPS, LETTER_STEPS, is_put_off};
 use crate::table::Key;
 use crate::turn::Turn;
 use ringbolt_protocol::headers;
@@ -35,7 +35,10 @@ impl Bus {
         } else {
             unpublished.push(Letter { death, buried: turn.now, task });
         }
-        self.publish_letters(1, turn);
+        // Many may die at once.
+        if !unpublished.first().is_some_and(|next| is_put_off(next.task.rewriting_steps(), turn.taken())) {
+            self.publish_letters(1, turn);
+        }
     }
 
     /// Whether dead letters wait that may be published.
@@ -95,7 +98,7 @@ impl Bus {
         debug_assert_eq!(unroutable, task.group == Key::NOTHING, "who died in a group was routed to it");
         let ((subject, mut payload), (_, rest)) = (self.head_of_letter(&letter), task.parts());
         let header_bytes = payload.len() as u32;
-        turn.charge(KEEP_STEPS + steps_of_text(payload.len()));
+        turn.charge(LETTER_STEPS + task.rewriting_steps());
         payload.extend_from_slice(rest);
         let marks = Marks::read(&payload[..header_bytes as usize], self.identity.unix_epoch_nanos);
         let publication = task.publication(&marks, Payload::Copied(&payload), header_bytes);
@@ -153,7 +156,7 @@ impl Bus {
     pub fn replay_letter(&mut self, number: u64, turn: &mut Turn<'_>) -> bool {
         let Some(letter) = self.outlets.work.letters.take(number) else { return false };
         let (block, rest) = letter.task.parts();
-        turn.charge(KEEP_STEPS + steps_of_text(block.len()) + steps_of(rest.len()));
+        turn.charge(KEEP_STEPS + letter.task.rewriting_steps());
         // What made it die, or would have it taken for the first of its kind, is left out.
         let left_out = [headers::DEADLINE, headers::MESSAGE_ID].map(|name| (name, &b""[..]));
         let mut payload = Vec::new();

@@ -9,8 +9,9 @@ use crate::access::{GroupName, Permissions};
 use crate::delivery::Delivery;
 use crate::identity::{AccountId, ConnectionId, HashSeed};
 use crate::lanes::{LANES, Lane, Scheduler};
+use crate::message::{heeded, steps_of_heeding};
 use crate::parts::Parts;
-use crate::steps::{MEMBERS_A_STEP, steps_of_text};
+use crate::steps::MEMBERS_A_STEP;
 use crate::table::{Key, Table};
 use crate::tally;
 use crate::turn::Turn;
@@ -74,7 +75,7 @@ pub struct Group {
 }
 
 /// What a group takes in the tables it stands in, beside its members and texts.
-const GROUP_BYTES: usize = Table::<Group>::BYTES + 384;
+const GROUP_BYTES: usize = Table::<Group>::BYTES + 64;
 
 impl Group {
     /// Memory it takes, roughly, beside its messages.
@@ -319,8 +320,8 @@ impl Group {
         let is_wanted = Cell::new(false);
         let key = match &self.options.balance {
             Balance::Key(header) => {
-                asked.steps.update(|count| count + steps_of_text(task.header_bytes as usize));
-                headers::find(task.parts().0, header).map(|value| self.members.ring.hash(value))
+                asked.steps.update(|count| count + steps_of_heeding(task.header_bytes));
+                headers::find(heeded(task.parts().0), header).map(|value| self.members.ring.hash(value))
             }
             _ => None,
         };

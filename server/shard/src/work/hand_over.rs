@@ -129,7 +129,7 @@ impl Bus {
         if plain == PlainMember::Took {
             return Taker::Here;
         }
-        let home = fan_out.home(group, &publication);
+        let home = fan_out.home(group, &publication, turn);
         let taker = self.outlets.work.taker(group, (task, changes), home, turn);
         let shard = match taker {
             Taker::Shard(shard) => shard,

@@ -48,6 +48,10 @@ impl Unpublished {
         debug_assert!(self.waiting.len() > 1 || self.bytes > 0, "it was expected");
     }
 
+    pub fn first(&self) -> Option<&Letter> {
+        self.waiting.front()
+    }
+
     pub fn pop(&mut self) -> Option<Letter> {
         self.waiting.pop_front()
     }

@@ -8,6 +8,7 @@ use super::task::{Envelope, Task, TaskId};
 use crate::delivery::Delivery;
 use crate::identity::{ConnectionId, HashSeed};
 use crate::lanes::Lane;
+use crate::parts::shrink_map;
 use crate::table::{Key, Table};
 use crate::tally;
 use foldhash::fast::FixedState;
@@ -86,17 +87,47 @@ pub struct Members {
     holders: Slab<Holder>,
     holder_of: HashMap<ConnectionId, usize, FixedState>,
     held: usize,
+    /// Of those who are given messages.
+    patterns_bytes: usize,
     /// Where keys belong; empty for a group that has none.
     pub ring: Ring,
 }
 
-/// What a member takes in the tables it stands in, with what is known of its connection.
-const MEMBER_BYTES: usize = Table::<Member>::BYTES + 2 * size_of::<(Key, Key)>();
+/// Places of its table that a group has for nothing.
+const SPARE_PLACES: usize = 8;
+/// Places that are looked at in a step.
+const PLACES_A_STEP: usize = 64;
 
 impl Members {
     /// Memory that those take who are given messages, roughly.
     pub fn bytes(&self) -> usize {
-        self.turns.len() * MEMBER_BYTES + self.ring.bytes()
+        let lists = self.turns.capacity() * size_of::<u32>() + self.holders.capacity() * size_of::<Holder>();
+        let maps = self.of_subscription.allocation_size() + self.holder_of.allocation_size();
+        let own = self.turns.len() * size_of::<Member>() + self.patterns_bytes;
+        own + self.table.places_bytes() + lists + maps + self.ring.bytes()
+    }
+
+    /// Whether there were many more.
+    fn is_sparse(&self) -> bool {
+        self.table.places() > 4 * self.table.len() + SPARE_PLACES
+    }
+
+    /// Steps that it takes to make the tables smaller when one leaves.
+    pub fn shrink_steps(&self) -> usize {
+        if self.is_sparse() { self.table.places() / PLACES_A_STEP } else { 0 }
+    }
+
+    /// Those who stay do not keep the memory of all who were there.
+    fn shrink(&mut self) {
+        shrink_map(&mut self.of_subscription);
+        shrink_map(&mut self.holder_of);
+        if self.is_sparse() {
+            self.table.shrink();
+            self.holders.shrink_to_fit();
+            if self.turns.capacity() > 4 * self.turns.len() {
+                self.turns.shrink_to(2 * self.turns.len());
+            }
+        }
     }
 
     pub fn new(hash_seed: HashSeed) -> Members {
@@ -108,6 +139,7 @@ impl Members {
             holders: Slab::new(),
             holder_of: HashMap::with_hasher(hash_seed.table()),
             held: 0,
+            patterns_bytes: 0,
             ring: Ring::new(hash_seed),
         }
     }
@@ -134,6 +166,7 @@ impl Members {
             breaker: Breaker::default(),
         });
         self.turns.push(key.index());
+        self.patterns_bytes += pattern.len();
         let other = self.of_subscription.insert(subscription, key);
         debug_assert!(other.is_none(), "a subscription joins once");
         if let Balance::Key(_) = balance {
@@ -146,6 +179,7 @@ impl Members {
         let Some(member) = self.table.get_mut(key) else { return };
         let (connection, holder) = (member.connection, member.holder);
         let Some(place) = member.place else { return };
+        self.patterns_bytes -= member.pattern.len();
         let known = self.of_subscription.remove(&member.subscription);
         debug_assert_eq!(known, Some(key), "a member is found by its subscription");
         self.close_gap(place as usize);
@@ -156,6 +190,7 @@ impl Members {
         debug_assert!(self.holders[holder].subscriptions > 0, "it was counted when it joined");
         self.holders[holder].subscriptions -= 1;
         self.forget_idle(key);
+        self.shrink();
     }
 
     /// The place of a member that left is taken by others, so that everyone still has one turn in this round:
@@ -344,6 +379,7 @@ impl Members {
             placed += usize::from(member.place.is_some());
         }
         assert_eq!(self.turns.len(), placed, "every place is a member's");
+        assert_eq!(self.patterns_bytes, self.iter().map(|member| member.pattern.len()).sum::<usize>());
         let keyed = matches!(balance, Balance::Key(_));
         assert_eq!(self.ring.check(), if keyed { placed } else { 0 }, "members on the ring");
     }

@@ -16,6 +16,7 @@ pub mod letters;
 mod members;
 mod offers;
 pub mod options;
+mod rewritten;
 pub mod ring;
 mod room;
 pub mod seen;
@@ -30,7 +31,7 @@ use crate::identity::{AccountId, ConnectionId, HashSeed, Nanos};
 use crate::lanes::Lane;
 use crate::outcome::{BreakerChange, Outcome};
 use crate::parts::Parts;
-use crate::steps::{KEEP_STEPS, RING_STEPS};
+use crate::steps::{GROUP_STEPS, KEEP_STEPS, RING_STEPS};
 use crate::table::{Key, Table};
 use crate::turn::Turn;
 use death::Death;
@@ -39,6 +40,7 @@ use letters::{Letters, Unpublished};
 use members::Refused;
 use offers::Offers;
 use options::{WorkOptions, backoff};
+use rewritten::Rewritten;
 use room::Rooms;
 use seen::Seen;
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,6 +101,8 @@ pub struct Book {
     changed: BTreeSet<ConnectionId>,
     changing: Vec<Key>,
     seen: Seen,
+    /// Until time passes.
+    rewritten: Option<Rewritten>,
     /// Messages that died.
     pub letters: Letters,
     pub unpublished: Unpublished,
@@ -138,6 +142,7 @@ impl Book {
             changed: BTreeSet::new(),
             changing: Vec::new(),
             seen: Seen::new(hash_seed),
+            rewritten: None,
             hash_seed,
         }
     }
@@ -180,11 +185,14 @@ impl Book {
         key
     }
 
-    /// Steps that it takes to join a group or to leave it, beside those of the subscription.
+    /// Steps that it took a member to join its group, or takes it to leave, beside those of the subscription.
     pub fn membership_steps(&self, key: Key) -> usize {
-        match self.groups[key].options.balance {
-            balance::Balance::Key(_) => RING_STEPS,
-            _ => 0,
+        let group = &self.groups[key];
+        let of_group =
+            group.members.shrink_steps() + if group.members.count() == 1 { GROUP_STEPS } else { 0 };
+        match group.options.balance {
+            balance::Balance::Key(_) => of_group + RING_STEPS,
+            _ => of_group,
         }
     }
 

@@ -4,6 +4,7 @@ use super::acknowledgement::reply_subject;
 use super::death::Death;
 use super::group::Group;
 use super::options::own_name;
+use super::rewritten::{self, Rewritten, Whole};
 use super::task::{Envelope, State, Task, TaskId};
 use crate::delivery::Delivery;
 use crate::identity::{ConnectionId, PublisherId};
@@ -15,12 +16,10 @@ use crate::metrics::Counter;
 use crate::outcome::{Answer, Outcome};
 use crate::outlets::Outlets;
 use crate::router::Target;
-use crate::steps::{FORGET_STEPS, KEEP_STEPS};
+use crate::steps::{FORGET_STEPS, KEEP_STEPS, is_put_off};
 use crate::table::Key;
 use crate::turn::Turn;
-use ringbolt_protocol::headers;
 use serde_json::json;
-use smallvec::SmallVec;
 
 /// Connections for which expired messages are dropped in a turn.
 const EXPIRING_AT_ONCE: usize = 16;
@@ -68,6 +67,8 @@ impl Outlets {
             self.confirm(message.publication, confirm, None, false, turn);
             return false;
         }
+        // Each of many groups may get it.
+        let waits = rewritten::is_needed(&task) && is_put_off(task.rewriting_steps(), turn.taken());
         let (kept, shed) = self.work.add(task, self.limits.work_bytes_max);
         turn.counters.add(Counter::DropsWorkFull, shed);
         turn.charge(shed as usize * FORGET_STEPS);
@@ -75,7 +76,9 @@ impl Outlets {
             self.work.seen.note(group, id, task, turn.now);
         }
         self.confirm(message.publication, confirm, kept, false, turn);
-        self.serve(group, &mut { SERVED_AT_ONCE }, turn);
+        if !waits {
+            self.serve(group, &mut { SERVED_AT_ONCE }, turn);
+        }
         kept.is_some()
     }
 
@@ -220,7 +223,20 @@ impl Outlets {
             let (lane, bytes) = (task.lane(), task.weight());
             let target = Target { subscription: given.subscription.index(), slot: given.connection.slot };
             let room = delivery.has_room(target, bytes);
-            let taken = room && deliver_task((given.id, task), waiting, target, limits, delivery, turn);
+            let mut shared = None;
+            if room && rewritten::is_needed(task) {
+                let is_large = task.payload.len() >= limits.shared_payload_bytes_min;
+                if !is_large || !book.rewritten.as_ref().is_some_and(|last| last.is_of(task)) {
+                    // That counts for as many messages as take as long.
+                    let steps = task.rewriting_steps();
+                    *left = left.saturating_sub(steps / KEEP_STEPS);
+                    turn.charge(steps);
+                    book.rewritten = is_large.then(|| Rewritten::of(task));
+                }
+                shared = book.rewritten.as_ref().map(|last| &last.whole);
+            }
+            let taken =
+                room && deliver_task((given.id, task, shared), waiting, target, limits, delivery, turn);
             match (room, taken) {
                 (_, true) => self.work.given(given, turn.now),
                 (false, false) => self.work.refused(given, (lane, bytes), false),
@@ -237,9 +253,9 @@ impl Outlets {
     }
 }
 
-/// Gives a message to a member of its group. Returns whether it was taken.
+/// Gives a message to a member of its group, as `shared` if it was written anew so. Returns whether it was taken.
 fn deliver_task(
-    (id, task): (TaskId, &Task),
+    (id, task, shared): (TaskId, &Task, Option<&Whole>),
     group: &Group,
     target: Target,
     limits: &Limits,
@@ -250,16 +266,11 @@ fn deliver_task(
     let reply = reply_subject(&group.name, deliveries, id, task.timestamp_nanos, group.waiting());
     let again = deliveries > 1;
     let mut with_headers = Vec::new();
-    let (payload, header_bytes) = if again || task.reply.is_some() {
-        let (block, rest) = task.parts();
-        let count = deliveries.to_string();
-        let reply = task.reply.as_deref().map(|reply| (headers::REPLY, reply));
-        let count = again.then_some((headers::DELIVERIES, count.as_bytes()));
-        let lines: SmallVec<[(&str, &[u8]); 2]> = reply.into_iter().chain(count).collect();
-        headers::with(block, &lines, &mut with_headers);
-        let header_bytes = with_headers.len();
-        with_headers.extend_from_slice(rest);
-        (Payload::Copied(&with_headers), header_bytes as u32)
+    let (payload, header_bytes) = if let Some((whole, header_bytes)) = shared {
+        (Payload::Shared(whole), *header_bytes)
+    } else if rewritten::is_needed(task) {
+        let header_bytes = rewritten::write(task, &mut with_headers);
+        (Payload::Copied(&with_headers), header_bytes)
     } else {
         (task.content(limits), task.header_bytes)
     };

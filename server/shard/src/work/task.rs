@@ -6,6 +6,7 @@ use crate::lanes::Lane;
 use crate::limits::Limits;
 use crate::message::{Marks, Message, Payload, Publication};
 use crate::router::subjects::SubjectId;
+use crate::steps::{steps_of, steps_of_text};
 use crate::table::Key;
 use bytes::Bytes;
 use ringbolt_protocol::command::Flags;
@@ -129,6 +130,12 @@ impl Task {
     pub fn weight(&self) -> usize {
         let reply_bytes = self.reply.as_ref().map_or(0, |reply| reply.len());
         TASK_BYTES + self.payload.len() + self.subject.len() + reply_bytes
+    }
+
+    /// Steps that it takes to write it anew, with other headers, to memory that is mostly new.
+    pub fn rewriting_steps(&self) -> usize {
+        let (block, rest) = self.parts();
+        steps_of_text(block.len()) + steps_of(4 * rest.len())
     }
 
     pub fn lane(&self) -> Lane {

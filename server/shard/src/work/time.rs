@@ -51,6 +51,7 @@ impl Outlets {
 impl Book {
     /// What was put off until time passed may be asked again.
     fn pass_time(&mut self) {
+        self.rewritten = None;
         self.rooms.pass_time();
         self.offers.pass_time();
         self.stranded.pass_time();

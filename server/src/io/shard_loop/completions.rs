@@ -119,6 +119,10 @@ impl<P: Platform> ShardLoop<P> {
         if !armed {
             connection.receiving = Receiving::Idle;
         }
+        if connection.filled_buffer && !self.tempo.is_short() && self.shard.is_spent(now) {
+            // What a turn has no steps for is copied to wait, and had better stayed in its socket.
+            self.rations.begin(self.turns);
+        }
         if connection.is_open() {
             let &mut Connection { id, arrival, .. } = connection;
             if arrival == Arrival::Done {

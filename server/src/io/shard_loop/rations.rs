@@ -10,6 +10,8 @@ use std::collections::VecDeque;
 const RATIONED_TURNS: u64 = 64;
 /// Of those who fill their buffers, so many are received from in a turn.
 const BULK_A_TURN: usize = 16;
+/// While more of them do, rations go on: without, they would bring more than a turn handles.
+const UNRATIONED_MAX: usize = 4;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -48,9 +50,10 @@ impl Rations {
     }
 
     pub fn end_turn(&mut self, turn: u64, length: TurnLength) {
+        let filled = self.fed.iter().filter(|&&(_, filled)| filled).count();
         self.waiting.extend(self.fed.drain(..));
         self.bulk_left = length.of(BULK_A_TURN);
-        if !self.aside.is_empty() {
+        if !self.aside.is_empty() || filled > UNRATIONED_MAX {
             self.begin(turn);
         }
     }

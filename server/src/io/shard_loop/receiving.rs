@@ -1,8 +1,7 @@
 //! Who is received from, and how much at once.
 //!
 //! A receive goes on by itself, and a few of them may take every buffer there is. When they run out, or what
-//! was received takes much memory already, there are rations for a while; in short turns also when more
-//! connections fill their buffers than a turn serves.
+//! was received takes much memory already, or is more than a turn handles, there are rations for a while.
 
 use super::super::connection::{Ending, Receiving};
 use super::ShardLoop;

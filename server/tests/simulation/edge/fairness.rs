@@ -15,7 +15,13 @@ const BUFFERS_EACH: usize = 20;
 
 /// A server with so many receive buffers, and its clients.
 fn crowd(buffers: u16, clients: usize) -> (Server, Vec<usize>) {
-    let small = Limits { connections_max: clients, nats_connections_max: clients, ..small_limits(1) };
+    crowd_with_turns_of(small_limits(1).turn_steps, buffers, clients)
+}
+
+fn crowd_with_turns_of(turn_steps: u32, buffers: u16, clients: usize) -> (Server, Vec<usize>) {
+    let small =
+        Limits { connections_max: clients, nats_connections_max: clients, turn_steps, ..small_limits(1) };
+    let small = Limits { client_steps: turn_steps, piece_steps: turn_steps, ..small };
     let limits = Limits { receive_buffers: buffers, receive_buffer_bytes: BUFFER_BYTES as u32, ..small };
     let (access, wait) = (Access::default(), WaitMode::Efficient);
     let mut server = Server::new(&Shape {
@@ -80,4 +86,20 @@ fn of_many_who_fill_buffers_a_turn_takes_few_and_who_says_little_is_not_behind_t
         assert_eq!(server.network.borrow_mut().read(modest, usize::MAX), b"PONG\r\n");
         assert_eq!(before - unreceived(&server), 2 * 16 * BUFFER_BYTES);
     }
+}
+
+#[test]
+fn what_turns_have_no_steps_for_stays_in_the_sockets_while_more_than_four_send_in_bulk() {
+    let (mut server, wires) = crowd_with_turns_of(1000, 256, 8);
+    let said = "+OK\r\n".repeat(20_000);
+    wires.iter().for_each(|&wire| server.network.borrow_mut().write(wire, said.as_bytes()));
+    let taken_in_a_turn = |server: &mut Server, wire: usize| {
+        let before = server.network.borrow().unreceived(wire);
+        step(server, 0);
+        before - server.network.borrow().unreceived(wire)
+    };
+    (0..4).for_each(|_| step(&mut server, 0));
+    // For longer than rations last without a reason.
+    let most = (0..2000).map(|_| taken_in_a_turn(&mut server, wires[0])).max();
+    assert_eq!(most, Some(BUFFER_BYTES));
 }

@@ -127,6 +127,8 @@ pub struct Subjects {
     /// Numbers of those that were forgotten.
     free: Vec<u32>,
     hand: u32,
+    /// Subjects that are pinned.
+    pinned: usize,
     /// Given so far.
     stamps: u64,
     quota: Rc<Quota>,
@@ -147,6 +149,7 @@ impl Subjects {
     /// All that it is made of, to be given back one by one.
     pub fn into_parts(self) -> impl Iterator<Item = ()> {
         self.quota.subjects.update(|all| all - self.len());
+        self.quota.pinned.update(|all| all - self.pinned);
         self.quota.routes_bytes.update(|all| all - self.routes_bytes);
         self.entries.0.into_iter().map(drop)
     }
@@ -157,6 +160,7 @@ impl Subjects {
             entries: Entries(vec![Some(Entry::empty(1))]),
             free: Vec::new(),
             hand: 0,
+            pinned: 0,
             stamps: 0,
             quota,
             texts_bytes: 0,
@@ -266,10 +270,13 @@ impl Subjects {
             let place = self.place_for(subject, true);
             self.put(subject, hash, place)
         });
-        if id == SCRATCH {
+        let is_first = self.entries[id.0].pins == 0;
+        if id == SCRATCH || is_first && !self.quota.may_pin(self.pinned) {
             return None;
         }
         self.entries[id.0].pins += 1;
+        self.pinned += usize::from(is_first);
+        self.quota.pinned.update(|all| all + usize::from(is_first));
         Some(id)
     }
 
@@ -277,6 +284,9 @@ impl Subjects {
         let entry = &mut self.entries[id.0];
         assert!(entry.pins > 0 && id != SCRATCH, "unpinned more often than pinned");
         entry.pins -= 1;
+        let was_last = usize::from(entry.pins == 0);
+        self.pinned -= was_last;
+        self.quota.pinned.update(|all| all - was_last);
     }
 
     /// The route of a subject, computed again if interest changed since.
@@ -305,6 +315,7 @@ impl Subjects {
         assert_eq!(self.index.count(), self.len(), "all but the scratch entry are found");
         assert_eq!(self.entries.iter().count(), 1 + self.len(), "every empty place is free");
         assert_eq!(self.entries[0].pins, 1, "the scratch entry is nobody's");
+        assert_eq!(1 + self.pinned, self.entries.iter().filter(|entry| entry.pins > 0).count(), "pinned");
         let routes = self.entries.iter().map(|entry| entry.route.heap_bytes());
         assert_eq!(self.routes_bytes, routes.sum::<usize>(), "bytes of routes");
         let texts = self.entries.iter().map(|entry| text_bytes(&entry.text));
@@ -409,7 +420,12 @@ impl Subjects {
             if !std::mem::replace(&mut entry.heavy, true) {
                 self.heavy.push_back(id);
             }
-            while !self.quota.holds_routes(self.routes_bytes) && self.forget_oldest_route(id) {}
+            // Other accounts may have lowered what this one may have by much: it comes down by and by.
+            let enough = self.routes_bytes.saturating_sub(2 * after.saturating_sub(before));
+            while self.routes_bytes > enough
+                && !self.quota.holds_routes(self.routes_bytes)
+                && self.forget_oldest_route(id)
+            {}
         }
         &self.entries[id.0]
     }

@@ -17,22 +17,34 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 pub struct Quota {
     pub(super) subjects_max: usize,
     routes_bytes_max: usize,
-    /// Of all accounts.
+    /// Of all accounts; those that are pinned are among them.
     pub(super) subjects: Cell<usize>,
+    pub(super) pinned: Cell<usize>,
     pub(super) routes_bytes: Cell<usize>,
 }
 
 impl Quota {
     pub fn new(subjects_max: usize, routes_bytes_max: usize) -> Rc<Quota> {
         assert!(subjects_max < u32::MAX as usize, "every subject has a number");
-        Rc::new(Quota { subjects_max, routes_bytes_max, subjects: Cell::new(0), routes_bytes: Cell::new(0) })
+        let [subjects, pinned, routes_bytes] = Default::default();
+        Rc::new(Quota { subjects_max, routes_bytes_max, subjects, pinned, routes_bytes })
     }
 
     /// Whether an account that has so many subjects may have another. Those that are to be pinned cannot do
-    /// without a place, and have as many again.
+    /// without a place, and have as many again, which they take from no others.
     pub(super) fn has_place(&self, own: usize, is_pinned: bool) -> bool {
-        let left = (self.subjects_max * if is_pinned { 4 } else { 2 }).saturating_sub(self.subjects.get());
-        own < left.max(OWN_SUBJECTS_MIN).min(self.subjects_max)
+        let (all, max) = (self.subjects.get(), self.subjects_max);
+        let left = if is_pinned {
+            (4 * max).saturating_sub(all)
+        } else {
+            (2 * max).saturating_sub(all - self.pinned.get())
+        };
+        own < left.max(OWN_SUBJECTS_MIN).min(max)
+    }
+
+    /// Whether an account that has pinned so many subjects may pin another.
+    pub(super) fn may_pin(&self, own: usize) -> bool {
+        own < (2 * self.subjects_max).saturating_sub(self.pinned.get()).max(OWN_SUBJECTS_MIN)
     }
 
     /// Whether an account's routes may take so much.

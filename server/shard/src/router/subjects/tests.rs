@@ -186,3 +186,38 @@ fn accounts_together_have_twice_what_one_may_and_leave_room_for_another() {
     }
     assert_eq!(quota.taken(), (0, 0));
 }
+
+#[test]
+fn pins_of_others_take_no_place_of_subjects_that_are_only_used() {
+    let quota = Quota::new(1000, 100_000);
+    let mut all: Vec<Subjects> = (0..9).map(|_| Subjects::new(HashSeed::new(1), Rc::clone(&quota))).collect();
+    let mut other = all.pop().expect("nine");
+    let mut pinned = 0;
+    for subjects in &mut all {
+        pinned += (0..1000).filter_map(|number| subjects.pin(subject_of(&format!("s.{number}")))).count();
+        (0..2).for_each(|_| whole_round(subjects));
+    }
+    assert!((1900..=2000 + 8 * 8).contains(&pinned), "{pinned}");
+    (0..1000).for_each(|number| assert_ne!(other.resolve(subject_of(&format!("s.{number}"))), SCRATCH));
+    assert_eq!(other.len(), 1000);
+    all.into_iter().flat_map(Subjects::into_parts).for_each(drop);
+    assert_eq!(quota.pinned.get(), 0);
+}
+
+#[test]
+fn a_new_route_makes_few_others_be_forgotten_whatever_other_accounts_took_meanwhile() {
+    let (quota, mut router) = (Quota::new(10_000, 100_000), Router::new(HashSeed::new(1)));
+    for number in 0..10 {
+        let everything = Pattern::new(b">").expect("pattern");
+        router.subscribe(everything, None, Target { subscription: number, slot: number });
+    }
+    let route = |subjects: &mut Subjects, number: usize| {
+        let id = subjects.resolve(subject_of(&format!("s.{number}")));
+        subjects.route(id, &router);
+    };
+    let mut all = [(); 4].map(|()| Subjects::new(HashSeed::new(1), Rc::clone(&quota)));
+    all.iter_mut().for_each(|subjects| (0..2000).for_each(|number| route(subjects, number)));
+    let before = all[0].heavy.len();
+    route(&mut all[0], 2000);
+    assert_eq!(all[0].heavy.len(), before - 1);
+}
