@@ -210,8 +210,9 @@ fn groups_that_look_for_their_key_in_large_headers_do_so_in_pieces() {
 fn a_large_request_is_written_anew_once_for_all_groups() {
     let groups: String = (0..50).map(|id| format!("SUB a g{id};ack {id}\r\n")).collect();
     let mut lone = having_heard(&groups);
-    let (at_once, _, _) = lone.say(0, &format!("PUB a r 500000\r\n{}\r\n", "x".repeat(500_000)));
-    assert_eq!(at_once, 50, "for each of them it would be more than is done at once");
+    lone.say(0, &format!("PUB a r 500000\r\n{}\r\n", "x".repeat(500_000)));
+    let (delivered, _, _) = lone.handle(2, Event::Continue);
+    assert_eq!(delivered, 50, "to write it twice is all that a turn has time for");
 }
 
 #[test]

@@ -23,7 +23,7 @@ pub struct Rewritten {
 impl Rewritten {
     pub fn of(task: &Task) -> Rewritten {
         let mut whole = Vec::new();
-        let header_bytes = write(task, &mut whole);
+        let header_bytes = append_to(task, &mut whole);
         Rewritten {
             payload: task.payload.clone(),
             header_bytes: task.header_bytes,
@@ -45,8 +45,8 @@ pub fn is_needed(task: &Task) -> bool {
     task.attempts > 0 || task.reply.is_some()
 }
 
-/// Writes a message for its next delivery. Returns the length of its headers.
-pub fn write(task: &Task, out: &mut Vec<u8>) -> u32 {
+/// Appends a message as it is for its next delivery. Returns the length of its headers.
+pub fn append_to(task: &Task, out: &mut Vec<u8>) -> u32 {
     let (block, rest) = task.parts();
     let count = (task.attempts > 0).then(|| task.attempts.saturating_add(1).to_string());
     let reply = task.reply.as_deref().map(|reply| (headers::REPLY, reply));

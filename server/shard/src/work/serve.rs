@@ -253,7 +253,7 @@ impl Outlets {
     }
 }
 
-/// Gives a message to a member of its group, as `shared` if it was written anew so. Returns whether it was taken.
+/// Gives a message to a member of its group, as `shared` if there is that. Returns whether it was taken.
 fn deliver_task(
     (id, task, shared): (TaskId, &Task, Option<&Whole>),
     group: &Group,
@@ -269,7 +269,7 @@ fn deliver_task(
     let (payload, header_bytes) = if let Some((whole, header_bytes)) = shared {
         (Payload::Shared(whole), *header_bytes)
     } else if rewritten::is_needed(task) {
-        let header_bytes = rewritten::write(task, &mut with_headers);
+        let header_bytes = rewritten::append_to(task, &mut with_headers);
         (Payload::Copied(&with_headers), header_bytes)
     } else {
         (task.content(limits), task.header_bytes)
