@@ -238,10 +238,12 @@ pub fn write(flags: Flags, correlation_id: u64, block: &[u8], out: &mut Vec<u8>)
 }
 
 /// The first line of a block, which may hold a status, and what stands behind it. What is no block is as if
-/// it were empty.
-fn first_line(block: &[u8]) -> (&[u8], &[u8]) {
+/// it were empty. It is never shorter than [`VERSION_LINE`]: some readers pass over that many bytes, and
+/// would begin in the middle of whichever line comes to stand second.
+pub fn first_line(block: &[u8]) -> (&[u8], &[u8]) {
     let end = block.iter().position(|&byte| byte == b'\n').filter(|_| block.starts_with(VERSION));
-    end.map_or((VERSION_LINE, b"\r\n"), |end| block.split_at(end + 1))
+    let (first, rest) = end.map_or((VERSION_LINE, &b"\r\n"[..]), |end| block.split_at(end + 1));
+    (if first.len() < VERSION_LINE.len() { VERSION_LINE } else { first }, rest)
 }
 
 /// Appends a header. Its value may be anybody's words: they are one line.
@@ -373,6 +375,13 @@ mod tests {
     }
 
     #[test]
+    fn behind_a_first_line_that_is_too_short_no_header_comes_to_begin_elsewhere() {
+        let (block, mut out) = (b"NATS/1.0\nNats-Msg-Id: 1\nXRingbolt-Reply: a\r\n\r\n", Vec::new());
+        with(block, &[(MESSAGE_ID, b"")], &mut out);
+        assert_eq!(out, b"NATS/1.0\r\nXRingbolt-Reply: a\r\n\r\n");
+    }
+
+    #[test]
     fn whatever_a_value_holds_it_is_one_line() {
         let mut lines = Vec::new();
         put(ERROR, b"a\rb\nc\x0bd\x0ce\0f\x7fg\xffh\ti", &mut lines);
@@ -387,7 +396,7 @@ mod tests {
     fn a_status_and_whatever_ends_the_first_line_are_kept_with_the_headers_behind_them() {
         for (first, rest) in [
             ("NATS/1.0 100 Idle Heartbeat\r\n", "A: b\r\n\r\n"),
-            ("NATS/1.0\n", "A: b\n\n"),
+            ("NATS/1.0 100\n", "A: b\n\n"),
             ("NATS/1.0 \r\n", "\r\n"),
         ] {
             let (block, mut out) = (format!("{first}{rest}"), Vec::new());

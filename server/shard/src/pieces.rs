@@ -30,7 +30,8 @@ impl Bus {
         except: Option<ConnectionId>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        if publication.publisher.is_server() && self.outlets.ledger.of(Kind::Wide) > SAID_BYTES_MAX {
+        let waiting_bytes = self.outlets.ledger.of(Kind::Wide) - self.wide.spare.bytes();
+        if publication.publisher.is_server() && waiting_bytes > SAID_BYTES_MAX {
             turn.counters.add(Counter::DropsEmergency, 1);
             return false;
         }
@@ -99,6 +100,9 @@ impl Bus {
                 self.wide.give_back(part);
                 return taken;
             }
+            if let Some(rest) = part.rest {
+                self.wide.spare.keep(rest, turn.now, &mut self.outlets.ledger);
+            }
             delivered += bytes;
             // A receiver of all of them has room for them, and can have their publisher held back.
             let goes_on = taken < most && delivered < self.limits().outbox_bytes_max / 16;
@@ -149,7 +153,7 @@ impl Bus {
         let rest_of = rest.get_or_insert_with(|| {
             let route = route.expect("the first piece needs it");
             turn.charge(route.plain.len() / 64 + route.groups.len());
-            part.begin(route)
+            part.begin(route, &mut self.wide.spare, &mut self.outlets.ledger)
         });
         let foreign = rest_of.foreign || publication.foreign;
         let mut fan_out = FanOut { outlets: &mut self.outlets, subject_hash, hops: part.hops(), foreign };

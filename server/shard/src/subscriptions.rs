@@ -228,6 +228,7 @@ impl Bus {
         let receiver = self.outlets.delivery.receivers.get(id);
         let (own, count) =
             receiver.map_or((0, 0), |receiver| (receiver.interest_bytes, receiver.subscriptions.count()));
+        let own = own + self.outlets.work.kept_bytes_of(id);
         let texts = 2 * pattern.as_str().len() + 2 * sid.len();
         let more = SUBSCRIPTION_BYTES + texts + Router::bytes_of(pattern);
         let width = self.accounts.space(account).router.widened_by(pattern, group);

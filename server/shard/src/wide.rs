@@ -4,7 +4,8 @@
 //! What another shard's publisher says is kept behind such a message of its, in order, and its own shard is
 //! told to hold it back. Few are begun at a time: each has a list of its receivers.
 
-use crate::identity::{AccountId, ConnectionId, PublisherId};
+use crate::identity::{AccountId, ConnectionId, Nanos, PublisherId};
+use crate::ledger::{Kind, Ledger};
 use crate::message::{Marks, Message, Payload, Publication};
 use crate::router::{Route, Target};
 use bytes::Bytes;
@@ -14,6 +15,10 @@ use std::rc::Rc;
 
 /// Messages that are begun at a time.
 const BEGUN_MAX: usize = 8;
+
+/// A list of so many receivers is kept for the next message, and for so long.
+const SPARE_TARGETS_MIN: usize = 1 << 13;
+const SPARE_NANOS: u64 = 1_000_000_000;
 
 /// What a message takes here beside its texts and payload.
 const PART_BYTES: usize = size_of::<Part>() + 64;
@@ -28,6 +33,55 @@ pub struct Wide {
     line: VecDeque<PublisherId>,
     /// Pieces delivered so far: they come from either in turn.
     pieces: u64,
+    pub spare: Spare,
+}
+
+/// The memory of a long list of receivers that is done with. To copy the next one there takes a fraction of
+/// what it takes to memory that the kernel has yet to give. It counts itself in the ledger.
+#[derive(Debug, Default)]
+pub struct Spare {
+    list: Vec<Target>,
+    since: Nanos,
+}
+
+impl Spare {
+    fn copy_of(&mut self, targets: &[Target], ledger: &mut Ledger) -> Vec<Target> {
+        if targets.len() < SPARE_TARGETS_MIN {
+            return targets.to_vec();
+        }
+        let mut list = self.take(ledger);
+        if !(targets.len()..2 * targets.len()).contains(&list.capacity()) {
+            // Some more may have come by the next message.
+            list = Vec::with_capacity(targets.len() + targets.len() / 8);
+        }
+        list.extend_from_slice(targets);
+        list
+    }
+
+    /// Of a message that is delivered.
+    pub fn keep(&mut self, Rest { mut targets, .. }: Rest, now: Nanos, ledger: &mut Ledger) {
+        if targets.len() >= SPARE_TARGETS_MIN {
+            self.take(ledger);
+            targets.clear();
+            *self = Spare { list: targets, since: now };
+            ledger.add(Kind::Wide, self.bytes());
+        }
+    }
+
+    pub fn pass_time(&mut self, now: Nanos, ledger: &mut Ledger) {
+        if now.since(self.since) >= SPARE_NANOS {
+            self.take(ledger);
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.list.capacity() * size_of::<Target>()
+    }
+
+    fn take(&mut self, ledger: &mut Ledger) -> Vec<Target> {
+        ledger.subtract(Kind::Wide, self.bytes());
+        std::mem::take(&mut self.list)
+    }
 }
 
 /// Whom a message is for.
@@ -64,7 +118,7 @@ pub struct Part {
 /// Who is yet to get a message that is begun.
 #[derive(Debug)]
 pub struct Rest {
-    pub targets: Box<[Target]>,
+    pub targets: Vec<Target>,
     pub next_target: usize,
     pub groups: Box<[Rc<str>]>,
     pub next_group: usize,
@@ -136,7 +190,7 @@ impl Wide {
 
     /// Memory that all of it takes.
     fn bytes(&self) -> usize {
-        self.of.values().flatten().map(Part::bytes).sum()
+        self.of.values().flatten().map(Part::bytes).sum::<usize>() + self.spare.bytes()
     }
 
     /// Recounts who waits. Returns the memory that it takes.
@@ -209,14 +263,14 @@ impl Part {
     }
 
     /// Lists who gets it.
-    pub fn begin(&self, route: &Route) -> Rest {
+    pub fn begin(&self, route: &Route, spare: &mut Spare, ledger: &mut Ledger) -> Rest {
         let (plain, groups) = match &self.to {
             To::Everyone(_) => (true, route.groups.iter().map(|group| Rc::clone(&group.name)).collect()),
             To::OfShard { plain, group, .. } => {
                 (*plain, group.iter().map(|name| Rc::from(&**name)).collect())
             }
         };
-        let targets = if plain { route.plain.to_vec().into_boxed_slice() } else { Box::default() };
+        let targets = if plain { spare.copy_of(&route.plain, ledger) } else { Vec::new() };
         Rest { targets, next_target: 0, groups, next_group: 0, foreign: route.foreign }
     }
 
@@ -232,7 +286,7 @@ impl Part {
 
 impl Rest {
     fn bytes(&self) -> usize {
-        self.targets.len() * size_of::<Target>() + self.groups.len() * size_of::<Rc<str>>()
+        self.targets.capacity() * size_of::<Target>() + self.groups.len() * size_of::<Rc<str>>()
     }
 
     /// Whether a piece for so many subscriptions may come to groups, whose members are those of that moment.

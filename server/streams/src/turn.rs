@@ -6,6 +6,7 @@ use crate::host::{ADVISED, Address, Host, Incident, Outgoing, Reach};
 use crate::json;
 use crate::settings::Settings;
 use crate::time::{Clock, Time};
+use ringbolt_protocol::headers::first_line;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Arguments;
@@ -173,6 +174,28 @@ pub fn put_headers(out: &mut Vec<u8>, block: &[u8], lines: Arguments<'_>) {
 /// A block without the headers whose lines begin with one of these.
 pub fn without_headers(block: &[u8], beginnings: &[&str]) -> Vec<u8> {
     let stays = |line: &&[u8]| !beginnings.iter().any(|name| line.starts_with(name.as_bytes()));
-    let kept = block.split_inclusive(|&byte| byte == b'\n').filter(stays).collect::<Vec<&[u8]>>().concat();
+    let lines = |text| <[u8]>::split_inclusive(text, |&byte| byte == b'\n');
+    let kept = if lines(block).all(|line| stays(&line)) {
+        block.to_vec()
+    } else {
+        let (first, rest) = first_line(block);
+        std::iter::once(first).chain(lines(rest).filter(stays)).collect::<Vec<&[u8]>>().concat()
+    };
     if kept == b"NATS/1.0\r\n\r\n" { Vec::new() } else { kept }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_headers;
+
+    #[test]
+    fn behind_a_first_line_that_is_too_short_no_header_comes_to_begin_elsewhere() {
+        let block = b"NATS/1.0\nNats-Batch-x\nXRingbolt-Reply: a\r\n\r\n";
+        assert_eq!(without_headers(block, &["Nats-Batch-"]), b"NATS/1.0\r\nXRingbolt-Reply: a\r\n\r\n");
+        assert_eq!(
+            without_headers(block, &["Nats-TTL:"]),
+            block,
+            "with nothing to take out it is as it came"
+        );
+    }
 }

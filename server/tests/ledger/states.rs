@@ -221,6 +221,12 @@ pub const ALL: &[State] = &[
         let id = bed.nats();
         bed.many(id, 500, |number| format!("SUB {number:03000}.* {number}\r\n"));
     }),
+    ("members that have left and hold a message", Once, |bed| {
+        let id = bed.nats();
+        let subject = "s".repeat(200);
+        let member = format!("SUB {subject} g;ack;wait=1h;inflight=65535 1\r\n");
+        bed.many(id, 5000, |_| format!("{member}PUB {subject} 0\r\n\r\nUNSUB 1\r\n"));
+    }),
     ("members with long subjects", Once, |bed| {
         let id = bed.nats();
         bed.many(id, 500, |number| format!("SUB {number:03000} g;ack {number}\r\n"));

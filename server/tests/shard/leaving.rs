@@ -394,3 +394,20 @@ fn the_end_waits_until_other_shards_have_forgotten_who_left() {
     world.settle(&BTreeSet::new());
     assert!(world.is_drained());
 }
+
+#[test]
+fn who_leaves_with_very_many_subscriptions_has_few_of_them_listed_at_a_time() {
+    const MANY: u32 = 12_000;
+    let limits = Limits { subscriptions_max: MANY as usize, outbox_bytes_max: 4 << 20, ..small_limits(1) };
+    let mut world = World::new(Limits { turn_steps: 400, client_steps: 80, ..limits }, 1);
+    let many = world.connect(0);
+    world.clients[many].hello();
+    (1..=MANY).for_each(|id| world.clients[many].subscribe(id, "a", None, SlowConsumer::Default));
+    world.write(many);
+    world.settle(&BTreeSet::new());
+    assert_eq!(world.count(Counter::Subscriptions), u64::from(MANY));
+    // Each event is held against what was charged for it.
+    world.crash(many);
+    world.settle(&BTreeSet::new());
+    assert!(world.is_forgotten(many));
+}

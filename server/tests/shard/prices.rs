@@ -271,3 +271,61 @@ fn a_route_with_a_group_is_not_found_anew_for_each_piece_of_a_large_message() {
     assert_eq!(lone.count(Counter::MessagesOut), 2301);
     assert!(lone.count(Counter::RouteCacheMisses) - found <= 3);
 }
+
+#[test]
+fn a_group_with_many_large_messages_keeps_no_other_waiting() {
+    let mut lone = having_heard("SUB a first;ack 1\r\nSUB b second;ack 2\r\n");
+    let block = format!("NATS/1.0\r\n{}\r\n", "A: b\r\n".repeat(30_000));
+    for subject in ["a"; 20].into_iter().chain(["b"]) {
+        lone.say(0, &format!("HPUB {subject} {0} {0}\r\n{block}\r\n", block.len()));
+        lone.catch_up();
+    }
+    lone.connect(1);
+    lone.say(1, "SUB a first;ack 1\r\nUNSUB 1 20\r\nSUB b second;ack 2\r\nUNSUB 2 1\r\n");
+    lone.catch_up();
+    lone.handle(2, Event::Closed(turns::client(0), Departure::Ordinary));
+    (3..9).for_each(|turn| _ = lone.handle(turn, Event::Continue));
+    assert!(lone.count(Counter::MessagesOut) < 21 + 15, "the first has more");
+    assert_eq!(lone.count(Counter::Subscriptions), 1, "the second has had its message");
+}
+
+#[test]
+fn requests_that_are_put_off_take_no_room_from_the_next_while_members_are_free() {
+    let mut lone = having_heard("SUB a g;ack;pending=2 1\r\n");
+    let block = format!("NATS/1.0\r\n{}\r\n", "A: b\r\n".repeat(700));
+    lone.say(0, &format!("HPUB a r {0} {0}\r\n{block}\r\n", block.len()).repeat(30));
+    assert_eq!((lone.catch_up().0, lone.count(Counter::DropsWorkFull)), (30, 0));
+}
+
+/// A hundred members of a group, of which all leave but the last.
+fn all_but_the_last(group: usize) -> String {
+    let joins = (0..99).map(|id| format!("SUB a g{group};ack {id}\r\n"));
+    let leaves = (0..99).map(|id| format!("UNSUB {id}\r\n"));
+    joins.chain([format!("SUB last g{group};ack last{group}\r\n")]).chain(leaves).collect()
+}
+
+#[test]
+fn who_keeps_the_last_places_of_tables_pays_for_all_before_them() {
+    let limits = Limits { subscriptions_max: 10_000, memory_bytes_max: 4 << 20, ..small_limits(1) };
+    let mut lone = Lone::new(&limits, &Access::default());
+    lone.connect(0);
+    lone.say(0, "CONNECT {\"verbose\":false}\r\n");
+    for group in 0..600 {
+        lone.say(0, &all_but_the_last(group));
+        lone.catch_up();
+    }
+    let (taken, most) = (lone.count(Counter::MemoryInterest), limits.interest_bytes_max() as u64);
+    assert!((most / 4..most * 6 / 10).contains(&taken), "{taken} of {most}");
+}
+
+#[test]
+fn a_table_gets_small_when_the_last_who_left_has_settled_what_it_held() {
+    let mut lone = having_heard("SUB stays g0;ack stays\r\n");
+    let before = lone.count(Counter::MemoryInterest);
+    lone.connect(1);
+    lone.say(1, &format!("{}PUB last 0\r\n\r\nUNSUB last0\r\n", all_but_the_last(0)));
+    assert_eq!(lone.catch_up().0, 1);
+    lone.handle(1 << 20, Event::Closed(turns::client(1), Departure::Ordinary));
+    lone.catch_up();
+    assert!(lone.count(Counter::MemoryInterest) < before + 500);
+}

@@ -402,3 +402,27 @@ fn the_route_is_not_found_anew_for_each_piece_while_subscriptions_end() {
     assert!(got_first > 0 && all_got(&mut world, &all) > got_first, "it was under way");
     assert_eq!(world.count(Counter::RouteCacheMisses), found);
 }
+
+#[test]
+fn the_memory_of_a_long_list_of_receivers_serves_the_next_message_and_then_goes() {
+    const MANY: u32 = 9000;
+    let limits = Limits { turn_steps: 4000, client_steps: 4000, subscriptions_max: MANY as usize, ..roomy() };
+    let mut world = World::new(limits, 1);
+    let [many, publisher] = [(); 2].map(|()| client(&mut world, 0));
+    (1..=MANY).for_each(|id| world.clients[many].subscribe(id, "wide", None, SlowConsumer::Default));
+    world.write(many);
+    world.settle(&BTreeSet::new());
+    publish(&mut world, publisher, "wide", 1..2);
+    world.settle(&BTreeSet::new());
+    let kept = world.count(Counter::MemoryDeferred);
+    assert!(kept >= 8 * u64::from(MANY), "{kept}");
+    world.clients[many].unsubscribe(1, 0);
+    world.write(many);
+    world.settle(&BTreeSet::new());
+    publish(&mut world, publisher, "wide", 2..3);
+    world.settle(&BTreeSet::new());
+    assert_eq!(world.count(Counter::MemoryDeferred), kept, "it is the same list");
+    assert_eq!(got(&mut world, many).len() as u32, 2 * MANY - 1);
+    world.tick(1_000_000_000);
+    assert_eq!(world.count(Counter::MemoryDeferred), 0);
+}

@@ -10,6 +10,7 @@ use crate::identity::{ConnectionId, HashSeed, Nanos, PublisherId, ShardId};
 use crate::parts::Spilling;
 use crate::router::subjects::SubjectId;
 use crate::table::Key;
+use crate::tally;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use std::borrow::Cow;
@@ -148,17 +149,21 @@ impl Subscriptions {
 
     /// All of them, in the order they were made as far as keys tell.
     pub fn keys(&self) -> Vec<Key> {
-        let mut keys = self.keys_in_no_order();
+        let mut keys = self.some_keys(usize::MAX);
         keys.sort_unstable();
         keys
     }
 
-    /// Likewise: to sort very many takes long.
-    pub fn keys_in_no_order(&self) -> Vec<Key> {
+    /// So many at most, in no order. Each takes a step.
+    pub fn some_keys(&self, most: usize) -> Vec<Key> {
+        let mut keys = Vec::with_capacity(self.count().min(most));
+        tally::did(keys.capacity());
         match self {
-            Subscriptions::Native(map) => map.iter().flat_map(|map| map.values().copied()).collect(),
-            Subscriptions::Nats(map) => map.iter().flat_map(|map| map.values().copied()).collect(),
+            Subscriptions::Native(Some(map)) => keys.extend(map.values().take(most)),
+            Subscriptions::Nats(Some(map)) => keys.extend(map.values().take(most)),
+            Subscriptions::Native(None) | Subscriptions::Nats(None) => {}
         }
+        keys
     }
 }
 

@@ -44,6 +44,7 @@ impl Members {
             self.bus.accounts.begin_forgetting();
         }
         self.bus.outlets.delivery.pool.pass_time(turn.now);
+        self.bus.wide.spare.pass_time(turn.now, &mut self.bus.outlets.ledger);
         self.scanned_at = turn.now;
         self.bus.incidents.catch_up(turn);
         self.leave_further(turn);

@@ -50,7 +50,7 @@ impl Members {
         if self.teardowns.contains_key(&id) {
             return;
         }
-        let mut teardown = Teardown::of(receiver);
+        let mut teardown = Teardown::default();
         self.bus.outlets.delivery.let_publishers_go_of(id, turn);
         if !self.pace.has_left(turn.now) || !teardown.go_on(id, self.pace.share(), &mut self.bus, turn) {
             self.teardowns.insert(id, teardown);

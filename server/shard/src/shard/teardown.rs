@@ -5,32 +5,41 @@
 //! it, and no group gives it anything.
 
 use crate::bus::Bus;
-use crate::delivery::receiver::Receiver;
 use crate::identity::ConnectionId;
 use crate::steps::INTEREST_STEPS;
 use crate::table::Key;
 use crate::turn::Turn;
 
+/// Subscriptions that are listed at a time: to list all that a connection may have takes milliseconds.
+const LISTED_AT_ONCE: usize = 64;
+
 /// What is left to be done of the end of one connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Teardown {
-    /// Subscriptions, in no order.
+    /// The subscriptions that end next.
     keys: Vec<Key>,
     /// The edge has nothing of it any more.
     pub gone: bool,
 }
 
 impl Teardown {
-    pub fn of(receiver: &Receiver) -> Teardown {
-        debug_assert!(!receiver.open, "nothing more comes to who leaves");
-        Teardown { keys: receiver.subscriptions.keys_in_no_order(), gone: false }
+    /// Whether it has another subscription, which is then the last of `keys`.
+    fn has_more(&mut self, id: ConnectionId, bus: &Bus) -> bool {
+        if self.keys.is_empty()
+            && let Some(receiver) = bus.outlets.delivery.receivers.get(id)
+        {
+            debug_assert!(!receiver.open, "nothing more comes to who leaves");
+            self.keys = receiver.subscriptions.some_keys(LISTED_AT_ONCE);
+        }
+        !self.keys.is_empty()
     }
 
     /// Gives back as many subscriptions, messages or requests as so many steps are about, one at least.
     /// Returns whether that was all.
     pub fn go_on(&mut self, id: ConnectionId, steps: i64, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         let (from, until) = (turn.left(), turn.left() - steps);
-        while (turn.left() == from || turn.left() > until)
+        while self.has_more(id, bus)
+            && (turn.left() == from || turn.left() > until)
             // Shards that have ended confirm nothing.
             && (bus.draining || !bus.outlets.mesh.is_flooded_with_interest())
             && let Some(key) = self.keys.pop()

@@ -74,7 +74,7 @@ impl Book {
 
     /// Compares what is known of members with them.
     fn check_members(&self) {
-        let (mut open, mut leaving) = (0, 0);
+        let (mut open, mut leaving, mut kept_for) = (0, 0, std::collections::BTreeMap::new());
         for (group, members) in self.groups.iter().map(|(key, group)| (key, &group.members)) {
             for (key, member) in members.keyed() {
                 if let breaker::State::Open(until) = member.breaker.state() {
@@ -87,7 +87,12 @@ impl Book {
                 assert!(known.is_some_and(|own| own.contains(&(group, key))), "who leaves is found");
                 leaving += 1;
             }
+            for connection in members.connection_ids() {
+                *kept_for.entry(connection).or_insert(0) += members.kept_bytes_of(connection);
+            }
         }
+        kept_for.retain(|_, bytes| *bytes > 0);
+        assert_eq!(self.kept_for, kept_for, "memory that groups keep for connections");
         assert_eq!(self.breakers.len(), open, "breakers that are open");
         let known: usize = self.leaving.values().map(|own| own.len()).sum();
         assert_eq!(known, leaving, "members that have left and hold something");

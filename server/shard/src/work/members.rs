@@ -27,6 +27,7 @@ pub struct Member {
     holder: usize,
     /// Its place in the turns; without one it has unsubscribed, and has still to settle what it holds.
     place: Option<u32>,
+    /// Until it has unsubscribed.
     pub pattern: Box<str>,
     has_wildcard: bool,
     /// It speaks the native dialect.
@@ -66,6 +67,16 @@ struct Holder {
     refused: Option<Refused>,
 }
 
+/// Where that is, and what the group keeps for the connection.
+#[derive(Clone, Copy, Debug)]
+struct Presence {
+    holder: u32,
+    /// The highest place in the table that a member of it has had: the table may not get smaller than that.
+    highest: u32,
+    /// Its members that have left and hold something.
+    leaving: u32,
+}
+
 /// What an outbox had no room for. Until there may be room, only what is smaller and more important is tried:
 /// what is as important would take the room that it waits for.
 #[derive(Clone, Copy, Debug)]
@@ -85,7 +96,7 @@ pub struct Members {
     turns: Vec<u32>,
     turn: usize,
     holders: Slab<Holder>,
-    holder_of: HashMap<ConnectionId, usize, FixedState>,
+    holder_of: HashMap<ConnectionId, Presence, FixedState>,
     held: usize,
     /// Of those who are given messages.
     patterns_bytes: usize,
@@ -97,14 +108,32 @@ pub struct Members {
 const SPARE_PLACES: usize = 8;
 /// Places that are looked at in a step.
 const PLACES_A_STEP: usize = 64;
+/// What a place takes that is nobody's, in a table that has just grown.
+const PLACE_BYTES: usize = 40;
+/// What a member that has left takes beside itself: the set of what it holds, and its entry in the book.
+const LEAVING_BYTES: usize = 144;
 
 impl Members {
-    /// Memory that those take who are given messages, roughly.
+    /// Memory that all of them take, roughly.
     pub fn bytes(&self) -> usize {
         let lists = self.turns.capacity() * size_of::<u32>() + self.holders.capacity() * size_of::<Holder>();
         let maps = self.of_subscription.allocation_size() + self.holder_of.allocation_size();
-        let own = self.turns.len() * size_of::<Member>() + self.patterns_bytes;
+        let leaving = (self.table.len() - self.turns.len()) * LEAVING_BYTES;
+        let own = self.table.len() * size_of::<Member>() + self.patterns_bytes + leaving;
         own + self.table.places_bytes() + lists + maps + self.ring.bytes()
+    }
+
+    /// The part of that which stays for a connection, however few subscriptions it has.
+    pub fn kept_bytes_of(&self, connection: ConnectionId) -> usize {
+        self.holder_of.get(&connection).map_or(0, |own| {
+            let places = (own.highest as usize).saturating_sub(SPARE_PLACES);
+            places * PLACE_BYTES + own.leaving as usize * (size_of::<Member>() + LEAVING_BYTES)
+        })
+    }
+
+    /// Those that it is there for.
+    pub fn connection_ids(&self) -> impl Iterator<Item = ConnectionId> {
+        self.holder_of.keys().copied()
     }
 
     /// Whether there were many more.
@@ -150,8 +179,10 @@ impl Members {
         pattern: &str,
         balance: &Balance,
     ) {
-        let new = || self.holders.insert(Holder::default());
-        let holder = *self.holder_of.entry(connection).or_insert_with(new);
+        let new =
+            || Presence { holder: self.holders.insert(Holder::default()) as u32, highest: 0, leaving: 0 };
+        let own = self.holder_of.entry(connection).or_insert_with(new);
+        let holder = own.holder as usize;
         self.holders[holder].subscriptions += 1;
         let key = self.table.insert(Member {
             subscription,
@@ -165,6 +196,7 @@ impl Members {
             load: Load::default(),
             breaker: Breaker::default(),
         });
+        own.highest = own.highest.max(key.index());
         self.turns.push(key.index());
         self.patterns_bytes += pattern.len();
         let other = self.of_subscription.insert(subscription, key);
@@ -179,7 +211,7 @@ impl Members {
         let Some(member) = self.table.get_mut(key) else { return };
         let (connection, holder) = (member.connection, member.holder);
         let Some(place) = member.place else { return };
-        self.patterns_bytes -= member.pattern.len();
+        self.patterns_bytes -= std::mem::take(&mut member.pattern).len();
         let known = self.of_subscription.remove(&member.subscription);
         debug_assert_eq!(known, Some(key), "a member is found by its subscription");
         self.close_gap(place as usize);
@@ -189,6 +221,7 @@ impl Members {
         }
         debug_assert!(self.holders[holder].subscriptions > 0, "it was counted when it joined");
         self.holders[holder].subscriptions -= 1;
+        self.presence(connection).leaving += 1;
         self.forget_idle(key);
         self.shrink();
     }
@@ -213,14 +246,28 @@ impl Members {
     fn forget_idle(&mut self, key: Key) {
         let member = &self.table[key];
         let (connection, holder) = (member.connection, member.holder);
-        if member.place.is_none() && member.held.is_empty() {
+        debug_assert!(member.place.is_none(), "it has left");
+        if member.held.is_empty() {
             self.table.remove(key);
+            self.presence(connection).leaving -= 1;
         }
         if self.holders[holder].subscriptions == 0 && self.holders[holder].held == 0 {
             self.holders.remove(holder);
             let found = self.holder_of.remove(&connection);
-            debug_assert_eq!(found, Some(holder), "a connection is found by its id");
+            debug_assert!(found.is_some_and(|own| own.holder as usize == holder), "it is found by its id");
         }
+    }
+
+    /// Who had left has settled all. Very many may at once, so tables get smaller only with the last of them.
+    pub fn forget_settled(&mut self, key: Key) {
+        self.forget_idle(key);
+        if !self.some_are_leaving() {
+            self.shrink();
+        }
+    }
+
+    fn presence(&mut self, connection: ConnectionId) -> &mut Presence {
+        self.holder_of.get_mut(&connection).expect("it has a member")
     }
 
     /// A member is given a message, and has had its turn. Returns its key.
@@ -235,7 +282,7 @@ impl Members {
         self.table.key_at(index)
     }
 
-    /// A message is no longer held by that member. Returns whether that had left and is forgotten.
+    /// A message is no longer held by that member. Returns whether that had left and is to be forgotten.
     pub fn let_go(&mut self, key: Key, id: TaskId) -> bool {
         let Some(member) = self.table.get_mut(key) else { return false };
         if !member.held.remove(&id) {
@@ -245,11 +292,7 @@ impl Members {
         debug_assert!(self.held > 0 && holder.held > 0, "it was counted when it was given");
         self.held -= 1;
         holder.held -= 1;
-        let last = member.place.is_none() && member.held.is_empty();
-        if last {
-            self.forget_idle(key);
-        }
-        last
+        member.place.is_none() && member.held.is_empty()
     }
 
     /// The connection of a member had no room for a message.
@@ -260,12 +303,12 @@ impl Members {
 
     /// What a connection had no room for last.
     pub fn refused_by(&self, connection: ConnectionId) -> Option<Refused> {
-        self.holders[*self.holder_of.get(&connection)?].refused
+        self.holders[self.holder_of.get(&connection)?.holder as usize].refused
     }
 
     /// A connection may have room. Returns what it had none for.
     pub fn ask_again(&mut self, connection: ConnectionId) -> Option<Refused> {
-        self.holders[*self.holder_of.get(&connection)?].refused.take()
+        self.holders[self.holder_of.get(&connection)?.holder as usize].refused.take()
     }
 
     /// Whether the connection of a member may have room for such a message.
@@ -379,6 +422,8 @@ impl Members {
             placed += usize::from(member.place.is_some());
         }
         assert_eq!(self.turns.len(), placed, "every place is a member's");
+        let leaving: u32 = self.holder_of.values().map(|own| own.leaving).sum();
+        assert_eq!(leaving as usize, self.table.len() - placed, "members that have left");
         assert_eq!(self.patterns_bytes, self.iter().map(|member| member.pattern.len()).sum::<usize>());
         let keyed = matches!(balance, Balance::Key(_));
         assert_eq!(self.ring.check(), if keyed { placed } else { 0 }, "members on the ring");

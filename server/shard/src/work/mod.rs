@@ -14,6 +14,7 @@ mod group;
 pub mod hand_over;
 pub mod letters;
 mod members;
+mod membership;
 mod offers;
 pub mod options;
 mod rewritten;
@@ -75,6 +76,8 @@ pub struct Book {
     sizes: BTreeSet<(u32, Key)>,
     /// What groups take beside their messages.
     groups_bytes: usize,
+    /// See [`Book::kept_bytes_of`].
+    kept_for: BTreeMap<ConnectionId, usize>,
     /// Messages that members have.
     in_flight: usize,
     /// Waiting messages that have a deadline, by it.
@@ -92,8 +95,12 @@ pub struct Book {
     /// Likewise, in a later turn, and connections whose room is offered then.
     ready_later: Vec<Key>,
     rooms_later: Vec<ConnectionId>,
+    /// The last group that was served before others were left for later: those behind it come first then.
+    served_last: Key,
     /// There is something in `ready`, `rooms` or `stranded` to be looked at when the event is handled.
     unsettled: bool,
+    /// Messages wait for that though members may be free.
+    has_put_off: bool,
     rooms: Rooms,
     stranded: Stranded,
     offers: Offers,
@@ -126,6 +133,7 @@ impl Book {
             bytes: 0,
             sizes: BTreeSet::new(),
             groups_bytes: 0,
+            kept_for: BTreeMap::new(),
             in_flight: 0,
             deadlines: BTreeSet::new(),
             breakers: BTreeSet::new(),
@@ -134,8 +142,10 @@ impl Book {
             hands_over: false,
             ready_later: Vec::new(),
             rooms_later: Vec::new(),
+            served_last: Key::NOTHING,
             is_behind: false,
             unsettled: false,
+            has_put_off: false,
             rooms: Rooms::default(),
             stranded: Stranded::default(),
             offers: Offers::default(),
@@ -169,18 +179,17 @@ impl Book {
         let known = self.names.get(&name).copied();
         let key = known.unwrap_or_else(|| {
             let group = Group::new(account, &name.1, options.clone(), pattern, self.hash_seed);
+            self.groups_bytes += group.own_bytes();
             let key = self.groups.insert(group);
             self.names.insert(name, key);
             key
         });
         debug_assert_eq!(self.groups.len(), self.names.len(), "a name is that of a group");
         let group = &mut self.groups[key];
-        let before = if known.is_some() { group.own_bytes() } else { 0 };
         if group.members.is_empty() {
             group.options = options;
         }
-        group.join(subscription, connection, pattern, native);
-        self.groups_bytes += group.own_bytes() - before;
+        self.change_members(key, connection, |group| group.join(subscription, connection, pattern, native));
         self.wake(key);
         key
     }
@@ -210,10 +219,7 @@ impl Book {
         }
         // What it could not be given, another subscription of its connection may be.
         self.ask_again(key, connection);
-        let group = &mut self.groups[key];
-        self.groups_bytes -= group.own_bytes();
-        group.leave(member);
-        self.groups_bytes += group.own_bytes();
+        self.change_members(key, connection, |group| group.leave(member));
         self.look_for_stranded(key);
         self.wake(key);
         self.forget_if_over(key);
@@ -483,6 +489,7 @@ impl Book {
     /// Who had left has settled the last of what it held.
     #[cold]
     fn forget_leaving(&mut self, connection: ConnectionId, member: (Key, Key)) {
+        self.change_members(member.0, connection, |group| group.members.forget_settled(member.1));
         let Some(members) = self.leaving.get_mut(&connection) else { return };
         members.remove(&member);
         if members.is_empty() {

@@ -69,6 +69,10 @@ impl Outlets {
         }
         // Each of many groups may get it.
         let waits = rewritten::is_needed(&task) && is_put_off(task.rewriting_steps(), turn.taken());
+        if self.work.has_put_off && !self.work.has_room_for(&task, self.limits.work_bytes_max) {
+            // What waits only for the end of the event takes no room from it.
+            self.serve(group, &mut { SERVED_AT_ONCE }, turn);
+        }
         let (kept, shed) = self.work.add(task, self.limits.work_bytes_max);
         turn.counters.add(Counter::DropsWorkFull, shed);
         turn.charge(shed as usize * FORGET_STEPS);
@@ -76,7 +80,9 @@ impl Outlets {
             self.work.seen.note(group, id, task, turn.now);
         }
         self.confirm(message.publication, confirm, kept, false, turn);
-        if !waits {
+        if waits {
+            self.work.has_put_off = true;
+        } else {
             self.serve(group, &mut { SERVED_AT_ONCE }, turn);
         }
         kept.is_some()
@@ -170,7 +176,7 @@ impl Outlets {
     /// Serves the groups that may have something to deliver.
     #[cold]
     pub fn serve_ready(&mut self, turn: &mut Turn<'_>) {
-        self.work.unsettled = false;
+        (self.work.unsettled, self.work.has_put_off) = (false, false);
         let mut left = SERVED_AT_ONCE;
         for connection in self.work.rooms.take_freed() {
             self.offer_room(connection, &mut left, turn);
@@ -178,8 +184,25 @@ impl Outlets {
         let mut ready = std::mem::take(&mut self.work.ready);
         ready.sort_unstable();
         ready.dedup();
+        if ready.len() > 1 {
+            return self.serve_in_turn(ready, left, turn);
+        }
         for group in ready {
             self.serve(group, &mut left, turn);
+        }
+    }
+
+    /// Several groups: none keeps the others waiting by having more than is done at once, time after time.
+    #[inline(never)]
+    fn serve_in_turn(&mut self, mut groups: Vec<Key>, mut left: usize, turn: &mut Turn<'_>) {
+        let had_their_turn = groups.partition_point(|&group| group <= self.work.served_last);
+        groups.rotate_left(had_their_turn);
+        for group in groups {
+            let is_served = left > 0;
+            self.serve(group, &mut left, turn);
+            if is_served && left == 0 {
+                self.work.served_last = group;
+            }
         }
     }
 
@@ -231,9 +254,11 @@ impl Outlets {
                     let steps = task.rewriting_steps();
                     *left = left.saturating_sub(steps / KEEP_STEPS);
                     turn.charge(steps);
-                    book.rewritten = is_large.then(|| Rewritten::of(task));
+                    if is_large {
+                        book.rewritten = Some(Rewritten::of(task));
+                    }
                 }
-                shared = book.rewritten.as_ref().map(|last| &last.whole);
+                shared = book.rewritten.as_ref().filter(|_| is_large).map(|last| &last.whole);
             }
             let taken =
                 room && deliver_task((given.id, task, shared), waiting, target, limits, delivery, turn);

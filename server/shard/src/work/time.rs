@@ -21,10 +21,10 @@ impl Outlets {
         if self.work.changing.is_empty() {
             for connection in std::mem::take(&mut self.work.changed) {
                 let receiver = self.delivery.receivers.get(connection);
-                self.work
-                    .changing
-                    .extend(receiver.iter().flat_map(|own| own.subscriptions.keys_in_no_order()));
+                let keys = receiver.iter().flat_map(|own| own.subscriptions.some_keys(usize::MAX));
+                self.work.changing.extend(keys);
             }
+            turn.charge(self.work.changing.len());
         }
         self.work.pass_time();
         self.do_what_is_due(turn);

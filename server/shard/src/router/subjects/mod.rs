@@ -263,15 +263,19 @@ impl Subjects {
     }
 
     /// Resolves and pins, for as long as a connection has it interned. `None`: the table is full of
-    /// pinned subjects.
+    /// pinned subjects, or the account has pinned as many as it leaves to the others.
     pub fn pin(&mut self, subject: Subject<'_>) -> Option<SubjectId> {
         let hash = self.hash(subject);
-        let id = self.find(hash, subject.as_bytes()).unwrap_or_else(|| {
+        let known = self.find(hash, subject.as_bytes());
+        let is_first = known.is_none_or(|id| self.entries[id.0].pins == 0);
+        if is_first && !self.quota.may_pin(self.pinned) {
+            return None;
+        }
+        let id = known.unwrap_or_else(|| {
             let place = self.place_for(subject, true);
             self.put(subject, hash, place)
         });
-        let is_first = self.entries[id.0].pins == 0;
-        if id == SCRATCH || is_first && !self.quota.may_pin(self.pinned) {
+        if id == SCRATCH {
             return None;
         }
         self.entries[id.0].pins += 1;

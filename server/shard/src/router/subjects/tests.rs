@@ -195,7 +195,6 @@ fn pins_of_others_take_no_place_of_subjects_that_are_only_used() {
     let mut pinned = 0;
     for subjects in &mut all {
         pinned += (0..1000).filter_map(|number| subjects.pin(subject_of(&format!("s.{number}")))).count();
-        (0..2).for_each(|_| whole_round(subjects));
     }
     assert!((1900..=2000 + 8 * 8).contains(&pinned), "{pinned}");
     (0..1000).for_each(|number| assert_ne!(other.resolve(subject_of(&format!("s.{number}"))), SCRATCH));
