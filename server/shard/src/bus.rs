@@ -293,7 +293,10 @@ impl Bus {
         let ledger = &self.outlets.ledger;
         for (gauge, bytes) in [
             (Counter::OutboxBytes, delivery.memory_bytes()),
-            (Counter::MemoryWork, work.bytes() + work.other_bytes()),
+            (
+                Counter::MemoryWork,
+                work.bytes() + work.other_bytes() + work.groups_bytes() - work.interest_bytes(),
+            ),
             (Counter::MemoryBegun, ledger.of(Kind::Begun)),
             (Counter::MemoryDeferred, ledger.of(Kind::Deferred) + ledger.of(Kind::Wide)),
             (Counter::MemoryGathered, ledger.of(Kind::Gathered)),

@@ -40,7 +40,7 @@ impl Kind {
 }
 
 /// What one may have of anything, however much others have.
-const OWN_BYTES_MIN: usize = 4 << 10;
+pub const OWN_BYTES_MIN: usize = 4 << 10;
 
 /// Whether one who has `own` bytes of something may have `more`, where `taken` of `most` is taken by all: no
 /// more than is left to the others, so that nobody takes it all, and a little in any case.

@@ -4,7 +4,7 @@ use crate::bus::Bus;
 use crate::delivery::subscription::{SUBSCRIPTION_BYTES, Subscription, Wanted};
 use crate::for_streams::{Application, Said};
 use crate::identity::{AccountId, ConnectionId, ShardId};
-use crate::ledger::{Kind, may_have};
+use crate::ledger::{Kind, OWN_BYTES_MIN, may_have};
 use crate::mesh::batch::Record;
 use crate::router::{Router, Target, WIDTH_MAX};
 use crate::steps::{INTEREST_STEPS, NODE_STEPS, steps_of_text};
@@ -45,9 +45,9 @@ impl Bus {
         let mut member_bytes = 0;
         if let (Some(options), Some(name), None) = (work, group, durable) {
             let member = (key, id, sid.is_empty());
-            let before = self.outlets.work.groups_bytes();
+            let before = self.outlets.work.interest_bytes();
             let group = self.outlets.work.join(account, name, options, pattern.as_str(), member);
-            member_bytes = self.outlets.work.groups_bytes() - before;
+            member_bytes = self.outlets.work.interest_bytes() - before;
             turn.charge(self.outlets.work.membership_steps(group));
             self.outlets.delivery.subscriptions[key].join(group);
         }
@@ -228,19 +228,22 @@ impl Bus {
         let receiver = self.outlets.delivery.receivers.get(id);
         let (own, count) =
             receiver.map_or((0, 0), |receiver| (receiver.interest_bytes, receiver.subscriptions.count()));
-        let own = own + self.outlets.work.kept_bytes_of(id);
         let texts = 2 * pattern.as_str().len() + 2 * sid.len();
         let more = SUBSCRIPTION_BYTES + texts + Router::bytes_of(pattern);
         let width = self.accounts.space(account).router.widened_by(pattern, group);
         // Who has many leaves as much to others, or half.
         let width_max = WIDTH_MAX - count.min(WIDTH_MAX / 2);
+        let kept = self.outlets.work.kept_for(id);
+        let own = own + kept.leaving_bytes;
+        // Who has next to nothing has filled no table.
+        let own = if own + more > OWN_BYTES_MIN { own + kept.places_bytes } else { own };
         may_have(own, more, self.interest_taken(), self.limits().interest_bytes_max())
             && width.is_none_or(|width| width <= width_max)
     }
 
     /// Memory of all subscriptions, patterns and groups.
     pub fn interest_taken(&self) -> usize {
-        self.outlets.ledger.of(Kind::Interest) + self.outlets.work.groups_bytes()
+        self.outlets.ledger.of(Kind::Interest) + self.outlets.work.interest_bytes()
     }
 
     /// Memory of all subscriptions and patterns, counted anew.

@@ -49,18 +49,16 @@ impl Spare {
         if targets.len() < SPARE_TARGETS_MIN {
             return targets.to_vec();
         }
-        let mut list = self.take(ledger);
-        if !(targets.len()..2 * targets.len()).contains(&list.capacity()) {
-            // Some more may have come by the next message.
-            list = Vec::with_capacity(targets.len() + targets.len() / 8);
-        }
+        let fits = (targets.len()..2 * targets.len()).contains(&self.list.capacity());
+        // Some more may have come by the next message.
+        let mut list = if fits { self.take(ledger) } else { Vec::with_capacity(targets.len() * 9 / 8) };
         list.extend_from_slice(targets);
         list
     }
 
     /// Of a message that is delivered.
     pub fn keep(&mut self, Rest { mut targets, .. }: Rest, now: Nanos, ledger: &mut Ledger) {
-        if targets.len() >= SPARE_TARGETS_MIN {
+        if targets.len() >= SPARE_TARGETS_MIN && targets.capacity() > self.list.capacity() {
             self.take(ledger);
             targets.clear();
             *self = Spare { list: targets, since: now };

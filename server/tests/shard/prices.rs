@@ -329,3 +329,21 @@ fn a_table_gets_small_when_the_last_who_left_has_settled_what_it_held() {
     lone.catch_up();
     assert!(lone.count(Counter::MemoryInterest) < before + 500);
 }
+
+#[test]
+fn groups_that_are_there_only_for_their_messages_have_the_bound_of_messages() {
+    let limits = Limits { memory_bytes_max: 4 << 20, work_bytes_max: 1 << 20, ..small_limits(1) };
+    let mut lone = Lone::new(&limits, &Access::default());
+    for slot in 0..30 {
+        lone.connect(slot);
+        for group in 100 * slot..100 * (slot + 1) {
+            lone.say(slot, &format!("SUB a g{group};ack 1\r\nPUB a 0\r\n\r\nUNSUB 1\r\n"));
+            lone.catch_up();
+        }
+        lone.handle(1, Event::Closed(turns::client(slot), Departure::Ordinary));
+        lone.catch_up();
+    }
+    assert!(lone.count(Counter::MemoryInterest) < 1000, "they take nothing from subscriptions");
+    let kept = lone.count(Counter::MemoryWork);
+    assert!((1 << 19..9 << 17).contains(&kept), "{kept}");
+}

@@ -416,13 +416,13 @@ fn the_memory_of_a_long_list_of_receivers_serves_the_next_message_and_then_goes(
     world.settle(&BTreeSet::new());
     let kept = world.count(Counter::MemoryDeferred);
     assert!(kept >= 8 * u64::from(MANY), "{kept}");
-    world.clients[many].unsubscribe(1, 0);
-    world.write(many);
-    world.settle(&BTreeSet::new());
     publish(&mut world, publisher, "wide", 2..3);
+    assert!(world.receive(publisher, usize::MAX));
+    while world.go_on(0) {
+        assert!(world.count(Counter::MemoryDeferred) < kept * 3 / 2, "it is the same list");
+    }
     world.settle(&BTreeSet::new());
-    assert_eq!(world.count(Counter::MemoryDeferred), kept, "it is the same list");
-    assert_eq!(got(&mut world, many).len() as u32, 2 * MANY - 1);
+    assert_eq!(got(&mut world, many).len() as u32, 2 * MANY);
     world.tick(1_000_000_000);
     assert_eq!(world.count(Counter::MemoryDeferred), 0);
 }

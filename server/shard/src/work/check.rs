@@ -2,8 +2,11 @@
 
 use super::Book;
 use super::breaker;
+use super::group::Group;
+use super::members::Kept;
 use super::task::State;
 use crate::delivery::Delivery;
+use std::collections::BTreeMap;
 
 impl Book {
     /// Recounts every running sum and index, and looks for messages that wait although somebody could have
@@ -34,6 +37,10 @@ impl Book {
         assert_eq!(self.groups.len(), self.names.len(), "a name is that of a group");
         let groups_bytes = self.groups.iter().map(|(_, group)| group.own_bytes()).sum::<usize>();
         assert_eq!(self.groups_bytes, groups_bytes, "memory of groups");
+        let groups = || self.groups.iter().map(|(_, group)| group);
+        assert_eq!(self.interest_bytes, groups().map(Group::interest_bytes).sum::<usize>(), "and of members");
+        let keeping = groups().filter(|group| group.tasks > 0).map(Group::keeping_bytes);
+        assert_eq!(self.keeping_bytes, keeping.sum::<usize>(), "and of groups that have messages");
         self.groups.check();
         self.letters.check();
         self.unpublished.check();
@@ -74,7 +81,7 @@ impl Book {
 
     /// Compares what is known of members with them.
     fn check_members(&self) {
-        let (mut open, mut leaving, mut kept_for) = (0, 0, std::collections::BTreeMap::new());
+        let (mut open, mut leaving, mut kept_for) = (0, 0, BTreeMap::new());
         for (group, members) in self.groups.iter().map(|(key, group)| (key, &group.members)) {
             for (key, member) in members.keyed() {
                 if let breaker::State::Open(until) = member.breaker.state() {
@@ -88,10 +95,11 @@ impl Book {
                 leaving += 1;
             }
             for connection in members.connection_ids() {
-                *kept_for.entry(connection).or_insert(0) += members.kept_bytes_of(connection);
+                let kept: &mut Kept = kept_for.entry(connection).or_default();
+                *kept = kept.with(Kept::default(), members.kept_for(connection));
             }
         }
-        kept_for.retain(|_, bytes| *bytes > 0);
+        kept_for.retain(|_, kept| *kept != Kept::default());
         assert_eq!(self.kept_for, kept_for, "memory that groups keep for connections");
         assert_eq!(self.breakers.len(), open, "breakers that are open");
         let known: usize = self.leaving.values().map(|own| own.len()).sum();

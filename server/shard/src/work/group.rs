@@ -1,7 +1,7 @@
 //! One queue group on one shard: its members, and the messages that wait for one of them.
 
 use super::balance::{Balance, Choice, Load};
-use super::members::{Member, Members};
+use super::members::{Member, Members, TABLES_BYTES};
 use super::options::{WorkOptions, own_name};
 use super::stranded::Search;
 use super::task::{Envelope, Task, TaskId};
@@ -80,7 +80,25 @@ const GROUP_BYTES: usize = Table::<Group>::BYTES + 64;
 impl Group {
     /// Memory it takes, roughly, beside its messages.
     pub fn own_bytes(&self) -> usize {
-        GROUP_BYTES + 2 * self.name.len() + self.pattern.len() + self.members.bytes()
+        self.bare_bytes() + self.members.bytes()
+    }
+
+    /// What a message keeps of it when all members have left.
+    pub fn keeping_bytes(&self) -> usize {
+        self.bare_bytes() + TABLES_BYTES
+    }
+
+    fn bare_bytes(&self) -> usize {
+        GROUP_BYTES + 2 * self.name.len() + self.pattern.len()
+    }
+
+    /// What of it counts as subscriptions. The rest is there only for its messages.
+    pub fn interest_bytes(&self) -> usize {
+        match (self.members.is_empty(), self.members.some_are_leaving()) {
+            (false, _) => self.own_bytes(),
+            (true, true) => self.members.bytes(),
+            (true, false) => 0,
+        }
     }
 
     /// `pattern` is that of the first member.

@@ -77,6 +77,25 @@ struct Presence {
     leaving: u32,
 }
 
+/// Memory that stays for a connection, however few subscriptions it has.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Kept {
+    /// Of the places before the highest that it has, whoever has those.
+    pub places_bytes: usize,
+    /// Of its members that have left and hold something.
+    pub leaving_bytes: usize,
+}
+
+impl Kept {
+    /// Where a part of it has changed.
+    pub fn with(self, before: Kept, after: Kept) -> Kept {
+        Kept {
+            places_bytes: self.places_bytes - before.places_bytes + after.places_bytes,
+            leaving_bytes: self.leaving_bytes - before.leaving_bytes + after.leaving_bytes,
+        }
+    }
+}
+
 /// What an outbox had no room for. Until there may be room, only what is smaller and more important is tried:
 /// what is as important would take the room that it waits for.
 #[derive(Clone, Copy, Debug)]
@@ -112,6 +131,8 @@ const PLACES_A_STEP: usize = 64;
 const PLACE_BYTES: usize = 40;
 /// What a member that has left takes beside itself: the set of what it holds, and its entry in the book.
 const LEAVING_BYTES: usize = 144;
+/// What the tables take when they are as small as they get.
+pub const TABLES_BYTES: usize = 384;
 
 impl Members {
     /// Memory that all of them take, roughly.
@@ -123,12 +144,13 @@ impl Members {
         own + self.table.places_bytes() + lists + maps + self.ring.bytes()
     }
 
-    /// The part of that which stays for a connection, however few subscriptions it has.
-    pub fn kept_bytes_of(&self, connection: ConnectionId) -> usize {
-        self.holder_of.get(&connection).map_or(0, |own| {
-            let places = (own.highest as usize).saturating_sub(SPARE_PLACES);
-            places * PLACE_BYTES + own.leaving as usize * (size_of::<Member>() + LEAVING_BYTES)
-        })
+    pub fn kept_for(&self, connection: ConnectionId) -> Kept {
+        let Some(own) = self.holder_of.get(&connection) else { return Kept::default() };
+        let tables = if own.leaving > 0 { TABLES_BYTES } else { 0 };
+        Kept {
+            places_bytes: (own.highest as usize).saturating_sub(SPARE_PLACES) * PLACE_BYTES,
+            leaving_bytes: own.leaving as usize * (size_of::<Member>() + LEAVING_BYTES) + tables,
+        }
     }
 
     /// Those that it is there for.
@@ -146,12 +168,15 @@ impl Members {
         if self.is_sparse() { self.table.places() / PLACES_A_STEP } else { 0 }
     }
 
-    /// Those who stay do not keep the memory of all who were there.
-    fn shrink(&mut self) {
+    /// Those who stay do not keep the memory of all who were there, nor does who leaves pay for what is gone.
+    fn shrink(&mut self, leaver: ConnectionId) {
         shrink_map(&mut self.of_subscription);
         shrink_map(&mut self.holder_of);
         if self.is_sparse() {
             self.table.shrink();
+            if let Some(own) = self.holder_of.get_mut(&leaver) {
+                own.highest = own.highest.min(self.table.places() as u32);
+            }
             self.holders.shrink_to_fit();
             if self.turns.capacity() > 4 * self.turns.len() {
                 self.turns.shrink_to(2 * self.turns.len());
@@ -223,7 +248,7 @@ impl Members {
         self.holders[holder].subscriptions -= 1;
         self.presence(connection).leaving += 1;
         self.forget_idle(key);
-        self.shrink();
+        self.shrink(connection);
     }
 
     /// The place of a member that left is taken by others, so that everyone still has one turn in this round:
@@ -258,11 +283,12 @@ impl Members {
         }
     }
 
-    /// Who had left has settled all. Very many may at once, so tables get smaller only with the last of them.
-    pub fn forget_settled(&mut self, key: Key) {
+    /// Who had left has settled all. Very many may at once, so tables get smaller only with the last of a
+    /// connection, which pays for them until then.
+    pub fn forget_settled(&mut self, key: Key, connection: ConnectionId) {
         self.forget_idle(key);
-        if !self.some_are_leaving() {
-            self.shrink();
+        if self.holder_of.get(&connection).is_none_or(|own| own.leaving == 0) {
+            self.shrink(connection);
         }
     }
 

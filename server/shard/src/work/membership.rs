@@ -3,13 +3,24 @@
 
 use super::Book;
 use super::group::Group;
+use super::members::Kept;
 use crate::identity::ConnectionId;
 use crate::table::Key;
 
 impl Book {
-    /// Memory that groups keep for a connection beyond what its subscriptions take.
-    pub fn kept_bytes_of(&self, connection: ConnectionId) -> usize {
-        self.kept_for.get(&connection).copied().unwrap_or(0)
+    /// Memory of groups and their members.
+    pub fn groups_bytes(&self) -> usize {
+        self.groups_bytes
+    }
+
+    /// The part of that which counts as subscriptions: not groups that are there only for their messages.
+    pub fn interest_bytes(&self) -> usize {
+        self.interest_bytes
+    }
+
+    /// What all groups keep for a connection.
+    pub fn kept_for(&self, connection: ConnectionId) -> Kept {
+        self.kept_for.get(&connection).copied().unwrap_or_default()
     }
 
     /// A member of that connection joins, leaves or is forgotten.
@@ -19,14 +30,19 @@ impl Book {
         connection: ConnectionId,
         edit: impl FnOnce(&mut Group),
     ) {
-        let others = self.kept_bytes_of(connection) - self.groups[key].members.kept_bytes_of(connection);
+        let of_all = self.kept_for(connection);
         let group = &mut self.groups[key];
+        let before = group.members.kept_for(connection);
+        self.interest_bytes -= group.interest_bytes();
         self.groups_bytes -= group.own_bytes();
         edit(group);
         self.groups_bytes += group.own_bytes();
-        match others + group.members.kept_bytes_of(connection) {
-            0 => self.kept_for.remove(&connection),
-            bytes => self.kept_for.insert(connection, bytes),
-        };
+        self.interest_bytes += group.interest_bytes();
+        let kept = of_all.with(before, group.members.kept_for(connection));
+        if kept == Kept::default() {
+            self.kept_for.remove(&connection);
+        } else {
+            self.kept_for.insert(connection, kept);
+        }
     }
 }

@@ -38,7 +38,7 @@ use crate::turn::Turn;
 use death::Death;
 use group::{Given, Group, Tasks};
 use letters::{Letters, Unpublished};
-use members::Refused;
+use members::{Kept, Refused};
 use offers::Offers;
 use options::{WorkOptions, backoff};
 use rewritten::Rewritten;
@@ -54,6 +54,9 @@ const DELAY_NANOS_MAX: u64 = 24 * 3_600_000_000_000;
 
 /// Groups that are asked whether they have a message to give up for another.
 const ASKED_FOR_ROOM_MAX: usize = 64;
+
+/// Groups that take so much together take no room from messages.
+const KEEPING_BYTES_FREE: usize = 64 << 10;
 
 /// Why a delivery was not acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,8 +79,11 @@ pub struct Book {
     sizes: BTreeSet<(u32, Key)>,
     /// What groups take beside their messages.
     groups_bytes: usize,
-    /// See [`Book::kept_bytes_of`].
-    kept_for: BTreeMap<ConnectionId, usize>,
+    /// See [`Book::interest_bytes`] and [`Book::kept_for`].
+    interest_bytes: usize,
+    kept_for: BTreeMap<ConnectionId, Kept>,
+    /// What groups that have messages would take without members. It has the bound of messages.
+    keeping_bytes: usize,
     /// Messages that members have.
     in_flight: usize,
     /// Waiting messages that have a deadline, by it.
@@ -133,7 +139,9 @@ impl Book {
             bytes: 0,
             sizes: BTreeSet::new(),
             groups_bytes: 0,
+            interest_bytes: 0,
             kept_for: BTreeMap::new(),
+            keeping_bytes: 0,
             in_flight: 0,
             deadlines: BTreeSet::new(),
             breakers: BTreeSet::new(),
@@ -283,7 +291,8 @@ impl Book {
 
     /// Whether its group and the shard have room for a message.
     fn has_room_for(&self, task: &Task, bytes_max: usize) -> bool {
-        !self.groups[task.group].is_full() && self.bytes + task.weight() <= bytes_max
+        let taken = self.bytes + self.keeping_bytes.saturating_sub(KEEPING_BYTES_FREE);
+        !self.groups[task.group].is_full() && taken + task.weight() <= bytes_max
     }
 
     /// The least important message that waits in one of the groups that take most of the memory, if these
@@ -300,6 +309,11 @@ impl Book {
         let before = std::mem::replace(&mut self.groups[key].bytes, bytes).checked_ilog2();
         let now = bytes.checked_ilog2();
         if before != now {
+            match (before, now) {
+                (None, _) => self.keeping_bytes += self.groups[key].keeping_bytes(),
+                (_, None) => self.keeping_bytes -= self.groups[key].keeping_bytes(),
+                _ => {}
+            }
             before.map(|size| self.sizes.remove(&(size, key)));
             self.sizes.extend(now.map(|size| (size, key)));
         }
@@ -489,7 +503,7 @@ impl Book {
     /// Who had left has settled the last of what it held.
     #[cold]
     fn forget_leaving(&mut self, connection: ConnectionId, member: (Key, Key)) {
-        self.change_members(member.0, connection, |group| group.members.forget_settled(member.1));
+        self.change_members(member.0, connection, |group| group.members.forget_settled(member.1, connection));
         let Some(members) = self.leaving.get_mut(&connection) else { return };
         members.remove(&member);
         if members.is_empty() {
@@ -546,11 +560,6 @@ impl Book {
     /// Memory of messages that are kept, or died and are yet to be published as letters.
     pub fn bytes(&self) -> usize {
         self.bytes + self.unpublished.bytes()
-    }
-
-    /// Memory of groups and their members.
-    pub fn groups_bytes(&self) -> usize {
-        self.groups_bytes
     }
 
     /// Memory of dead letters, and of the ids of messages.
