@@ -144,17 +144,24 @@ impl Bus {
         let each = 1 + size.bytes / BYTES_A_STEP;
         let targets_max = (most / each).max(1);
         // While its subscriptions come or go, each piece would find all of the route anew.
-        let needs_route = rest.as_ref().is_none_or(|rest| rest.comes_to_groups(targets_max));
+        let needs_route = rest.as_ref().is_none_or(|rest| rest.needs_route(targets_max));
         let route = needs_route.then(|| space.route(publication.subject).2);
         turn.charge(size.heeding_steps + route.map_or(0, Route::walk_steps));
         let copy_steps = size.copied_bytes(&self.outlets.limits) / BYTES_A_STEP;
         let (message, subject_hash) =
             (Message { subject: &part.subject, publication: &publication }, part.subject_hash);
-        let rest_of = rest.get_or_insert_with(|| {
-            let route = route.expect("the first piece needs it");
-            turn.charge(route.plain.len() / 64 + route.groups.len());
-            part.begin(route, &mut self.wide.spare, &mut self.outlets.ledger)
-        });
+        let found = || route.expect("the first piece needs it, and the one that lists");
+        let (spare, ledger) = (&mut self.wide.spare, &mut self.outlets.ledger);
+        let rest_of = rest.get_or_insert_with(|| part.begin(found(), spare, ledger));
+        if rest_of.touch_some() {
+            turn.charge(most.max(1));
+            part.rest = rest;
+            return false;
+        }
+        if !rest_of.is_listed {
+            turn.charge(found().plain.len() / 64 + found().groups.len());
+            part.list(found(), rest_of);
+        }
         let foreign = rest_of.foreign || publication.foreign;
         let mut fan_out = FanOut { outlets: &mut self.outlets, subject_hash, hops: part.hops(), foreign };
         let targets = &rest_of.targets[rest_of.next_target..];

@@ -20,6 +20,9 @@ const BEGUN_MAX: usize = 8;
 const SPARE_TARGETS_MIN: usize = 1 << 13;
 const SPARE_NANOS: u64 = 1_000_000_000;
 
+/// Places of a new list that are written to in a piece: a page that the kernel gives takes up to 10 µs.
+const TOUCHED_AT_ONCE: usize = 1 << 13;
+
 /// What a message takes here beside its texts and payload.
 const PART_BYTES: usize = size_of::<Part>() + 64;
 
@@ -45,15 +48,16 @@ pub struct Spare {
 }
 
 impl Spare {
-    fn copy_of(&mut self, targets: &[Target], ledger: &mut Ledger) -> Vec<Target> {
-        if targets.len() < SPARE_TARGETS_MIN {
-            return targets.to_vec();
+    /// Room for so many, and for how many of them the kernel has yet to give memory, if those are very many.
+    fn room_for(&mut self, count: usize, ledger: &mut Ledger) -> (Vec<Target>, usize) {
+        if count < SPARE_TARGETS_MIN {
+            return (Vec::with_capacity(count), 0);
         }
-        let fits = (targets.len()..2 * targets.len()).contains(&self.list.capacity());
+        if count <= self.list.capacity() {
+            return (self.take(ledger), 0);
+        }
         // Some more may have come by the next message.
-        let mut list = if fits { self.take(ledger) } else { Vec::with_capacity(targets.len() * 9 / 8) };
-        list.extend_from_slice(targets);
-        list
+        (Vec::with_capacity(count * 9 / 8), if count > 4 * TOUCHED_AT_ONCE { count } else { 0 })
     }
 
     /// Of a message that is delivered.
@@ -114,8 +118,11 @@ pub struct Part {
 }
 
 /// Who is yet to get a message that is begun.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Rest {
+    /// Places of `targets` that are written to before it is listed, so that the copy waits for no page.
+    untouched: usize,
+    pub is_listed: bool,
     pub targets: Vec<Target>,
     pub next_target: usize,
     pub groups: Box<[Rc<str>]>,
@@ -260,16 +267,25 @@ impl Part {
         }
     }
 
-    /// Lists who gets it.
+    fn plain_of<'r>(&self, route: &'r Route) -> &'r [Target] {
+        if matches!(self.to, To::OfShard { plain: false, .. }) { &[] } else { &route.plain }
+    }
+
+    /// Makes room for the list of who gets it.
     pub fn begin(&self, route: &Route, spare: &mut Spare, ledger: &mut Ledger) -> Rest {
-        let (plain, groups) = match &self.to {
-            To::Everyone(_) => (true, route.groups.iter().map(|group| Rc::clone(&group.name)).collect()),
-            To::OfShard { plain, group, .. } => {
-                (*plain, group.iter().map(|name| Rc::from(&**name)).collect())
-            }
+        let (targets, untouched) = spare.room_for(self.plain_of(route).len(), ledger);
+        Rest { targets, untouched, ..Rest::default() }
+    }
+
+    /// Lists who gets it.
+    pub fn list(&self, route: &Route, rest: &mut Rest) {
+        rest.groups = match &self.to {
+            To::Everyone(_) => route.groups.iter().map(|group| Rc::clone(&group.name)).collect(),
+            To::OfShard { group, .. } => group.iter().map(|name| Rc::from(&**name)).collect(),
         };
-        let targets = if plain { spare.copy_of(&route.plain, ledger) } else { Vec::new() };
-        Rest { targets, next_target: 0, groups, next_group: 0, foreign: route.foreign }
+        rest.targets.clear();
+        rest.targets.extend_from_slice(self.plain_of(route));
+        (rest.is_listed, rest.foreign) = (true, route.foreign);
     }
 
     pub fn bytes(&self) -> usize {
@@ -287,8 +303,20 @@ impl Rest {
         self.targets.capacity() * size_of::<Target>() + self.groups.len() * size_of::<Rc<str>>()
     }
 
-    /// Whether a piece for so many subscriptions may come to groups, whose members are those of that moment.
-    pub fn comes_to_groups(&self, targets: usize) -> bool {
+    /// Writes to some more of a new list, which is a piece. Returns whether there was any.
+    pub fn touch_some(&mut self) -> bool {
+        let some = self.untouched.min(TOUCHED_AT_ONCE);
+        self.untouched -= some;
+        self.targets.resize(self.targets.len() + some, Target { subscription: u32::MAX, slot: u32::MAX });
+        some > 0
+    }
+
+    /// Whether a piece for so many subscriptions lists them, or may come to groups, whose members are those
+    /// of that moment.
+    pub fn needs_route(&self, targets: usize) -> bool {
+        if !self.is_listed {
+            return self.untouched == 0;
+        }
         self.next_group < self.groups.len() && self.targets.len() - self.next_target <= targets
     }
 

@@ -1,8 +1,11 @@
 //! Messages to very many: nobody else waits for all of their deliveries, and each receiver has its order.
 
+use crate::turns::Lone;
 use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{Received, World, small_limits};
+use ringbolt_shard::Event;
+use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use std::collections::BTreeSet;
@@ -425,4 +428,23 @@ fn the_memory_of_a_long_list_of_receivers_serves_the_next_message_and_then_goes(
     assert_eq!(got(&mut world, many).len() as u32, 2 * MANY);
     world.tick(1_000_000_000);
     assert_eq!(world.count(Counter::MemoryDeferred), 0);
+}
+
+#[test]
+fn new_memory_for_a_very_long_list_is_taken_in_pieces_before_anybody_is_listed() {
+    const MANY: u32 = 40_000;
+    let steps = Limits { piece_steps: 8192, turn_steps: 8192, client_steps: 8192, ..roomy() };
+    let memory = Limits { memory_bytes_max: 1 << 30, outbox_bytes_max: 16 << 20, ..steps };
+    let mut lone = Lone::new(&Limits { subscriptions_max: MANY as usize, ..memory }, &Access::default());
+    [0, 1].into_iter().for_each(|slot| lone.connect(slot));
+    for thousand in 0..MANY / 1000 {
+        lone.say(0, &(0..1000).map(|id| format!("SUB wide {thousand}-{id}\r\n")).collect::<String>());
+        lone.catch_up();
+    }
+    lone.say(1, "PUB wide 0\r\n\r\n");
+    assert!((0..3).all(|_| lone.handle(1, Event::Continue).0 == 0));
+    lone.say(1, "PUB wide 0\r\n\r\n");
+    lone.connect(2);
+    lone.say(2, "SUB wide late\r\n");
+    assert_eq!(lone.catch_up().0, 2 * u64::from(MANY) + 1, "who came meanwhile gets only the second");
 }
