@@ -285,7 +285,7 @@ impl Bus {
         let (kept, in_flight) = work.counts();
         counters.set(Counter::WorkMessages, kept);
         counters.set(Counter::WorkInFlight, in_flight);
-        counters.set(Counter::WorkBytes, work.bytes() as u64);
+        counters.set(Counter::WorkBytes, work.bounded_bytes() as u64);
         let (letters, bytes) = work.letters_kept();
         counters.set(Counter::DeadLettersKept, letters);
         counters.set(Counter::DeadLettersBytes, bytes);

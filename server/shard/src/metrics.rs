@@ -122,7 +122,7 @@ counters! {
     DropsDraining: Counter "messages_dropped" by "draining", "Messages dropped.";
     WorkMessages: Gauge "work_messages", "Messages kept until they are acknowledged.";
     WorkInFlight: Gauge "work_in_flight", "Those of them that a member of a queue group has.";
-    WorkBytes: Gauge "work_bytes", "Bytes that messages kept until they are acknowledged take.";
+    WorkBytes: Gauge "work_bytes", "Bytes of messages kept until acknowledged, and beyond 64 KiB of groups.";
     Duplicates: Counter "duplicates", "Messages that were published before, by their ids, and dropped.";
     Redeliveries: Counter "redeliveries", "Deliveries of messages that were delivered before.";
     AcknowledgementsAck: Counter "acknowledgements" by "ack", "What members of groups said.";
@@ -199,7 +199,7 @@ counters! {
         "Receives that found no buffer and were armed again.";
     OutboxBytes: Gauge "memory_bytes" by "outboxes",
         "Memory that is kept for clients, by what it is for: emergency_level goes by the sum.";
-    MemoryWork: Gauge "memory_bytes" by "work", "Messages of groups, dead letters, and ids of messages.";
+    MemoryWork: Gauge "memory_bytes" by "work", "Kept messages, groups without members, dead letters, ids.";
     MemoryBegun: Gauge "memory_bytes" by "begun", "Beginnings of messages.";
     MemoryDeferred: Gauge "memory_bytes" by "deferred",
         "What clients said that waits for a turn or for room.";

@@ -15,7 +15,7 @@ use crate::wide::{Part, To};
 use ringbolt_protocol::subject::Subject;
 use std::rc::Rc;
 
-/// What may wait in pieces before no more is taken of what the server itself says to very many.
+/// What messages in pieces may take before no more is taken of what the server itself says to very many.
 const SAID_BYTES_MAX: usize = 1 << 20;
 
 impl Bus {
@@ -30,7 +30,7 @@ impl Bus {
         except: Option<ConnectionId>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let waiting_bytes = self.outlets.ledger.of(Kind::Wide) - self.wide.spare.bytes();
+        let waiting_bytes = self.outlets.ledger.of(Kind::Wide) - self.wide.lists_bytes();
         if publication.publisher.is_server() && waiting_bytes > SAID_BYTES_MAX {
             turn.counters.add(Counter::DropsEmergency, 1);
             return false;

@@ -76,7 +76,7 @@ impl Spare {
         }
     }
 
-    pub fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.list.capacity() * size_of::<Target>()
     }
 
@@ -191,6 +191,12 @@ impl Wide {
             self.line.push_back(publisher);
         }
         over
+    }
+
+    /// Memory of lists of receivers, which are few.
+    pub fn lists_bytes(&self) -> usize {
+        let begun = self.begun.iter().filter_map(|publisher| self.of.get(publisher)?.front()?.rest.as_ref());
+        begun.map(Rest::bytes).sum::<usize>() + self.spare.bytes()
     }
 
     /// Memory that all of it takes.

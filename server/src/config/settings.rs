@@ -503,7 +503,7 @@ pub const SETTINGS: &[Setting] = &[
         "SIZE",
         "256MiB",
         "Bytes of messages a shard keeps until they are acknowledged, three eighths of its memory at most; \
-         beyond, the least important go.",
+         beyond, the group that takes most drops its least important.",
     ),
     row(
         "memory_bytes_max",

@@ -7,7 +7,9 @@ use ringbolt_shard::limits::Limits;
 use ringbolt_shard::mesh::MeshBatch;
 use ringbolt_shard::mesh::batch::{Read, Record};
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{ConnectionId, Dialect, Effects, Event, Nanos, Opening, Receive, ServerIdentity, Shard};
+use ringbolt_shard::{
+    ConnectionId, Departure, Dialect, Effects, Event, Nanos, Opening, Receive, ServerIdentity, Shard,
+};
 
 const CONNECT: &str =
     "CONNECT {\"verbose\":false,\"pedantic\":false,\"headers\":true,\"no_responders\":true}\r\n";
@@ -69,12 +71,14 @@ impl Bed {
     }
 
     fn handle(&mut self, event: Event<'_>) {
-        let mut effects = Effects::default();
-        self.shard.handle(self.now, event, &mut effects);
-        while self.shard.is_behind() {
-            self.shard.handle(self.now, Event::Continue, &mut effects);
+        let (mut next, mut pauses) = (Some(event), false);
+        while let Some(event) = next {
+            let mut effects = Effects::default();
+            self.shard.handle(self.now, event, &mut effects);
+            pauses |= effects.receive.iter().any(|(_, receive)| *receive == Receive::Pause);
+            next = self.shard.is_behind().then_some(Event::Continue);
         }
-        if effects.receive.iter().any(|(_, receive)| *receive == Receive::Pause) {
+        if pauses {
             self.confirm_interest();
         }
     }
@@ -226,6 +230,27 @@ pub const ALL: &[State] = &[
         let subject = "s".repeat(200);
         let member = format!("SUB {subject} g;ack;wait=1h;inflight=65535 1\r\n");
         bed.many(id, 5000, |_| format!("{member}PUB {subject} 0\r\n\r\nUNSUB 1\r\n"));
+    }),
+    ("groups that have only a message", Once, |bed| {
+        let id = bed.nats();
+        bed.many(id, 2000, |number| format!("SUB g g{number};ack 1\r\nPUB g 0\r\n\r\nUNSUB 1\r\n"));
+        bed.handle(Event::Closed(id, Departure::Ordinary));
+    }),
+    ("groups that had a key and all lanes", Once, |bed| {
+        let id = bed.nats();
+        let of_lane = |lane| {
+            let block = format!("NATS/1.0\r\nRingbolt-Priority: {lane}\r\n\r\n");
+            format!("HPUB g {0} {0}\r\n{block}\r\n", block.len())
+        };
+        let each = ["critical", "high", "normal", "low", "background"].map(of_lane).concat();
+        bed.many(id, 1000, |number| format!("SUB g g{number};ack;key=K;inflight=5 1\r\n{each}UNSUB 1\r\n"));
+        bed.read(id);
+    }),
+    ("messages that rest", Once, |bed| {
+        let id = bed.nats();
+        bed.say(id, "SUB a w;ack;inflight=20000;wait=1ms;backoff=1h..1h;breaker=off 1\r\n");
+        bed.many(id, 20_000, |_| "PUB a 10\r\n0123456789\r\n".to_owned());
+        bed.read(id);
     }),
     ("members with long subjects", Once, |bed| {
         let id = bed.nats();

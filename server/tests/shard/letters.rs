@@ -167,21 +167,48 @@ fn who_makes_nothing_die_waits_for_no_letters() {
     assert!(!world.is_paused(member));
 }
 
-/// Nobody can be held back for jobs that members are silent about: groups take no more instead.
-#[test]
-fn letters_of_what_nobody_acknowledges_are_bounded() {
-    let (mut world, publisher, _) = world();
+/// Very many jobs of the first shard die, and the second hears nothing of it.
+fn let_jobs_die(world: &mut World, publisher: usize) {
     let member = world.connect(0);
     world.clients[member].hello();
-    subscribe(&mut world, member, "job", Some("g;ack;max=1;wait=1s;inflight=10000;breaker=off"));
+    subscribe(world, member, "job", Some("g;ack;max=1;wait=1s;inflight=10000;breaker=off"));
     for _ in 0..20 {
-        publish(&mut world, publisher, "Trace: 1");
+        publish(world, publisher, "Trace: 1");
         while world.receive(publisher, 4096) {
             while world.begin_send(member) && world.end_send(member) {}
         }
         world.tick(2 * SECOND);
         while world.go_on(0) {}
     }
+}
+
+#[test]
+fn what_is_offered_to_a_shard_that_has_too_many_letters_stays_where_it_is() {
+    let (mut world, publisher, _) = world();
+    let (former, next) = (world.connect(1), world.connect(0));
+    [former, next].into_iter().for_each(|client| world.clients[client].hello());
+    subscribe(&mut world, former, "kept", Some("k;ack;wait=1h"));
+    world.clients[former].publish("kept", b"do");
+    world.write(former);
+    world.settle(&BTreeSet::new());
+    subscribe(&mut world, next, "kept", Some("k;ack;wait=1h"));
+    let_jobs_die(&mut world, publisher);
+    world.crash(former);
+    while world.finish_ending(former) || world.go_on(1) || world.send_batch(1, 0) {}
+    while world.receive_batch(1, 0) {}
+    assert_eq!(world.count(Counter::WorkInFlight), 0, "it is declined");
+    for _ in 0..3 {
+        world.settle(&BTreeSet::new());
+        world.tick(SECOND);
+    }
+    assert!(matches!(world.clients[next].payloads(1)[..], [payload] if payload.ends_with(b"do")));
+}
+
+/// Nobody can be held back for jobs that members are silent about: groups take no more instead.
+#[test]
+fn letters_of_what_nobody_acknowledges_are_bounded() {
+    let (mut world, publisher, _) = world();
+    let_jobs_die(&mut world, publisher);
     let limits = small_limits(2);
     let most = limits.work_bytes_max / 2 + limits.mesh_pending_bytes_max;
     let takes = world.count(Counter::WorkBytes) as usize;

@@ -13,6 +13,7 @@ mod overload;
 mod prices;
 mod requests;
 mod runs;
+mod shares;
 mod table;
 mod turns;
 mod wide;

@@ -281,9 +281,14 @@ impl Lone {
     }
 
     pub fn connect(&mut self, slot: u32) {
+        self.connect_at(1, slot);
+    }
+
+    pub fn connect_at(&mut self, now: u64, slot: u32) {
         let opening = Opening { dialect: Dialect::Nats, ..Opening::NATIVE };
-        self.handle(1, Event::Opened(client(slot), opening));
-        self.say(slot, "CONNECT {\"verbose\":false,\"user\":\"a\",\"pass\":\"x\"}\r\n");
+        self.handle(now, Event::Opened(client(slot), opening));
+        let words = b"CONNECT {\"verbose\":false,\"user\":\"a\",\"pass\":\"x\"}\r\n";
+        self.handle(now, Event::Bytes(client(slot), words));
     }
 
     pub fn say(&mut self, slot: u32, words: &str) -> (u64, usize, bool) {
@@ -293,6 +298,10 @@ impl Lone {
     pub fn count(&mut self, counter: Counter) -> u64 {
         self.shard.refresh_gauges();
         self.shard.counters().get(counter)
+    }
+
+    pub fn check(&self) {
+        self.shard.check();
     }
 
     pub fn catch_up(&mut self) -> (u64, usize, bool) {

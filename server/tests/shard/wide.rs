@@ -430,21 +430,43 @@ fn the_memory_of_a_long_list_of_receivers_serves_the_next_message_and_then_goes(
     assert_eq!(world.count(Counter::MemoryDeferred), 0);
 }
 
-#[test]
-fn new_memory_for_a_very_long_list_is_taken_in_pieces_before_anybody_is_listed() {
-    const MANY: u32 = 40_000;
+/// The first of two clients has so many thousand subscriptions to `wide`.
+fn with_thousands(thousands: usize) -> Lone {
     let steps = Limits { piece_steps: 8192, turn_steps: 8192, client_steps: 8192, ..roomy() };
     let memory = Limits { memory_bytes_max: 1 << 30, outbox_bytes_max: 16 << 20, ..steps };
-    let mut lone = Lone::new(&Limits { subscriptions_max: MANY as usize, ..memory }, &Access::default());
+    let mut lone = Lone::new(&Limits { subscriptions_max: 1 << 20, ..memory }, &Access::default());
     [0, 1].into_iter().for_each(|slot| lone.connect(slot));
-    for thousand in 0..MANY / 1000 {
-        lone.say(0, &(0..1000).map(|id| format!("SUB wide {thousand}-{id}\r\n")).collect::<String>());
-        lone.catch_up();
-    }
+    (0..thousands).for_each(|thousand| subscribe_thousand(&mut lone, "wide", thousand));
+    lone
+}
+
+fn subscribe_thousand(lone: &mut Lone, pattern: &str, thousand: usize) {
+    lone.say(0, &(0..1000).map(|id| format!("SUB {pattern} {thousand}-{id}\r\n")).collect::<String>());
+    lone.catch_up();
+}
+
+#[test]
+fn new_memory_for_a_very_long_list_is_taken_in_pieces_before_anybody_is_listed() {
+    let mut lone = with_thousands(40);
     lone.say(1, "PUB wide 0\r\n\r\n");
     assert!((0..3).all(|_| lone.handle(1, Event::Continue).0 == 0));
     lone.say(1, "PUB wide 0\r\n\r\n");
     lone.connect(2);
     lone.say(2, "SUB wide late\r\n");
-    assert_eq!(lone.catch_up().0, 2 * u64::from(MANY) + 1, "who came meanwhile gets only the second");
+    lone.check();
+    assert_eq!(lone.catch_up().0, 80_001, "who came meanwhile gets only the second");
+}
+
+#[test]
+fn a_long_list_of_receivers_takes_no_room_from_what_the_server_says_to_very_many() {
+    let mut lone = with_thousands(120);
+    (120..129).for_each(|thousand| subscribe_thousand(&mut lone, "$DLQ.>", thousand));
+    lone.connect(2);
+    lone.say(2, "SUB job g;ack;max=1;wait=1ms 1\r\nPUB job 0\r\n\r\n");
+    lone.say(1, "PUB wide 0\r\n\r\n");
+    lone.handle(1, Event::Continue);
+    assert!(lone.count(Counter::MemoryDeferred) > 1 << 20);
+    lone.handle(1 << 28, Event::Tick);
+    while lone.handle(1 << 28, Event::Continue).2 {}
+    assert_eq!((lone.count(Counter::DropsEmergency), lone.count(Counter::MessagesOut)), (0, 129_001));
 }

@@ -4,6 +4,7 @@ use super::Book;
 use super::breaker;
 use super::group::Group;
 use super::members::Kept;
+use super::shares::Shares;
 use super::task::State;
 use crate::delivery::Delivery;
 use std::collections::BTreeMap;
@@ -14,18 +15,13 @@ impl Book {
     pub fn check(&self, delivery: &Delivery) {
         let bytes = self.tasks.values().map(|task| task.weight()).sum::<usize>();
         assert_eq!(self.bytes, bytes, "bytes of kept messages");
-        let (mut tasks, mut bytes, mut in_flight, mut sizes) = (0, 0, 0, 0);
+        let (mut tasks, mut bytes, mut in_flight, mut shares) = (0, 0, 0, Shares::default());
         for (key, group) in self.groups.iter() {
             group.check();
             let own = || self.tasks.values().filter(|task| task.group == key);
             assert_eq!(group.tasks, own().count(), "messages of a group");
             assert_eq!(group.bytes, own().map(|task| task.weight()).sum::<usize>(), "bytes of a group");
-            let size = group.bytes.checked_ilog2();
-            assert!(
-                size.is_none_or(|size| self.sizes.contains(&(size, key))),
-                "a group is found by its size"
-            );
-            sizes += usize::from(size.is_some());
+            shares.add(key, group);
             let named = self.names.get(&(group.account, group.name.clone()));
             assert_eq!(named, Some(&key), "a group has its name");
             (tasks, bytes) = (tasks + group.tasks, bytes + group.bytes);
@@ -33,14 +29,12 @@ impl Book {
         }
         assert_eq!((tasks, bytes), (self.tasks.len(), self.bytes), "messages of all groups");
         assert_eq!(self.in_flight, in_flight, "messages that members have");
-        assert_eq!(self.sizes.len(), sizes, "groups that have messages");
+        assert_eq!(self.shares, shares, "groups that have messages");
         assert_eq!(self.groups.len(), self.names.len(), "a name is that of a group");
         let groups_bytes = self.groups.iter().map(|(_, group)| group.own_bytes()).sum::<usize>();
         assert_eq!(self.groups_bytes, groups_bytes, "memory of groups");
         let groups = || self.groups.iter().map(|(_, group)| group);
         assert_eq!(self.interest_bytes, groups().map(Group::interest_bytes).sum::<usize>(), "and of members");
-        let keeping = groups().filter(|group| group.tasks > 0).map(Group::keeping_bytes);
-        assert_eq!(self.keeping_bytes, keeping.sum::<usize>(), "and of groups that have messages");
         self.groups.check();
         self.letters.check();
         self.unpublished.check();
@@ -51,7 +45,7 @@ impl Book {
 
     /// Compares what messages say of where they are with what is there.
     fn check_states(&self) {
-        let (mut timers, mut deadlines, mut offered) = (0, 0, 0);
+        let (mut timers, mut deadlines, mut offered, mut resting) = (0, 0, 0, 0);
         for (&id, task) in self.tasks.iter() {
             let timer = match task.state {
                 State::Waiting => None,
@@ -60,7 +54,11 @@ impl Book {
                     assert!(self.offers.is_open(shard), "an offer is answered");
                     None
                 }
-                State::Resting(timer) => Some(timer),
+                State::Resting(timer) => {
+                    resting += 1;
+                    assert!(self.resting.contains(&(task.group, id)), "what rests is found by its group");
+                    Some(timer)
+                }
                 State::InFlight { member, connection, timer } => {
                     let held = self.groups[task.group].members.holds(member, connection, id);
                     assert!(held, "a message is held by whom it says");
@@ -75,6 +73,7 @@ impl Book {
             }
         }
         assert!(offered <= self.offers.open(), "each offer is counted until it is answered");
+        assert_eq!(self.resting.len(), resting, "messages that rest");
         assert_eq!(self.timers.check(), timers, "timers of all messages");
         assert_eq!(self.deadlines.len(), deadlines, "deadlines of all messages that wait");
     }

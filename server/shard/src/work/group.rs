@@ -72,6 +72,8 @@ pub struct Group {
     pub search: Search,
     /// How often the members of other shards changed.
     pub changes_elsewhere: u64,
+    /// The number of the shard's next message when it last had a member.
+    pub left_before: TaskId,
 }
 
 /// What a group takes in the tables it stands in, beside its members and texts.
@@ -80,11 +82,11 @@ const GROUP_BYTES: usize = Table::<Group>::BYTES + 64;
 impl Group {
     /// Memory it takes, roughly, beside its messages.
     pub fn own_bytes(&self) -> usize {
-        self.bare_bytes() + self.members.bytes()
+        self.bare_bytes() + self.members.bytes().max(TABLES_BYTES)
     }
 
     /// What a message keeps of it when all members have left.
-    pub fn keeping_bytes(&self) -> usize {
+    pub fn overhead_bytes(&self) -> usize {
         self.bare_bytes() + TABLES_BYTES
     }
 
@@ -123,6 +125,7 @@ impl Group {
             scheduler: Scheduler::default(),
             search: Search::default(),
             changes_elsewhere: 0,
+            left_before: 0,
         }
     }
 
@@ -174,7 +177,12 @@ impl Group {
 
     pub fn remove(&mut self, id: TaskId, task: &Task) -> bool {
         tally::did(2);
-        let removed = self.waiting[task.lane() as usize].remove(&place_of(id, task));
+        let lane = &mut self.waiting[task.lane() as usize];
+        let removed = lane.remove(&place_of(id, task));
+        // An empty set keeps a node, which only the usual lane is worth.
+        if task.lane() != Lane::Normal && lane.is_empty() {
+            lane.clear();
+        }
         debug_assert!(removed && self.waiting_count > 0, "a message that waits was put there");
         self.waiting_count -= usize::from(removed);
         removed

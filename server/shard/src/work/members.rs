@@ -80,7 +80,7 @@ struct Presence {
 /// Memory that stays for a connection, however few subscriptions it has.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Kept {
-    /// Of the places before the highest that it has, whoever has those.
+    /// Of the places before the highest that it has, among members or connections, whoever has those.
     pub places_bytes: usize,
     /// Of its members that have left and hold something.
     pub leaving_bytes: usize,
@@ -110,6 +110,8 @@ pub struct Refused {
 pub struct Members {
     /// Those that are given messages, and those that have left and have still something to settle.
     table: Table<Member>,
+    /// Nobody is at this place of the table or behind it.
+    end: u32,
     of_subscription: HashMap<Key, Key, FixedState>,
     /// Numbers of those that are given messages. Before `turn` stand those that had their turn in this round.
     turns: Vec<u32>,
@@ -131,7 +133,7 @@ const PLACES_A_STEP: usize = 64;
 const PLACE_BYTES: usize = 40;
 /// What a member that has left takes beside itself: the set of what it holds, and its entry in the book.
 const LEAVING_BYTES: usize = 144;
-/// What the tables take when they are as small as they get.
+/// What the tables take when they are as small as they get, or the sets of a group that has only messages.
 pub const TABLES_BYTES: usize = 384;
 
 impl Members {
@@ -148,7 +150,7 @@ impl Members {
         let Some(own) = self.holder_of.get(&connection) else { return Kept::default() };
         let tables = if own.leaving > 0 { TABLES_BYTES } else { 0 };
         Kept {
-            places_bytes: (own.highest as usize).saturating_sub(SPARE_PLACES) * PLACE_BYTES,
+            places_bytes: (own.highest.max(own.holder) as usize).saturating_sub(SPARE_PLACES) * PLACE_BYTES,
             leaving_bytes: own.leaving as usize * (size_of::<Member>() + LEAVING_BYTES) + tables,
         }
     }
@@ -163,30 +165,59 @@ impl Members {
         self.table.places() > 4 * self.table.len() + SPARE_PLACES
     }
 
+    /// Likewise of connections, which have numbers of their own.
+    fn holders_are_sparse(&self) -> bool {
+        self.holders.capacity() > 4 * self.holders.len() + SPARE_PLACES
+    }
+
     /// Steps that it takes to make the tables smaller when one leaves.
     pub fn shrink_steps(&self) -> usize {
-        if self.is_sparse() { self.table.places() / PLACES_A_STEP } else { 0 }
+        let members = if self.is_sparse() { self.table.places() } else { 0 };
+        let holders = if self.holders_are_sparse() { self.holders.capacity() } else { 0 };
+        (members + holders) / PLACES_A_STEP
     }
 
     /// Those who stay do not keep the memory of all who were there, nor does who leaves pay for what is gone.
     fn shrink(&mut self, leaver: ConnectionId) {
+        if self.table.is_empty() {
+            // What messages keep of the group is counted as that of any other.
+            self.table.shrink();
+            self.of_subscription.shrink_to_fit();
+            self.holder_of.shrink_to_fit();
+            (self.end, self.turns, self.holders) = (0, Vec::new(), Slab::new());
+            return;
+        }
         shrink_map(&mut self.of_subscription);
         shrink_map(&mut self.holder_of);
         if self.is_sparse() {
-            self.table.shrink();
-            if let Some(own) = self.holder_of.get_mut(&leaver) {
-                own.highest = own.highest.min(self.table.places() as u32);
-            }
-            self.holders.shrink_to_fit();
+            self.shrink_table();
             if self.turns.capacity() > 4 * self.turns.len() {
                 self.turns.shrink_to(2 * self.turns.len());
             }
+        }
+        if self.holders_are_sparse() {
+            self.holders.shrink_to_fit();
+        }
+        if let Some(own) = self.holder_of.get_mut(&leaver) {
+            own.highest = own.highest.min(self.table.places() as u32);
+        }
+    }
+
+    /// Very many may go at once, and nobody pays: a place is looked at once until somebody joins behind it.
+    fn shrink_table(&mut self) {
+        let last = (0..self.end).rfind(|&place| self.table.now_at(place).is_some());
+        let end = last.map_or(0, |last| last + 1);
+        tally::did((self.end - end) as usize / PLACES_A_STEP);
+        self.end = end;
+        if end as usize <= self.table.places() / 2 {
+            self.table.shrink();
         }
     }
 
     pub fn new(hash_seed: HashSeed) -> Members {
         Members {
             table: Table::default(),
+            end: 0,
             of_subscription: HashMap::with_hasher(hash_seed.table()),
             turns: Vec::new(),
             turn: 0,
@@ -222,6 +253,7 @@ impl Members {
             breaker: Breaker::default(),
         });
         own.highest = own.highest.max(key.index());
+        self.end = self.end.max(key.index() + 1);
         self.turns.push(key.index());
         self.patterns_bytes += pattern.len();
         let other = self.of_subscription.insert(subscription, key);
@@ -440,9 +472,11 @@ impl Members {
         assert!(self.holders.iter().all(is_somebody), "who has nothing is forgotten");
         let is_asked = |(_, holder): (usize, &Holder)| holder.refused.is_none() || holder.subscriptions > 0;
         assert!(self.holders.iter().all(is_asked), "who is given nothing refuses nothing");
+        assert!(!self.table.is_empty() || self.bytes() == 0, "nothing stays of members when all are gone");
         let mut placed = 0;
         for (key, member) in self.table.iter() {
             assert!(member.place.is_some() || !member.held.is_empty(), "who has nothing has left");
+            assert!(key.index() < self.end, "nobody is behind the end");
             let there = member.place.is_none_or(|place| self.turns[place as usize] == key.index());
             assert!(there, "a member is at its place");
             placed += usize::from(member.place.is_some());
@@ -453,5 +487,29 @@ impl Members {
         assert_eq!(self.patterns_bytes, self.iter().map(|member| member.pattern.len()).sum::<usize>());
         let keyed = matches!(balance, Balance::Key(_));
         assert_eq!(self.ring.check(), if keyed { placed } else { 0 }, "members on the ring");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_keeps_the_last_number_of_connections_pays_for_all_before_it() {
+        let (mut members, mut keys) = (Members::new(HashSeed::new(1)), Table::<()>::default());
+        let (balance, connection) = (Balance::default(), |slot| ConnectionId { slot, generation: 1 });
+        let mut join = |members: &mut Members, slot| {
+            let subscription = keys.insert(());
+            members.join((subscription, connection(slot), false), "a", &balance);
+            members.of(subscription).expect("it has joined")
+        };
+        let all: Vec<Key> = (0..500).map(|slot| join(&mut members, slot)).collect();
+        members.leave(all[0], &balance);
+        join(&mut members, 499);
+        all[1..].iter().rev().for_each(|&key| members.leave(key, &balance));
+        let other = join(&mut members, 499);
+        members.leave(other, &balance);
+        assert!(members.table.places() < 20);
+        assert!(members.kept_for(connection(499)).places_bytes > 490 * size_of::<Holder>());
     }
 }

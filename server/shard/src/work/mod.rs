@@ -2,7 +2,7 @@
 //!
 //! A message of such a group is kept by the shard that has the member until it is acknowledged or dead.
 //! All of it is in memory and bounded: a group by `pending`, a member by `inflight`, the shard by
-//! `work_bytes_max`.
+//! `work_bytes_max` (see `shed`).
 
 pub mod acknowledgement;
 pub mod balance;
@@ -23,6 +23,8 @@ mod room;
 pub mod seen;
 mod serve;
 mod settle;
+mod shares;
+mod shed;
 mod stranded;
 pub mod task;
 mod time;
@@ -44,6 +46,7 @@ use options::{WorkOptions, backoff};
 use rewritten::Rewritten;
 use room::Rooms;
 use seen::Seen;
+use shares::Shares;
 use std::collections::{BTreeMap, BTreeSet};
 use stranded::Stranded;
 use task::{State, Task, TaskId};
@@ -51,12 +54,6 @@ use timers::Timers;
 
 /// A member that asks for a longer delay waits this long.
 const DELAY_NANOS_MAX: u64 = 24 * 3_600_000_000_000;
-
-/// Groups that are asked whether they have a message to give up for another.
-const ASKED_FOR_ROOM_MAX: usize = 64;
-
-/// Groups that take so much together take no room from messages.
-const KEEPING_BYTES_FREE: usize = 64 << 10;
 
 /// Why a delivery was not acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,17 +72,16 @@ pub struct Book {
     timers: Timers,
     next: TaskId,
     bytes: usize,
-    /// Groups that have messages, by what these take, as a power of two.
-    sizes: BTreeSet<(u32, Key)>,
+    shares: Shares,
     /// What groups take beside their messages.
     groups_bytes: usize,
     /// See [`Book::interest_bytes`] and [`Book::kept_for`].
     interest_bytes: usize,
     kept_for: BTreeMap<ConnectionId, Kept>,
-    /// What groups that have messages would take without members. It has the bound of messages.
-    keeping_bytes: usize,
     /// Messages that members have.
     in_flight: usize,
+    /// Messages that rest, by group.
+    resting: BTreeSet<(Key, TaskId)>,
     /// Waiting messages that have a deadline, by it.
     deadlines: BTreeSet<(Nanos, TaskId)>,
     /// Members whose breakers are open, and their groups, by when these let something through.
@@ -137,12 +133,12 @@ impl Book {
             hears: true,
             next: 1,
             bytes: 0,
-            sizes: BTreeSet::new(),
+            shares: Shares::default(),
             groups_bytes: 0,
             interest_bytes: 0,
             kept_for: BTreeMap::new(),
-            keeping_bytes: 0,
             in_flight: 0,
+            resting: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             breakers: BTreeSet::new(),
             leaving: BTreeMap::new(),
@@ -257,16 +253,15 @@ impl Book {
     /// its number if it is kept, and how many were shed.
     fn add(&mut self, task: Task, bytes_max: usize) -> (Option<TaskId>, u64) {
         debug_assert_eq!(task.state, State::Waiting, "a new message waits");
-        if !self.unpublished.leave_room(bytes_max) {
+        let (key, lane, bytes) = (task.group, task.lane(), task.weight());
+        if bytes > bytes_max || !self.unpublished.leave_room(bytes_max) {
             return (None, 1);
         }
-        let (key, lane) = (task.group, task.lane());
-        let bytes = task.weight();
         let mut shed = 0;
         while !self.has_room_for(&task, bytes_max) {
             let full = self.groups[key].is_full();
             // What the shard has no room for, the group gives that takes most of it.
-            let most = if full { None } else { self.least_of_largest_but(key) };
+            let most = if full { None } else { self.least_of_who_takes_most(key) };
             let own = || self.groups[key].least_below(lane);
             let Some(id) = most.or_else(own) else { return (None, shed + 1) };
             let gone = self.finish(id);
@@ -287,36 +282,6 @@ impl Book {
         let other = self.tasks.insert(id, Box::new(task));
         debug_assert!(other.is_none(), "a number is never used again");
         (Some(id), shed)
-    }
-
-    /// Whether its group and the shard have room for a message.
-    fn has_room_for(&self, task: &Task, bytes_max: usize) -> bool {
-        let taken = self.bytes + self.keeping_bytes.saturating_sub(KEEPING_BYTES_FREE);
-        !self.groups[task.group].is_full() && taken + task.weight() <= bytes_max
-    }
-
-    /// The least important message that waits in one of the groups that take most of the memory, if these
-    /// take more than this one. What members have and what rests is not given up, so several are asked.
-    #[cold]
-    fn least_of_largest_but(&self, key: Key) -> Option<TaskId> {
-        let own = self.groups[key].bytes;
-        let largest = self.sizes.iter().rev().take(ASKED_FOR_ROOM_MAX).map(|&(_, key)| &self.groups[key]);
-        largest.take_while(|group| group.bytes > own).find_map(Group::least)
-    }
-
-    /// The messages of a group take so much now.
-    fn takes(&mut self, key: Key, bytes: usize) {
-        let before = std::mem::replace(&mut self.groups[key].bytes, bytes).checked_ilog2();
-        let now = bytes.checked_ilog2();
-        if before != now {
-            match (before, now) {
-                (None, _) => self.keeping_bytes += self.groups[key].keeping_bytes(),
-                (_, None) => self.keeping_bytes -= self.groups[key].keeping_bytes(),
-                _ => {}
-            }
-            before.map(|size| self.sizes.remove(&(size, key)));
-            self.sizes.extend(now.map(|size| (size, key)));
-        }
     }
 
     /// A member was given a message.
@@ -426,6 +391,7 @@ impl Book {
             self.wait(id);
         } else {
             task.state = State::Resting(self.timers.start(Nanos(turn.now.0.saturating_add(rest)), id));
+            self.resting.insert((key, id));
             self.wake(key);
         }
     }
@@ -482,6 +448,7 @@ impl Book {
             State::Resting(timer) => {
                 debug_assert!(self.timers.is_of(timer, id), "a timer belongs to its message");
                 self.timers.stop(timer);
+                self.resting.remove(&(key, id));
             }
             State::InFlight { member, connection, timer } => {
                 let holds = group.members.holds(member, connection, id);
@@ -560,6 +527,11 @@ impl Book {
     /// Memory of messages that are kept, or died and are yet to be published as letters.
     pub fn bytes(&self) -> usize {
         self.bytes + self.unpublished.bytes()
+    }
+
+    /// Likewise, with what of their groups has the same bound.
+    pub fn bounded_bytes(&self) -> usize {
+        self.bytes() + self.shares.bounded_overhead_bytes()
     }
 
     /// Memory of dead letters, and of the ids of messages.

@@ -57,6 +57,10 @@ impl Ring {
                 self.places.remove(&(place, holder));
             }
         }
+        if self.members.is_empty() {
+            // An empty set keeps a node.
+            (self.places, self.members) = Default::default();
+        }
     }
 
     /// Members from the one that a hash belongs to on; each once, though its connection has many places.

@@ -16,7 +16,7 @@ use crate::metrics::Counter;
 use crate::outcome::{Answer, Outcome};
 use crate::outlets::Outlets;
 use crate::router::Target;
-use crate::steps::{FORGET_STEPS, KEEP_STEPS, is_put_off};
+use crate::steps::{FORGET_STEPS, GROUP_STEPS, KEEP_STEPS, is_put_off};
 use crate::table::Key;
 use crate::turn::Turn;
 use serde_json::json;
@@ -73,9 +73,11 @@ impl Outlets {
             // What waits only for the end of the event takes no room from it.
             self.serve(group, &mut { SERVED_AT_ONCE }, turn);
         }
+        let groups = self.work.groups.len();
         let (kept, shed) = self.work.add(task, self.limits.work_bytes_max);
-        turn.counters.add(Counter::DropsWorkFull, shed);
-        turn.charge(shed as usize * FORGET_STEPS);
+        if shed > 0 {
+            self.count_shed(shed, groups, turn);
+        }
         if let (Some(id), Some(task)) = (marks.message_id, kept) {
             self.work.seen.note(group, id, task, turn.now);
         }
@@ -88,20 +90,31 @@ impl Outlets {
         kept.is_some()
     }
 
-    /// Keeps a message that another shard has kept before: it was confirmed, and is known by its id. None is
-    /// given up for it: it has a place where it is. Returns whether it is kept.
+    /// So many messages went for want of room, when there were so many groups: one without members goes with
+    /// its last message.
+    #[cold]
+    fn count_shed(&self, shed: u64, groups: usize, turn: &mut Turn<'_>) {
+        turn.counters.add(Counter::DropsWorkFull, shed);
+        turn.charge(shed as usize * FORGET_STEPS + (groups - self.work.groups.len()) * GROUP_STEPS);
+    }
+
+    /// Keeps a message that another shard has kept before: it was confirmed, and is known by its id. No group
+    /// that has members gives one up for it: it has a place where it is. Returns whether it is kept.
     #[cold]
     pub(super) fn take_over(&mut self, group: Key, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         debug_assert!(self.work.groups.get(group).is_some(), "a group is there as long as its members");
         let task = Task::of(message, group, turn.now);
         turn.charge(KEEP_STEPS);
-        let room = self.work.has_room_for(&task, self.limits.work_bytes_max);
-        if room {
-            let (kept, shed) = self.work.add(task, self.limits.work_bytes_max);
-            debug_assert!(kept.is_some() && shed == 0, "there was room for it");
+        let (bytes_max, groups) = (self.limits.work_bytes_max, self.work.groups.len());
+        if self.work.unpublished.leave_room(bytes_max) {
+            let shed = self.work.make_room_for_first(&task, bytes_max);
+            self.count_shed(shed, groups, turn);
+        }
+        let kept = self.work.has_room_for(&task, bytes_max) && self.work.add(task, bytes_max).0.is_some();
+        if kept {
             self.serve(group, &mut { SERVED_AT_ONCE }, turn);
         }
-        room
+        kept
     }
 
     /// The name of a group that is to confirm a message.

@@ -126,7 +126,10 @@ impl Book {
                 task.state = State::InFlight { member, connection, timer: None };
                 self.fail(id, Failure::TimedOut, turn);
             }
-            State::Resting(_) => self.wait(id),
+            State::Resting(_) => {
+                self.resting.remove(&(task.group, id));
+                self.wait(id);
+            }
             State::Waiting | State::Offered(_) => {}
         }
     }
