@@ -7,7 +7,7 @@
 use crate::command::{Compression, Flags, Priority};
 use crate::decimal;
 use crate::swar::places;
-use memchr::memchr;
+use memchr::{memchr, memmem};
 use std::borrow::Cow;
 
 /// How a block begins.
@@ -66,11 +66,22 @@ const PRIORITIES: [(&str, Priority); 5] = [
 const COMPRESSIONS: [(&str, Compression); 3] =
     [("none", Compression::None), ("lz4", Compression::Lz4), ("zstd", Compression::Zstd)];
 const CORRELATION_DIGITS_MAX: usize = 19;
+/// Longer blocks are searched as a whole: that takes longer to begin, and less than a look at each line.
+const BY_LINE_BYTES_MAX: usize = 2 << 10;
 
 /// The value of the first header of that name, without the blanks around it. Names are compared as
 /// they are written.
 pub fn find<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    if block.len() > BY_LINE_BYTES_MAX {
+        return find_in_long(block, name);
+    }
     places(block, b'\n').find_map(|end| behind(name, &block[end + 1..])).map(value)
+}
+
+#[cold]
+fn find_in_long<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    let beginning = [b"\n", name.as_bytes(), b":"].concat();
+    memmem::find(block, &beginning).map(|place| value(&block[place + beginning.len()..]))
 }
 
 /// What follows that name and its colon, if a text begins with them.
@@ -273,16 +284,36 @@ pub fn with(block: &[u8], lines: &[(&str, &[u8])], out: &mut Vec<u8>) {
         let name = line.split(|&byte| byte == b':').next().unwrap_or_default();
         lines.iter().any(|(other, _)| other.as_bytes() == name)
     };
-    let shortest = lines.iter().map(|(name, _)| name.len()).min().unwrap_or(usize::MAX);
-    let (mut kept_from, mut at) = (0, 0);
-    for line in rest.split_inclusive(|&byte| byte == b'\n') {
-        if line.len() >= shortest && replaced(line) {
+    let mut kept_from = 0;
+    let mut look_at = |at: usize| {
+        let line = &rest[at..memchr(b'\n', &rest[at..]).map_or(rest.len(), |end| at + end + 1)];
+        if replaced(line) {
             out.extend_from_slice(&rest[kept_from..at]);
             kept_from = at + line.len();
         }
-        at += line.len();
+    };
+    look_at(0);
+    // There may be a million lines: only those are looked at that begin as all the names do.
+    let common = common_beginning(lines.iter().map(|(name, _)| name.as_bytes()));
+    if rest.len() > BY_LINE_BYTES_MAX && !common.is_empty() {
+        memmem::find_iter(rest, &[b"\n", common].concat()).for_each(|end| look_at(end + 1));
+    } else {
+        let shortest = lines.iter().map(|(name, _)| name.len()).min().unwrap_or(usize::MAX);
+        let mut at = 0;
+        for line in rest.split_inclusive(|&byte| byte == b'\n') {
+            if at > 0 && line.len() >= shortest {
+                look_at(at);
+            }
+            at += line.len();
+        }
     }
     out.extend_from_slice(&rest[kept_from..]);
+}
+
+fn common_beginning<'a>(names: impl Iterator<Item = &'a [u8]>) -> &'a [u8] {
+    let of_both =
+        |one: &'a [u8], other: &'a [u8]| &one[..one.iter().zip(other).take_while(|(a, b)| a == b).count()];
+    names.reduce(of_both).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -424,6 +455,31 @@ mod tests {
         block.clear();
         with(b"", &[(REPLY, b"a"), (REASON, b"b")], &mut block);
         assert_eq!(block, b"NATS/1.0\r\nRingbolt-Reply: a\r\nRingbolt-Reason: b\r\n\r\n");
+    }
+
+    #[test]
+    fn a_long_block_is_read_and_written_as_a_short_one() {
+        let lines = [
+            "Ringbolt-Error: 1",
+            "Ringbolt-Errors: 2",
+            "A: Ringbolt-Error: 3",
+            "Ringbolt-Reply:4",
+            "Ringbolt-",
+            "",
+        ];
+        let filler = "B: c\r\n".repeat(BY_LINE_BYTES_MAX);
+        for (first, last) in lines.iter().flat_map(|first| lines.iter().map(move |last| (first, last))) {
+            for end in ["", "\n", "\r\n\r\n"] {
+                let [short, long] = ["", &filler].map(|between| {
+                    let block = format!("NATS/1.0\r\n{first}\r\n{between}{last}{end}");
+                    let mut written = Vec::new();
+                    with(block.as_bytes(), &[(ERROR, b"new"), (REPLY, b"")], &mut written);
+                    let found = [ERROR, REPLY].map(|name| find(block.as_bytes(), name).map(<[u8]>::to_vec));
+                    (String::from_utf8_lossy(&written).replace(&filler, ""), found)
+                });
+                assert_eq!(short, long);
+            }
+        }
     }
 
     #[test]

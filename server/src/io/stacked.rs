@@ -14,7 +14,7 @@ thread_local! {
 pub fn stack(outer: Wrap, inner: Wrap) -> Wrap {
     Arc::new(move |accepted| {
         let (outer, inner) = (outer(accepted), inner(accepted));
-        Box::new(Stacked { outer, inner, outer_ended: None })
+        Box::new(Stacked { outer, inner, outer_said: None })
     })
 }
 
@@ -22,8 +22,8 @@ pub fn stack(outer: Wrap, inner: Wrap) -> Wrap {
 struct Stacked {
     outer: Box<dyn Layer>,
     inner: Box<dyn Layer>,
-    /// What came before that is yet to be made something of.
-    outer_ended: Option<Next>,
+    /// What the outer one waits for, while the inner one has asked for a turn: it is given no more until then.
+    outer_said: Option<Next>,
 }
 
 impl Stacked {
@@ -41,9 +41,10 @@ impl Stacked {
 
 impl Layer for Stacked {
     fn unpack(&mut self, now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
+        debug_assert!(self.outer_said.is_none() || received.is_empty(), "nothing comes before its turn");
         let plain = std::mem::replace(&mut into.plain, BETWEEN.take());
         into.plain.clear();
-        let outer = self.outer_ended.unwrap_or_else(|| self.outer.unpack(now, received, into));
+        let outer = self.outer_said.take().unwrap_or_else(|| self.outer.unpack(now, received, into));
         let (mut between, answered) = (std::mem::replace(&mut into.plain, plain), into.answer.len());
         let inner = self.inner.unpack(now, &mut between, into);
         BETWEEN.set(between);
@@ -52,8 +53,8 @@ impl Layer for Stacked {
             self.pack_again(&mut into.answer, |_, between| between.extend(answer));
         }
         match (outer, inner) {
-            (Next::End | Next::Failure(_), Next::Turn | Next::HeavyTurn) => {
-                self.outer_ended = Some(outer);
+            (_, Next::Turn | Next::HeavyTurn) => {
+                self.outer_said = Some(outer);
                 inner
             }
             (Next::Peer, _) | (_, Next::End | Next::Failure(_)) => inner,
@@ -144,6 +145,57 @@ mod tests {
 
         fn held_bytes(&self) -> usize {
             0
+        }
+    }
+
+    /// Passes on so many bytes a turn, and ends with a zero.
+    #[derive(Debug)]
+    struct Slow {
+        at_once: usize,
+        rest: Vec<u8>,
+    }
+
+    impl Layer for Slow {
+        fn unpack(&mut self, _now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
+            assert!(self.rest.is_empty() || received.is_empty(), "who asked for a turn is given nothing");
+            self.rest.extend_from_slice(received);
+            into.plain.extend(self.rest.drain(..self.at_once.min(self.rest.len())));
+            match (self.rest.is_empty(), into.plain.pop_if(|byte| *byte == 0)) {
+                (_, Some(_)) => Next::End,
+                (true, None) => Next::Peer,
+                (false, None) => Next::Turn,
+            }
+        }
+
+        fn is_open(&self) -> bool {
+            true
+        }
+
+        fn pack(&mut self, _parts: &[&[u8]], _into: &mut Vec<u8>) {}
+
+        fn close(&mut self, _reason: CloseReason, _into: &mut Vec<u8>) {}
+
+        fn deadline(&self) -> Option<Nanos> {
+            None
+        }
+
+        fn held_bytes(&self) -> usize {
+            self.rest.len()
+        }
+    }
+
+    #[test]
+    fn both_may_ask_for_turns_at_once() {
+        let wrap = |at_once| -> Wrap { Arc::new(move |_| Box::new(Slow { at_once, rest: Vec::new() })) };
+        for (outer, inner) in [(1, 3), (3, 1), (4, 3), (99, 2), (2, 99)] {
+            for (end, last) in [("", Next::Peer), ("\0", Next::End)] {
+                let (mut both, mut into) = (stack(wrap(outer), wrap(inner))(Nanos(0)), Unpacked::default());
+                let mut next = both.unpack(Nanos(0), &mut format!("many words{end}").into_bytes(), &mut into);
+                while next == Next::Turn {
+                    next = both.unpack(Nanos(0), &mut [], &mut into);
+                }
+                assert_eq!((next, &into.plain[..]), (last, &b"many words"[..]), "{outer} and {inner}");
+            }
         }
     }
 

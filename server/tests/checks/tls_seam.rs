@@ -95,6 +95,9 @@ impl Forger {
             if next == Next::HeavyTurn {
                 next = self.layer.unpack(Nanos(1), &mut [], &mut self.heard);
             }
+            while next == Next::Turn {
+                next = self.layer.unpack(Nanos(1), &mut [], &mut self.heard);
+            }
             assert!(self.layer.held_bytes() <= HELD_BYTES_MAX);
             if next != Next::Peer {
                 return next;

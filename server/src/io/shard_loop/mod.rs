@@ -66,8 +66,9 @@ const FAULTS_REPORTED_EVERY: Duration = Duration::from_secs(1);
 const BATCHES_A_TURN: usize = 64;
 /// What a short turn has for batches when its steps are spent.
 const BATCHES_NANOS: u64 = 100_000;
-/// Time for a reply to come from a client nearby.
-const REST_NANOS: u64 = 250_000;
+/// Time for a reply to come from a client nearby: on a fast machine, and on a slow or busy one.
+const REST_NANOS_MIN: u64 = 250_000;
+const REST_NANOS_MAX: u64 = 1_000_000;
 
 /// Less than this is not worth the time it takes to give it back.
 const GIVEN_BACK_BYTES_MIN: usize = 4 << 20;
@@ -388,8 +389,9 @@ impl<P: Platform> ShardLoop<P> {
     fn catch_up(&mut self, now: Nanos) -> io::Result<()> {
         self.handle(now, Event::Continue)?;
         let ended = self.platform.now();
-        if self.tempo.is_short() && ended.since(now) > 2 * REST_NANOS {
-            self.rests_until = Nanos(ended.0 + REST_NANOS);
+        let rest = ended.since(now) / 2;
+        if self.tempo.is_short() && rest > REST_NANOS_MIN {
+            self.rests_until = Nanos(ended.0 + rest.min(REST_NANOS_MAX));
         }
         Ok(())
     }

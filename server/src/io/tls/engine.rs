@@ -21,6 +21,8 @@ const MESSAGE_BYTES_MAX: usize = (16 << 10) + RECORD_BYTES_MAX;
 const REREADS_MAX: usize = 4;
 /// A record takes as long as copying so much: shorter parts share one.
 const OWN_RECORD_BYTES_MIN: usize = 4 << 10;
+/// Records that are opened at once: each takes up to a microsecond, however little it carries.
+const RECORDS_AT_ONCE: usize = 128;
 /// What a record takes beside its payload, and what may leave before the first.
 const RECORD_EXTRA_BYTES: usize = 29;
 const FIRST_EXTRA_BYTES: usize = 64;
@@ -35,6 +37,8 @@ pub struct Engine {
     waits: bool,
     /// The beginning of a record.
     cut: Vec<u8>,
+    /// What came behind as many records as are opened at once, and how much of that is done with.
+    later: (Vec<u8>, usize),
     kept_bytes_max: usize,
     /// Left over by each opening since nothing was.
     reread_bytes: usize,
@@ -62,8 +66,17 @@ impl Engine {
     pub fn new(config: &Arc<ServerConfig>, asks: bool) -> Result<Engine, Error> {
         let connection = UnbufferedServerConnection::new(Arc::clone(config))?;
         let kept_bytes_max = if asks { CHAIN_BYTES_MAX } else { MESSAGE_BYTES_MAX };
-        let (kept, cut) = (Vec::new(), Vec::new());
-        Ok(Engine { connection, kept, waits: false, cut, kept_bytes_max, reread_bytes: 0, exhausted: false })
+        let (kept, cut, later) = Default::default();
+        Ok(Engine {
+            connection,
+            kept,
+            waits: false,
+            cut,
+            later,
+            kept_bytes_max,
+            reread_bytes: 0,
+            exhausted: false,
+        })
     }
 
     /// Keeps what came until it is fed. Returns whether there is a whole record.
@@ -97,7 +110,8 @@ impl Engine {
     }
 
     /// Opens what was kept and what came. What the peer says goes to `plain`, what it is to be answered to
-    /// `answer`; that is so also if it failed, and the last then.
+    /// `answer`; that is so also if it failed, and the last then. After the handshake it may stay
+    /// [behind](Engine::is_behind).
     pub fn feed(
         &mut self,
         received: &mut [u8],
@@ -105,10 +119,18 @@ impl Engine {
         answer: &mut Vec<u8>,
     ) -> Result<Progress, Error> {
         let mut progress = self.progress();
+        let records_max = if progress == Progress::Open { RECORDS_AT_ONCE } else { usize::MAX };
         if self.waits {
             progress = self.open_kept(plain, answer)?;
         }
-        let mut rest = received;
+        let (mut earlier, done) = std::mem::take(&mut self.later);
+        let is_new = earlier.is_empty();
+        let mut rest = if is_new {
+            received
+        } else {
+            earlier.extend_from_slice(received);
+            &mut earlier[done..]
+        };
         while !rest.is_empty() && self.is_cut() {
             let (end, behind) = rest.split_at_mut(lacks(&self.cut).min(rest.len()));
             rest = behind;
@@ -117,14 +139,27 @@ impl Engine {
             }
         }
         // What rustls has seen is never looked at again: it writes there.
-        let (records, cut) = rest.split_at_mut(whole_records(rest));
+        let (whole_bytes, are_all) = whole_records(rest, records_max);
+        let (records, behind) = rest.split_at_mut(whole_bytes);
         if !records.is_empty() {
             let opened;
             (opened, progress) = open(&mut self.connection, records, plain, answer)?;
             self.kept.extend_from_slice(&records[opened..]);
         }
-        self.cut.extend_from_slice(cut);
+        let left = behind.len();
+        if are_all {
+            self.cut.extend_from_slice(behind);
+        } else {
+            let later = if is_new { behind.to_vec() } else { earlier };
+            let done = later.len() - left;
+            self.later = (later, done);
+        }
         Ok(progress)
+    }
+
+    /// Whether it has whole records yet to open, when it is fed nothing.
+    pub fn is_behind(&self) -> bool {
+        !self.later.0.is_empty()
     }
 
     /// Whether something has come in part.
@@ -134,7 +169,7 @@ impl Engine {
 
     /// What that takes.
     pub fn held_bytes(&self) -> usize {
-        self.kept.capacity() + self.cut.capacity()
+        self.kept.capacity() + self.cut.capacity() + self.later.0.capacity()
     }
 
     pub fn is_handshaking(&self) -> bool {
@@ -355,17 +390,21 @@ fn lacks(record: &[u8]) -> usize {
     }
 }
 
-/// Bytes of the whole records that `bytes` begin with, and of one that is to be refused.
-fn whole_records(bytes: &[u8]) -> usize {
-    let mut whole = 0;
+/// Bytes of the whole records that `bytes` begin with, so many at most, and of one that is to be refused;
+/// and whether these are all.
+fn whole_records(bytes: &[u8], most: usize) -> (usize, bool) {
+    let (mut whole, mut count) = (0, 0);
     while let Some(record) = record_bytes(&bytes[whole..]) {
         if record > RECORD_BYTES_MAX {
-            return bytes.len();
+            return (bytes.len(), true);
         }
         if whole + record > bytes.len() {
             break;
         }
-        whole += record;
+        if count == most {
+            return (whole, false);
+        }
+        (whole, count) = (whole + record, count + 1);
     }
-    whole
+    (whole, true)
 }

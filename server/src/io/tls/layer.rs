@@ -199,6 +199,7 @@ impl Layer for TlsLayer {
             }
             Stage::Protected(engine) if engine.is_exhausted() => Next::Failure(CloseReason::Tls),
             Stage::Protected(engine) => match engine.feed(received, &mut into.plain, &mut into.answer) {
+                Ok(Progress::Open) if engine.is_behind() => Next::Turn,
                 Ok(progress) => after(progress),
                 Err(error) => {
                     self.stage = Stage::Over;

@@ -193,6 +193,31 @@ fn records_of_any_length_arrive_in_both_directions_whatever_buffer_they_end_in()
 }
 
 #[test]
+fn very_many_records_of_one_read_are_opened_in_turns_and_in_order() {
+    let setting = setting(|_| {});
+    for (version, read_bytes) in [&TLS13, &TLS12].into_iter().flat_map(|it| [(it, 3001), (it, usize::MAX)]) {
+        let (_, mut layer, mut client) = talk(&setting, version, whole);
+        let words: Vec<u8> = (0..1000u32).map(|number| number as u8).collect();
+        words.chunks(1).for_each(|byte| client.writer().write_all(byte).expect("it is open"));
+        client.send_close_notify();
+        let (records, mut into) = (said(&mut client), Unpacked::default());
+        // A layer around it may feed it before it has caught up.
+        let mut reads = records.chunks(read_bytes).map(<[u8]>::to_vec);
+        loop {
+            let before = into.plain.len();
+            let next = layer.unpack(Nanos(1), &mut reads.next().unwrap_or_default(), &mut into);
+            assert!(into.plain.len() - before <= 129);
+            if next == Next::End {
+                break;
+            }
+            assert!(into.plain.len() > before, "each turn goes on");
+            assert!(next == Next::Peer || layer.held_bytes() > 0, "what waits is counted");
+        }
+        assert!(into.plain == words);
+    }
+}
+
+#[test]
 fn keys_may_change_in_a_record_that_is_cut_anywhere() {
     let setting = setting(|_| {});
     let (_, mut layer, mut client) = talk(&setting, &TLS13, whole);
