@@ -246,6 +246,10 @@ pub const ALL: &[State] = &[
         bed.many(id, 1000, |number| format!("SUB g g{number};ack;key=K;inflight=5 1\r\n{each}UNSUB 1\r\n"));
         bed.read(id);
     }),
+    ("groups with long keys", Once, |bed| {
+        let id = bed.nats();
+        bed.many(id, 500, |number| format!("SUB g g;ack;key={number:03000} {number}\r\n"));
+    }),
     ("messages that rest", Once, |bed| {
         let id = bed.nats();
         bed.say(id, "SUB a w;ack;inflight=20000;wait=1ms;backoff=1h..1h;breaker=off 1\r\n");

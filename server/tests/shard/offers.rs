@@ -63,7 +63,7 @@ fn member(world: &mut World, shard: u16, group: Option<&str>) -> usize {
 }
 
 /// Where to acknowledge what a client was given since it was asked last.
-fn given(world: &mut World, client: usize) -> Vec<String> {
+pub fn given(world: &mut World, client: usize) -> Vec<String> {
     let received = std::mem::take(&mut world.clients[client].received);
     let reply = |received| match received {
         Received::Delivery { reply, .. } => reply,

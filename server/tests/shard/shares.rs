@@ -1,5 +1,6 @@
 //! What a client leaves behind in groups that acknowledge makes room for those who come after it.
 
+use crate::offers::given;
 use crate::turns::{Lone, client};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{World, small_limits};
@@ -155,7 +156,7 @@ fn a_shard_that_is_full_of_what_was_left_takes_over_the_jobs_of_its_members() {
         world.clients[client].subscribe(
             1,
             name,
-            Some(&format!("{name};ack;inflight=1")),
+            Some(&format!("{name};ack;inflight=3")),
             SlowConsumer::Default,
         );
         (0..jobs).for_each(|_| world.clients[client].publish(name, &[0; 1000]));
@@ -163,12 +164,45 @@ fn a_shard_that_is_full_of_what_was_left_takes_over_the_jobs_of_its_members() {
         world.settle(&BTreeSet::new());
         client
     };
-    let (former, stranger, next) = (member(0, "job", 1), member(1, "junk", 100), member(1, "job", 0));
+    let (former, stranger, next) = (member(0, "job", 3), member(1, "junk", 100), member(1, "job", 0));
     for client in [stranger, former] {
         world.crash(client);
         world.settle(&BTreeSet::new());
     }
-    assert_eq!(world.clients[next].payloads(1).len(), 1);
+    assert_eq!(world.clients[next].payloads(1).len(), 3);
+}
+
+#[test]
+fn what_members_say_of_messages_has_the_bound_of_messages() {
+    let mut world = World::new(Limits { work_bytes_max: 50_000, ..small_limits(1) }, 1);
+    let member = world.connect(0);
+    world.clients[member].hello();
+    world.clients[member].subscribe(
+        1,
+        "job",
+        Some("g;ack;backoff=1h..1h;breaker=off"),
+        SlowConsumer::Default,
+    );
+    let words = format!("-NAK {}", "\u{1f480}".repeat(200));
+    for _ in 0..200 {
+        world.clients[member].publish("job", b"");
+        world.write(member);
+        world.settle(&BTreeSet::new());
+        for reply in given(&mut world, member) {
+            world.clients[member].publish(&reply, words.as_bytes());
+        }
+        assert!(world.count(Counter::WorkBytes) <= 50_000);
+    }
+    assert!((40..60).contains(&world.count(Counter::WorkMessages)), "each takes a kilobyte");
+}
+
+#[test]
+fn a_group_weighs_the_same_whatever_options_its_next_member_has() {
+    let mut scene = Scene::new();
+    let first = scene.connect("SUB a g;ack;key=K;balance=least 1\r\nPUB a 0\r\n\r\n");
+    scene.close(first);
+    scene.connect("SUB a g;ack;key=K 1\r\n");
+    scene.lone.check();
 }
 
 /// The last of 500 connections takes the first place among the members, and all others leave.

@@ -2,7 +2,7 @@
 
 use super::balance::{Balance, Choice, Load};
 use super::members::{Member, Members, TABLES_BYTES};
-use super::options::{WorkOptions, own_name};
+use super::options::{WorkOptions, key_header, own_name};
 use super::stranded::Search;
 use super::task::{Envelope, Task, TaskId};
 use crate::access::{GroupName, Permissions};
@@ -60,6 +60,8 @@ pub struct Group {
     /// Members have, or had, different patterns.
     mixed: bool,
     pattern: Box<str>,
+    /// Memory of itself and its texts. Its key counts by its name: options change with who comes first.
+    bare_bytes: usize,
     /// By lane: deadline and number. The earliest deadline goes first, and without one the oldest.
     waiting: [BTreeSet<(u64, TaskId)>; LANES],
     waiting_count: usize,
@@ -82,16 +84,12 @@ const GROUP_BYTES: usize = Table::<Group>::BYTES + 64;
 impl Group {
     /// Memory it takes, roughly, beside its messages.
     pub fn own_bytes(&self) -> usize {
-        self.bare_bytes() + self.members.bytes().max(TABLES_BYTES)
+        self.bare_bytes + self.members.bytes().max(TABLES_BYTES)
     }
 
     /// What a message keeps of it when all members have left.
     pub fn overhead_bytes(&self) -> usize {
-        self.bare_bytes() + TABLES_BYTES
-    }
-
-    fn bare_bytes(&self) -> usize {
-        GROUP_BYTES + 2 * self.name.len() + self.pattern.len()
+        self.bare_bytes + TABLES_BYTES
     }
 
     /// What of it counts as subscriptions. The rest is there only for its messages.
@@ -118,6 +116,7 @@ impl Group {
             members: Members::new(hash_seed),
             mixed: false,
             pattern: pattern.into(),
+            bare_bytes: GROUP_BYTES + 2 * name.len() + pattern.len() + key_header(name).map_or(0, str::len),
             waiting: Default::default(),
             waiting_count: 0,
             tasks: 0,
@@ -209,7 +208,7 @@ impl Group {
             self.search.end();
             return Vec::new();
         }
-        let most = (STRANDED_STEPS / self.members.count().max(1)).clamp(1, STRANDED_LOOK);
+        let most = delivery.turns.of((STRANDED_STEPS / self.members.count().max(1)).clamp(1, STRANDED_LOOK));
         let lanes = self.waiting.iter().enumerate().skip(first_lane);
         let mut rest = lanes.flat_map(|(lane, queue)| {
             let from = if lane == first_lane { place } else { (0, 0) };

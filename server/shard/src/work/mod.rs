@@ -276,7 +276,7 @@ impl Book {
         group.tasks += 1;
         group.put(id, &task);
         let all = group.bytes + bytes;
-        self.takes(key, all);
+        self.shares.resize(key, group, all);
         self.deadlines.extend(task.deadline.map(|deadline| (deadline, id)));
         self.wake(key);
         let other = self.tasks.insert(id, Box::new(task));
@@ -425,7 +425,7 @@ impl Book {
         assert!(group.tasks > 0 && task.weight() <= group.bytes, "its group counted it too");
         group.tasks -= 1;
         let left = group.bytes - task.weight();
-        self.takes(task.group, left);
+        self.shares.resize(task.group, group, left);
         self.wake(task.group);
         self.forget_if_over(task.group);
         Some(task)

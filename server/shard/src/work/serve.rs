@@ -107,7 +107,7 @@ impl Outlets {
         turn.charge(KEEP_STEPS);
         let (bytes_max, groups) = (self.limits.work_bytes_max, self.work.groups.len());
         if self.work.unpublished.leave_room(bytes_max) {
-            let shed = self.work.make_room_for_first(&task, bytes_max);
+            let shed = self.work.make_room_for_idle(&task, bytes_max);
             self.count_shed(shed, groups, turn);
         }
         let kept = self.work.has_room_for(&task, bytes_max) && self.work.add(task, bytes_max).0.is_some();

@@ -29,7 +29,7 @@ impl Outlets {
         turn: &mut Turn<'_>,
     ) -> bool {
         let before = self.work.unpublished.bytes();
-        let is = self.work.acknowledge(client, subject, payload, reply, turn);
+        let is = self.work.acknowledge(client, (subject, payload), reply, self.limits.work_bytes_max, turn);
         if self.work.unpublished.bytes() > before {
             self.hold_back_for_letters(client.0, turn);
         }
@@ -41,13 +41,13 @@ impl Book {
     fn acknowledge(
         &mut self,
         (client, account, rights): Settler<'_>,
-        subject: &[u8],
-        payload: &[u8],
+        (subject, payload): (&[u8], &[u8]),
         reply: Option<&[u8]>,
+        bytes_max: usize,
         turn: &mut Turn<'_>,
     ) -> bool {
         let Some(task) = acknowledgement::task_of(subject) else { return false };
-        let known = self.settle(task, (client, account, rights), payload, turn);
+        let known = self.settle(task, (client, account, rights), payload, bytes_max, turn);
         turn.counters.add(known.map_or(Counter::AcknowledgementsStray, Verb::counter), 1);
         // Who has nothing to acknowledge is not answered.
         if let Some(reply) = reply.filter(|reply| known.is_some() && !reserved::refuses_reply(reply)) {
@@ -63,6 +63,7 @@ impl Book {
         id: TaskId,
         (connection, account, rights): Settler<'_>,
         payload: &[u8],
+        bytes_max: usize,
         turn: &mut Turn<'_>,
     ) -> Option<Verb> {
         // Whoever was given the message may say that it is done, even if another has it by now, as long as it
@@ -90,23 +91,41 @@ impl Book {
             return Some(verb);
         }
         let State::InFlight { member, connection: holder, timer } = task.state else { return Some(verb) };
-        let group = &mut self.groups[task.group];
         if holder != connection {
             return Some(verb);
         }
         if !words.is_empty() {
-            task.error = Some(headers::one_line(words).into());
+            self.set_error(id, Some(headers::one_line(words).into()));
         }
         match verb {
             Verb::Nak(delay) => self.fail(id, Failure::Nak(delay), turn),
             Verb::Term => self.die(id, Death::Rejected, turn),
             Verb::Progress => {
                 timer.into_iter().for_each(|timer| self.timers.stop(timer));
-                let timer = self.timers.start(Nanos(turn.now.0 + group.options.wait_nanos), id);
+                let task = self.tasks.get_mut(&id)?;
+                let wait = self.groups[task.group].options.wait_nanos;
+                let timer = self.timers.start(Nanos(turn.now.0 + wait), id);
                 task.state = State::InFlight { member, connection, timer: Some(timer) };
             }
             Verb::Ack => {}
         }
+        // If it died, the words have the bounds of letters.
+        if !words.is_empty() && self.bytes + self.shares.bounded_overhead_bytes() > bytes_max {
+            self.set_error(id, None);
+        }
         Some(verb)
+    }
+
+    /// What a member said of a message is counted with it.
+    #[cold]
+    fn set_error(&mut self, id: TaskId, error: Option<Box<str>>) {
+        let Some(task) = self.tasks.get_mut(&id) else { return };
+        let (key, before) = (task.group, task.weight());
+        task.error = error;
+        let after = task.weight();
+        self.bytes = self.bytes - before + after;
+        let group = &mut self.groups[key];
+        let all = group.bytes - before + after;
+        self.shares.resize(key, group, all);
     }
 }

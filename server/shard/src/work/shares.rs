@@ -26,6 +26,18 @@ impl Shares {
         self.overhead_bytes.saturating_sub(OVERHEAD_BYTES_FREE)
     }
 
+    /// The messages of a group take so much now.
+    #[inline]
+    pub fn resize(&mut self, key: Key, group: &mut Group, bytes: usize) {
+        if group.bytes.checked_ilog2() == bytes.checked_ilog2() && !group.members.is_empty() {
+            group.bytes = bytes;
+        } else {
+            self.remove(key, group);
+            group.bytes = bytes;
+            self.add(key, group);
+        }
+    }
+
     /// Counts a group as it is now.
     #[inline]
     pub fn add(&mut self, key: Key, group: &Group) {

@@ -27,12 +27,14 @@ impl Book {
         above(memberless).or_else(|| self.least_of_memberless()).or_else(|| above(own))
     }
 
-    /// Groups without members make room for a message of another shard, if its group has none here: it would
-    /// wait there for ever. Returns how many messages were shed.
+    /// Groups without members make room for a message of another shard, if they take more than its group and
+    /// none waits there: members would be idle for ever. Returns how many messages were shed.
     #[cold]
-    pub(super) fn make_room_for_first(&mut self, task: &Task, bytes_max: usize) -> u64 {
+    pub(super) fn make_room_for_idle(&mut self, task: &Task, bytes_max: usize) -> u64 {
         let of_others = self.bytes + self.shares.overhead_bytes - self.shares.memberless_bytes;
-        let helps = self.groups[task.group].tasks == 0 && of_others + task.weight() <= bytes_max;
+        let group = &self.groups[task.group];
+        let is_idle = group.waiting() == 0 && !group.is_full() && group.bytes < self.shares.memberless_bytes;
+        let helps = is_idle && of_others + task.weight() <= bytes_max;
         let mut shed = 0;
         while helps
             && !self.has_room_for(task, bytes_max)
@@ -64,18 +66,5 @@ impl Book {
         let group = Some(&self.groups[key]).filter(|group| group.tasks > group.in_flight())?;
         let resting = || self.resting.range((key, 0)..=(key, TaskId::MAX)).next_back().map(|&(_, id)| id);
         group.least().or_else(resting)
-    }
-
-    /// The messages of a group take so much now.
-    #[inline]
-    pub(super) fn takes(&mut self, key: Key, bytes: usize) {
-        let group = &mut self.groups[key];
-        if group.bytes.checked_ilog2() == bytes.checked_ilog2() && !group.members.is_empty() {
-            group.bytes = bytes;
-        } else {
-            self.shares.remove(key, group);
-            group.bytes = bytes;
-            self.shares.add(key, group);
-        }
     }
 }

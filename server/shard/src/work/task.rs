@@ -129,7 +129,8 @@ impl Task {
     /// Bytes it is counted with.
     pub fn weight(&self) -> usize {
         let reply_bytes = self.reply.as_ref().map_or(0, |reply| reply.len());
-        TASK_BYTES + self.payload.len() + self.subject.len() + reply_bytes
+        let error_bytes = self.error.as_ref().map_or(0, |error| error.len());
+        TASK_BYTES + self.payload.len() + self.subject.len() + reply_bytes + error_bytes
     }
 
     /// Steps that it takes to write it anew, with other headers, to memory that is mostly new.
