@@ -22,7 +22,7 @@ pub fn stack(outer: Wrap, inner: Wrap) -> Wrap {
 struct Stacked {
     outer: Box<dyn Layer>,
     inner: Box<dyn Layer>,
-    /// What the outer one waits for, while the inner one has asked for a turn: it is given no more until then.
+    /// What the outer one waits for, while the inner one is behind: that is given no more until it is not.
     outer_said: Option<Next>,
 }
 
