@@ -460,9 +460,9 @@ fn new_memory_for_a_very_long_list_is_taken_in_pieces_before_anybody_is_listed()
 #[test]
 fn a_long_list_of_receivers_takes_no_room_from_what_the_server_says_to_very_many() {
     let mut lone = with_thousands(120);
-    (120..129).for_each(|thousand| subscribe_thousand(&mut lone, "$DLQ.>", thousand));
+    (120..129).for_each(|thousand| subscribe_thousand(&mut lone, "$EVENTS.poison", thousand));
     lone.connect(2);
-    lone.say(2, "SUB job g;ack;max=1;wait=1ms 1\r\nPUB job 0\r\n\r\n");
+    lone.say(2, "SUB job g;ack;poison=1;wait=1ms 1\r\nPUB job 0\r\n\r\n");
     lone.say(1, "PUB wide 0\r\n\r\n");
     lone.handle(1, Event::Continue);
     assert!(lone.count(Counter::MemoryDeferred) > 1 << 20);
