@@ -110,7 +110,9 @@ impl Outlets {
             let shed = self.work.make_room_for_idle(&task, bytes_max);
             self.count_shed(shed, groups, turn);
         }
+        let before = self.work.tasks.len();
         let kept = self.work.has_room_for(&task, bytes_max) && self.work.add(task, bytes_max).0.is_some();
+        debug_assert_eq!(self.work.tasks.len(), before + usize::from(kept), "there was room for it");
         if kept {
             self.serve(group, &mut { SERVED_AT_ONCE }, turn);
         }
