@@ -261,7 +261,12 @@ pub fn first_line(block: &[u8]) -> (&[u8], &[u8]) {
 pub fn put(name: &str, value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(name.as_bytes());
     out.extend_from_slice(b": ");
-    out.extend_from_slice(one_line(&String::from_utf8_lossy(value)).as_bytes());
+    // Without a branch, so that many bytes are looked at at once.
+    if value.iter().fold(true, |all, byte| all & (b' '..=b'~').contains(byte)) {
+        out.extend_from_slice(value);
+    } else {
+        out.extend_from_slice(one_line(&String::from_utf8_lossy(value)).as_bytes());
+    }
     out.extend_from_slice(b"\r\n");
 }
 

@@ -6,7 +6,7 @@
 //! and `>`, only as the last token, for one or more.
 
 use crate::limits::{SUBJECT_BYTES_MAX, TOKENS_MAX};
-use crate::swar::{WORD_BYTES, Word};
+use crate::swar::{WORD_BYTES, Word, places};
 use std::fmt;
 
 /// A subject that messages are published to.
@@ -228,8 +228,12 @@ fn inspect(text: &[u8]) -> Result<Shape, SubjectError> {
 /// Tokens alone, whatever they are made of.
 #[cold]
 fn inspect_tokens(text: &[u8]) -> Result<Shape, SubjectError> {
-    let mut shape = Shape::default();
-    text.split(|&byte| byte == b'.').try_for_each(|token| shape.see(token))?;
+    let (mut shape, mut token_start) = (Shape::default(), 0);
+    for dot in places(text, b'.') {
+        shape.see(&text[token_start..dot])?;
+        token_start = dot + 1;
+    }
+    shape.see(&text[token_start..])?;
     Ok(shape)
 }
 

@@ -7,6 +7,7 @@ use super::error::ParseError;
 use crate::command::{Flags, Publish, SubjectRef};
 use crate::decimal;
 use crate::swar::first_blank;
+use memchr::{memchr, memchr3};
 
 /// A size has at most so many digits: 999 MB.
 const SIZE_DIGITS_MAX: usize = 9;
@@ -184,8 +185,8 @@ fn parse_any<'a>(input: &'a [u8], limits: &ParseLimits) -> Result<Parsed<'a>, Pa
     let line = &behind[blanks..];
     // The first byte belongs to the arguments even if it is the end of the line; a return anywhere
     // in them takes their last byte away.
-    let ends = |text: &[u8]| usize::from(text.iter().skip(1).any(|&byte| byte == b'\r'));
-    let Some(end) = line.iter().skip(1).position(|&byte| byte == b'\n').map(|place| place + 1) else {
+    let ends = |text: &[u8]| usize::from(behind_first(text, b'\r').is_some());
+    let Some(end) = behind_first(line, b'\n') else {
         let length = line.len() - ends(line);
         return if length > limits.line_bytes_max {
             Err(ParseError::LineTooLong)
@@ -209,6 +210,11 @@ fn parse_any<'a>(input: &'a [u8], limits: &ParseLimits) -> Result<Parsed<'a>, Pa
         Verb::Ping | Verb::Pong | Verb::Ok => Command::Ignored,
     };
     Ok(Parsed::Command { command, consumed })
+}
+
+/// The place of a byte in a text, other than the first.
+fn behind_first(text: &[u8], byte: u8) -> Option<usize> {
+    memchr(byte, text.get(1..)?).map(|place| place + 1)
 }
 
 fn is_blank(byte: u8) -> bool {
@@ -238,14 +244,16 @@ fn bare<'a>(
     Ok(Parsed::Command { command, consumed: verb_bytes + end + 1 })
 }
 
-/// The words of a line, up to `N`; one more is an error.
+/// The words of a line, up to `N`; one more is an error. Only its first byte may be a line feed.
 fn words<const N: usize>(arguments: &[u8]) -> Result<([&[u8]; N], usize), ParseError> {
     let mut found = [&arguments[..0]; N];
-    let mut count = 0;
-    let separates = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
-    for word in arguments.split(separates).filter(|word| !word.is_empty()) {
+    let (mut count, mut rest) = (0, arguments);
+    debug_assert!(behind_first(arguments, b'\n').is_none(), "another would have ended it");
+    while let Some(start) = rest.iter().position(|byte| !matches!(byte, b' ' | b'\t' | b'\r' | b'\n')) {
+        let text = &rest[start..];
+        let (word, behind) = text.split_at(memchr3(b' ', b'\t', b'\r', text).unwrap_or(text.len()));
         *found.get_mut(count).ok_or(ParseError::Arguments)? = word;
-        count += 1;
+        (count, rest) = (count + 1, behind);
     }
     Ok((found, count))
 }

@@ -62,30 +62,41 @@ fn part_of(hash: u64) -> usize {
     (hash >> PART_SHIFT) as usize % PARTS
 }
 
+/// Those of [`Parts`]; the fullest has as much as one of [`PARTS`] even ones.
+const UNEVEN_PARTS: usize = 96;
+
+/// From the last part to the first, each gets more of the hashes, up to twice as many: even parts would all
+/// grow at about the same time. A number from 1 to 2 is squared, and there are 32 parts to a unit of that.
+#[inline]
+fn uneven_part_of(hash: u64) -> usize {
+    let number = usize::from((hash >> PART_SHIFT) as u16) + (1 << 16);
+    ((number * number) >> 27) - 32
+}
+
 /// See the module.
 #[derive(Debug)]
 pub struct Parts<K, V> {
-    tables: Tables<(K, V)>,
+    tables: Box<[HashTable<(K, V)>; UNEVEN_PARTS]>,
     state: FixedState,
     count: usize,
 }
 
 impl<K: Eq + Hash, V> Parts<K, V> {
     pub fn new(state: FixedState) -> Parts<K, V> {
-        Parts { tables: Tables::default(), state, count: 0 }
+        Parts { tables: Box::new(std::array::from_fn(|_| HashTable::new())), state, count: 0 }
     }
 
     #[inline]
     pub fn get<Q: Hash + Equivalent<K> + ?Sized>(&self, key: &Q) -> Option<&V> {
         let hash = self.state.hash_one(key);
-        let found = self.tables.of(hash).find(hash, |(own, _)| key.equivalent(own));
+        let found = self.tables[uneven_part_of(hash)].find(hash, |(own, _)| key.equivalent(own));
         found.map(|(_, value)| value)
     }
 
     #[inline]
     pub fn get_mut<Q: Hash + Equivalent<K> + ?Sized>(&mut self, key: &Q) -> Option<&mut V> {
         let hash = self.state.hash_one(key);
-        let found = self.tables.of_mut(hash).find_mut(hash, |(own, _)| key.equivalent(own));
+        let found = self.tables[uneven_part_of(hash)].find_mut(hash, |(own, _)| key.equivalent(own));
         found.map(|(_, value)| value)
     }
 
@@ -98,7 +109,7 @@ impl<K: Eq + Hash, V> Parts<K, V> {
         let Parts { tables, state, count } = self;
         let hash = state.hash_one(&key);
         let is_same = |(own, _): &(K, V)| *own == key;
-        match tables.of_mut(hash).entry(hash, is_same, |(own, _)| state.hash_one(own)) {
+        match tables[uneven_part_of(hash)].entry(hash, is_same, |(own, _)| state.hash_one(own)) {
             Entry::Occupied(mut own) => Some(std::mem::replace(&mut own.get_mut().1, value)),
             Entry::Vacant(place) => {
                 place.insert((key, value));
@@ -110,7 +121,7 @@ impl<K: Eq + Hash, V> Parts<K, V> {
 
     pub fn remove<Q: Hash + Equivalent<K> + ?Sized>(&mut self, key: &Q) -> Option<V> {
         let hash = self.state.hash_one(key);
-        let part = self.tables.of_mut(hash);
+        let part = &mut self.tables[uneven_part_of(hash)];
         let ((_, value), _) = part.find_entry(hash, |(own, _)| key.equivalent(own)).ok()?.remove();
         shrink(part, |(own, _)| self.state.hash_one(own));
         self.count -= 1;
@@ -126,7 +137,7 @@ impl<K: Eq + Hash, V> Parts<K, V> {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        let tables = if self.is_empty() { &[] } else { &self.tables.0[..] };
+        let tables = if self.is_empty() { &[] } else { &self.tables[..] };
         tables.iter().filter(|table| !table.is_empty()).flatten().map(|(key, value)| (key, value))
     }
 
@@ -142,10 +153,10 @@ impl<K: Eq + Hash, V> Parts<K, V> {
 /// In no order, and without a look at what is left.
 impl<K, V> IntoIterator for Parts<K, V> {
     type Item = (K, V);
-    type IntoIter = std::iter::Flatten<std::array::IntoIter<HashTable<(K, V)>, PARTS>>;
+    type IntoIter = std::iter::Flatten<std::array::IntoIter<HashTable<(K, V)>, UNEVEN_PARTS>>;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.tables.0.into_iter().flatten()
+        (*self.tables).into_iter().flatten()
     }
 }
 
@@ -225,16 +236,29 @@ mod tests {
     fn one_that_grows_moves_a_part_of_what_it_has() {
         let mut parts = Parts::new(FixedState::with_seed(7));
         for number in 0..100_000u64 {
-            let before: Vec<usize> = parts.tables.0.iter().map(HashTable::capacity).collect();
+            let before: Vec<usize> = parts.tables.iter().map(HashTable::capacity).collect();
             assert_eq!(parts.insert(number, number), None);
-            let grown = parts.tables.0.iter().zip(before).filter(|(part, before)| part.capacity() != *before);
+            let grown = parts.tables.iter().zip(before).filter(|(part, before)| part.capacity() != *before);
             let moved: usize = grown.map(|(part, _)| part.len()).sum();
             assert!(moved <= 2 * (number as usize / PARTS) + 64, "{moved} of {number}");
         }
         assert_eq!((parts.len(), parts.keys().count()), (100_000, 100_000));
         assert!((0..100_000).all(|number| parts.get(&number) == Some(&number)));
         assert!((0..100_000).all(|number| parts.remove(&number) == Some(number)) && parts.is_empty());
-        assert!(parts.tables.0.iter().all(|part| part.num_buckets() <= SMALL_PLACES), "it is small again");
+        assert!(parts.tables.iter().all(|part| part.num_buckets() <= SMALL_PLACES), "it is small again");
         assert!(parts.remove(&1).is_none() && parts.get(&1).is_none());
+    }
+
+    #[test]
+    fn parts_do_not_all_grow_at_the_same_time() {
+        const AT_ONCE: u64 = 4000;
+        let mut parts = Parts::new(FixedState::with_seed(7));
+        for first in (0..300_000).step_by(AT_ONCE as usize) {
+            let before: Vec<usize> = parts.tables.iter().map(HashTable::capacity).collect();
+            (first..first + AT_ONCE).for_each(|number| assert_eq!(parts.insert(number, ()), None));
+            let grown = parts.tables.iter().zip(before).filter(|(part, before)| part.capacity() != *before);
+            let moved: usize = grown.map(|(_, before)| before).sum();
+            assert!(moved as u64 <= 6 * AT_ONCE, "{moved} behind the first {first}");
+        }
     }
 }

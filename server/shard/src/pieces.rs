@@ -127,12 +127,7 @@ impl Bus {
     /// Delivers to as many as so many steps allow, one at least. Returns whether those were the last.
     fn deliver_some(&mut self, part: &mut Part, most: i64, turn: &mut Turn<'_>) -> bool {
         let mut rest = part.rest.take();
-        let epoch = self.identity.unix_epoch_nanos;
-        let marks = if part.header_bytes > 0 {
-            Marks::read(&part.payload[..part.header_bytes as usize], epoch)
-        } else {
-            Marks::PLAIN
-        };
+        let marks = part.marks(self.identity.unix_epoch_nanos);
         if rest.is_none() && !self.is_wide_part(part) {
             return self.deliver_narrow(part, &marks, turn);
         }
@@ -160,7 +155,12 @@ impl Bus {
         }
         if !rest_of.is_listed {
             turn.charge(found().plain.len() / 64 + found().groups.len());
-            part.list(found(), rest_of);
+            if part.list(found(), rest_of) {
+                space.subjects.exchange_plain(publication.subject, &mut rest_of.targets);
+                turn.charge(most.max(1));
+                part.rest = rest;
+                return false;
+            }
         }
         let foreign = rest_of.foreign || publication.foreign;
         let mut fan_out = FanOut { outlets: &mut self.outlets, subject_hash, hops: part.hops(), foreign };

@@ -23,6 +23,10 @@ const SPARE_NANOS: u64 = 1_000_000_000;
 /// Places of a new list that are written to in a piece: a page that the kernel gives takes up to 10 µs.
 const TOUCHED_AT_ONCE: usize = 1 << 13;
 
+/// Receivers that are copied in a piece. A longer list is taken from its route, which is found anew for the
+/// next message: that is mostly a copy too, and no piece makes two.
+const COPIED_MAX: usize = 4 * TOUCHED_AT_ONCE;
+
 /// What a message takes here beside its texts and payload.
 const PART_BYTES: usize = size_of::<Part>() + 64;
 
@@ -57,7 +61,7 @@ impl Spare {
             return (self.take(ledger), 0);
         }
         // Some more may have come by the next message.
-        (Vec::with_capacity(count * 9 / 8), if count > 4 * TOUCHED_AT_ONCE { count } else { 0 })
+        (Vec::with_capacity(count * 9 / 8), if count > COPIED_MAX { count } else { 0 })
     }
 
     /// Of a message that is delivered.
@@ -244,6 +248,11 @@ impl Part {
         }
     }
 
+    pub fn marks(&self, unix_epoch_nanos: u64) -> Marks<'_> {
+        let block = &self.payload[..self.header_bytes as usize];
+        if block.is_empty() { Marks::PLAIN } else { Marks::read(block, unix_epoch_nanos) }
+    }
+
     pub fn publication<'p>(&'p self, marks: &'p Marks<'p>, shared_bytes_min: usize) -> Publication<'p> {
         let payload = if self.payload.len() >= shared_bytes_min {
             Payload::Shared(&self.payload)
@@ -283,15 +292,20 @@ impl Part {
         Rest { targets, untouched, ..Rest::default() }
     }
 
-    /// Lists who gets it.
-    pub fn list(&self, route: &Route, rest: &mut Rest) {
+    /// Lists who gets it. Returns whether the plain subscriptions are too many to copy, and yet to be taken.
+    pub fn list(&self, route: &Route, rest: &mut Rest) -> bool {
         rest.groups = match &self.to {
             To::Everyone(_) => route.groups.iter().map(|group| Rc::clone(&group.name)).collect(),
             To::OfShard { group, .. } => group.iter().map(|name| Rc::from(&**name)).collect(),
         };
         rest.targets.clear();
-        rest.targets.extend_from_slice(self.plain_of(route));
         (rest.is_listed, rest.foreign) = (true, route.foreign);
+        let plain = self.plain_of(route);
+        let are_too_many = plain.len() > COPIED_MAX;
+        if !are_too_many {
+            rest.targets.extend_from_slice(plain);
+        }
+        are_too_many
     }
 
     pub fn bytes(&self) -> usize {

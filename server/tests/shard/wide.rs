@@ -458,6 +458,22 @@ fn new_memory_for_a_very_long_list_is_taken_in_pieces_before_anybody_is_listed()
 }
 
 #[test]
+fn a_very_long_list_is_taken_from_its_route_and_each_message_has_all_who_are_there() {
+    let mut lone = with_thousands(40);
+    lone.say(1, "PUB wide 0\r\n\r\n");
+    assert_eq!(lone.catch_up().0, 40_000);
+    for (change, there) in [("", 40_000), ("UNSUB 7-7\r\n", 39_999), ("SUB * more\r\n", 40_000)] {
+        lone.say(0, change);
+        let (found, before) = (lone.count(Counter::RouteCacheMisses), lone.catch_up().0);
+        lone.say(1, "PUB wide 0\r\n\r\n");
+        assert_eq!(lone.handle(1, Event::Continue).0, before, "to list them is a piece");
+        lone.check();
+        assert_eq!(lone.catch_up().0, before + there);
+        assert_eq!(lone.count(Counter::RouteCacheMisses), found + 1, "it is found once for a message");
+    }
+}
+
+#[test]
 fn a_long_list_of_receivers_takes_no_room_from_what_the_server_says_to_very_many() {
     let mut lone = with_thousands(120);
     (120..129).for_each(|thousand| subscribe_thousand(&mut lone, "$EVENTS.poison", thousand));

@@ -224,6 +224,9 @@ pub struct Route {
 /// Beyond so many, messages that come together are delivered one by one.
 const BY_RECEIVER_MAX: usize = 1 << 13;
 
+/// Receivers that are copied into a route in a step.
+const COPIED_A_STEP: usize = 16;
+
 /// What a message to so few costs, its bytes pay for.
 const FEW: usize = 4;
 
@@ -396,7 +399,9 @@ impl Route {
     /// To be called once all entries are merged, for which so many nodes were visited.
     pub(super) fn settle(&mut self, nodes: usize) {
         let members = |group: &GroupRoute| 1 + group.local.len() + group.remote.len();
-        let merged = self.plain.len() + self.groups.iter().map(members).sum::<usize>();
+        // Fewer are sorted as well.
+        let plain = self.plain.len() / if self.plain.len() > BY_RECEIVER_MAX { COPIED_A_STEP } else { 1 };
+        let merged = plain + self.groups.iter().map(members).sum::<usize>();
         self.unpaid.set((nodes + merged) as u32);
         self.costly.set(true);
         if std::mem::take(&mut self.mixed) {
@@ -435,7 +440,7 @@ impl Route {
     }
 
     fn merge_many(&mut self, interest: &Interest) {
-        tally::did(interest.plain.len() / 16 + interest.groups.len());
+        tally::did(interest.plain.len() / COPIED_A_STEP + interest.groups.len());
         interest.plain.append_to(&mut self.plain);
         self.remote = self.remote.union(interest.remote);
         if interest.groups.is_empty() {

@@ -22,6 +22,7 @@ use foldhash::fast::FixedState;
 use ringbolt_protocol::subject::{Pattern, Subject};
 use std::hash::BuildHasher;
 use trie::{NODE_BYTES, Trie};
+use width::GROUP_WIDTH;
 
 /// All interest known to one shard.
 #[derive(Debug)]
@@ -128,7 +129,7 @@ impl Router {
         } else {
             let nobody = Entry::default();
             let entry = self.exact.get(pattern.as_str()).unwrap_or(&nobody);
-            (entry.groups(), entry.groups_with(group))
+            (GROUP_WIDTH * entry.groups(), GROUP_WIDTH * entry.groups_with(group))
         };
         debug_assert!(before <= after, "who comes takes nothing away");
         (after > before).then_some(after)

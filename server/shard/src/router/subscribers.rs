@@ -25,6 +25,9 @@ const NOBODY: Target = Target { subscription: u32::MAX, slot: u32::MAX };
 /// Places that are swept with each that leaves, once half of them are nobody's.
 const SWEPT_AT_ONCE: usize = 8;
 
+/// Places that are copied and rid of those that ended while they are in the nearest cache.
+const SIFTED_AT_ONCE: usize = 256;
+
 /// Memory that a list takes beside itself.
 pub(super) fn spilled_bytes<T>(list: &SmallVec<[T; 2]>) -> usize {
     if list.spilled() { list.capacity() * size_of::<T>() } else { 0 }
@@ -67,17 +70,25 @@ impl Subscribers {
 
     /// Appends all of them, as fast as memory is copied: they may be a million.
     pub fn append_to(&self, targets: &mut SmallVec<[Target; 2]>) {
-        let (first, mut kept) = (targets.len(), targets.len());
-        targets.extend_from_slice(&self.list);
-        if self.gone > 0 {
-            let all = &mut targets[..];
-            // Without a branch, which could not be predicted.
-            for place in first..all.len() {
-                let target = all[place];
-                all[kept] = target;
-                kept += usize::from(target.subscription != NOBODY.subscription);
+        if self.gone == 0 {
+            return targets.extend_from_slice(&self.list);
+        }
+        targets.reserve(self.list.len().min(self.len() + SIFTED_AT_ONCE));
+        for some in self.list.chunks(SIFTED_AT_ONCE) {
+            let mut kept = targets.len();
+            let gone = some.iter().filter(|target| target.subscription == NOBODY.subscription).count();
+            if gone < some.len() {
+                targets.extend_from_slice(some);
             }
-            targets.truncate(kept);
+            if (1..some.len()).contains(&gone) {
+                let all = &mut targets[..];
+                // Without a branch, which could not be predicted.
+                for &target in some {
+                    all[kept] = target;
+                    kept += usize::from(target.subscription != NOBODY.subscription);
+                }
+                targets.truncate(kept);
+            }
         }
     }
 
@@ -201,6 +212,17 @@ mod tests {
             assert!(subscribers.is_empty() && subscribers.only().is_none());
             assert_eq!(subscribers.heap_bytes(), 0);
         }
+    }
+
+    #[test]
+    fn those_who_stay_are_appended_in_order_wherever_others_left() {
+        let stays = |number: &u32| !(300..900).contains(number) && (*number < 1500 || number % 5 < 4);
+        let mut subscribers = Subscribers::default();
+        (0..2000).for_each(|number| subscribers.push(target(number)));
+        (0..2000).filter(|number| !stays(number)).for_each(|number| subscribers.remove(target(number)));
+        let mut targets = SmallVec::from_slice(&[target(9999)]);
+        subscribers.append_to(&mut targets);
+        assert!(targets.into_iter().eq([9999].into_iter().chain((0..2000).filter(stays)).map(target)));
     }
 
     #[test]

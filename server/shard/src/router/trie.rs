@@ -155,31 +155,29 @@ impl Trie {
     /// Calls `found` with the entry of every pattern that matches; it may be empty. Returns how many nodes it
     /// looked at.
     pub(super) fn matches<'t>(&'t self, subject: Subject<'_>, mut found: impl FnMut(&'t Entry)) -> usize {
-        // Depth first with an explicit stack: at most one waiting `*` branch a token.
-        let text = subject.as_str();
-        let mut stack: SmallVec<[(NodeId, Option<&str>); 8]> = smallvec![(ROOT, Some(text))];
+        // A level at a time, in short loops: nodes are fetched from memory together, where a search in depth
+        // would wait for each.
+        let mut level: SmallVec<[&Node; 8]> = smallvec![&*self.nodes[ROOT as usize]];
+        let mut below: SmallVec<[NodeId; 8]> = SmallVec::new();
         let mut nodes = 0;
-        while let Some((id, rest)) = stack.pop() {
-            nodes += 1;
-            tally::did(1);
-            let node = &self.nodes[id as usize];
-            let Some(rest) = rest else {
-                found(&node.here);
-                continue;
-            };
-            found(&node.rest);
-            let (token, behind) = match rest.split_once('.') {
-                Some((token, behind)) => (token, Some(behind)),
-                None => (rest, None),
-            };
-            if let Some(star) = node.star {
-                stack.push((star.get(), behind));
+        for token in subject.tokens() {
+            nodes += level.len();
+            let tables = || level.iter().filter_map(|node| node.literals.as_ref()).map(|next| &next.nodes);
+            std::hint::black_box(tables().map(HashMap::len).sum::<usize>());
+            below.extend(tables().filter_map(|table| table.get(token).copied()));
+            for node in level.drain(..) {
+                tally::did(1);
+                found(&node.rest);
+                below.extend(node.star.map(NonZero::get));
             }
-            if let Some(&child) = node.literals.as_ref().and_then(|literals| literals.nodes.get(token)) {
-                stack.push((child, behind));
+            if below.is_empty() {
+                return nodes;
             }
+            level.extend(below.drain(..).map(|id| &*self.nodes[id as usize]));
         }
-        nodes
+        tally::did(level.len());
+        level.iter().for_each(|node| found(&node.here));
+        nodes + level.len()
     }
 
     /// What entries take beside their nodes, counted anew.

@@ -6,14 +6,17 @@ use smallvec::SmallVec;
 /// What a subject may meet beyond what is free.
 pub const WIDTH_MAX: usize = 1 << 13;
 
+/// What a group counts, a node being one: it is copied into the route, and listed for a message.
+pub const GROUP_WIDTH: usize = 2;
+
 /// A node in this depth is free, and so is the first group there: a subject meets fewer than 2^11 of them, by
 /// whatever patterns.
 const FREE_DEPTH: usize = 10;
 
 /// What a node counts by itself, after so many tokens.
 pub fn width_of_node(depth: usize, groups: usize) -> u32 {
-    let free = if depth <= FREE_DEPTH { 2 } else { 0 };
-    (1 + groups).saturating_sub(free) as u32
+    let free = if depth <= FREE_DEPTH { 1 + GROUP_WIDTH } else { 0 };
+    (1 + GROUP_WIDTH * groups).saturating_sub(free) as u32
 }
 
 /// Widths of nodes of which a subject meets one at most: each, and how often. In order, without 0.
@@ -94,8 +97,8 @@ mod tests {
                     there.push((text, group, target));
                 }
                 let (nodes, groups) = met(&trie, &text(random, &["a", "b"]));
-                let free = 2 * nodes.min(FREE_NODES);
-                assert!(nodes + groups <= trie.width() as usize + free, "{nodes} nodes and {groups} groups");
+                let (free, all) = ((1 + GROUP_WIDTH) * nodes.min(FREE_NODES), nodes + GROUP_WIDTH * groups);
+                assert!(all <= trie.width() as usize + free, "{nodes} nodes and {groups} groups");
                 widest = widest.max(trie.width());
                 if number % 50 == 0 {
                     trie.check();
@@ -119,7 +122,7 @@ mod tests {
             let token = |place| if bits >> place & 1 == 0 { "a" } else { "*" };
             let text = (0..FREE_DEPTH).map(token).collect::<Vec<_>>().join(".");
             let pattern = Pattern::new(text.as_bytes()).expect("a pattern");
-            assert_eq!(router.widened_by(pattern, Some("g")), (bits == 0).then_some(1), "{text}");
+            assert_eq!(router.widened_by(pattern, Some("g")), (bits == 0).then_some(GROUP_WIDTH), "{text}");
             router.subscribe(pattern, Some("g"), target(bits));
         }
         let subject = ["a"; FREE_DEPTH].join(".");
@@ -127,8 +130,8 @@ mod tests {
         let widened =
             |text: &str, group| router.widened_by(Pattern::new(text.as_bytes()).expect("a pattern"), group);
         assert_eq!((widened("*.a", Some("h")), widened(&subject, Some("g"))), (None, None));
-        assert_eq!((widened(">", Some("h")), widened(&subject, Some("h"))), (None, Some(2)));
-        assert_eq!(widened(&subject.replace('a', "*"), Some("h")), Some(1));
+        assert_eq!((widened(">", Some("h")), widened(&subject, Some("h"))), (None, Some(2 * GROUP_WIDTH)));
+        assert_eq!(widened(&subject.replace('a', "*"), Some("h")), Some(GROUP_WIDTH));
         assert_eq!(widened(&format!("{subject}.b.*"), None), Some(2));
     }
 }

@@ -10,7 +10,7 @@ mod quota;
 
 pub use quota::Quota;
 
-use super::{Route, Router, kind_of};
+use super::{Route, Router, Target, kind_of};
 use crate::HashSeed;
 use crate::parts::{Tables, shrink};
 use crate::steps::{BYTES_A_STEP, FORGET_STEPS};
@@ -417,6 +417,24 @@ impl Subjects {
         let receivers = (entry.route.plain.len() + entry.route.groups.len()) as u64;
         self.receivers += receivers;
         self.receivers_max = self.receivers_max.max(receivers);
+        self.weigh_route(id, before);
+        &self.entries[id.0]
+    }
+
+    /// Gives the plain subscriptions of a route that was just asked for away, in exchange for the memory of
+    /// `list`, in which they are found anew when they are asked for.
+    pub fn exchange_plain(&mut self, id: SubjectId, list: &mut Vec<Target>) {
+        let entry = &mut self.entries[id.0];
+        debug_assert!(entry.generation != NEVER && list.is_empty(), "all of them, and no others");
+        let before = entry.route.heap_bytes();
+        *list = std::mem::replace(&mut entry.route.plain, std::mem::take(list).into()).into_vec();
+        entry.generation = NEVER;
+        self.weigh_route(id, before);
+    }
+
+    /// Counts what a route takes that took so much before, and makes room for it.
+    fn weigh_route(&mut self, id: SubjectId, before: usize) {
+        let entry = &mut self.entries[id.0];
         let after = entry.route.heap_bytes();
         if after != before {
             self.routes_bytes = self.routes_bytes - before + after;
@@ -431,7 +449,6 @@ impl Subjects {
                 && self.forget_oldest_route(id)
             {}
         }
-        &self.entries[id.0]
     }
 
     /// Makes room, but not of that one. Returns whether there was another.
