@@ -197,18 +197,19 @@ impl Outbox {
     #[inline(always)]
     pub fn push(&mut self, frames: Segment, pool: &mut BufferPool) {
         debug_assert!(!frames.frames().is_empty(), "frames are whole, and some");
-        pool.make_room(&mut self.queue);
+        if self.queue.capacity() == 0 {
+            self.queue = pool.take_queue();
+        }
         self.queue.push_back(frames);
     }
 
     /// A part of the frame whose head was just written; `wrote` or `wrote_in` accounts for it.
-    pub fn share(&mut self, lane: Lane, payload: Bytes, pool: &mut BufferPool) {
+    pub fn share(&mut self, lane: Lane, payload: Bytes) {
         let queue = match lane {
             Lane::Normal => &mut self.queue,
             _ => self.beside().queue(lane),
         };
         debug_assert!(!queue.is_empty(), "a part follows the head of its frame");
-        pool.make_room(queue);
         queue.push_back(Segment::Shared(payload));
     }
 
@@ -387,7 +388,10 @@ fn tail_of<'q>(
         _ => false,
     };
     if !fits {
-        pool.make_room(queue);
+        if queue.capacity() == 0 {
+            // What it was holds no memory, which to drop it would be to find out.
+            std::mem::forget(std::mem::replace(queue, pool.take_queue()));
+        }
         let next = match queue.back() {
             // What waits has filled one: the next is not to grow from little again.
             Some(Segment::Copied(last)) if last.len() > segment_bytes / 2 => pool.take_whole(segment_bytes),
@@ -503,7 +507,7 @@ mod tests {
         tell |= {
             outbox.tail(head.len(), SEGMENT, &mut pool).extend_from_slice(&head);
             let bytes = head.len() + payload.len();
-            outbox.share(Lane::Normal, payload, &mut pool);
+            outbox.share(Lane::Normal, payload);
             outbox.wrote(bytes)
         };
         tell |= push(&mut outbox, &mut pool, |out| encode::deliver(out, &deliver(&[2; 60])));
@@ -544,8 +548,8 @@ mod tests {
             push(outbox, pool, |out| out.extend_from_slice(text));
         };
         put(&mut outbox, &mut pool, b"+OK\r\nMSG a 1 2\r\nhi\r\nPONG\r\nMSG a 1 5000\r\n");
-        outbox.share(Lane::Normal, Bytes::from(vec![b'x'; 5000]), &mut pool);
-        outbox.share(Lane::Normal, Bytes::from_static(b"\r\n"), &mut pool);
+        outbox.share(Lane::Normal, Bytes::from(vec![b'x'; 5000]));
+        outbox.share(Lane::Normal, Bytes::from_static(b"\r\n"));
         assert!(!outbox.wrote(5002));
         put(&mut outbox, &mut pool, b"MSG a 1 1\r\nx\r\n");
         assert_eq!(outbox.drop_oldest(Lane::Normal, true, &mut pool).0, 2);

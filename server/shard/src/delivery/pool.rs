@@ -12,9 +12,6 @@ const LENT_BYTES: usize = FRESH_BYTES + 4 * size_of::<Segment>();
 /// A queue that once was longer is freed rather than kept.
 const QUEUE_SEGMENTS_MAX: usize = 16;
 
-/// 2^16 over the golden ratio: however many of its multiples are taken, they are spread evenly.
-const GOLDEN_STRIDE: u16 = 40_503;
-
 /// A buffer that was not lent for so long, or twice as long, is freed; so many with a tick.
 const UNUSED_NANOS: u64 = 1_000_000_000;
 const FREED_AT_ONCE: usize = 128;
@@ -37,8 +34,6 @@ pub struct BufferPool {
     pub misses: u64,
     /// Of queues that are lent.
     lent_bytes: usize,
-    /// By how much the last long queue grew, from the least to the most.
-    growth: u16,
 }
 
 impl BufferPool {
@@ -54,7 +49,6 @@ impl BufferPool {
             hits: 0,
             misses: 0,
             lent_bytes: 0,
-            growth: 0,
         }
     }
 
@@ -103,32 +97,9 @@ impl BufferPool {
         }
     }
 
-    /// Makes room for one more segment; a queue without any is lent.
-    #[inline(always)]
-    pub fn make_room(&mut self, queue: &mut VecDeque<Segment>) {
-        if queue.capacity() == 0 {
-            // What it was holds no memory, which to drop it would be to find out.
-            std::mem::forget(std::mem::replace(queue, self.take_queue()));
-        } else if queue.len() == queue.capacity() {
-            self.grow(queue);
-        }
-    }
-
-    /// Each long queue grows by another factor, from 1.25 to 2: those of a fan-out's receivers fill alike,
-    /// and if they all doubled, one message would move them all.
-    #[cold]
-    #[inline(never)]
-    fn grow(&mut self, queue: &mut VecDeque<Segment>) {
-        let segments = queue.len();
-        if segments >= QUEUE_SEGMENTS_MAX {
-            self.growth = self.growth.wrapping_add(GOLDEN_STRIDE);
-            queue.reserve_exact(segments / 4 + ((segments * 3 / 4 * usize::from(self.growth)) >> u16::BITS));
-        }
-    }
-
     /// A queue for a connection that has something to send.
     #[inline]
-    fn take_queue(&mut self) -> VecDeque<Segment> {
+    pub fn take_queue(&mut self) -> VecDeque<Segment> {
         let queue = self.queues.pop().unwrap_or_default();
         debug_assert!(queue.is_empty(), "what is lent is empty");
         self.lent_bytes += LENT_BYTES;
@@ -199,23 +170,6 @@ mod tests {
         assert_eq!(pool.free(), 2);
         assert!(pool.take().is_empty());
         assert_eq!((pool.hits, pool.misses), (1, 0));
-    }
-
-    #[test]
-    fn long_queues_that_fill_alike_do_not_grow_at_the_same_time() {
-        let mut pool = BufferPool::new(2, 4096);
-        let mut queues: Vec<VecDeque<Segment>> = (0..200).map(|_| VecDeque::new()).collect();
-        for segments in 0..2000 {
-            let mut grown = 0;
-            for queue in &mut queues {
-                let before = queue.capacity();
-                pool.make_room(queue);
-                queue.push_back(Segment::Copied(Vec::new()));
-                assert!(queue.capacity() <= 2 * segments + 4);
-                grown += usize::from(queue.capacity() != before);
-            }
-            assert!(segments < 256 || grown <= 20, "{grown} of those with {segments}");
-        }
     }
 
     #[test]

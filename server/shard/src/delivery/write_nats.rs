@@ -103,8 +103,8 @@ fn write_as(place: Place<'_>, message: &Message<'_>, header_bytes: usize, payloa
     let written = tail.len() - before;
     debug_assert!(written <= line_bytes_max + copied, "room was made for the message");
     if let Payload::Shared(payload) = payload {
-        receiver.outbox.share(lane, payload.clone(), pool);
-        receiver.outbox.share(lane, Bytes::from_static(encode::CRLF), pool);
+        receiver.outbox.share(lane, payload.clone());
+        receiver.outbox.share(lane, Bytes::from_static(encode::CRLF));
         return written + payload.len() + encode::CRLF.len();
     }
     written
