@@ -218,18 +218,12 @@ impl Book {
         self.changed.insert(connection);
     }
 
-    /// Another shard has other members of a group than before, or they may have other messages. What waits is
-    /// looked at for the first batch that says so, and in the next turn for all others together.
+    /// Another shard has other members of a group than before, or they may have other messages.
     pub fn members_elsewhere(&mut self, account: AccountId, name: &str) {
-        let Some(&key) = self.names.get(&(account, name.into())) else { return };
-        let group = &mut self.groups[key];
-        group.changes_elsewhere += 1;
-        if group.waiting() == 0 {
-            return;
+        if let Some(&key) = self.names.get(&(account, name.into())) {
+            self.groups[key].changes_elsewhere += 1;
+            self.look_for_stranded(key);
         }
-        group.search.begin();
-        self.stranded.look_at_changed(key);
-        (self.unsettled, self.is_behind) = (true, true);
     }
 
     /// The shard that a message is to be offered to.
