@@ -89,10 +89,16 @@ pub fn search(
     holds.ok_or_else(|| "no rate held the objective in the trials allowed".to_owned())
 }
 
-/// The best run until a signal came, or else the one it ended.
-fn cut_short(holds: Option<RunResult>, last: Result<RunResult, String>) -> Result<RunResult, String> {
-    let Some(mut best) = holds else { return last };
-    best.interrupt("interrupted before a higher rate was ruled out".to_owned());
+/// The best run until a signal came, or else the last, which may have ended just before it.
+pub fn cut_short(holds: Option<RunResult>, last: Result<RunResult, String>) -> Result<RunResult, String> {
+    let mut best = match holds {
+        Some(best) if !last.as_ref().is_ok_and(|last| last.verdict.pass) => best,
+        _ => last?,
+    };
+    if !best.interrupted {
+        let what = if best.verdict.pass { "a higher rate was ruled out" } else { "any rate held" };
+        best.interrupt(format!("interrupted before {what}"));
+    }
     Ok(best)
 }
 

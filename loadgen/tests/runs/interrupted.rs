@@ -1,6 +1,7 @@
 //! Signals: the first ends a run with what it measured, the second at once; neither leaves a server behind.
 
-use crate::support::{Finished, command};
+use crate::support::{Finished, command, short_run};
+use ringbolt_loadgen::find_max::cut_short;
 use ringbolt_loadgen::result::{RunResult, decode};
 use std::fs::File;
 use std::os::unix::process::CommandExt;
@@ -164,4 +165,20 @@ fn an_interrupted_search_names_the_best_rate_so_far() {
     let finished = running.end();
     assert_eq!(finished.code, INTERRUPTED, "{}", finished.stderr);
     assert!(finished.stdout.contains("interrupted before a higher rate"), "{}", finished.stdout);
+}
+
+#[test]
+fn a_trial_that_ended_just_before_the_signal_counts_and_the_search_is_still_interrupted() {
+    let (run, _) = short_run(&["-r", "1k"]);
+    let trial = |rate: f64, pass: bool| {
+        let mut run = run.clone();
+        (run.workload.rate_asked, run.verdict.pass) = (Some(rate), pass);
+        run
+    };
+    // What held before, whether the last trial did, and the rate that is named.
+    let cases = [(None, true, 2.0), (None, false, 2.0), (Some(1.0), true, 2.0), (Some(1.0), false, 1.0)];
+    for (before, holds, named) in cases {
+        let best = cut_short(before.map(|rate| trial(rate, true)), Ok(trial(2.0, holds))).expect("a run");
+        assert_eq!((best.workload.rate_asked, best.interrupted), (Some(named), true), "{before:?} {holds}");
+    }
 }
