@@ -1,6 +1,8 @@
 //! What a client says of itself: the options of `CONNECT`.
 
+use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde_json::Value;
+use std::borrow::Cow;
 use std::fmt;
 
 /// The options, with the values a client has that never sent any.
@@ -125,33 +127,32 @@ impl Connect {
     }
 
     /// Takes over the options a client sends. Those it does not name stay, unknown ones are let be,
-    /// and names are matched whatever their case, as nats-server's decoder does.
+    /// names are matched whatever their case, and of two the later holds, as nats-server's decoder has it.
+    /// After an error some may have been taken over.
     pub fn merge(&mut self, json: &[u8]) -> Result<(), ConnectError> {
-        let options = match serde_json::from_slice(json) {
-            Ok(Value::Object(options)) => options,
-            Ok(Value::Null) => return Ok(()),
-            _ => return Err(ConnectError),
-        };
-        for (name, value) in &options {
-            if !value.is_null() {
-                self.set(&name.to_ascii_lowercase(), value)?;
-            }
-        }
-        Ok(())
+        Connect::each_option(json, |name, value| self.set(name, value))
     }
 
-    fn set(&mut self, name: &str, value: &Value) -> Result<(), ConnectError> {
+    /// Hands out the options that are not null, in their order and by names in lower case, up to an error.
+    pub fn each_option(
+        json: &[u8],
+        take: impl FnMut(&str, Value) -> Result<(), ConnectError>,
+    ) -> Result<(), ConnectError> {
+        let mut text = serde_json::Deserializer::from_slice(json);
+        text.deserialize_any(Options(take)).and_then(|()| text.end()).map_err(|_| ConnectError)
+    }
+
+    fn set(&mut self, name: &str, value: Value) -> Result<(), ConnectError> {
         if let Some(place) = self.flag(name) {
             *place = value.as_bool().ok_or(ConnectError)?;
         } else if let Some(place) = self.text(name) {
-            value.as_str().ok_or(ConnectError)?.clone_into(place);
+            *place = text_of(value)?;
         } else if name == "protocol" {
             self.protocol = value.as_i64().ok_or(ConnectError)?;
         } else if Credentials::default().text(name).is_some() {
-            let text = value.as_str().ok_or(ConnectError)?;
+            let text = text_of(value)?;
             if !text.is_empty() || self.credentials.is_some() {
-                let credentials = self.credentials.get_or_insert_default();
-                credentials.text(name).ok_or(ConnectError)?.replace_range(.., text);
+                *self.credentials.get_or_insert_default().text(name).ok_or(ConnectError)? = text;
             }
         }
         Ok(())
@@ -195,6 +196,41 @@ impl Credentials {
     }
 }
 
+fn text_of(value: Value) -> Result<String, ConnectError> {
+    if let Value::String(text) = value { Ok(text) } else { Err(ConnectError) }
+}
+
+/// Hands options on as they are read.
+struct Options<F>(F);
+
+/// The name of an option, where it stands unless it has escapes.
+#[derive(serde::Deserialize)]
+struct Name<'j>(#[serde(borrow)] Cow<'j, str>);
+
+impl<'j, F: FnMut(&str, Value) -> Result<(), ConnectError>> Visitor<'j> for Options<F> {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object, or null")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'j>>(mut self, mut options: A) -> Result<(), A::Error> {
+        while let Some((Name(mut name), value)) = options.next_entry::<Name<'j>, Value>()? {
+            if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+                name.to_mut().make_ascii_lowercase();
+            }
+            if !value.is_null() {
+                (self.0)(&name, value).map_err(A::Error::custom)?;
+            }
+        }
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -209,6 +245,15 @@ mod tests {
         assert_eq!((options.lang.as_str(), options.protocol), ("rust", 1));
         assert_eq!(options.merge(br#"{"echo":false}"#), Ok(()));
         assert!(!options.echo && options.lang == "rust");
+    }
+
+    #[test]
+    fn of_two_options_with_one_name_the_later_holds_however_they_are_spelled() {
+        let mut options = Connect::default();
+        let twice = br#"{"name":"a","NAME":"b","user":"c","\u0075ser":"d","echo":false,"echo":null}"#;
+        assert_eq!((options.merge(twice), options.merge(b"null")), (Ok(()), Ok(())));
+        assert_eq!((&*options.name, &*options.credentials().user, options.echo), ("b", "d", false));
+        assert_eq!(options.merge(br#"{"echo":1,"echo":true}"#), Err(ConnectError));
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Secrets are replaced before they reach a file, each by the same digest wherever it stands, so that what is
 //! decided by comparing them is decided alike.
 
-use serde_json::{Map, Value};
+use ringbolt_protocol::nats::Connect;
+use serde_json::Value;
 use std::hash::{BuildHasher, RandomState};
 
 /// Options of a `CONNECT` that prove something.
@@ -37,36 +38,29 @@ impl Secrets {
     /// The options of a `CONNECT` with the same effect, without secrets and without what the server ignores;
     /// no shorter than they were, for lines are limited.
     pub fn hide_options(&self, json: &[u8]) -> Vec<u8> {
-        let mut hidden = match serde_json::from_slice(json) {
-            Ok(Value::Object(options)) => self.hide_each(options).to_string().into_bytes(),
-            Ok(Value::Null) => b"null".to_vec(),
-            // It is refused, whatever it is.
-            _ => b"[]".to_vec(),
-        };
+        let mut options = Vec::new();
+        let read = Connect::each_option(json, |name, value| {
+            let value = match value {
+                Value::String(secret) if SECRETS.contains(&name) => Value::String(self.hide(&secret)),
+                // Of a wrong kind, which is refused.
+                _ if SECRETS.contains(&name) => Value::Bool(false),
+                value if HEEDED.contains(&name) => value,
+                _ => return Ok(()),
+            };
+            options.push(format!("\"{name}\":{value}"));
+            Ok(())
+        });
+        // Without its end it is refused after the same options.
+        let end = if read.is_ok() { "}" } else { "" };
+        let mut hidden = format!("{{{}{end}", options.join(",")).into_bytes();
         hidden.resize(hidden.len().max(json.len()), b' ');
         hidden
-    }
-
-    fn hide_each(&self, options: Map<String, Value>) -> Value {
-        let named = |names: &[&str], name: &str| names.iter().any(|known| known.eq_ignore_ascii_case(name));
-        let hidden = options.into_iter().filter_map(|(name, value)| {
-            let value = match value {
-                Value::String(secret) if named(SECRETS, &name) => Value::String(self.hide(&secret)),
-                // Of a wrong kind, which is refused.
-                other if named(SECRETS, &name) && !other.is_null() => Value::Bool(false),
-                other => other,
-            };
-            let heeded = named(SECRETS, &name) || named(HEEDED, &name);
-            heeded.then_some((name, value))
-        });
-        Value::Object(hidden.collect())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringbolt_protocol::nats::Connect;
 
     fn merged(json: &[u8]) -> Option<Connect> {
         let mut options = Connect::default();
@@ -86,6 +80,9 @@ mod tests {
             (r#"{"auth_token":"t0ken","nkey":"U"}"#, format!(r#"{{"auth_token":"{token}","nkey":"U"}}"#)),
             (r#"{"pass":["s3cret"]}"#, r#"{"pass":false}"#.to_owned()),
             (r#"{"pass":"s3cret""#, "[]".to_owned()),
+            (r#"{"user":"a","USER":"b"}"#, r#"{"user":"b"}"#.to_owned()),
+            (r#"{"pass":"s3cret","pass":null}"#, format!(r#"{{"pass":"{pass}"}}"#)),
+            (r#"{"echo":1,"echo":true}"#, "[]".to_owned()),
             ("null", "null".to_owned()),
             ("\"s3cret\"", "[]".to_owned()),
         ] {

@@ -14,6 +14,9 @@ use std::borrow::Cow;
 /// What stands around the words of an error.
 const ERROR_BYTES: usize = b"-ERR ''\r\n".len();
 
+/// Most `INFO` lines are shorter.
+const INFO_BYTES: usize = 512;
+
 /// The first version of the protocol in which `INFO` may come again.
 const PROTOCOL_WITH_INFO: i64 = 1;
 
@@ -56,7 +59,7 @@ impl NatsClient {
             ringbolt: &identity.version,
             ..Info::default()
         };
-        let mut line = Vec::new();
+        let mut line = Vec::with_capacity(INFO_BYTES);
         encode::info(&mut line, &info);
         line
     }
