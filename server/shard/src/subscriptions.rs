@@ -124,7 +124,7 @@ impl Bus {
             "it ends before its connection"
         );
         if let Some(receiver) = self.outlets.delivery.receivers.at(subscription.details.slot) {
-            receiver.subscriptions.remove((subscription.client_id, subscription.sid()), key);
+            receiver.subscriptions.remove((subscription.client_id(), subscription.sid()), key);
             debug_assert!(receiver.interest_bytes >= subscription.details.bytes, "what it takes was counted");
             receiver.interest_bytes -= subscription.details.bytes;
         }

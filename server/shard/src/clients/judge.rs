@@ -140,7 +140,7 @@ impl Client {
             return;
         }
         let (pattern, group) = (subscription.details.pattern.clone(), subscription.details.group.clone());
-        let (sid, number) = (subscription.sid().to_vec(), subscription.client_id);
+        let (sid, number) = (subscription.sid().to_vec(), subscription.client_id());
         match self {
             Client::Native(client) => {
                 client.refuse_subscription_to(&pattern, group.as_deref(), (0, number), bus, turn);

@@ -7,7 +7,7 @@
 use super::beside::Beside;
 use super::common::Common;
 use super::head::take_first;
-use super::pool::{BufferPool, lent_bytes_of};
+use super::pool::{BufferPool, LONG_QUEUE_SEGMENTS, lent_bytes_of};
 use super::segment::{BYTES_A_SEND_MAX, SEGMENTS_A_SEND_MAX, Segment};
 use super::timed::Frame;
 use crate::event::Dialect;
@@ -199,6 +199,8 @@ impl Outbox {
         debug_assert!(!frames.frames().is_empty(), "frames are whole, and some");
         if self.queue.capacity() == 0 {
             self.queue = pool.take_queue();
+        } else if self.queue.len() >= LONG_QUEUE_SEGMENTS {
+            pool.grow_in_time(&mut self.queue);
         }
         self.queue.push_back(frames);
     }
@@ -391,6 +393,8 @@ fn tail_of<'q>(
         if queue.capacity() == 0 {
             // What it was holds no memory, which to drop it would be to find out.
             std::mem::forget(std::mem::replace(queue, pool.take_queue()));
+        } else if queue.len() >= LONG_QUEUE_SEGMENTS {
+            pool.grow_in_time(queue);
         }
         let next = match queue.back() {
             // What waits has filled one: the next is not to grow from little again.
@@ -558,5 +562,28 @@ mod tests {
         let sent: Vec<u8> = segments.iter().flat_map(|segment| segment.bytes().to_vec()).collect();
         assert_eq!(sent, b"+OK\r\nPONG\r\nMSG a 1 1\r\nx\r\n");
         assert_eq!(outbox.queued_bytes(), 0);
+    }
+
+    #[test]
+    fn long_queues_that_fill_alike_do_not_grow_with_the_same_message() {
+        for parts in [0, 2] {
+            let mut pool = BufferPool::new(2, SEGMENT);
+            let mut outboxes: Vec<Outbox> = (0..200).map(|_| Outbox::new(Dialect::Nats)).collect();
+            for message in 0..1100 {
+                let mut moved = 0;
+                for outbox in &mut outboxes {
+                    let before = outbox.queue.capacity();
+                    match parts {
+                        0 => outbox.push(Segment::Copied(vec![0]), &mut pool),
+                        _ => outbox.tail(1, SEGMENT, &mut pool).push(0),
+                    }
+                    (0..parts).for_each(|_| outbox.share(Lane::Normal, Bytes::from_static(b"x")));
+                    let (segments, capacity) = (outbox.queue.len(), outbox.queue.capacity());
+                    assert!(capacity.is_power_of_two() && capacity <= 3 * segments + 4, "few sizes");
+                    moved += if capacity > before { segments } else { 0 };
+                }
+                assert!(moved <= 64 * outboxes.len(), "{moved} segments with message {message}");
+            }
+        }
     }
 }

@@ -12,6 +12,12 @@ const LENT_BYTES: usize = FRESH_BYTES + 4 * size_of::<Segment>();
 /// A queue that once was longer is freed rather than kept.
 const QUEUE_SEGMENTS_MAX: usize = 16;
 
+/// From so many segments on it takes long to move the queues of many receivers.
+pub(super) const LONG_QUEUE_SEGMENTS: usize = 48;
+
+/// 2^32 over the golden ratio: however many of its multiples are taken, they are spread evenly.
+const GOLDEN_STRIDE: u32 = 0x9e37_79b9;
+
 /// A buffer that was not lent for so long, or twice as long, is freed; so many with a tick.
 const UNUSED_NANOS: u64 = 1_000_000_000;
 const FREED_AT_ONCE: usize = 128;
@@ -34,6 +40,8 @@ pub struct BufferPool {
     pub misses: u64,
     /// Of queues that are lent.
     lent_bytes: usize,
+    /// The last that a long queue drew.
+    lot: u32,
 }
 
 impl BufferPool {
@@ -49,6 +57,7 @@ impl BufferPool {
             hits: 0,
             misses: 0,
             lent_bytes: 0,
+            lot: 0,
         }
     }
 
@@ -104,6 +113,21 @@ impl BufferPool {
         debug_assert!(queue.is_empty(), "what is lent is empty");
         self.lent_bytes += LENT_BYTES;
         queue
+    }
+
+    /// A long queue doubles somewhere in its last quarter, the more likely the less room it has: those of a
+    /// fan-out's receivers fill alike, and one message would move them all.
+    #[cold]
+    #[inline(never)]
+    pub fn grow_in_time(&mut self, queue: &mut VecDeque<Segment>) {
+        let (capacity, room) = (queue.capacity(), queue.capacity() - queue.len());
+        if room <= capacity / 4 {
+            self.lot = self.lot.wrapping_add(GOLDEN_STRIDE);
+            // Four in `room`, since a message may add three segments and asks once.
+            if (u64::from(self.lot) * room as u64) >> u32::BITS < 4 {
+                queue.reserve_exact(room + capacity);
+            }
+        }
     }
 
     /// An idle connection keeps no memory for its queue.

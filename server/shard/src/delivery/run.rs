@@ -154,7 +154,7 @@ impl Shape {
             let headers = receiver.headers && run.needs_headers(common);
             return (!headers).then_some(Shape::Lines);
         }
-        let id = subscription.client_id;
+        let id = subscription.client_id();
         match run.form {
             // What a wildcard's subject is called depends on what the connection calls it.
             _ if !subscription.exact => None,

@@ -11,11 +11,14 @@ use ringbolt_protocol::subject::Pattern;
 use ringbolt_protocol::swar;
 use std::rc::Rc;
 
+/// Clients count their subscriptions from 1, so few ids are longer.
+const SHORT_SID_BYTES: usize = size_of::<u32>();
+
 /// What every delivery reads. It is small, because among thousands each is a wait for memory.
 #[derive(Debug)]
 pub struct Subscription {
-    /// A native client's number for it.
-    pub client_id: u32,
+    /// A native client's number for it; or how a NATS client's id begins, with blanks after it.
+    id: [u8; SHORT_SID_BYTES],
     /// What a NATS client's deliveries say of it; empty for a native client.
     pub line: Box<[u8]>,
     /// Whether `details` has a filter, and a group that acknowledges.
@@ -87,7 +90,10 @@ impl Subscription {
         let exact = !wanted.pattern.has_wildcard() && !wanted.is_durable();
         let Wanted { account, client_id, sid, filter, pattern, group, policy, .. } = wanted;
         Subscription {
-            client_id,
+            id: match sid {
+                [] => client_id.to_ne_bytes(),
+                _ => std::array::from_fn(|place| sid.get(place).copied().unwrap_or(b' ')),
+            },
             line: Subscription::nats_line(pattern.as_str(), exact, sid),
             is_filtered: filter.is_some(),
             acknowledges: false,
@@ -216,7 +222,20 @@ impl Subscription {
         }
         out.extend_from_slice(b"MSG ");
         out.extend_from_slice(subject.as_bytes());
-        out.extend_from_slice(&self.line);
+        self.put_sid(out);
+    }
+
+    /// Appends `line` of one that is not exact. A short one is not read: that would be a wait for memory.
+    #[inline]
+    pub fn put_sid(&self, out: &mut Vec<u8>) {
+        debug_assert!(!self.exact && !self.is_native(), "its line is an id between blanks");
+        if self.line.len() > SHORT_SID_BYTES + 2 {
+            return out.extend_from_slice(&self.line);
+        }
+        let (end, mut padded) = (out.len() + self.line.len(), [b' '; SHORT_SID_BYTES + 2]);
+        padded[1..=SHORT_SID_BYTES].copy_from_slice(&self.id);
+        out.extend_from_slice(&padded);
+        out.truncate(end);
     }
 
     /// Whether that is `line`.
@@ -226,6 +245,12 @@ impl Subscription {
             return swar::same(&self.line[1..], line);
         }
         line.len() == 4 + subject.len() + self.line.len() && line.ends_with(&self.line)
+    }
+
+    /// A native client's number for it; of a NATS client's it means nothing.
+    #[inline]
+    pub fn client_id(&self) -> u32 {
+        u32::from_ne_bytes(self.id)
     }
 
     /// The client's id for it, byte for byte; empty for a native client.
@@ -239,5 +264,29 @@ impl Subscription {
     #[inline]
     pub fn is_native(&self) -> bool {
         self.line.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delivery_to_a_wildcard_names_its_id_whatever_its_length() {
+        for sid in (1..=8).map(|bytes| &"12345678"[..bytes]) {
+            let wanted = Wanted {
+                account: AccountId::GLOBAL,
+                client_id: 0,
+                sid: sid.as_bytes(),
+                filter: None,
+                pattern: Pattern::new(b"a.*").expect("a pattern"),
+                group: None,
+                work: None,
+                policy: None,
+            };
+            let mut line = Vec::new();
+            Subscription::new(wanted, 0, 0).begin("a.b", &mut line);
+            assert_eq!(line, format!("MSG a.b {sid} ").as_bytes());
+        }
     }
 }

@@ -39,7 +39,7 @@ pub fn write_frame(
         flags: publication.flags,
         timestamp_nanos: publication.timestamp_nanos,
         correlation_id: publication.correlation_id,
-        subscription_id: subscription.client_id,
+        subscription_id: subscription.client_id(),
         subject: number.map_or(SubjectRef::Literal(message.subject.as_bytes()), SubjectRef::Interned),
         reply: publication.reply,
         header_bytes: publication.header_bytes,

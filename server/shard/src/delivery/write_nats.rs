@@ -92,7 +92,7 @@ fn write_as(place: Place<'_>, message: &Message<'_>, header_bytes: usize, payloa
             _ => tail.extend_from_slice(b"HMSG "),
         }
         tail.extend_from_slice(message.subject.as_bytes());
-        tail.extend_from_slice(&subscription.line);
+        subscription.put_sid(tail);
     }
     encode::message_line_end(tail, reply, header_bytes, payload.bytes().len());
     debug_assert!(tail.len() - before <= line_bytes_max, "room was made for the line");
