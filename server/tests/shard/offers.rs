@@ -121,3 +121,25 @@ fn what_finds_no_member_where_it_was_offered_waits_for_the_next() {
     assert_eq!(scene.settle(), 1);
     assert_eq!(scene.world.count(Counter::WorkMessages), 0);
 }
+
+#[test]
+fn members_that_change_all_the_time_elsewhere_cost_one_search_a_turn() {
+    let world = &mut World::new(small_limits(2), 1);
+    let former = member(world, 0, Some(GROUP));
+    world.clients[former].publish("job", b"do");
+    world.write(former);
+    world.settle(&BTreeSet::new());
+    world.crash(former);
+    let next = member(world, 1, None);
+    let offers = world.count(Counter::MeshMessagesOut);
+    for (id, pattern) in [(1, "other"), (2, "job")] {
+        world.clients[next].subscribe(id, pattern, Some(GROUP), SlowConsumer::Default);
+        world.write(next);
+        assert!(world.receive(next, usize::MAX) && world.send_batch(1, 0) && world.receive_batch(1, 0));
+    }
+    assert_eq!(world.count(Counter::MeshMessagesOut), offers, "it was looked at for the first only");
+    assert!(world.go_on(0));
+    assert_eq!(world.count(Counter::MeshMessagesOut), offers + 1, "and then without a tick");
+    world.settle(&BTreeSet::new());
+    assert_eq!(given(world, next).len(), 1);
+}

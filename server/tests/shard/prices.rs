@@ -1,6 +1,7 @@
 //! What grows with a number that a client chooses is paid for, or is not done for each event. Where a test
 //! asserts little, it builds the state in which `tally` stops at a scan.
 
+use crate::offers::given;
 use crate::turns::{self, Lone};
 use crate::wide::{client, publish};
 use ringbolt_protocol::native::control::SlowConsumer;
@@ -159,6 +160,40 @@ fn neither_a_close_nor_a_word_of_interest_looks_at_all_groups() {
     world.crash(closed);
     world.settle(&BTreeSet::new());
     assert!(world.is_forgotten(closed));
+}
+
+#[test]
+fn routes_that_a_hand_over_finds_are_paid_for_on_both_shards() {
+    const MESSAGES: u64 = 100;
+    const MEMBERS: u32 = 1000;
+    let limits = Limits {
+        subscriptions_max: MEMBERS as usize,
+        outbox_bytes_max: 1 << 20,
+        mesh_batch_bytes: 1 << 16,
+        mesh_pending_bytes_max: 1 << 20,
+        ..small_limits(2)
+    };
+    let mut world = World::new(limits, 1);
+    let [former, here, there, next] = [0, 0, 1, 1].map(|shard| client(&mut world, shard));
+    let join = |world: &mut World, member: usize, group: &str, ids: u32| {
+        for id in 1..=ids {
+            world.clients[member].subscribe(id, "a.*", Some(group), SlowConsumer::Default);
+        }
+        world.write(member);
+        world.settle(&BTreeSet::new());
+    };
+    join(&mut world, former, "w;ack;inflight=100", 1);
+    (0..MESSAGES).for_each(|number| publish(&mut world, here, &format!("a.{number}"), 0..1));
+    world.settle(&BTreeSet::new());
+    world.crash(former);
+    [here, there].into_iter().for_each(|member| join(&mut world, member, "others", MEMBERS));
+    world.clients[next].subscribe(1, "a.*", Some("w;ack;inflight=100"), SlowConsumer::Default);
+    world.write(next);
+    assert!(world.receive(next, usize::MAX) && world.send_batch(1, 0) && world.receive_batch(1, 0));
+    let offers = world.count(Counter::MeshMessagesOut);
+    assert!((1..=12).contains(&offers), "{offers} at once");
+    world.settle(&BTreeSet::new());
+    assert_eq!(given(&mut world, next).len() as u64, MESSAGES);
 }
 
 #[test]

@@ -74,8 +74,12 @@ impl Bus {
         let book = &mut self.outlets.work;
         let Some(group) = book.groups.get_mut(key) else { return false };
         let mut took = false;
-        for id in group.stranded(&book.tasks, &self.outlets.delivery, turn) {
-            let taker = self.hand_over_one(id, turn);
+        let stranded = group.stranded(&book.tasks, &self.outlets.delivery, turn);
+        // Their number bounds what each of them takes in any case, but not what their routes do.
+        let steps = stranded.len() * KEEP_STEPS + self.outlets.delivery.turns.of(STEPS_AT_ONCE);
+        let until = turn.left() - steps as i64;
+        for id in stranded {
+            let taker = if turn.left() > until { self.hand_over_one(id, turn) } else { Taker::Later };
             took |= taker.took();
             if taker == Taker::Later {
                 self.outlets.work.search_from(id);
@@ -117,6 +121,7 @@ impl Bus {
         let space = self.accounts.space(task.account);
         let subject_id = space.subjects.resolve(Subject::trusted(&task.subject));
         let (_, subject_hash, route) = space.route(subject_id);
+        turn.charge(route.walk_steps());
         let Some(group) = route.group(&name) else { return Taker::Nobody };
         let marks = task.marks();
         let payload = task.content(&self.outlets.limits);
@@ -159,6 +164,7 @@ impl Bus {
         publication.marks = &read;
         publication.subject = space.subjects.resolve_of_shard(subject, way.subject_hash);
         let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
+        turn.charge(route.walk_steps());
         let Some(group) = route.group(name) else { return OfferAnswer::Unwanted };
         let foreign = route.foreign || self.outlets.delivery.is_foreign(publication.reply);
         let message = Message { subject, publication: &publication };
@@ -218,12 +224,18 @@ impl Book {
         self.changed.insert(connection);
     }
 
-    /// Another shard has other members of a group than before, or they may have other messages.
+    /// Another shard has other members of a group than before, or they may have other messages. What waits is
+    /// looked at for the first batch that says so, and in the next turn for all others together.
     pub fn members_elsewhere(&mut self, account: AccountId, name: &str) {
-        if let Some(&key) = self.names.get(&(account, name.into())) {
-            self.groups[key].changes_elsewhere += 1;
-            self.look_for_stranded(key);
+        let Some(&key) = self.names.get(&(account, name.into())) else { return };
+        let group = &mut self.groups[key];
+        group.changes_elsewhere += 1;
+        if group.waiting() == 0 {
+            return;
         }
+        group.search.begin();
+        self.stranded.look_at_changed(key);
+        (self.unsettled, self.is_behind) = (true, true);
     }
 
     /// The shard that a message is to be offered to.

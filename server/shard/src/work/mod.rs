@@ -90,7 +90,7 @@ pub struct Book {
     leaving: BTreeMap<ConnectionId, BTreeSet<(Key, Key)>>,
     /// Groups that may have something to deliver.
     ready: Vec<Key>,
-    /// More was due than could be done at once.
+    /// More was due than could be done at once, or members of other shards are changing.
     is_behind: bool,
     /// Other shards took something, and may take more in the next turn.
     hands_over: bool,

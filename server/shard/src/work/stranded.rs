@@ -58,6 +58,8 @@ pub struct Stranded {
     messages: Vec<TaskId>,
     /// Those for when time passed: the rest of a large group, and what a full link did not take.
     groups_later: BTreeSet<Key>,
+    /// Once a group was looked at in this turn because members of another shard changed: those for the next.
+    changed: Option<BTreeSet<Key>>,
     /// The group that is first in its turn.
     next: Option<Key>,
 }
@@ -65,6 +67,23 @@ pub struct Stranded {
 impl Stranded {
     pub fn look_at_group(&mut self, group: Key) {
         self.groups.insert(group);
+    }
+
+    /// Members of another shard changed. Of the events that say so, one a turn has groups looked at.
+    pub fn look_at_changed(&mut self, group: Key) {
+        let waits = self.changed.is_some() && self.groups.is_empty();
+        let changed = self.changed.get_or_insert_default();
+        let groups = if waits { changed } else { &mut self.groups };
+        groups.insert(group);
+    }
+
+    /// Returns whether there are such groups to be looked at, in which case others wait for the next turn.
+    #[inline(never)]
+    pub fn begin_turn(&mut self) -> bool {
+        self.changed.take_if(|changed| changed.is_empty());
+        let Some(changed) = &mut self.changed else { return false };
+        self.groups.append(changed);
+        true
     }
 
     /// A message waits that was not asked for just now.
@@ -99,7 +118,7 @@ impl Stranded {
 
     /// Whether a group is to be looked at, now or later.
     pub fn knows(&self, group: Key) -> bool {
-        self.groups.contains(&group) || self.groups_later.contains(&group)
+        [&self.groups, &self.groups_later].into_iter().chain(&self.changed).any(|some| some.contains(&group))
     }
 }
 
@@ -124,6 +143,24 @@ mod tests {
         assert_eq!(search.place(), Some((2, (3, 3))));
         search.go_on(None);
         assert_eq!(search.place(), None);
+    }
+
+    #[test]
+    fn groups_that_changed_meanwhile_are_looked_at_once_a_turn_and_not_behind_those_for_later() {
+        let mut table = Table::<_>::default();
+        let [first, second, later] = [0, 1, 2].map(|number| table.insert(number));
+        let mut stranded = Stranded::default();
+        stranded.look_at_group_later(later);
+        stranded.look_at_changed(first);
+        assert_eq!(stranded.take().0, [first]);
+        for _ in 0..2 {
+            [first, second].into_iter().for_each(|group| stranded.look_at_changed(group));
+            assert!(stranded.is_settled() && stranded.knows(second) && stranded.begin_turn());
+            assert_eq!(stranded.take().0, [first, second]);
+        }
+        assert!(!stranded.begin_turn());
+        stranded.look_at_changed(second);
+        assert_eq!(stranded.take().0, [second]);
     }
 
     #[test]

@@ -76,9 +76,10 @@ impl Book {
         if std::mem::take(&mut self.hands_over) {
             self.stranded.pass_time();
         }
+        let has_changed = self.stranded.begin_turn();
         self.unsettled |= !self.ready.is_empty() || !self.rooms.is_settled() || !self.stranded.is_settled();
         let done = (0..DUE_AT_ONCE).take_while(|&number| self.do_next(number, turn)).count();
-        self.is_behind = done == DUE_AT_ONCE;
+        self.is_behind = done == DUE_AT_ONCE || has_changed;
         turn.charge(done * KEEP_STEPS);
     }
 
