@@ -60,7 +60,7 @@ pub(crate) struct BufferRing {
     /// closed; reserved huge pages, which others may wait for, are not to be held.
     entries: Region,
     region: Arc<Region>,
-    buffer_bytes: u32,
+    pub(crate) buffer_bytes: u32,
     mask: u16,
     tail: u16,
     lent: u16,

@@ -80,14 +80,22 @@ impl Ring {
 
     /// Receives into provided buffers until end, error, cancellation, lack of buffers, or the limit.
     pub fn receive(&mut self, slot: Slot) -> io::Result<()> {
+        self.receive_within(slot, self.receive_portion)
+    }
+
+    fn receive_within(&mut self, slot: Slot, bytes: u32) -> io::Result<()> {
         let receive = opcode::RecvMulti::new(types::Fixed(slot.0), BUFFER_GROUP)
             .build()
             .user_data(Kind::Receive.token(slot.0));
-        self.queue(&with_optlen(receive, self.receive_bytes_max.min(self.receive_portion)))
+        self.queue(&with_optlen(receive, self.receive_bytes_max.min(bytes)))
     }
 
-    /// Likewise, into one buffer.
-    pub fn receive_once(&mut self, slot: Slot) -> io::Result<()> {
+    /// Likewise, until the buffer that makes as many bytes as so many hold; into one, where the kernel has no
+    /// limit for receives.
+    pub fn receive_ration(&mut self, slot: Slot, buffers: u16) -> io::Result<()> {
+        if buffers > 1 && self.receive_bytes_max > 0 {
+            return self.receive_within(slot, self.buffers.buffer_bytes.saturating_mul(buffers.into()));
+        }
         let receive = opcode::Recv::new(types::Fixed(slot.0), std::ptr::null_mut(), 0)
             .buf_group(BUFFER_GROUP)
             .build()
@@ -96,7 +104,7 @@ impl Ring {
         self.queue(&receive)
     }
 
-    /// Ends [`Ring::receive`] and [`Ring::receive_once`]; bytes already received are still reported.
+    /// Ends [`Ring::receive`] and [`Ring::receive_ration`]; bytes already received are still reported.
     pub fn cancel_receive(&mut self, slot: Slot) -> io::Result<()> {
         self.cancel(Kind::Receive.token(slot.0))
     }

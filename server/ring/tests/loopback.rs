@@ -72,15 +72,20 @@ fn a_receive_with_a_limit_leaves_the_rest_in_its_socket() {
     let (slot, mut client) = accept(&mut ring, &listener);
     let sent: Vec<u8> = (0..8192u32).map(|n| (n % 251) as u8).collect();
     client.write_all(&sent).expect("write");
-    for part in sent.chunks(1024) {
-        ring.receive(slot).expect("receive");
+    // Every other part is asked for as a ration, which is less than the limit.
+    for part in sent.chunks(1024 + 512).flat_map(|two| two.chunks(1024)) {
+        let buffers = part.len() / 256;
+        match buffers {
+            4 => ring.receive(slot).expect("receive"),
+            _ => ring.receive_ration(slot, buffers as u16).expect("receive"),
+        }
         for (number, bytes) in part.chunks(256).enumerate() {
             let Completion::Received { outcome: ReceiveOutcome::Data { buffer, armed }, .. } =
                 next(&mut ring)
             else {
                 panic!("no data");
             };
-            assert_eq!((ring.bytes(&buffer), armed), (bytes, number < 3));
+            assert_eq!((ring.bytes(&buffer), armed), (bytes, number + 1 < buffers));
             ring.recycle(buffer);
         }
     }

@@ -3,6 +3,7 @@
 use super::layer::Wrap;
 use ringbolt_ring::Slot;
 use ringbolt_shard::{ConnectionId, Departure, Dialect, Nanos, Transport};
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 /// A peer gets this long to read what its outbox still held.
@@ -50,6 +51,8 @@ pub enum Arrival {
 pub enum Receiving {
     Idle,
     Armed,
+    /// Armed for a ration, with which it ends by itself.
+    Rationed,
     /// A cancel is on its way to an armed receive.
     Cancelling,
 }
@@ -59,13 +62,9 @@ pub enum Receiving {
 pub enum Ending {
     No,
     /// Close when the outbox is empty.
-    Flushing {
-        until: Nanos,
-    },
+    Flushing,
     /// Our side is shut; the peer's end of stream is awaited, so that it reads our last bytes.
-    Lingering {
-        until: Nanos,
-    },
+    Lingering,
     /// Both sides are shut; when no operation is left in the kernel, the shard is told.
     ShutDown,
     /// The shard gives back what the connection had; closed when it has forgotten it, so that nobody else
@@ -95,22 +94,26 @@ pub struct Connection {
     /// That has enough to do for now.
     pub held: bool,
     pub sending: bool,
-    pub send_failed_at: Option<Nanos>,
     pub ending: Ending,
+    /// When flushing or lingering is over. While it is open: until when what it has said is handled though a
+    /// send has failed; 0 while none has.
+    pub ends_at: Nanos,
     pub departure: Departure,
-    /// The turn in which it last received something.
-    pub fed_in: u64,
+    /// The turn in which it last received something, in 32 bits.
+    pub fed_in: u32,
     /// That filled a buffer: there is probably more.
     pub filled_buffer: bool,
-    /// Until then it counts as one who says much at once.
-    pub bulk_until: Nanos,
-    /// It has said a little: the next that it is sent until then is probably waited for.
-    pub waits_until: Nanos,
+    /// Whether it has said much at once, or else a little, and until when that is remembered.
+    said_much: bool,
+    remembered_until: Nanos,
     /// It waits to be received from.
     pub queued: bool,
     /// Its place among the NATS clients of all shards.
-    pub place: Option<u64>,
+    pub place: Option<NonZeroU64>,
 }
+
+// Each idle client has one, and they are moved as their table grows.
+const _: () = assert!(size_of::<Option<Connection>>() <= 64);
 
 impl Connection {
     pub fn new(id: ConnectionId, entrance: u8, listening: Listening, accepted: Nanos) -> Connection {
@@ -127,13 +130,13 @@ impl Connection {
             layered: false,
             held: false,
             sending: false,
-            send_failed_at: None,
+            ends_at: Nanos(0),
             ending: Ending::No,
             departure: Departure::Ordinary,
             fed_in: 0,
             filled_buffer: false,
-            bulk_until: Nanos(0),
-            waits_until: Nanos(0),
+            said_much: false,
+            remembered_until: Nanos(0),
             queued: false,
             place: None,
         }
@@ -144,15 +147,30 @@ impl Connection {
         self.ending == Ending::No
     }
 
+    /// It has said something, which is remembered until then. Returns whether it is one who says little.
+    #[inline]
+    pub fn has_said(&mut self, is_much: bool, now: Nanos, until: Nanos) -> bool {
+        if is_much || !self.said_much || now >= self.remembered_until {
+            (self.said_much, self.remembered_until) = (is_much, until);
+        }
+        !self.said_much
+    }
+
+    /// It is sent something. Returns whether that is the first since it said a little, and so waited for.
+    #[inline]
+    pub fn is_answered(&mut self, now: Nanos) -> bool {
+        !self.said_much && now < std::mem::take(&mut self.remembered_until)
+    }
+
     /// Whether its peer has had time to read that nothing it says is heard.
     pub fn has_been_told(&self, now: Nanos) -> bool {
         let rest = (LINGER_TIME_MAX - TOLD_AFTER).as_nanos() as u64;
-        matches!(self.ending, Ending::Lingering { until } if now.0 + rest >= until.0)
+        self.ending == Ending::Lingering && now.0 + rest >= self.ends_at.0
     }
 
     /// Whether more is to be received, be it to be discarded.
     pub fn wants_more(&self) -> bool {
-        let discarding = matches!(self.ending, Ending::Flushing { .. } | Ending::Lingering { .. });
+        let discarding = matches!(self.ending, Ending::Flushing | Ending::Lingering);
         (self.is_open() && self.wanted && !self.held) || discarding
     }
 
@@ -162,10 +180,7 @@ impl Connection {
     }
 
     pub fn overdue(&self, now: Nanos) -> bool {
-        match self.ending {
-            Ending::Flushing { until } | Ending::Lingering { until } => now >= until,
-            _ => false,
-        }
+        matches!(self.ending, Ending::Flushing | Ending::Lingering) && now >= self.ends_at
     }
 }
 

@@ -125,8 +125,8 @@ impl Ring for LinuxRing {
         self.ring.receive(slot)
     }
 
-    fn receive_once(&mut self, slot: Slot) -> io::Result<()> {
-        self.ring.receive_once(slot)
+    fn receive_ration(&mut self, slot: Slot, buffers: u16) -> io::Result<()> {
+        self.ring.receive_ration(slot, buffers)
     }
 
     fn set_portions(&mut self, receive_bytes: u32, send_bytes: u32) {

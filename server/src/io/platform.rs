@@ -48,8 +48,8 @@ pub trait Ring {
     fn cancel_look_up(&mut self, slot: Slot) -> io::Result<()>;
     /// Receives until the end, an error, a cancellation, lack of buffers, or a limit of the platform.
     fn receive(&mut self, slot: Slot) -> io::Result<()>;
-    /// Likewise, into one buffer.
-    fn receive_once(&mut self, slot: Slot) -> io::Result<()>;
+    /// Likewise, into one buffer; or, of more, up to the read that makes as many bytes as they hold.
+    fn receive_ration(&mut self, slot: Slot, buffers: u16) -> io::Result<()>;
     /// Bytes that one receive, and one send, copies at once from now on.
     fn set_portions(&mut self, receive_bytes: u32, send_bytes: u32);
     fn cancel_receive(&mut self, slot: Slot) -> io::Result<()>;

@@ -210,7 +210,7 @@ impl<P: Platform> ShardLoop<P> {
         connection.departure = Departure::Layer(CloseReason::Throttled);
         let is_new = connection.is_open() && !connection.announced && connection.arrival == Arrival::Done;
         if is_new && self.ending.len() < REFUSALS_WAITING_MAX {
-            connection.ending = Ending::Lingering { until: Nanos(now.0 + REFUSAL_NANOS) };
+            (connection.ending, connection.ends_at) = (Ending::Lingering, Nanos(now.0 + REFUSAL_NANOS));
             self.ending.push(id);
             return Ok(());
         }

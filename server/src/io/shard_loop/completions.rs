@@ -108,14 +108,11 @@ impl<P: Platform> ShardLoop<P> {
             self.ring.recycle(buffer);
             return Ok(());
         };
-        connection.fed_in = self.turns;
+        connection.fed_in = self.turns as u32;
         let bytes = self.ring.bytes(&buffer).len();
         connection.filled_buffer = bytes == self.receive_buffer_bytes;
-        if bytes > BRIEF_BYTES_MAX || connection.filled_buffer {
-            connection.bulk_until = Nanos(now.0 + MEMORY_NANOS);
-        }
-        let is_brief = now >= connection.bulk_until;
-        connection.waits_until = if is_brief { Nanos(now.0 + MEMORY_NANOS) } else { now };
+        let is_much = bytes > BRIEF_BYTES_MAX || connection.filled_buffer;
+        let is_brief = connection.has_said(is_much, now, Nanos(now.0 + MEMORY_NANOS));
         if !armed {
             connection.receiving = Receiving::Idle;
         }
@@ -195,7 +192,7 @@ impl<P: Platform> ShardLoop<P> {
         }
         match connection.ending {
             // Both ways are over: a peer that has shut its side reads no answer we would queue.
-            Ending::No | Ending::Flushing { .. } | Ending::Lingering { .. } => self.shut_down(now, slot),
+            Ending::No | Ending::Flushing | Ending::Lingering => self.shut_down(now, slot),
             Ending::ShutDown | Ending::Forgetting | Ending::Closing => self.advance_ending(now, slot),
         }
     }
@@ -243,9 +240,10 @@ impl<P: Platform> ShardLoop<P> {
             return false;
         };
         connection.departure = Departure::Failed;
-        let failed_at = *connection.send_failed_at.get_or_insert(now);
-        (connection.held || self.shard.has_more_of(id))
-            && now.since(failed_at) < HEARD_OUT_TIME_MAX.as_nanos() as u64
+        if connection.ends_at == Nanos(0) {
+            connection.ends_at = Nanos(now.0 + HEARD_OUT_TIME_MAX.as_nanos() as u64);
+        }
+        (connection.held || self.shard.has_more_of(id)) && now < connection.ends_at
     }
 
     pub(super) fn closed(&mut self, slot: Slot) {

@@ -25,10 +25,7 @@ impl<P: Platform> ShardLoop<P> {
     pub(super) fn apply(&mut self, now: Nanos) -> io::Result<()> {
         for id in self.effects.send.drain(..) {
             let is_first = self.tempo.is_short()
-                && self
-                    .connections
-                    .get(id)
-                    .is_some_and(|connection| now < std::mem::take(&mut connection.waits_until));
+                && self.connections.get(id).is_some_and(|connection| connection.is_answered(now));
             self.sends.line_up(if is_first { Line::First } else { Line::Small }, id);
         }
         self.links.append(&mut self.effects.mesh);
@@ -236,7 +233,7 @@ impl<P: Platform> ShardLoop<P> {
     fn pause(&mut self, id: ConnectionId) -> io::Result<()> {
         let Some(connection) = self.connections.get(id) else { return Ok(()) };
         connection.wanted = false;
-        if connection.receiving == Receiving::Armed && connection.is_open() {
+        if matches!(connection.receiving, Receiving::Armed | Receiving::Rationed) && connection.is_open() {
             connection.receiving = Receiving::Cancelling;
             self.ring.cancel_receive(Slot(id.slot))?;
         }

@@ -25,7 +25,8 @@ impl<P: Platform> ShardLoop<P> {
         if connection.layered {
             self.layers.end(id, reason);
         }
-        connection.ending = Ending::Flushing { until: Nanos(now.0 + FLUSH_TIME_MAX.as_nanos() as u64) };
+        connection.ending = Ending::Flushing;
+        connection.ends_at = Nanos(now.0 + FLUSH_TIME_MAX.as_nanos() as u64);
         self.ending.push(id);
         let slot = Slot(id.slot);
         self.arm(slot)?;
@@ -73,12 +74,12 @@ impl<P: Platform> ShardLoop<P> {
     pub(super) fn advance_ending(&mut self, now: Nanos, slot: Slot) -> io::Result<()> {
         let Some(connection) = self.connections.at(slot) else { return Ok(()) };
         match connection.ending {
-            Ending::Flushing { .. } if !connection.sending => {
+            Ending::Flushing if !connection.sending => {
                 let (id, layered) = (connection.id, connection.layered);
                 let flushed = if layered { self.is_layer_flushed(id) } else { self.shard.is_flushed(id) };
                 let Some(connection) = self.connections.at(slot).filter(|_| flushed) else { return Ok(()) };
-                connection.ending =
-                    Ending::Lingering { until: Nanos(now.0 + LINGER_TIME_MAX.as_nanos() as u64) };
+                connection.ending = Ending::Lingering;
+                connection.ends_at = Nanos(now.0 + LINGER_TIME_MAX.as_nanos() as u64);
                 self.ring.shut_down_writes(slot)
             }
             Ending::ShutDown if connection.is_quiet() => {

@@ -7,6 +7,7 @@ use ringbolt_shard::reports::{ConnectionReport, PatternReport};
 use ringbolt_shard::work::letters::LetterReport;
 use ringbolt_shard::{ConnectionId, LettersDone, ShardId};
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
@@ -35,7 +36,7 @@ pub struct Orders {
 /// comes or goes, and while there are too many.
 #[derive(Debug, Default)]
 pub(super) struct Crowd {
-    places: Mutex<BTreeSet<u64>>,
+    places: Mutex<BTreeSet<NonZeroU64>>,
     count: AtomicUsize,
 }
 
@@ -83,27 +84,27 @@ pub enum Inquiry {
 }
 
 impl Crowd {
-    fn places(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+    fn places(&self) -> MutexGuard<'_, BTreeSet<NonZeroU64>> {
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Gives the next place, unless as many are taken as may be.
-    pub fn enter(&self, most: usize) -> Option<u64> {
+    pub fn enter(&self, most: usize) -> Option<NonZeroU64> {
         let mut places = self.places();
-        let next = places.last().map_or(0, |last| last + 1);
+        let next = places.last().map_or(NonZeroU64::MIN, |last| last.saturating_add(1));
         let entered = places.len() < most && places.insert(next);
         self.count.store(places.len(), Ordering::Relaxed);
         entered.then_some(next)
     }
 
-    pub fn leave(&self, place: u64) {
+    pub fn leave(&self, place: NonZeroU64) {
         let mut places = self.places();
         places.remove(&place);
         self.count.store(places.len(), Ordering::Relaxed);
     }
 
     /// The first place that is one too many.
-    pub fn excess(&self, most: usize) -> Option<u64> {
+    pub fn excess(&self, most: usize) -> Option<NonZeroU64> {
         if self.count.load(Ordering::Relaxed) <= most {
             return None;
         }

@@ -1,6 +1,7 @@
 //! Receives that take one buffer, in turn: those who wait longest first, and no more in a turn than there are
 //! buffers. Of those who fill their buffers a turn serves few, and the others of them step aside: who says
-//! little waits neither behind all of those, nor while all buffers are filled.
+//! little waits neither behind all of those, nor while all buffers are filled. Where only a few ask, each may
+//! take two buffers, or turns would be far shorter than they may be, and their sends small.
 
 use crate::io::connection::Connection;
 use ringbolt_shard::{ConnectionId, TurnLength};
@@ -12,6 +13,10 @@ const RATIONED_TURNS: u64 = 64;
 const BULK_A_TURN: usize = 16;
 /// While more of them do, rations go on: without, they would bring more than a turn handles.
 const UNRATIONED_MAX: usize = 4;
+/// What each of so few may take: together about what a long turn has steps for, of small messages.
+pub const FEW_BUFFERS_EACH: u16 = 2;
+/// They leave as many to others.
+const FEW_FREE_MIN: u16 = 2 * FEW_BUFFERS_EACH * UNRATIONED_MAX as u16;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -42,7 +47,7 @@ impl Rations {
     /// A connection is to be received from in its turn.
     pub fn ask(&mut self, connection: &Connection, turn: u64) {
         let entry = (connection.id, connection.filled_buffer);
-        if connection.fed_in == turn {
+        if connection.fed_in == turn as u32 {
             self.fed.push(entry);
         } else {
             self.waiting.push_back(entry);
@@ -56,6 +61,11 @@ impl Rations {
         if !self.aside.is_empty() || filled > UNRATIONED_MAX {
             self.begin(turn);
         }
+    }
+
+    /// Whether so few wait that each may take several of so many buffers.
+    pub fn are_for_few(&self, free: u16) -> bool {
+        self.waiting.len() + self.aside.len() <= UNRATIONED_MAX && free >= FEW_FREE_MIN
     }
 
     /// Who has waited longest, of those whom this turn may still serve.

@@ -3,8 +3,9 @@
 //! A receive goes on by itself, and a few of them may take every buffer there is. When they run out, or what
 //! was received takes much memory already, or is more than a turn handles, there are rations for a while.
 
-use super::super::connection::{Ending, Receiving};
+use super::super::connection::Receiving;
 use super::ShardLoop;
+use super::rations::FEW_BUFFERS_EACH;
 use crate::io::platform::{Platform, Ring};
 use ringbolt_ring::Slot;
 use ringbolt_shard::metrics::Counter;
@@ -44,10 +45,17 @@ impl<P: Platform> ShardLoop<P> {
         self.rations.are_on(self.turns)
     }
 
-    /// One that has been received goes on by itself: it is asked for one buffer at a time from now on.
+    /// One that has been received goes on by itself: it is asked for one ration at a time from now on.
     pub(super) fn end_multishot(&mut self, slot: Slot) -> io::Result<()> {
+        let is_pressed = self.is_pressed();
         let Some(connection) = self.connections.at(slot) else { return Ok(()) };
-        if connection.receiving == Receiving::Armed && connection.ending == Ending::No {
+        let goes_too_far = match connection.receiving {
+            Receiving::Armed => true,
+            // It may be from a time when there was room for more.
+            Receiving::Rationed => is_pressed || connection.held,
+            Receiving::Idle | Receiving::Cancelling => false,
+        };
+        if goes_too_far && connection.is_open() {
             connection.receiving = Receiving::Cancelling;
             return self.ring.cancel_receive(slot);
         }
@@ -57,16 +65,27 @@ impl<P: Platform> ShardLoop<P> {
     /// Whether somebody waits for a ration; they begin where room is short.
     #[inline]
     pub(super) fn rations_are_due(&mut self) -> bool {
-        if self.shard.is_short_of_room() || self.layers.are_short_of_room() {
+        if self.is_short_of_room() {
             self.rations.begin(self.turns);
         }
         self.rations.are_asked_for()
+    }
+
+    #[inline]
+    fn is_short_of_room(&self) -> bool {
+        self.shard.is_short_of_room() || self.layers.are_short_of_room()
+    }
+
+    /// Whether a ration is one buffer however few ask.
+    fn is_pressed(&self) -> bool {
+        self.tempo.is_short() || self.is_short_of_room()
     }
 
     /// Receives from those whose turn it is; all buffers of this turn are back by now.
     pub(super) fn hand_out(&mut self) -> io::Result<()> {
         self.rations.end_turn(self.turns, self.tempo.length);
         let mut free = self.ring.buffers_free();
+        let are_large = !self.is_pressed() && !self.shard.is_behind() && self.rations.are_for_few(free);
         while free > 0
             && let Some(id) = self.rations.next()
         {
@@ -74,10 +93,11 @@ impl<P: Platform> ShardLoop<P> {
             let Some(connection) = self.connections.get(id) else { continue };
             connection.queued = false;
             if connection.wants_more() && connection.receiving == Receiving::Idle {
-                connection.receiving = Receiving::Armed;
-                free -= 1;
+                connection.receiving = if rationed { Receiving::Rationed } else { Receiving::Armed };
+                let buffers = if are_large && connection.filled_buffer { FEW_BUFFERS_EACH } else { 1 };
+                free -= buffers;
                 match rationed {
-                    true => self.ring.receive_once(Slot(id.slot))?,
+                    true => self.ring.receive_ration(Slot(id.slot), buffers)?,
                     false => self.ring.receive(Slot(id.slot))?,
                 }
             }

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A little, of what is read at once.
 pub const BRIEF_BYTES_MAX: usize = 2 << 10;
-/// Bytes that the kernel copies at once in short turns.
-pub const SHORT_RECEIVE_BYTES: u32 = 32 << 10;
-pub const SHORT_SEND_BYTES: u32 = 128 << 10;
+/// Bytes that the kernel copies at once in short turns; a receive ends with the read that reaches them.
+pub const SHORT_RECEIVE_BYTES: u32 = 16 << 10;
+pub const SHORT_SEND_BYTES: u32 = 64 << 10;
 /// For so long it is remembered that somebody conversed, or that a client said much at once.
 pub const MEMORY_NANOS: u64 = 2_000_000_000;
 

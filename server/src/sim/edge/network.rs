@@ -35,8 +35,8 @@ struct Socket {
     wire: usize,
     /// Receiving, since so many receives ago.
     receiving: Option<u64>,
-    /// It takes one buffer.
-    once: bool,
+    /// It ends with the read that reaches so many bytes.
+    ration: usize,
     sending: Option<Sending>,
     shut_reads: bool,
     shut_writes: bool,
@@ -145,13 +145,18 @@ impl Kernel {
         std::mem::take(&mut listener.backlog)
     }
 
-    /// `once`: into one buffer.
-    pub(super) fn receive(&mut self, slot: Slot, once: bool) {
+    /// `buffers`: those of a ration.
+    pub(super) fn receive(&mut self, slot: Slot, buffers: Option<u16>) {
+        let ration = match buffers {
+            None => usize::MAX,
+            Some(1) => 1,
+            Some(buffers) => usize::from(buffers) * self.buffer_bytes,
+        };
         self.receives += 1;
         let number = self.receives;
         let socket = self.socket(slot);
         assert!(socket.receiving.is_none(), "two receives on one slot");
-        (socket.receiving, socket.once) = (Some(number), once);
+        (socket.receiving, socket.ration) = (Some(number), ration);
     }
 
     pub(super) fn cancel_receive(&mut self, slot: Slot) {
@@ -362,7 +367,6 @@ impl Network {
         let kernel = &mut self.kernels[shard];
         let (free, buffer_bytes) = (kernel.buffers_free, kernel.buffer_bytes);
         let socket = kernel.socket(slot);
-        let once = socket.once;
         let wire = &mut self.wires[socket.wire];
         let outcome = if wire.reset {
             ReceiveOutcome::Failed(io::Error::from_raw_os_error(libc::ECONNRESET))
@@ -376,8 +380,10 @@ impl Network {
             let bytes = wire.to_server.len().min(buffer_bytes).min(most);
             let rest = wire.to_server.split_off(bytes);
             let buffer = Buffer(std::mem::replace(&mut wire.to_server, rest).into());
+            socket.ration = socket.ration.saturating_sub(bytes);
+            let armed = whim != Whim::Contrary && socket.ration > 0;
             kernel.buffers_free -= 1;
-            ReceiveOutcome::Data { buffer, armed: whim != Whim::Contrary && !once }
+            ReceiveOutcome::Data { buffer, armed }
         };
         if !matches!(outcome, ReceiveOutcome::Data { armed: true, .. }) {
             kernel.socket(slot).receiving = None;
@@ -433,7 +439,7 @@ impl Network {
         kernel.sockets[slot] = Some(Socket {
             wire,
             receiving: None,
-            once: false,
+            ration: usize::MAX,
             sending: None,
             shut_reads: false,
             shut_writes: false,

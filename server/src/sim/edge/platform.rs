@@ -120,12 +120,12 @@ impl Ring for SimRing {
     }
 
     fn receive(&mut self, slot: Slot) -> io::Result<()> {
-        self.kernel().receive(slot, false);
+        self.kernel().receive(slot, None);
         Ok(())
     }
 
-    fn receive_once(&mut self, slot: Slot) -> io::Result<()> {
-        self.kernel().receive(slot, true);
+    fn receive_ration(&mut self, slot: Slot, buffers: u16) -> io::Result<()> {
+        self.kernel().receive(slot, Some(buffers));
         Ok(())
     }
 

@@ -103,3 +103,18 @@ fn what_turns_have_no_steps_for_stays_in_the_sockets_while_more_than_four_send_i
     let most = (0..2000).map(|_| taken_in_a_turn(&mut server, wires[0])).max();
     assert_eq!(most, Some(BUFFER_BYTES));
 }
+
+#[test]
+fn a_few_who_send_in_bulk_take_two_buffers_each() {
+    let (mut server, wires) = crowd_with_turns_of(1000, 256, 4);
+    let said = "+OK\r\n".repeat(20_000);
+    wires.iter().for_each(|&wire| server.network.borrow_mut().write(wire, said.as_bytes()));
+    let mut buffers_in_a_turn = |_| {
+        let unreceived = |server: &Server| server.network.borrow().unreceived(wires[0]);
+        let before = unreceived(&server);
+        step(&mut server, 0);
+        (before - unreceived(&server)) / BUFFER_BYTES
+    };
+    let taken: Vec<usize> = (0..400).map(&mut buffers_in_a_turn).collect();
+    assert!(taken.windows(10).any(|turns| turns == [2; 10]), "{taken:?}");
+}
