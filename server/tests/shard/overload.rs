@@ -166,13 +166,13 @@ fn of_answers_nobody_reads_so_many_are_passed_for_one_message_and_each_once() {
 /// Half of its outbox is more than all the memory there is.
 #[test]
 fn who_outruns_a_receiver_is_held_back_before_memory_runs_short() {
+    [SlowConsumerPolicy::Hold, SlowConsumerPolicy::PausePublisher].into_iter().for_each(outrun_memory);
+}
+
+fn outrun_memory(slow_consumer: SlowConsumerPolicy) {
     const MEMORY: usize = 400_000;
-    let limits = Limits {
-        memory_bytes_max: MEMORY,
-        outbox_bytes_max: 4 << 20,
-        slow_consumer: SlowConsumerPolicy::Hold,
-        ..small_limits(1)
-    };
+    let limits =
+        Limits { memory_bytes_max: MEMORY, outbox_bytes_max: 4 << 20, slow_consumer, ..small_limits(1) };
     let mut world = World::new(limits, 3);
     let reader = client(&mut world, 0, &["a"]);
     let publisher = client(&mut world, 0, &[]);

@@ -116,14 +116,18 @@ impl Delivery {
         bytes: usize,
         turn: &mut Turn<'_>,
     ) {
-        if queued_bytes <= self.hold_from_bytes()
-            || message.publication.publisher.is_server()
-            || policy.unwrap_or_else(|| self.limits.slow_consumer_for(message.subject))
-                != SlowConsumerPolicy::Hold
-        {
+        if queued_bytes <= self.hold_from_bytes() || message.publication.publisher.is_server() {
             return;
         }
-        self.hold_back_for(slot, message.publication.publisher, bytes, turn);
+        let holds = match policy.unwrap_or_else(|| self.limits.slow_consumer_for(message.subject)) {
+            SlowConsumerPolicy::Hold => true,
+            // Memory may run short before its outbox is full.
+            SlowConsumerPolicy::PausePublisher => self.emergency.is_tight(),
+            _ => false,
+        };
+        if holds {
+            self.hold_back_for(slot, message.publication.publisher, bytes, turn);
+        }
     }
 
     /// Holds a publisher back briefly that outruns a receiver which takes something.
