@@ -164,6 +164,17 @@ fn neither_a_close_nor_a_word_of_interest_looks_at_all_groups() {
 
 #[test]
 fn routes_that_a_hand_over_finds_are_paid_for_on_both_shards() {
+    assert!((1..=12).contains(&hand_over_behind(0)), "few are offered at once");
+}
+
+#[test]
+fn dear_routes_of_what_nobody_wants_make_no_hand_over_wait_for_a_tick() {
+    assert_eq!(hand_over_behind(100), 0, "those are looked at first");
+}
+
+/// Messages with dear routes go to another shard without a tick, behind so many that nobody there wants.
+/// Returns how many the first event offered.
+fn hand_over_behind(unwanted: u64) -> u64 {
     const MESSAGES: u64 = 100;
     const MEMBERS: u32 = 1000;
     let limits = Limits {
@@ -177,12 +188,13 @@ fn routes_that_a_hand_over_finds_are_paid_for_on_both_shards() {
     let [former, here, there, next] = [0, 0, 1, 1].map(|shard| client(&mut world, shard));
     let join = |world: &mut World, member: usize, group: &str, ids: u32| {
         for id in 1..=ids {
-            world.clients[member].subscribe(id, "a.*", Some(group), SlowConsumer::Default);
+            world.clients[member].subscribe(id, "a.>", Some(group), SlowConsumer::Default);
         }
         world.write(member);
         world.settle(&BTreeSet::new());
     };
     join(&mut world, former, "w;ack;inflight=100", 1);
+    (0..unwanted).for_each(|number| publish(&mut world, here, &format!("a.b.{number}"), 0..1));
     (0..MESSAGES).for_each(|number| publish(&mut world, here, &format!("a.{number}"), 0..1));
     world.settle(&BTreeSet::new());
     world.crash(former);
@@ -191,9 +203,9 @@ fn routes_that_a_hand_over_finds_are_paid_for_on_both_shards() {
     world.write(next);
     assert!(world.receive(next, usize::MAX) && world.send_batch(1, 0) && world.receive_batch(1, 0));
     let offers = world.count(Counter::MeshMessagesOut);
-    assert!((1..=12).contains(&offers), "{offers} at once");
     world.settle(&BTreeSet::new());
     assert_eq!(given(&mut world, next).len() as u64, MESSAGES);
+    offers
 }
 
 #[test]

@@ -79,10 +79,17 @@ impl Bus {
         let steps = stranded.len() * KEEP_STEPS + self.outlets.delivery.turns.of(STEPS_AT_ONCE);
         let until = turn.left() - steps as i64;
         for id in stranded {
-            let taker = if turn.left() > until { self.hand_over_one(id, turn) } else { Taker::Later };
+            let has_steps = turn.left() > until;
+            let taker = if has_steps { self.hand_over_one(id, turn) } else { Taker::Later };
             took |= taker.took();
             if taker == Taker::Later {
-                self.outlets.work.search_from(id);
+                let book = &mut self.outlets.work;
+                if !has_steps && let Some(group) = book.groups.get_mut(key) {
+                    group.search.interrupt();
+                    // Others' subscriptions make routes dear: that is no reason to wait for a tick.
+                    book.hands_over = true;
+                }
+                book.search_from(id);
                 break;
             }
         }

@@ -92,7 +92,7 @@ pub struct Book {
     ready: Vec<Key>,
     /// More was due than could be done at once, or members of other shards are changing.
     is_behind: bool,
-    /// Other shards took something, and may take more in the next turn.
+    /// Other shards took something, or a search ran out of steps: it goes on in the next turn.
     hands_over: bool,
     /// Likewise, in a later turn, and connections whose room is offered then.
     ready_later: Vec<Key>,

@@ -46,6 +46,12 @@ impl Search {
         self.at = Some(self.at.map_or(place, |at| at.min(place)));
     }
 
+    /// Not all that it has just come past was looked at. If it was to begin again, that comes after the rest,
+    /// to which [`Search::go_back`] leads: new reasons could keep it from ever getting there.
+    pub fn interrupt(&mut self) {
+        self.again |= self.at.take_if(|&mut at| at == BEGINNING).is_some();
+    }
+
     pub fn end(&mut self) {
         *self = Search::default();
     }
@@ -143,6 +149,20 @@ mod tests {
         assert_eq!(search.place(), Some((2, (3, 3))));
         search.go_on(None);
         assert_eq!(search.place(), None);
+    }
+
+    #[test]
+    fn a_search_that_is_interrupted_comes_to_its_end_before_it_begins_again() {
+        let mut search = Search::default();
+        for place in (1..4).map(|id| (0, (0, id))) {
+            search.begin();
+            search.go_on(None);
+            search.interrupt();
+            search.go_back(place);
+            assert_eq!(search.place(), Some(place));
+        }
+        search.go_on(None);
+        assert_eq!(search.place(), Some(BEGINNING));
     }
 
     #[test]
