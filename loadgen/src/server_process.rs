@@ -5,6 +5,7 @@ use crate::interrupts::{self, Guard};
 use crate::parse::parse_cores;
 use crate::transport::Transport;
 use ringbolt_ring::Address;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
@@ -52,9 +53,12 @@ impl Door {
 
 impl ServerProcess {
     fn new(child: Child, address: Address, ports_file: Option<PathBuf>) -> ServerProcess {
-        let (pid, file) = (child.id(), ports_file.clone());
+        let (pid, file) = (Pid::from_child(&child), ports_file.clone());
         let guard = interrupts::guard(move || {
-            send_signal("-KILL", pid);
+            // Until it has ended it has its ports.
+            if kill_process(pid, Signal::KILL).is_ok() {
+                let _ = waitpid(Some(pid), WaitOptions::empty());
+            }
             remove_files(file.as_deref());
         });
         ServerProcess { child, address, ports_file, _guard: guard }
@@ -135,7 +139,7 @@ impl ServerProcess {
     pub fn stop(&mut self) -> bool {
         // SIGTERM first, so that it leaves in order.
         let runs = matches!(self.child.try_wait(), Ok(None));
-        let asked = runs && send_signal("-TERM", self.child.id());
+        let asked = runs && kill_process(Pid::from_child(&self.child), Signal::TERM).is_ok();
         let started = Instant::now();
         while asked && started.elapsed() < STOP_TIME_MAX {
             if let Ok(Some(_)) = self.child.try_wait() {
@@ -186,11 +190,6 @@ impl Drop for ServerProcess {
         self.stop();
         remove_files(self.ports_file.as_deref());
     }
-}
-
-/// By pid, through kill(1), which needs no unsafe code.
-fn send_signal(signal: &str, pid: u32) -> bool {
-    Command::new("kill").args([signal, &pid.to_string()]).status().is_ok_and(|status| status.success())
 }
 
 /// The ports file and the Unix socket beside it.
