@@ -126,6 +126,29 @@ fn one_client_takes_no_more_memory_for_subscriptions_than_it_leaves_to_others() 
 }
 
 #[test]
+fn subscriptions_that_are_sent_nothing_cost_who_reads_nothing() {
+    const MEMORY: usize = 4 << 20;
+    let mut play = play(Limits { memory_bytes_max: MEMORY, subscriptions_max: 10_000, ..small_limits(1) });
+    let (reader, publisher) = (play.nats(0, "SUB a 1\r\n"), play.nats(0, ""));
+    for _ in 0..20 {
+        let quiet = play.nats(0, "");
+        let refused = (0..10_000).any(|id| {
+            play.say(quiet, format!("SUB {quiet}.{id}.{}* {id}\r\n", "t.".repeat(30)).as_bytes());
+            !play.hear(quiet).is_empty()
+        });
+        assert!(refused, "each takes all it may");
+    }
+    let taken = play.count(Counter::MemoryInterest) as usize;
+    assert!((MEMORY / 5..MEMORY / 3).contains(&taken), "{taken} bytes");
+    let message = format!("PUB a 3000\r\n{}\r\n", "x".repeat(3000));
+    for number in 0..2000 {
+        play.say(publisher, message.as_bytes());
+        assert!(play.hear(reader).starts_with("MSG a 1 3000\n"), "message {number}");
+    }
+    assert_eq!((play.count(Counter::EmergencyLevel), play.count(Counter::PublisherPauses)), (0, 0));
+}
+
+#[test]
 fn numbers_of_subjects_take_a_part_of_the_memory() {
     let limits = Limits { memory_bytes_max: 4 << 20, interned_subjects_max: 4096, ..small_limits(1) };
     let mut play = play(limits);

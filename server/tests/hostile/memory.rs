@@ -13,6 +13,7 @@ pub const FLAGS: &[&str] = &["--memory-bytes-max", "64MiB", "--send-stall-time-m
 pub type Attack = fn(&Server) -> Vec<Nats>;
 
 pub const ATTACKS: &[Attack] = &[
+    long_routes,
     long_patterns,
     many_patterns,
     long_subjects,
@@ -53,14 +54,16 @@ fn subscribe(nats: &mut Nats, lines: impl Iterator<Item = String>) {
 
 #[test]
 fn every_subject_has_a_long_route() {
-    within_memory("C1 2000 wildcards for 10 000 subjects", |server| {
-        let mut nats = Nats::connect(&server.nats);
-        // What it is not sent is routed all the same.
-        nats.say("CONNECT {\"verbose\":false,\"pedantic\":false,\"echo\":false}\r\n");
-        nats.say_all((0..2000).map(|id| format!("SUB c1.* {id}\r\n")));
-        nats.say_all((0..10_000).map(|subject| format!("PUB c1.{subject} 0\r\n\r\n")));
-        nats
-    });
+    within_memory("C1 2000 wildcards for 10 000 subjects", long_routes);
+}
+
+fn long_routes(server: &Server) -> Vec<Nats> {
+    let mut nats = Nats::connect(&server.nats);
+    // What it is not sent is routed all the same.
+    nats.say("CONNECT {\"verbose\":false,\"pedantic\":false,\"echo\":false}\r\n");
+    nats.say_all((0..2000).map(|id| format!("SUB c1.* {id}\r\n")));
+    nats.say_all((0..10_000).map(|subject| format!("PUB c1.{subject} 0\r\n\r\n")));
+    vec![nats]
 }
 
 #[test]

@@ -4,7 +4,8 @@
 mod states;
 
 use peak_alloc::PeakAlloc;
-use states::Counted;
+use states::{Counted, KINDS};
+use std::collections::BTreeSet;
 
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
@@ -17,23 +18,33 @@ const ROUGH: std::ops::RangeInclusive<usize> = 85..=125;
 #[test]
 fn the_ledger_counts_what_is_allocated() {
     let (mut wrong, mut exact) = (Vec::new(), 0);
+    // A kind that is counted with half of all that was allocated is counted with half of its own.
+    let mut under_half: BTreeSet<&str> = KINDS.iter().map(|&(kind, _)| kind).collect();
     for &(name, counts, build) in states::ALL {
         let mut bed = states::Bed::new();
         let (counted_before, before) = (bed.counted(), ALLOCATOR.current_usage());
         build(&mut bed);
         bed.tick();
-        let (counted, allocated) = (bed.counted() - counted_before, ALLOCATOR.current_usage() - before);
-        let percent = counted * 100 / allocated;
-        println!("{name:40} {allocated:>10} allocated, {percent:>4} % counted: {}", bed.kinds());
+        let allocated = ALLOCATOR.current_usage() - before;
+        let grown = bed.counted().into_iter().zip(counted_before).map(|(after, before)| after - before);
+        let kinds: Vec<(&str, usize)> =
+            KINDS.iter().map(|&(kind, _)| kind).zip(grown).filter(|&(_, bytes)| bytes > 0).collect();
+        let percent = kinds.iter().map(|(_, bytes)| bytes).sum::<usize>() * 100 / allocated;
+        println!("{name:40} {allocated:>10} allocated, {percent:>4} % counted: {kinds:?}");
+        if percent <= *EXACT.end() {
+            under_half.retain(|most| kinds.iter().all(|(kind, bytes)| kind != most || bytes * 2 < allocated));
+        }
         exact += usize::from(EXACT.contains(&percent));
         let right = match counts {
             Counted::Once => ROUGH.contains(&percent),
             Counted::ForEach => percent >= *ROUGH.start(),
+            Counted::ByLength => (50..=*EXACT.end()).contains(&percent),
         };
         if !right {
             wrong.push((name, percent));
         }
     }
     assert!(wrong.is_empty(), "{wrong:?}");
+    assert!(under_half.is_empty(), "no state shows that these are counted: {under_half:?}");
     assert!(exact * 4 >= states::ALL.len() * 3, "{exact} of {} states", states::ALL.len());
 }

@@ -1,6 +1,6 @@
 //! States of a shard that clients can bring about.
 
-use Counted::{ForEach, Once};
+use Counted::{ByLength, ForEach, Once};
 use ringbolt_server::sim::{SimClient, small_limits};
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;
@@ -8,14 +8,14 @@ use ringbolt_shard::mesh::MeshBatch;
 use ringbolt_shard::mesh::batch::{Read, Record};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{
-    ConnectionId, Departure, Dialect, Effects, Event, Nanos, Opening, Receive, ServerIdentity, Shard,
+    ConnectionId, Departure, Dialect, Effects, Event, Nanos, Opening, Receive, ServerIdentity, Shard, ShardId,
 };
 
 const CONNECT: &str =
     "CONNECT {\"verbose\":false,\"pedantic\":false,\"headers\":true,\"no_responders\":true}\r\n";
 const NEVER: &str = "NATS/1.0\r\nRingbolt-Deadline: 2500-01-01T00:00:00Z\r\n\r\n";
 
-const KINDS: &[(&str, Counter)] = &[
+pub const KINDS: &[(&str, Counter)] = &[
     ("outboxes", Counter::OutboxBytes),
     ("work", Counter::MemoryWork),
     ("begun", Counter::MemoryBegun),
@@ -28,35 +28,44 @@ const KINDS: &[(&str, Counter)] = &[
     ("mesh", Counter::MeshPendingBytes),
 ];
 
+fn limits() -> Limits {
+    Limits {
+        connections_max: 100_000,
+        nats_connections_max: 100_000,
+        subscriptions_max: 1 << 20,
+        interned_subjects_max: 1 << 16,
+        subjects_max: 1 << 16,
+        payload_bytes_max: 1 << 20,
+        control_line_bytes_max: 32 << 10,
+        outbox_bytes_max: 256 << 20,
+        outbox_segment_bytes: 64 << 10,
+        shared_payload_bytes_min: 8 << 10,
+        mesh_pending_bytes_max: 256 << 20,
+        mesh_batch_bytes: 64 << 10,
+        work_bytes_max: 256 << 20,
+        memory_bytes_max: 4 << 30,
+        dead_letters_bytes_max: 256 << 20,
+        gathered_bytes_min: 64 << 10,
+        buffer_pool_max: 0,
+        ..small_limits(2)
+    }
+}
+
 /// One shard of two; the other one is not there.
 pub struct Bed {
     shard: Shard,
     connections: u32,
     now: Nanos,
+    /// The other shard takes nothing.
+    is_unheard: bool,
 }
 
 impl Bed {
     pub fn new() -> Bed {
-        let limits = Limits {
-            connections_max: 100_000,
-            nats_connections_max: 100_000,
-            subscriptions_max: 1 << 20,
-            interned_subjects_max: 1 << 16,
-            subjects_max: 1 << 16,
-            payload_bytes_max: 1 << 20,
-            control_line_bytes_max: 32 << 10,
-            outbox_bytes_max: 256 << 20,
-            outbox_segment_bytes: 64 << 10,
-            shared_payload_bytes_min: 8 << 10,
-            mesh_pending_bytes_max: 256 << 20,
-            mesh_batch_bytes: 64 << 10,
-            work_bytes_max: 256 << 20,
-            memory_bytes_max: 4 << 30,
-            dead_letters_bytes_max: 256 << 20,
-            gathered_bytes_min: 64 << 10,
-            buffer_pool_max: 0,
-            ..small_limits(2)
-        };
+        Bed::of(0, &limits())
+    }
+
+    fn of(own: ShardId, limits: &Limits) -> Bed {
         let identity = ServerIdentity {
             server_id: String::new(),
             server_name: String::new(),
@@ -66,8 +75,8 @@ impl Bed {
             nats: Some(("127.0.0.1".to_owned(), 4222)),
             websocket: None,
         };
-        let shard = Shard::new(0, &limits, &Access::default(), identity, 1, 2);
-        Bed { shard, connections: 0, now: Nanos(1) }
+        let shard = Shard::new(own, limits, &Access::default(), identity, 1, 2);
+        Bed { shard, connections: 0, now: Nanos(1), is_unheard: false }
     }
 
     fn handle(&mut self, event: Event<'_>) {
@@ -78,7 +87,7 @@ impl Bed {
             pauses |= effects.receive.iter().any(|(_, receive)| *receive == Receive::Pause);
             next = self.shard.is_behind().then_some(Event::Continue);
         }
-        if pauses {
+        if pauses && !self.is_unheard {
             self.confirm_interest();
         }
     }
@@ -98,6 +107,22 @@ impl Bed {
         answer.push(&Record::InterestInForce { sequence });
         self.handle(Event::Mesh(1, &answer));
         self.handle(Event::MeshRoom(1));
+    }
+
+    /// Takes what the shard of that number has for this one.
+    fn hear_of(&mut self, from: ShardId, other: &mut Bed) {
+        while let Some(batch) = other.shard.take_batch(1 - from) {
+            self.handle(Event::Mesh(from, &batch));
+        }
+    }
+
+    /// The other shard wants what is published to `a`, and takes nothing.
+    fn be_wanted_in_vain(&mut self) {
+        let mut other = Bed::of(1, &limits());
+        let id = other.nats();
+        other.say(id, "SUB a 1\r\n");
+        self.hear_of(1, &mut other);
+        self.is_unheard = true;
     }
 
     fn open(&mut self, dialect: Dialect) -> ConnectionId {
@@ -154,17 +179,10 @@ impl Bed {
         self.shard.refresh_gauges();
     }
 
-    pub fn counted(&mut self) -> usize {
+    /// Bytes, of each of [`KINDS`].
+    pub fn counted(&mut self) -> Vec<usize> {
         self.shard.refresh_gauges();
-        KINDS.iter().map(|(_, counter)| self.shard.counters().get(*counter) as usize).sum()
-    }
-
-    pub fn kinds(&self) -> String {
-        let of = |(name, counter): &(&str, Counter)| match self.shard.counters().get(*counter) {
-            0 => None,
-            bytes => Some(format!("{name} {bytes}")),
-        };
-        KINDS.iter().filter_map(of).collect::<Vec<_>>().join(", ")
+        KINDS.iter().map(|(_, counter)| self.shard.counters().get(*counter) as usize).collect()
     }
 }
 
@@ -174,6 +192,8 @@ pub enum Counted {
     Once,
     /// For each client that waits for it.
     ForEach,
+    /// By the length of what waits, without the room that its buffers and queues have to spare.
+    ByLength,
 }
 
 pub type State = (&'static str, Counted, fn(&mut Bed));
@@ -402,6 +422,39 @@ pub const ALL: &[State] = &[
         for _ in 0..50 {
             let id = bed.nats();
             bed.say(id, &format!("PUB a 500000\r\n{}", "x".repeat(1000)));
+        }
+    }),
+    ("what waits for room to be gathered", Once, |bed| {
+        *bed = Bed::of(0, &Limits { gathered_bytes_max: 1, ..limits() });
+        for _ in 0..200 {
+            let id = bed.nats();
+            bed.say(id, &format!("PUB a 500000\r\n{}", "x".repeat(60_000)));
+        }
+    }),
+    ("messages that wait for another shard", ByLength, |bed| {
+        bed.be_wanted_in_vain();
+        for _ in 0..1000 {
+            let publisher = bed.nats();
+            bed.say(publisher, &format!("PUB a 5000\r\n{:05000}\r\n", 0));
+        }
+    }),
+    ("small pieces of who is held back", ByLength, |bed| {
+        bed.be_wanted_in_vain();
+        let publisher = bed.nats();
+        bed.many(publisher, 50_000, |_| format!("PUB a 100\r\n{:0100}\r\n", 0));
+    }),
+    ("small parts of another shard's batches", Once, |bed| {
+        let (deaf, reader, mut other) = (bed.nats(), bed.nats(), Bed::of(1, &limits()));
+        bed.say(deaf, "SUB a 1\r\n");
+        bed.say(reader, "SUB b 1\r\n");
+        other.hear_of(0, bed);
+        let publisher = other.nats();
+        let message = |subject, bytes| format!("PUB {subject} {bytes}\r\n{}\r\n", "x".repeat(bytes));
+        let words = message("a", 600) + &message("a", 9000) + &message("b", 5000).repeat(10);
+        for _ in 0..500 {
+            other.say(publisher, &words);
+            bed.hear_of(1, &mut other);
+            bed.read(reader);
         }
     }),
     ("routes of subjects", Once, |bed| {

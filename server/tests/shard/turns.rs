@@ -16,7 +16,8 @@ const WIDE: u32 = 80;
 
 /// A shard that gives a turn and a client so many steps, a listener to `>`, a greedy client and a modest one.
 fn world(turn_steps: u32, client_steps: u32) -> (World, usize, usize, usize) {
-    let mut world = World::new(Limits { turn_steps, client_steps, ..small_limits(1) }, 1);
+    let limits = Limits { turn_steps, client_steps, connections_max: 400, ..small_limits(1) };
+    let mut world = World::new(limits, 1);
     let mut connect = || {
         let client = world.connect(0);
         world.clients[client].hello();
@@ -486,7 +487,7 @@ fn what_comes_too_late_is_not_read_from_its_middle_on() {
 /// Many who ask for much at once owe nothing yet when they have not been heard.
 #[test]
 fn behind_many_who_ask_for_much_a_stranger_waits_for_one_share_of_each() {
-    const MANY: usize = 40;
+    const MANY: usize = 300;
     let (mut world, listener, _, modest) = world(2 * WIDE, WIDE);
     let many: Vec<usize> = (0..MANY).map(|_| world.connect(0)).collect();
     for &client in &many {

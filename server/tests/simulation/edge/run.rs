@@ -64,6 +64,7 @@ impl Run {
 
     /// A run on the server that is made of a shape.
     pub fn on(seed: u64, several_shards: bool, server: impl FnOnce(&Shape) -> Server) -> Run {
+        ringbolt_shard::tally::be_strict();
         let mut random = Random::new(seed);
         let shards = usize::from(several_shards) + 1 + random.below(3) as usize;
         // In narrow outboxes nobody can keep up with whatever order the kernel chooses.

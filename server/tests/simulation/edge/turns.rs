@@ -116,6 +116,25 @@ fn a_shard_with_nothing_to_do_wakes_for_those_it_holds_back() {
     read(&server, slow);
 }
 
+/// It is not received from, and has no receivers whose sends could wake the shard.
+#[test]
+fn who_owes_and_is_alone_is_heard_to_the_end_before_the_shard_sleeps() {
+    let mut server = server(Limits { turn_steps: 40, client_steps: 20, ..small_limits(1) });
+    let alone = connect(&mut server, 0, "");
+    settle(&mut server, 10);
+    let turns = server.count(Counter::Turns);
+    let said: String = (0..200).map(|number| format!("PUB s.{number} 0\r\n\r\n")).collect();
+    server.network.borrow_mut().write(alone, said.as_bytes());
+    while server.count(Counter::MessagesIn) == 0 {
+        step(&mut server, 0);
+    }
+    assert_eq!(server.network.borrow().unreceived(alone), 0);
+    assert!(server.count(Counter::MessagesIn) < 100, "most of it waits");
+    while server.run(0) {}
+    assert_eq!(server.count(Counter::MessagesIn), 200, "no time has passed");
+    assert!(server.count(Counter::Turns) > turns + 4);
+}
+
 #[test]
 fn a_message_to_many_is_sent_to_some_in_a_turn_and_others_are_answered_between() {
     const MANY: usize = 50;
