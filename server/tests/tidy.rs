@@ -19,6 +19,7 @@ mod way;
 
 use modules::Modules;
 use source::Source;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 const FILE_LINES_MAX: usize = 600;
@@ -435,6 +436,22 @@ fn paths_and_links_in_documents_lead_somewhere() {
             let text = std::fs::read_to_string(root.join(name)).expect("UTF-8");
             found.extend(documents::broken(&root, name, &text));
         }
+    }
+    assert_none(&found);
+}
+
+#[test]
+fn tests_that_documents_name_exist() {
+    let (root, files) = (root(), files());
+    let read = |name: &String| std::fs::read_to_string(root.join(name)).expect("UTF-8");
+    let code: String = files.iter().filter(|name| name.ends_with(".rs")).map(read).collect();
+    let functions: BTreeSet<&str> =
+        code.split("fn ").filter_map(|rest| rest.split(['(', '<']).next()).collect();
+    let mut found = Vec::new();
+    for name in files.iter().filter(|name| name.ends_with(".md")) {
+        let text = read(name);
+        let missing = documents::tests(&text).filter(|test| !functions.contains(test));
+        found.extend(missing.map(|test| format!("{name}: {test} does not exist")));
     }
     assert_none(&found);
 }
