@@ -77,7 +77,7 @@ pub(crate) fn places(text: &[u8], byte: u8) -> impl Iterator<Item = usize> {
 
 /// Whether two texts are the same; most that are compared are short, and a comparison of unknown length is
 /// a call.
-#[inline]
+#[inline(always)]
 pub fn same(left: &[u8], right: &[u8]) -> bool {
     fn ends<const N: usize>(text: &[u8]) -> ([u8; N], [u8; N]) {
         let first = text.first_chunk::<N>().copied().unwrap_or([0; N]);
@@ -91,6 +91,7 @@ pub fn same(left: &[u8], right: &[u8]) -> bool {
         // The first and the last bytes, which overlap or meet.
         4..8 => ends::<4>(left) == ends::<4>(right),
         8..=16 => ends::<8>(left) == ends::<8>(right),
+        17..=32 => ends::<16>(left) == ends::<16>(right),
         _ => left == right,
     }
 }

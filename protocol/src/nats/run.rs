@@ -46,7 +46,9 @@ pub fn scan_run(
         return 0;
     }
     let payload_bytes_max = payload_bytes_max.min(limits.payload_bytes_max);
-    let mut at = 0;
+    let Some(first) = next(input, 0, head, payload_bytes_max) else { return 0 };
+    spans.push(first);
+    let mut at = scan_alike(input, first, spans);
     while let Some(span) = next(input, at, head, payload_bytes_max) {
         at = span.end as usize + END.len();
         spans.push(span);
@@ -54,7 +56,24 @@ pub fn scan_run(
     at
 }
 
-#[inline]
+/// Collects the messages behind the first of `input` for as long as they have its very line. Returns where
+/// they end. Their places are known before they are read, so that memory is asked for several at once.
+#[inline(never)]
+fn scan_alike(input: &[u8], first: Span, spans: &mut Vec<Span>) -> usize {
+    let (line, bytes) = (&input[..first.payload as usize], first.end as usize + END.len());
+    let mut at = bytes;
+    while let Some(message) = input.get(at..at + bytes)
+        && same(&message[..line.len()], line)
+        && message.ends_with(END)
+    {
+        let by = at as u32;
+        spans.push(Span { start: first.start + by, payload: first.payload + by, end: first.end + by });
+        at += bytes;
+    }
+    at
+}
+
+#[inline(always)]
 fn next(input: &[u8], at: usize, head: &[u8], payload_bytes_max: usize) -> Option<Span> {
     let start = at + head.len();
     if !same(input.get(at..start)?, head) {
@@ -82,4 +101,38 @@ fn next(input: &[u8], at: usize, head: &[u8], payload_bytes_max: usize) -> Optio
         && input.get(place..payload)? == END
         && input.get(end..end + END.len())? == END;
     well_formed.then_some(Span { start: start as u32, payload: payload as u32, end: end as u32 })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMITS: ParseLimits = ParseLimits { line_bytes_max: 100, payload_bytes_max: 100, headers: false };
+
+    fn assert_as_one_by_one(input: &[u8], head: &[u8]) -> usize {
+        let behind = |span: &Span| span.end as usize + END.len();
+        let first = next(input, 0, head, 100);
+        let each: Vec<Span> =
+            std::iter::successors(first, |span| next(input, behind(span), head, 100)).collect();
+        let mut spans = Vec::new();
+        let bytes = scan_run(input, head, &LIMITS, 100, usize::MAX, &mut spans);
+        assert_eq!((bytes, &spans), (each.last().map_or(0, behind), &each), "{}", input.escape_ascii());
+        spans.len()
+    }
+
+    #[test]
+    fn messages_of_one_size_end_a_run_where_others_would_at_every_cut_and_every_wrong_byte() {
+        for subject_bytes in 1..32 {
+            let head = format!("PUB {} ", "s".repeat(subject_bytes));
+            let message = |size| format!("{head}{size}\r\n{}\r\n", "x".repeat(size));
+            let input = [12, 12, 12, 13, 12, 0].map(message).concat().into_bytes();
+            assert_eq!(assert_as_one_by_one(&input, head.as_bytes()), 6);
+            for place in 0..input.len() {
+                assert_as_one_by_one(&input[..place], head.as_bytes());
+                let mut wrong = input.clone();
+                wrong[place] ^= 1;
+                assert_as_one_by_one(&wrong, head.as_bytes());
+            }
+        }
+    }
 }

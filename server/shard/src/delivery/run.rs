@@ -343,7 +343,7 @@ impl Padded {
 }
 
 /// Appends a part of the input.
-#[inline]
+#[inline(always)]
 fn put(input: &[u8], part: std::ops::Range<usize>, out: &mut Vec<u8>) {
     let length = part.len();
     match input[part.start..].first_chunk::<STEP_BYTES>() {
