@@ -299,4 +299,17 @@ proptest! {
     ) {
         nats_parse::check(operations.concat().as_bytes());
     }
+
+    #[test]
+    fn a_repeated_message_is_a_run_up_to_any_wrong_byte(
+        subject in "[a-c]{1,32}",
+        payload in "[PUB a0\r\n]{0,20}",
+        times in 3usize..8,
+        (place, wrong) in any::<(proptest::sample::Index, u8)>(),
+    ) {
+        let mut input = format!("PUB {subject} {}\r\n{payload}\r\n", payload.len()).repeat(times).into_bytes();
+        prop_assert_eq!(nats_parse::check(&input), times);
+        *place.get_mut(&mut input) = wrong;
+        nats_parse::check(&input);
+    }
 }

@@ -3,11 +3,11 @@
 
 use crate::nats::Nats;
 use crate::server::Server;
-use crate::victim::{Taken, during};
+use crate::victim::{Taken, during_within};
 
 /// Of the whole server.
-const BYTES_MAX: u64 = 64 << 20;
-pub const FLAGS: &[&str] = &["--memory-bytes-max", "64MiB", "--send-stall-time-max", "20s"];
+pub const BYTES_MAX: u64 = 64 << 20;
+pub const FLAGS: &[&str] = &["--send-stall-time-max", "20s"];
 
 /// What is done to a server; returns the connections that hold what it took.
 pub type Attack = fn(&Server) -> Vec<Nats>;
@@ -36,10 +36,7 @@ pub fn within_memory<T>(name: &str, attack: impl Fn(&Server) -> T + Sync) {
 
 /// Likewise, where what was accepted is kept, whoever left.
 fn keeping_within_memory<T>(name: &str, attack: impl Fn(&Server) -> T + Sync) -> Taken {
-    let taken = during(name, FLAGS, attack);
-    // What is said is a tenth; how the allocator is used by threads that run at once differs by more.
-    assert!(taken.most < BYTES_MAX + BYTES_MAX / 2, "{name}: took {} MiB", taken.most >> 20);
-    taken
+    during_within(name, BYTES_MAX, FLAGS, attack)
 }
 
 /// Subscribes until it is refused, or has so many.
@@ -115,11 +112,12 @@ fn subjects_are_many_and_come_to_many_accounts() {
     let file = folder.path().join("accounts.conf");
     std::fs::write(&file, format!("no_auth_user: a\naccounts {{\n{own}\n{importers}}}")).expect("a file");
     let flags = [FLAGS, &["--access-file", file.to_str().expect("text")]].concat();
-    let taken = during("1700 subjects for 200 accounts that import them", &flags, |server| {
-        let mut nats = Nats::connect(&server.nats);
-        nats.say_all((0..1700).map(|number| format!("PUB e.{number:0240} 0\r\n\r\n")));
-        nats
-    });
+    let taken =
+        during_within("1700 subjects for 200 accounts that import them", BYTES_MAX, &flags, |server| {
+            let mut nats = Nats::connect(&server.nats);
+            nats.say_all((0..1700).map(|number| format!("PUB e.{number:0240} 0\r\n\r\n")));
+            nats
+        });
     assert!(taken.most < BYTES_MAX, "took {} MiB", taken.most >> 20);
 }
 
@@ -266,7 +264,7 @@ fn unread_sends(server: &Server) -> Vec<Nats> {
 
 #[test]
 fn a_group_comes_and_goes_for_the_other_shard() {
-    during("C4 a group comes and goes", FLAGS, restless_groups);
+    within_memory("C4 a group comes and goes", restless_groups);
 }
 
 fn restless_groups(server: &Server) -> Vec<Nats> {

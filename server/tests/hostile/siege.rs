@@ -4,7 +4,7 @@
 //! `RINGBOLT_SIEGE_SECONDS=n` goes on for so long. With `RINGBOLT_CGROUP=FOLDER` the server lives in that
 //! cgroup, and is told of no other limit.
 
-use crate::memory::{ATTACKS, FLAGS};
+use crate::memory::{ATTACKS, BYTES_MAX, FLAGS};
 use crate::server::Server;
 use crate::victim::Victims;
 use std::path::{Path, PathBuf};
@@ -13,18 +13,18 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const CORES: &[&str] = &["--cores", "0,1"];
-/// Of the flags, those that say how much memory there is.
-const MEMORY_FLAGS: usize = 2;
 /// With fewer it cannot be told whether memory grows.
 const ROUNDS_MIN: usize = 5;
 
 fn start(cgroup: Option<&Path>) -> Server {
-    let Some(cgroup) = cgroup else { return Server::start(&[CORES, FLAGS].concat()) };
+    let Some(cgroup) = cgroup else {
+        return Server::start(&[CORES, FLAGS, &["--memory-bytes-max", &BYTES_MAX.to_string()]].concat());
+    };
     let mut command = Command::new("sh");
     command.args(["-c", "echo $$ > \"$0/cgroup.procs\" && exec \"$@\""]);
     command.arg(cgroup).arg(env!("CARGO_BIN_EXE_ringbolt-server"));
     let folder = tempfile::tempdir().expect("a temporary directory");
-    Server::start_in(folder, command, &[CORES, &FLAGS[MEMORY_FLAGS..]].concat())
+    Server::start_in(folder, command, &[CORES, FLAGS].concat())
 }
 
 /// Processes that the kernel killed in a cgroup for want of memory.

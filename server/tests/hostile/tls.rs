@@ -1,6 +1,6 @@
 //! Attacks by who speaks TLS, or begins to, beside clients that speak without.
 
-use crate::victim::during;
+use crate::victim::during_within;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -14,6 +14,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const TIME: Duration = Duration::from_secs(2);
+/// Of the whole server: half of what the unfinished handshakes would take.
+const BYTES_MAX: u64 = 32 << 20;
 
 /// Attacks a server that takes clients with TLS and without.
 fn attack<T>(name: &str, attack: impl Fn(&str, &Arc<ClientConfig>) -> T + Sync) {
@@ -25,7 +27,7 @@ fn attack<T>(name: &str, attack: impl Fn(&str, &Arc<ClientConfig>) -> T + Sync) 
     let (certificate, key) = (path("server.pem"), path("server-key.pem"));
     let flags = ["--tls-cert-file", &certificate, "--tls-key-file", &key, "--tls-nats", "optional"];
     let config = trusting(&folder.path().join("ca.pem"));
-    during(name, &flags, |server| attack(&server.nats, &config));
+    during_within(name, BYTES_MAX, &flags, |server| attack(&server.nats, &config));
 }
 
 fn trusting(ca: &Path) -> Arc<ClientConfig> {

@@ -220,6 +220,19 @@ pub fn during<T>(name: &str, flags: &[&str], attack: impl Fn(&Server) -> T + Syn
     during_on(Server::start(&[&["--cores", "0,1"], flags].concat()), name, attack)
 }
 
+/// Likewise, on a server with so much memory, which it must keep to.
+pub fn during_within<T>(
+    name: &str,
+    bytes_max: u64,
+    flags: &[&str],
+    attack: impl Fn(&Server) -> T + Sync,
+) -> Taken {
+    let taken = during(name, &[&["--memory-bytes-max", &bytes_max.to_string()], flags].concat(), attack);
+    // What is said is a tenth; how the allocator is used by threads that run at once differs by more.
+    assert!(taken.most < bytes_max + bytes_max / 2, "{name}: took {} MiB", taken.most >> 20);
+    taken
+}
+
 /// Likewise, on a server that was started for it.
 pub fn during_on<T>(server: Server, name: &str, attack: impl Fn(&Server) -> T + Sync) -> Taken {
     let alone = ATTACKING.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,6 +1,6 @@
 //! Attacks by WebSocket, beside clients that speak without.
 
-use crate::victim::during;
+use crate::victim::during_within;
 use crate::websocket_client::{Client, compressed, frame};
 use ringbolt_protocol::websocket::Opcode;
 use std::io::Write;
@@ -10,9 +10,8 @@ const TIME: Duration = Duration::from_secs(2);
 
 /// So many clients that compress, of a server with little memory.
 fn attack(name: &str, count: usize, attack: impl Fn(&mut [Client]) + Sync) {
-    let flags =
-        ["--websocket", "127.0.0.1:0", "--websocket-compression", "yes", "--memory-bytes-max", "128MiB"];
-    during(name, &flags, |server| {
+    let flags = ["--websocket", "127.0.0.1:0", "--websocket-compression", "yes"];
+    during_within(name, 128 << 20, &flags, |server| {
         let (address, offer) = (server.websocket.parse().expect("an address"), "permessage-deflate");
         let offer = format!("Sec-WebSocket-Extensions: {offer}\r\n");
         let mut all: Vec<_> =

@@ -225,6 +225,23 @@ fn who_takes_more_than_the_reserve_gives_it_and_less_than_a_share_owes_nothing()
     assert_eq!((lone.count(Counter::Subscriptions), lone.count(Counter::ClientsDeferred)), (2, deferred));
 }
 
+#[test]
+fn who_says_little_has_128_steps_of_the_reserve_and_not_a_share() {
+    let limits = Limits { turn_steps: 400, client_steps: 400, ..small_limits(1) };
+    let mut lone = Lone::new(&limits, &Access::default());
+    for number in 0..2 {
+        lone.connect(number);
+        lone.say(number, "CONNECT {\"verbose\":false}\r\n");
+        lone.catch_up();
+    }
+    let (messages, brief) = ("PUB a r 0\r\n\r\n".repeat(200), turns::client(1));
+    lone.handle(1000, Event::Bytes(turns::client(0), messages.as_bytes()));
+    let before = lone.count(Counter::MessagesIn);
+    lone.handle(1000, Event::Brief(brief));
+    lone.handle(1000, Event::Bytes(brief, messages.as_bytes()));
+    assert_eq!(lone.count(Counter::MessagesIn) - before, 128 / 4, "each takes four");
+}
+
 /// A shard with pieces of 2048 steps, whose client has said that.
 fn having_heard(words: &str) -> Lone {
     let large = Limits { payload_bytes_max: 1 << 20, outbox_bytes_max: 1 << 26, ..small_limits(1) };

@@ -39,12 +39,12 @@ fn start(conf: &str) -> (Server, Store, Nats) {
     (server, store, client)
 }
 
-fn create(client: &mut Nats, name: &str, mut config: Value) {
+pub fn create(client: &mut Nats, name: &str, mut config: Value) {
     (config["name"], config["subjects"]) = (json!(name), json!([format!("{name}.>")]));
     assert_eq!(client.api(&format!("STREAM.CREATE.{name}"), &config.to_string())["error"], Value::Null);
 }
 
-fn consume(client: &mut Nats, stream: &str, name: &str, config: Value) {
+pub fn consume(client: &mut Nats, stream: &str, name: &str, config: Value) {
     let request = json!({ "stream_name": stream, "config": config }).to_string();
     assert_eq!(client.api(&format!("CONSUMER.CREATE.{stream}.{name}"), &request)["error"], Value::Null);
 }

@@ -8,6 +8,7 @@ mod clients;
 #[path = "../nats_differential/dice.rs"]
 mod dice;
 mod differential;
+mod memory;
 #[path = "../simulation/seeds.rs"]
 mod seeds;
 #[path = "../end_to_end/server.rs"]

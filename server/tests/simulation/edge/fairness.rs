@@ -4,7 +4,7 @@ use super::drain::step;
 use ringbolt_server::config::WaitMode;
 use ringbolt_server::sim::edge::{NATS, Server, Shape, Whim};
 use ringbolt_server::sim::small_limits;
-use ringbolt_shard::TurnLength;
+use ringbolt_shard::TurnLength::{self, Long, Short};
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;
 
@@ -15,10 +15,15 @@ const BUFFERS_EACH: usize = 20;
 
 /// A server with so many receive buffers, and its clients.
 fn crowd(buffers: u16, clients: usize) -> (Server, Vec<usize>) {
-    crowd_with_turns_of(small_limits(1).turn_steps, buffers, clients)
+    crowd_with_turns_of(small_limits(1).turn_steps, Long, buffers, clients)
 }
 
-fn crowd_with_turns_of(turn_steps: u32, buffers: u16, clients: usize) -> (Server, Vec<usize>) {
+fn crowd_with_turns_of(
+    turn_steps: u32,
+    length: TurnLength,
+    buffers: u16,
+    clients: usize,
+) -> (Server, Vec<usize>) {
     let small =
         Limits { connections_max: clients, nats_connections_max: clients, turn_steps, ..small_limits(1) };
     let small = Limits { client_steps: turn_steps, piece_steps: turn_steps, ..small };
@@ -28,7 +33,7 @@ fn crowd_with_turns_of(turn_steps: u32, buffers: u16, clients: usize) -> (Server
         limits,
         access,
         wait,
-        turns: Some(TurnLength::Long),
+        turns: Some(length),
         slots: clients,
         proofs_waiting_max: 1,
         seed: 1,
@@ -68,7 +73,12 @@ fn senders_without_a_buffer_are_served_in_turn() {
 
 #[test]
 fn of_many_who_fill_buffers_a_turn_takes_few_and_who_says_little_is_not_behind_them() {
-    let (mut server, mut wires) = crowd(32, 200);
+    assert_turns_take(Long, 16);
+    assert_turns_take(Short, 4);
+}
+
+fn assert_turns_take(length: TurnLength, buffers: usize) {
+    let (mut server, mut wires) = crowd_with_turns_of(small_limits(1).turn_steps, length, 32, 200);
     let modest = wires.pop().expect("there are some");
     for &wire in &wires {
         server.network.borrow_mut().write(wire, "+OK\r\n".repeat(2000).as_bytes());
@@ -84,13 +94,13 @@ fn of_many_who_fill_buffers_a_turn_takes_few_and_who_says_little_is_not_behind_t
         server.network.borrow_mut().write(modest, b"PING\r\n");
         (0..2).for_each(|_| step(&mut server, 0));
         assert_eq!(server.network.borrow_mut().read(modest, usize::MAX), b"PONG\r\n");
-        assert_eq!(before - unreceived(&server), 2 * 16 * BUFFER_BYTES);
+        assert_eq!(before - unreceived(&server), 2 * buffers * BUFFER_BYTES);
     }
 }
 
 #[test]
 fn what_turns_have_no_steps_for_stays_in_the_sockets_while_more_than_four_send_in_bulk() {
-    let (mut server, wires) = crowd_with_turns_of(1000, 256, 8);
+    let (mut server, wires) = crowd_with_turns_of(1000, Long, 256, 8);
     let said = "+OK\r\n".repeat(20_000);
     wires.iter().for_each(|&wire| server.network.borrow_mut().write(wire, said.as_bytes()));
     let taken_in_a_turn = |server: &mut Server, wire: usize| {
@@ -106,7 +116,7 @@ fn what_turns_have_no_steps_for_stays_in_the_sockets_while_more_than_four_send_i
 
 #[test]
 fn a_few_who_send_in_bulk_take_two_buffers_each() {
-    let (mut server, wires) = crowd_with_turns_of(1000, 256, 4);
+    let (mut server, wires) = crowd_with_turns_of(1000, Long, 256, 4);
     let said = "+OK\r\n".repeat(20_000);
     wires.iter().for_each(|&wire| server.network.borrow_mut().write(wire, said.as_bytes()));
     let mut buffers_in_a_turn = |_| {

@@ -152,3 +152,25 @@ fn a_few_bytes_leave_before_much_that_others_are_sent_whatever_those_say() {
         assert!(turns_behind_large_sends(word) <= 2, "{word}");
     }
 }
+
+#[test]
+fn small_sends_have_half_of_the_steps_while_large_ones_wait() {
+    let roomy = Limits { outbox_bytes_max: 1 << 20, turn_steps: 3200, client_steps: 3200, ..limits(1) };
+    let mut server = server_with(roomy, Some(Short));
+    let large = [(); 25].map(|()| connect(&mut server, 0, "SUB a 1\r\nSUB a 2\r\nSUB a 3\r\nSUB a 4\r\n"));
+    let small = [(); 30].map(|()| connect(&mut server, 0, "SUB b 1\r\n"));
+    let publisher = connect(&mut server, 0, "");
+    settle(&mut server, 200);
+    server.pass(2_100_000_000);
+    say(&server, publisher, &format!("PUB a 3000\r\n{:3000}\r\n", ""));
+    while !read(&server, large[0]).contains("MSG") {
+        step(&mut server, 0);
+    }
+    say(&server, publisher, "PUB b 0\r\n\r\n");
+    let served = [(); 5].map(|()| {
+        step(&mut server, 0);
+        small.iter().filter(|&&wire| read(&server, wire).contains("MSG")).count()
+    });
+    // A short turn has 800 steps, and a send takes 40.
+    assert!(served.windows(3).any(|turns| turns == [10; 3]), "{served:?}");
+}
