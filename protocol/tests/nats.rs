@@ -307,7 +307,8 @@ proptest! {
         times in 3usize..8,
         (place, wrong) in any::<(proptest::sample::Index, u8)>(),
     ) {
-        let mut input = format!("PUB {subject} {}\r\n{payload}\r\n", payload.len()).repeat(times).into_bytes();
+        let message = format!("PUB {subject} {}\r\n{payload}\r\n", payload.len());
+        let mut input = message.repeat(times).into_bytes();
         prop_assert_eq!(nats_parse::check(&input), times);
         *place.get_mut(&mut input) = wrong;
         nats_parse::check(&input);

@@ -121,6 +121,7 @@ impl Bus {
     /// Sheds lanes if memory has run short, or takes them again.
     #[inline]
     pub fn look_at_memory(&mut self, turn: &mut Turn<'_>) {
+        self.outlets.delivery.look_at_outboxes();
         let bytes = self.memory_bytes();
         if self.outlets.delivery.emergency.turns_at(bytes) {
             self.turn_emergency(bytes, turn);

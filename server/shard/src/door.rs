@@ -4,6 +4,7 @@
 use crate::accounts::links::Hop;
 use crate::bus::Bus;
 use crate::delivery::fan_out::FanOut;
+use crate::delivery::pool::is_loose;
 use crate::delivery::run::{COMMON_BYTES_MIN, Run};
 use crate::identity::{AccountId, ConnectionId, PublisherId};
 use crate::limits::Limits;
@@ -81,7 +82,7 @@ impl Bus {
         let account = publication.account;
         let (subject, _, route) = self.accounts.space(account).route(publication.subject);
         // What is delivered in pieces would come after word that it was the last.
-        let is_wide = route.is_wide(publication.size(), &self.outlets.limits);
+        let is_wide = route.is_wide(publication.size(subject), &self.outlets.limits);
         if is_wide || !self.requests.concern(account, subject) {
             return None;
         }
@@ -100,14 +101,14 @@ impl Bus {
         let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
         if route.is_costly() {
             turn.charge(route.walk_steps());
-            let size = publication.size();
+            let size = publication.size(subject);
             // In a batch, what one message has taken too much the next ones wait for, in order.
             let waits = turn.overdrawn() > self.outlets.limits.piece_steps.into()
                 || !self.wide.is_empty() && self.wide.concerns(publication.publisher);
             if route.is_wide(size, &self.outlets.limits) || waits && !publication.publisher.is_server() {
                 return self.publish_wide(publication, except, turn);
             }
-            turn.charge(route.steps(size.bytes));
+            turn.charge(route.steps(size.sent_bytes()));
             if except.is_none() && is_written_once(route, publication, &self.outlets.limits) {
                 return self.publish_alike(publication, turn);
             }
@@ -182,6 +183,12 @@ impl Bus {
             self.refuses_runs = true;
             return run.first(0);
         }
+        let mut steps_each = 1;
+        if self.outlets.delivery.has_long_ids {
+            let steps_of_ids;
+            (run, steps_of_ids) = self.outlets.delivery.within_long_ids(&route.plain, run, turn.left());
+            steps_each += steps_of_ids;
+        }
         if route.is_costly() {
             // Where memory is short, each receiver is looked at for each message, and what is large is
             // written once only if it is by itself.
@@ -191,10 +198,19 @@ impl Bus {
                 return run.first(0);
             }
             let steps = self.outlets.delivery.turns.of(RUN_STEPS) as i64;
-            run = run.within(route.bytes_within(turn.left().max(steps)));
-            turn.charge(route.steps(run.bytes()));
+            let bytes_max = route.bytes_within(turn.left().max(steps));
+            if run.bytes_to(subject) > bytes_max
+                && !self.outlets.delivery.share_batch(
+                    &route.plain,
+                    &run,
+                    &Message { subject, publication: common },
+                )
+            {
+                run = run.at_most(run.messages() as usize * bytes_max / run.bytes_to(subject));
+            }
+            turn.charge(route.steps(run.bytes_to(subject)));
         }
-        turn.charge(run.messages() as usize);
+        turn.charge(run.messages() as usize * steps_each);
         if run.messages() > 0 {
             let outlets = &mut self.outlets;
             let message = Message { subject, publication: common };
@@ -347,7 +363,7 @@ impl Bus {
         let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
         turn.charge(steps_of(0));
         if route.is_costly() {
-            if is_too_dear(route, publication.size(), !now, &self.outlets.limits, turn) {
+            if is_too_dear(route, publication.size(subject), !now, &self.outlets.limits, turn) {
                 return true;
             }
             let alike = is_written_once(route, &publication, &self.outlets.limits);
@@ -393,7 +409,7 @@ fn is_too_dear(route: &Route, size: Size, may_wait: bool, limits: &Limits, turn:
     let over = turn.taken() > limits.turn_steps.into();
     let waits = may_wait && (over || route.is_wide(size, limits));
     if !waits {
-        turn.charge(route.steps(size.bytes));
+        turn.charge(route.steps(size.sent_bytes()));
     }
     waits
 }
@@ -417,7 +433,7 @@ fn worth_sharing(publication: &Publication<'_>, bytes_min: usize) -> Option<Byte
     let Payload::Copied(payload) = publication.payload else { return None };
     (payload.len() >= bytes_min).then(|| match publication.backing {
         // A part would keep all of it.
-        Some(whole) if payload.len() >= whole.len() / 2 => whole.slice_ref(payload),
+        Some(whole) if !is_loose(payload.len(), whole.len()) => whole.slice_ref(payload),
         _ => Bytes::copy_from_slice(payload),
     })
 }

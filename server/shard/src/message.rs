@@ -143,8 +143,13 @@ impl Publication<'_> {
         Lane::of(self.flags)
     }
 
-    pub fn size(&self) -> Size {
-        Size { bytes: self.payload.bytes().len(), heeding_steps: steps_of_heeding(self.header_bytes) }
+    pub fn size(&self, subject: &str) -> Size {
+        let text_bytes = subject.len() + self.reply.map_or(0, <[u8]>::len);
+        Size {
+            bytes: self.payload.bytes().len(),
+            text_bytes,
+            heeding_steps: steps_of_heeding(self.header_bytes),
+        }
     }
 
     /// Headers, and what follows them.

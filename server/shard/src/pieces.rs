@@ -135,8 +135,8 @@ impl Bus {
         // Its account may have gone meanwhile, and with it all who wanted the message.
         let Some(space) = self.accounts.known_space(part.account) else { return true };
         publication.subject = space.subjects.resolve(Subject::trusted(&part.subject));
-        let (most, size) = (most as usize, publication.size());
-        let each = 1 + size.bytes / BYTES_A_STEP;
+        let (most, size) = (most as usize, publication.size(&part.subject));
+        let each = 1 + size.sent_bytes() / BYTES_A_STEP;
         let targets_max = (most / each).max(1);
         // While its subscriptions come or go, each piece would find all of the route anew.
         let needs_route = rest.as_ref().is_none_or(|rest| rest.needs_route(targets_max));
@@ -204,7 +204,12 @@ impl Bus {
         let Some(space) = self.accounts.known_space(part.account) else { return false };
         let subject = space.subjects.resolve(Subject::trusted(&part.subject));
         let (_, _, route) = space.route(subject);
-        let size = Size { bytes: part.payload.len(), heeding_steps: steps_of_heeding(part.header_bytes) };
+        let text_bytes = part.subject.len() + part.reply.as_ref().map_or(0, |reply| reply.len());
+        let size = Size {
+            bytes: part.payload.len(),
+            text_bytes,
+            heeding_steps: steps_of_heeding(part.header_bytes),
+        };
         plain && route.is_wide(size, &limits)
     }
 

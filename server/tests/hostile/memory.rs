@@ -26,6 +26,8 @@ pub const ATTACKS: &[Attack] = &[
     unread_answers,
     unread_sends,
     restless_groups,
+    little_in_large_buffers,
+    long_ids,
 ];
 
 /// Watches the victims likewise, of a server that may take little memory.
@@ -274,5 +276,45 @@ fn restless_groups(server: &Server) -> Vec<Nats> {
             nats.say_deaf(&format!("SUB c4 w {id}\r\nUNSUB {id}\r\n").repeat(500));
         }
     }
+    all
+}
+
+#[test]
+fn little_waits_in_buffers_that_were_large() {
+    within_memory("short runs between 1 MB that fills the pool", little_in_large_buffers);
+}
+
+fn little_in_large_buffers(server: &Server) -> Vec<Nats> {
+    // Enough of them to be on each shard.
+    let mut all: Vec<Nats> = (0..6).map(|_| deaf(server, "d")).collect();
+    let mut nats = Nats::connect(&server.nats);
+    nats.say_all((0..160).map(|id| format!("SUB a {id}\r\n")));
+    let large = format!("PUB a 6000\r\n{:6000}\r\n", "");
+    let little = format!("PUB d 0\r\n\r\nPUB d 1030\r\n{:1030}\r\nPUB n 0\r\n\r\n", "").repeat(14);
+    for words in [&large, &little].repeat(400) {
+        nats.say(words);
+        nats.sync();
+    }
+    all.push(nats);
+    all
+}
+
+#[test]
+fn receivers_of_a_run_have_long_ids() {
+    within_memory("3000 empty messages for 400 ids of 3900 bytes", long_ids);
+}
+
+fn long_ids(server: &Server) -> Vec<Nats> {
+    let subscriber = |id| {
+        let mut nats = Nats::connect_deaf(&server.nats);
+        nats.say(&format!("SUB z {id:03900}\r\n"));
+        nats.sync();
+        nats
+    };
+    let mut all: Vec<Nats> = (0..400).map(subscriber).collect();
+    let mut nats = Nats::connect(&server.nats);
+    nats.say(&"PUB z 0\r\n\r\n".repeat(3000));
+    nats.sync();
+    all.push(nats);
     all
 }

@@ -65,6 +65,11 @@ impl Bed {
         Bed::of(0, &limits())
     }
 
+    /// One of whose memory a state takes much, so that its pool is thrifty.
+    fn small() -> Bed {
+        Bed::of(0, &Limits { memory_bytes_max: 64 << 20, buffer_pool_max: 4, ..limits() })
+    }
+
     fn of(own: ShardId, limits: &Limits) -> Bed {
         let identity = ServerIdentity {
             server_id: String::new(),
@@ -457,6 +462,44 @@ pub const ALL: &[State] = &[
             bed.read(reader);
         }
     }),
+    ("short runs after large buffers came back", Once, |bed| {
+        let words = ["PUB d 0\r\n\r\n", &message(1030), "PUB n 0\r\n\r\n"].concat();
+        after_large_buffers(bed, ("d", 5000), |bed, id| bed.say(id, &words.repeat(4)));
+    }),
+    ("lines of large messages, likewise", Once, |bed| {
+        after_large_buffers(bed, ("d", 700), |bed, id| bed.say(id, &message(8200).repeat(4)));
+    }),
+    ("kept messages that came in two, likewise", Once, |bed| {
+        after_large_buffers(bed, ("d g;ack;inflight=1;wait=1h", 2000), |bed, id| {
+            let words = message(8200);
+            [&words[..100], &words[100..]].into_iter().for_each(|part| bed.say(id, part));
+        });
+    }),
+    ("a line each for very many, likewise", Once, |bed| {
+        after_large_buffers(bed, ("d", 5000), |bed, _| {
+            let id = bed.nats();
+            bed.say(id, &format!("SUB {0} 1\r\nPUB {0} 0\r\n\r\n", id.slot));
+        });
+    }),
+    ("a message in each lane of many, likewise", Once, |bed| {
+        after_large_buffers(bed, ("d", 200), |bed, _| {
+            let id = bed.nats();
+            bed.say(id, &format!("SUB {} 1\r\n", id.slot));
+            for lane in ["critical", "high", "low", "background"] {
+                let block = format!("NATS/1.0\r\nRingbolt-Priority: {lane}\r\n\r\n");
+                let sizes = format!("{} {}", block.len(), block.len() + 5000);
+                bed.say(id, &format!("HPUB {} {sizes}\r\n{block}{:5000}\r\n", id.slot, ""));
+            }
+        });
+    }),
+    ("messages whose headers are not wanted", Once, |bed| {
+        *bed = Bed::small();
+        let (deaf, publisher) = (bed.open(Dialect::Nats), bed.nats());
+        bed.say(deaf, "CONNECT {\"verbose\":false,\"headers\":false}\r\nSUB d 1\r\n");
+        let block = format!("NATS/1.0\r\nA: {:9000}\r\n\r\n", "a");
+        let words = format!("HPUB d {} {}\r\n{block}{:10000}\r\n", block.len(), block.len() + 10_000, "");
+        bed.many(publisher, 1000, |_| words.clone());
+    }),
     ("routes of subjects", Once, |bed| {
         let id = bed.nats();
         bed.say(id, "SUB a.* 1\r\n");
@@ -465,6 +508,24 @@ pub const ALL: &[State] = &[
         bed.read(id);
     }),
 ];
+
+fn message(bytes: usize) -> String {
+    format!("PUB d {bytes}\r\n{:bytes$}\r\n", "")
+}
+
+/// One subscribes to that and reads nothing. Another one, in so many rounds, fills the pool with large
+/// buffers, and then does something.
+fn after_large_buffers(bed: &mut Bed, (wanted, rounds): (&str, usize), act: impl Fn(&mut Bed, ConnectionId)) {
+    *bed = Bed::small();
+    let (deaf, id) = (bed.nats(), bed.nats());
+    bed.say(deaf, &format!("SUB {wanted} 1\r\n"));
+    bed.many(id, 40, |number| format!("SUB a {number}\r\n"));
+    for _ in 0..rounds {
+        bed.say(id, &format!("PUB a 6000\r\n{:6000}\r\n", ""));
+        bed.read(id);
+        act(bed, id);
+    }
+}
 
 /// In each of many rounds a hundred subscribe to what is said here, and all but the first two leave again.
 fn once_many(bed: &mut Bed, wanted: fn(usize, usize) -> String) {

@@ -191,8 +191,8 @@ fn a_message_in_pieces_is_moved_whole() {
         assert!(outbox.begin_timed());
         let head = [b"MSG ", &[letter][..], b" 1 4\r\n"].concat();
         outbox.tail_in(Lane::Normal, head.len(), 256, &mut pool).extend_from_slice(&head);
-        outbox.share(Lane::Normal, Bytes::from(vec![letter; 4]));
-        outbox.share(Lane::Normal, Bytes::from_static(b"\r\n"));
+        outbox.share(Lane::Normal, Bytes::from(vec![letter; 4]), &mut pool);
+        outbox.share(Lane::Normal, Bytes::from_static(b"\r\n"), &mut pool);
         let written = head.len() + 6;
         told += u32::from(outbox.wrote_timed(Lane::Normal, written, Nanos(deadline), stream, &mut pool));
     }

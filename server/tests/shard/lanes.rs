@@ -184,7 +184,7 @@ impl Play {
         }
         let mut bytes = tail.len() - before;
         if shared {
-            self.outbox.share(lane, Bytes::from(payload));
+            self.outbox.share(lane, Bytes::from(payload), &mut self.pool);
             bytes += payload_bytes;
         }
         let _tell = match lane {
@@ -203,7 +203,7 @@ impl Play {
         let connection = ConnectionId { slot: 0, generation: 1 };
         let tail = self.outbox.tail_in(lane, 64, SEGMENT_BYTES, &mut self.pool);
         tail.extend_from_slice(&[0; 24]);
-        self.outbox.share(lane, payload);
+        self.outbox.share(lane, payload, &mut self.pool);
         let deadline = Nanos(1 + number * 7919 % 101);
         let stream = (PublisherId { shard: 0, connection }, number);
         let _tell = self.outbox.wrote_timed(lane, 24 + payload_bytes, deadline, stream, &mut self.pool);

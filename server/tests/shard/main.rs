@@ -1,6 +1,7 @@
 //! The pure half from outside, promise by promise. One program: each further one links the whole server.
 
 mod accounts;
+mod copies;
 mod deadlines;
 mod due;
 mod interest;

@@ -255,7 +255,7 @@ fn what_waits_for_a_turn_is_published_before_its_client_is_closed() {
 
 /// A shard by itself, and how many connections it ended.
 pub struct Lone {
-    shard: Shard,
+    pub shard: Shard,
     closed: usize,
 }
 

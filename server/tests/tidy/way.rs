@@ -38,6 +38,7 @@ const LEAVES: &[&str] = &[
     "server/shard/src/closing.rs",
     "server/shard/src/delivery/emergency.rs",
     "server/shard/src/delivery/pool.rs",
+    "server/shard/src/delivery/remade.rs",
     "server/shard/src/delivery/subscription.rs",
     "server/shard/src/event.rs",
     "server/shard/src/identity.rs",

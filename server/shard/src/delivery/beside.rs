@@ -19,6 +19,8 @@ const _: () = assert!(BYTES_A_SEND_MAX <= segment::BYTES_A_SEND_MAX);
 
 /// What an answer takes beside its frames, in a queue that may be half empty.
 const ANSWER_BYTES: usize = 192;
+/// Room that less than this leaves does not matter.
+const SMALL_BYTES: usize = 512;
 
 #[derive(Debug)]
 struct Answer {
@@ -73,6 +75,23 @@ impl Beside {
         queue
     }
 
+    /// Likewise, to write so many bytes to. No buffer is counted for it, so it begins with one of their size.
+    #[inline(never)]
+    pub(super) fn queue_for(
+        &mut self,
+        lane: Lane,
+        bytes: usize,
+        segment_bytes: usize,
+    ) -> &mut VecDeque<Segment> {
+        let queue = self.queue(lane);
+        if queue.is_empty() && bytes <= segment_bytes {
+            // From a power of two it doubles to a segment exactly.
+            let room = if bytes < SMALL_BYTES { bytes.next_power_of_two() } else { bytes };
+            queue.push_back(Segment::Copied(Vec::with_capacity(room)));
+        }
+        queue
+    }
+
     pub(super) fn entered(&mut self, lane: Lane, bytes: usize) {
         self.entered[lane as usize] += bytes as u64;
     }
@@ -110,7 +129,10 @@ impl Beside {
                 pool.give(answers);
             }
             _ if answers.is_empty() => pool.give(answers),
-            _ => self.kept.push_back(answers),
+            last => {
+                last.into_iter().for_each(|last| pool.fit(last));
+                self.kept.push_back(answers);
+            }
         }
     }
 

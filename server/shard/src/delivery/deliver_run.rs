@@ -2,6 +2,7 @@
 
 use super::Delivery;
 use super::run::{HEAD_BYTES_MAX, Run, Shape};
+use super::subscription::Subscription;
 use crate::lanes::Lane;
 use crate::message::Message;
 use crate::metrics::Counter;
@@ -11,6 +12,33 @@ use crate::tally;
 use crate::turn::Turn;
 
 impl Delivery {
+    /// As much of a run as the turn has steps for, where targets have long ids; one message at least, unless
+    /// it is a batch. Returns it, and the steps that those ids take in each of its messages.
+    #[cold]
+    pub fn within_long_ids<'r>(&self, targets: &[Target], run: Run<'r>, left: i64) -> (Run<'r>, usize) {
+        let of = |target: &Target| self.subscriptions.at(target.subscription).long_id_bytes();
+        let each = targets.iter().map(of).sum::<usize>().div_ceil(BYTES_A_STEP);
+        let messages = (left.max(0) as usize).checked_div(each).unwrap_or(usize::MAX);
+        (run.at_most(messages.max(1)), each)
+    }
+
+    /// Whether a run is a batch that is written once for all of these, so that it is cheap however large.
+    #[cold]
+    pub fn share_batch(&mut self, targets: &[Target], run: &Run<'_>, common: &Message<'_>) -> bool {
+        let mut shapes = targets.iter().map(|target| {
+            let subscription = self.subscriptions.at(target.subscription);
+            let receiver = self.receivers.at(target.slot)?;
+            let is_plain =
+                !subscription.is_dear() && run.messages() < subscription.left && receiver.watch.is_none();
+            let bytes = bytes_for(subscription, run, common.subject);
+            let has_room = bytes <= 2 * self.limits.outbox_segment_bytes
+                && receiver.outbox.queued_bytes() + bytes <= self.outbox_room;
+            Shape::of(receiver, subscription, run, common.publication).filter(|_| is_plain && has_room)
+        });
+        let first @ Some(Some(Shape::Batch(_))) = shapes.next() else { return false };
+        common.publication.lane() == Lane::Normal && shapes.all(|shape| Some(shape) == first)
+    }
+
     /// Puts the messages of a run into the outbox of every target. `common` is what all of them say.
     pub fn deliver_run(
         &mut self,
@@ -44,11 +72,9 @@ impl Delivery {
             subscription.details.slot, target.slot,
             "a target names the slot of its subscription"
         );
-        // A long line before each of many small messages may be far more than they are.
-        let line_bytes = subscription.line.len() + common.subject.len() + HEAD_BYTES_MAX;
-        let run_bytes = run.payload_bytes + run.messages() as usize * line_bytes;
+        let run_bytes = bytes_for(subscription, run, common.subject);
         let plain = common.publication.lane() == Lane::Normal
-            && (!subscription.is_filtered() || subscription.passes(common.subject, turn))
+            && (!subscription.is_dear() || subscription.passes(common.subject, turn))
             && run.messages() < subscription.left
             && receiver.open
             && receiver.watch.is_none()
@@ -90,4 +116,10 @@ impl Delivery {
         turn.counters.add(Counter::MessagesOut, run.messages());
         turn.counters.add(Counter::MessageBytesOut, run.payload_bytes as u64);
     }
+}
+
+/// Most bytes of a run's deliveries: a long line before each of many small messages may be far more.
+#[inline]
+fn bytes_for(subscription: &Subscription, run: &Run<'_>, subject: &str) -> usize {
+    run.payload_bytes + run.messages() as usize * (subscription.line.len() + subject.len() + HEAD_BYTES_MAX)
 }

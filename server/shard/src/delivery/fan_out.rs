@@ -12,7 +12,7 @@ use crate::message::{Message, Publication, heeded, steps_of_heeding};
 use crate::metrics::Counter;
 use crate::outlets::Outlets;
 use crate::router::{GroupRoute, Route, Target};
-use crate::steps::{MEMBER_STEPS, MEMBERS_A_STEP, TIMED_STEPS};
+use crate::steps::{BYTES_A_STEP, MEMBER_STEPS, MEMBERS_A_STEP, TIMED_STEPS};
 use crate::tally;
 use crate::turn::Turn;
 use crate::work::options::key_header;
@@ -443,7 +443,7 @@ impl Delivery {
         if receiver.watch.is_some() && declines(receiver, subscription, message, self.own) {
             return false;
         }
-        if subscription.is_filtered() && !subscription.passes(message.subject, turn) {
+        if subscription.is_dear() && !subscription.passes(message.subject, turn) {
             return false;
         }
         let payload_bytes = publication.payload.bytes().len();
@@ -464,7 +464,8 @@ impl Delivery {
         let tell = match deadline {
             None => receiver.outbox.wrote_in(publication.lane(), written),
             Some(deadline) => {
-                turn.charge(TIMED_STEPS);
+                // It leaves its queue again, so a buffer that was made to fit before it will grow once more.
+                turn.charge(TIMED_STEPS + 2 * std::mem::take(&mut pool.moved_bytes) / BYTES_A_STEP);
                 let stream = (publication.publisher, self.seed.digest().hash_one(message.subject));
                 let before = receiver.outbox.held_bytes();
                 let tell = receiver.outbox.wrote_timed(publication.lane(), written, deadline, stream, pool);

@@ -13,6 +13,7 @@ pub mod outbox;
 mod pauses;
 pub mod pool;
 pub mod receiver;
+mod remade;
 mod remains;
 pub mod replies;
 pub mod run;
@@ -77,6 +78,8 @@ pub struct Delivery {
     pub subscriptions: SubscriptionTable,
     /// How many were made so far.
     pub subscriptions_made: u64,
+    /// One of them has had a long id.
+    pub has_long_ids: bool,
     pub pool: BufferPool,
     /// What all outboxes hold together, and what of that is held by several.
     outbox_bytes: usize,
@@ -103,6 +106,8 @@ pub struct Delivery {
 
 impl Delivery {
     pub fn new(own: ShardId, limits: Rc<Limits>, seed: HashSeed) -> Delivery {
+        let mut pool = BufferPool::new(limits.buffer_pool_max, limits.outbox_segment_bytes);
+        pool.limit(limits.memory_bytes_max);
         Delivery {
             turns: TurnLength::Long,
             own,
@@ -110,7 +115,8 @@ impl Delivery {
             receivers: Receivers::default(),
             subscriptions: SubscriptionTable::default(),
             subscriptions_made: 0,
-            pool: BufferPool::new(limits.buffer_pool_max, limits.outbox_segment_bytes),
+            has_long_ids: false,
+            pool,
             outbox_bytes: 0,
             doubled: Doubled::default(),
             outbox_room: slow_consumer::hold_from_bytes(&limits),
@@ -133,6 +139,7 @@ impl Delivery {
 
     /// Takes over limits that changed.
     pub fn change_limits(&mut self, limits: Rc<Limits>) {
+        self.pool.limit(limits.memory_bytes_max);
         self.limits = limits;
         self.heed_emergency();
     }
@@ -165,6 +172,12 @@ impl Delivery {
         let held = self.outbox_bytes + self.remains.bytes();
         debug_assert!(self.doubled.bytes() <= held, "what is doubled is held");
         held.saturating_sub(self.doubled.bytes()) + self.pool.lent_bytes()
+    }
+
+    /// To be called after outboxes may have grown or shrunk.
+    #[inline]
+    pub fn look_at_outboxes(&mut self) {
+        self.pool.heed(self.outbox_bytes);
     }
 
     pub fn paused_publishers(&self) -> u64 {

@@ -1,7 +1,14 @@
 //! Buffers and queues of one shard, used again instead of freed.
+//!
+//! An outbox is counted by the length of what it holds, and a buffer that was used before may be far larger.
+//! So a large one is lent only as the first of a queue or behind a full one. The pool is **thrifty** while
+//! outboxes hold much: it then lends only small ones, and one that is written no further gives up its room.
 
+use super::remade::Remade;
 use super::segment::Segment;
 use crate::identity::Nanos;
+use bytes::Bytes;
+use ringbolt_protocol::command::Flags;
 use std::collections::VecDeque;
 
 /// Capacity of a fresh buffer: one small message should not cost a large buffer.
@@ -22,12 +29,20 @@ const GOLDEN_STRIDE: u32 = 0x9e37_79b9;
 const UNUSED_NANOS: u64 = 1_000_000_000;
 const FREED_AT_ONCE: usize = 128;
 
-/// A bounded stack of empty buffers, and one of empty queues; the last returned is the first lent, and still
+/// The pool is thrifty once outboxes hold one part in so many of the memory: a buffer has had room for up to
+/// four times what it holds until then.
+const QUEUED_OF_MEMORY: usize = 64;
+/// Nor are large buffers lent once the first ones of all queues could take so much: they are not made to fit.
+const FIRST_BUFFERS_OF_MEMORY: usize = 32;
+
+/// Bounded stacks of empty buffers, and one of empty queues; the last returned is the first lent, and still
 /// in the cache.
 #[derive(Debug)]
 pub struct BufferPool {
-    free: Vec<Vec<u8>>,
-    /// The bottom of that stack: buffers that were not lent since `aged_at`.
+    /// As they were made, and those that have grown.
+    small: Vec<Vec<u8>>,
+    large: Vec<Vec<u8>>,
+    /// The bottom of these stacks: buffers that were not lent since `aged_at`.
     aged: Vec<Vec<u8>>,
     aged_at: Nanos,
     /// What these leave of `buffers_max`.
@@ -42,12 +57,23 @@ pub struct BufferPool {
     lent_bytes: usize,
     /// The last that a long queue drew.
     lot: u32,
+    is_thrifty: bool,
+    /// Bytes in outboxes beyond which it is.
+    thrifty_beyond: usize,
+    lent_bytes_for_large_max: usize,
+    /// Of the buffer that was made to fit last.
+    pub moved_bytes: usize,
+    /// The last shared payload without its headers, which were so long; and with those that say these flags
+    /// and this correlation id. Until the next tick.
+    pub without_headers: Remade<usize>,
+    pub with_headers: Remade<(u32, Flags, u64)>,
 }
 
 impl BufferPool {
     pub fn new(buffers_max: usize, segment_bytes: usize) -> BufferPool {
         BufferPool {
-            free: Vec::new(),
+            small: Vec::new(),
+            large: Vec::new(),
             aged: Vec::new(),
             aged_at: Nanos(0),
             free_max: buffers_max,
@@ -58,25 +84,119 @@ impl BufferPool {
             misses: 0,
             lent_bytes: 0,
             lot: 0,
+            is_thrifty: false,
+            thrifty_beyond: usize::MAX,
+            lent_bytes_for_large_max: usize::MAX,
+            moved_bytes: 0,
+            without_headers: Remade::default(),
+            with_headers: Remade::default(),
         }
     }
 
-    pub fn take(&mut self) -> Vec<u8> {
-        self.take_or_make(FRESH_BYTES)
+    /// Its shard has so much memory.
+    pub fn limit(&mut self, memory_bytes_max: usize) {
+        let queues = memory_bytes_max / FIRST_BUFFERS_OF_MEMORY / self.capacity_max;
+        self.thrifty_beyond = memory_bytes_max / QUEUED_OF_MEMORY;
+        self.lent_bytes_for_large_max = queues * LENT_BYTES;
     }
 
-    /// One with room for so many bytes from the beginning, unless one is free that has less.
-    #[cold]
-    pub fn take_whole(&mut self, bytes: usize) -> Vec<u8> {
-        self.take_or_make(bytes)
-    }
-
+    /// So many bytes are in outboxes.
     #[inline]
-    fn take_or_make(&mut self, bytes: usize) -> Vec<u8> {
-        let Some(buffer) = self.free.pop() else { return self.take_aged_or_make(bytes) };
+    pub fn heed(&mut self, queued_bytes: usize) {
+        self.is_thrifty = queued_bytes > self.thrifty_beyond;
+    }
+
+    /// Something is to follow the last segment of a queue, which is not written to again.
+    #[inline]
+    pub fn seal(&mut self, queue: &mut VecDeque<Segment>) {
+        if self.is_thrifty {
+            self.fit_last(queue);
+        }
+    }
+
+    #[cold]
+    fn fit_last(&mut self, queue: &mut VecDeque<Segment>) {
+        if let Some(Segment::Copied(last)) = queue.back_mut() {
+            self.fit_closer(last);
+        }
+    }
+
+    /// Moves what may stay long to a smaller buffer, if this one has too much room.
+    #[inline]
+    pub fn fit(&mut self, buffer: &mut Vec<u8>) {
+        if self.is_thrifty { self.fit_closer(buffer) } else { self.fit_roughly(buffer) }
+    }
+
+    /// Likewise, of one that may be written to again.
+    #[inline]
+    pub fn fit_roughly(&mut self, buffer: &mut Vec<u8>) {
+        if buffer.capacity() > 4 * buffer.len() + FRESH_BYTES {
+            self.fit_closer(buffer);
+        }
+    }
+
+    #[cold]
+    fn fit_closer(&mut self, buffer: &mut Vec<u8>) {
+        if is_loose(buffer.len(), buffer.capacity()) {
+            // Unless memory counts, one that is worth keeping: the next time it is lent instead.
+            let mut fitting =
+                Vec::with_capacity(buffer.len().max(if self.is_thrifty { 0 } else { FRESH_BYTES }));
+            fitting.extend_from_slice(buffer);
+            self.moved_bytes = fitting.len();
+            self.give(std::mem::replace(buffer, fitting));
+        }
+    }
+
+    /// What was gathered, to be kept by whoever wants to.
+    pub fn share(&mut self, buffer: Vec<u8>) -> Bytes {
+        if !is_loose(buffer.len(), buffer.capacity()) {
+            return Bytes::from(buffer);
+        }
+        let fitting = Bytes::copy_from_slice(&buffer);
+        self.give(buffer);
+        fitting
+    }
+
+    /// For what may remain little: a small one, if there is any.
+    #[inline]
+    pub fn take(&mut self) -> Vec<u8> {
+        let Some(buffer) = self.small.pop() else { return self.take_whole(FRESH_BYTES) };
+        self.hits += 1;
+        buffer
+    }
+
+    /// The one that follows `last`, which is not written to again.
+    #[cold]
+    pub fn take_behind(&mut self, last: &mut Vec<u8>, segment_bytes: usize) -> Vec<u8> {
+        self.fit(last);
+        // What waits has filled one: the next is not to grow from little again.
+        if last.len() > segment_bytes / 2 { self.take_whole(segment_bytes) } else { self.take_small() }
+    }
+
+    /// One with room for so many bytes from the beginning, unless one is free that has less, or large ones
+    /// are not lent.
+    #[inline(never)]
+    fn take_whole(&mut self, bytes: usize) -> Vec<u8> {
+        if self.is_thrifty || self.lent_bytes > self.lent_bytes_for_large_max {
+            return self.take_small();
+        }
+        self.take_large(bytes)
+    }
+
+    /// Likewise, for who will [`BufferPool::fit`] it.
+    #[inline]
+    pub fn take_large(&mut self, bytes: usize) -> Vec<u8> {
+        let Some(buffer) = self.large.pop() else { return self.take_aged_or_make(bytes) };
         self.hits += 1;
         debug_assert!(buffer.is_empty(), "what is lent is empty");
         buffer
+    }
+
+    #[inline(never)]
+    pub fn take_small(&mut self) -> Vec<u8> {
+        let small = self.small.pop();
+        *if small.is_some() { &mut self.hits } else { &mut self.misses } += 1;
+        small.unwrap_or_else(|| Vec::with_capacity(FRESH_BYTES))
     }
 
     #[cold]
@@ -91,10 +211,13 @@ impl BufferPool {
     }
 
     pub fn give(&mut self, mut buffer: Vec<u8>) {
-        let worth_keeping = (FRESH_BYTES..=self.capacity_max).contains(&buffer.capacity());
-        if worth_keeping && self.free.len() < self.free_max {
+        if self.small.len() + self.large.len() < self.free_max {
             buffer.clear();
-            self.free.push(buffer);
+            if buffer.capacity() == FRESH_BYTES {
+                self.small.push(buffer);
+            } else if (FRESH_BYTES..=self.capacity_max).contains(&buffer.capacity()) {
+                self.large.push(buffer);
+            }
             debug_assert!(self.free() <= self.buffers_max, "idle memory is bounded");
         }
     }
@@ -158,21 +281,29 @@ impl BufferPool {
 
     /// Buffers that wait to be lent.
     pub fn free(&self) -> usize {
-        self.free.len() + self.aged.len()
+        self.small.len() + self.large.len() + self.aged.len()
     }
 
     /// Frees some of those that nobody has needed for a while.
     pub fn pass_time(&mut self, now: Nanos) {
+        (self.without_headers, self.with_headers) = Default::default();
         if now.since(self.aged_at) < UNUSED_NANOS {
             return;
         }
         self.aged.truncate(self.aged.len().saturating_sub(FREED_AT_ONCE));
         if self.aged.is_empty() {
-            std::mem::swap(&mut self.aged, &mut self.free);
+            std::mem::swap(&mut self.aged, &mut self.large);
+            self.aged.append(&mut self.small);
             self.aged_at = now;
         }
         self.free_max = self.buffers_max - self.aged.len();
     }
+}
+
+/// Whether so many bytes keep over an eighth more than themselves.
+#[inline]
+pub fn is_loose(bytes: usize, kept_bytes: usize) -> bool {
+    kept_bytes - bytes > bytes / 8
 }
 
 /// What the queue of an outbox takes, with the buffer it has at least.

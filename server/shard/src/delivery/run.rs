@@ -64,13 +64,19 @@ impl<'a> Run<'a> {
         self.payload_bytes + HEAD_BYTES_MAX * self.spans.len()
     }
 
-    /// As many of the first messages as take no more bytes, on the average. A batch is one.
+    /// Likewise, with a subject that may be longer than a head allows for.
+    pub fn bytes_to(&self, subject: &str) -> usize {
+        self.bytes() + subject.len().saturating_sub(HEAD_BYTES_MAX / 2) * self.spans.len()
+    }
+
+    /// No more than so many of the first messages; of a batch all or none.
     #[cold]
-    pub fn within(self, bytes: usize) -> Run<'a> {
-        if matches!(self.form, Form::Batch(_)) || self.bytes() <= bytes {
-            return self;
+    pub fn at_most(self, messages: usize) -> Run<'a> {
+        match self.form {
+            _ if self.spans.len() <= messages => self,
+            Form::Batch(_) => self.first(0),
+            _ => self.first(messages),
         }
-        self.first(self.spans.len() * bytes / self.bytes())
     }
 
     /// The first messages.
@@ -237,7 +243,8 @@ impl Encoded {
         if length < COMMON_BYTES_MIN {
             outbox.tail(length, limits.outbox_segment_bytes, pool).extend_from_slice(&self.bytes);
         } else if last && self.common.is_none() {
-            let frames = std::mem::replace(&mut self.bytes, pool.take());
+            let mut frames = std::mem::replace(&mut self.bytes, pool.take_large(length));
+            pool.fit(&mut frames);
             outbox.push(Segment::Copied(frames), pool);
             self.forget();
         } else {

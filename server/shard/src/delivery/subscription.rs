@@ -3,7 +3,7 @@
 use crate::access::{GroupName, Permissions};
 use crate::identity::AccountId;
 use crate::limits::SlowConsumerPolicy;
-use crate::steps::steps_of_rules;
+use crate::steps::{BYTES_A_STEP, steps_of_rules};
 use crate::table::{Key, Table};
 use crate::turn::Turn;
 use crate::work::options::{WorkOptions, durable_name, group_name, own_name};
@@ -21,8 +21,8 @@ pub struct Subscription {
     id: [u8; SHORT_SID_BYTES],
     /// What a NATS client's deliveries say of it; empty for a native client.
     pub line: Box<[u8]>,
-    /// Whether `details` has a filter, and a group that acknowledges.
-    is_filtered: bool,
+    /// Whether `details` has a filter or a long id, and whether it has a group that acknowledges.
+    is_dear: bool,
     acknowledges: bool,
     /// No wildcard: every delivery has the pattern as its subject.
     pub exact: bool,
@@ -36,6 +36,9 @@ pub struct Subscription {
 }
 
 const _: () = assert!(size_of::<Option<Subscription>>() <= 48);
+
+/// Clients count their subscriptions, but a NATS id may be as long as a line, and is in every delivery.
+const PLAIN_SID_BYTES_MAX: usize = 32;
 
 /// What a plain delivery does not read.
 #[derive(Debug)]
@@ -95,7 +98,7 @@ impl Subscription {
                 _ => std::array::from_fn(|place| sid.get(place).copied().unwrap_or(b' ')),
             },
             line: Subscription::nats_line(pattern.as_str(), exact, sid),
-            is_filtered: filter.is_some(),
+            is_dear: filter.is_some() || sid.len() > PLAIN_SID_BYTES_MAX,
             acknowledges: false,
             exact,
             policy,
@@ -144,29 +147,45 @@ impl Subscription {
     }
 
     /// Whether it may not take everything it matches.
-    #[inline]
     pub fn is_filtered(&self) -> bool {
-        self.is_filtered
+        self.is_dear && self.details.filter.is_some()
+    }
+
+    /// Whether each delivery is to ask [`Subscription::passes`].
+    #[inline]
+    pub fn is_dear(&self) -> bool {
+        self.is_dear
+    }
+
+    /// Bytes of its id, if the price of a plain delivery does not include them.
+    #[inline]
+    pub fn long_id_bytes(&self) -> usize {
+        let bytes = if self.is_dear { self.details.sid_bytes as usize } else { 0 };
+        if bytes > PLAIN_SID_BYTES_MAX { bytes } else { 0 }
     }
 
     /// Sets what each of its deliveries is checked by. Returns what that was.
     pub fn replace_filter(&mut self, filter: Option<Rc<Permissions>>) -> Option<Rc<Permissions>> {
-        self.is_filtered = filter.is_some();
+        self.is_dear = filter.is_some() || self.long_id_bytes() > 0;
         std::mem::replace(&mut self.details.filter, filter)
     }
 
     /// Whether its client may read a subject that the pattern matches.
     #[inline(never)]
     pub fn may_have(&self, subject: &str) -> bool {
-        !self.is_filtered || self.details.filter.as_ref().is_none_or(|filter| self.reaches(subject, filter))
+        !self.is_dear || self.details.filter.as_ref().is_none_or(|filter| self.reaches(subject, filter))
     }
 
-    /// Likewise, and it is paid for.
+    /// Likewise, and that is paid for, as is a long id in one line.
     #[cold]
     #[inline(never)]
     pub fn passes(&self, subject: &str, turn: &mut Turn<'_>) -> bool {
-        let Some(filter) = &self.details.filter else { return true };
-        turn.charge(steps_of_rules(filter.subscribe.deny.len(), subject.len()));
+        let steps_of_id = self.details.sid_bytes as usize / BYTES_A_STEP;
+        let Some(filter) = &self.details.filter else {
+            turn.charge(steps_of_id);
+            return true;
+        };
+        turn.charge(steps_of_id + steps_of_rules(filter.subscribe.deny.len(), subject.len()));
         self.reaches(subject, filter)
     }
 

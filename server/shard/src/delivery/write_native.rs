@@ -63,7 +63,7 @@ pub fn write_frame(
             encode::deliver_head(tail, &deliver, payload.len());
             let head_bytes = tail.len() - before;
             debug_assert!(head_bytes <= head_bytes_max, "room was made for the head");
-            receiver.outbox.share(lane, payload.clone());
+            receiver.outbox.share(lane, payload.clone(), pool);
             head_bytes + payload.len()
         }
     }

@@ -1,7 +1,8 @@
 //! A delivery to a NATS client: a line, the payload, and its end.
 
-use super::pool::BufferPool;
+use super::pool::{BufferPool, is_loose};
 use super::receiver::Receiver;
+use super::run::COMMON_BYTES_MIN;
 use super::subscription::Subscription;
 use crate::message::{Message, Payload};
 use bytes::Bytes;
@@ -44,14 +45,24 @@ pub fn write_line(
     }
     match payload {
         Payload::Copied(payload) => write_as(place, message, 0, Payload::Copied(&payload[header_bytes..])),
-        // A part would keep all of it.
-        Payload::Shared(payload) if header_bytes > payload.len() / 2 => {
+        Payload::Shared(payload) if payload.len() - header_bytes < COMMON_BYTES_MIN => {
             write_as(place, message, 0, Payload::Copied(&payload[header_bytes..]))
         }
         Payload::Shared(payload) => {
-            write_as(place, message, 0, Payload::Shared(&payload.slice(header_bytes..)))
+            let part = without_headers(payload, header_bytes, place.pool);
+            write_as(place, message, 0, Payload::Shared(&part))
         }
     }
+}
+
+/// What follows the headers: a copy, where it would keep much more than itself.
+#[cold]
+fn without_headers(payload: &Bytes, header_bytes: usize, pool: &mut BufferPool) -> Bytes {
+    let part = payload.slice(header_bytes..);
+    if !is_loose(part.len(), payload.len()) {
+        return part;
+    }
+    pool.without_headers.of(payload, header_bytes, || part.to_vec())
 }
 
 /// What the headers do not say, and a NATS client cannot see otherwise, is said in further ones.
@@ -59,11 +70,20 @@ pub fn write_line(
 fn write_with_headers(place: Place<'_>, message: &Message<'_>) -> usize {
     let publication = message.publication;
     let (block, payload) = publication.parts();
-    let mut with_block = Vec::new();
-    headers::write(publication.flags, publication.correlation_id, block, &mut with_block);
-    let header_bytes = with_block.len();
-    with_block.extend_from_slice(payload);
-    write_as(place, message, header_bytes, Payload::Copied(&with_block))
+    let with_block = || {
+        let mut whole = Vec::new();
+        headers::write(publication.flags, publication.correlation_id, block, &mut whole);
+        whole.reserve_exact(payload.len());
+        whole.extend_from_slice(payload);
+        whole
+    };
+    let Payload::Shared(shared) = publication.payload else {
+        let whole = with_block();
+        return write_as(place, message, whole.len() - payload.len(), Payload::Copied(&whole));
+    };
+    let form = (publication.header_bytes, publication.flags, publication.correlation_id);
+    let whole = place.pool.with_headers.of(shared, form, with_block);
+    write_as(place, message, whole.len() - payload.len(), Payload::Shared(&whole))
 }
 
 #[inline]
@@ -103,8 +123,8 @@ fn write_as(place: Place<'_>, message: &Message<'_>, header_bytes: usize, payloa
     let written = tail.len() - before;
     debug_assert!(written <= line_bytes_max + copied, "room was made for the message");
     if let Payload::Shared(payload) = payload {
-        receiver.outbox.share(lane, payload.clone());
-        receiver.outbox.share(lane, Bytes::from_static(encode::CRLF));
+        receiver.outbox.share(lane, payload.clone(), pool);
+        receiver.outbox.share(lane, Bytes::from_static(encode::CRLF), pool);
         return written + payload.len() + encode::CRLF.len();
     }
     written

@@ -244,6 +244,8 @@ const NEAR: usize = 8;
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Size {
     pub bytes: usize,
+    /// Of subject and reply, which are never shared.
+    pub text_bytes: usize,
     /// Each group may look for its key among the headers.
     pub heeding_steps: usize,
 }
@@ -251,7 +253,12 @@ pub struct Size {
 impl Size {
     /// For each who gets it.
     pub fn copied_bytes(self, limits: &Limits) -> usize {
-        if self.bytes < limits.shared_payload_bytes_min { self.bytes } else { 0 }
+        self.text_bytes + if self.bytes < limits.shared_payload_bytes_min { self.bytes } else { 0 }
+    }
+
+    /// That each of them is sent.
+    pub fn sent_bytes(self) -> usize {
+        self.text_bytes + self.bytes
     }
 }
 

@@ -294,8 +294,8 @@ impl Members {
     }
 }
 
-/// The end of a piece, with no more memory than it needs.
+/// The end of a piece. It is copied whenever it passes a power of two, so it keeps twice its bytes at most.
 fn end_of(piece: &Bytes, bytes: usize) -> Bytes {
     let end = piece.slice(piece.len() - bytes..);
-    if bytes < piece.len() / 2 { Bytes::copy_from_slice(&end) } else { end }
+    if bytes.ilog2() < piece.len().ilog2() { Bytes::copy_from_slice(&end) } else { end }
 }

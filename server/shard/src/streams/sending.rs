@@ -256,7 +256,7 @@ impl Port<'_, '_> {
         if to.subject.starts_with(GROUPS) && !covers(&subscription.details.pattern, shown) {
             return false;
         }
-        if subscription.is_filtered() && !subscription.passes(judged, self.turn) {
+        if subscription.is_dear() && !subscription.passes(judged, self.turn) {
             return false;
         }
         let (filter, was_exact) = (subscription.replace_filter(None), subscription.exact);

@@ -211,7 +211,7 @@ impl NatsClient {
         self.sender.has_gathered();
         let go_on = if partial.len() >= bus.limits().shared_payload_bytes_min {
             // Gathered anyway: its payload is shared from here instead of being copied once more.
-            let backing = Bytes::from(partial);
+            let backing = bus.outlets.delivery.pool.share(partial);
             self.gathered_operation(&backing, Some(&backing), &limits, bus, turn)?
         } else {
             let go_on = self.gathered_operation(&partial, None, &limits, bus, turn)?;

@@ -1,0 +1,107 @@
+//! What is copied for each of many receivers is paid for, and no more of it than a turn has steps for.
+
+use crate::turns::{Lone, client};
+use ringbolt_protocol::command::{Flags, SubjectRef};
+use ringbolt_protocol::native::batch::BatchWriter;
+use ringbolt_server::sim::{SimClient, small_limits};
+use ringbolt_shard::access::Access;
+use ringbolt_shard::limits::Limits;
+use ringbolt_shard::metrics::Counter;
+use ringbolt_shard::{Event, Nanos, Opening};
+use std::collections::BTreeSet;
+
+/// The slot of a native client.
+const NATIVE: u32 = 299;
+/// Steps of a client's share, as bytes.
+const SHARE: u64 = 2 << 20;
+
+/// So many NATS clients, each of which says that after `CONNECT` with headers or without.
+fn crowd(count: u32, headers: fn(u32) -> bool, words: impl Fn(u32) -> String) -> Lone {
+    let large = Limits {
+        nats_connections_max: 300,
+        connections_max: 300,
+        control_line_bytes_max: 4096,
+        payload_bytes_max: 1 << 16,
+        outbox_bytes_max: 1 << 26,
+        mesh_pending_bytes_max: 1 << 22,
+        outbox_segment_bytes: 64 << 10,
+        ..small_limits(1)
+    };
+    let limits = Limits { piece_steps: 8192, turn_steps: 4096, client_steps: 4096, ..large };
+    let mut lone = Lone::new(&limits, &Access::default());
+    for slot in 0..count {
+        lone.connect(slot);
+        let options = format!("\"verbose\":false,\"pedantic\":false,\"headers\":{}", headers(slot));
+        lone.say(slot, &format!("CONNECT {{{options}}}\r\n{}", words(slot)));
+        lone.catch_up();
+    }
+    lone.handle(1, Event::Opened(client(NATIVE), Opening::NATIVE));
+    lone.handle(1, Event::Bytes(client(NATIVE), &native(SimClient::hello)));
+    lone.catch_up();
+    lone
+}
+
+fn native(speak: impl FnOnce(&mut SimClient)) -> Vec<u8> {
+    let mut words = SimClient::default();
+    speak(&mut words);
+    words.take_written()
+}
+
+/// Bytes in all outboxes after the one turn in which a client says that.
+fn queued(lone: &mut Lone, slot: u32, words: impl AsRef<[u8]>) -> u64 {
+    lone.handle(1000, Event::Bytes(client(slot), words.as_ref()));
+    lone.count(Counter::OutboxBytes)
+}
+
+fn with_long_ids(count: u32) -> Lone {
+    crowd(count, |_| true, |slot| format!("SUB a {slot:03900}\r\n"))
+}
+
+fn wanting_all(count: u32, headers: fn(u32) -> bool) -> Lone {
+    crowd(count, headers, |slot| format!("SUB * {slot}\r\n"))
+}
+
+#[test]
+fn long_ids_and_replies_are_paid_for_with_each_line_that_has_them() {
+    let bytes = [
+        queued(&mut with_long_ids(2), 0, "PUB a 0\r\n\r\n".repeat(2900)),
+        queued(&mut with_long_ids(40), 0, "PUB a 0\r\n\r\n".repeat(500)),
+        queued(&mut with_long_ids(40), 0, "PUB a r 0\r\n\r\n".repeat(500)),
+        queued(&mut wanting_all(200, |_| true), 0, format!("PUB a {:03900} 0\r\n\r\n", 0).repeat(16)),
+    ];
+    assert!(bytes.iter().all(|bytes| (SHARE / 2..SHARE * 3 / 2).contains(bytes)), "{bytes:?}");
+}
+
+#[test]
+fn a_long_subject_is_paid_for_in_a_run() {
+    let bytes = queued(&mut wanting_all(50, |_| true), 0, format!("PUB {:03900} 0\r\n\r\n", 0).repeat(100));
+    assert!((SHARE / 2..SHARE * 2).contains(&bytes), "{bytes}");
+}
+
+#[test]
+fn a_batch_that_is_more_than_a_run_may_be_is_delivered_over_several_turns() {
+    let (mut lone, subject, mut batch) = (wanting_all(200, |_| true), "s".repeat(250), Vec::new());
+    let writer = BatchWriter::publish(&mut batch, Flags(0), 0, 0, SubjectRef::Literal(subject.as_bytes()));
+    (0..1024).for_each(|_| writer.message_head(0, &mut batch));
+    writer.finish(&mut batch);
+    let bytes = queued(&mut lone, NATIVE, batch);
+    assert!(bytes < 8 * SHARE, "{bytes}");
+    assert_eq!(lone.catch_up().0, 200 * 1024);
+}
+
+#[test]
+fn a_large_payload_whose_headers_are_written_anew_or_left_out_is_copied_once_for_all() {
+    let mut lone = wanting_all(20, |slot| slot % 2 == 0);
+    let (block, rest) = (format!("NATS/1.0\r\nA: {:9000}\r\n\r\n", "a"), [b'x'; 20_000]);
+    let publish =
+        |words: &mut SimClient| words.publish_block(SubjectRef::Literal(b"a"), None, 7, (&block, &rest));
+    queued(&mut lone, NATIVE, native(publish));
+    let mut segments = Vec::new();
+    for slot in 0..20 {
+        let mut own = Vec::new();
+        lone.shard.take_segments(Nanos(1000), client(slot), &mut own);
+        segments.extend(own.into_iter().filter(|segment| segment.bytes().ends_with(&rest)));
+    }
+    let places: BTreeSet<_> = segments.iter().map(|segment| segment.bytes().as_ptr()).collect();
+    assert_eq!((segments.len(), places.len()), (20, 2));
+}
