@@ -4,6 +4,7 @@
 use foldhash::fast::FixedState;
 use hashbrown::hash_table::{Entry, HashTable};
 use hashbrown::{Equivalent, HashMap};
+use std::collections::VecDeque;
 use std::hash::{BuildHasher, Hash};
 
 /// A power of two.
@@ -54,6 +55,15 @@ pub fn shrink<T>(part: &mut HashTable<T>, hasher: impl Fn(&T) -> u64) {
 pub fn shrink_map<K: Hash + Eq, V>(map: &mut HashMap<K, V, FixedState>) {
     if map.allocation_size() > (4 * map.len() + 8) * (size_of::<(K, V)>() + 1) {
         map.shrink_to(map.len() + map.len() / 2);
+    }
+}
+
+/// Likewise, of a queue that is counted by its length and may never be empty.
+#[inline]
+pub fn shrink_queue<T>(queue: &mut VecDeque<T>) {
+    const KEPT_MIN: usize = 8;
+    if queue.capacity() > 3 * queue.len() + 2 * KEPT_MIN {
+        queue.shrink_to(queue.len() + queue.len() / 2 + KEPT_MIN);
     }
 }
 

@@ -18,6 +18,9 @@ use std::rc::Rc;
 /// What messages in pieces may take before no more is taken of what the server itself says to very many.
 const SAID_BYTES_MAX: usize = 1 << 20;
 
+/// Messages that wait and are not begun may take one part in so many of the memory, and two of the largest.
+const WAITING_OF_MEMORY: usize = 4;
+
 impl Bus {
     /// Publishes to more than one piece of a turn has time for: to other shards at once, and here in pieces.
     /// What the server says nobody waits for, so it is dropped when too much of it waits. Returns whether
@@ -71,6 +74,13 @@ impl Bus {
             }
         }
         turn.counters.add(Counter::MessagesInPieces, 1);
+        let limits = self.limits();
+        let most = (limits.memory_bytes_max / WAITING_OF_MEMORY).max(2 * limits.payload_bytes_max);
+        while let Some(bytes) = self.wide.drop_beyond(most) {
+            self.outlets.ledger.subtract(Kind::Wide, bytes);
+            turn.counters.add(Counter::DropsEmergency, 1);
+            turn.charge(MEMBER_STEPS);
+        }
     }
 
     /// Goes on with messages to very many, as far as so many steps allow, or to the end of one piece.
@@ -126,6 +136,10 @@ impl Bus {
 
     /// Delivers to as many as so many steps allow, one at least. Returns whether those were the last.
     fn deliver_some(&mut self, part: &mut Part, most: i64, turn: &mut Turn<'_>) -> bool {
+        if part.to == To::Nobody {
+            turn.charge(MEMBER_STEPS);
+            return true;
+        }
         let mut rest = part.rest.take();
         let marks = part.marks(self.identity.unix_epoch_nanos);
         if rest.is_none() && !self.is_wide_part(part) {
@@ -172,7 +186,7 @@ impl Bus {
         } else {
             let except = match part.to {
                 To::Everyone(except) => except,
-                To::OfShard { .. } => None,
+                To::OfShard { .. } | To::Nobody => None,
             };
             let some = &targets[..targets.len().min(targets_max)];
             fan_out.plain_as_of(some, (part.made, except), &message, turn);
@@ -196,10 +210,7 @@ impl Bus {
 
     /// Whether a message is for very many here by now.
     fn is_wide_part(&mut self, part: &Part) -> bool {
-        let plain = match part.to {
-            To::Everyone(_) => return true,
-            To::OfShard { plain, .. } => plain,
-        };
+        let To::OfShard { plain, .. } = part.to else { return true };
         let limits = Rc::clone(&self.outlets.limits);
         let Some(space) = self.accounts.known_space(part.account) else { return false };
         let subject = space.subjects.resolve(Subject::trusted(&part.subject));
@@ -238,7 +249,7 @@ fn deliver_to_groups(
                 fan_out.member(group, message, turn);
             }
             (Some(group), To::OfShard { .. }) => fan_out.chosen(group, message, turn),
-            (None, _) => turn.counters.add(Counter::DropsNoQueueMember, 1),
+            (None, _) | (_, To::Nobody) => turn.counters.add(Counter::DropsNoQueueMember, 1),
         }
     }
 }

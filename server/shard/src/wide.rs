@@ -2,15 +2,18 @@
 //! them but their publisher, which says no more until then, so that what it says stays in order.
 //!
 //! What another shard's publisher says is kept behind such a message of its, in order, and its own shard is
-//! told to hold it back. Few are begun at a time: each has a list of its receivers.
+//! told to hold it back. Few are begun at a time: each has a list of its receivers. When too much waits that
+//! is not begun, the publisher of whom most waits loses its last message.
 
 use crate::identity::{AccountId, ConnectionId, Nanos, PublisherId};
 use crate::ledger::{Kind, Ledger};
 use crate::message::{Marks, Message, Payload, Publication};
+use crate::parts::shrink_queue;
 use crate::router::{Route, Target};
 use bytes::Bytes;
 use ringbolt_protocol::command::Flags;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::{Add, Sub};
 use std::rc::Rc;
 
 /// Messages that are begun at a time.
@@ -33,14 +36,41 @@ const PART_BYTES: usize = size_of::<Part>() + 64;
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Wide {
-    /// What each publisher has said, in order; of those that are begun, the first.
-    of: BTreeMap<PublisherId, VecDeque<Part>>,
+    /// What each publisher has said, in order; of those that are begun, the first. Boxed, as the room
+    /// that a queue has to spare is not counted.
+    of: BTreeMap<PublisherId, VecDeque<Box<Part>>>,
+    unbegun: Unbegun,
     /// Publishers whose first message is begun, in turn, and behind them those that wait for that.
     begun: VecDeque<PublisherId>,
     line: VecDeque<PublisherId>,
     /// Pieces delivered so far: they come from either in turn.
     pieces: u64,
     pub spare: Spare,
+}
+
+/// Memory of the messages that may yet be dropped: of each publisher that has some, and of all.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Unbegun {
+    of: BTreeMap<PublisherId, usize>,
+    by_bytes: BTreeSet<(usize, PublisherId)>,
+    bytes: usize,
+}
+
+impl Unbegun {
+    /// A message comes or goes, by whether `change` adds or subtracts.
+    fn count(&mut self, part: &Part, change: fn(usize, usize) -> usize) {
+        if !part.may_be_dropped() {
+            return;
+        }
+        let before = self.of.remove(&part.publisher).unwrap_or(0);
+        self.by_bytes.remove(&(before, part.publisher));
+        let after = change(before, part.bytes());
+        if after > 0 {
+            self.of.insert(part.publisher, after);
+            self.by_bytes.insert((after, part.publisher));
+        }
+        self.bytes = change(self.bytes, part.bytes());
+    }
 }
 
 /// The memory of a long list of receivers that is done with. To copy the next one there takes a fraction of
@@ -97,6 +127,8 @@ pub enum To {
     Everyone(Option<ConnectionId>),
     /// What another shard says of it.
     OfShard { plain: bool, group: Option<Box<str>>, hops: u8 },
+    /// It was dropped, and keeps the place of its publisher.
+    Nobody,
 }
 
 /// A message that is not delivered whole.
@@ -160,8 +192,9 @@ impl Wide {
     /// A message waits. Returns whether it is the only one of its publisher.
     pub fn push(&mut self, part: Part) -> bool {
         let publisher = part.publisher;
+        self.unbegun.count(&part, usize::add);
         let parts = self.of.entry(publisher).or_default();
-        parts.push_back(part);
+        parts.push_back(Box::new(part));
         let is_only = parts.len() == 1;
         if is_only {
             self.line.push_back(publisher);
@@ -170,8 +203,31 @@ impl Wide {
     }
 
     /// The first message of a publisher that has no place, to go on with.
-    pub fn take(&mut self, publisher: PublisherId) -> Option<Part> {
-        self.of.get_mut(&publisher)?.pop_front()
+    pub fn take(&mut self, publisher: PublisherId) -> Option<Box<Part>> {
+        let parts = self.of.get_mut(&publisher)?;
+        let part = parts.pop_front()?;
+        shrink_queue(parts);
+        self.unbegun.count(&part, usize::sub);
+        Some(part)
+    }
+
+    /// If more than so many bytes are not begun, drops the last message of the publisher that has most of them.
+    /// Returns the memory that this frees.
+    pub fn drop_beyond(&mut self, bytes_max: usize) -> Option<usize> {
+        let &(_, publisher) = self.unbegun.by_bytes.last().filter(|_| self.unbegun.bytes > bytes_max)?;
+        let parts = self.of.get_mut(&publisher).expect("who has bytes waits");
+        let mut part = parts.pop_back().expect("who has bytes has a message");
+        debug_assert!(part.may_be_dropped(), "only the first is begun or dropped");
+        self.unbegun.count(&part, usize::sub);
+        let bytes = part.bytes();
+        if !parts.is_empty() {
+            shrink_queue(parts);
+            return Some(bytes);
+        }
+        part.to = To::Nobody;
+        (part.subject, part.reply, part.header_bytes, part.payload) = Default::default();
+        parts.push_back(part);
+        Some(bytes - PART_BYTES)
     }
 
     /// Whether there is another message of a publisher that has no place.
@@ -180,7 +236,7 @@ impl Wide {
     }
 
     /// It is begun, and goes on later.
-    pub fn give_back(&mut self, part: Part) {
+    pub fn give_back(&mut self, part: Box<Part>) {
         debug_assert!(part.rest.is_some(), "it is begun");
         self.begun.push_back(part.publisher);
         self.of.entry(part.publisher).or_default().push_front(part);
@@ -205,7 +261,7 @@ impl Wide {
 
     /// Memory that all of it takes.
     fn bytes(&self) -> usize {
-        self.of.values().flatten().map(Part::bytes).sum::<usize>() + self.spare.bytes()
+        self.of.values().flatten().map(|part| part.bytes()).sum::<usize>() + self.spare.bytes()
     }
 
     /// Recounts who waits. Returns the memory that it takes.
@@ -218,6 +274,9 @@ impl Wide {
             |publisher| self.of[publisher].iter().map(|part| usize::from(part.rest.is_some())).sum::<usize>();
         assert!(self.begun.iter().all(|publisher| begun(publisher) == 1), "one at a time is begun");
         assert!(self.line.iter().all(|publisher| begun(publisher) == 0), "and of the others none");
+        let mut unbegun = Unbegun::default();
+        self.of.values().flatten().for_each(|part| unbegun.count(part, usize::add));
+        assert_eq!(unbegun, self.unbegun, "what may be dropped");
         self.bytes()
     }
 }
@@ -245,6 +304,15 @@ impl Part {
             to,
             made,
             rest: None,
+        }
+    }
+
+    /// What the server says here has a bound of its own, and may be a letter that is kept no longer.
+    fn may_be_dropped(&self) -> bool {
+        match self.to {
+            To::Everyone(_) => self.rest.is_none() && !self.publisher.is_server(),
+            To::OfShard { .. } => self.rest.is_none(),
+            To::Nobody => false,
         }
     }
 
@@ -277,7 +345,7 @@ impl Part {
 
     pub fn hops(&self) -> u8 {
         match self.to {
-            To::Everyone(_) => 0,
+            To::Everyone(_) | To::Nobody => 0,
             To::OfShard { hops, .. } => hops,
         }
     }
@@ -297,6 +365,7 @@ impl Part {
         rest.groups = match &self.to {
             To::Everyone(_) => route.groups.iter().map(|group| Rc::clone(&group.name)).collect(),
             To::OfShard { group, .. } => group.iter().map(|name| Rc::from(&**name)).collect(),
+            To::Nobody => Box::default(),
         };
         rest.targets.clear();
         (rest.is_listed, rest.foreign) = (true, route.foreign);
@@ -342,5 +411,40 @@ impl Rest {
 
     pub fn is_over(&self) -> bool {
         self.next_target == self.targets.len() && self.next_group == self.groups.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn part(slot: u32, number: u64, bytes: usize) -> Part {
+        let publisher = PublisherId { shard: 0, connection: ConnectionId { slot, generation: 1 } };
+        let payload = vec![0; bytes];
+        let (payload, correlation_id) = (Payload::Copied(&payload), number);
+        let publication = Publication { publisher, payload, correlation_id, ..Publication::EMPTY };
+        Part::of(&Message { subject: "a", publication: &publication }, 0, To::Everyone(None), 0)
+    }
+
+    #[test]
+    fn who_has_most_loses_its_last_messages_and_keeps_its_place() {
+        let mut wide = Wide::default();
+        let said = [(1, 1000), (2, 10), (1, 1000), (3, 9000), (1, 1000), (2, 10)];
+        (0..).zip(said).for_each(|(number, (slot, bytes))| _ = wide.push(part(slot, number, bytes)));
+        let before = wide.check();
+        let freed: Vec<usize> = std::iter::from_fn(|| wide.drop_beyond(2500 + 4 * PART_BYTES)).collect();
+        assert_eq!(freed, [9001, 1001 + PART_BYTES]);
+        assert_eq!(wide.check(), before - freed.iter().sum::<usize>());
+        let mut left = Vec::new();
+        while let Some(publisher) = wide.next() {
+            let part = wide.take(publisher).expect("it waits");
+            left.push((part.to != To::Nobody).then_some(part.correlation_id));
+            wide.finish(publisher);
+        }
+        assert_eq!(left, [Some(0), Some(1), None, Some(2), Some(5)]);
+        assert_eq!(wide.check(), 0);
+        let publisher = PublisherId { shard: 0, connection: ConnectionId::NOBODY };
+        wide.push(Part { publisher, ..part(0, 6, 9000) });
+        assert_eq!(wide.drop_beyond(0), None, "what the server has accepted of its own stays");
     }
 }

@@ -4,6 +4,8 @@
 use crate::nats::Nats;
 use crate::server::Server;
 use crate::victim::{Taken, during_within};
+use ringbolt_protocol::command::{Flags, SubjectRef};
+use ringbolt_protocol::native::batch::BatchWriter;
 
 /// Of the whole server.
 pub const BYTES_MAX: u64 = 64 << 20;
@@ -317,4 +319,20 @@ fn long_ids(server: &Server) -> Vec<Nats> {
     nats.sync();
     all.push(nats);
     all
+}
+
+#[test]
+fn many_batches_wait_to_be_delivered_in_pieces() {
+    within_memory("500 batches of 1024 empty messages for 300 receivers", |server| {
+        let (subject, mut batch) = ("s".repeat(250), Vec::new());
+        let receivers: Vec<Nats> = (0..300).map(|_| deaf(server, &subject)).collect();
+        let writer =
+            BatchWriter::publish(&mut batch, Flags(0), 0, 0, SubjectRef::Literal(subject.as_bytes()));
+        (0..1024).for_each(|_| writer.message_head(0, &mut batch));
+        writer.finish(&mut batch);
+        let mut publishers: Vec<_> = (0..500).map(|_| server.connect()).collect();
+        publishers.iter_mut().for_each(|publisher| publisher.write(&batch));
+        publishers.iter_mut().for_each(|publisher| publisher.barrier());
+        receivers
+    });
 }

@@ -346,6 +346,16 @@ pub const ALL: &[State] = &[
         let line = format!("HPUB a {0} {0}\r\n{block}\r\nPUB a 1\r\nx\r\n", block.len());
         bed.many(publisher, 10_000, |_| line.clone());
     }),
+    ("the rest of very many answers between lanes", Once, |bed| {
+        let (id, block) = (bed.nats(), "NATS/1.0\r\nRingbolt-Priority: low\r\n\r\n");
+        bed.say(id, &format!("SUB d 1\r\nHPUB d {0} {0}\r\n{block}\r\n", block.len()));
+        bed.many(id, 100_000, |_| "PUB d 0\r\n\r\nPING\r\n".to_owned());
+        bed.many(id, 2000, |_| message(4000));
+        while bed.shard.take_segments(bed.now, id, &mut Vec::new()) < 4000 {
+            bed.handle(Event::Sent(id));
+        }
+        bed.handle(Event::Sent(id));
+    }),
     ("large messages in one outbox", Once, |bed| {
         let id = bed.nats();
         bed.say(id, "SUB a 1\r\n");

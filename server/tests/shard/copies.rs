@@ -80,13 +80,35 @@ fn a_long_subject_is_paid_for_in_a_run() {
 
 #[test]
 fn a_batch_that_is_more_than_a_run_may_be_is_delivered_over_several_turns() {
-    let (mut lone, subject, mut batch) = (wanting_all(200, |_| true), "s".repeat(250), Vec::new());
-    let writer = BatchWriter::publish(&mut batch, Flags(0), 0, 0, SubjectRef::Literal(subject.as_bytes()));
-    (0..1024).for_each(|_| writer.message_head(0, &mut batch));
-    writer.finish(&mut batch);
-    let bytes = queued(&mut lone, NATIVE, batch);
-    assert!(bytes < 8 * SHARE, "{bytes}");
-    assert_eq!(lone.catch_up().0, 200 * 1024);
+    let many = (wanting_all(200, |_| true), 200, "s".repeat(250), 8 * SHARE);
+    let few = (with_long_ids(4), 4, "a".to_owned(), 4 * SHARE);
+    for (mut lone, receivers, subject, most) in [many, few] {
+        let (subject, mut batch) = (SubjectRef::Literal(subject.as_bytes()), Vec::new());
+        let writer = BatchWriter::publish(&mut batch, Flags(0), 0, 0, subject);
+        (0..1024).for_each(|_| writer.message_head(0, &mut batch));
+        writer.finish(&mut batch);
+        let bytes = queued(&mut lone, NATIVE, batch);
+        assert!(bytes < most, "{bytes} for {receivers}");
+        assert_eq!(lone.catch_up().0, receivers * 1024);
+    }
+}
+
+#[test]
+fn what_a_message_with_a_deadline_may_move_is_paid_for_whatever_buffer_it_is_in() {
+    let block = "NATS/1.0\r\nRingbolt-Deadline: 2500-01-01T00:00:00Z\r\n\r\n";
+    let timed = format!("HPUB a {0} {1}\r\n{block}{2:2000}\r\n", block.len(), block.len() + 2000, "");
+    let heard_behind = |messages: usize| {
+        let mut lone = wanting_all(1, |_| true);
+        lone.connect(1);
+        lone.say(1, "CONNECT {\"verbose\":false,\"headers\":true}\r\n");
+        (0..messages).for_each(|_| _ = lone.say(0, &format!("PUB a 900\r\n{:900}\r\n", "")));
+        lone.catch_up();
+        queued(&mut lone, 1, timed.repeat(100));
+        lone.count(Counter::MessagesIn) - messages as u64
+    };
+    // Behind the second, each goes into a buffer of its own.
+    let (with_room, without) = (heard_behind(35), heard_behind(70));
+    assert!(3 * without < with_room, "{without} and {with_room}");
 }
 
 #[test]

@@ -103,6 +103,18 @@ fn what_nobody_wants_any_more_is_dropped_from_the_outbox() {
 }
 
 #[test]
+fn what_finds_the_outbox_empty_is_not_overtaken_by_its_successors() {
+    for priority in [Priority::Normal, Priority::Low] {
+        let mut scene = Scene::new(1);
+        assert_eq!(scene.read(), ["first"]);
+        ["one", "two", "three"]
+            .into_iter()
+            .for_each(|words| scene.publish(0, "a", priority, Some(30), words));
+        assert_eq!(scene.read(), ["first", "one", "two", "three"]);
+    }
+}
+
+#[test]
 fn a_publisher_keeps_its_order_on_a_subject() {
     let mut scene = Scene::new(1);
     scene.publish(0, "a", Priority::Normal, Some(30), "one");
@@ -188,7 +200,7 @@ fn a_message_in_pieces_is_moved_whole() {
     outbox.tail(normal.len(), 256, &mut pool).extend_from_slice(normal);
     told += u32::from(outbox.wrote(normal.len()));
     for (deadline, letter) in [(9u64, b'b'), (5, b'c')] {
-        assert!(outbox.begin_timed());
+        assert!(outbox.begin_timed(Lane::Normal));
         let head = [b"MSG ", &[letter][..], b" 1 4\r\n"].concat();
         outbox.tail_in(Lane::Normal, head.len(), 256, &mut pool).extend_from_slice(&head);
         outbox.share(Lane::Normal, Bytes::from(vec![letter; 4]), &mut pool);

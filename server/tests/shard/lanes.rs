@@ -195,7 +195,7 @@ impl Play {
 
     /// A message that has a deadline, each another one's.
     fn deliver_timed(&mut self, lane: Lane, payload_bytes: usize) {
-        if !self.outbox.begin_timed() {
+        if !self.outbox.begin_timed(lane) {
             return self.deliver(lane, payload_bytes);
         }
         let (number, payload) = (self.numbers, Bytes::from(vec![0; payload_bytes]));

@@ -11,6 +11,7 @@ use crate::identity::Nanos;
 use crate::lanes::Watch;
 use crate::lanes::{LANES, Lane, Scheduler};
 use crate::limits::Shares;
+use crate::parts::shrink_queue;
 use std::collections::VecDeque;
 
 /// Bytes after which a send takes no further frame. What is handed to the kernel cannot be overtaken.
@@ -42,6 +43,8 @@ pub(super) struct Beside {
     scheduler: Scheduler,
     /// Messages with deadlines, since the first of them.
     timed: Option<Box<Timed>>,
+    /// The lane that begins with one which found the outbox empty: it is not among those, but before them.
+    leading: Option<Lane>,
     /// Every simulation and test looks at what is promised.
     #[cfg(debug_assertions)]
     watch: Watch,
@@ -60,6 +63,7 @@ impl Beside {
             kept: VecDeque::new(),
             scheduler: Scheduler::default(),
             timed: None,
+            leading: None,
             #[cfg(debug_assertions)]
             watch: Watch::default(),
         }
@@ -98,7 +102,20 @@ impl Beside {
 
     pub(super) fn left(&mut self, lane: Lane, bytes: usize) {
         self.left[lane as usize] += bytes as u64;
+        self.leading.take_if(|leading| *leading == lane);
         debug_assert!(self.left[lane as usize] <= self.entered[lane as usize], "what left had entered");
+    }
+
+    /// A message with a deadline is about to be written to this lane of an empty outbox.
+    pub(super) fn lead(&mut self, lane: Lane) {
+        self.leading = Some(lane);
+    }
+
+    /// Gives back the room of what has left.
+    pub(super) fn shrink(&mut self) {
+        self.queues.iter_mut().for_each(shrink_queue);
+        shrink_queue(&mut self.answers);
+        shrink_queue(&mut self.kept);
     }
 
     /// Memory that is taken for each thing that waits by itself, beside its bytes.
@@ -238,11 +255,11 @@ impl Beside {
         }
         heads[Lane::Normal as usize] = head(normal);
         if let Some(timed) = &self.timed {
-            for (lane, head) in heads.iter_mut().enumerate() {
-                *head = match timed.head(lane) {
-                    0 => *head,
-                    bytes => bytes,
-                };
+            for lane in Lane::ALL.into_iter().filter(|&lane| self.leading != Some(lane)) {
+                match timed.head(lane as usize) {
+                    0 => {}
+                    bytes => heads[lane as usize] = bytes,
+                }
             }
         }
         heads
@@ -250,7 +267,8 @@ impl Beside {
 
     /// Takes what is next of a lane: of those with deadlines first.
     fn take_next(&mut self, lane: Lane, normal: &mut VecDeque<Segment>, into: &mut Vec<Segment>) -> usize {
-        match self.timed.as_mut().map_or(0, |timed| timed.take(lane, into)) {
+        let timed = self.timed.as_mut().filter(|_| self.leading != Some(lane));
+        match timed.map_or(0, |timed| timed.take(lane, into)) {
             0 => self.take_frames(lane, normal, into),
             bytes => bytes,
         }

@@ -12,7 +12,7 @@ use crate::message::{Message, Publication, heeded, steps_of_heeding};
 use crate::metrics::Counter;
 use crate::outlets::Outlets;
 use crate::router::{GroupRoute, Route, Target};
-use crate::steps::{BYTES_A_STEP, MEMBER_STEPS, MEMBERS_A_STEP, TIMED_STEPS};
+use crate::steps::{MEMBER_STEPS, MEMBERS_A_STEP, TIMED_STEPS};
 use crate::tally;
 use crate::turn::Turn;
 use crate::work::options::key_header;
@@ -452,7 +452,7 @@ impl Delivery {
             return self.admit_over_limit(slot, policy, message, turn)
                 && self.deliver_within(usize::MAX, target, message, turn);
         }
-        let deadline = publication.marks.deadline.filter(|_| receiver.outbox.begin_timed());
+        let deadline = publication.marks.deadline.filter(|_| receiver.outbox.begin_timed(publication.lane()));
         let (limits, pool) = (&self.limits, &mut self.pool);
         let written = if subscription.is_native() {
             write_native::write_frame(receiver, subscription, message, limits.outbox_segment_bytes, pool)
@@ -464,8 +464,7 @@ impl Delivery {
         let tell = match deadline {
             None => receiver.outbox.wrote_in(publication.lane(), written),
             Some(deadline) => {
-                // It leaves its queue again, so a buffer that was made to fit before it will grow once more.
-                turn.charge(TIMED_STEPS + 2 * std::mem::take(&mut pool.moved_bytes) / BYTES_A_STEP);
+                turn.charge(TIMED_STEPS + receiver.outbox.steps_of_moving(publication.lane(), written));
                 let stream = (publication.publisher, self.seed.digest().hash_one(message.subject));
                 let before = receiver.outbox.held_bytes();
                 let tell = receiver.outbox.wrote_timed(publication.lane(), written, deadline, stream, pool);

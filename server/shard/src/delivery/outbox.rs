@@ -14,6 +14,8 @@ use crate::event::Dialect;
 use crate::identity::{Nanos, PublisherId};
 use crate::lanes::Lane;
 use crate::limits::Shares;
+use crate::parts::shrink_queue;
+use crate::steps::BYTES_A_STEP;
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::{BTreeSet, VecDeque};
@@ -129,14 +131,37 @@ impl Outbox {
     }
 
     /// Makes sure that a message with a deadline may overtake others; to be called before it is written.
-    /// Returns whether there is anything to overtake.
+    /// Returns whether there is anything to overtake. If not, it is written like any other, and stays first.
     #[cold]
-    pub fn begin_timed(&mut self) -> bool {
-        let busy = !self.is_empty();
-        if busy {
-            self.beside();
+    pub fn begin_timed(&mut self, lane: Lane) -> bool {
+        let (busy, beside) = (!self.is_empty(), self.beside());
+        if !busy {
+            beside.lead(lane);
         }
         busy
+    }
+
+    /// What it may take to have a message that was just written leave its lane again. If it is not all in the
+    /// buffer before it, that one may be made to fit, and grow once more. By lengths alone, as in a replay.
+    #[cold]
+    pub fn steps_of_moving(&mut self, lane: Lane, bytes: usize) -> usize {
+        let mut passed = 0;
+        let before = self.queue_of(lane).iter().rev().enumerate().find(|(_, segment)| {
+            passed += segment.bytes().len();
+            passed > bytes
+        });
+        match before {
+            Some((1.., Segment::Copied(buffer))) => 2 * buffer.len() / BYTES_A_STEP,
+            _ => 0,
+        }
+    }
+
+    #[inline]
+    fn queue_of(&mut self, lane: Lane) -> &mut VecDeque<Segment> {
+        match lane {
+            Lane::Normal => &mut self.queue,
+            _ => self.beside().queue(lane),
+        }
     }
 
     /// Accounts for a message that was just written in this lane, like [`Outbox::wrote`], and lets it leave
@@ -151,10 +176,7 @@ impl Outbox {
         stream: (PublisherId, u64),
         pool: &mut BufferPool,
     ) -> bool {
-        let queue = match lane {
-            Lane::Normal => &mut self.queue,
-            _ => self.beside().queue(lane),
-        };
+        let queue = self.queue_of(lane);
         let mut frame = Frame::new();
         let mut left = bytes;
         while left > 0 {
@@ -210,10 +232,7 @@ impl Outbox {
 
     /// A part of the frame whose head was just written; `wrote` or `wrote_in` accounts for it.
     pub fn share(&mut self, lane: Lane, payload: Bytes, pool: &mut BufferPool) {
-        let queue = match lane {
-            Lane::Normal => &mut self.queue,
-            _ => self.beside().queue(lane),
-        };
+        let queue = self.queue_of(lane);
         debug_assert!(!queue.is_empty(), "a part follows the head of its frame");
         pool.seal(queue);
         queue.push_back(Segment::Shared(payload));
@@ -284,9 +303,17 @@ impl Outbox {
             self.beside = None;
             return (bytes, false);
         }
+        self.shrink();
         let tell = !self.announced;
         self.announced = true;
         (bytes, tell)
+    }
+
+    /// Much may have waited, and a little may always wait.
+    #[inline(never)]
+    fn shrink(&mut self) {
+        shrink_queue(&mut self.queue);
+        self.beside.iter_mut().for_each(|beside| beside.shrink());
     }
 
     /// Some bytes of the send in flight left.

@@ -30,9 +30,10 @@ const UNUSED_NANOS: u64 = 1_000_000_000;
 const FREED_AT_ONCE: usize = 128;
 
 /// The pool is thrifty once outboxes hold one part in so many of the memory: a buffer has had room for up to
-/// four times what it holds until then.
+/// four times what it holds, and 2 KiB, until then.
 const QUEUED_OF_MEMORY: usize = 64;
 /// Nor are large buffers lent once the first ones of all queues could take so much: they are not made to fit.
+/// As many may be in flight.
 const FIRST_BUFFERS_OF_MEMORY: usize = 32;
 
 /// Bounded stacks of empty buffers, and one of empty queues; the last returned is the first lent, and still
@@ -61,10 +62,8 @@ pub struct BufferPool {
     /// Bytes in outboxes beyond which it is.
     thrifty_beyond: usize,
     lent_bytes_for_large_max: usize,
-    /// Of the buffer that was made to fit last.
-    pub moved_bytes: usize,
     /// The last shared payload without its headers, which were so long; and with those that say these flags
-    /// and this correlation id. Until the next tick.
+    /// and this correlation id. Until the next tick; in a thrifty pool for one event, as they are not counted.
     pub without_headers: Remade<usize>,
     pub with_headers: Remade<(u32, Flags, u64)>,
 }
@@ -87,7 +86,6 @@ impl BufferPool {
             is_thrifty: false,
             thrifty_beyond: usize::MAX,
             lent_bytes_for_large_max: usize::MAX,
-            moved_bytes: 0,
             without_headers: Remade::default(),
             with_headers: Remade::default(),
         }
@@ -104,6 +102,15 @@ impl BufferPool {
     #[inline]
     pub fn heed(&mut self, queued_bytes: usize) {
         self.is_thrifty = queued_bytes > self.thrifty_beyond;
+        if self.is_thrifty {
+            self.forget_remade();
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn forget_remade(&mut self) {
+        (self.without_headers, self.with_headers) = Default::default();
     }
 
     /// Something is to follow the last segment of a queue, which is not written to again.
@@ -142,7 +149,6 @@ impl BufferPool {
             let mut fitting =
                 Vec::with_capacity(buffer.len().max(if self.is_thrifty { 0 } else { FRESH_BYTES }));
             fitting.extend_from_slice(buffer);
-            self.moved_bytes = fitting.len();
             self.give(std::mem::replace(buffer, fitting));
         }
     }
@@ -286,7 +292,7 @@ impl BufferPool {
 
     /// Frees some of those that nobody has needed for a while.
     pub fn pass_time(&mut self, now: Nanos) {
-        (self.without_headers, self.with_headers) = Default::default();
+        self.forget_remade();
         if now.since(self.aged_at) < UNUSED_NANOS {
             return;
         }
@@ -325,6 +331,17 @@ mod tests {
         assert_eq!(pool.free(), 2);
         assert!(pool.take().is_empty());
         assert_eq!((pool.hits, pool.misses), (1, 0));
+    }
+
+    #[test]
+    fn a_payload_that_is_much_of_the_memory_is_not_remembered() {
+        for (bytes, is_remembered) in [(1 << 10, true), (1 << 16, false)] {
+            let (mut pool, payload) = (BufferPool::new(2, 4096), Bytes::from(vec![0; bytes]));
+            pool.limit(1 << 20);
+            pool.without_headers.of(&payload, 0, Vec::new);
+            pool.heed(bytes);
+            assert_eq!(payload.is_unique(), !is_remembered);
+        }
     }
 
     #[test]

@@ -310,6 +310,9 @@ impl NativeClient {
             };
             self.sender.count(1, payload.len(), turn);
             turn.charge(steps_of(0));
+            if bus.outlets.delivery.has_long_ids {
+                bus.accounts.space(common.account).route(subject).2.make_next_costly();
+            }
             let payload = Payload::Copied(payload);
             bus.publish(&Publication { subject, payload, backing, ..common }, turn);
         }
