@@ -4,7 +4,7 @@ use memchr::memmem;
 use socket2::{Domain, Socket, Type};
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Only a broken server takes this long to take or to answer something.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -134,7 +134,7 @@ impl Nats {
     /// Reads until that was said, and forgets what came before it. Asked whether it is there, it answers.
     pub fn await_word(&mut self, word: &str) -> Vec<u8> {
         let mut buffer = [0; 1 << 16];
-        let (mut searched, mut answered_to) = (0, 0);
+        let (mut searched, mut answered_to, since) = (0, 0, Instant::now());
         loop {
             if let Some(place) = memmem::find(&self.heard[searched..], word.as_bytes()) {
                 let rest = self.heard.split_off(searched + place + word.len());
@@ -145,6 +145,7 @@ impl Nats {
             assert!(read > 0, "the server ended the connection: {}", self.last_words());
             self.heard.extend_from_slice(&buffer[..read]);
             let asked = memmem::find_iter(&self.heard[answered_to..], PING).count();
+            assert!(asked == 0 || since.elapsed() < 3 * PATIENCE, "the server asks, and does not answer");
             self.say(&"PONG\r\n".repeat(asked));
             answered_to = self.heard.len().saturating_sub(PING.len() - 1);
             give_way();

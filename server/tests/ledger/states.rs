@@ -351,10 +351,14 @@ pub const ALL: &[State] = &[
         bed.say(id, &format!("SUB d 1\r\nHPUB d {0} {0}\r\n{block}\r\n", block.len()));
         bed.many(id, 100_000, |_| "PUB d 0\r\n\r\nPING\r\n".to_owned());
         bed.many(id, 2000, |_| message(4000));
-        while bed.shard.take_segments(bed.now, id, &mut Vec::new()) < 4000 {
+        let mut taken = 0;
+        // The small messages and their answers, and a little more.
+        while taken < 2_000_000 {
+            let bytes = bed.shard.take_segments(bed.now, id, &mut Vec::new());
+            assert!(bytes > 0, "more waits");
+            taken += bytes;
             bed.handle(Event::Sent(id));
         }
-        bed.handle(Event::Sent(id));
     }),
     ("large messages in one outbox", Once, |bed| {
         let id = bed.nats();

@@ -347,6 +347,25 @@ fn who_finds_a_link_beyond_its_last_bound_is_held_back_as_well() {
     assert_eq!((world.count(Counter::PublishersPaused), world.count(Counter::MemoryDeferred)), (0, 0));
 }
 
+#[test]
+fn a_request_passes_a_link_that_runs_have_filled() {
+    let mut world = World::new(small_limits(2), 1);
+    let listener = client(&mut world, 1, &["a", "b"]);
+    let publishers: Vec<usize> = (0..30).map(|_| client(&mut world, 0, &[])).collect();
+    for &publisher in &publishers[1..] {
+        (0..150).for_each(|_| world.clients[publisher].publish("a", b""));
+        world.write(publisher);
+        assert!(world.receive(publisher, usize::MAX));
+    }
+    while world.go_on(0) {}
+    assert!(world.count(Counter::DropsMeshFull) > 0, "the link holds no more of them");
+    world.clients[publishers[0]].publish("b", b"ask");
+    world.write(publishers[0]);
+    assert!(world.receive(publishers[0], usize::MAX));
+    world.settle(&BTreeSet::new());
+    assert_eq!(world.clients[listener].payloads(2), [b"ask"]);
+}
+
 /// Large messages of many publishers, each one at once, leave room for what others ask.
 #[test]
 fn small_messages_pass_a_link_for_which_large_ones_are_too_many() {

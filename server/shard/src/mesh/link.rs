@@ -4,6 +4,7 @@ use super::batch::{Forward, HEAD_BYTES, MeshBatch, Record};
 use super::interest::Interest;
 use crate::identity::{ConnectionId, Nanos, PublisherId, ShardId};
 use crate::lanes::{LANES, Lane, Scheduler};
+use crate::ledger::OWN_BYTES_MIN;
 use crate::limits::{Limits, Shares};
 use crate::message::Message;
 use crate::metrics::Counter;
@@ -12,6 +13,9 @@ use crate::tally;
 use crate::turn::Turn;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
+
+/// A link takes a small message of each publisher that it does not hold back yet, up to so many times its limit.
+const FIRST_OF_EACH_TIMES: usize = 4;
 
 /// For so long a publisher is believed to outrun a receiver of another shard; it is told so anew meanwhile.
 const SLOWED_NANOS: u64 = 20_000_000;
@@ -126,7 +130,13 @@ impl Mesh {
             turn.counters.add(Counter::DropsMeshFull, 1);
             return Forwarded::Dropped;
         }
-        let most = self.limits.link_bytes_max(forward.message.publication.payload.bytes().len());
+        let size = forward.message.publication.size(forward.message.subject);
+        // Runs and batches are added whole, so some publishers can take all the room for small messages.
+        let most = if is_new && size.sent_bytes() <= OWN_BYTES_MIN.min(self.limits.mesh_part_bytes()) {
+            FIRST_OF_EACH_TIMES * self.limits.mesh_pending_bytes_max
+        } else {
+            self.limits.link_bytes_max(size.bytes)
+        };
         while link.pending_bytes() > most {
             let shed = link.shed_below(forward.message.publication.lane());
             turn.counters.add(Counter::DropsMeshFull, shed.max(1));
