@@ -161,7 +161,10 @@ impl Bus {
     fn takes_runs_again(&mut self, account: AccountId, subject: SubjectId) -> bool {
         let is_linked = self.accounts.links.concern(account);
         let (subject, _, route) = self.accounts.space(account).route(subject);
-        self.refuses_runs = is_linked || !route.by_receiver || self.requests.concern(account, subject);
+        self.refuses_runs = is_linked
+            || !route.by_receiver
+            || self.requests.concern(account, subject)
+            || self.outlets.mesh.is_any_half_full(route.remote);
         !self.refuses_runs
     }
 
@@ -179,7 +182,9 @@ impl Bus {
         let is_linked = self.accounts.links.concern(account);
         let space = self.accounts.space(account);
         let (subject, subject_hash, route) = space.subjects.route(common.subject, &space.router);
-        if is_linked || !route.by_receiver || self.requests.concern(account, subject) {
+        // A run would be added to a link whole, and those of a crowd would overflow it.
+        let is_jammed = !route.remote.is_empty() && self.outlets.mesh.is_any_half_full(route.remote);
+        if is_linked || is_jammed || !route.by_receiver || self.requests.concern(account, subject) {
             self.refuses_runs = true;
             return run.first(0);
         }

@@ -136,10 +136,6 @@ impl Bus {
 
     /// Delivers to as many as so many steps allow, one at least. Returns whether those were the last.
     fn deliver_some(&mut self, part: &mut Part, most: i64, turn: &mut Turn<'_>) -> bool {
-        if part.to == To::Nobody {
-            turn.charge(MEMBER_STEPS);
-            return true;
-        }
         let mut rest = part.rest.take();
         let marks = part.marks(self.identity.unix_epoch_nanos);
         if rest.is_none() && !self.is_wide_part(part) {
@@ -210,7 +206,7 @@ impl Bus {
 
     /// Whether a message is for very many here by now.
     fn is_wide_part(&mut self, part: &Part) -> bool {
-        let To::OfShard { plain, .. } = part.to else { return true };
+        let To::OfShard { plain, .. } = part.to else { return part.to != To::Nobody };
         let limits = Rc::clone(&self.outlets.limits);
         let Some(space) = self.accounts.known_space(part.account) else { return false };
         let subject = space.subjects.resolve(Subject::trusted(&part.subject));
@@ -224,9 +220,13 @@ impl Bus {
         plain && route.is_wide(size, &limits)
     }
 
-    /// One that another shard sent, and that waited only for those before it. It is the last piece.
+    /// One that another shard sent, and that waited only for those before it, or the place of one that was
+    /// dropped. It is the last piece.
     fn deliver_narrow(&mut self, part: &Part, marks: &Marks<'_>, turn: &mut Turn<'_>) -> bool {
-        let To::OfShard { plain, ref group, hops } = part.to else { return true };
+        let To::OfShard { plain, ref group, hops } = part.to else {
+            turn.charge(MEMBER_STEPS);
+            return true;
+        };
         let publication = part.publication(marks, self.outlets.limits.shared_payload_bytes_min);
         let way = Way { subject_hash: part.subject_hash, plain, group: group.as_deref(), hops };
         turn.charge(part.payload.len() / BYTES_A_STEP);

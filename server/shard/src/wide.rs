@@ -57,19 +57,19 @@ struct Unbegun {
 }
 
 impl Unbegun {
-    /// A message comes or goes, by whether `change` adds or subtracts.
-    fn count(&mut self, part: &Part, change: fn(usize, usize) -> usize) {
+    /// A message comes or goes, by whether `sum` adds or subtracts.
+    fn count(&mut self, part: &Part, sum: fn(usize, usize) -> usize) {
         if !part.may_be_dropped() {
             return;
         }
         let before = self.of.remove(&part.publisher).unwrap_or(0);
         self.by_bytes.remove(&(before, part.publisher));
-        let after = change(before, part.bytes());
+        let after = sum(before, part.bytes());
         if after > 0 {
             self.of.insert(part.publisher, after);
             self.by_bytes.insert((after, part.publisher));
         }
-        self.bytes = change(self.bytes, part.bytes());
+        self.bytes = sum(self.bytes, part.bytes());
     }
 }
 
@@ -211,7 +211,7 @@ impl Wide {
         Some(part)
     }
 
-    /// If more than so many bytes are not begun, drops the last message of the publisher that has most of them.
+    /// If more than so many bytes are not begun, drops the last message of the publisher that has most.
     /// Returns the memory that this frees.
     pub fn drop_beyond(&mut self, bytes_max: usize) -> Option<usize> {
         let &(_, publisher) = self.unbegun.by_bytes.last().filter(|_| self.unbegun.bytes > bytes_max)?;

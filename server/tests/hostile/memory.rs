@@ -322,7 +322,7 @@ fn long_ids(server: &Server) -> Vec<Nats> {
 }
 
 #[test]
-fn many_batches_wait_to_be_delivered_in_pieces() {
+fn many_batches_are_for_many_receivers() {
     within_memory("500 batches of 1024 empty messages for 300 receivers", |server| {
         let (subject, mut batch) = ("s".repeat(250), Vec::new());
         let receivers: Vec<Nats> = (0..300).map(|_| deaf(server, &subject)).collect();

@@ -349,6 +349,7 @@ pub const ALL: &[State] = &[
     ("the rest of very many answers between lanes", Once, |bed| {
         let (id, block) = (bed.nats(), "NATS/1.0\r\nRingbolt-Priority: low\r\n\r\n");
         bed.say(id, &format!("SUB d 1\r\nHPUB d {0} {0}\r\n{block}\r\n", block.len()));
+        bed.confirm_interest();
         bed.many(id, 100_000, |_| "PUB d 0\r\n\r\nPING\r\n".to_owned());
         bed.many(id, 2000, |_| message(4000));
         let mut taken = 0;

@@ -94,6 +94,37 @@ fn a_batch_that_is_more_than_a_run_may_be_is_delivered_over_several_turns() {
 }
 
 #[test]
+fn a_batch_that_takes_several_turns_is_published_once_and_in_order_however_it_came() {
+    for (bytes, cut) in [(2, 0), (2, 100), (50, 0), (50, 100), (600, 30_000)] {
+        let (mut lone, mut batch) = (with_long_ids(20), Vec::new());
+        let payloads: Vec<String> = (0..100).map(|number| format!("{number:0bytes$}")).collect();
+        let writer = BatchWriter::publish(&mut batch, Flags(0), 0, 0, SubjectRef::Literal(b"a"));
+        for payload in &payloads {
+            writer.message_head(payload.len(), &mut batch);
+            batch.extend_from_slice(payload.as_bytes());
+        }
+        writer.finish(&mut batch);
+        batch.extend(native(|words| words.publish("a", b"next")));
+        for part in [&batch[..cut], &batch[cut..]].into_iter().filter(|part| !part.is_empty()) {
+            queued(&mut lone, NATIVE, part);
+        }
+        assert!((1..100).contains(&lone.count(Counter::MessagesIn)), "{bytes} bytes, cut at {cut}");
+        while lone.handle(1000, Event::Continue).2 {
+            lone.check();
+        }
+        assert_eq!((lone.count(Counter::MessagesIn), lone.count(Counter::MessagesInPieces)), (101, 0));
+        let (mut segments, mut heard) = (Vec::new(), Vec::new());
+        while lone.shard.take_segments(Nanos(1000), client(0), &mut segments) > 0 {
+            segments.drain(..).for_each(|segment| heard.extend_from_slice(segment.bytes()));
+            lone.handle(1000, Event::Sent(client(0)));
+        }
+        let heard = String::from_utf8(heard).expect("text");
+        let heard = heard.lines().skip_while(|line| !line.starts_with("MSG")).skip(1).step_by(2);
+        assert!(heard.eq(payloads.iter().map(String::as_str).chain(["next"])), "{bytes} bytes, cut at {cut}");
+    }
+}
+
+#[test]
 fn what_a_message_with_a_deadline_may_move_is_paid_for_whatever_buffer_it_is_in() {
     let block = "NATS/1.0\r\nRingbolt-Deadline: 2500-01-01T00:00:00Z\r\n\r\n";
     let timed = format!("HPUB a {0} {1}\r\n{block}{2:2000}\r\n", block.len(), block.len() + 2000, "");
@@ -101,14 +132,13 @@ fn what_a_message_with_a_deadline_may_move_is_paid_for_whatever_buffer_it_is_in(
         let mut lone = wanting_all(1, |_| true);
         lone.connect(1);
         lone.say(1, "CONNECT {\"verbose\":false,\"headers\":true}\r\n");
-        (0..messages).for_each(|_| _ = lone.say(0, &format!("PUB a 900\r\n{:900}\r\n", "")));
+        (0..messages).for_each(|_| _ = lone.say(0, &format!("PUB a 400\r\n{:400}\r\n", "")));
         lone.catch_up();
         queued(&mut lone, 1, timed.repeat(100));
         lone.count(Counter::MessagesIn) - messages as u64
     };
-    // Behind the second, each goes into a buffer of its own.
-    let (with_room, without) = (heard_behind(35), heard_behind(70));
-    assert!(3 * without < with_room, "{without} and {with_room}");
+    let (behind_little, behind_much) = (heard_behind(2), heard_behind(150));
+    assert!(3 * behind_much < behind_little, "{behind_much} and {behind_little}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! More than can be taken: what is given up, by subject and by lane, and what publishers are told.
 
-use ringbolt_protocol::command::{Compression, Flags, Priority};
+use ringbolt_protocol::command::{Compression, Flags, Priority, SubjectRef};
+use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{Received, SimClient, World, small_limits};
 use ringbolt_shard::TICK_NANOS;
@@ -348,20 +349,43 @@ fn who_finds_a_link_beyond_its_last_bound_is_held_back_as_well() {
 }
 
 #[test]
-fn a_request_passes_a_link_that_runs_have_filled() {
+fn runs_and_batches_of_a_crowd_do_not_overflow_a_link() {
+    let (subject, mut batch) = ("s".repeat(200), Vec::new());
+    let writer = BatchWriter::publish(&mut batch, Flags(0), 0, 0, SubjectRef::Literal(subject.as_bytes()));
+    (0..40).for_each(|_| writer.message_head(0, &mut batch));
+    writer.finish(&mut batch);
+    let mut run = SimClient::default();
+    (0..40).for_each(|_| run.publish(&subject, b""));
+    for words in [batch, run.take_written()] {
+        let limits = Limits { outbox_segment_bytes: 4096, outbox_bytes_max: 1 << 20, ..small_limits(2) };
+        let mut world = World::new(Limits { turn_steps: 1 << 20, client_steps: 1 << 20, ..limits }, 1);
+        let listener = client(&mut world, 1, &[&subject]);
+        let publishers: Vec<usize> = (0..30).map(|_| client(&mut world, 0, &[])).collect();
+        for publisher in publishers {
+            world.clients[publisher].garbage(&words);
+            world.write(publisher);
+            assert!(world.receive(publisher, usize::MAX));
+        }
+        world.settle(&BTreeSet::new());
+        assert_eq!((deliveries(&world, listener).len(), world.count(Counter::DropsMeshFull)), (30 * 40, 0));
+    }
+}
+
+#[test]
+fn a_request_passes_a_link_that_a_crowd_has_filled() {
     let mut world = World::new(small_limits(2), 1);
     let listener = client(&mut world, 1, &["a", "b"]);
-    let publishers: Vec<usize> = (0..30).map(|_| client(&mut world, 0, &[])).collect();
-    for &publisher in &publishers[1..] {
-        (0..150).for_each(|_| world.clients[publisher].publish("a", b""));
+    let publishers: Vec<usize> = (0..60).map(|_| client(&mut world, 0, &[])).collect();
+    let sizes = [4000; 10].into_iter().chain([256; 49]).map(|bytes| ("a", vec![0; bytes]));
+    for (publisher, (subject, payload)) in publishers.into_iter().zip(sizes.chain([("b", b"ask".to_vec())])) {
+        if subject == "b" {
+            let is_full = world.count(Counter::MeshPendingBytes) > 40 << 10;
+            assert!(is_full && world.count(Counter::DropsMeshFull) > 0, "the link holds no more of them");
+        }
+        world.clients[publisher].publish(subject, &payload);
         world.write(publisher);
         assert!(world.receive(publisher, usize::MAX));
     }
-    while world.go_on(0) {}
-    assert!(world.count(Counter::DropsMeshFull) > 0, "the link holds no more of them");
-    world.clients[publishers[0]].publish("b", b"ask");
-    world.write(publishers[0]);
-    assert!(world.receive(publishers[0], usize::MAX));
     world.settle(&BTreeSet::new());
     assert_eq!(world.clients[listener].payloads(2), [b"ask"]);
 }

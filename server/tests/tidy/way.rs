@@ -49,6 +49,7 @@ const LEAVES: &[&str] = &[
     "server/shard/src/metrics.rs",
     "server/shard/src/moment.rs",
     "server/shard/src/outcome.rs",
+    "server/shard/src/parts.rs",
     "server/shard/src/random.rs",
     "server/shard/src/reserved.rs",
     "server/shard/src/router/entry.rs",

@@ -182,7 +182,7 @@ impl Sender {
             return is_open.then(|| &input[input.len() - left..]);
         }
         whole.pop();
-        assert!(self.put_back(whole, bus), "who waits for a rate was admitted");
+        assert!(self.put_back(whole, bus), "who waits with a whole operation was admitted");
         Some(&input[input.len() - left - 1..])
     }
 

@@ -42,6 +42,11 @@ impl Delivery {
         }
     }
 
+    /// Whether a publisher of this shard is held back.
+    pub fn holds_back(&self, id: ConnectionId) -> bool {
+        self.receivers.get(id).is_some_and(|receiver| receiver.pauses > 0)
+    }
+
     /// Stops receiving from a publisher of this shard, for one more reason.
     pub fn hold_back(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         self.letters_pauses += u32::from(id == ConnectionId::LETTERS);

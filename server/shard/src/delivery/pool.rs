@@ -63,7 +63,7 @@ pub struct BufferPool {
     thrifty_beyond: usize,
     lent_bytes_for_large_max: usize,
     /// The last shared payload without its headers, which were so long; and with those that say these flags
-    /// and this correlation id. Until the next tick; in a thrifty pool for one event, as they are not counted.
+    /// and this correlation id. Not counted: kept until the next tick, or for one event if thrifty.
     pub without_headers: Remade<usize>,
     pub with_headers: Remade<(u32, Flags, u64)>,
 }

@@ -2,7 +2,7 @@
 
 use super::batch::{Forward, HEAD_BYTES, MeshBatch, Record};
 use super::interest::Interest;
-use crate::identity::{ConnectionId, Nanos, PublisherId, ShardId};
+use crate::identity::{ConnectionId, Nanos, PublisherId, ShardId, ShardSet};
 use crate::lanes::{LANES, Lane, Scheduler};
 use crate::ledger::OWN_BYTES_MIN;
 use crate::limits::{Limits, Shares};
@@ -14,7 +14,7 @@ use crate::turn::Turn;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
-/// A link takes a small message of each publisher that it does not hold back yet, up to so many times its limit.
+/// A link takes a small message of each publisher that it does not yet hold back, up to so many limits.
 const FIRST_OF_EACH_TIMES: usize = 4;
 
 /// For so long a publisher is believed to outrun a receiver of another shard; it is told so anew meanwhile.
@@ -131,7 +131,7 @@ impl Mesh {
             return Forwarded::Dropped;
         }
         let size = forward.message.publication.size(forward.message.subject);
-        // Runs and batches are added whole, so some publishers can take all the room for small messages.
+        // A crowd, with one message each, can take all the room for small ones.
         let most = if is_new && size.sent_bytes() <= OWN_BYTES_MIN.min(self.limits.mesh_part_bytes()) {
             FIRST_OF_EACH_TIMES * self.limits.mesh_pending_bytes_max
         } else {
@@ -196,6 +196,11 @@ impl Mesh {
 
     pub fn is_half_full(&self, shard: ShardId) -> bool {
         self.links[usize::from(shard)].pending_bytes() > self.limits.mesh_pending_bytes_max / 2
+    }
+
+    #[inline(never)]
+    pub fn is_any_half_full(&self, shards: ShardSet) -> bool {
+        shards.iter().any(|shard| self.is_half_full(shard))
     }
 
     /// Whether a client's message of so many bytes is taken.
@@ -521,85 +526,4 @@ impl Beside {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::batch::{Read, Way};
-    use super::*;
-    use crate::message::{Message, Payload, Publication};
-    use ringbolt_protocol::command::Flags;
-
-    #[test]
-    fn batches_leave_in_order_and_the_edge_is_told_once() {
-        let mut link = Link::default();
-        let record = |sequence| Record::InterestInForce { sequence };
-        assert!(link.push(&record(1), 16));
-        assert!((2..=5).all(|sequence| !link.push(&record(sequence), 16)));
-        let mut seen = Vec::new();
-        while let Some(batch) = link.take(Shares::default()) {
-            seen.extend(batch.records().map(|record| match record {
-                Read::Control(Record::InterestInForce { sequence }) => sequence,
-                other => panic!("{other:?}"),
-            }));
-        }
-        assert_eq!(seen, [1, 2, 3, 4, 5]);
-        assert_eq!(link.pending_bytes(), 0);
-        assert!(!link.room());
-        assert!(link.push(&record(6), 16), "told again after the room was reported");
-    }
-
-    #[test]
-    fn interest_overtakes_every_message_and_no_other_interest() {
-        let mut link = Link::default();
-        let publication = Publication { flags: Flags(1), ..Publication::EMPTY };
-        let message = Message { subject: "a", publication: &publication };
-        let way = Way { subject_hash: 0, plain: true, group: None, hops: 0 };
-        let _told = link.push_message(&Forward { message: &message, way }, 64);
-        for sequence in 1..=9 {
-            let account = publication.account;
-            let record = Record::Interest { sequence, account, count: 1, pattern: "inbox", group: None };
-            let _told = link.push(&record, 64);
-        }
-        link.check();
-        let mut seen = Vec::new();
-        while let Some(batch) = link.take(Shares::default()) {
-            seen.extend(batch.records().map(|record| match record {
-                Read::Control(Record::Interest { sequence, .. }) => sequence,
-                Read::Publish(_) => u64::MAX,
-                other => panic!("{other:?}"),
-            }));
-        }
-        assert_eq!(seen, [1, 2, 3, 4, 5, 6, 7, 8, 9, u64::MAX]);
-    }
-
-    #[test]
-    fn lanes_overtake_each_other_and_a_fence_is_last() {
-        let mut link = Link::default();
-        let payload = [0; 64];
-        let push = |link: &mut Link, lane: u8, number: u64| {
-            let payload = Payload::Copied(&payload);
-            let publication =
-                Publication { flags: Flags(lane), correlation_id: number, payload, ..Publication::EMPTY };
-            let message = Message { subject: "a", publication: &publication };
-            let way = Way { subject_hash: 0, plain: true, group: None, hops: 0 };
-            link.push_message(&Forward { message: &message, way }, 1)
-        };
-        // Lane 4 of the wire is background, 0 normal, 1 critical.
-        for number in 0..3 {
-            for lane in [4, 0, 1] {
-                let _told = push(&mut link, lane, number);
-            }
-        }
-        let shed = link.shed_below(Lane::Normal);
-        assert_eq!((shed, link.shed_below(Lane::Background)), (1, 0), "only what is less important");
-        assert_eq!(link.take(Shares::default()).map(|batch| batch.messages()), Some(1));
-        let _told = link.push(&Record::Fence, 1);
-        let mut seen = Vec::new();
-        while let Some(batch) = link.take(Shares::default()) {
-            seen.extend(batch.records().map(|record| match record {
-                Read::Publish(publish) => (publish.publication.flags.0, publish.publication.correlation_id),
-                Read::Control(_) => (u8::MAX, 0),
-            }));
-        }
-        assert_eq!(seen, [(1, 1), (1, 2), (0, 0), (0, 1), (0, 2), (4, 1), (4, 2), (u8::MAX, 0)]);
-        assert_eq!((link.pending_bytes(), link.pending_batches()), (0, 0));
-    }
-}
+mod tests;

@@ -331,11 +331,6 @@ impl Route {
         self.costly.get()
     }
 
-    /// The next message is to wait for a later turn if this one is overdrawn, however few get it.
-    pub fn make_next_costly(&self) {
-        self.costly.set(true);
-    }
-
     /// Steps that a message, or a run, of so many bytes takes beside reading it and choosing members.
     #[cold]
     pub fn steps(&self, bytes: usize) -> usize {

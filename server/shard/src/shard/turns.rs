@@ -67,7 +67,7 @@ impl Members {
     /// Whether what a client says is not to be handled yet. What it says while it is verified is, and kept.
     fn is_held_back(&self, id: ConnectionId) -> bool {
         let publisher = PublisherId { shard: self.bus.outlets.own, connection: id };
-        self.bus.outlets.delivery.receivers.get(id).is_some_and(|receiver| receiver.pauses > 0)
+        self.bus.outlets.delivery.holds_back(id)
             && (!self.bus.hurries || self.bus.wide.concerns(publisher))
             && self.clients.get(id).is_some_and(|client| client.sender().stage != Stage::Verifying)
     }

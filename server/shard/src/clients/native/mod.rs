@@ -39,6 +39,8 @@ pub struct NativeClient {
     promise: Promise,
     /// Of one frame: as large as this client was promised, whatever the limit is since.
     limits: DecodeLimits,
+    /// Messages that are published of the batch that it is heard from next.
+    batch_done: u16,
     /// Subjects by the numbers it gave them.
     subjects: Vec<Option<SubjectId>>,
 }
@@ -56,6 +58,7 @@ impl NativeClient {
             promise: Promise::default(),
             // Nothing but a HELLO may come first.
             limits: DecodeLimits { body_bytes_max: CONTROL_BODY_BYTES_MAX },
+            batch_done: 0,
             subjects: Vec::new(),
         }
     }

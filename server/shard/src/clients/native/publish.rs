@@ -245,7 +245,7 @@ impl NativeClient {
     }
 
     /// Handles a PUBLISH_BATCH, whose body is the end of the frame. Apart from the other frames its loops
-    /// have the registers for themselves.
+    /// have the registers for themselves. One that is not a run may end early: it is then to be heard again.
     #[inline(never)]
     pub(super) fn publish_batch(
         &mut self,
@@ -263,8 +263,9 @@ impl NativeClient {
             header_bytes: 0,
             payload: b"",
         };
-        let messages = u64::from(batch.messages.count());
-        let payload_bytes = || batch.messages.payloads().map(<[u8]>::len).sum();
+        let done = usize::from(std::mem::take(&mut self.batch_done));
+        let messages = u64::from(batch.messages.count()) - done as u64;
+        let payload_bytes = || batch.messages.payloads().skip(done).map(<[u8]>::len).sum();
         if let SubjectRef::Literal(text @ [b'$', ..]) = batch.subject
             && reserved::refuses_number(text)
         {
@@ -288,7 +289,7 @@ impl NativeClient {
         let common = self.publication(subject, &about, None, bus);
         let small = largest < bus.limits().shared_payload_bytes_min
             && batch.messages.bytes().len() + HEADER_BYTES <= bus.limits().outbox_segment_bytes;
-        if small {
+        if small && done == 0 {
             let mut spans = std::mem::take(&mut bus.outlets.delivery.spans);
             refill(&mut spans, batch.messages.spans());
             debug_assert_eq!(spans.len() as u64, messages, "every message of the batch stands somewhere");
@@ -302,19 +303,37 @@ impl NativeClient {
                 return;
             }
         }
-        for payload in batch.messages.payloads() {
+        self.publish_each((batch, done), &about, &Publication { backing, ..common }, bus, turn);
+    }
+
+    /// Publishes the messages of a batch after the first `done`, until its publisher is held back or has had
+    /// its share, however much reading the frame has taken.
+    fn publish_each(
+        &mut self,
+        (batch, done): (&PublishBatch<'_>, usize),
+        about: &Publish<'_>,
+        common: &Publication<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        let until = turn.taken() + bus.outlets.delivery.turns.of(bus.limits().client_steps as usize) as i64;
+        for (number, payload) in batch.messages.payloads().enumerate().skip(done) {
+            if !turn.may_go_on()
+                && number > done
+                && (turn.taken() >= until || bus.outlets.delivery.holds_back(self.sender.id))
+            {
+                self.batch_done = u16::try_from(number).expect("a batch has 1024 at most");
+                return;
+            }
             // Other subjects may have been looked up since, and this one's number be another's.
-            let Ok(subject) = self.acceptable(&about, (FrameType::PublishBatch, payload.len()), bus, turn)
+            let Ok(subject) = self.acceptable(about, (FrameType::PublishBatch, payload.len()), bus, turn)
             else {
                 return;
             };
             self.sender.count(1, payload.len(), turn);
             turn.charge(steps_of(0));
-            if bus.outlets.delivery.has_long_ids {
-                bus.accounts.space(common.account).route(subject).2.make_next_costly();
-            }
             let payload = Payload::Copied(payload);
-            bus.publish(&Publication { subject, payload, backing, ..common }, turn);
+            bus.publish(&Publication { subject, payload, ..*common }, turn);
         }
     }
 }

@@ -90,7 +90,7 @@ impl NativeClient {
                     debug_assert!((1..=input.len()).contains(&consumed), "a frame is a part of the input");
                     turn.charge(steps_of(consumed));
                     if !self.frame(&frame, None, bus, turn) {
-                        return Ok(&[]);
+                        return Ok(if self.batch_done > 0 { input } else { &[] });
                     }
                     let (first, rest) = input.split_at(consumed);
                     input = rest;
@@ -158,16 +158,20 @@ impl NativeClient {
         {
             return Ok(self.sender.set_aside(partial, screened, (received, input.len()), bus));
         }
-        self.sender.has_gathered();
-        let go_on = if partial.len() >= bus.limits().shared_payload_bytes_min {
+        let go_on;
+        if partial.len() >= bus.limits().shared_payload_bytes_min {
             // Gathered anyway: its payload is shared from here instead of being copied once more.
             let backing = bus.outlets.delivery.pool.share(partial);
-            self.gathered_frame(&backing, Some(&backing), bus, turn)?
+            go_on = self.gathered_frame(&backing, Some(&backing), bus, turn)?;
+            partial = if self.batch_done > 0 { backing.into() } else { Vec::new() };
         } else {
-            let go_on = self.gathered_frame(&partial, None, bus, turn)?;
-            bus.outlets.delivery.pool.give(partial);
-            go_on
-        };
+            go_on = self.gathered_frame(&partial, None, bus, turn)?;
+        }
+        if self.batch_done > 0 {
+            return Ok(self.sender.set_aside(partial, Screened::Wait, (received, input.len()), bus));
+        }
+        self.sender.has_gathered();
+        bus.outlets.delivery.pool.give(partial);
         Ok(go_on.then_some(input))
     }
 
@@ -190,6 +194,8 @@ impl NativeClient {
                 self.violation(self.greeting.awaited(), bus, turn);
                 return all;
             }
+            // All of it was metered when it was begun.
+            Frame::PublishBatch(_) if self.batch_done > 0 => return Screened::Pass,
             Frame::Publish(publish) if self.is_denied(publish.subject, bus, turn) => return Screened::Pass,
             Frame::PublishBatch(batch) if self.is_denied(batch.subject, bus, turn) => return Screened::Pass,
             Frame::Publish(publish) => {
@@ -242,7 +248,8 @@ impl NativeClient {
         }
     }
 
-    /// Handles one frame. Returns whether the connection takes more.
+    /// Handles one frame. Returns whether the next may follow: not once the connection has ended, nor before
+    /// the rest of a batch.
     #[inline]
     fn frame(
         &mut self,
@@ -254,7 +261,12 @@ impl NativeClient {
         match frame {
             Frame::Publish(publish) => self.publish(publish, backing, bus, turn),
             Frame::Control(control) => self.control(control, bus, turn),
-            Frame::PublishBatch(batch) => self.publish_batch(batch, backing, bus, turn),
+            Frame::PublishBatch(batch) => {
+                self.publish_batch(batch, backing, bus, turn);
+                if self.batch_done > 0 {
+                    return false;
+                }
+            }
             Frame::Deliver(_) | Frame::DeliverBatch(_) => {
                 self.violation("deliveries go from the server to the client only", bus, turn);
             }
