@@ -97,10 +97,19 @@ fn a_client_is_asked_to_leave_and_kicked_by_its_number() {
 fn an_account_is_told_of_itself_alone_also_through_an_import_and_asks_little_at_once() {
     let (mut realm, account) = (Realm::new(), nkeys::KeyPair::new_account());
     let (key, system) = (account.public_key(), realm.operator.system.public_key());
-    let subject = format!("$SYS.REQ.ACCOUNT.{key}.*");
-    let import =
-        json!({ "type": "service", "account": system, "subject": subject, "local_subject": "own.*" });
-    assert!(realm.push(&account, &json!({ "imports": [import] })));
+    let import = |account: &str, subject: &str, local: &str| {
+        let kind = "service";
+        json!({ "type": kind, "account": account, "subject": subject, "local_subject": local })
+    };
+    let mut imports = vec![import(&system, &format!("$SYS.REQ.ACCOUNT.{key}.*"), "own.*")];
+    for between in [(); 6].map(|()| nkeys::KeyPair::new_account()) {
+        let its_key = between.public_key();
+        let asks = import(&system, &format!("$SYS.REQ.ACCOUNT.{its_key}.CONNZ"), "asks");
+        let export = json!({ "type": "service", "subject": "asks" });
+        assert!(realm.push(&between, &json!({ "imports": [asks], "exports": [export] })));
+        imports.push(import(&its_key, "asks", "many"));
+    }
+    assert!(realm.push(&account, &json!({ "imports": imports })));
     let mut client = Nats::of(&realm.server, &Creds::plain(&account));
     let creds = Creds::plain(&account);
     let proof = ringbolt_protocol::native::control::Proof { jwt: &creds.jwt, ..Default::default() };
@@ -111,7 +120,12 @@ fn an_account_is_told_of_itself_alone_also_through_an_import_and_asks_little_at_
     (0..1000).for_each(|_| writer.message_head(0, &mut batch));
     writer.finish(&mut batch);
     native.write(&batch);
-    realm.server.await_metric("ringbolt_system_requests_dropped_total", |count| count == 996.0);
+    native.barrier();
+    // A batch waits for each answer; of what one message becomes, four are taken.
+    native.publish("many", b"");
+    native.barrier();
+    realm.server.await_metric("ringbolt_system_requests_total", |count| count > 1006.0);
+    realm.server.await_metric("ringbolt_system_requests_dropped_total", |count| count == 2.0);
     let options = json!({ "acc": system, "account": system, "accounts": [system], "auth": true }).to_string();
     for subject in [
         "$SYS.REQ.SERVER.PING.CONNZ",
