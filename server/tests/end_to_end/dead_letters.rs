@@ -70,7 +70,7 @@ fn a_rejected_job_is_worked_off_when_it_is_replayed() {
     assert!(job.payload.ends_with(b"mend it"));
     worker.write(&publish_frame(&job.reply.expect("where to settle"), None, 0, b"+ACK"));
     worker.barrier();
-    assert_eq!(server.metric("ringbolt_work_messages"), 0.0);
+    server.await_metric("ringbolt_work_messages", |kept| kept == 0.0);
 }
 
 #[test]
