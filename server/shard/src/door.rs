@@ -4,16 +4,21 @@
 use crate::accounts::links::Hop;
 use crate::bus::Bus;
 use crate::delivery::fan_out::FanOut;
+use crate::delivery::many::Writing;
 use crate::delivery::pool::is_loose;
 use crate::delivery::run::{COMMON_BYTES_MIN, Run};
 use crate::identity::{AccountId, ConnectionId, PublisherId};
-use crate::limits::Limits;
+use crate::ledger::Kind;
 use crate::mesh::batch::{MeshPublish, TEXT_BYTES_MAX};
 use crate::message::{Marks, Message, Payload, Publication, steps_of_heeding};
 use crate::metrics::Counter;
+use crate::outlets::Outlets;
+use crate::requests::Requests;
 use crate::router::subjects::SubjectId;
 use crate::router::{Route, Size};
-use crate::steps::{RUN_STEPS, steps_of, steps_of_rules, steps_of_text};
+use crate::steps::{
+    BRIEF_STEPS, RUN_STEPS, TurnLength, steps_of, steps_of_filling, steps_of_rules, steps_of_text,
+};
 use crate::system;
 use crate::turn::Turn;
 use bytes::Bytes;
@@ -26,6 +31,9 @@ use std::collections::BTreeMap;
 const TOLD_AMONG_MAX: usize = 1 << 10;
 /// Services that may pass one request on to further ones: each may have many.
 const PASSED_ON_MAX: usize = 16;
+/// Messages are put off while those that wait take less than one part in so many of the memory: far less than
+/// where they are dropped.
+const PUT_OFF_OF_MEMORY: usize = 16;
 
 impl Bus {
     /// Delivers a publication to all who want it. Returns whether anyone took it, or it is a dead letter.
@@ -81,9 +89,11 @@ impl Bus {
         }
         let account = publication.account;
         let (subject, _, route) = self.accounts.space(account).route(publication.subject);
+        if !self.requests.concern(account, subject) {
+            return None;
+        }
         // What is delivered in pieces would come after word that it was the last.
-        let is_wide = route.is_wide(publication.size(subject), &self.outlets.limits);
-        if is_wide || !self.requests.concern(account, subject) {
+        if self.outlets.delivery.is_wide(route, publication.size(subject), turn) {
             return None;
         }
         self.requests.late(account, subject, publication.correlation_id, turn)
@@ -102,15 +112,20 @@ impl Bus {
         if route.is_costly() {
             turn.charge(route.walk_steps());
             let size = publication.size(subject);
-            // In a batch, what one message has taken too much the next ones wait for, in order.
+            // What one message of an event has taken too much, the next ones wait for, in order.
             let waits = turn.overdrawn() > self.outlets.limits.piece_steps.into()
-                || !self.wide.is_empty() && self.wide.concerns(publication.publisher);
-            if route.is_wide(size, &self.outlets.limits) || waits && !publication.publisher.is_server() {
+                || !self.wide.is_empty() && self.wide.concerns(publication.publisher)
+                || is_put_off(route, size, &self.outlets)
+                    && !self.requests.concern(publication.account, subject);
+            if self.outlets.delivery.is_wide(route, size, turn) || waits && !publication.publisher.is_server()
+            {
                 return self.publish_wide(publication, except, turn);
             }
             turn.charge(route.steps(size.sent_bytes()));
-            if except.is_none() && is_written_once(route, publication, &self.outlets.limits) {
-                return self.publish_alike(publication, turn);
+            if except.is_none()
+                && let Some(writing) = writing_for(route, publication, &self.outlets)
+            {
+                return self.publish_to_many(publication, writing, turn);
             }
         }
         if route.is_empty() {
@@ -136,18 +151,24 @@ impl Bus {
         }
     }
 
-    /// Likewise, to many who get the same.
+    /// Likewise, to many.
     #[cold]
     #[inline(never)]
-    fn publish_alike(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
+    fn publish_to_many(
+        &mut self,
+        publication: &Publication<'_>,
+        writing: Writing,
+        turn: &mut Turn<'_>,
+    ) -> bool {
         // For those who do not get it alike.
         let shared = worth_sharing(publication, self.outlets.limits.shared_payload_bytes_min);
         let publication = &with_payload(publication, shared.as_ref());
         let space = self.accounts.space(publication.account);
         let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
         let message = Message { subject, publication };
-        let outlets = &mut self.outlets;
-        FanOut { outlets, subject_hash, hops: 0, foreign: false }.everyone_alike(route, &message, turn)
+        let foreign = route.foreign || publication.foreign;
+        let mut fan_out = FanOut { outlets: &mut self.outlets, subject_hash, hops: 0, foreign };
+        fan_out.plain_many(route, writing, &message, turn) | fan_out.elsewhere(route, &message, turn)
     }
 
     /// Whether to look for a run of messages to a subject. Once one was refused, the route is asked first:
@@ -161,10 +182,8 @@ impl Bus {
     fn takes_runs_again(&mut self, account: AccountId, subject: SubjectId) -> bool {
         let is_linked = self.accounts.links.concern(account);
         let (subject, _, route) = self.accounts.space(account).route(subject);
-        self.refuses_runs = is_linked
-            || !route.by_receiver
-            || self.requests.concern(account, subject)
-            || self.outlets.mesh.is_any_half_full(route.remote);
+        self.refuses_runs =
+            is_linked || refuses_runs(route, (account, subject), &self.requests, &self.outlets);
         !self.refuses_runs
     }
 
@@ -182,9 +201,7 @@ impl Bus {
         let is_linked = self.accounts.links.concern(account);
         let space = self.accounts.space(account);
         let (subject, subject_hash, route) = space.subjects.route(common.subject, &space.router);
-        // A run would be added to a link whole, and those of a crowd would overflow it.
-        let is_jammed = !route.remote.is_empty() && self.outlets.mesh.is_any_half_full(route.remote);
-        if is_linked || is_jammed || !route.by_receiver || self.requests.concern(account, subject) {
+        if is_linked || refuses_runs(route, (account, subject), &self.requests, &self.outlets) {
             self.refuses_runs = true;
             return run.first(0);
         }
@@ -199,7 +216,11 @@ impl Bus {
             // written once only if it is by itself.
             let is_large = run.payload_bytes >= COMMON_BYTES_MIN * run.messages() as usize;
             let alone = is_large && route.has_many_alike() && self.outlets.delivery.emergency.is_tight();
-            if alone || route.is_wide(Size::default(), &self.outlets.limits) {
+            let size = Size::default();
+            if alone
+                || is_put_off(route, size, &self.outlets)
+                || self.outlets.delivery.is_wide(route, size, turn)
+            {
                 return run.first(0);
             }
             let steps = self.outlets.delivery.turns.of(RUN_STEPS) as i64;
@@ -368,14 +389,17 @@ impl Bus {
         let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
         turn.charge(steps_of(0));
         if route.is_costly() {
-            if is_too_dear(route, publication.size(subject), !now, &self.outlets.limits, turn) {
+            if is_too_dear(route, publication.size(subject), !now, &self.outlets, turn) {
                 return true;
             }
-            let alike = is_written_once(route, &publication, &self.outlets.limits);
-            if alike && way.plain && !self.requests.concern(publication.account, subject) {
+            if let Some(writing) = writing_for(route, &publication, &self.outlets)
+                && way.plain
+                && !self.requests.concern(publication.account, subject)
+            {
+                let foreign = route.foreign || self.outlets.delivery.is_foreign(publication.reply);
                 let (message, outlets) = (Message { subject, publication: &publication }, &mut self.outlets);
-                let mut fan_out = FanOut { outlets, subject_hash, hops: way.hops, foreign: false };
-                fan_out.plain_alike(route, &message, turn);
+                let mut fan_out = FanOut { outlets, subject_hash, hops: way.hops, foreign };
+                fan_out.plain_many(route, writing, &message, turn);
                 way.plain = false;
             }
         }
@@ -405,26 +429,64 @@ impl Bus {
     }
 }
 
+/// Whether messages to a subject must go one by one, though its account has no links.
+#[inline]
+fn refuses_runs(
+    route: &Route,
+    (account, subject): (AccountId, &str),
+    requests: &Requests,
+    outlets: &Outlets,
+) -> bool {
+    // A run would be added to a link whole, and those of a crowd would overflow it.
+    let is_jammed = !route.remote.is_empty() && outlets.mesh.is_any_half_full(route.remote);
+    is_jammed || !route.by_receiver || requests.concern(account, subject)
+}
+
 /// Whether a message of another shard is to wait: it is for very many, or a turn's work is done. If not, it
 /// is charged.
 #[cold]
 #[inline(never)]
-fn is_too_dear(route: &Route, size: Size, may_wait: bool, limits: &Limits, turn: &mut Turn<'_>) -> bool {
+fn is_too_dear(route: &Route, size: Size, may_wait: bool, outlets: &Outlets, turn: &mut Turn<'_>) -> bool {
     turn.charge(route.walk_steps());
-    let over = turn.taken() > limits.turn_steps.into();
-    let waits = may_wait && (over || route.is_wide(size, limits));
+    let (delivery, mut steps) = (&outlets.delivery, outlets.limits.turn_steps as usize);
+    // To wait takes time itself: a short turn is worth that only where outboxes fill.
+    if delivery.pool.is_thrifty() {
+        steps = delivery.turns.of(steps);
+    }
+    let over = turn.taken() > steps as i64;
+    let waits = may_wait && (over || is_put_off(route, size, outlets) || delivery.is_wide(route, size, turn));
     if !waits {
         turn.charge(route.steps(size.sent_bytes()));
     }
     waits
 }
 
-/// Whether a message is written once for many who get it alike, instead of to each of them.
+/// How a message is written to those here, if not as it is for a few.
 #[inline]
-fn is_written_once(route: &Route, publication: &Publication<'_>, limits: &Limits) -> bool {
-    let is_plain = publication.header_bytes == 0 && publication.reply.is_none();
-    let bytes = publication.payload.bytes().len();
-    is_plain && (COMMON_BYTES_MIN..=limits.outbox_segment_bytes).contains(&bytes) && route.has_many_alike()
+fn writing_for(route: &Route, publication: &Publication<'_>, outlets: &Outlets) -> Option<Writing> {
+    let is_plain = publication.header_bytes == 0 && publication.reply.is_none() && !route.foreign;
+    let (bytes, limits) = (publication.payload.bytes().len(), &outlets.limits);
+    if !route.has_many_plain() {
+        None
+    } else if is_plain && (COMMON_BYTES_MIN..=limits.outbox_segment_bytes).contains(&bytes) {
+        Some(Writing::Once)
+    } else {
+        let is_copied = bytes < limits.shared_payload_bytes_min;
+        (is_copied && outlets.delivery.pool.is_thrifty()).then_some(Writing::Filling)
+    }
+}
+
+/// Whether a message waits with those to very many because it is for many and came when a short turn was
+/// over. Else it would use up what the turn has for the brief ones behind it, in the reserve or in a link.
+#[inline]
+fn is_put_off(route: &Route, size: Size, outlets: &Outlets) -> bool {
+    let Outlets { delivery, limits, ledger, .. } = outlets;
+    let filling = || if delivery.pool.is_thrifty() { steps_of_filling(size.copied_bytes(limits)) } else { 0 };
+    delivery.is_late
+        && delivery.turns == TurnLength::Short
+        && route.has_many_plain()
+        && route.plain.len() * (1 + filling()) > BRIEF_STEPS
+        && ledger.of(Kind::Wide) < limits.memory_bytes_max / PUT_OFF_OF_MEMORY
 }
 
 /// The publication with the payload that is shared, if there is one.

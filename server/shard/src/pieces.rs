@@ -138,7 +138,7 @@ impl Bus {
     fn deliver_some(&mut self, part: &mut Part, most: i64, turn: &mut Turn<'_>) -> bool {
         let mut rest = part.rest.take();
         let marks = part.marks(self.identity.unix_epoch_nanos);
-        if rest.is_none() && !self.is_wide_part(part) {
+        if rest.is_none() && !self.is_wide_part(part, turn) {
             return self.deliver_narrow(part, &marks, turn);
         }
         let mut publication = part.publication(&marks, self.outlets.limits.shared_payload_bytes_min);
@@ -185,6 +185,7 @@ impl Bus {
                 To::OfShard { .. } | To::Nobody => None,
             };
             let some = &targets[..targets.len().min(targets_max)];
+            let some = fan_out.outlets.delivery.as_far_as_ids_allow(some, most);
             fan_out.plain_as_of(some, (part.made, except), &message, turn);
             taken = some.len() * each;
             turn.charge(taken);
@@ -205,9 +206,8 @@ impl Bus {
     }
 
     /// Whether a message is for very many here by now.
-    fn is_wide_part(&mut self, part: &Part) -> bool {
+    fn is_wide_part(&mut self, part: &Part, turn: &mut Turn<'_>) -> bool {
         let To::OfShard { plain, .. } = part.to else { return part.to != To::Nobody };
-        let limits = Rc::clone(&self.outlets.limits);
         let Some(space) = self.accounts.known_space(part.account) else { return false };
         let subject = space.subjects.resolve(Subject::trusted(&part.subject));
         let (_, _, route) = space.route(subject);
@@ -217,7 +217,7 @@ impl Bus {
             text_bytes,
             heeding_steps: steps_of_heeding(part.header_bytes),
         };
-        plain && route.is_wide(size, &limits)
+        plain && self.outlets.delivery.is_wide(route, size, turn)
     }
 
     /// One that another shard sent, and that waited only for those before it, or the place of one that was

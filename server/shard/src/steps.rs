@@ -35,6 +35,13 @@ pub const LITTLE_BYTES: usize = 2304;
 /// Bytes that are copied in a step.
 pub const BYTES_A_STEP: usize = 512;
 
+/// Steps that it takes to write so many bytes to memory that is new to the process: the kernel takes some
+/// microseconds for a page.
+#[inline]
+pub fn steps_of_filling(bytes: usize) -> usize {
+    bytes / 32
+}
+
 /// Steps that it takes to read an operation of so many bytes, and to do what it says to a few receivers.
 #[inline]
 pub fn steps_of(bytes: usize) -> usize {
@@ -49,6 +56,9 @@ const TEXT_BYTES_A_STEP: usize = 32;
 pub fn steps_of_text(bytes: usize) -> usize {
     bytes / TEXT_BYTES_A_STEP
 }
+
+/// What one connection has of a turn's reserve: a request, with a subscription for its reply.
+pub const BRIEF_STEPS: usize = 128;
 
 /// Steps that it takes to let a client in.
 pub const CONNECT_STEPS: usize = 128;

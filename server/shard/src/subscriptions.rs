@@ -39,7 +39,7 @@ impl Bus {
         debug_assert!(work.is_none() || group.is_some(), "who acknowledges is a member of a group");
         let durable = group.and_then(durable_name);
         let subscription = Subscription::new(wanted, id.slot, delivery.subscriptions_made);
-        delivery.has_long_ids |= subscription.long_id_bytes() > 0;
+        delivery.has_long_ids |= subscription.id_steps() > 0;
         let key = delivery.subscriptions.insert(subscription);
         delivery.subscriptions_made += 1;
         receiver.subscriptions.insert((client_id, sid), key, self.outlets.seed);

@@ -13,7 +13,7 @@ use crate::turn::Turn;
 
 pub const USER_INFO: &str = "$SYS.REQ.USER.INFO";
 
-/// Through imports, one batch or message may be many requests.
+/// Through imports, one message may be many requests.
 const UNDER_WAY_MAX: u32 = 4;
 
 /// Who answers at a subject of an account.

@@ -5,15 +5,19 @@ use ringbolt_protocol::command::{Flags, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_server::sim::{SimClient, small_limits};
 use ringbolt_shard::access::Access;
+use ringbolt_shard::delivery::Segment;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{Event, Nanos, Opening};
+use ringbolt_shard::{Event, Nanos, Opening, TurnLength};
 use std::collections::BTreeSet;
 
 /// The slot of a native client.
 const NATIVE: u32 = 299;
+const MEMORY: usize = 1 << 30;
 /// Steps of a client's share, as bytes.
 const SHARE: u64 = 2 << 20;
+/// Likewise, of new memory.
+const FILLED_SHARE: u64 = SHARE / 16;
 
 /// So many NATS clients, each of which says that after `CONNECT` with headers or without.
 fn crowd(count: u32, headers: fn(u32) -> bool, words: impl Fn(u32) -> String) -> Lone {
@@ -25,6 +29,7 @@ fn crowd(count: u32, headers: fn(u32) -> bool, words: impl Fn(u32) -> String) ->
         outbox_bytes_max: 1 << 26,
         mesh_pending_bytes_max: 1 << 22,
         outbox_segment_bytes: 64 << 10,
+        memory_bytes_max: MEMORY,
         ..small_limits(1)
     };
     let limits = Limits { piece_steps: 8192, turn_steps: 4096, client_steps: 4096, ..large };
@@ -47,10 +52,11 @@ fn native(speak: impl FnOnce(&mut SimClient)) -> Vec<u8> {
     words.take_written()
 }
 
-/// Bytes in all outboxes after the one turn in which a client says that.
+/// Bytes that outboxes grow by in the one turn in which a client says that.
 fn queued(lone: &mut Lone, slot: u32, words: impl AsRef<[u8]>) -> u64 {
+    let before = lone.count(Counter::OutboxBytes);
     lone.handle(1000, Event::Bytes(client(slot), words.as_ref()));
-    lone.count(Counter::OutboxBytes)
+    lone.count(Counter::OutboxBytes) - before
 }
 
 fn with_long_ids(count: u32) -> Lone {
@@ -67,9 +73,81 @@ fn long_ids_and_replies_are_paid_for_with_each_line_that_has_them() {
         queued(&mut with_long_ids(2), 0, "PUB a 0\r\n\r\n".repeat(2900)),
         queued(&mut with_long_ids(40), 0, "PUB a 0\r\n\r\n".repeat(500)),
         queued(&mut with_long_ids(40), 0, "PUB a r 0\r\n\r\n".repeat(500)),
-        queued(&mut wanting_all(200, |_| true), 0, format!("PUB a {:03900} 0\r\n\r\n", 0).repeat(16)),
     ];
-    assert!(bytes.iter().all(|bytes| (SHARE / 2..SHARE * 3 / 2).contains(bytes)), "{bytes:?}");
+    assert!(bytes.iter().all(|bytes| (FILLED_SHARE / 2..FILLED_SHARE * 3 / 2).contains(bytes)), "{bytes:?}");
+    let bytes = queued(&mut wanting_all(200, |_| true), 0, format!("PUB a {:03900} 0\r\n\r\n", 0).repeat(16));
+    assert!((SHARE / 2..SHARE * 3 / 2).contains(&bytes), "{bytes}");
+}
+
+#[test]
+fn a_message_to_many_long_ids_goes_in_pieces() {
+    for words in ["PUB a 0\r\n\r\n", "PUB a r 0\r\n\r\n"] {
+        let mut lone = with_long_ids(250);
+        assert_eq!(queued(&mut lone, 0, words.repeat(3)), 0);
+        let mut bytes = vec![lone.count(Counter::OutboxBytes)];
+        while lone.handle(1000, Event::Continue).2 {
+            bytes.push(lone.count(Counter::OutboxBytes));
+        }
+        bytes.push(lone.count(Counter::OutboxBytes));
+        assert!(bytes.windows(2).all(|pair| pair[1] - pair[0] < 3 * FILLED_SHARE), "{bytes:?}");
+        assert_eq!(lone.count(Counter::MessagesOut), 3 * 250);
+    }
+}
+
+#[test]
+fn what_is_copied_to_outboxes_that_hold_much_is_paid_for_as_new_memory_and_moves_little() {
+    let mut lone = wanting_all(100, |_| true);
+    let words = format!("PUB a r 250\r\n{:250}\r\n", "").repeat(50);
+    let mut taken = Vec::new();
+    while lone.count(Counter::OutboxBytes) < MEMORY as u64 / 32 {
+        taken.push(queued(&mut lone, 0, &words));
+        lone.catch_up();
+    }
+    let (first, last) = (taken[0], taken[taken.len() - 1]);
+    assert!(first > 4 * FILLED_SHARE && (1..FILLED_SHARE * 3 / 2).contains(&last), "{taken:?}");
+    let mut segments = Vec::new();
+    lone.shard.take_segments(Nanos(1000), client(1), &mut segments);
+    let room = |segment: &Segment| match segment {
+        Segment::Copied(buffer) => (buffer.len(), buffer.capacity()),
+        other => panic!("{other:?}"),
+    };
+    let rooms: Vec<(usize, usize)> = segments.iter().map(room).collect();
+    let (large, small) = rooms.split_at(rooms.partition_point(|&(_, room)| room > 8 << 10));
+    assert!(
+        large.iter().all(|(bytes, room)| bytes < room && room - bytes < 400),
+        "filled, not moved: {rooms:?}"
+    );
+    assert!(!large.is_empty() && small.len() > 10, "{rooms:?}");
+}
+
+/// A shard whose turn is spent, with 200 subscriptions to `many` and one to `one.200`.
+fn spent(length: TurnLength) -> Lone {
+    let mut lone = crowd(
+        202,
+        |_| true,
+        |slot| match slot {
+            ..200 => "SUB many 1\r\n".to_owned(),
+            _ => format!("SUB one.{slot} 1\r\n"),
+        },
+    );
+    lone.handle(1, Event::Turns(length));
+    lone.handle(1000, Event::Bytes(client(201), "PUB none r 0\r\n\r\n".repeat(2000).as_bytes()));
+    assert!(lone.shard.is_spent(Nanos(1000)));
+    lone
+}
+
+#[test]
+fn a_crowd_that_says_little_to_many_leaves_the_reserve_of_a_short_turn_to_others() {
+    for (length, at_once) in [(TurnLength::Short, 1..=1), (TurnLength::Long, 3000..=4200)] {
+        let mut lone = spent(length);
+        for (slot, subject) in (0..30).map(|slot| (slot, "many")).chain([(30, "one.200")]) {
+            lone.handle(1000, Event::Brief(client(slot)));
+            queued(&mut lone, slot, format!("PUB {subject} 0\r\n\r\n"));
+        }
+        assert!(at_once.contains(&lone.count(Counter::MessagesOut)), "{length:?}");
+        lone.catch_up();
+        assert_eq!(lone.count(Counter::MessagesOut), 30 * 200 + 1);
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{Received, SimClient, World, small_limits};
 use ringbolt_shard::TICK_NANOS;
+use ringbolt_shard::TurnLength;
 use ringbolt_shard::limits::{Limits, SlowConsumerPolicy};
 use ringbolt_shard::metrics::Counter;
 use std::collections::BTreeSet;
@@ -388,6 +389,31 @@ fn a_request_passes_a_link_that_a_crowd_has_filled() {
     }
     world.settle(&BTreeSet::new());
     assert_eq!(world.clients[listener].payloads(2), [b"ask"]);
+}
+
+/// What is for many waits on the other side, so that the link is short again after one turn.
+#[test]
+fn a_request_of_another_shard_is_not_behind_messages_to_many_once_a_short_turn_is_over() {
+    let many = Limits { subscriptions_max: 200, outbox_bytes_max: 1 << 20, ..small_limits(2) };
+    let mut world =
+        World::new(Limits { turn_steps: 4000, client_steps: 4000, mesh_batch_bytes: 512, ..many }, 1);
+    let (crowd, listener) = (client(&mut world, 1, &["a"; 150]), client(&mut world, 1, &["b"]));
+    let publishers: Vec<usize> = (0..41).map(|_| client(&mut world, 0, &[])).collect();
+    (0..2).for_each(|shard| world.change_turns(shard, TurnLength::Short));
+    world.tick(1000);
+    for (publisher, subject) in publishers.into_iter().zip(["a"; 40].into_iter().chain(["b"])) {
+        world.clients[publisher].publish(subject, b"");
+        world.write(publisher);
+        assert!(world.receive(publisher, usize::MAX));
+    }
+    while world.send_batch(0, 1) {
+        world.receive_batch(0, 1);
+    }
+    assert!(world.queued_bytes(listener) > 0);
+    let early = world.count(Counter::MessagesOut);
+    assert!(early < 12 * 150, "{early}");
+    world.settle(&BTreeSet::new());
+    assert_eq!(deliveries(&world, crowd).len(), 40 * 150);
 }
 
 /// Large messages of many publishers, each one at once, leave room for what others ask.

@@ -12,16 +12,6 @@ use crate::tally;
 use crate::turn::Turn;
 
 impl Delivery {
-    /// As much of a run as the turn has steps for, where targets have long ids; one message at least, unless
-    /// it is a batch. Returns it, and the steps that those ids take in each of its messages.
-    #[cold]
-    pub fn within_long_ids<'r>(&self, targets: &[Target], run: Run<'r>, left: i64) -> (Run<'r>, usize) {
-        let of = |target: &Target| self.subscriptions.at(target.subscription).long_id_bytes();
-        let each = targets.iter().map(of).sum::<usize>().div_ceil(BYTES_A_STEP);
-        let messages = (left.max(0) as usize).checked_div(each).unwrap_or(usize::MAX);
-        (run.at_most(messages.max(1)), each)
-    }
-
     /// Whether a run is a batch that is written once for all of these, so that it is cheap however large.
     #[cold]
     pub fn share_batch(&mut self, targets: &[Target], run: &Run<'_>, common: &Message<'_>) -> bool {
@@ -103,8 +93,7 @@ impl Delivery {
             }
         };
         self.encoded.fill(shape, subscription, run, common);
-        let (limits, pool) = (&self.limits, &mut self.pool);
-        let written = self.encoded.put(&mut receiver.outbox, last, &self.doubled, limits, pool);
+        let written = self.encoded.put(&mut receiver.outbox, last, &self.doubled, &mut self.pool);
         debug_assert!(written <= run_bytes, "no more than was reckoned with");
         self.outbox_bytes += written;
         if receiver.outbox.wrote(written) {

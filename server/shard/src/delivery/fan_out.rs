@@ -1,7 +1,7 @@
 //! One message meeting its route: those who want it here, on other shards, and one of each queue group.
 
 use super::receiver::Receiver;
-use super::run::{Form, Run};
+use super::run::Run;
 use super::subscription::Subscription;
 use super::{Delivery, write_native, write_nats};
 use crate::event::Dialect;
@@ -17,7 +17,6 @@ use crate::tally;
 use crate::turn::Turn;
 use crate::work::options::key_header;
 use ringbolt_protocol::headers;
-use ringbolt_protocol::nats::Span;
 use std::hash::BuildHasher;
 
 /// Shards a queue group's message may be passed on to when its member has just left.
@@ -68,7 +67,7 @@ impl FanOut<'_> {
 
     /// To every shard that has plain subscriptions, and one member of every queue group.
     #[inline]
-    fn elsewhere(&mut self, route: &Route, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+    pub fn elsewhere(&mut self, route: &Route, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let mut taken = self.other_shards(route, message, turn);
         for group in &route.groups {
             taken |= self.member(group, message, turn);
@@ -170,24 +169,6 @@ impl FanOut<'_> {
             taken |= self.outlets.delivery.deliver(target, message, turn);
         }
         taken
-    }
-
-    /// Like [`FanOut::everyone`]; what goes to those here is written once for all who get it alike.
-    #[cold]
-    pub fn everyone_alike(&mut self, route: &Route, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
-        self.plain_alike(route, message, turn);
-        self.elsewhere(route, message, turn);
-        true
-    }
-
-    /// Likewise, to those here alone.
-    #[cold]
-    pub fn plain_alike(&mut self, route: &Route, message: &Message<'_>, turn: &mut Turn<'_>) {
-        debug_assert!(!self.foreign, "nobody is spared");
-        let payload = message.publication.payload.bytes();
-        let spans = [Span { start: 0, payload: 0, end: payload.len() as u32 }];
-        let run = Run::new(Form::Alone, payload, &spans);
-        self.outlets.delivery.deliver_run(&route.plain, &run, message, turn);
     }
 
     #[cold]
@@ -453,11 +434,11 @@ impl Delivery {
                 && self.deliver_within(usize::MAX, target, message, turn);
         }
         let deadline = publication.marks.deadline.filter(|_| receiver.outbox.begin_timed(publication.lane()));
-        let (limits, pool) = (&self.limits, &mut self.pool);
+        let pool = &mut self.pool;
         let written = if subscription.is_native() {
-            write_native::write_frame(receiver, subscription, message, limits.outbox_segment_bytes, pool)
+            write_native::write_frame(receiver, subscription, message, pool.segment_bytes, pool)
         } else {
-            write_nats::write_line(receiver, subscription, message, limits.outbox_segment_bytes, pool)
+            write_nats::write_line(receiver, subscription, message, pool.segment_bytes, pool)
         };
         debug_assert!(written > payload_bytes || receiver.outbox.dialect() == Dialect::Nats);
         self.outbox_bytes += written;

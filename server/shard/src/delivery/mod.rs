@@ -9,6 +9,8 @@ mod expired;
 pub mod fan_out;
 mod head;
 mod holds;
+mod long_ids;
+pub mod many;
 pub mod outbox;
 mod pauses;
 pub mod pool;
@@ -80,6 +82,8 @@ pub struct Delivery {
     pub subscriptions_made: u64,
     /// One of them has had a long id.
     pub has_long_ids: bool,
+    /// The event that is handled came when the steps of its turn were spent.
+    pub is_late: bool,
     pub pool: BufferPool,
     /// What all outboxes hold together, and what of that is held by several.
     outbox_bytes: usize,
@@ -116,6 +120,7 @@ impl Delivery {
             subscriptions: SubscriptionTable::default(),
             subscriptions_made: 0,
             has_long_ids: false,
+            is_late: false,
             pool,
             outbox_bytes: 0,
             doubled: Doubled::default(),

@@ -409,35 +409,42 @@ impl Outbox {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn tail_of<'q>(
     queue: &'q mut VecDeque<Segment>,
     bytes: usize,
     segment_bytes: usize,
     pool: &mut BufferPool,
 ) -> &'q mut Vec<u8> {
-    let fits = match queue.back() {
-        Some(Segment::Copied(last)) => last.len() + bytes <= segment_bytes,
-        _ => false,
-    };
-    if !fits {
-        if queue.capacity() == 0 {
-            // What it was holds no memory, which to drop it would be to find out.
-            std::mem::forget(std::mem::replace(queue, pool.take_queue()));
-        } else if queue.len() >= LONG_QUEUE_SEGMENTS {
-            pool.grow_in_time(queue);
+    match queue.back() {
+        Some(Segment::Copied(last)) if last.len() + bytes <= segment_bytes => {}
+        Some(_) => go_on_behind(queue, bytes, segment_bytes, pool),
+        None => {
+            if queue.capacity() == 0 {
+                // What it was holds no memory, which to drop it would be to find out.
+                std::mem::forget(std::mem::replace(queue, pool.take_queue()));
+            }
+            queue.push_back(Segment::Copied(pool.take()));
         }
-        let next = match queue.back_mut() {
-            Some(Segment::Copied(last)) => pool.take_behind(last, segment_bytes),
-            Some(_) => pool.take_small(),
-            None => pool.take(),
-        };
-        queue.push_back(Segment::Copied(next));
     }
     match queue.back_mut() {
         Some(Segment::Copied(last)) => last,
         _ => unreachable!("the last segment was just checked or pushed"),
     }
+}
+
+/// Makes room for so many bytes in a queue whose last segment is full, or shared.
+#[inline(never)]
+fn go_on_behind(queue: &mut VecDeque<Segment>, bytes: usize, segment_bytes: usize, pool: &mut BufferPool) {
+    let next = match queue.back_mut() {
+        Some(Segment::Copied(last)) if pool.has_room_left(last, bytes) => return,
+        Some(Segment::Copied(last)) => pool.take_behind(last, bytes, segment_bytes),
+        _ => pool.take_small(),
+    };
+    if queue.len() >= LONG_QUEUE_SEGMENTS {
+        pool.grow_in_time(queue);
+    }
+    queue.push_back(Segment::Copied(next));
 }
 
 #[inline]

@@ -2,7 +2,8 @@
 //!
 //! An outbox is counted by the length of what it holds, and a buffer that was used before may be far larger.
 //! So a large one is lent only as the first of a queue or behind a full one. The pool is **thrifty** while
-//! outboxes hold much: it then lends only small ones, and one that is written no further gives up its room.
+//! outboxes hold much: it then lends only small ones, deliveries begin a new one every two pages, and
+//! one that is written no further gives up its room.
 
 use super::remade::Remade;
 use super::segment::Segment;
@@ -13,6 +14,10 @@ use std::collections::VecDeque;
 
 /// Capacity of a fresh buffer: one small message should not cost a large buffer.
 const FRESH_BYTES: usize = 2048;
+
+/// What a buffer holds while the pool is thrifty. Those of a fan-out's receivers fill alike: if they grew to
+/// a whole segment, one message would move megabytes to new pages.
+const THRIFTY_SEGMENT_BYTES: usize = 8 << 10;
 
 const LENT_BYTES: usize = FRESH_BYTES + 4 * size_of::<Segment>();
 
@@ -61,6 +66,10 @@ pub struct BufferPool {
     is_thrifty: bool,
     /// Bytes in outboxes beyond which it is.
     thrifty_beyond: usize,
+    /// From so many on that is looked at: any, while it is.
+    heeds_from: usize,
+    /// What deliveries make a buffer grow to.
+    pub segment_bytes: usize,
     lent_bytes_for_large_max: usize,
     /// The last shared payload without its headers, which were so long; and with those that say these flags
     /// and this correlation id. Not counted: kept until the next tick, or for one event if thrifty.
@@ -84,7 +93,9 @@ impl BufferPool {
             lent_bytes: 0,
             lot: 0,
             is_thrifty: false,
+            segment_bytes,
             thrifty_beyond: usize::MAX,
+            heeds_from: usize::MAX,
             lent_bytes_for_large_max: usize::MAX,
             without_headers: Remade::default(),
             with_headers: Remade::default(),
@@ -95,20 +106,35 @@ impl BufferPool {
     pub fn limit(&mut self, memory_bytes_max: usize) {
         let queues = memory_bytes_max / FIRST_BUFFERS_OF_MEMORY / self.capacity_max;
         self.thrifty_beyond = memory_bytes_max / QUEUED_OF_MEMORY;
+        self.heeds_from = 0;
         self.lent_bytes_for_large_max = queues * LENT_BYTES;
     }
 
     /// So many bytes are in outboxes.
     #[inline]
     pub fn heed(&mut self, queued_bytes: usize) {
-        self.is_thrifty = queued_bytes > self.thrifty_beyond;
-        if self.is_thrifty {
-            self.forget_remade();
+        if queued_bytes >= self.heeds_from {
+            self.be_thrifty(queued_bytes > self.thrifty_beyond);
         }
     }
 
     #[cold]
     #[inline(never)]
+    fn be_thrifty(&mut self, is_thrifty: bool) {
+        let whole = self.capacity_max / 2;
+        self.is_thrifty = is_thrifty;
+        self.heeds_from = if is_thrifty { 0 } else { self.thrifty_beyond + 1 };
+        self.segment_bytes = if is_thrifty { whole.min(THRIFTY_SEGMENT_BYTES) } else { whole };
+        if is_thrifty {
+            self.forget_remade();
+        }
+    }
+
+    #[inline]
+    pub fn is_thrifty(&self) -> bool {
+        self.is_thrifty
+    }
+
     fn forget_remade(&mut self) {
         (self.without_headers, self.with_headers) = Default::default();
     }
@@ -171,12 +197,26 @@ impl BufferPool {
         buffer
     }
 
-    /// The one that follows `last`, which is not written to again.
+    /// Whether a buffer from before the pool was thrifty takes so many bytes more. It is filled, since to fit
+    /// those of all receivers of a message would move them at once.
     #[cold]
-    pub fn take_behind(&mut self, last: &mut Vec<u8>, segment_bytes: usize) -> Vec<u8> {
+    pub fn has_room_left(&self, buffer: &Vec<u8>, bytes: usize) -> bool {
+        self.is_thrifty && buffer.len() + bytes <= buffer.capacity().min(self.capacity_max / 2)
+    }
+
+    /// The one that follows `last`, which is not written to again, for frames of about so many bytes.
+    #[cold]
+    pub fn take_behind(&mut self, last: &mut Vec<u8>, bytes: usize, segment_bytes: usize) -> Vec<u8> {
         self.fit(last);
         // What waits has filled one: the next is not to grow from little again.
-        if last.len() > segment_bytes / 2 { self.take_whole(segment_bytes) } else { self.take_small() }
+        match (last.len() > segment_bytes / 2, self.is_thrifty) {
+            (true, true) => {
+                self.misses += 1;
+                Vec::with_capacity(bytes.max(self.segment_bytes - self.segment_bytes % bytes.max(1)))
+            }
+            (true, false) => self.take_whole(segment_bytes),
+            (false, _) => self.take_small(),
+        }
     }
 
     /// One with room for so many bytes from the beginning, unless one is free that has less, or large ones

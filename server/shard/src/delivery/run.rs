@@ -8,7 +8,6 @@ use super::pool::BufferPool;
 use super::receiver::Receiver;
 use super::segment::Segment;
 use super::subscription::Subscription;
-use crate::limits::Limits;
 use crate::message::{Message, Payload, Publication};
 use ringbolt_protocol::command::{Flags, SubjectRef};
 use ringbolt_protocol::limits::{HEADER_BYTES, VARINT_BYTES_MAX};
@@ -234,14 +233,13 @@ impl Encoded {
         outbox: &mut Outbox,
         last: bool,
         doubled: &Doubled,
-        limits: &Limits,
         pool: &mut BufferPool,
     ) -> usize {
         let length = self.common.as_ref().map_or(self.bytes.len(), |common| common.bytes().len());
         debug_assert!(length > 0, "it was filled, and not given away");
         debug_assert!(self.bytes.is_empty() || self.common.is_none(), "the deliveries are kept once");
         if length < COMMON_BYTES_MIN {
-            outbox.tail(length, limits.outbox_segment_bytes, pool).extend_from_slice(&self.bytes);
+            outbox.tail(length, pool.segment_bytes, pool).extend_from_slice(&self.bytes);
         } else if last && self.common.is_none() {
             let mut frames = std::mem::replace(&mut self.bytes, pool.take_large(length));
             pool.fit(&mut frames);

@@ -3,7 +3,7 @@
 use crate::access::{GroupName, Permissions};
 use crate::identity::AccountId;
 use crate::limits::SlowConsumerPolicy;
-use crate::steps::{BYTES_A_STEP, steps_of_rules};
+use crate::steps::{steps_of_filling, steps_of_rules};
 use crate::table::{Key, Table};
 use crate::turn::Turn;
 use crate::work::options::{WorkOptions, durable_name, group_name, own_name};
@@ -37,8 +37,8 @@ pub struct Subscription {
 
 const _: () = assert!(size_of::<Option<Subscription>>() <= 48);
 
-/// Clients count their subscriptions, but a NATS id may be as long as a line, and is in every delivery.
-const PLAIN_SID_BYTES_MAX: usize = 32;
+/// Clients count their subscriptions or take a UUID, but a NATS id may be as long as a line.
+const PLAIN_SID_BYTES_MAX: usize = 64;
 
 /// What a plain delivery does not read.
 #[derive(Debug)]
@@ -157,16 +157,16 @@ impl Subscription {
         self.is_dear
     }
 
-    /// Bytes of its id, if the price of a plain delivery does not include them.
+    /// What its id adds to the price of a delivery: a few bytes that are published fill pages with it.
     #[inline]
-    pub fn long_id_bytes(&self) -> usize {
+    pub fn id_steps(&self) -> usize {
         let bytes = if self.is_dear { self.details.sid_bytes as usize } else { 0 };
-        if bytes > PLAIN_SID_BYTES_MAX { bytes } else { 0 }
+        if bytes > PLAIN_SID_BYTES_MAX { steps_of_filling(bytes) } else { 0 }
     }
 
     /// Sets what each of its deliveries is checked by. Returns what that was.
     pub fn replace_filter(&mut self, filter: Option<Rc<Permissions>>) -> Option<Rc<Permissions>> {
-        self.is_dear = filter.is_some() || self.long_id_bytes() > 0;
+        self.is_dear = filter.is_some() || self.id_steps() > 0;
         std::mem::replace(&mut self.details.filter, filter)
     }
 
@@ -180,7 +180,7 @@ impl Subscription {
     #[cold]
     #[inline(never)]
     pub fn passes(&self, subject: &str, turn: &mut Turn<'_>) -> bool {
-        let steps_of_id = self.details.sid_bytes as usize / BYTES_A_STEP;
+        let steps_of_id = steps_of_filling(self.details.sid_bytes as usize);
         let Some(filter) = &self.details.filter else {
             turn.charge(steps_of_id);
             return true;

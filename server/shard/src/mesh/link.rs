@@ -1,5 +1,6 @@
 //! The sending ends of links to other shards: queues of batches, bounded in bytes.
 
+use super::added::Added;
 use super::batch::{Forward, HEAD_BYTES, MeshBatch, Record};
 use super::interest::Interest;
 use crate::identity::{ConnectionId, Nanos, PublisherId, ShardId, ShardSet};
@@ -22,14 +23,6 @@ const SLOWED_NANOS: u64 = 20_000_000;
 
 /// What leaves before all else may be so much on each link before who makes it waits.
 const CONTROL_BYTES_MAX: usize = 32 << 10;
-
-/// While a batch or more waits for a link, everyone may add a part of one, and is then held back until less
-/// waits: nobody's request is behind all that others say. After so long it is enough if half of what the link
-/// may hold is free, since what waits may be others'.
-const HELD_NANOS: u64 = 20_000_000;
-
-/// Publishers share so many counts of what they have added.
-const COUNTS: usize = 64;
 
 /// The sending ends of a shard's links.
 #[derive(Debug)]
@@ -122,8 +115,10 @@ impl Mesh {
         // What it has said beyond this message waits with it. Publishers of others are not this shard's to
         // hold back.
         let may_wait = from == self.own && !publisher.is_server();
+        let is_long = link.message_bytes() >= careful_from(self.batch_bytes, &self.limits);
+        let sizes = (self.batch_bytes, LITTLE_BYTES.min(self.limits.mesh_batch_bytes / 16));
         let is_new = may_wait
-            && (is_full || link.has_added_enough(forward, self.batch_bytes, &self.limits, turn.now))
+            && (is_full || is_long && link.has_added_enough(forward, sizes, turn.now))
             && link.paused.insert(connection);
         // The server cannot be held back: what it says has no part of what is left for those who are.
         if is_full && publisher.is_server() {
@@ -251,7 +246,7 @@ impl Mesh {
         if shard != self.own && link.room() {
             turn.effects.mesh.push(shard);
         }
-        let is_over = link.added.as_ref().is_none_or(|added| turn.now >= added.until);
+        let is_over = link.added.as_ref().is_none_or(|added| added.is_over(turn.now));
         let has_room = is_over && link.pending_bytes() <= self.limits.mesh_pending_bytes_max / 2;
         if !has_room && link.message_bytes() >= careful_from(self.batch_bytes, &self.limits) {
             return BTreeSet::new();
@@ -325,27 +320,22 @@ enum Queue {
     Lane(Lane),
 }
 
-/// What publishers have added since little waited, or for a while.
-#[derive(Debug)]
-struct Added {
-    /// By their places among connections.
-    bytes: [usize; COUNTS],
-    /// When it is forgotten.
-    until: Nanos,
-}
-
 impl Link {
-    /// Counts what a message adds while much waits. Returns whether its publisher has added enough.
-    fn has_added_enough(&mut self, forward: &Forward<'_>, batch: usize, limits: &Limits, now: Nanos) -> bool {
-        if self.message_bytes() < careful_from(batch, limits) {
-            return false;
-        }
+    /// Counts what a message adds while much waits. Returns whether its publisher has added enough, which is
+    /// a part of a batch and no less than what is little.
+    fn has_added_enough(
+        &mut self,
+        forward: &Forward<'_>,
+        (batch, little): (usize, usize),
+        now: Nanos,
+    ) -> bool {
         let Message { subject, publication } = forward.message;
-        let place = publication.publisher.connection.slot as usize % COUNTS;
-        let none = || Box::new(Added { bytes: [0; COUNTS], until: Nanos(now.0 + HELD_NANOS) });
-        let added = &mut self.added.get_or_insert_with(none).bytes[place];
-        *added += HEAD_BYTES + subject.len() + publication.payload.bytes().len();
-        *added > (batch / 4).max(LITTLE_BYTES.min(limits.mesh_batch_bytes / 16))
+        let bytes = HEAD_BYTES + subject.len() + publication.payload.bytes().len();
+        let added = self.added.get_or_insert_with(|| Box::new(Added::since(now)));
+        let slot = publication.publisher.connection.slot;
+        // Others may have used its count up.
+        added.is_used_up(slot, bytes, (batch / 4).max(little))
+            && (bytes > little || !added.is_its_only(slot, self.pending_bytes + bytes))
     }
 
     fn is_slowed(&self, publisher: ConnectionId, now: Nanos) -> bool {
@@ -430,6 +420,9 @@ impl Link {
                 batch
             }
         };
+        if let Some(added) = &mut self.added {
+            added.left += batch.size_bytes();
+        }
         debug_assert!(self.announced, "the edge takes what it was told of");
         debug_assert!(batch.size_bytes() <= self.pending_bytes, "what is taken was counted");
         self.pending_bytes -= batch.size_bytes();

@@ -5,6 +5,7 @@
 //! there after it subscribed arrives after its interest. Another lane may overtake it: a client that waits
 //! for the answer to its PING, or for SUBSCRIBED, is answered when the interest is in force.
 
+mod added;
 pub mod batch;
 pub mod inbound;
 pub mod interest;

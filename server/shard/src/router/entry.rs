@@ -344,10 +344,16 @@ impl Route {
         self.unpaid.take() as usize
     }
 
-    /// Whether more than a few get the same here.
+    /// Whether more than a few get a copy here.
+    #[inline]
+    pub fn has_many_plain(&self) -> bool {
+        self.plain.len() > FEW
+    }
+
+    /// Likewise, the same.
     #[inline]
     pub fn has_many_alike(&self) -> bool {
-        self.plain.len() > FEW && !self.foreign
+        self.has_many_plain() && !self.foreign
     }
 
     /// Whether a message of that size to those here is more than one piece.

@@ -155,15 +155,7 @@ impl Shard {
             }
             Event::Sent(id) => members.bus.outlets.sent(id, turn),
             Event::SentPart(id) => members.bus.outlets.delivery.sent_part(id, now),
-            Event::Mesh(from, batch) => {
-                if let Some(fenced) = members.bus.receive_batch(from, batch, turn) {
-                    // What it brought is done before the last clients are closed.
-                    members.settle(turn);
-                    members.fence(fenced, turn);
-                }
-                members.pace.spend_at(now, turn.taken());
-                members.look_at_memory(turn);
-            }
+            Event::Mesh(from, batch) => members.hear_shard(from, batch, turn),
             Event::MeshRoom(shard) => members.bus.mesh_room(shard, turn),
             Event::Opened(id, opening) => members.open(id, &opening, turn),
             Event::Secured(id, secured) => members.secured(id, secured, turn),
@@ -383,6 +375,20 @@ impl Members {
         if !turn.may_go_on() {
             self.fall_behind(id, &input[input.len() - left..], turn);
         }
+    }
+
+    #[inline]
+    fn hear_shard(&mut self, from: ShardId, batch: &MeshBatch, turn: &mut Turn<'_>) {
+        self.bus.outlets.delivery.is_late = self.pace.is_spent_at(turn.now);
+        let fenced = self.bus.receive_batch(from, batch, turn);
+        self.bus.outlets.delivery.is_late = false;
+        if let Some(fenced) = fenced {
+            // What it brought is done before the last clients are closed.
+            self.settle(turn);
+            self.fence(fenced, turn);
+        }
+        self.pace.spend_at(turn.now, turn.taken());
+        self.look_at_memory(turn);
     }
 
     /// Does what another thread has decided, and hears what has waited for that.

@@ -7,7 +7,7 @@
 
 use crate::identity::{ConnectionId, Nanos};
 use crate::limits::Limits;
-use crate::steps::TurnLength;
+use crate::steps::{BRIEF_STEPS, TurnLength};
 use std::collections::VecDeque;
 
 /// See the module.
@@ -38,9 +38,6 @@ pub struct Pace {
 
 /// Of a turn those who come next get so much in any case, as one in so many steps.
 const NEXT_OF_TURN: i64 = 4;
-
-/// What one connection has of the reserve: a request, with a subscription for its reply.
-const BRIEF_STEPS: i64 = 128;
 
 /// Once in so many turns those who have spent too much come first, or others could keep them waiting.
 const DEBTORS_FIRST_EVERY: u64 = 4;
@@ -82,7 +79,7 @@ impl Pace {
         }
         self.left = if self.reserve.0 == self.began { self.reserve.1 } else { self.turn_steps };
         if !self.is_spent() {
-            self.withheld = (self.client_steps - BRIEF_STEPS).max(0);
+            self.withheld = (self.client_steps - BRIEF_STEPS as i64).max(0);
             self.client_steps -= self.withheld;
         }
         !self.is_spent()

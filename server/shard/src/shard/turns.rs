@@ -94,7 +94,9 @@ impl Members {
     pub(super) fn hear_late(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
         let is_first = self.clients.get(id).is_some_and(|client| !client.sender().waits());
         if is_first && self.pace.open_reserve(id) {
+            self.bus.outlets.delivery.is_late = true;
             self.take_in(id, input, turn);
+            self.bus.outlets.delivery.is_late = false;
             self.pace.close_reserve();
         } else {
             self.wait_turn(id, input, turn);

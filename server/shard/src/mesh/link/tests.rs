@@ -80,3 +80,26 @@ fn lanes_overtake_each_other_and_a_fence_is_last() {
     assert_eq!(seen, [(1, 1), (1, 2), (0, 0), (0, 1), (0, 2), (4, 1), (4, 2), (u8::MAX, 0)]);
     assert_eq!((link.pending_bytes(), link.pending_batches()), (0, 0));
 }
+
+#[test]
+fn who_has_one_small_message_in_a_link_is_not_held_back_for_what_others_added() {
+    let mut link = Link::default();
+    let says = |link: &mut Link, nth: u32, bytes| {
+        let publisher = PublisherId { shard: 0, connection: ConnectionId { slot: 64 * nth, generation: 1 } };
+        let payload = vec![0; bytes];
+        let publication = Publication { publisher, payload: Payload::Copied(&payload), ..Publication::EMPTY };
+        let message = Message { subject: "a", publication: &publication };
+        let way = Way { subject_hash: 0, plain: true, group: None, hops: 0 };
+        let forward = Forward { message: &message, way };
+        let is_held_back = link.has_added_enough(&forward, (4096, 1024), Nanos(0));
+        let _told = link.push_message(&forward, 4096);
+        is_held_back
+    };
+    assert!(says(&mut link, 0, 5000), "a flood");
+    assert_eq!([says(&mut link, 1, 10), says(&mut link, 1, 10)], [false, true], "two at once");
+    for _ in 0..100 {
+        assert!(!says(&mut link, 2, 100), "requests, one after the other");
+        while link.take(Shares::default()).is_some() {}
+        assert!(says(&mut link, 0, 5000));
+    }
+}
