@@ -238,11 +238,16 @@ impl BufferPool {
         buffer
     }
 
+    /// Small ones grow and come back large, never the other way: a large one is freed for each that is made.
     #[inline(never)]
     pub fn take_small(&mut self) -> Vec<u8> {
-        let small = self.small.pop();
-        *if small.is_some() { &mut self.hits } else { &mut self.misses } += 1;
-        small.unwrap_or_else(|| Vec::with_capacity(FRESH_BYTES))
+        let Some(buffer) = self.small.pop() else {
+            self.misses += 1;
+            self.large.pop();
+            return Vec::with_capacity(FRESH_BYTES);
+        };
+        self.hits += 1;
+        buffer
     }
 
     #[cold]
@@ -371,6 +376,17 @@ mod tests {
         assert_eq!(pool.free(), 2);
         assert!(pool.take().is_empty());
         assert_eq!((pool.hits, pool.misses), (1, 0));
+    }
+
+    #[test]
+    fn small_buffers_that_grow_do_not_fill_the_pool() {
+        let mut pool = BufferPool::new(1000, 4096);
+        for _ in 0..100 {
+            let mut buffer = pool.take_small();
+            buffer.resize(2 * FRESH_BYTES, 0);
+            pool.give(buffer);
+        }
+        assert_eq!(pool.free(), 1);
     }
 
     #[test]
