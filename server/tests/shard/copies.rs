@@ -52,11 +52,16 @@ fn native(speak: impl FnOnce(&mut SimClient)) -> Vec<u8> {
     words.take_written()
 }
 
-/// Bytes that outboxes grow by in the one turn in which a client says that.
+/// Bytes in all outboxes after the one turn in which a client says that.
 fn queued(lone: &mut Lone, slot: u32, words: impl AsRef<[u8]>) -> u64 {
-    let before = lone.count(Counter::OutboxBytes);
     lone.handle(1000, Event::Bytes(client(slot), words.as_ref()));
-    lone.count(Counter::OutboxBytes) - before
+    lone.count(Counter::OutboxBytes)
+}
+
+/// Likewise, beyond what they held before.
+fn added(lone: &mut Lone, slot: u32, words: impl AsRef<[u8]>) -> u64 {
+    let before = lone.count(Counter::OutboxBytes);
+    queued(lone, slot, words) - before
 }
 
 fn with_long_ids(count: u32) -> Lone {
@@ -70,9 +75,9 @@ fn wanting_all(count: u32, headers: fn(u32) -> bool) -> Lone {
 #[test]
 fn long_ids_and_replies_are_paid_for_with_each_line_that_has_them() {
     let bytes = [
-        queued(&mut with_long_ids(2), 0, "PUB a 0\r\n\r\n".repeat(2900)),
-        queued(&mut with_long_ids(40), 0, "PUB a 0\r\n\r\n".repeat(500)),
-        queued(&mut with_long_ids(40), 0, "PUB a r 0\r\n\r\n".repeat(500)),
+        added(&mut with_long_ids(2), 0, "PUB a 0\r\n\r\n".repeat(2900)),
+        added(&mut with_long_ids(40), 0, "PUB a 0\r\n\r\n".repeat(500)),
+        added(&mut with_long_ids(40), 0, "PUB a r 0\r\n\r\n".repeat(500)),
     ];
     assert!(bytes.iter().all(|bytes| (FILLED_SHARE / 2..FILLED_SHARE * 3 / 2).contains(bytes)), "{bytes:?}");
     let bytes = queued(&mut wanting_all(200, |_| true), 0, format!("PUB a {:03900} 0\r\n\r\n", 0).repeat(16));
@@ -83,7 +88,7 @@ fn long_ids_and_replies_are_paid_for_with_each_line_that_has_them() {
 fn a_message_to_many_long_ids_goes_in_pieces() {
     for words in ["PUB a 0\r\n\r\n", "PUB a r 0\r\n\r\n"] {
         let mut lone = with_long_ids(250);
-        assert_eq!(queued(&mut lone, 0, words.repeat(3)), 0);
+        assert_eq!(added(&mut lone, 0, words.repeat(3)), 0);
         let mut bytes = vec![lone.count(Counter::OutboxBytes)];
         while lone.handle(1000, Event::Continue).2 {
             bytes.push(lone.count(Counter::OutboxBytes));
@@ -100,7 +105,7 @@ fn what_is_copied_to_outboxes_that_hold_much_is_paid_for_as_new_memory_and_moves
     let words = format!("PUB a r 250\r\n{:250}\r\n", "").repeat(50);
     let mut taken = Vec::new();
     while lone.count(Counter::OutboxBytes) < MEMORY as u64 / 32 {
-        taken.push(queued(&mut lone, 0, &words));
+        taken.push(added(&mut lone, 0, &words));
         lone.catch_up();
     }
     let (first, last) = (taken[0], taken[taken.len() - 1]);
