@@ -93,7 +93,7 @@ impl Client {
     /// Gives back what it holds of the bus, and what it has sent so far of something unfinished.
     pub fn let_go(&mut self, bus: &mut Bus) {
         let partial = self.sender_mut().take_partial(bus);
-        bus.outlets.delivery.pool.give(partial);
+        bus.outlets.delivery.pool.give_partial(partial);
         if let Client::Native(client) = self {
             client.unpin_subjects(bus);
         }

@@ -152,7 +152,7 @@ impl Sender {
         debug_assert!(!rest.is_empty(), "what is kept has begun");
         let mut partial = self.take_partial(bus);
         if partial.capacity() == 0 {
-            partial = bus.outlets.delivery.pool.take_small();
+            partial = bus.outlets.delivery.pool.take_partial();
         }
         partial.extend_from_slice(rest);
         self.put_back(partial, bus)

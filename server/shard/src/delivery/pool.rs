@@ -21,6 +21,9 @@ const THRIFTY_SEGMENT_BYTES: usize = 8 << 10;
 
 const LENT_BYTES: usize = FRESH_BYTES + 4 * size_of::<Segment>();
 
+/// Small buffers that are kept for unfinished operations alone. One that has grown is anybody's.
+const PARTIALS_MAX: usize = 16;
+
 /// A queue that once was longer is freed rather than kept.
 const QUEUE_SEGMENTS_MAX: usize = 16;
 
@@ -53,6 +56,8 @@ pub struct BufferPool {
     aged_at: Nanos,
     /// What these leave of `buffers_max`.
     free_max: usize,
+    /// Beside all these. An outbox would take one rather than a large one, and make it grow.
+    partials: Vec<Vec<u8>>,
     queues: Vec<VecDeque<Segment>>,
     buffers_max: usize,
     /// A larger buffer is freed rather than kept.
@@ -85,6 +90,7 @@ impl BufferPool {
             aged: Vec::new(),
             aged_at: Nanos(0),
             free_max: buffers_max,
+            partials: Vec::new(),
             queues: Vec::new(),
             buffers_max,
             capacity_max: 2 * segment_bytes,
@@ -273,6 +279,23 @@ impl BufferPool {
         }
     }
 
+    /// A small one, for the beginning of an operation whose rest has not arrived.
+    pub fn take_partial(&mut self) -> Vec<u8> {
+        let Some(buffer) = self.partials.pop() else { return self.take_small() };
+        self.hits += 1;
+        buffer
+    }
+
+    /// The operation is whole, or never will be.
+    pub fn give_partial(&mut self, mut buffer: Vec<u8>) {
+        if buffer.capacity() == FRESH_BYTES && self.partials.len() < PARTIALS_MAX.min(self.buffers_max) {
+            buffer.clear();
+            self.partials.push(buffer);
+        } else {
+            self.give(buffer);
+        }
+    }
+
     /// Takes the buffer of a segment that was sent or dropped back, if it has one of its own.
     pub fn give_segment(&mut self, segment: Segment) {
         if let Segment::Copied(buffer) = segment {
@@ -330,7 +353,7 @@ impl BufferPool {
         self.lent_bytes
     }
 
-    /// Buffers that wait to be lent.
+    /// Buffers that wait to be lent to anyone.
     pub fn free(&self) -> usize {
         self.small.len() + self.large.len() + self.aged.len()
     }
@@ -387,6 +410,21 @@ mod tests {
             pool.give(buffer);
         }
         assert_eq!(pool.free(), 1);
+    }
+
+    #[test]
+    fn an_outbox_keeps_its_large_buffer_while_operations_arrive_in_pieces() {
+        let mut pool = BufferPool::new(1000, 4096);
+        for _ in 0..100 {
+            let partial = pool.take_partial();
+            pool.give_partial(partial);
+            let mut buffer = pool.take();
+            buffer.resize(2 * FRESH_BYTES, 0);
+            pool.give(buffer);
+        }
+        assert_eq!(pool.misses, 2);
+        (0..100).for_each(|_| pool.give_partial(Vec::with_capacity(FRESH_BYTES)));
+        assert_eq!(pool.partials.len(), PARTIALS_MAX);
     }
 
     #[test]

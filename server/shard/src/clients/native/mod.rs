@@ -112,7 +112,7 @@ impl NativeClient {
             return;
         }
         let partial = self.sender.take_partial(bus);
-        bus.outlets.delivery.pool.give(partial);
+        bus.outlets.delivery.pool.give_partial(partial);
         self.sender.forget_deferred(&mut bus.outlets.ledger);
         self.unpin_subjects(bus);
         let frame = Control::Close(Close { correlation_id: 0, code: reason.native().0, message });

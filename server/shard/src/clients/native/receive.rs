@@ -171,7 +171,7 @@ impl NativeClient {
             return Ok(self.sender.set_aside(partial, Screened::Wait, (received, input.len()), bus));
         }
         self.sender.has_gathered();
-        bus.outlets.delivery.pool.give(partial);
+        bus.outlets.delivery.pool.give_partial(partial);
         Ok(go_on.then_some(input))
     }
 

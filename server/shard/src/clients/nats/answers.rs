@@ -115,7 +115,7 @@ impl NatsClient {
         }
         bus.release_answers_of(id, turn);
         let partial = self.sender.take_partial(bus);
-        bus.outlets.delivery.pool.give(partial);
+        bus.outlets.delivery.pool.give_partial(partial);
         self.sender.forget_deferred(&mut bus.outlets.ledger);
         if let Some(error) = error {
             bus.outlets.delivery.send_answer(id, |out| encode::error(out, error), turn);

@@ -215,7 +215,7 @@ impl NatsClient {
             self.gathered_operation(&backing, Some(&backing), &limits, bus, turn)?
         } else {
             let go_on = self.gathered_operation(&partial, None, &limits, bus, turn)?;
-            bus.outlets.delivery.pool.give(partial);
+            bus.outlets.delivery.pool.give_partial(partial);
             go_on
         };
         Ok(go_on.then_some(input))
