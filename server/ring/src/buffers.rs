@@ -1,4 +1,7 @@
 //! The ring of provided buffers that multishot receives fill.
+//!
+//! The kernel takes them in the order in which they came back, so each is cold when its turn comes. While few
+//! are needed at once, only a few may go round, and the others are **spare**.
 #![allow(unsafe_code)]
 
 use crate::memory::{Region, RegionBacking};
@@ -9,6 +12,9 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 /// The one buffer group of a ring.
 pub(crate) const BUFFER_GROUP: u16 = 0;
+
+/// All buffers go round until so many were filled without a turn that took as many as the few.
+const CALM_BUFFERS: u32 = 1 << 14;
 
 /// Shape of the receive buffers of one ring.
 #[derive(Clone, Copy, Debug)]
@@ -64,6 +70,14 @@ pub(crate) struct BufferRing {
     mask: u16,
     tail: u16,
     lent: u16,
+    /// Neither lent nor the kernel's.
+    spare: Vec<u16>,
+    /// How many go round while it is calm, and how many are yet to be filled until it is.
+    few: u16,
+    until_calm: u32,
+    /// Of this turn: buffers that were filled, and whether the kernel ran out while some were spare.
+    filled: u32,
+    ran_short: bool,
 }
 
 impl BufferRing {
@@ -90,6 +104,11 @@ impl BufferRing {
             mask: config.buffers - 1,
             tail: 0,
             lent: config.buffers,
+            spare: Vec::new(),
+            few: config.buffers,
+            until_calm: 0,
+            filled: 0,
+            ran_short: false,
         };
         for id in 0..config.buffers {
             this.recycle(ReceivedBuffer { id, filled_bytes: 0 });
@@ -104,7 +123,32 @@ impl BufferRing {
             "the kernel named a buffer it was never given"
         );
         self.lent += 1;
+        self.filled += 1;
         ReceivedBuffer { id, filled_bytes: bytes }
+    }
+
+    pub(crate) fn favour(&mut self, few: u16) {
+        assert!(few > 0, "something is received");
+        self.few = few;
+    }
+
+    #[inline]
+    pub(crate) fn begin_turn(&mut self) {
+        let filled = std::mem::take(&mut self.filled);
+        let is_crowded = filled >= self.few.into();
+        self.until_calm = if is_crowded { CALM_BUFFERS } else { self.until_calm.saturating_sub(filled) };
+        self.ran_short = false;
+    }
+
+    /// The kernel had no buffer, and gets all that are spare. Returns whether any were in this turn.
+    #[cold]
+    pub(crate) fn give_spare(&mut self) -> bool {
+        self.until_calm = CALM_BUFFERS;
+        while let Some(id) = self.spare.pop() {
+            self.provide(id);
+            self.ran_short = true;
+        }
+        self.ran_short
     }
 
     pub(crate) fn bytes(&self, buffer: &ReceivedBuffer) -> &[u8] {
@@ -125,18 +169,29 @@ impl BufferRing {
     }
 
     pub(crate) fn recycle(&mut self, buffer: ReceivedBuffer) {
+        let provided = usize::from(self.free()) - self.spare.len();
+        self.lent -= 1;
+        if self.until_calm == 0 && provided >= self.few.into() {
+            self.spare.push(buffer.id);
+        } else {
+            self.provide(buffer.id);
+        }
+    }
+
+    /// Of one that is neither lent, nor spare, nor the kernel's.
+    #[inline]
+    fn provide(&mut self, id: u16) {
         let entries = self.entries.start().cast::<BufRingEntry>();
-        let address = self.address(buffer.id) as u64;
+        let address = self.address(id) as u64;
         // SAFETY: the index is masked into the entries the region has room for; the kernel reads an
         // entry only after the tail, stored below with release order, has moved past it.
         unsafe {
             let entry = &mut *entries.add(usize::from(self.tail & self.mask));
             entry.set_addr(address);
             entry.set_len(self.buffer_bytes);
-            entry.set_bid(buffer.id);
+            entry.set_bid(id);
         }
         self.tail = self.tail.wrapping_add(1);
-        self.lent -= 1;
         // SAFETY: the tail lies in the first entry's reserved field, aligned for a u16, and only this
         // thread writes it.
         unsafe {
@@ -149,7 +204,7 @@ impl BufferRing {
         self.mask + 1
     }
 
-    /// Buffers the kernel may fill now.
+    /// Buffers the kernel may fill, now or when it has run out.
     pub(crate) fn free(&self) -> u16 {
         self.count() - self.lent
     }

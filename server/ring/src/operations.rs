@@ -262,6 +262,7 @@ impl Ring {
                 ReceiveOutcome::EndOfStream
             }
             (result, _) => match -result {
+                libc::ENOBUFS if self.buffers.give_spare() => ReceiveOutcome::Cancelled,
                 libc::ENOBUFS => ReceiveOutcome::BuffersExhausted,
                 libc::ECANCELED => ReceiveOutcome::Cancelled,
                 error => ReceiveOutcome::Failed(io::Error::from_raw_os_error(error)),

@@ -116,6 +116,7 @@ impl Ring {
     ///
     /// `Poll` makes no system call when nothing is queued and the kernel flagged nothing to collect.
     pub fn turn(&mut self, wait: Wait) -> io::Result<bool> {
+        self.buffers.begin_turn();
         if !self.io.completion().is_empty() {
             // What is there is handled first; submissions still go out.
             return self.poll().map(|()| true);
@@ -166,6 +167,12 @@ impl Ring {
     #[inline]
     pub fn recycle(&mut self, buffer: ReceivedBuffer) {
         self.buffers.recycle(buffer);
+    }
+
+    /// While turns need fewer, only so many receive buffers are used, which caches keep. A receive that finds
+    /// none of these ends as [`crate::ReceiveOutcome::Cancelled`], and then all are used for a while.
+    pub fn favour_buffers(&mut self, few: u16) {
+        self.buffers.favour(few);
     }
 
     pub fn buffers_total(&self) -> u16 {

@@ -2,6 +2,7 @@
 //! operations end in order.
 
 use ringbolt_ring::*;
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsFd;
@@ -138,6 +139,49 @@ fn running_out_of_buffers_loses_nothing() {
     }
     assert!(exhausted > 0, "two buffers of 256 bytes cannot hold 10 000 bytes");
     assert_eq!(got, sent);
+}
+
+#[test]
+fn a_few_buffers_go_round_until_more_are_needed_at_once_and_again_when_it_is_calm() {
+    let mut ring = ring(16, 256);
+    ring.favour_buffers(4);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+    let (slot, mut client) = accept(&mut ring, &listener);
+    client.set_nodelay(true).expect("an option");
+    ring.receive(slot).expect("receive");
+    // Returns how many different buffers so many writes came in, and how often the receive ended.
+    let mut pass = |writes: usize, bytes: usize| {
+        let (mut used, mut ends) = (BTreeSet::new(), 0);
+        for number in 0..writes {
+            let sent: Vec<u8> = (0..bytes).map(|at| ((number + at) % 251) as u8).collect();
+            client.write_all(&sent).expect("write");
+            let mut got = Vec::new();
+            while got.len() < bytes {
+                match next(&mut ring) {
+                    Completion::Received {
+                        outcome: ReceiveOutcome::Data { buffer, armed: true }, ..
+                    } => {
+                        got.extend_from_slice(ring.bytes(&buffer));
+                        used.insert(ring.bytes(&buffer).as_ptr());
+                        ring.recycle(buffer);
+                    }
+                    Completion::Received { outcome: ReceiveOutcome::Cancelled, .. } => {
+                        ends += 1;
+                        ring.receive(slot).expect("re-arm");
+                    }
+                    other => panic!("{other:?}"),
+                }
+            }
+            assert_eq!((got, ring.buffers_free()), (sent, 16));
+        }
+        (used.len(), ends)
+    };
+    for _ in 0..2 {
+        pass(17_000, 1);
+        assert_eq!(pass(100, 1), (4, 0));
+        assert_eq!(pass(100, 12 * 256), (16, 1));
+        assert_eq!(pass(100, 1), (16, 0));
+    }
 }
 
 #[test]

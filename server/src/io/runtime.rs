@@ -51,6 +51,8 @@ const SLOTS_SPARE: u32 = 64;
 const RECEIVE_BYTES_MAX: usize = 512 << 10;
 /// Likewise. Behind more than 32 buffers the kernel does not notice a reset.
 const RECEIVE_BUFFERS_MAX: usize = 16;
+/// Receive buffers that go round while no more are needed: those of two receives.
+const FAVOURED_BUFFERS: u16 = 2 * RECEIVE_BUFFERS_MAX as u16;
 /// Proofs of identity of one kind that may wait on a shard.
 const PROOFS_WAITING_MAX: usize = 1024;
 
@@ -312,12 +314,14 @@ fn build_ring(limits: &Limits, huge_pages: bool) -> io::Result<Ring> {
     let wanted = limits.connections_max as u32 + SLOTS_SPARE;
     let slots = wanted.min(ringbolt_ring::descriptor_limit());
     let with = |buffers| {
-        Ring::new(RingConfig {
+        let mut ring = Ring::new(RingConfig {
             entries: limits.ring_entries,
             completion_entries: limits.ring_entries * 8,
             slots,
             buffers: BufferRingConfig { buffer_bytes: limits.receive_buffer_bytes, buffers, huge_pages },
-        })
+        })?;
+        ring.favour_buffers(FAVOURED_BUFFERS);
+        io::Result::Ok(ring)
     };
     let mut ring = with(limits.receive_buffers)?;
     // Before Linux 6.17 one receive may fill all buffers, and who brings more than may wait is closed.
