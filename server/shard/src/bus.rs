@@ -159,7 +159,7 @@ impl Bus {
 
     /// Steps of a piece of what goes on over several turns.
     pub fn piece_steps(&self) -> i64 {
-        self.outlets.delivery.turns.of(self.limits().piece_steps as usize) as i64
+        self.outlets.delivery.turns.of_bulk(self.limits().piece_steps as usize) as i64
     }
 
     /// Looks at what has bounds of its own, and grows slowly.

@@ -16,9 +16,7 @@ use crate::outlets::Outlets;
 use crate::requests::Requests;
 use crate::router::subjects::SubjectId;
 use crate::router::{Route, Size};
-use crate::steps::{
-    BRIEF_STEPS, RUN_STEPS, TurnLength, steps_of, steps_of_filling, steps_of_rules, steps_of_text,
-};
+use crate::steps::{BRIEF_STEPS, RUN_STEPS, steps_of, steps_of_filling, steps_of_rules, steps_of_text};
 use crate::system;
 use crate::turn::Turn;
 use bytes::Bytes;
@@ -115,7 +113,7 @@ impl Bus {
             // What one message of an event has taken too much, the next ones wait for, in order.
             let waits = turn.overdrawn() > self.outlets.limits.piece_steps.into()
                 || !self.wide.is_empty() && self.wide.concerns(publication.publisher)
-                || is_put_off(route, size, &self.outlets)
+                || is_late_for_many(route, size, &self.outlets)
                     && !self.requests.concern(publication.account, subject);
             if self.outlets.delivery.is_wide(route, size, turn) || waits && !publication.publisher.is_server()
             {
@@ -218,7 +216,7 @@ impl Bus {
             let alone = is_large && route.has_many_alike() && self.outlets.delivery.emergency.is_tight();
             let size = Size::default();
             if alone
-                || is_put_off(route, size, &self.outlets)
+                || is_late_for_many(route, size, &self.outlets)
                 || self.outlets.delivery.is_wide(route, size, turn)
             {
                 return run.first(0);
@@ -451,10 +449,11 @@ fn is_too_dear(route: &Route, size: Size, may_wait: bool, outlets: &Outlets, tur
     let (delivery, mut steps) = (&outlets.delivery, outlets.limits.turn_steps as usize);
     // To wait takes time itself: a short turn is worth that only where outboxes fill.
     if delivery.pool.is_thrifty() {
-        steps = delivery.turns.of(steps);
+        steps = if may_put_off(outlets) { delivery.turns.of_bulk(steps) } else { delivery.turns.of(steps) };
     }
     let over = turn.taken() > steps as i64;
-    let waits = may_wait && (over || is_put_off(route, size, outlets) || delivery.is_wide(route, size, turn));
+    let waits =
+        may_wait && (over || is_late_for_many(route, size, outlets) || delivery.is_wide(route, size, turn));
     if !waits {
         turn.charge(route.steps(size.sent_bytes()));
     }
@@ -479,14 +478,20 @@ fn writing_for(route: &Route, publication: &Publication<'_>, outlets: &Outlets) 
 /// Whether a message waits with those to very many because it is for many and came when a short turn was
 /// over. Else it would use up what the turn has for the brief ones behind it, in the reserve or in a link.
 #[inline]
-fn is_put_off(route: &Route, size: Size, outlets: &Outlets) -> bool {
-    let Outlets { delivery, limits, ledger, .. } = outlets;
+fn is_late_for_many(route: &Route, size: Size, outlets: &Outlets) -> bool {
+    let Outlets { delivery, limits, .. } = outlets;
     let filling = || if delivery.pool.is_thrifty() { steps_of_filling(size.copied_bytes(limits)) } else { 0 };
     delivery.is_late
-        && delivery.turns == TurnLength::Short
+        && delivery.turns.is_short()
         && route.has_many_plain()
         && route.plain.len() * (1 + filling()) > BRIEF_STEPS
-        && ledger.of(Kind::Wide) < limits.memory_bytes_max / PUT_OFF_OF_MEMORY
+        && may_put_off(outlets)
+}
+
+/// Whether messages that could be delivered at once may wait.
+#[inline]
+fn may_put_off(outlets: &Outlets) -> bool {
+    outlets.ledger.of(Kind::Wide) < outlets.limits.memory_bytes_max / PUT_OFF_OF_MEMORY
 }
 
 /// The publication with the payload that is shared, if there is one.

@@ -222,6 +222,7 @@ counters! {
     Waits: Counter "waits", "Times the shard slept.";
     Spins: Counter "spins", "Turns of the loop that found nothing and did not sleep.";
     ShortTurns: Gauge "short_turns", "1 while the shard takes short turns.";
+    ShortestTurns: Counter "shortest_turns", "Turns with fewer steps, since short ones took long.";
     Capturing: Gauge "capturing", "1 while the shard's capture is written.";
     CaptureBytes: Counter "capture_bytes", "Bytes written to the shard's capture.";
     MemoryHugePages: Gauge "memory_huge_pages", "1 if the receive buffers lie in reserved huge pages.";

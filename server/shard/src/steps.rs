@@ -1,28 +1,45 @@
 //! What work is counted in: steps of about 50 ns. A receiver or a node visited is one, an operation on a
 //! table, a record for another shard.
 
+use serde::{Deserialize, Serialize};
+
 /// How much a shard does before it looks for what has come meanwhile. Long turns take less time of the
 /// processor for a message, short ones keep others waiting less.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum TurnLength {
     #[default]
     Long,
     Short,
+    /// A short one with fewer steps for bulk, for while steps take longer than they are priced at.
+    Shortest,
 }
 
 impl TurnLength {
+    /// Whether the rules of short turns hold.
+    #[inline]
+    pub fn is_short(self) -> bool {
+        self != TurnLength::Long
+    }
+
     /// What such a turn has of something of which a long one has `long`.
     #[inline]
     pub fn of(self, long: usize) -> usize {
         match self {
             TurnLength::Long => long,
-            TurnLength::Short => long.div_ceil(4),
+            TurnLength::Short | TurnLength::Shortest => long.div_ceil(4),
         }
+    }
+
+    /// Likewise, of the steps of those who say much or are sent much. Only these are fewer in the shortest
+    /// turns: who says little or connects is to lose nothing, and runs and blocks are not to fall apart.
+    #[inline]
+    pub fn of_bulk(self, long: usize) -> usize {
+        if self == TurnLength::Shortest { long.div_ceil(16) } else { self.of(long) }
     }
 
     /// Likewise, of the bytes of a batch to another shard.
     pub fn of_batch(self, long: usize) -> usize {
-        if self == TurnLength::Short { self.of(long).min(SHORT_BATCH_BYTES_MAX) } else { long }
+        if self.is_short() { self.of(long).min(SHORT_BATCH_BYTES_MAX) } else { long }
     }
 }
 

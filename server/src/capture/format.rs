@@ -8,7 +8,7 @@ use ringbolt_shard::access::{Access, Verdict};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::post::Decree;
 use ringbolt_shard::{
-    CloseReason, ConnectionId, Departure, Nanos, Opening, Secured, ServerIdentity, Shard, ShardId,
+    CloseReason, ConnectionId, Departure, Nanos, Opening, Secured, ServerIdentity, Shard, ShardId, TurnLength,
 };
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
@@ -20,7 +20,7 @@ use twox_hash::XxHash3_64;
 
 const MAGIC: &[u8; 16] = b"ringbolt-capture";
 /// Changed with every change of what stands in a file.
-const VERSION: u32 = 8;
+const VERSION: u32 = 9;
 pub const START_BYTES: usize = MAGIC.len() + 4;
 /// Kind, length, records, checksum.
 const BLOCK_HEAD_BYTES: usize = 1 + 4 + 4 + 8;
@@ -86,7 +86,7 @@ pub enum Entry<'a> {
     Secured(ConnectionId, Box<Secured>),
     Left(ConnectionId, CloseReason),
     Decree(Box<Decree>),
-    ShortTurns(bool),
+    Turns(TurnLength),
     Brief(ConnectionId),
 }
 

@@ -12,7 +12,7 @@ use ringbolt_shard::delivery::Segment;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::mesh::MeshBatch;
 use ringbolt_shard::post::Decree;
-use ringbolt_shard::{ConnectionId, Effects, Event, Nanos, Shard, ShardId, TurnLength};
+use ringbolt_shard::{ConnectionId, Effects, Event, Nanos, Shard, ShardId};
 use serde_bytes::Bytes;
 
 /// A block is written once it has so many bytes, or with the next tick. A damaged byte is found to this
@@ -170,7 +170,7 @@ impl Recorder {
             Event::ReplayLetters(ref numbers) => self.record(now, &Entry::ReplayLetters(numbers.clone())),
             Event::PurgeLetters(ref numbers) => self.record(now, &Entry::PurgeLetters(numbers.clone())),
             Event::ClockSet(epoch) => self.record(now, &Entry::ClockSet(epoch)),
-            Event::Turns(length) => self.record(now, &Entry::ShortTurns(length == TurnLength::Short)),
+            Event::Turns(length) => self.record(now, &Entry::Turns(length)),
             Event::Brief(id) => self.record(now, &Entry::Brief(id)),
             Event::LameDuck => self.record(now, &Entry::LameDuck),
             Event::Streams(_) => unreachable!("a server with streams is not captured"),

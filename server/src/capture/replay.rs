@@ -4,7 +4,7 @@ use super::answers::Answers;
 use super::batch;
 use super::format::{Capture, Digest, End, Entry, Place};
 use ringbolt_shard::delivery::Segment;
-use ringbolt_shard::{Effects, Event, Nanos, Shard, TurnLength};
+use ringbolt_shard::{Effects, Event, Nanos, Shard};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// What a replay found.
@@ -177,7 +177,7 @@ fn plain_event(entry: &Entry<'_>) -> Option<Event<'static>> {
         Entry::ReplayLetters(ref numbers) => Event::ReplayLetters(numbers.clone()),
         Entry::PurgeLetters(ref numbers) => Event::PurgeLetters(numbers.clone()),
         Entry::ClockSet(epoch) => Event::ClockSet(epoch),
-        Entry::ShortTurns(short) => Event::Turns(if short { TurnLength::Short } else { TurnLength::Long }),
+        Entry::Turns(length) => Event::Turns(length),
         Entry::Brief(id) => Event::Brief(id),
         Entry::LameDuck => Event::LameDuck,
         Entry::Drain => Event::Drain,

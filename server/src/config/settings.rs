@@ -456,7 +456,12 @@ pub const SETTINGS: &[Setting] = &[
         "8KiB",
         "Payloads from this size on are copied to no receiver; smaller ones are, unless many get the same.",
     ),
-    row("outbox_segment_bytes", "SIZE", "64KiB", "Bytes gathered in one buffer of an outbox."),
+    row(
+        "outbox_segment_bytes",
+        "SIZE",
+        "64KiB",
+        "Bytes gathered in one buffer of an outbox; 8KiB at most while outboxes hold much.",
+    ),
     row(
         "mesh_pending_bytes_max",
         "SIZE",

@@ -16,8 +16,9 @@ const WIDE: u32 = 80;
 
 /// A shard that gives a turn and a client so many steps, a listener to `>`, a greedy client and a modest one.
 fn world(turn_steps: u32, client_steps: u32) -> (World, usize, usize, usize) {
-    let limits = Limits { turn_steps, client_steps, connections_max: 400, ..small_limits(1) };
-    let mut world = World::new(limits, 1);
+    // No outbox fills, which would make a message dearer.
+    let roomy = Limits { connections_max: 400, outbox_bytes_max: 1 << 20, ..small_limits(1) };
+    let mut world = World::new(Limits { turn_steps, client_steps, ..roomy }, 1);
     let mut connect = || {
         let client = world.connect(0);
         world.clients[client].hello();

@@ -14,6 +14,7 @@ use ringbolt_shard::delivery::slow_consumer::hard_limit_bytes;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::random::Random;
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 const SEEDS: u64 = 3000;
@@ -274,7 +275,12 @@ impl Run {
             8 => drop(self.world.receive_batch(from, to)),
             9 if self.random.below(20) == 0 => {
                 self.world.tick(1_000_000);
-                self.world.change_turns(from, if from <= to { TurnLength::Short } else { TurnLength::Long });
+                let length = match from.cmp(&to) {
+                    Ordering::Less => TurnLength::Shortest,
+                    Ordering::Equal => TurnLength::Short,
+                    Ordering::Greater => TurnLength::Long,
+                };
+                self.world.change_turns(from, length);
             }
             _ => {
                 self.world.go_on(from);

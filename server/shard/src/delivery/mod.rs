@@ -400,6 +400,8 @@ impl Delivery {
         message: &Message<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
+        // Beside the step of any receiver.
+        turn.charge(1);
         let fair_bytes = self.fair_bytes();
         let Some(receiver) = self.receivers.at(slot) else { return false };
         // Who takes what it is sent has little, and goes on, however many there are who do not: these leave
@@ -462,7 +464,7 @@ impl Delivery {
         let Some(receiver) = self.receivers.at(slot) else { return false };
         let payload_bytes = message.publication.payload.bytes().len();
         let (held, mut taken, mut in_vain) = (receiver.outbox.held_bytes(), 0, 0);
-        let in_vain_max = if self.turns == TurnLength::Short { PASSING_STEPS_MAX } else { ROOM_STEPS_MAX };
+        let in_vain_max = if self.turns.is_short() { PASSING_STEPS_MAX } else { ROOM_STEPS_MAX };
         let fits = loop {
             if receiver.outbox.queued_bytes() + payload_bytes <= self.limits.outbox_bytes_max {
                 break true;

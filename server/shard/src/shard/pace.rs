@@ -20,8 +20,9 @@ pub struct Pace {
     began: Nanos,
     /// Steps that are left of it.
     left: i64,
-    /// A turn has as much again for those who say little: what was left of that in which turn, and who is
-    /// next in which.
+    /// A turn has a reserve for those who say little: its steps, what was left of them in which turn, and who
+    /// is next in which.
+    reserve_steps: i64,
     reserve: (Nanos, i64),
     brief: Option<(Nanos, ConnectionId)>,
     /// While the reserve is open, what a share of it is less than the usual one.
@@ -53,6 +54,7 @@ impl Pace {
             left: turn_steps,
             brief: None,
             withheld: 0,
+            reserve_steps: turn_steps,
             reserve: (Nanos(0), 0),
             fresh,
             debtors,
@@ -63,8 +65,9 @@ impl Pace {
 
     /// Holds for a turn that has not begun, and for shares of any.
     pub fn change_length(&mut self, length: TurnLength, limits: &Limits) {
-        self.turn_steps = length.of(limits.turn_steps as usize) as i64;
-        self.client_steps = length.of(limits.client_steps as usize) as i64;
+        self.turn_steps = length.of_bulk(limits.turn_steps as usize) as i64;
+        self.reserve_steps = length.of(limits.turn_steps as usize) as i64;
+        self.client_steps = length.of_bulk(limits.client_steps as usize) as i64;
     }
 
     pub fn expect_brief(&mut self, now: Nanos, id: ConnectionId) {
@@ -77,7 +80,7 @@ impl Pace {
         if self.brief.take() != Some((self.began, id)) {
             return false;
         }
-        self.left = if self.reserve.0 == self.began { self.reserve.1 } else { self.turn_steps };
+        self.left = if self.reserve.0 == self.began { self.reserve.1 } else { self.reserve_steps };
         if !self.is_spent() {
             self.withheld = (self.client_steps - BRIEF_STEPS as i64).max(0);
             self.client_steps -= self.withheld;

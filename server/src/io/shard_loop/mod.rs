@@ -281,6 +281,11 @@ impl<P: Platform> ShardLoop<P> {
                 self.publish_counters();
             }
             self.ring.turn(Wait::Poll)?;
+            if self.tempo.is_short() {
+                self.tempo.took(started, self.platform.now());
+                let is_shortest = self.tempo.length == TurnLength::Shortest;
+                self.shard.counters_mut().add(Counter::ShortestTurns, is_shortest.into());
+            }
         } else if self.awaited.disk > 0 || self.waiter.should_sleep(started) {
             // The kernel's worker for the disk needs this core, and would wait milliseconds behind a spin.
             // A turn without work takes no time, unless it had the tick.

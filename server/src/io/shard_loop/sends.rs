@@ -56,13 +56,13 @@ impl Sends {
     /// theirs, by halves while both wait.
     #[inline]
     pub fn steps(&self, line: Line, taken: i64, length: TurnLength) -> i64 {
-        let all = length.of(self.steps) as i64;
+        let all = length.of_bulk(self.steps) as i64;
         match line {
-            Line::First => all,
+            Line::First => length.of(self.steps) as i64,
             Line::Small if self.waits(Line::Large) => all - all / 2,
             Line::Small => all,
             Line::Large => {
-                let is_short = length == TurnLength::Short;
+                let is_short = length.is_short();
                 let under_way = if is_short { self.continued * send_steps(usize::MAX, length) } else { 0 };
                 (all - taken - under_way).max(all / BEGUN_OF_STEPS).max(1)
             }
@@ -89,6 +89,6 @@ impl Sends {
 /// Steps that it takes to begin a send of so many bytes. A short turn copies only the first portion.
 #[inline]
 pub fn send_steps(bytes: usize, length: TurnLength) -> i64 {
-    let copied = if length == TurnLength::Short { bytes.min(SHORT_SEND_BYTES as usize) } else { bytes };
+    let copied = if length.is_short() { bytes.min(SHORT_SEND_BYTES as usize) } else { bytes };
     if bytes == 0 { 1 } else { SEND_STEPS + (copied / SENT_BYTES_A_STEP) as i64 }
 }

@@ -2,6 +2,9 @@
 //!
 //! A client *converses* if it publishes, and says only a little at a time: it probably waits for an answer,
 //! or somebody does. While one does on any shard, all shards take short turns.
+//!
+//! Steps have one price, but not one duration: pages are new, caches cold, the machine is slow. A shard whose
+//! short turns take long takes the shortest ones for a while.
 
 use ringbolt_shard::{Nanos, TICK_NANOS, TurnLength};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,6 +16,11 @@ pub const SHORT_RECEIVE_BYTES: u32 = 16 << 10;
 pub const SHORT_SEND_BYTES: u32 = 64 << 10;
 /// For so long it is remembered that somebody conversed, or that a client said much at once.
 pub const MEMORY_NANOS: u64 = 2_000_000_000;
+/// A short turn took long if it took more with its system call: a request waits for parts of four.
+const SLOW_TURN_NANOS: u64 = 400_000;
+/// For so long after two of eight did, turns are the shortest. One alone was an operation that no length
+/// divides, or the core was taken away.
+const SLOW_MEMORY_NANOS: u64 = 50_000_000;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -22,6 +30,9 @@ pub(super) struct Tempo {
     /// The count of all shards when it was looked at last. They have no clock in common.
     seen: u64,
     short_until: Nanos,
+    shortest_until: Nanos,
+    /// A bit for each of the last short turns: it took long.
+    slow_turns: u8,
     /// The count is written seldom, so that it stays in the caches of all cores.
     tells_at: Nanos,
 }
@@ -33,7 +44,7 @@ impl Tempo {
 
     #[inline]
     pub fn is_short(&self) -> bool {
-        self.length == TurnLength::Short
+        self.length.is_short()
     }
 
     /// A client of this shard converses.
@@ -45,6 +56,15 @@ impl Tempo {
         }
     }
 
+    /// A short turn has ended, and what it asked of the kernel is begun.
+    pub fn took(&mut self, started: Nanos, ended: Nanos) {
+        let is_slow = ended.since(started) > SLOW_TURN_NANOS;
+        self.slow_turns = self.slow_turns << 1 | u8::from(is_slow);
+        if is_slow && self.slow_turns > 1 {
+            self.shortest_until = Nanos(ended.0 + SLOW_MEMORY_NANOS);
+        }
+    }
+
     /// A turn begins. Returns whether it has another length than the last.
     #[inline]
     pub fn changes(&mut self, now: Nanos, conversations: &AtomicU64) -> bool {
@@ -53,6 +73,10 @@ impl Tempo {
             self.short_until = Nanos(now.0 + MEMORY_NANOS);
         }
         let wanted = if now < self.short_until { TurnLength::Short } else { TurnLength::Long };
-        std::mem::replace(&mut self.length, self.fixed.unwrap_or(wanted)) != self.length
+        let length = match self.fixed.unwrap_or(wanted) {
+            TurnLength::Short if now < self.shortest_until => TurnLength::Shortest,
+            length => length,
+        };
+        std::mem::replace(&mut self.length, length) != length
     }
 }

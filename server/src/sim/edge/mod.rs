@@ -126,8 +126,7 @@ impl Server {
         let buffer_bytes = limits.receive_buffer_bytes as usize;
         let kernel = || Kernel::new(*slots, LISTENERS.len(), limits.receive_buffers, buffer_bytes);
         let kernels = (0..limits.shards).map(|_| kernel()).collect();
-        let network =
-            Network { now: Nanos(1), unix_epoch_nanos: 0, wires: Vec::new(), kernels, holds_look_ups: false };
+        let network = Network { now: Nanos(1), kernels, ..Network::default() };
         let network = Rc::new(RefCell::new(network));
         let sabotage = Rc::new(Cell::new(None));
         let orders = Arc::new(Orders::default());

@@ -207,9 +207,11 @@ impl Kernel {
 }
 
 /// All kernels and the wires between them and the clients.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Network {
     pub now: Nanos,
+    /// What a system call of a ring takes that does not wait.
+    pub call_nanos: u64,
     /// Of the wall clock.
     pub unix_epoch_nanos: u64,
     pub wires: Vec<Wire>,

@@ -56,7 +56,10 @@ impl Ring for SimRing {
     type Buffer = Buffer;
 
     fn turn(&mut self, wait: Wait) -> io::Result<bool> {
-        let now = self.network.borrow().now;
+        let Network { now, call_nanos, .. } = *self.network.borrow();
+        if matches!(wait, Wait::Poll) {
+            self.network.borrow_mut().now = Nanos(now.0 + call_nanos);
+        }
         let mut kernel = self.kernel();
         if let Wait::Block(limit) = wait {
             let until = limit.map_or(u64::MAX, |limit| now.0 + limit.as_nanos() as u64);

@@ -12,7 +12,7 @@ use ringbolt_server::sim::edge::{NATIVE, NATIVE_UNIX, NATS, Sabotage, Server, Sh
 use ringbolt_server::sim::nats_client::NatsClient;
 use ringbolt_server::sim::{SimClient, small_limits, some_pieces, some_policy, some_room, some_steps};
 use ringbolt_shard::Dialect;
-use ringbolt_shard::TurnLength;
+use ringbolt_shard::TurnLength::{Long, Shortest};
 use ringbolt_shard::access::{Access, Credential, Secret, User, Verdict, Verification};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::random::Random;
@@ -99,7 +99,7 @@ impl Run {
             limits: limits.clone(),
             access: access.clone(),
             wait,
-            turns: [None, None, None, Some(TurnLength::Long), Some(TurnLength::Long)][(seed % 5) as usize],
+            turns: [None, None, Some(Shortest), Some(Long), Some(Long)][(seed % 5) as usize],
             slots,
             proofs_waiting_max: CLIENTS_MAX,
             seed,

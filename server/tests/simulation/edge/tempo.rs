@@ -5,7 +5,7 @@ use super::turns::{read, settle};
 use ringbolt_server::config::WaitMode;
 use ringbolt_server::sim::edge::{Server, Shape};
 use ringbolt_server::sim::small_limits;
-use ringbolt_shard::TurnLength::{self, Long, Short};
+use ringbolt_shard::TurnLength::{self, Long, Short, Shortest};
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
@@ -69,19 +69,53 @@ fn all_shards_take_short_turns_while_a_client_of_one_publishes_a_little_at_a_tim
     }
 }
 
+/// The most messages that one of the next forty turns takes in.
+fn most_in_a_turn(server: &mut Server) -> u64 {
+    let heard = (0..40).map(|_| {
+        let before = server.count(Counter::MessagesIn);
+        step(server, 0);
+        server.count(Counter::MessagesIn) - before
+    });
+    heard.max().expect("there were turns")
+}
+
 #[test]
 fn a_short_turn_has_a_quarter_of_the_steps() {
     let [long, short] = [Long, Short].map(|turns| {
         let mut server = server(1, Some(turns));
         connect(&mut server, 0, &MESSAGE.repeat(5000));
-        let heard = (0..40).map(|_| {
-            let before = server.count(Counter::MessagesIn);
-            step(&mut server, 0);
-            server.count(Counter::MessagesIn) - before
-        });
-        heard.max().expect("there were turns")
+        most_in_a_turn(&mut server)
     });
     assert_eq!((long, short), (100, 25));
+}
+
+/// Turns take so many microseconds.
+fn take_turns(server: &mut Server, micros: &[u64]) {
+    for micros in micros {
+        server.network.borrow_mut().call_nanos = micros * 1000;
+        step(server, 0);
+    }
+    server.network.borrow_mut().call_nanos = 0;
+}
+
+#[test]
+fn after_two_of_eight_short_turns_took_long_bulk_has_a_sixteenth_of_the_steps_for_a_while() {
+    let cases: [(TurnLength, &[u64], [u64; 2]); 4] = [
+        (Short, &[401, 0, 0, 0, 0, 0, 0, 401], [7, 25]),
+        (Short, &[5000, 0, 0, 0, 0, 0, 0, 0, 5000], [25; 2]),
+        (Short, &[399; 8], [25; 2]),
+        (Long, &[5000; 8], [100; 2]),
+    ];
+    for (turns, micros, most) in cases {
+        let mut server = server(1, Some(turns));
+        connect(&mut server, 0, &MESSAGE.repeat(20_000));
+        settle(&mut server, 10);
+        take_turns(&mut server, micros);
+        // Forty turns are as many milliseconds.
+        let after = [(); 2].map(|()| most_in_a_turn(&mut server));
+        assert_eq!(after, most, "{turns:?} turns of {micros:?} µs");
+        assert_eq!(server.count(Counter::ShortestTurns) > 0, most[0] == 7);
+    }
 }
 
 #[test]
@@ -108,6 +142,16 @@ fn very_many_who_say_little_take_no_more_than_the_reserve_of_a_turn() {
     assert!(server.count(Counter::MessagesIn) <= 2 * 25 + 5);
     settle(&mut server, 100);
     assert_eq!(server.count(Counter::MessagesIn), 200);
+}
+
+#[test]
+fn who_says_little_has_as_large_a_reserve_in_the_shortest_turns() {
+    let mut server = server(1, Some(Shortest));
+    let all = [(); 40].map(|()| connect(&mut server, 0, ""));
+    settle(&mut server, 200);
+    all.iter().for_each(|&wire| say(&server, wire, MESSAGE));
+    let most = most_in_a_turn(&mut server);
+    assert!((25..=7 + 25).contains(&most), "{most}");
 }
 
 #[test]

@@ -316,7 +316,8 @@ impl NativeClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        let until = turn.taken() + bus.outlets.delivery.turns.of(bus.limits().client_steps as usize) as i64;
+        let until =
+            turn.taken() + bus.outlets.delivery.turns.of_bulk(bus.limits().client_steps as usize) as i64;
         for (number, payload) in batch.messages.payloads().enumerate().skip(done) {
             if !turn.may_go_on()
                 && number > done
