@@ -141,7 +141,11 @@ impl Nats {
                 return std::mem::replace(&mut self.heard, rest);
             }
             searched = self.heard.len().saturating_sub(word.len());
-            let read = self.stream.read(&mut buffer).expect("the server answers");
+            let read = match self.stream.read(&mut buffer) {
+                // A read with a timeout is not restarted after a signal (signal(7)).
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                read => read.expect("the server answers"),
+            };
             assert!(read > 0, "the server ended the connection: {}", self.last_words());
             self.heard.extend_from_slice(&buffer[..read]);
             let asked = memmem::find_iter(&self.heard[answered_to..], PING).count();
