@@ -9,7 +9,10 @@ const BALANCED_SPIN_NANOS: u64 = 20_000;
 /// Of the spins, which share must find work for `balanced` to go on spinning; in 256ths.
 const PAYS: u32 = 128;
 /// While spinning does not pay, one idle period of so many is spun all the same, to learn when it does.
-const PROBE_EVERY: u32 = 32;
+const PROBE_EVERY_MIN: u32 = 32;
+/// Each probe in vain puts the next one off by so many periods more, up to a limit.
+const PROBE_BACKOFF: u32 = 16;
+const PROBE_EVERY_MAX: u32 = 256;
 /// Weight of the past in the share of spins that paid: 7 of 8 parts.
 const SHIFT: u32 = 3;
 
@@ -26,13 +29,15 @@ pub struct Waiter {
     spinning: bool,
     /// Share of recent spins that found work, in 256ths.
     paid: u32,
-    /// Idle periods until the next probe.
-    probe_in: u32,
+    /// Idle periods from one probe to the next, and since the last spin.
+    probe_every: u32,
+    unspun: u32,
 }
 
 impl Waiter {
     pub fn new(mode: WaitMode) -> Waiter {
-        Waiter { mode, idle_since: None, spinning: false, paid: 0, probe_in: 0 }
+        let probe_every = PROBE_EVERY_MIN;
+        Waiter { mode, idle_since: None, spinning: false, paid: 0, probe_every, unspun: probe_every }
     }
 
     /// There was work.
@@ -57,8 +62,8 @@ impl Waiter {
     fn balance(&mut self, now: Nanos) -> bool {
         let Some(since) = self.idle_since else {
             self.idle_since = Some(now);
-            self.spinning = self.pays() || self.probe_in == 0;
-            self.probe_in = if self.probe_in == 0 { PROBE_EVERY - 1 } else { self.probe_in - 1 };
+            self.spinning = self.pays() || self.unspun + 1 >= self.probe_every;
+            self.unspun = if self.spinning { 0 } else { self.unspun + 1 };
             return !self.spinning;
         };
         if self.spinning && now.since(since) >= BALANCED_SPIN_NANOS {
@@ -74,6 +79,10 @@ impl Waiter {
 
     /// One success is enough to try again; it takes several failures to give up.
     fn learn(&mut self, paid: bool) {
+        self.probe_every = match paid || self.pays() {
+            true => PROBE_EVERY_MIN,
+            false => (self.probe_every + PROBE_BACKOFF).min(PROBE_EVERY_MAX),
+        };
         if paid && !self.pays() {
             self.paid = PAYS + PAYS / 4;
         } else {
@@ -114,6 +123,19 @@ mod tests {
         let (slept, spun) = idle(&mut waiter, 2000, 50_000);
         assert!(slept == 1000 && spun < 1000 * 1000, "50 µs are slept: {slept}, spun {spun} ns");
         assert_eq!(idle(&mut waiter, 2000, 8_000).0, 0, "and the way back is found");
+    }
+
+    #[test]
+    fn probes_in_vain_get_rare_and_are_frequent_again_once_one_has_paid() {
+        let mut waiter = Waiter::new(WaitMode::Balanced);
+        let spun = idle(&mut waiter, 4000, 50_000).1;
+        assert!((3..=4).contains(&(spun / BALANCED_SPIN_NANOS)), "{spun} ns in a thousand periods");
+        idle(&mut waiter, 256, 8_000);
+        assert!(waiter.pays());
+        idle(&mut waiter, 20, 50_000);
+        assert!(!waiter.pays());
+        idle(&mut waiter, 32, 8_000);
+        assert!(waiter.pays());
     }
 
     #[test]
