@@ -368,13 +368,14 @@ impl<P: Platform> ShardLoop<P> {
             self.handle(now, Event::Streams(StreamsEvent::Turn))?;
             worked = true;
         }
-        if self.rations_are_due() {
-            self.hand_out()?;
-        }
         if !self.links.is_empty() {
             self.send_links(now)?;
         }
         self.send_outboxes(now)?;
+        // The kernel copies in the order it is asked: what leaves is still cached, and does not wait.
+        if self.rations_are_due() {
+            self.hand_out()?;
+        }
         Ok(worked || !self.sends.is_empty())
     }
 

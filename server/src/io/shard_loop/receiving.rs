@@ -20,8 +20,7 @@ impl<P: Platform> ShardLoop<P> {
         if !connection.wants_more() || connection.receiving != Receiving::Idle {
             return Ok(());
         }
-        let is_bulk = connection.filled_buffer && self.tempo.is_short();
-        if !rationed && !is_bulk {
+        if !rationed && !connection.filled_buffer {
             connection.receiving = Receiving::Armed;
             return self.ring.receive(slot);
         }

@@ -103,6 +103,8 @@ pub struct Kernel {
     listeners: Vec<Listener>,
     operations: Vec<Operation>,
     receives: u64,
+    /// As many had been asked for when the last send was.
+    receives_before_send: u64,
     pub(super) completions: VecDeque<Completion<Buffer>>,
     pub(super) buffers: u16,
     pub(super) buffers_free: u16,
@@ -120,6 +122,7 @@ impl Kernel {
             listeners: (0..listeners).map(|_| listener()).collect(),
             operations: Vec::new(),
             receives: 0,
+            receives_before_send: 0,
             completions: VecDeque::new(),
             buffers,
             buffers_free: buffers,
@@ -166,6 +169,12 @@ impl Kernel {
     pub(super) fn send(&mut self, slot: Slot, chunks: Vec<Chunk>) {
         let before = self.socket(slot).sending.replace(Sending { chunks, sent_bytes: 0 });
         assert!(before.is_none(), "two sends on one slot");
+        self.receives_before_send = self.receives;
+    }
+
+    /// Receives that were asked for after the last send.
+    pub fn receives_since_send(&self) -> u64 {
+        self.receives - self.receives_before_send
     }
 
     pub(super) fn shut_down(&mut self, slot: Slot, sides: Sides) {

@@ -128,3 +128,16 @@ fn a_few_who_send_in_bulk_take_two_buffers_each() {
     let taken: Vec<usize> = (0..400).map(&mut buffers_in_a_turn).collect();
     assert!(taken.windows(10).any(|turns| turns == [2; 10]), "{taken:?}");
 }
+
+#[test]
+fn what_a_turn_sends_is_not_behind_what_it_receives_in_bulk() {
+    let (mut server, wires) = crowd_with_turns_of(1000, Long, BUFFERS, 1);
+    server.network.borrow_mut().write(wires[0], "PING\r\n".repeat(1000).as_bytes());
+    (0..4).for_each(|_| step(&mut server, 0));
+    server.network.borrow_mut().read(wires[0], usize::MAX);
+    for _ in 0..20 {
+        step(&mut server, 0);
+        assert!(server.network.borrow_mut().read(wires[0], usize::MAX).starts_with(b"PONG\r\n"));
+        assert_eq!(server.network.borrow().kernels[0].receives_since_send(), 1);
+    }
+}
