@@ -92,18 +92,42 @@ fn a_receive_with_a_limit_leaves_the_rest_in_its_socket() {
     }
 }
 
+#[test]
+fn a_receive_that_ends_with_32_buffers_misses_no_reset() {
+    for buffers in [31, 32, 33, 64] {
+        let mut ring = ring(64, 256);
+        if !ring.limit_receives(32 * 256).expect("a probe") {
+            return println!("skipped: this kernel has no limit for receives");
+        }
+        let slot = reset_behind(&mut ring, buffers * 256);
+        while let Completion::Received { outcome: ReceiveOutcome::Data { buffer, armed }, .. } =
+            next(&mut ring)
+        {
+            ring.recycle(buffer);
+            if !armed {
+                ring.receive(slot).expect("receive");
+            }
+        }
+    }
+}
+
+/// A connection that is received from, whose peer has sent so many bytes and then a reset.
+fn reset_behind(ring: &mut Ring, bytes: usize) -> Slot {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+    let (slot, mut client) = accept(ring, &listener);
+    ring.receive(slot).expect("receive");
+    // Who closes with something unread resets.
+    ring.send(slot, vec![Chunk::Owned(vec![0])]).expect("send");
+    assert!(matches!(next(ring), Completion::Sent { .. }));
+    client.write_all(&vec![0; bytes]).expect("write");
+    slot
+}
+
 /// Without the cancel, Linux 7.3 reports the 40 buffers and then nothing.
 #[test]
 fn a_cancel_ends_a_receive_that_had_many_buffers_to_fill_before_a_reset() {
     let mut ring = ring(64, 256);
-    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
-    let (slot, mut client) = accept(&mut ring, &listener);
-    ring.receive(slot).expect("receive");
-    // Who closes with something unread resets.
-    ring.send(slot, vec![Chunk::Owned(vec![0])]).expect("send");
-    assert!(matches!(next(&mut ring), Completion::Sent { .. }));
-    client.write_all(&[0; 40 * 256]).expect("write");
-    drop(client);
+    let slot = reset_behind(&mut ring, 40 * 256);
     ring.turn(Wait::Poll).expect("turn");
     ring.cancel_receive(slot).expect("cancel");
     while let Completion::Received { outcome: ReceiveOutcome::Data { buffer, armed: true }, .. } =

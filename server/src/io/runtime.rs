@@ -51,8 +51,6 @@ const SLOTS_SPARE: u32 = 64;
 const RECEIVE_BYTES_MAX: usize = 1 << 20;
 /// Likewise. Behind more than 32 buffers the kernel does not notice a reset.
 const RECEIVE_BUFFERS_MAX: usize = 32;
-/// Where memory is small, receives are too: so many of them may wait for a turn.
-const RECEIVES_DEFERRED_MIN: usize = 8;
 /// Receive buffers that go round while no more are needed: those of a receive, and some for others.
 const FAVOURED_BUFFERS: u16 = RECEIVE_BUFFERS_MAX as u16 + 8;
 /// Proofs of identity of one kind that may wait on a shard.
@@ -328,9 +326,7 @@ fn build_ring(limits: &Limits, huge_pages: bool) -> io::Result<Ring> {
     let mut ring = with(limits.receive_buffers)?;
     // Before Linux 6.17 one receive may fill all buffers, and who brings more than may wait is closed.
     let may_wait = limits.deferred_bytes_max / limits.receive_buffer_bytes as usize - 1;
-    let at_once = RECEIVE_BYTES_MAX
-        .min(RECEIVE_BUFFERS_MAX * limits.receive_buffer_bytes as usize)
-        .min(limits.deferred_bytes_max / RECEIVES_DEFERRED_MIN);
+    let at_once = RECEIVE_BYTES_MAX.min(RECEIVE_BUFFERS_MAX * limits.receive_buffer_bytes as usize);
     if ring.limit_receives(at_once as u32)? || usize::from(limits.receive_buffers) <= may_wait {
         return Ok(ring);
     }

@@ -255,6 +255,11 @@ impl Shard {
         self.members.bus.limits().send_stall_nanos_max
     }
 
+    /// Bytes of all connections that may wait for a later turn.
+    pub fn deferred_bytes_max(&self) -> usize {
+        self.members.bus.limits().deferred_bytes_max
+    }
+
     /// What layers of connections may take, in the edge.
     pub fn layers_bytes_max(&self) -> usize {
         self.members.bus.limits().layers_bytes_max()

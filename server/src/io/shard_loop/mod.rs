@@ -32,7 +32,7 @@ use proofs::Proofs;
 use rations::Rations;
 use sends::Sends;
 use strangers::Strangers;
-use tempo::{SHORT_RECEIVE_BYTES, SHORT_SEND_BYTES, Tempo};
+use tempo::{Tempo, long_receive_bytes};
 
 use super::connection::{Connections, Entrance};
 use super::gate::Gate;
@@ -194,6 +194,7 @@ impl<P: Platform> ShardLoop<P> {
             ring.accept(listener)?;
         }
         shard.counters_mut().set(Counter::ReceiveBuffers, u64::from(ring.buffers_total()));
+        ring.set_portions(long_receive_bytes(shard.deferred_bytes_max()), u32::MAX);
         let burst_bytes = usize::from(ring.buffers_total()) * parts.receive_buffer_bytes;
         let layers = Layers::new(shard.layers_bytes_max(), burst_bytes, parts.protections, parts.handshakes);
         Ok(ShardLoop {
@@ -381,12 +382,9 @@ impl<P: Platform> ShardLoop<P> {
 
     #[cold]
     fn change_turns(&mut self, now: Nanos) -> io::Result<()> {
-        let is_short = self.tempo.is_short();
-        let (receive_bytes, send_bytes) =
-            if is_short { (SHORT_RECEIVE_BYTES, SHORT_SEND_BYTES) } else { (u32::MAX, u32::MAX) };
-        self.ring.set_portions(receive_bytes, send_bytes);
+        self.set_portions();
         self.layers.turns = self.tempo.length;
-        self.shard.counters_mut().set(Counter::ShortTurns, is_short.into());
+        self.shard.counters_mut().set(Counter::ShortTurns, self.tempo.is_short().into());
         self.handle(now, Event::Turns(self.tempo.length))
     }
 

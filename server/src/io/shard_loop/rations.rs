@@ -58,7 +58,9 @@ impl Rations {
         let filled = self.fed.iter().filter(|&&(_, filled)| filled).count();
         self.waiting.extend(self.fed.drain(..));
         self.bulk_left = length.of(BULK_A_TURN);
-        if !self.aside.is_empty() || filled > UNRATIONED_MAX {
+        // In long turns that many ask is a reason to go on, and none to begin.
+        let are_many = !self.aside.is_empty() || filled > UNRATIONED_MAX;
+        if are_many && (self.are_on(turn) || length.is_short()) {
             self.begin(turn);
         }
     }

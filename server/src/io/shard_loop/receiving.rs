@@ -6,14 +6,23 @@
 use super::super::connection::Receiving;
 use super::ShardLoop;
 use super::rations::FEW_BUFFERS_EACH;
+use super::tempo::{SHORT_RECEIVE_BYTES, SHORT_SEND_BYTES, long_receive_bytes};
 use crate::io::platform::{Platform, Ring};
 use ringbolt_ring::Slot;
 use ringbolt_shard::metrics::Counter;
 use std::io;
 
 impl<P: Platform> ShardLoop<P> {
-    /// Arms the receive of a connection unless it is armed, held back or ending; where there are rations, in
-    /// its turn.
+    /// Tells the ring how much to copy at once, by the length of turns and the limits.
+    pub(super) fn set_portions(&mut self) {
+        match self.tempo.is_short() {
+            true => self.ring.set_portions(SHORT_RECEIVE_BYTES, SHORT_SEND_BYTES),
+            false => self.ring.set_portions(long_receive_bytes(self.shard.deferred_bytes_max()), u32::MAX),
+        }
+    }
+
+    /// Arms the receive of a connection unless it is armed, held back or ending; where there are rations or
+    /// it filled its last buffer, in its turn, which is after the sends.
     pub(super) fn arm(&mut self, slot: Slot) -> io::Result<()> {
         let rationed = self.is_rationed();
         let Some(connection) = self.connections.at(slot) else { return Ok(()) };

@@ -14,6 +14,10 @@ pub const BRIEF_BYTES_MAX: usize = 2 << 10;
 /// Bytes that the kernel copies at once in short turns; a receive ends with the read that reaches them.
 pub const SHORT_RECEIVE_BYTES: u32 = 16 << 10;
 pub const SHORT_SEND_BYTES: u32 = 64 << 10;
+/// Receives of long turns are so large that this many may wait.
+const RECEIVES_DEFERRED: usize = 16;
+/// Smaller ones cost large messages a fifth of their rate: only two of these need to have room.
+const RECEIVE_BYTES_MIN: usize = 512 << 10;
 /// For so long it is remembered that somebody conversed, or that a client said much at once.
 pub const MEMORY_NANOS: u64 = 2_000_000_000;
 /// A short turn took long if it took more with its system call: a request waits for parts of four.
@@ -21,6 +25,12 @@ const SLOW_TURN_NANOS: u64 = 400_000;
 /// For so long after two of eight did, turns are the shortest. One alone was an operation that no length
 /// divides, or the core was taken away.
 const SLOW_MEMORY_NANOS: u64 = 50_000_000;
+
+/// Bytes that a receive of a long turn ends with, where so many may wait. The ring has a limit of its own.
+pub(super) fn long_receive_bytes(deferred_bytes_max: usize) -> u32 {
+    let bytes = (deferred_bytes_max / RECEIVES_DEFERRED).max(RECEIVE_BYTES_MIN).min(deferred_bytes_max / 2);
+    bytes.try_into().unwrap_or(u32::MAX)
+}
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -78,5 +88,17 @@ impl Tempo {
             length => length,
         };
         std::mem::replace(&mut self.length, length) != length
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_receive_leaves_room_for_others_in_what_may_wait() {
+        for (deferred_kib, receive_kib) in [(128, 64), (1024, 512), (8192, 512), (16_384, 1024)] {
+            assert_eq!(long_receive_bytes(deferred_kib << 10), receive_kib << 10);
+        }
     }
 }
