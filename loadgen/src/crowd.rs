@@ -64,7 +64,7 @@ struct Crowd<'p> {
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     let (_server, address, pid) = plan.server.reach(plan.dialect, &plan.transport)?;
     let Address::Inet(address) = address else { return Err("--address: a crowd comes by TCP".to_owned()) };
-    let buffers = BufferRingConfig { buffer_bytes: 4096, buffers: 1024, huge_pages: false };
+    let buffers = BufferRingConfig { buffer_bytes: 4096, buffers: 1024, favoured: None, huge_pages: false };
     let ring =
         Ring::new(RingConfig { entries: 1024, completion_entries: 65_536, slots: plan.clients, buffers })
             .map_err(|error| format!("no ring for {} clients ({error}): see `ulimit -Hn`", plan.clients))?;

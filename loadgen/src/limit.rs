@@ -63,7 +63,8 @@ struct Peer {
 
 impl Relay {
     fn new(plan: &Plan) -> io::Result<Relay> {
-        let buffers = BufferRingConfig { buffer_bytes: 64 << 10, buffers: 256, huge_pages: true };
+        let buffers =
+            BufferRingConfig { buffer_bytes: 64 << 10, buffers: 256, favoured: None, huge_pages: true };
         let shape =
             RingConfig { entries: 1024, completion_entries: 16_384, slots: plan.connections, buffers };
         let mut ring = Ring::new(shape)?;

@@ -72,7 +72,8 @@ impl Driver {
         budget: u64,
     ) -> io::Result<Driver> {
         let slots = state.connections.len() as u32 + 16;
-        let buffers = BufferRingConfig { buffer_bytes: 64 << 10, buffers: 64, huge_pages: true };
+        let buffers =
+            BufferRingConfig { buffer_bytes: 64 << 10, buffers: 64, favoured: None, huge_pages: true };
         let ring = Ring::new(RingConfig { entries: 1024, completion_entries: 16_384, slots, buffers })?;
         let senders = (0..state.connections.len() as u32)
             .filter(|&index| state.connections[index as usize].role.sends())

@@ -118,7 +118,8 @@ impl Client {
         let socket = TcpStream::connect_timeout(&address, PATIENCE)?;
         socket.set_nodelay(true)?;
         let inbox = format!("_INBOX.{}", socket.local_addr()?.port());
-        let buffers = BufferRingConfig { buffer_bytes: 32 << 10, buffers: 32, huge_pages: false };
+        let buffers =
+            BufferRingConfig { buffer_bytes: 32 << 10, buffers: 32, favoured: None, huge_pages: false };
         let mut ring = Ring::new(RingConfig { entries: 8, completion_entries: 128, slots: 1, buffers })?;
         ring.install(SOCKET, socket.into())?;
         ring.receive(SOCKET)?;

@@ -23,6 +23,9 @@ pub struct BufferRingConfig {
     pub buffer_bytes: u32,
     /// Buffers; a power of two, at most 32768.
     pub buffers: u16,
+    /// While turns need fewer, only so many are used, which caches keep. A receive that finds none of these
+    /// ends as [`crate::ReceiveOutcome::Cancelled`], and then the others are used too for a while.
+    pub favoured: Option<u16>,
     /// Try reserved huge pages first.
     pub huge_pages: bool,
 }
@@ -72,6 +75,8 @@ pub(crate) struct BufferRing {
     lent: u16,
     /// Neither lent nor the kernel's.
     spare: Vec<u16>,
+    /// How many go round at most.
+    usable: u16,
     /// How many go round while it is calm, and how many are yet to be filled until it is.
     few: u16,
     until_calm: u32,
@@ -84,6 +89,7 @@ impl BufferRing {
     pub(crate) fn register(ring: &IoUring, config: BufferRingConfig) -> io::Result<BufferRing> {
         assert!(config.buffers.is_power_of_two() && config.buffers <= 32768, "buffers: a power of two");
         assert!(config.buffer_bytes > 0, "an empty buffer receives nothing");
+        assert!(config.favoured != Some(0), "something is received");
         let entries = Region::new(usize::from(config.buffers) * size_of::<BufRingEntry>(), false)?;
         let bytes = usize::from(config.buffers) * config.buffer_bytes as usize;
         let region = Arc::new(Region::new(bytes, config.huge_pages)?);
@@ -105,7 +111,8 @@ impl BufferRing {
             tail: 0,
             lent: config.buffers,
             spare: Vec::new(),
-            few: config.buffers,
+            usable: config.buffers,
+            few: config.favoured.unwrap_or(config.buffers),
             until_calm: 0,
             filled: 0,
             ran_short: false,
@@ -127,9 +134,9 @@ impl BufferRing {
         ReceivedBuffer { id, filled_bytes: bytes }
     }
 
-    pub(crate) fn favour(&mut self, few: u16) {
-        assert!(few > 0, "something is received");
-        self.few = few;
+    pub(crate) fn limit(&mut self, most: u16) {
+        assert!(most > 0, "something is received");
+        self.usable = most.min(self.count());
     }
 
     #[inline]
@@ -140,11 +147,13 @@ impl BufferRing {
         self.ran_short = false;
     }
 
-    /// The kernel had no buffer, and gets all that are spare. Returns whether any were in this turn.
+    /// The kernel had no buffer, and gets spare ones up to the limit. Returns whether it got any this turn.
     #[cold]
     pub(crate) fn give_spare(&mut self) -> bool {
         self.until_calm = CALM_BUFFERS;
-        while let Some(id) = self.spare.pop() {
+        while self.going_round() < self.usable
+            && let Some(id) = self.spare.pop()
+        {
             self.provide(id);
             self.ran_short = true;
         }
@@ -169,9 +178,9 @@ impl BufferRing {
     }
 
     pub(crate) fn recycle(&mut self, buffer: ReceivedBuffer) {
-        let provided = usize::from(self.free()) - self.spare.len();
+        let provided = self.going_round() - self.lent;
         self.lent -= 1;
-        if self.until_calm == 0 && provided >= self.few.into() {
+        if self.until_calm == 0 && provided >= self.few || self.going_round() > self.usable {
             self.spare.push(buffer.id);
         } else {
             self.provide(buffer.id);
@@ -200,13 +209,22 @@ impl BufferRing {
         }
     }
 
-    pub(crate) fn count(&self) -> u16 {
+    fn count(&self) -> u16 {
         self.mask + 1
+    }
+
+    /// Those that are lent or the kernel's.
+    fn going_round(&self) -> u16 {
+        self.count() - self.spare.len() as u16
+    }
+
+    pub(crate) fn usable(&self) -> u16 {
+        self.usable
     }
 
     /// Buffers the kernel may fill, now or when it has run out.
     pub(crate) fn free(&self) -> u16 {
-        self.count() - self.lent
+        self.usable.saturating_sub(self.lent)
     }
 
     pub(crate) fn backing(&self) -> RegionBacking {

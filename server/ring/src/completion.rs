@@ -75,7 +75,7 @@ pub enum ReceiveOutcome<B = ReceivedBuffer> {
     EndOfStream,
     /// The buffers ran out: nothing is lost, arm again when some are back.
     BuffersExhausted,
-    /// As was asked for, or by [`crate::Ring::favour_buffers`]: nothing is lost.
+    /// As was asked for, or by [`crate::BufferRingConfig::favoured`]: nothing is lost.
     Cancelled,
     Failed(io::Error),
 }

@@ -169,14 +169,15 @@ impl Ring {
         self.buffers.recycle(buffer);
     }
 
-    /// While turns need fewer, only so many receive buffers are used, which caches keep. A receive that finds
-    /// none of these ends as [`crate::ReceiveOutcome::Cancelled`], and then all are used for a while.
-    pub fn favour_buffers(&mut self, few: u16) {
-        self.buffers.favour(few);
+    /// No more than so many receive buffers are used from now on. Those that the kernel has beyond that, it
+    /// fills once more.
+    pub fn limit_buffers(&mut self, most: u16) {
+        self.buffers.limit(most);
     }
 
+    /// Receive buffers, as far as [`Ring::limit_buffers`] allows.
     pub fn buffers_total(&self) -> u16 {
-        self.buffers.count()
+        self.buffers.usable()
     }
 
     /// Receive buffers the kernel may fill; one whose completion is not collected yet counts as free.

@@ -11,7 +11,10 @@ use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::time::Duration;
 
 fn ring(buffers: u16, buffer_bytes: u32) -> Ring {
-    let buffers = BufferRingConfig { buffer_bytes, buffers, huge_pages: false };
+    ring_of(BufferRingConfig { buffer_bytes, buffers, favoured: None, huge_pages: false })
+}
+
+fn ring_of(buffers: BufferRingConfig) -> Ring {
     Ring::new(RingConfig { entries: 64, completion_entries: 256, slots: 64, buffers }).expect("a ring")
 }
 
@@ -167,8 +170,8 @@ fn running_out_of_buffers_loses_nothing() {
 
 #[test]
 fn a_few_buffers_go_round_until_more_are_needed_at_once_and_again_when_it_is_calm() {
-    let mut ring = ring(16, 256);
-    ring.favour_buffers(4);
+    let mut ring =
+        ring_of(BufferRingConfig { buffer_bytes: 256, buffers: 16, favoured: Some(4), huge_pages: false });
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
     let (slot, mut client) = accept(&mut ring, &listener);
     client.set_nodelay(true).expect("an option");
@@ -205,6 +208,25 @@ fn a_few_buffers_go_round_until_more_are_needed_at_once_and_again_when_it_is_cal
         assert_eq!(pass(100, 1), (4, 0));
         assert_eq!(pass(100, 12 * 256), (16, 1));
         assert_eq!(pass(100, 1), (16, 0));
+    }
+}
+
+#[test]
+fn a_turn_fills_no_more_buffers_than_the_limit_once_the_kernel_has_used_those_it_had() {
+    let mut ring = ring(16, 256);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+    let (slot, mut client) = accept(&mut ring, &listener);
+    client.write_all(&[0; 100 * 256]).expect("write");
+    for (limit, expected) in [(3, 16), (3, 3), (3, 3), (100, 3), (100, 16), (1, 16), (1, 1)] {
+        ring.limit_buffers(limit);
+        ring.receive(slot).expect("receive");
+        let mut filled = 0;
+        while let Completion::Received { outcome: ReceiveOutcome::Data { buffer, .. }, .. } = next(&mut ring)
+        {
+            ring.recycle(buffer);
+            filled += 1;
+        }
+        assert_eq!((filled, ring.buffers_free()), (expected, limit.min(16)));
     }
 }
 

@@ -193,7 +193,7 @@ counters! {
     MeshPendingBytes: Gauge "mesh_pending_bytes", "Bytes waiting for room in the mesh.";
     MeshDepthBatches: Gauge "mesh_depth_batches", "Batches waiting for room in the mesh.";
     Doorbells: Counter "doorbells", "Times another shard had to be woken.";
-    ReceiveBuffers: Gauge "receive_buffers", "Receive buffers.";
+    ReceiveBuffers: Gauge "receive_buffers", "Receive buffers that may be used.";
     ReceiveBuffersFree: Gauge "receive_buffers_free", "Receive buffers the kernel may fill.";
     ReceiveBufferExhausted: Counter "receive_buffer_exhausted",
         "Receives that found no buffer and were armed again.";

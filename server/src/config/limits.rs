@@ -35,7 +35,7 @@ impl Config {
         of_memory.min(self.outbox_bytes_max / 8)
     }
 
-    /// What clients have said that may wait: a few of them fill all buffers before they can be stopped.
+    /// What clients have said that may wait: an eighth, and more where few receive buffers would fit that.
     fn deferred_bytes_max(&self, memory_bytes_max: usize) -> usize {
         let all_buffers = (self.receive_buffers + 1) * self.receive_buffer_bytes;
         let of_memory = all_buffers.clamp(memory_bytes_max / 8, memory_bytes_max / 4);

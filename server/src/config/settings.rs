@@ -478,7 +478,12 @@ pub const SETTINGS: &[Setting] = &[
          is little.",
     ),
     row("receive_buffer_bytes", "SIZE", "32KiB", "Size of a receive buffer."),
-    row("receive_buffers", "N", "128", "Receive buffers a shard; a power of two."),
+    row(
+        "receive_buffers",
+        "N",
+        "128",
+        "Receive buffers a shard; a power of two. With under 86 MiB a shard, fewer may be used.",
+    ),
     row("hello_timeout", "TIME", "5s", "Time a client has from accept until it is admitted."),
     row("ping_interval", "TIME", "30s", "Silence after which a client is asked whether it lives."),
     row("ping_outstanding_max", "N", "2", "Unanswered pings after which a connection is closed."),

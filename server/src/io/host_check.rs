@@ -222,7 +222,7 @@ fn unix_obstacle(path: &Path) -> Option<(io::ErrorKind, &'static str)> {
 }
 
 fn probe_ring() -> io::Result<()> {
-    let buffers = BufferRingConfig { buffer_bytes: 4096, buffers: 2, huge_pages: false };
+    let buffers = BufferRingConfig { buffer_bytes: 4096, buffers: 2, favoured: None, huge_pages: false };
     Ring::new(RingConfig { entries: 8, completion_entries: 16, slots: 8, buffers }).map(drop)
 }
 

@@ -90,6 +90,10 @@ impl Ring for LinuxRing {
         self.ring.recycle(buffer);
     }
 
+    fn limit_buffers(&mut self, most: u16) {
+        self.ring.limit_buffers(most);
+    }
+
     fn buffers_total(&self) -> u16 {
         self.ring.buffers_total()
     }

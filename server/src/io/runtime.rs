@@ -313,25 +313,16 @@ fn serve(seat: Seat) -> io::Result<usize> {
 fn build_ring(limits: &Limits, huge_pages: bool) -> io::Result<Ring> {
     let wanted = limits.connections_max as u32 + SLOTS_SPARE;
     let slots = wanted.min(ringbolt_ring::descriptor_limit());
-    let with = |buffers| {
-        let mut ring = Ring::new(RingConfig {
-            entries: limits.ring_entries,
-            completion_entries: limits.ring_entries * 8,
-            slots,
-            buffers: BufferRingConfig { buffer_bytes: limits.receive_buffer_bytes, buffers, huge_pages },
-        })?;
-        ring.favour_buffers(FAVOURED_BUFFERS);
-        io::Result::Ok(ring)
-    };
-    let mut ring = with(limits.receive_buffers)?;
-    // Before Linux 6.17 one receive may fill all buffers, and who brings more than may wait is closed.
-    let may_wait = limits.deferred_bytes_max / limits.receive_buffer_bytes as usize - 1;
-    let at_once = RECEIVE_BYTES_MAX.min(RECEIVE_BUFFERS_MAX * limits.receive_buffer_bytes as usize);
-    if ring.limit_receives(at_once as u32)? || usize::from(limits.receive_buffers) <= may_wait {
-        return Ok(ring);
-    }
-    drop(ring);
-    with(1 << may_wait.ilog2())
+    let (buffer_bytes, buffers) = (limits.receive_buffer_bytes, limits.receive_buffers);
+    let favoured = Some(FAVOURED_BUFFERS.min(limits.usable_receive_buffers(0)));
+    let mut ring = Ring::new(RingConfig {
+        entries: limits.ring_entries,
+        completion_entries: limits.ring_entries * 8,
+        slots,
+        buffers: BufferRingConfig { buffer_bytes, buffers, favoured, huge_pages },
+    })?;
+    ring.limit_receives(RECEIVE_BYTES_MAX.min(RECEIVE_BUFFERS_MAX * buffer_bytes as usize) as u32)?;
+    Ok(ring)
 }
 
 fn await_shards(reports: &mpsc::Receiver<Report>, count: usize, huge_pages: bool) -> Result<(), RunError> {

@@ -87,7 +87,7 @@ fn main() -> io::Result<()> {
     let listener = TcpListener::bind(address)?;
     socket2::SockRef::from(&listener).set_tcp_nodelay(true)?;
     writeln!(io::stdout(), "{}", listener.local_addr()?)?;
-    let buffers = BufferRingConfig { buffer_bytes: 32 << 10, buffers: 64, huge_pages: false };
+    let buffers = BufferRingConfig { buffer_bytes: 32 << 10, buffers: 64, favoured: None, huge_pages: false };
     let mut ring = Ring::new(RingConfig { entries: 256, completion_entries: 1024, slots: 256, buffers })?;
     ring.accept(0, listener.as_fd())?;
     let mut clients: HashMap<Slot, Client> = HashMap::new();

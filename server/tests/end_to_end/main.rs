@@ -1,6 +1,7 @@
 //! The real server over loopback: what clients are promised, whatever other clients do.
 
 mod agents;
+mod bursts;
 mod capacity;
 mod capture;
 mod churn;

@@ -260,6 +260,12 @@ impl Shard {
         self.members.bus.limits().deferred_bytes_max
     }
 
+    /// See [`Limits::usable_receive_buffers`].
+    pub fn usable_receive_buffers(&self) -> u16 {
+        let bus = &self.members.bus;
+        bus.limits().usable_receive_buffers(bus.outlets.ledger.of(Kind::Deferred))
+    }
+
     /// What layers of connections may take, in the edge.
     pub fn layers_bytes_max(&self) -> usize {
         self.members.bus.limits().layers_bytes_max()

@@ -174,10 +174,15 @@ impl<P: Platform> ShardLoop<P> {
             trace(&mut self.traces, shard, id, Speaker::Client, bytes);
         }
         decide(shard, &mut self.capture, now, Event::Bytes(id, bytes), effects);
+        if connection.filled_buffer {
+            // If its bytes wait now, the kernel may not get the buffer back.
+            self.fit_buffers_to_room();
+        }
         self.ring.recycle(buffer);
         self.apply(now)
     }
 
+    #[cold]
     fn receive_ended(&mut self, now: Nanos, slot: Slot, departure: Departure) -> io::Result<()> {
         let Some(connection) = self.connections.at(slot) else { return Ok(()) };
         connection.receiving = Receiving::Idle;
@@ -246,6 +251,7 @@ impl<P: Platform> ShardLoop<P> {
         (connection.held || self.shard.has_more_of(id)) && now < connection.ends_at
     }
 
+    #[cold]
     pub(super) fn closed(&mut self, slot: Slot) {
         if self.connections.at(slot).is_none_or(|connection| connection.ending != Ending::Closing) {
             return;

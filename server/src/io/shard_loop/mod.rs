@@ -32,7 +32,7 @@ use proofs::Proofs;
 use rations::Rations;
 use sends::Sends;
 use strangers::Strangers;
-use tempo::{Tempo, long_receive_bytes};
+use tempo::Tempo;
 
 use super::connection::{Connections, Entrance};
 use super::gate::Gate;
@@ -189,15 +189,13 @@ pub enum Step {
 
 impl<P: Platform> ShardLoop<P> {
     pub fn new(parts: Parts<P>) -> io::Result<ShardLoop<P>> {
-        let Parts { platform, mut shard, mut ring, mesh, offload, entrances, .. } = parts;
+        let Parts { platform, shard, mut ring, mesh, offload, entrances, .. } = parts;
         for listener in 0..entrances.len() as u32 {
             ring.accept(listener)?;
         }
-        shard.counters_mut().set(Counter::ReceiveBuffers, u64::from(ring.buffers_total()));
-        ring.set_portions(long_receive_bytes(shard.deferred_bytes_max()), u32::MAX);
         let burst_bytes = usize::from(ring.buffers_total()) * parts.receive_buffer_bytes;
         let layers = Layers::new(shard.layers_bytes_max(), burst_bytes, parts.protections, parts.handshakes);
-        Ok(ShardLoop {
+        let mut shard_loop = ShardLoop {
             platform,
             shard,
             ring,
@@ -246,7 +244,10 @@ impl<P: Platform> ShardLoop<P> {
             obeyed: Obeyed::default(),
             drained: false,
             asleep: false,
-        })
+        };
+        shard_loop.fit_buffers_to_room();
+        shard_loop.set_portions();
+        Ok(shard_loop)
     }
 
     /// Runs until drained or told to stop. Returns the connections that were still open then.
@@ -350,6 +351,7 @@ impl<P: Platform> ShardLoop<P> {
             self.close_excess(now)?;
             self.overdue_endings(now)?;
             self.accept_again()?;
+            self.fit_buffers_to_room();
             self.publish_counters();
             self.give_memory_back();
             self.close_revoked(now)?;

@@ -13,6 +13,12 @@ use ringbolt_shard::metrics::Counter;
 use std::io;
 
 impl<P: Platform> ShardLoop<P> {
+    /// What arrives in one turn must have room to wait.
+    pub(super) fn fit_buffers_to_room(&mut self) {
+        self.ring.limit_buffers(self.shard.usable_receive_buffers());
+        self.shard.counters_mut().set(Counter::ReceiveBuffers, self.ring.buffers_total().into());
+    }
+
     /// Tells the ring how much to copy at once, by the length of turns and the limits.
     pub(super) fn set_portions(&mut self) {
         match self.tempo.is_short() {
@@ -40,6 +46,7 @@ impl<P: Platform> ShardLoop<P> {
     }
 
     /// A receive found no buffer.
+    #[cold]
     pub(super) fn starve(&mut self, slot: Slot) -> io::Result<()> {
         self.shard.counters_mut().add(Counter::ReceiveBufferExhausted, 1);
         self.rations.begin(self.turns);
@@ -92,6 +99,7 @@ impl<P: Platform> ShardLoop<P> {
     /// Receives from those whose turn it is; all buffers of this turn are back by now.
     pub(super) fn hand_out(&mut self) -> io::Result<()> {
         self.rations.end_turn(self.turns, self.tempo.length);
+        self.fit_buffers_to_room();
         let mut free = self.ring.buffers_free();
         let are_large = !self.is_pressed() && !self.shard.is_behind() && self.rations.are_for_few(free);
         while free > 0

@@ -45,7 +45,7 @@ fn broken(error: io::Error) -> Failure {
 }
 
 pub(super) fn small_ring() -> io::Result<Ring> {
-    let buffers = BufferRingConfig { buffer_bytes: 4096, buffers: 2, huge_pages: false };
+    let buffers = BufferRingConfig { buffer_bytes: 4096, buffers: 2, favoured: None, huge_pages: false };
     Ring::new(RingConfig { entries: 8, completion_entries: 64, slots: 1, buffers })
 }
 

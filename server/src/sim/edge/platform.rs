@@ -92,6 +92,10 @@ impl Ring for SimRing {
         self.kernel().buffers_free += 1;
     }
 
+    fn limit_buffers(&mut self, most: u16) {
+        assert_eq!(most, self.kernel().buffers, "simulated shards have memory for all their buffers");
+    }
+
     fn buffers_total(&self) -> u16 {
         self.kernel().buffers
     }
