@@ -17,7 +17,6 @@ use crate::outlets::Outlets;
 use crate::post::Happening;
 use crate::rates::buckets::Buckets;
 use crate::requests::Requests;
-use crate::router::subjects::Subjects;
 use crate::turn::Turn;
 use crate::wide::Wide;
 use serde::{Deserialize, Serialize};
@@ -316,15 +315,24 @@ impl Bus {
 
     /// Likewise those that are sums over all accounts.
     pub fn count_subjects(&self, counters: &mut Counters) {
-        let sum = |of: fn(&Subjects) -> u64| self.accounts.spaces().map(|space| of(&space.subjects)).sum();
-        counters.set(Counter::SubjectsCached, sum(|subjects| subjects.len() as u64));
-        counters.set(Counter::RouteCacheHits, sum(|subjects| subjects.hits));
-        counters.set(Counter::RouteCacheMisses, sum(|subjects| subjects.misses));
-        counters.set(Counter::RouteReceivers, sum(|subjects| subjects.receivers));
-        let widest = self.accounts.spaces().map(|space| space.subjects.receivers_max).max();
-        counters.set(Counter::RouteReceiversMax, widest.unwrap_or_default());
-        counters.set(Counter::RoutesBytes, sum(|subjects| subjects.routes_bytes() as u64));
-        counters.set(Counter::MemorySubjects, sum(|subjects| subjects.bytes() as u64));
+        let (mut cached, mut hits, mut misses, mut receivers, mut widest) = (0, 0, 0, 0, 0);
+        let (mut routes_bytes, mut bytes) = (0, 0);
+        for subjects in self.accounts.spaces().map(|space| &space.subjects) {
+            cached += subjects.len();
+            hits += subjects.hits;
+            misses += subjects.misses;
+            receivers += subjects.receivers;
+            widest = subjects.receivers_max.max(widest);
+            routes_bytes += subjects.routes_bytes();
+            bytes += subjects.bytes();
+        }
+        counters.set(Counter::SubjectsCached, cached as u64);
+        counters.set(Counter::RouteCacheHits, hits);
+        counters.set(Counter::RouteCacheMisses, misses);
+        counters.set(Counter::RouteReceivers, receivers);
+        counters.set(Counter::RouteReceiversMax, widest);
+        counters.set(Counter::RoutesBytes, routes_bytes as u64);
+        counters.set(Counter::MemorySubjects, bytes as u64);
     }
 
     /// Recounts every running sum.

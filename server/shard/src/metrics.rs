@@ -291,6 +291,11 @@ impl Counters {
         self.values[counter as usize]
     }
 
+    /// In the order of [`Counter::ALL`].
+    pub fn values(&self) -> &[u64; Counter::COUNT] {
+        &self.values
+    }
+
     #[inline]
     pub fn observe_turn(&mut self, nanos: u64) {
         self.turns.observe(nanos);

@@ -37,8 +37,8 @@ impl Default for SharedCounters {
 impl SharedCounters {
     /// Copies a shard's counters out. Each number is whole; a reader may see some older than others.
     pub fn publish(&self, counters: &Counters) {
-        for &counter in Counter::ALL {
-            self.values[counter as usize].store(counters.get(counter), Ordering::Relaxed);
+        for (shared, &value) in self.values.iter().zip(counters.values()) {
+            shared.store(value, Ordering::Relaxed);
         }
         for (shared, &count) in self.turns.iter().zip(&counters.turns.counts) {
             shared.store(count, Ordering::Relaxed);

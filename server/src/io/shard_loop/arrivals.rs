@@ -26,6 +26,7 @@ const ARRIVALS_A_TURN: [usize; 2] = [32, 2];
 const UNKNOWN: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 impl<P: Platform> ShardLoop<P> {
+    #[cold]
     pub(super) fn accepted(&mut self, now: Nanos, listener: u32, outcome: AcceptOutcome) -> io::Result<()> {
         match outcome {
             AcceptOutcome::Connection(slot) => {
@@ -60,6 +61,7 @@ impl<P: Platform> ShardLoop<P> {
 
     /// Begins with the next of those who have arrived: with more, the more wait, lest a flood fill all
     /// places.
+    #[cold]
     pub(super) fn take_arrivals(&mut self, now: Nanos) -> io::Result<()> {
         for (line, most) in ARRIVALS_A_TURN.into_iter().enumerate() {
             let more = self.strangers.arrived[line].len() * 32 * most / self.connections_max;
@@ -74,6 +76,7 @@ impl<P: Platform> ShardLoop<P> {
         Ok(())
     }
 
+    #[cold]
     pub(super) fn looked_up(&mut self, now: Nanos, slot: Slot, peer: Option<SocketAddr>) -> io::Result<()> {
         let Some(connection) = self.connections.at(slot) else { return Ok(()) };
         connection.looking_up = false;

@@ -30,9 +30,12 @@ impl<P: Platform> ShardLoop<P> {
         }
         self.links.append(&mut self.effects.mesh);
         self.drained |= std::mem::take(&mut self.effects.drained);
-        if self.effects.is_empty() {
-            return Ok(());
-        }
+        if self.effects.is_empty() { Ok(()) } else { self.apply_rest(now) }
+    }
+
+    /// Effects that a plain message does not have.
+    #[cold]
+    fn apply_rest(&mut self, now: Nanos) -> io::Result<()> {
         self.effects.incidents.iter().for_each(|incident| log_incident(&self.shard, incident));
         for place in 0..self.effects.receive.len() {
             match self.effects.receive[place] {

@@ -95,6 +95,7 @@ impl<P: Platform> ShardLoop<P> {
     }
 
     /// Tells the shard of connections that the kernel holds nothing of any more.
+    #[cold]
     pub(super) fn tell_of_quiet(&mut self, now: Nanos) -> io::Result<()> {
         while let Some(id) = self.quiet.pop() {
             let Some(connection) = self.connections.get(id) else { continue };
@@ -106,6 +107,7 @@ impl<P: Platform> ShardLoop<P> {
     }
 
     /// Closes sockets that the shard has forgotten, whose slots may then be others': more, the more wait.
+    #[cold]
     pub(super) fn close_forgotten(&mut self) -> io::Result<()> {
         let waiting = self.forgotten.len();
         let most = self.tempo.length.of(CLOSES_A_TURN) + waiting * 1024 / self.connections_max;

@@ -345,6 +345,7 @@ impl<P: Platform> ShardLoop<P> {
 
     /// Hands heavy steps to the threads for them, or takes one if the shard is idle or owes them their share.
     /// Returns whether it did.
+    #[cold]
     pub(super) fn heavy_step(&mut self, now: Nanos, idle: bool) -> io::Result<bool> {
         let has_time = idle || now >= self.layers.heavy_at;
         while self.layers.handshakes.as_ref().map_or(has_time, Handshakes::has_room)
@@ -406,6 +407,7 @@ impl<P: Platform> ShardLoop<P> {
     }
 
     /// Calls the layers whose deadlines have passed.
+    #[cold]
     pub(super) fn overdue_layers(&mut self, now: Nanos) -> io::Result<()> {
         self.layers.due = None;
         self.layers.looked_at = now;

@@ -193,6 +193,7 @@ impl<P: Platform> ShardLoop<P> {
         for listener in 0..entrances.len() as u32 {
             ring.accept(listener)?;
         }
+        // All of them: the kernel may have them when a reload lowers the limit.
         let burst_bytes = usize::from(ring.buffers_total()) * parts.receive_buffer_bytes;
         let layers = Layers::new(shard.layers_bytes_max(), burst_bytes, parts.protections, parts.handshakes);
         let mut shard_loop = ShardLoop {
@@ -342,22 +343,11 @@ impl<P: Platform> ShardLoop<P> {
             worked = true;
         }
         worked |= self.inbound(now)?;
-        self.verified(now)?;
+        if !self.unproven.is_empty() || self.offload.is_ready() || self.has_proofs() {
+            self.verified(now)?;
+        }
         if now.since(self.ticked_at) >= TICK_NANOS {
-            self.ticked_at = now;
-            self.read_wall_clock(now)?;
-            self.handle(now, Event::Tick)?;
-            self.overdue_openings(now)?;
-            self.close_excess(now)?;
-            self.overdue_endings(now)?;
-            self.accept_again()?;
-            self.fit_buffers_to_room();
-            self.publish_counters();
-            self.give_memory_back();
-            self.close_revoked(now)?;
-            if !client_log::is_traced() {
-                self.traces.forget_all();
-            }
+            self.tick(now)?;
         }
         if self.layers.heavy() > 0 {
             worked |= self.heavy_step(now, !worked)?;
@@ -380,6 +370,26 @@ impl<P: Platform> ShardLoop<P> {
             self.hand_out()?;
         }
         Ok(worked || !self.sends.is_empty())
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn tick(&mut self, now: Nanos) -> io::Result<()> {
+        self.ticked_at = now;
+        self.read_wall_clock(now)?;
+        self.handle(now, Event::Tick)?;
+        self.overdue_openings(now)?;
+        self.close_excess(now)?;
+        self.overdue_endings(now)?;
+        self.accept_again()?;
+        self.fit_buffers_to_room();
+        self.publish_counters();
+        self.give_memory_back();
+        self.close_revoked(now)?;
+        if !client_log::is_traced() {
+            self.traces.forget_all();
+        }
+        Ok(())
     }
 
     #[cold]
@@ -435,6 +445,12 @@ impl<P: Platform> ShardLoop<P> {
         Ok(worked)
     }
 
+    #[inline]
+    fn has_proofs(&self) -> bool {
+        self.proofs.iter().any(|proofs| !proofs.is_empty())
+    }
+
+    #[cold]
     fn verified(&mut self, now: Nanos) -> io::Result<()> {
         while let Some(id) = self.unproven.pop() {
             self.handle(now, Event::Left(id, CloseReason::Throttled))?;
@@ -448,9 +464,7 @@ impl<P: Platform> ShardLoop<P> {
                 }
             }
         }
-        if self.proofs.iter().any(|proofs| !proofs.is_empty()) {
-            self.hand_proofs_over(now);
-        }
+        self.hand_proofs_over(now);
         Ok(())
     }
 

@@ -15,10 +15,13 @@ const DECREES_A_TURN: usize = 32;
 
 impl<P: Platform> ShardLoop<P> {
     /// Carries out what was ordered since the last turn.
+    #[inline]
     pub(super) fn obey(&mut self, now: Nanos) -> io::Result<()> {
-        if !self.orders.news_since(&self.obeyed) {
-            return Ok(());
-        }
+        if self.orders.news_since(&self.obeyed) { self.obey_news(now) } else { Ok(()) }
+    }
+
+    #[cold]
+    fn obey_news(&mut self, now: Nanos) -> io::Result<()> {
         let changes = self.orders.changes.load(Ordering::Acquire);
         if changes != self.obeyed.changes {
             self.obeyed.changes = changes;
