@@ -1,5 +1,6 @@
 //! What a server says of itself: the first line of every connection.
 
+use core::net::IpAddr;
 use serde::Serialize;
 
 /// The fields of `INFO`. What is false or empty is left out where clients expect that.
@@ -24,8 +25,8 @@ pub struct Info<'a> {
     pub tls_available: bool,
     pub max_payload: usize,
     pub client_id: u64,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    pub client_ip: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_ip: Option<IpAddr>,
     /// Of the API of JetStream, which nats-server tells whether it has any or not.
     pub api_lvl: u32,
     #[serde(skip_serializing_if = "is_false")]

@@ -1,19 +1,19 @@
 //! The operations on sockets, and the reading of their completions.
-#![allow(unsafe_code)]
 
 use crate::address::Address;
 use crate::buffers::BUFFER_GROUP;
 use crate::completion::{AcceptOutcome, Completion, ReceiveOutcome};
 use crate::connect::ConnectOperation;
 use crate::doorbell::Doorbell;
+use crate::entry::with_optlen;
+use crate::peer::Found;
 use crate::ring::{Ring, Wait, kind_of};
 use crate::send::{Chunk, SendOperation};
 use crate::slot::Slot;
 use crate::token::Kind;
 use io_uring::{cqueue, opcode, squeue, types};
 use std::io;
-use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
 /// Idle send operations kept for re-use.
 const IDLE_SENDS_MAX: usize = 1024;
@@ -41,18 +41,16 @@ impl Ring {
         self.cancel(Kind::Accept.token(listener))
     }
 
-    /// Asks where an accepted connection comes from: a direct descriptor cannot be asked itself. Kernels
-    /// before 6.8 answer with nothing, and so does a Unix socket, whose peer has no address.
+    /// Asks where an accepted connection comes from; one look-up at a time a slot. Kernels before 6.8
+    /// answer with nothing, and so does a Unix socket, whose peer has no address.
     pub fn look_up_peer(&mut self, slot: Slot) -> io::Result<()> {
-        let install = opcode::FixedFdInstall::new(types::Fixed(slot.0), 0)
-            .build()
-            .user_data(Kind::Install.token(slot.0));
-        self.queue(&install)
+        let entry = self.peers.entry(slot);
+        self.queue(&entry)
     }
 
-    /// Ends [`Ring::look_up_peer`] if it is still under way: it then answers with nothing.
+    /// Ends [`Ring::look_up_peer`] if the kernel is still at it: it then answers with nothing.
     pub fn cancel_look_up(&mut self, slot: Slot) -> io::Result<()> {
-        self.cancel(Kind::Install.token(slot.0))
+        self.cancel(Kind::Peer.token(slot.0))
     }
 
     /// From now on [`Ring::receive`] ends by itself with the buffer that makes so many bytes. Returns whether
@@ -231,7 +229,13 @@ impl Ring {
             }
             Kind::Cancel | Kind::Release => None,
             Kind::File | Kind::LinkedSync => self.called(kind, index, result),
-            Kind::Install => Some(Completion::Peer { slot, address: peer_of(result) }),
+            Kind::Peer => match self.peers.found(slot, result) {
+                Found::Address(address) => Some(Completion::Peer { slot, address }),
+                Found::NoCommand => {
+                    self.look_up_peer(slot).expect("the submission queue takes an entry after an enter");
+                    None
+                }
+            },
         }
     }
 
@@ -289,23 +293,4 @@ impl Ring {
         }
         Completion::Sent { slot, bytes, error, chunks }
     }
-}
-
-/// Sets the field `optlen` of `struct io_uring_sqe` (io_uring_enter(2)), which the library has no word for.
-fn with_optlen(mut entry: squeue::Entry, optlen: u32) -> squeue::Entry {
-    const OFFSET: usize = 44;
-    const _: () = assert!(size_of::<squeue::Entry>() == 64);
-    // SAFETY: an entry is that struct, `repr(C)`; the field is an aligned `u32` in it, of any value.
-    unsafe { std::ptr::from_mut(&mut entry).byte_add(OFFSET).cast::<u32>().write(optlen) };
-    entry
-}
-
-/// The peer of a descriptor that was installed to learn it, and is closed again.
-fn peer_of(installed: i32) -> Option<SocketAddr> {
-    if installed < 0 {
-        return None;
-    }
-    // SAFETY: the kernel made this descriptor for us just now, and nobody else knows it.
-    let descriptor = unsafe { OwnedFd::from_raw_fd(installed) };
-    TcpStream::from(descriptor).peer_addr().ok()
 }

@@ -7,6 +7,7 @@ use crate::connect::ConnectOperation;
 use crate::doorbell::Doorbell;
 use crate::file::FileOperation;
 use crate::memory::RegionBacking;
+use crate::peer::Peers;
 use crate::send::{Chunk, SendOperation};
 use crate::slot::Slot;
 use crate::token::Kind;
@@ -58,6 +59,7 @@ pub struct Ring {
     #[allow(clippy::vec_box, reason = "a send keeps its box, which the kernel points into, from use to use")]
     pub(crate) idle_sends: Vec<Box<SendOperation>>,
     pub(crate) connects: Vec<Option<Box<ConnectOperation>>>,
+    pub(crate) peers: Peers,
     /// By ticket.
     pub(crate) files: Vec<Option<FileOperation>>,
     pub(crate) idle_stagings: Vec<Vec<u8>>,
@@ -98,6 +100,7 @@ impl Ring {
             sends: Vec::new(),
             idle_sends: Vec::new(),
             connects: Vec::new(),
+            peers: Peers::default(),
             files: Vec::new(),
             idle_stagings: Vec::new(),
             held: None,
@@ -203,7 +206,7 @@ impl Ring {
 
     pub(crate) fn queue(&mut self, entry: &squeue::Entry) -> io::Result<()> {
         // SAFETY: whatever the entry points at is owned by this ring until its completion arrives
-        // (`sends`, `connects`, `files`, the buffer region), and `Drop` waits for that.
+        // (`sends`, `connects`, `peers`, `files`, the buffer region), and `Drop` waits for that.
         while unsafe { self.io.submission().push(entry) }.is_err() {
             self.enter()?;
         }
@@ -275,6 +278,7 @@ impl Drop for Ring {
         std::mem::forget(std::mem::take(&mut self.sends));
         std::mem::forget(std::mem::take(&mut self.connects));
         std::mem::forget(std::mem::take(&mut self.files));
+        std::mem::forget(std::mem::take(&mut self.peers));
         self.buffers.leak();
     }
 }

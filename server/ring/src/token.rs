@@ -11,7 +11,7 @@ pub(crate) enum Kind {
     Close,
     Doorbell,
     Cancel,
-    Install,
+    Peer,
     File,
     LinkedSync,
     Release,
@@ -32,7 +32,7 @@ impl Kind {
             6 => Kind::Close,
             7 => Kind::Doorbell,
             8 => Kind::Cancel,
-            9 => Kind::Install,
+            9 => Kind::Peer,
             10 => Kind::File,
             11 => Kind::LinkedSync,
             12 => Kind::Release,
@@ -49,7 +49,7 @@ mod tests {
     #[test]
     fn a_token_returns_its_kind_and_index() {
         for kind in
-            [Kind::Accept, Kind::Receive, Kind::Send, Kind::Connect, Kind::Close, Kind::Cancel, Kind::Install]
+            [Kind::Accept, Kind::Receive, Kind::Send, Kind::Connect, Kind::Close, Kind::Cancel, Kind::Peer]
         {
             for index in [0, 1, u32::MAX] {
                 assert_eq!(Kind::of(kind.token(index)), (kind, index));

@@ -19,8 +19,8 @@ pub type Entrances = Vec<(Entrance, OwnedFd)>;
 /// Returns them by shard, and the addresses that were bound.
 pub fn bind(config: &Config, protections: &Protections) -> Result<(Vec<Entrances>, Bound), RunError> {
     let _ = ringbolt_ring::raise_descriptor_limit();
-    // A connection has a descriptor while its peer is looked up. Whoever makes the table of those grow waits
-    // 10 ms and more for the kernel, so that is done now; it never shrinks.
+    // Before Linux 6.19 a connection has a descriptor while its peer is looked up. Whoever makes the table of
+    // those grow waits 10 ms and more for the kernel, so that is done now; it never shrinks.
     let highest = DESCRIPTORS_PREPARED.min(ringbolt_ring::descriptor_limit()) - 1;
     let _ = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), highest as i32);
     let shards = config.cores.len();

@@ -27,6 +27,10 @@ pub struct Remains {
 impl Remains {
     /// Takes what is queued in `outbox`.
     pub fn add(&mut self, outbox: &mut Outbox, pool: &mut BufferPool) {
+        if outbox.queued_bytes() == 0 {
+            // As with most who leave: no later turn is needed.
+            return outbox.discard(pool).for_each(|segment| pool.give_segment(segment));
+        }
         self.bytes += outbox.queued_bytes();
         self.of.push_back(One { dialect: outbox.dialect(), segments: Box::new(outbox.discard(pool)) });
     }

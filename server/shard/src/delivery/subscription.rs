@@ -217,16 +217,9 @@ impl Subscription {
         if sid.is_empty() {
             return Box::default();
         }
-        let mut line = Vec::with_capacity(pattern.len() + sid.len() + 8);
-        if exact {
-            line.extend_from_slice(b"HMSG ");
-            line.extend_from_slice(pattern.as_bytes());
-        }
         debug_assert!(!sid.contains(&b' '), "an id is one word");
-        line.push(b' ');
-        line.extend_from_slice(sid);
-        line.push(b' ');
-        line.into()
+        let (verb, subject) = if exact { ("HMSG ", pattern) } else { ("", "") };
+        [verb.as_bytes(), subject.as_bytes(), b" ", sid, b" "].concat().into()
     }
 
     /// Appends what a delivery without headers begins with, up to the blank before its size.

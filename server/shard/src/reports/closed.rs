@@ -2,6 +2,7 @@
 
 use super::{ConnectionReport, TEXT_BYTES_MAX, Traffic};
 use crate::identity::AccountId;
+use compact_str::CompactString;
 use std::collections::{BTreeMap, VecDeque};
 
 /// What one takes at most, with an account's name of such a length.
@@ -92,7 +93,8 @@ impl Closed {
 /// What a report takes.
 fn bytes_of(report: &ConnectionReport) -> usize {
     let ConnectionReport { name, lang, version, user, issuer, account, secured, .. } = report;
-    let texts = [name, lang, version, user, issuer, account].map(String::capacity);
+    let heap_bytes = |text: &CompactString| if text.is_heap_allocated() { text.capacity() } else { 0 };
+    let texts = [name, lang, version, user, issuer, account].map(heap_bytes);
     let secured = secured.as_ref().map_or(0, |secured| secured.own_bytes());
     size_of::<ConnectionReport>() + texts.iter().sum::<usize>() + secured
 }
@@ -116,15 +118,15 @@ mod tests {
             round_trip_nanos: 0,
             pending_bytes: 0,
             traffic: Traffic::default(),
-            name: "n".repeat(1000),
-            lang: String::new(),
-            version: String::new(),
-            user: String::new(),
+            name: "n".repeat(1000).into(),
+            lang: "".into(),
+            version: "".into(),
+            user: "".into(),
             method: Default::default(),
-            issuer: String::new(),
+            issuer: "".into(),
             expires: None,
             rate: None,
-            account: String::new(),
+            account: "".into(),
             subscriptions: 0,
             transport: crate::event::Transport::Tcp,
             secured: None,

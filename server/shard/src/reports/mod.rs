@@ -5,6 +5,7 @@ pub mod closed;
 use crate::access::{Dialect, Method, Transport};
 use crate::identity::{ConnectionId, PublisherId};
 use crate::secured::Secured;
+use compact_str::CompactString;
 use core::net::SocketAddr;
 
 /// One connection at one moment; the last one, if it has ended. Times are Unix time in nanoseconds.
@@ -23,20 +24,20 @@ pub struct ConnectionReport {
     pub round_trip_nanos: u64,
     pub pending_bytes: usize,
     pub traffic: Traffic,
-    pub name: String,
-    pub lang: String,
-    pub version: String,
+    pub name: CompactString,
+    pub lang: CompactString,
+    pub version: CompactString,
     /// Who it is, or said that it was.
-    pub user: String,
+    pub user: CompactString,
     pub method: Method,
     /// Who vouches for it, and until when.
-    pub issuer: String,
+    pub issuer: CompactString,
     pub expires: Option<u64>,
     /// Messages and bytes that it has sent in the last second, if rates hold for it.
     pub rate: Option<[u64; 2]>,
     pub secured: Option<Box<Secured>>,
     /// The name of its account; nothing, if it was not let in.
-    pub account: String,
+    pub account: CompactString,
     pub subscriptions: usize,
 }
 

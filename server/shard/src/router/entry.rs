@@ -66,6 +66,10 @@ impl Entry {
     }
 
     pub(super) fn remove_local(&mut self, group: Option<&str>, target: Target) -> u32 {
+        if group.is_none() && matches!(self, Entry::One(only) if *only == target) {
+            *self = Entry::Nobody;
+            return 0;
+        }
         let subscribers = self.many().subscribers(group);
         subscribers.remove(target);
         let left = subscribers.len() as u32;

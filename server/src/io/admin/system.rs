@@ -81,7 +81,7 @@ async fn answer(request: &Request, server: &Server, state: &AdminState) -> Optio
         _ => return Some(error(400, "the options are no JSON object")),
     };
     let asking = Asking { state, options: is_meant(&options, server).then_some(options)? };
-    let own = &request.client.account;
+    let own = request.client.account.as_str();
     let members = match request.message.subject.split('.').collect::<Vec<&str>>()[2..] {
         ["USER", _] => Ok(user(request, state)),
         [_, _, name] if request.service == Service::Own => asking.of_account(Some(own), name).await?,

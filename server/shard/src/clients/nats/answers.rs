@@ -32,7 +32,6 @@ impl NatsClient {
         let access = bus.accounts.access();
         let address = if self.comes_by_websocket() { &identity.websocket } else { &identity.nats };
         let (host, port) = address.as_ref().map_or(("", 0), |(host, port)| (host.as_str(), *port));
-        let client_ip = self.sender.peer.map(|peer| peer.ip().to_string()).unwrap_or_default();
         let nonce = if access.wants_nonce() { self.nonce() } else { String::new() };
         let info = Info {
             server_id: &identity.server_id,
@@ -45,7 +44,7 @@ impl NatsClient {
             headers: true,
             max_payload: self.sender.principal.payload_bytes_max(bus.limits().payload_bytes_max),
             client_id: self.sender.number,
-            client_ip: &client_ip,
+            client_ip: self.sender.peer.map(|peer| peer.ip()),
             api_lvl: COMPATIBLE_API_LEVEL,
             jetstream: bus.for_streams.is_some(),
             domain: bus.for_streams.as_ref().map_or("", |streams| &streams.domain),

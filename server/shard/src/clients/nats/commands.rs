@@ -42,7 +42,8 @@ impl NatsClient {
             version: options.version.clone(),
             protocol: options.protocol,
         };
-        let nonce = self.nonce();
+        let is_checked = bus.accounts.access().required(self.sender.transport);
+        let nonce = if is_checked { self.nonce() } else { String::new() };
         let plea = Plea { credentials: options.credentials(), challenge: nonce.as_bytes(), program };
         match self.sender.identify(&plea, bus, turn) {
             Some(finding) => self.finish_connect(finding, bus, turn),

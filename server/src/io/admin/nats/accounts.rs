@@ -151,7 +151,7 @@ async fn totals(state: &AdminState) -> Result<BTreeMap<String, Totals>, Answer> 
         }
     }
     for report in open(state).await? {
-        let own = totals.entry(report.account).or_default();
+        let own = totals.entry(report.account.into()).or_default();
         own.connections += 1;
         own.subscriptions += report.subscriptions as u64;
         own.past.traffic.add(&report.traffic);
