@@ -11,6 +11,7 @@
 mod client;
 mod connections;
 mod fan_out;
+mod hoarding;
 mod interest;
 mod logins;
 mod memory;

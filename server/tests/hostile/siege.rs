@@ -4,7 +4,8 @@
 //! `RINGBOLT_SIEGE_SECONDS=n` goes on for so long. With `RINGBOLT_CGROUP=FOLDER` the server lives in that
 //! cgroup, and is told of no other limit.
 
-use crate::memory::{ATTACKS, BYTES_MAX, FLAGS};
+use crate::hoarding::{ATTACKS, BYTES_MAX};
+use crate::memory::FLAGS;
 use crate::server::Server;
 use crate::victim::Victims;
 use std::path::{Path, PathBuf};
@@ -46,10 +47,10 @@ fn memory_does_not_grow_however_often_it_is_attacked() {
     let (began, mut taken) = (Instant::now(), Vec::new());
     while began.elapsed() < Duration::from_secs(seconds) {
         let mut longest = Duration::ZERO;
-        for (number, attack) in ATTACKS.iter().enumerate() {
+        for (name, attack) in ATTACKS {
             let (times, ended) = victims.attacked(|| drop(attack(&server)));
-            assert_eq!(killed(), killed_before, "by attack {number}");
-            ended.unwrap_or_else(|_| panic!("attack {number} goes as written"));
+            assert_eq!(killed(), killed_before, "by {name}");
+            ended.unwrap_or_else(|_| panic!("the attack by {name} goes as written"));
             server.await_metric("ringbolt_connections", |open| open == 2.0);
             longest = longest.max(times.longest());
         }

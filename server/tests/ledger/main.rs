@@ -1,6 +1,10 @@
 //! What the ledger says that is kept for clients, beside what was allocated for them: state by state, of one
 //! shard without a socket.
 
+#[path = "../hostile/hoarding.rs"]
+mod hoarding;
+mod nats;
+mod server;
 mod states;
 
 use peak_alloc::PeakAlloc;
@@ -17,6 +21,32 @@ const ROUGH: std::ops::RangeInclusive<usize> = 85..=125;
 /// One test: what is allocated is counted for the whole process.
 #[test]
 fn the_ledger_counts_what_is_allocated() {
+    in_each_state();
+    at_the_height_of_each_attack();
+}
+
+fn at_the_height_of_each_attack() {
+    for &(name, attack) in hoarding::ATTACKS {
+        let server = server::Server::start(hoarding::BYTES_MAX);
+        attack(&server);
+        let server::Height { allocated, counted } = server.nats.borrow().height;
+        let percent = counted * 100 / allocated;
+        println!("attack by {name:30} {allocated:>10} allocated, {percent:>4} % counted");
+        let much = 1 << 20..hoarding::BYTES_MAX as usize;
+        let (bytes, percents) = match name {
+            // It errs to the safe side.
+            "answers between lanes" => (much, 100..=140),
+            // Outboxes are counted by length, and their first buffers may have room to spare.
+            "little in large buffers" => (much, 75..=110),
+            // Without another shard next to nothing is kept for it.
+            "restless groups" => (0..64 << 10, 50..=110),
+            _ => (much, EXACT),
+        };
+        assert!(bytes.contains(&allocated) && percents.contains(&percent), "{name}");
+    }
+}
+
+fn in_each_state() {
     let (mut wrong, mut exact) = (Vec::new(), 0);
     // A kind that is counted with half of all that was allocated is counted with half of its own.
     let mut under_half: BTreeSet<&str> = KINDS.iter().map(|&(kind, _)| kind).collect();

@@ -11,7 +11,7 @@ use ringbolt_shard::{
     ConnectionId, Departure, Dialect, Effects, Event, Nanos, Opening, Receive, ServerIdentity, Shard, ShardId,
 };
 
-const CONNECT: &str =
+pub const CONNECT: &str =
     "CONNECT {\"verbose\":false,\"pedantic\":false,\"headers\":true,\"no_responders\":true}\r\n";
 const NEVER: &str = "NATS/1.0\r\nRingbolt-Deadline: 2500-01-01T00:00:00Z\r\n\r\n";
 
@@ -51,6 +51,25 @@ fn limits() -> Limits {
     }
 }
 
+pub fn new_shard(own: ShardId, limits: &Limits) -> Shard {
+    let identity = ServerIdentity {
+        server_id: String::new(),
+        server_name: String::new(),
+        version: String::new(),
+        reply_key: [1; 4],
+        unix_epoch_nanos: 0,
+        nats: Some(("127.0.0.1".to_owned(), 4222)),
+        websocket: None,
+    };
+    Shard::new(own, limits, &Access::default(), identity, 1, 2)
+}
+
+/// Bytes, of each of [`KINDS`].
+pub fn counted(shard: &mut Shard) -> [usize; KINDS.len()] {
+    shard.refresh_gauges();
+    std::array::from_fn(|kind| shard.counters().get(KINDS[kind].1) as usize)
+}
+
 /// One shard of two; the other one is not there.
 pub struct Bed {
     shard: Shard,
@@ -71,17 +90,7 @@ impl Bed {
     }
 
     fn of(own: ShardId, limits: &Limits) -> Bed {
-        let identity = ServerIdentity {
-            server_id: String::new(),
-            server_name: String::new(),
-            version: String::new(),
-            reply_key: [1; 4],
-            unix_epoch_nanos: 0,
-            nats: Some(("127.0.0.1".to_owned(), 4222)),
-            websocket: None,
-        };
-        let shard = Shard::new(own, limits, &Access::default(), identity, 1, 2);
-        Bed { shard, connections: 0, now: Nanos(1), is_unheard: false }
+        Bed { shard: new_shard(own, limits), connections: 0, now: Nanos(1), is_unheard: false }
     }
 
     fn handle(&mut self, event: Event<'_>) {
@@ -184,10 +193,8 @@ impl Bed {
         self.shard.refresh_gauges();
     }
 
-    /// Bytes, of each of [`KINDS`].
-    pub fn counted(&mut self) -> Vec<usize> {
-        self.shard.refresh_gauges();
-        KINDS.iter().map(|(_, counter)| self.shard.counters().get(*counter) as usize).collect()
+    pub fn counted(&mut self) -> [usize; KINDS.len()] {
+        counted(&mut self.shard)
     }
 }
 
