@@ -180,7 +180,8 @@ impl BufferRing {
     pub(crate) fn recycle(&mut self, buffer: ReceivedBuffer) {
         let provided = self.going_round() - self.lent;
         self.lent -= 1;
-        if self.until_calm == 0 && provided >= self.few || self.going_round() > self.usable {
+        let few_will_do = self.until_calm == 0 && provided >= self.few;
+        if few_will_do || self.going_round() > self.usable {
             self.spare.push(buffer.id);
         } else {
             self.provide(buffer.id);

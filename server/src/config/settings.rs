@@ -482,7 +482,7 @@ pub const SETTINGS: &[Setting] = &[
         "receive_buffers",
         "N",
         "128",
-        "Receive buffers a shard; a power of two. With under 86 MiB a shard, fewer may be used.",
+        "Receive buffers a shard; a power of two. Fewer are used while their bytes have no room to wait.",
     ),
     row("hello_timeout", "TIME", "5s", "Time a client has from accept until it is admitted."),
     row("ping_interval", "TIME", "30s", "Silence after which a client is asked whether it lives."),

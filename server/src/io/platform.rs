@@ -37,7 +37,7 @@ pub trait Ring {
     /// Likewise, to be decoded in place.
     fn bytes_mut<'b>(&'b mut self, buffer: &'b mut Self::Buffer) -> &'b mut [u8];
     fn recycle(&mut self, buffer: Self::Buffer);
-    /// No more than so many are used from now on, or counted by the next two.
+    /// No more than so many are used, once the kernel has filled those it has, or counted by the next two.
     fn limit_buffers(&mut self, most: u16);
     fn buffers_total(&self) -> u16;
     fn buffers_free(&self) -> u16;

@@ -174,11 +174,7 @@ impl<P: Platform> ShardLoop<P> {
             trace(&mut self.traces, shard, id, Speaker::Client, bytes);
         }
         decide(shard, &mut self.capture, now, Event::Bytes(id, bytes), effects);
-        if connection.filled_buffer {
-            // If its bytes wait now, the kernel may not get the buffer back.
-            self.fit_buffers_to_room();
-        }
-        self.ring.recycle(buffer);
+        self.give_back(buffer);
         self.apply(now)
     }
 

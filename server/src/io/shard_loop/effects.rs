@@ -33,7 +33,7 @@ impl<P: Platform> ShardLoop<P> {
         if self.effects.is_empty() { Ok(()) } else { self.apply_rest(now) }
     }
 
-    /// Effects that a plain message does not have.
+    /// Effects that come once in many messages, if at all.
     #[cold]
     fn apply_rest(&mut self, now: Nanos) -> io::Result<()> {
         self.effects.incidents.iter().for_each(|incident| log_incident(&self.shard, incident));

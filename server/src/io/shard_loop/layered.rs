@@ -33,7 +33,7 @@ impl<P: Platform> ShardLoop<P> {
         let began = self.platform.now();
         let next = self.layers.receive(now, id, &mut self.ring.bytes_mut(&mut buffer)[from..]);
         self.layers.spend_on(id, self.ring.bytes(&buffer).len() - from, self.platform.now().since(began));
-        self.ring.recycle(buffer);
+        self.give_back(buffer);
         if let Some(next) = next {
             return self.unpacked(now, id, next);
         }

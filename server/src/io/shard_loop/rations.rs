@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 /// Turns without a reason after which receives go on by themselves again.
 const RATIONED_TURNS: u64 = 64;
-/// Of those who fill their buffers, so many are received from in a turn.
+/// Of those who fill their buffers, so many are received from in a turn, into half of the free ones at most.
 const BULK_A_TURN: usize = 16;
 /// While more of them do, rations go on: without, they would bring more than a turn handles.
 const UNRATIONED_MAX: usize = 4;
@@ -54,10 +54,10 @@ impl Rations {
         }
     }
 
-    pub fn end_turn(&mut self, turn: u64, length: TurnLength) {
+    pub fn end_turn(&mut self, turn: u64, length: TurnLength, free: u16) {
         let filled = self.fed.iter().filter(|&&(_, filled)| filled).count();
         self.waiting.extend(self.fed.drain(..));
-        self.bulk_left = length.of(BULK_A_TURN);
+        self.bulk_left = length.of(BULK_A_TURN).min(free.div_ceil(2).into());
         // In long turns that many ask is a reason to go on, and none to begin.
         let are_many = !self.aside.is_empty() || filled > UNRATIONED_MAX;
         if are_many && (self.are_on(turn) || length.is_short()) {

@@ -19,6 +19,13 @@ impl<P: Platform> ShardLoop<P> {
         self.shard.counters_mut().set(Counter::ReceiveBuffers, self.ring.buffers_total().into());
     }
 
+    /// Done with a buffer that was heard. While bytes wait, the kernel may not get it back.
+    #[inline]
+    pub(super) fn give_back(&mut self, buffer: <P::Ring as Ring>::Buffer) {
+        self.fit_buffers_to_room();
+        self.ring.recycle(buffer);
+    }
+
     /// Tells the ring how much to copy at once, by the length of turns and the limits.
     pub(super) fn set_portions(&mut self) {
         match self.tempo.is_short() {
@@ -98,9 +105,9 @@ impl<P: Platform> ShardLoop<P> {
 
     /// Receives from those whose turn it is; all buffers of this turn are back by now.
     pub(super) fn hand_out(&mut self) -> io::Result<()> {
-        self.rations.end_turn(self.turns, self.tempo.length);
         self.fit_buffers_to_room();
         let mut free = self.ring.buffers_free();
+        self.rations.end_turn(self.turns, self.tempo.length, free);
         let are_large = !self.is_pressed() && !self.shard.is_behind() && self.rations.are_for_few(free);
         while free > 0
             && let Some(id) = self.rations.next()

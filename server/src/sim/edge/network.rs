@@ -106,8 +106,11 @@ pub struct Kernel {
     /// As many had been asked for when the last send was.
     receives_before_send: u64,
     pub(super) completions: VecDeque<Completion<Buffer>>,
-    pub(super) buffers: u16,
-    pub(super) buffers_free: u16,
+    buffers: u16,
+    buffers_free: u16,
+    pub(super) buffers_usable: u16,
+    /// Filled, and not yet given back.
+    pub(super) buffers_lent: u16,
     buffer_bytes: usize,
     /// The shard waits on its ring, and this is when it stops by itself.
     pub(super) asleep_until: Option<Nanos>,
@@ -126,6 +129,8 @@ impl Kernel {
             completions: VecDeque::new(),
             buffers,
             buffers_free: buffers,
+            buffers_usable: buffers,
+            buffers_lent: 0,
             buffer_bytes,
             asleep_until: None,
         }
@@ -206,7 +211,13 @@ impl Kernel {
     }
 
     pub fn buffers_are_back(&self) -> bool {
-        self.buffers_free == self.buffers
+        self.buffers_lent == 0
+    }
+
+    /// Gets buffers up to the limit. Those it has beyond that are not taken from it.
+    pub(super) fn provide_buffers(&mut self) {
+        self.buffers_free = self.buffers_free.max(self.buffers_usable.saturating_sub(self.buffers_lent));
+        assert!(self.buffers_free + self.buffers_lent <= self.buffers, "more buffers than there are");
     }
 
     /// Whether the shard would go on by itself.
@@ -394,6 +405,7 @@ impl Network {
             socket.ration = socket.ration.saturating_sub(bytes);
             let armed = whim != Whim::Contrary && socket.ration > 0;
             kernel.buffers_free -= 1;
+            kernel.buffers_lent += 1;
             ReceiveOutcome::Data { buffer, armed }
         };
         if !matches!(outcome, ReceiveOutcome::Data { armed: true, .. }) {

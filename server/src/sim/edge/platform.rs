@@ -89,19 +89,22 @@ impl Ring for SimRing {
     }
 
     fn recycle(&mut self, _buffer: Buffer) {
-        self.kernel().buffers_free += 1;
+        self.kernel().buffers_lent -= 1;
+        self.kernel().provide_buffers();
     }
 
     fn limit_buffers(&mut self, most: u16) {
-        assert_eq!(most, self.kernel().buffers, "simulated shards have memory for all their buffers");
+        self.kernel().buffers_usable = most;
+        self.kernel().provide_buffers();
     }
 
     fn buffers_total(&self) -> u16 {
-        self.kernel().buffers
+        self.kernel().buffers_usable
     }
 
     fn buffers_free(&self) -> u16 {
-        self.kernel().buffers_free
+        let kernel = self.kernel();
+        kernel.buffers_usable.saturating_sub(kernel.buffers_lent)
     }
 
     fn accept(&mut self, listener: u32) -> io::Result<()> {

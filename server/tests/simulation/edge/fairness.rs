@@ -24,10 +24,18 @@ fn crowd_with_turns_of(
     buffers: u16,
     clients: usize,
 ) -> (Server, Vec<usize>) {
-    let small =
-        Limits { connections_max: clients, nats_connections_max: clients, turn_steps, ..small_limits(1) };
-    let small = Limits { client_steps: turn_steps, piece_steps: turn_steps, ..small };
-    let limits = Limits { receive_buffers: buffers, receive_buffer_bytes: BUFFER_BYTES as u32, ..small };
+    crowd_within(Limits { turn_steps, receive_buffers: buffers, ..small_limits(1) }, length, clients)
+}
+
+fn crowd_within(limits: Limits, length: TurnLength, clients: usize) -> (Server, Vec<usize>) {
+    let limits = Limits {
+        connections_max: clients,
+        nats_connections_max: clients,
+        client_steps: limits.turn_steps,
+        piece_steps: limits.turn_steps,
+        receive_buffer_bytes: BUFFER_BYTES as u32,
+        ..limits
+    };
     let (access, wait) = (Access::default(), WaitMode::Efficient);
     let mut server = Server::new(&Shape {
         limits,
@@ -73,12 +81,19 @@ fn senders_without_a_buffer_are_served_in_turn() {
 
 #[test]
 fn of_many_who_fill_buffers_a_turn_takes_few_and_who_says_little_is_not_behind_them() {
-    assert_turns_take(Long, 16);
-    assert_turns_take(Short, 4);
+    let limits = Limits { receive_buffers: 32, ..small_limits(1) };
+    assert_turns_take(limits.clone(), Long, 16);
+    assert_turns_take(limits, Short, 4);
 }
 
-fn assert_turns_take(length: TurnLength, buffers: usize) {
-    let (mut server, mut wires) = crowd_with_turns_of(small_limits(1).turn_steps, length, 32, 200);
+#[test]
+fn nor_is_it_behind_them_where_they_could_take_all_buffers_that_have_room() {
+    let limits = Limits { receive_buffers: 32, deferred_bytes_max: 32 * BUFFER_BYTES, ..small_limits(1) };
+    assert_turns_take(limits, Long, 8);
+}
+
+fn assert_turns_take(limits: Limits, length: TurnLength, buffers: usize) {
+    let (mut server, mut wires) = crowd_within(limits, length, 200);
     let modest = wires.pop().expect("there are some");
     for &wire in &wires {
         server.network.borrow_mut().write(wire, "+OK\r\n".repeat(2000).as_bytes());
@@ -96,6 +111,19 @@ fn assert_turns_take(length: TurnLength, buffers: usize) {
         assert_eq!(server.network.borrow_mut().read(modest, usize::MAX), b"PONG\r\n");
         assert_eq!(before - unreceived(&server), 2 * buffers * BUFFER_BYTES);
     }
+}
+
+#[test]
+fn buffers_whose_bytes_wait_are_not_filled_again_though_they_were_not_full() {
+    let room = Limits { receive_buffers: 64, deferred_bytes_max: 128 * BUFFER_BYTES, ..small_limits(1) };
+    let (mut server, wires) = crowd_within(Limits { turn_steps: 20, ..room }, Long, 128);
+    let said = "+OK\r\n".repeat(BUFFER_BYTES / 5);
+    let heard_in_a_turn = |wires: &[usize]| {
+        wires.iter().for_each(|&wire| server.network.borrow_mut().write(wire, said.as_bytes()));
+        step(&mut server, 0);
+        wires.iter().filter(|&&wire| server.network.borrow().unreceived(wire) == 0).count()
+    };
+    assert_eq!(wires.chunks(64).map(heard_in_a_turn).collect::<Vec<_>>(), [64, 16]);
 }
 
 #[test]
