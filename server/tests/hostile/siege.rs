@@ -6,7 +6,7 @@
 
 use crate::hoarding::{ATTACKS, BYTES_MAX};
 use crate::memory::FLAGS;
-use crate::server::Server;
+use crate::server::{Server, await_some};
 use crate::victim::Victims;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -51,7 +51,8 @@ fn memory_does_not_grow_however_often_it_is_attacked() {
             let (times, ended) = victims.attacked(|| drop(attack(&server)));
             assert_eq!(killed(), killed_before, "by {name}");
             ended.unwrap_or_else(|_| panic!("the attack by {name} goes as written"));
-            server.await_metric("ringbolt_connections", |open| open == 2.0);
+            let are_gone = || (server.metric("ringbolt_connections") == 2.0).then_some(());
+            await_some(&format!("the connections of the attack by {name} to end"), are_gone);
             longest = longest.max(times.longest());
         }
         // What is given back goes to the system a little later.
