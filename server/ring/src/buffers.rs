@@ -8,10 +8,13 @@ use crate::memory::{Region, RegionBacking};
 use io_uring::{IoUring, types::BufRingEntry};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 
 /// The one buffer group of a ring.
 pub(crate) const BUFFER_GROUP: u16 = 0;
+
+/// Of `len` in a `struct io_uring_buf`, behind the address (io_uring_register_buf_ring(3)).
+const LENGTH_OFFSET: usize = size_of::<u64>();
 
 /// All buffers go round until so many were filled without a turn that took as many as the few.
 const CALM_BUFFERS: u32 = 1 << 14;
@@ -70,6 +73,8 @@ pub(crate) struct BufferRing {
     entries: Region,
     region: Arc<Region>,
     pub(crate) buffer_bytes: u32,
+    /// The length of the entries that the kernel has.
+    fill_bytes: u32,
     mask: u16,
     tail: u16,
     lent: u16,
@@ -107,6 +112,7 @@ impl BufferRing {
             entries,
             region,
             buffer_bytes: config.buffer_bytes,
+            fill_bytes: config.buffer_bytes,
             mask: config.buffers - 1,
             tail: 0,
             lent: config.buffers,
@@ -137,6 +143,22 @@ impl BufferRing {
     pub(crate) fn limit(&mut self, most: u16) {
         assert!(most > 0, "something is received");
         self.usable = most.min(self.count());
+    }
+
+    #[cold]
+    pub(crate) fn set_fill(&mut self, bytes: u32) {
+        assert!((1..=self.buffer_bytes).contains(&bytes), "something is received, into a buffer");
+        self.fill_bytes = bytes;
+        let entries = self.entries.start().cast::<BufRingEntry>();
+        for back in 1..=self.provided() {
+            // SAFETY: the index is masked into the entries, and the field is an aligned u32. The kernel reads
+            // it when it takes the buffer: the old length and the new one both lie within that. It writes the
+            // field only for bundles and incremental buffers, and neither is used.
+            unsafe {
+                let entry = entries.add(usize::from(self.tail.wrapping_sub(back) & self.mask));
+                AtomicU32::from_ptr(entry.byte_add(LENGTH_OFFSET).cast()).store(bytes, Ordering::Relaxed);
+            }
+        }
     }
 
     #[inline]
@@ -178,7 +200,7 @@ impl BufferRing {
     }
 
     pub(crate) fn recycle(&mut self, buffer: ReceivedBuffer) {
-        let provided = self.going_round() - self.lent;
+        let provided = self.provided();
         self.lent -= 1;
         let few_will_do = self.until_calm == 0 && provided >= self.few;
         if few_will_do || self.going_round() > self.usable {
@@ -198,7 +220,7 @@ impl BufferRing {
         unsafe {
             let entry = &mut *entries.add(usize::from(self.tail & self.mask));
             entry.set_addr(address);
-            entry.set_len(self.buffer_bytes);
+            entry.set_len(self.fill_bytes);
             entry.set_bid(id);
         }
         self.tail = self.tail.wrapping_add(1);
@@ -217,6 +239,12 @@ impl BufferRing {
     /// Those that are lent or the kernel's.
     fn going_round(&self) -> u16 {
         self.count() - self.spare.len() as u16
+    }
+
+    /// Those that are the kernel's: the last ones before the tail.
+    #[inline]
+    pub(crate) fn provided(&self) -> u16 {
+        self.going_round() - self.lent
     }
 
     pub(crate) fn usable(&self) -> u16 {

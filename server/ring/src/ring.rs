@@ -178,6 +178,20 @@ impl Ring {
         self.buffers.limit(most);
     }
 
+    /// No receive buffer is filled with more than so many bytes from now on, also of those the kernel has.
+    ///
+    /// # Panics
+    /// If that is none, or more than a buffer.
+    pub fn set_fill(&mut self, bytes: u32) {
+        self.buffers.set_fill(bytes);
+    }
+
+    /// Receive buffers that the kernel has, with those whose completions are not collected yet.
+    #[inline]
+    pub fn buffers_provided(&self) -> u16 {
+        self.buffers.provided()
+    }
+
     /// Receive buffers, as far as [`Ring::limit_buffers`] allows.
     pub fn buffers_total(&self) -> u16 {
         self.buffers.usable()

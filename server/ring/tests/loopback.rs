@@ -231,6 +231,26 @@ fn a_turn_fills_no_more_buffers_than_the_limit_once_the_kernel_has_used_those_it
 }
 
 #[test]
+fn buffers_that_the_kernel_has_are_filled_as_far_as_was_said_last() {
+    let mut ring = ring(16, 256);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+    let (slot, mut client) = accept(&mut ring, &listener);
+    client.write_all(&[0; 100 * 256]).expect("write");
+    ring.limit_buffers(7);
+    for bytes in [10, 256, 1, 1, 100, 256] {
+        ring.set_fill(bytes as u32);
+        ring.receive(slot).expect("receive");
+        let (expected, mut filled) = (vec![bytes; ring.buffers_provided().into()], Vec::new());
+        while let Completion::Received { outcome: ReceiveOutcome::Data { buffer, .. }, .. } = next(&mut ring)
+        {
+            filled.push(ring.bytes(&buffer).len());
+            ring.recycle(buffer);
+        }
+        assert_eq!(filled, expected);
+    }
+}
+
+#[test]
 fn a_send_larger_than_the_socket_buffer_reports_its_parts_and_completes_once_and_whole() {
     let mut ring = ring(8, 1024);
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");

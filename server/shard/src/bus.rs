@@ -127,12 +127,6 @@ impl Bus {
         }
     }
 
-    /// Whether half of what may wait for a turn or for room waits.
-    #[inline]
-    pub fn is_short_of_room(&self) -> bool {
-        self.outlets.ledger.of(Kind::Deferred) >= self.limits().deferred_bytes_max / 2
-    }
-
     /// Whether more was due, of what time brings, than could be done at once.
     #[inline]
     pub fn is_behind(&self) -> bool {

@@ -59,11 +59,11 @@ pub struct Ledger {
     /// Whose message, of so many bytes, is to be gathered once there is room, in the order they came.
     line: BTreeMap<Ticket, (ConnectionId, usize)>,
     tickets: Ticket,
-    /// Those with smaller numbers were called, and are heard in their turn: what they take together, and how
-    /// many were not.
-    called_to: Ticket,
+    /// Those who were called from it, and are heard in their turn: what each takes, and all together.
+    called: BTreeMap<Ticket, usize>,
     called_bytes: usize,
-    uncalled: usize,
+    /// How many had room and did not go on, less two for each who was called from the end of the line.
+    stalled: usize,
 }
 
 impl Ledger {
@@ -104,59 +104,66 @@ impl Ledger {
         bytes_max: usize,
     ) -> bool {
         if let Some(number) = *ticket {
-            let called = number < self.called_to;
+            let called = self.called.contains_key(&number);
             if called {
                 self.leave_line(ticket);
             }
             return called;
         }
-        if self.uncalled == 0 && self.has_room_for(bytes, bytes_max) {
-            return true;
+        if self.line.is_empty() {
+            self.stalled = 0;
+            if self.has_room_for(bytes, bytes_max) {
+                return true;
+            }
         }
         self.line.insert(self.tickets, (id, bytes));
         *ticket = Some(self.tickets);
         self.tickets += 1;
-        self.uncalled += 1;
         false
     }
 
     /// Whether somebody waits for room that was not called.
     #[inline]
     pub fn is_waited_for(&self) -> bool {
-        self.uncalled > 0
+        !self.line.is_empty()
     }
 
     /// How many do.
     pub fn uncalled(&self) -> usize {
-        self.uncalled
+        self.line.len()
     }
 
     /// Calls the next in line if there is room for it; it is to be heard.
     pub fn call(&mut self, bytes_max: usize) -> Option<ConnectionId> {
-        let (&number, &(id, bytes)) = self.line.range(self.called_to..).next()?;
+        let is_last = self.stalled >= 2;
+        let (&number, &(id, bytes)) =
+            if is_last { self.line.last_key_value() } else { self.line.first_key_value() }?;
         if !self.has_room_for(bytes, bytes_max) {
             return None;
         }
-        self.called_to = number + 1;
+        self.stalled -= if is_last { 2 } else { 0 };
+        self.line.remove(&number);
+        self.called.insert(number, bytes);
         self.called_bytes += bytes;
-        self.uncalled -= 1;
         Some(id)
+    }
+
+    /// So many had room and did not go on. The line may be full of their like: half of their places go to
+    /// those who came last.
+    pub fn note_stalled(&mut self, clients: usize) {
+        self.stalled += clients;
     }
 
     /// Whoever has that ticket needs no room any more.
     pub fn leave_line(&mut self, ticket: &mut Option<Ticket>) {
         let Some(number) = ticket.take() else { return };
-        let Some((_, bytes)) = self.line.remove(&number) else { return };
-        if number < self.called_to {
-            self.called_bytes -= bytes;
-        } else {
-            self.uncalled -= 1;
-        }
+        self.line.remove(&number);
+        self.called_bytes -= self.called.remove(&number).unwrap_or(0);
     }
 
     /// Who waits and was not called.
     pub fn waiting(&self) -> impl Iterator<Item = ConnectionId> {
-        self.line.range(self.called_to..).map(|(_, &(id, _))| id)
+        self.line.values().map(|&(id, _)| id)
     }
 
     fn has_room_for(&self, bytes: usize, bytes_max: usize) -> bool {
@@ -168,9 +175,8 @@ impl Ledger {
     pub fn check(&self, counted: [usize; Kind::ALL.len()]) {
         assert_eq!(self.bytes, counted, "memory by kind: {:?}", Kind::ALL);
         assert_eq!(self.total, counted.iter().sum::<usize>(), "memory of all kinds");
-        let called = self.line.range(..self.called_to).map(|(_, &(_, bytes))| bytes).sum::<usize>();
+        let called = self.called.values().sum::<usize>();
         assert_eq!(self.called_bytes, called, "what those take who were called");
-        assert_eq!(self.uncalled, self.waiting().count(), "who was not called");
     }
 }
 

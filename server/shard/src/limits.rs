@@ -159,15 +159,6 @@ const CONNECTIONS_MAX: usize = 1 << 24;
 pub const SHARDS_MAX: usize = 128;
 
 impl Limits {
-    /// Receive buffers that are used while so many bytes wait for a turn. All may be filled before anybody
-    /// can be held back, so they are as many as fit half of what may wait; the other half is for rations.
-    pub fn usable_receive_buffers(&self, deferred_bytes: usize) -> u16 {
-        /// Whatever waits of some, others are heard.
-        const USABLE_MIN: usize = 16;
-        let room = (self.deferred_bytes_max / 2).saturating_sub(deferred_bytes);
-        (room / self.receive_buffer_bytes as usize).max(USABLE_MIN).min(self.receive_buffers.into()) as u16
-    }
-
     /// Takes those over that may change while clients are connected.
     pub fn take_over(&mut self, new: &Limits) {
         self.nats_connections_max = new.nats_connections_max;

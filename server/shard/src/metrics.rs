@@ -195,6 +195,7 @@ counters! {
     Doorbells: Counter "doorbells", "Times another shard had to be woken.";
     ReceiveBuffers: Gauge "receive_buffers", "Receive buffers that may be used.";
     ReceiveBuffersFree: Gauge "receive_buffers_free", "Receive buffers the kernel may fill.";
+    ReceiveFillBytes: Gauge "receive_fill_bytes", "How far a receive buffer may be filled.";
     ReceiveBufferExhausted: Counter "receive_buffer_exhausted",
         "Receives that found no buffer and were armed again.";
     OutboxBytes: Gauge "memory_bytes" by "outboxes",

@@ -225,6 +225,11 @@ impl Connections {
         self.slots.iter().flatten()
     }
 
+    /// All connections are in so many slots.
+    pub fn slots(&self) -> u32 {
+        self.slots.len() as u32
+    }
+
     pub fn len(&self) -> usize {
         self.count
     }

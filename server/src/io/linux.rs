@@ -102,6 +102,14 @@ impl Ring for LinuxRing {
         self.ring.buffers_free()
     }
 
+    fn buffers_provided(&self) -> u16 {
+        self.ring.buffers_provided()
+    }
+
+    fn set_fill(&mut self, bytes: u32) {
+        self.ring.set_fill(bytes);
+    }
+
     fn accept(&mut self, listener: u32) -> io::Result<()> {
         match &self.listeners[listener as usize] {
             Some(descriptor) => self.ring.accept(listener, descriptor.as_fd()),

@@ -41,6 +41,10 @@ pub trait Ring {
     fn limit_buffers(&mut self, most: u16);
     fn buffers_total(&self) -> u16;
     fn buffers_free(&self) -> u16;
+    /// Those that the kernel has, whatever the limit.
+    fn buffers_provided(&self) -> u16;
+    /// No buffer is filled with more, also of those that the kernel has.
+    fn set_fill(&mut self, bytes: u32);
 
     fn accept(&mut self, listener: u32) -> io::Result<()>;
     /// Refuses what waits to be accepted and everything after it.

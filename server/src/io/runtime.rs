@@ -314,12 +314,11 @@ fn build_ring(limits: &Limits, huge_pages: bool) -> io::Result<Ring> {
     let wanted = limits.connections_max as u32 + SLOTS_SPARE;
     let slots = wanted.min(ringbolt_ring::descriptor_limit());
     let (buffer_bytes, buffers) = (limits.receive_buffer_bytes, limits.receive_buffers);
-    let favoured = Some(FAVOURED_BUFFERS.min(limits.usable_receive_buffers(0)));
     let mut ring = Ring::new(RingConfig {
         entries: limits.ring_entries,
         completion_entries: limits.ring_entries * 8,
         slots,
-        buffers: BufferRingConfig { buffer_bytes, buffers, favoured, huge_pages },
+        buffers: BufferRingConfig { buffer_bytes, buffers, favoured: Some(FAVOURED_BUFFERS), huge_pages },
     })?;
     ring.limit_receives(RECEIVE_BYTES_MAX.min(RECEIVE_BUFFERS_MAX * buffer_bytes as usize) as u32)?;
     Ok(ring)

@@ -74,6 +74,15 @@ fn who_does_not_go_on_with_a_large_message_is_closed_when_others_wait() {
 }
 
 #[test]
+fn the_room_of_those_who_stall_goes_to_both_ends_of_the_line() {
+    let mut play = gathering();
+    let clients: Vec<usize> = (0..8).map(|_| beginner(&mut play, 1)).collect();
+    play.pass(SECOND + SECOND / 2);
+    let waits: Vec<bool> = clients[2..].iter().map(|&client| play.is_held_back(client)).collect();
+    assert_eq!(waits, [false, true, true, true, true, false]);
+}
+
+#[test]
 fn who_goes_on_with_a_large_message_has_ten_seconds_for_it_when_others_wait() {
     let length = 1 << 20;
     let limits = Limits {

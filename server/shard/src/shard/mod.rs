@@ -236,12 +236,6 @@ impl Shard {
         self.members.pace.is_spent_at(now)
     }
 
-    /// Whether what clients have said takes so much memory that less of it is to be received.
-    #[inline]
-    pub fn is_short_of_room(&self) -> bool {
-        self.members.bus.is_short_of_room()
-    }
-
     /// Whether something that a connection has said waits: what ended it has not come yet.
     pub fn has_more_of(&self, id: ConnectionId) -> bool {
         let sender = self.members.clients.get(id).map(Client::sender);
@@ -260,10 +254,10 @@ impl Shard {
         self.members.bus.limits().deferred_bytes_max
     }
 
-    /// See [`Limits::usable_receive_buffers`].
-    pub fn usable_receive_buffers(&self) -> u16 {
-        let bus = &self.members.bus;
-        bus.limits().usable_receive_buffers(bus.outlets.ledger.of(Kind::Deferred))
+    /// Bytes of all connections that wait for a later turn.
+    #[inline]
+    pub fn all_deferred_bytes(&self) -> usize {
+        self.members.bus.outlets.ledger.of(Kind::Deferred)
     }
 
     /// What layers of connections may take, in the edge.

@@ -104,13 +104,15 @@ impl<P: Platform> ShardLoop<P> {
         buffer: <P::Ring as Ring>::Buffer,
         armed: bool,
     ) -> io::Result<()> {
+        // If that has changed since the buffer was filled, its sender waits in the wrong line once.
+        let fill_bytes = self.fill_bytes();
         let Some(connection) = self.connections.at(slot) else {
             self.ring.recycle(buffer);
             return Ok(());
         };
         connection.fed_in = self.turns as u32;
         let bytes = self.ring.bytes(&buffer).len();
-        connection.filled_buffer = bytes == self.receive_buffer_bytes;
+        connection.filled_buffer = bytes >= fill_bytes;
         let is_much = bytes > BRIEF_BYTES_MAX || connection.filled_buffer;
         let is_brief = connection.has_said(is_much, now, Nanos(now.0 + MEMORY_NANOS));
         if !armed {

@@ -361,6 +361,7 @@ impl<P: Platform> ShardLoop<P> {
             // What is ready leaves first: nothing waits for two such steps.
             self.send_links(now)?;
             self.send_outboxes(now)?;
+            self.fit_window();
             self.ring.turn(Wait::Poll)?;
             self.called(id);
             let began = self.platform.now();

@@ -69,6 +69,8 @@ pub(super) struct Layered {
     /// What it held when that was looked at last, and since when it has made nothing of that.
     held_bytes: usize,
     held_since: Nanos,
+    /// How much of that was backlog.
+    weighed_backlog_bytes: u32,
     /// It is in one of the lines of `Layers`, or another thread has its layer.
     pub in_line: bool,
     pub timed: bool,
@@ -104,6 +106,7 @@ impl Layered {
 #[derive(Debug, Default)]
 struct Holders {
     bytes: usize,
+    backlog_bytes: usize,
     idlest: BTreeSet<(Nanos, ConnectionId)>,
 }
 
@@ -111,6 +114,7 @@ impl Holders {
     fn add(&mut self, layered: &Layered) {
         if layered.held_bytes > 0 {
             self.bytes += layered.held_bytes;
+            self.backlog_bytes += layered.weighed_backlog_bytes as usize;
             self.idlest.insert((layered.held_since, layered.id));
         }
     }
@@ -118,6 +122,7 @@ impl Holders {
     fn remove(&mut self, layered: &Layered) {
         if layered.held_bytes > 0 {
             self.bytes -= layered.held_bytes;
+            self.backlog_bytes -= layered.weighed_backlog_bytes as usize;
             assert!(self.idlest.remove(&(layered.held_since, layered.id)), "it was added as it is");
         }
     }
@@ -196,6 +201,7 @@ impl Layers {
             closed: false,
             ended: false,
             held_bytes: 0,
+            weighed_backlog_bytes: 0,
             held_since: Nanos(0),
             was_open: false,
             in_line: false,
@@ -246,6 +252,12 @@ impl Layers {
     /// Whether less is to be received.
     pub fn are_short_of_room(&self) -> bool {
         self.held_bytes() > self.bytes_max / 8
+    }
+
+    /// What was received of admitted clients and is yet to be unpacked.
+    #[inline]
+    pub fn backlog_bytes(&self) -> usize {
+        self.holders[1].backlog_bytes
     }
 
     pub fn bytes(&self) -> usize {
@@ -317,7 +329,9 @@ impl Layers {
         if layered.held_bytes == 0 || made_bytes >= PROGRESS_BYTES_MIN {
             layered.held_since = now;
         }
-        layered.held_bytes = layered.layer.held_bytes() + layered.backlog.as_ref().map_or(0, |it| it.bytes);
+        let backlog_bytes = layered.backlog.as_ref().map_or(0, |it| it.bytes);
+        layered.held_bytes = layered.layer.held_bytes() + backlog_bytes;
+        layered.weighed_backlog_bytes = backlog_bytes.try_into().unwrap_or(u32::MAX);
         holders.add(layered);
     }
 

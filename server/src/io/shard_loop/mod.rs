@@ -21,6 +21,7 @@ mod recorded;
 mod sends;
 mod strangers;
 mod tempo;
+mod window;
 
 pub use orders::{Changed, Inquiry, Orders};
 
@@ -112,6 +113,8 @@ pub struct ShardLoop<P: Platform> {
     links: Vec<ShardId>,
     rations: Rations,
     receive_buffer_bytes: usize,
+    /// How far the kernel fills one, while whole ones have no room.
+    short_fill_bytes: Option<usize>,
     turns: u64,
     tempo: Tempo,
     /// The last turn began with what had been put off.
@@ -193,7 +196,6 @@ impl<P: Platform> ShardLoop<P> {
         for listener in 0..entrances.len() as u32 {
             ring.accept(listener)?;
         }
-        // All of them: the kernel may have them when a reload lowers the limit.
         let burst_bytes = usize::from(ring.buffers_total()) * parts.receive_buffer_bytes;
         let layers = Layers::new(shard.layers_bytes_max(), burst_bytes, parts.protections, parts.handshakes);
         let mut shard_loop = ShardLoop {
@@ -227,6 +229,7 @@ impl<P: Platform> ShardLoop<P> {
             links: Vec::new(),
             rations: Rations::default(),
             receive_buffer_bytes: parts.receive_buffer_bytes,
+            short_fill_bytes: None,
             turns: 0,
             tempo: Tempo::new(parts.turns),
             rests_until: Nanos(0),
@@ -246,7 +249,7 @@ impl<P: Platform> ShardLoop<P> {
             drained: false,
             asleep: false,
         };
-        shard_loop.fit_buffers_to_room();
+        shard_loop.fit_window();
         shard_loop.set_portions();
         Ok(shard_loop)
     }
@@ -365,6 +368,9 @@ impl<P: Platform> ShardLoop<P> {
             self.send_links(now)?;
         }
         self.send_outboxes(now)?;
+        if worked {
+            self.fit_window();
+        }
         // The kernel copies in the order it is asked: what leaves is still cached, and does not wait.
         if self.rations_are_due() {
             self.hand_out()?;
@@ -382,7 +388,7 @@ impl<P: Platform> ShardLoop<P> {
         self.close_excess(now)?;
         self.overdue_endings(now)?;
         self.accept_again()?;
-        self.fit_buffers_to_room();
+        self.fit_window();
         self.publish_counters();
         self.give_memory_back();
         self.close_revoked(now)?;
@@ -530,9 +536,11 @@ impl<P: Platform> ShardLoop<P> {
 
     fn publish_counters(&mut self) {
         self.shard.refresh_gauges();
-        let free = u64::from(self.ring.buffers_free());
+        let (free, fill_bytes) = (u64::from(self.ring.buffers_free()), self.fill_bytes());
         let counters = self.shard.counters_mut();
+        counters.set(Counter::ReceiveBuffers, self.ring.buffers_total().into());
         counters.set(Counter::ReceiveBuffersFree, free);
+        counters.set(Counter::ReceiveFillBytes, fill_bytes as u64);
         counters.set(Counter::TlsHandshakesWaiting, self.layers.heavy() as u64);
         counters.set(Counter::Unadmitted, self.strangers.unadmitted.len() as u64);
         counters.set(Counter::LayersBytes, self.layers.bytes() as u64);

@@ -31,7 +31,7 @@ impl<P: Platform> ShardLoop<P> {
                 self.hello_timeout_nanos = changed.limits.hello_timeout_nanos;
                 self.handle(now, Event::Settings(&changed.access, &changed.limits))?;
                 self.layers.bytes_max = self.shard.layers_bytes_max();
-                self.fit_buffers_to_room();
+                self.fit_window();
                 self.set_portions();
             }
         }

@@ -31,11 +31,16 @@ pub(super) struct Rations {
     bulk_left: usize,
     /// The turn from which on there are none.
     until: u64,
+    /// Below this slot, no receive is left from before they began.
+    pub recalled_slots: u32,
 }
 
 impl Rations {
     /// There is a reason for them.
     pub fn begin(&mut self, turn: u64) {
+        if !self.are_on(turn) {
+            self.recalled_slots = 0;
+        }
         self.until = turn + RATIONED_TURNS;
     }
 

@@ -7,16 +7,42 @@ use super::super::connection::Receiving;
 use super::ShardLoop;
 use super::rations::FEW_BUFFERS_EACH;
 use super::tempo::{SHORT_RECEIVE_BYTES, SHORT_SEND_BYTES, long_receive_bytes};
+use super::window::Window;
 use crate::io::platform::{Platform, Ring};
 use ringbolt_ring::Slot;
 use ringbolt_shard::metrics::Counter;
 use std::io;
 
+/// No more than a turn has rations for beside bulk, so that no line grows; and slots to find them in.
+const RECALLED_A_TURN: usize = 8;
+const LOOKED_AT_A_TURN: usize = 1024;
+
 impl<P: Platform> ShardLoop<P> {
-    /// What arrives in one turn must have room to wait.
-    pub(super) fn fit_buffers_to_room(&mut self) {
-        self.ring.limit_buffers(self.shard.usable_receive_buffers());
-        self.shard.counters_mut().set(Counter::ReceiveBuffers, self.ring.buffers_total().into());
+    #[inline]
+    fn window(&self) -> Window {
+        let waiting_bytes = self.shard.all_deferred_bytes() + self.layers.backlog_bytes();
+        Window::new(self.shard.deferred_bytes_max(), waiting_bytes, self.receive_buffer_bytes)
+    }
+
+    /// How far the kernel fills a buffer.
+    #[inline]
+    pub(super) fn fill_bytes(&self) -> usize {
+        self.short_fill_bytes.unwrap_or(self.receive_buffer_bytes)
+    }
+
+    #[inline]
+    fn fit_buffers_to_room(&mut self) {
+        self.ring.limit_buffers(self.window().buffers());
+    }
+
+    /// What arrives before the next turn must have room to wait.
+    #[inline]
+    pub(super) fn fit_window(&mut self) {
+        self.fit_buffers_to_room();
+        let bytes = self.window().short_fill_bytes(self.ring.buffers_provided());
+        if std::mem::replace(&mut self.short_fill_bytes, bytes) != bytes {
+            self.ring.set_fill(self.fill_bytes() as u32);
+        }
     }
 
     /// Done with a buffer that was heard. While bytes wait, the kernel may not get it back.
@@ -84,18 +110,18 @@ impl<P: Platform> ShardLoop<P> {
         Ok(())
     }
 
-    /// Whether somebody waits for a ration; they begin where room is short.
+    /// Whether somebody waits for a ration, or may be given one; they begin where room is short.
     #[inline]
     pub(super) fn rations_are_due(&mut self) -> bool {
         if self.is_short_of_room() {
             self.rations.begin(self.turns);
         }
-        self.rations.are_asked_for()
+        self.rations.are_asked_for() || self.short_fill_bytes.is_some()
     }
 
     #[inline]
     fn is_short_of_room(&self) -> bool {
-        self.shard.is_short_of_room() || self.layers.are_short_of_room()
+        self.short_fill_bytes.is_some() || self.layers.are_short_of_room()
     }
 
     /// Whether a ration is one buffer however few ask.
@@ -103,9 +129,30 @@ impl<P: Platform> ShardLoop<P> {
         self.tempo.is_short() || self.is_short_of_room()
     }
 
+    /// Ends some of the receives that are from a time with more room: each could take the whole window, also
+    /// a ration of two buffers.
+    #[cold]
+    fn recall(&mut self) -> io::Result<()> {
+        let (from, mut left) = (self.rations.recalled_slots, RECALLED_A_TURN);
+        for slot in (from..self.connections.slots()).take(LOOKED_AT_A_TURN).map(Slot) {
+            self.rations.recalled_slots += 1;
+            let receiving = self.connections.at(slot).map(|connection| connection.receiving);
+            if matches!(receiving, Some(Receiving::Armed | Receiving::Rationed)) {
+                self.end_multishot(slot)?;
+                left -= 1;
+                if left == 0 {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Receives from those whose turn it is; all buffers of this turn are back by now.
     pub(super) fn hand_out(&mut self) -> io::Result<()> {
-        self.fit_buffers_to_room();
+        if self.short_fill_bytes.is_some() {
+            self.recall()?;
+        }
         let mut free = self.ring.buffers_free();
         self.rations.end_turn(self.turns, self.tempo.length, free);
         let are_large = !self.is_pressed() && !self.shard.is_behind() && self.rations.are_for_few(free);

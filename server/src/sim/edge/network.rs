@@ -106,12 +106,13 @@ pub struct Kernel {
     /// As many had been asked for when the last send was.
     receives_before_send: u64,
     pub(super) completions: VecDeque<Completion<Buffer>>,
-    buffers: u16,
-    buffers_free: u16,
+    pub(super) buffers: u16,
+    pub(super) buffers_free: u16,
     pub(super) buffers_usable: u16,
     /// Filled, and not yet given back.
     pub(super) buffers_lent: u16,
     buffer_bytes: usize,
+    pub(super) fill_bytes: usize,
     /// The shard waits on its ring, and this is when it stops by itself.
     pub(super) asleep_until: Option<Nanos>,
 }
@@ -131,6 +132,7 @@ impl Kernel {
             buffers_free: buffers,
             buffers_usable: buffers,
             buffers_lent: 0,
+            fill_bytes: buffer_bytes,
             buffer_bytes,
             asleep_until: None,
         }
@@ -387,7 +389,7 @@ impl Network {
 
     fn receive(&mut self, shard: usize, slot: Slot, whim: Whim) {
         let kernel = &mut self.kernels[shard];
-        let (free, buffer_bytes) = (kernel.buffers_free, kernel.buffer_bytes);
+        let (free, fill_bytes) = (kernel.buffers_free, kernel.fill_bytes);
         let socket = kernel.socket(slot);
         let wire = &mut self.wires[socket.wire];
         let outcome = if wire.reset {
@@ -399,7 +401,7 @@ impl Network {
             ReceiveOutcome::EndOfStream
         } else {
             let most = if let Whim::Short(bytes) = whim { bytes.max(1) } else { usize::MAX };
-            let bytes = wire.to_server.len().min(buffer_bytes).min(most);
+            let bytes = wire.to_server.len().min(fill_bytes).min(most);
             let rest = wire.to_server.split_off(bytes);
             let buffer = Buffer(std::mem::replace(&mut wire.to_server, rest).into());
             socket.ration = socket.ration.saturating_sub(bytes);

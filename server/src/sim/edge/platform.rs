@@ -94,8 +94,9 @@ impl Ring for SimRing {
     }
 
     fn limit_buffers(&mut self, most: u16) {
-        self.kernel().buffers_usable = most;
-        self.kernel().provide_buffers();
+        let mut kernel = self.kernel();
+        kernel.buffers_usable = most.min(kernel.buffers);
+        kernel.provide_buffers();
     }
 
     fn buffers_total(&self) -> u16 {
@@ -105,6 +106,14 @@ impl Ring for SimRing {
     fn buffers_free(&self) -> u16 {
         let kernel = self.kernel();
         kernel.buffers_usable.saturating_sub(kernel.buffers_lent)
+    }
+
+    fn buffers_provided(&self) -> u16 {
+        self.kernel().buffers_free
+    }
+
+    fn set_fill(&mut self, bytes: u32) {
+        self.kernel().fill_bytes = bytes as usize;
     }
 
     fn accept(&mut self, listener: u32) -> io::Result<()> {

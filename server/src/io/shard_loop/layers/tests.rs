@@ -76,6 +76,25 @@ fn when_time_is_up_streams_wait_in_order_and_requests_do_not() {
 }
 
 #[test]
+fn a_backlog_narrows_the_window_from_admission_until_it_is_unpacked_or_gone() {
+    let mut layers = Layers { spent_nanos: TURN_NANOS as u64, bytes_max: 1 << 20, ..Layers::default() };
+    let ids = [0, 1, 2].map(|slot| ConnectionId { slot, generation: 1 });
+    for id in ids {
+        layers.insert(id, Box::new(Holder(7)), None);
+        assert_eq!(layers.receive(Nanos(0), id, &mut [0; 5000]), None);
+        layers.weigh(Nanos(0), id, 0);
+    }
+    assert_eq!(layers.backlog_bytes(), 0);
+    ids.into_iter().for_each(|id| layers.admit(id));
+    assert_eq!(layers.backlog_bytes(), 15_000);
+    layers.go_on(Nanos(0), ids[2]);
+    layers.weigh(Nanos(0), ids[2], 0);
+    layers.remove(Slot(1));
+    layers.bytes_max = 100;
+    assert_eq!((layers.shed(Nanos(0)), layers.backlog_bytes()), (Some(ids[0]), 0));
+}
+
+#[test]
 fn a_turn_hears_strangers_in_order_and_the_more_the_less_each_takes() {
     for (nanos, a_turn) in [(30_000, 2), (0, 48)] {
         let mut layers = Layers::default();
