@@ -62,8 +62,8 @@ pub struct Ledger {
     /// Those who were called from it, and are heard in their turn: what each takes, and all together.
     called: BTreeMap<Ticket, usize>,
     called_bytes: usize,
-    /// How many had room and did not go on, less two for each who was called from the end of the line.
-    stalled: usize,
+    /// Room that is yet to go to the end of the line.
+    overtaking_bytes: usize,
 }
 
 impl Ledger {
@@ -111,7 +111,8 @@ impl Ledger {
             return called;
         }
         if self.line.is_empty() {
-            self.stalled = 0;
+            // Nothing is owed to the end of a new line.
+            self.overtaking_bytes = 0;
             if self.has_room_for(bytes, bytes_max) {
                 return true;
             }
@@ -135,23 +136,22 @@ impl Ledger {
 
     /// Calls the next in line if there is room for it; it is to be heard.
     pub fn call(&mut self, bytes_max: usize) -> Option<ConnectionId> {
-        let is_last = self.stalled >= 2;
-        let (&number, &(id, bytes)) =
-            if is_last { self.line.last_key_value() } else { self.line.first_key_value() }?;
+        let last = self.line.last_key_value().filter(|&(_, &(_, bytes))| bytes <= self.overtaking_bytes);
+        let (&number, &(id, bytes)) = last.or(self.line.first_key_value())?;
         if !self.has_room_for(bytes, bytes_max) {
             return None;
         }
-        self.stalled -= if is_last { 2 } else { 0 };
+        self.overtaking_bytes -= if last.is_some() { bytes } else { 0 };
         self.line.remove(&number);
         self.called.insert(number, bytes);
         self.called_bytes += bytes;
         Some(id)
     }
 
-    /// So many had room and did not go on. The line may be full of their like: half of their places go to
+    /// Somebody had so much room and did not go on. The line may be full of its like: half of that goes to
     /// those who came last.
-    pub fn note_stalled(&mut self, clients: usize) {
-        self.stalled += clients;
+    pub fn note_stalled(&mut self, bytes: usize) {
+        self.overtaking_bytes += bytes.div_ceil(2);
     }
 
     /// Whoever has that ticket needs no room any more.

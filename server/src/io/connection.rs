@@ -51,8 +51,10 @@ pub enum Arrival {
 pub enum Receiving {
     Idle,
     Armed,
-    /// Armed for a ration, with which it ends by itself.
+    /// Armed for a ration of several buffers, with which it ends by itself.
     Rationed,
+    /// Likewise, of one.
+    Once,
     /// A cancel is on its way to an armed receive.
     Cancelling,
 }

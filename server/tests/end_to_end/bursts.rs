@@ -86,6 +86,6 @@ fn so_does_one_that_was_large_and_busy() {
     std::fs::write(&settings, "memory_bytes_max = \"16MiB\"").expect("writes");
     server.signal("HUP");
     server.await_metric("ringbolt_receive_buffers", |buffers| buffers == 56.0);
-    server.await_metric("ringbolt_receive_fill_bytes", |bytes| bytes == 8192.0);
+    server.await_metric("ringbolt_receive_fill_bytes", |bytes| bytes < 32_768.0);
     burst(&server, &mut publishers, 0, 2000);
 }

@@ -60,9 +60,11 @@ impl Members {
             return;
         }
         let idle = self.clients.iter().filter(|client| self.gathers_in_vain(client, turn.now));
-        let idle: Vec<ConnectionId> = idle.map(Client::id).take(SHED_AT_ONCE).collect();
-        self.bus.outlets.ledger.note_stalled(idle.len());
-        idle.into_iter().for_each(|id| self.shed(id, false, turn));
+        let idle = idle.map(|client| (client.id(), client.sender().partial_bytes())).take(SHED_AT_ONCE);
+        for (id, bytes) in idle.collect::<Vec<_>>() {
+            self.bus.outlets.ledger.note_stalled(bytes);
+            self.shed(id, false, turn);
+        }
     }
 
     /// Closes those of whom most waits, if too much does: they were not read from, but for what was on its

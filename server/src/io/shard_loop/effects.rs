@@ -236,7 +236,9 @@ impl<P: Platform> ShardLoop<P> {
     fn pause(&mut self, id: ConnectionId) -> io::Result<()> {
         let Some(connection) = self.connections.get(id) else { return Ok(()) };
         connection.wanted = false;
-        if matches!(connection.receiving, Receiving::Armed | Receiving::Rationed) && connection.is_open() {
+        if matches!(connection.receiving, Receiving::Armed | Receiving::Rationed | Receiving::Once)
+            && connection.is_open()
+        {
             connection.receiving = Receiving::Cancelling;
             self.ring.cancel_receive(Slot(id.slot))?;
         }

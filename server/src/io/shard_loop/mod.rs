@@ -196,6 +196,7 @@ impl<P: Platform> ShardLoop<P> {
         for listener in 0..entrances.len() as u32 {
             ring.accept(listener)?;
         }
+        // All of them, as no window is fitted yet.
         let burst_bytes = usize::from(ring.buffers_total()) * parts.receive_buffer_bytes;
         let layers = Layers::new(shard.layers_bytes_max(), burst_bytes, parts.protections, parts.handshakes);
         let mut shard_loop = ShardLoop {
@@ -508,6 +509,7 @@ impl<P: Platform> ShardLoop<P> {
             || !self.forgotten.is_empty()
             || !self.sends.is_empty()
             || self.rations.are_asked_for()
+            || self.recalls()
             || ordered;
         waits || self.links.iter().any(|&shard| self.mesh.would_move(shard))
     }

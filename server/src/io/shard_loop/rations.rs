@@ -31,7 +31,7 @@ pub(super) struct Rations {
     bulk_left: usize,
     /// The turn from which on there are none.
     until: u64,
-    /// Below this slot, no receive is left from before they began.
+    /// Below this slot, each receive takes one buffer.
     pub recalled_slots: u32,
 }
 

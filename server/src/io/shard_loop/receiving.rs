@@ -101,7 +101,7 @@ impl<P: Platform> ShardLoop<P> {
             Receiving::Armed => true,
             // It may be from a time when there was room for more.
             Receiving::Rationed => is_pressed || connection.held,
-            Receiving::Idle | Receiving::Cancelling => false,
+            Receiving::Idle | Receiving::Once | Receiving::Cancelling => false,
         };
         if goes_too_far && connection.is_open() {
             connection.receiving = Receiving::Cancelling;
@@ -116,7 +116,7 @@ impl<P: Platform> ShardLoop<P> {
         if self.is_short_of_room() {
             self.rations.begin(self.turns);
         }
-        self.rations.are_asked_for() || self.short_fill_bytes.is_some()
+        self.rations.are_asked_for() || self.recalls()
     }
 
     #[inline]
@@ -127,6 +127,11 @@ impl<P: Platform> ShardLoop<P> {
     /// Whether a ration is one buffer however few ask.
     fn is_pressed(&self) -> bool {
         self.tempo.is_short() || self.is_short_of_room()
+    }
+
+    #[inline]
+    pub(super) fn recalls(&self) -> bool {
+        self.short_fill_bytes.is_some() && self.rations.recalled_slots < self.connections.slots()
     }
 
     /// Ends some of the receives that are from a time with more room: each could take the whole window, also
@@ -150,7 +155,7 @@ impl<P: Platform> ShardLoop<P> {
 
     /// Receives from those whose turn it is; all buffers of this turn are back by now.
     pub(super) fn hand_out(&mut self) -> io::Result<()> {
-        if self.short_fill_bytes.is_some() {
+        if self.recalls() {
             self.recall()?;
         }
         let mut free = self.ring.buffers_free();
@@ -163,9 +168,16 @@ impl<P: Platform> ShardLoop<P> {
             let Some(connection) = self.connections.get(id) else { continue };
             connection.queued = false;
             if connection.wants_more() && connection.receiving == Receiving::Idle {
-                connection.receiving = if rationed { Receiving::Rationed } else { Receiving::Armed };
                 let buffers = if are_large && connection.filled_buffer { FEW_BUFFERS_EACH } else { 1 };
                 free -= buffers;
+                connection.receiving = match (rationed, buffers) {
+                    (false, _) => Receiving::Armed,
+                    (true, 1) => Receiving::Once,
+                    (true, _) => {
+                        self.rations.recalled_slots = self.rations.recalled_slots.min(id.slot);
+                        Receiving::Rationed
+                    }
+                };
                 match rationed {
                     true => self.ring.receive_ration(Slot(id.slot), buffers)?,
                     false => self.ring.receive(Slot(id.slot))?,

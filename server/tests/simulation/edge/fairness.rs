@@ -127,6 +127,24 @@ fn buffers_whose_bytes_wait_are_not_filled_again_though_they_were_not_full() {
 }
 
 #[test]
+fn who_was_idle_when_room_ran_short_brings_one_buffer_each_time() {
+    let room = Limits { receive_buffers: 16, deferred_bytes_max: 32 * BUFFER_BYTES, ..small_limits(1) };
+    let (mut server, wires) = crowd_within(Limits { turn_steps: 1, ..room }, Long, 40);
+    let said = "+OK\r\n".repeat(8 * BUFFER_BYTES / 5);
+    for _ in 0..2 {
+        server.network.borrow_mut().write(wires[0], said.as_bytes());
+        (0..10).for_each(|_| step(&mut server, 0));
+        server.network.borrow_mut().write(wires[39], said.as_bytes());
+        step(&mut server, 0);
+        assert_eq!(said.len() - server.network.borrow().unreceived(wires[39]), BUFFER_BYTES);
+        // Until rations are over, and each has a receive that goes on by itself.
+        (0..10_000).for_each(|_| step(&mut server, 0));
+        [0, 39].into_iter().for_each(|place| server.network.borrow_mut().write(wires[place], b"+OK\r\n"));
+        (0..200).for_each(|_| step(&mut server, 0));
+    }
+}
+
+#[test]
 fn what_turns_have_no_steps_for_stays_in_the_sockets_while_more_than_four_send_in_bulk() {
     let (mut server, wires) = crowd_with_turns_of(1000, Long, 256, 8);
     let said = "+OK\r\n".repeat(20_000);

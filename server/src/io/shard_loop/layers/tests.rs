@@ -76,7 +76,7 @@ fn when_time_is_up_streams_wait_in_order_and_requests_do_not() {
 }
 
 #[test]
-fn a_backlog_narrows_the_window_from_admission_until_it_is_unpacked_or_gone() {
+fn a_backlog_is_counted_from_admission_until_it_is_unpacked_or_gone() {
     let mut layers = Layers { spent_nanos: TURN_NANOS as u64, bytes_max: 1 << 20, ..Layers::default() };
     let ids = [0, 1, 2].map(|slot| ConnectionId { slot, generation: 1 });
     for id in ids {
