@@ -2,6 +2,7 @@
 //! Strangers come from addresses of loopback that the server is told not to trust.
 
 mod admin;
+mod bursts;
 #[path = "../end_to_end/client.rs"]
 #[allow(dead_code, reason = "other tests use more of it")]
 mod client;
