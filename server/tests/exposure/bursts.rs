@@ -31,10 +31,15 @@ fn publishers_with_the_memory_that_is_advised_lose_nothing_of_a_burst() {
             publisher.sock.set_nonblocking(false).expect("an option");
         }
         server.signal("CONT");
-        for publisher in &mut publishers {
-            let heard = ask(publisher, "PING\r\n", "PONG");
-            assert!(heard.contains("PONG"), "one of {count} is closed: {heard}");
-        }
+        std::thread::scope(|scope| {
+            for publisher in &mut publishers {
+                scope.spawn(move || {
+                    let heard = ask(publisher, "PING\r\n", "PONG");
+                    assert!(heard.contains("PONG"), "one of {count} is closed: {heard}");
+                });
+            }
+        });
+        server.await_metric("ringbolt_clients_deferred_total", |waits| waits >= count as f64);
         server.await_metric("ringbolt_messages_in_total", |all| all == (count * PAIRS * 2) as f64);
     }
 }

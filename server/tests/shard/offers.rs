@@ -79,6 +79,39 @@ fn what_is_offered_is_given_once_by_who_takes_it_over() {
     assert_eq!(scene.world.count(Counter::WorkMessages), 0);
 }
 
+/// Its shard answers the offer when the member is as free as it was before.
+#[test]
+fn who_acknowledges_in_the_turn_of_the_offer_is_given_the_rest() {
+    const ONE_AT_A_TIME: Option<&str> = Some("g;ack;inflight=1;backoff=1ms..1ms;breaker=off");
+    const JOBS: usize = 8;
+    let world = &mut World::new(small_limits(2), 1);
+    let former = member(world, 0, ONE_AT_A_TIME);
+    (0..JOBS).for_each(|_| world.clients[former].publish("job", b"do"));
+    world.write(former);
+    world.settle(&BTreeSet::new());
+    world.crash(former);
+    world.tick(2 * TICK_NANOS);
+    let next = member(world, 1, None);
+    world.clients[next].subscribe(1, "job", ONE_AT_A_TIME, SlowConsumer::Default);
+    world.write(next);
+    assert!(world.receive(next, usize::MAX));
+    let mut done = 0;
+    for _ in 0..2 * JOBS {
+        while world.send_batch(1, 0) || world.receive_batch(1, 0) || world.go_on(0) {}
+        while world.send_batch(0, 1) || world.receive_batch(0, 1) {}
+        while world.begin_send(next) && world.end_send(next) {
+            for reply in given(world, next) {
+                world.clients[next].publish(&reply, b"+ACK");
+                world.write(next);
+                assert!(world.receive(next, usize::MAX));
+                done += 1;
+            }
+        }
+        world.go_on(1);
+    }
+    assert_eq!((done, world.count(Counter::WorkMessages)), (JOBS, 0), "each once, and without a tick");
+}
+
 #[test]
 fn who_acknowledges_late_what_is_offered_by_now_is_heard() {
     let mut scene = Scene::new("");
