@@ -7,6 +7,7 @@ mod interrupted;
 mod liar;
 mod peers;
 mod printing;
+mod released_data;
 mod streams;
 mod support;
 mod third_party;

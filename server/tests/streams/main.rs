@@ -9,6 +9,7 @@ mod clients;
 mod dice;
 mod differential;
 mod memory;
+mod released_data;
 #[path = "../simulation/seeds.rs"]
 mod seeds;
 #[path = "../end_to_end/server.rs"]

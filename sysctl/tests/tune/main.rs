@@ -9,4 +9,5 @@ mod journal;
 mod output;
 mod profiles;
 mod promise;
+mod released_data;
 mod values;

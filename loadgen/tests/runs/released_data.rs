@@ -1,0 +1,34 @@
+//! A `run.json` written by version 0.1.0 loads with every field and can be compared.
+
+use crate::support::loadgen;
+use ringbolt_loadgen::result::RunResult;
+use serde_json::Value;
+
+const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/0.1.0/run.json");
+
+/// Later versions may add fields to an object.
+fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
+    match (actual, recorded) {
+        (Value::Object(_), Value::Object(fields)) => {
+            for (key, field) in fields {
+                assert_contains(&actual[key], field, &format!("{path}/{key}"));
+            }
+        }
+        (Value::Array(actual), Value::Array(recorded)) if actual.len() == recorded.len() => {
+            actual.iter().zip(recorded).for_each(|(actual, item)| assert_contains(actual, item, path));
+        }
+        _ => assert_eq!(actual, recorded, "{path}"),
+    }
+}
+
+#[test]
+fn run_file_loads_whole_and_can_be_compared() {
+    let recorded = serde_json::from_slice(&std::fs::read(RUN).expect("the fixture")).expect("JSON");
+    let run = RunResult::load(RUN.as_ref()).expect("the run loads");
+    assert_contains(&serde_json::to_value(&run).expect("JSON"), &recorded, "");
+    assert_eq!(run.latency.decode().expect("histograms").response.len(), 200);
+
+    let finished = loadgen(&["compare", &format!("before={RUN}"), &format!("after={RUN}")]);
+    assert_eq!(finished.code, Some(0), "{}", finished.stderr);
+    assert!(finished.stdout.contains("p99"), "{}", finished.stdout);
+}

@@ -1,0 +1,134 @@
+//! Stores and audit logs written by version 0.1.0 open with all their contents.
+
+use crate::server::{Server, await_some};
+use crate::wire::{INBOX, Nats};
+use serde_json::Value;
+use std::path::Path;
+use std::process::Command;
+use tempfile::TempDir;
+
+fn unpack(name: &str) -> TempDir {
+    let archive = format!("{}/tests/fixtures/0.1.0/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let status = Command::new("tar").args(["-xzf", &archive]).current_dir(&directory).status();
+    assert!(status.expect("tar runs").success(), "{archive} unpacks");
+    directory
+}
+
+fn command_in(directory: &Path) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    command.current_dir(directory);
+    command
+}
+
+fn start(directory: &Path, flags: &str) -> Server {
+    let flags: Vec<&str> = flags.split(' ').collect();
+    Server::start_in(tempfile::tempdir().expect("a temporary directory"), command_in(directory), &flags)
+}
+
+fn stop(mut server: Server) {
+    server.signal("TERM");
+    assert!(server.await_exit().success());
+}
+
+#[track_caller]
+fn assert_exit_code(directory: &Path, arguments: &str, code: i32) {
+    let output = command_in(directory).args(arguments.split(' ')).output().expect("the server runs");
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+}
+
+/// Later versions may add fields to an object.
+fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
+    match (actual, recorded) {
+        (Value::Object(_), Value::Object(fields)) => {
+            for (key, field) in fields {
+                assert_contains(&actual[key], field, &format!("{path}/{key}"));
+            }
+        }
+        (Value::Array(actual), Value::Array(recorded)) if actual.len() == recorded.len() => {
+            actual.iter().zip(recorded).for_each(|(actual, item)| assert_contains(actual, item, path));
+        }
+        _ => assert_eq!(actual, recorded, "{path}"),
+    }
+}
+
+fn assert_recorded_answers(server: &Server, directory: &Path) {
+    let answers = std::fs::read_to_string(directory.join("answers.jsonl")).expect("recorded answers");
+    assert!(answers.lines().count() > 400);
+    let [mut shop, mut lab] = ["shop", "lab"].map(|user| Nats::connect(server, user));
+    for line in answers.lines() {
+        let record: Value = serde_json::from_str(line).expect("JSON");
+        let client = if record["user"] == "shop" { &mut shop } else { &mut lab };
+        let call = record["call"].as_str().expect("a call");
+        let request = if record["request"].is_null() { String::new() } else { record["request"].to_string() };
+        assert_contains(&client.api(call, &request), &record["answer"], &format!("{call} {request} "));
+    }
+}
+
+/// Checks the state that no API call reports: message ids, pending deliveries and mirror positions.
+fn assert_work_resumes(client: &mut Nats, tag: &str) {
+    for (id, sequence) in [("Nats-Msg-Id: id-7", 7), ("Nats-Msg-Id: new", 24)] {
+        client.publish(&format!("ORDERS_{tag}.1"), INBOX, &[id], "again");
+        let ack: Value = serde_json::from_slice(&client.message(INBOX).payload).expect("JSON");
+        assert_eq!(ack["seq"], sequence, "{id}");
+    }
+
+    let next = format!("$JS.API.CONSUMER.MSG.NEXT.ORDERS_{tag}.packers");
+    assert_eq!(client.request(&next, "1").payload, b"message 7");
+    client.request(&format!("$JS.ACK.ORDERS_{tag}.packers.1.5.5.0.0"), "-NAK");
+    assert_eq!(client.request(&next, "1").payload, b"message 5");
+
+    client.request(&format!("ORIGIN_{tag}.new"), "fifth");
+    for copy in ["MIRROR", "SOURCED"] {
+        let call = format!("STREAM.MSG.GET.{copy}_{tag}");
+        let fifth = await_some(&call, || client.api(&call, r#"{"seq":5}"#).get("message").cloned());
+        assert_eq!(fifth["subject"], format!("ORIGIN_{tag}.new"));
+    }
+
+    client.subscribe(&format!("jobs.{tag} {tag};ack;durable"));
+    assert_eq!(client.message(&format!("jobs.{tag}")).payload, b"waiting");
+}
+
+fn assert_store_opens(fixture: &str, tags: &[&str]) {
+    let directory = unpack(fixture);
+    let directory = directory.path();
+    let flags = "--access-file access.conf --streams-directory store --shards";
+    assert_exit_code(directory, "streams check store", 0);
+    let server = start(directory, &format!("{flags} 2"));
+    assert_recorded_answers(&server, directory);
+    stop(server);
+
+    // The second start reads the old files together with the checkpoint that this build wrote.
+    let server = start(directory, &format!("{flags} 1"));
+    assert_recorded_answers(&server, directory);
+    for tag in tags {
+        assert_work_resumes(&mut Nats::connect(&server, "shop"), tag);
+    }
+}
+
+#[test]
+fn store_of_a_stopped_server_opens_whole() {
+    assert_store_opens("store-stopped", &["A"]);
+}
+
+#[test]
+fn store_of_a_killed_server_opens_whole() {
+    assert_store_opens("store-killed", &["A", "B"]);
+}
+
+#[test]
+fn audit_log_verifies_and_can_be_continued() {
+    let directory = unpack("audit");
+    let (directory, verify) = (directory.path(), "audit verify --key first.key audit.log");
+    let log = directory.join("audit.log");
+    let recorded = std::fs::read_to_string(&log).expect("the log");
+    assert_exit_code(directory, verify, 0);
+
+    stop(start(directory, "--audit-file audit.log --audit-key-file audit.key"));
+    let continued = std::fs::read_to_string(&log).expect("the log");
+    assert!(continued.starts_with(&recorded) && continued.len() > recorded.len());
+    assert_exit_code(directory, verify, 0);
+
+    std::fs::write(&log, continued.replacen("shop", "shoe", 1)).expect("a writable log");
+    assert_exit_code(directory, verify, 1);
+}
