@@ -2,11 +2,11 @@
 
 use super::state::{AdminState, Answer, TEXT};
 use crate::io::shard_loop::Inquiry;
-use glommio::timer::sleep;
 use ringbolt_shard::ShardId;
 use serde_json::Value;
 use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
 use std::time::{Duration, Instant};
+use tokio::time::sleep;
 
 /// A client may take this long for a whole request, counted from the answer before, and as long again
 /// to read the answer.

@@ -1,4 +1,4 @@
-//! The control plane: health, metrics and dead letters over HTTP, on a glommio executor of its own thread.
+//! The control plane: health, metrics and dead letters over HTTP, on a thread of its own.
 //!
 //! It reads what the shards copied out, and asks them for the rest; it never touches them.
 

@@ -1,4 +1,4 @@
-//! The admin listener on its glommio executor.
+//! The admin listener on a single-threaded tokio runtime, which works with and without io_uring.
 
 use super::ask::REQUEST_TIME_MAX;
 use super::callers::{Caller, Guard, SAID_TO_ANYBODY, is_for_operators, is_operator, local_socket};
@@ -13,9 +13,6 @@ use super::wire::Wire;
 use crate::audit::Event;
 use crate::config::Listener;
 use crate::io::log::Seldom;
-use glommio::net::{TcpListener, UnixStream};
-use glommio::timer::{sleep, timeout};
-use glommio::{GlommioError, LocalExecutorBuilder, Placement, Task};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -26,15 +23,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
+use tokio::net::{TcpListener, UnixStream};
+use tokio::task::{JoinHandle, LocalSet, spawn_local, yield_now};
+use tokio::time::{sleep, timeout};
 
 pub(super) const CONNECTIONS_MAX: usize = 64;
 /// After so long a connection is closed with its next answer, however often it asks.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(300);
 const FAILURES_REPORTED_EVERY: Duration = Duration::from_secs(10);
-/// glommio 0.9 may park with a task runnable; a timer bounds how long (docs/decisions/0002).
+/// How often the thread checks shard liveness, the local socket and the stop flag.
 const HEARTBEAT: Duration = Duration::from_millis(50);
-/// The executor's registered I/O memory: it moves no files, and RLIMIT_MEMLOCK may be small.
-const IO_MEMORY_BYTES: usize = 256 << 10;
+/// Shutdown continues without the admin thread after this time.
+const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A running admin thread.
 #[derive(Debug)]
@@ -45,11 +45,13 @@ pub struct AdminHandle {
 }
 
 impl AdminHandle {
-    /// Stops answering and joins the thread.
+    /// Stops answering and waits a bounded time for the thread to exit.
     pub fn stop(self) {
         self.state.stop.store(true, Ordering::Relaxed);
-        // It ends within a heartbeat; a panic there was already reported.
-        let _ = self.thread.join();
+        let deadline = Instant::now() + STOP_TIME_MAX;
+        while !self.thread.is_finished() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(2));
+        }
     }
 }
 
@@ -58,16 +60,11 @@ pub fn spawn(address: SocketAddr, state: Arc<AdminState>) -> io::Result<AdminHan
     let (bound, answer) = mpsc::channel();
     let served = Arc::clone(&state);
     let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(move || {
-        let executor = LocalExecutorBuilder::new(Placement::Unbound)
-            .name("admin")
-            .io_memory(IO_MEMORY_BYTES)
-            .ring_depth(64)
-            .make();
-        let executor = match executor {
-            Ok(executor) => executor,
-            Err(error) => return drop(bound.send(Err(into_io(error)))),
+        let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => runtime,
+            Err(error) => return drop(bound.send(Err(error))),
         };
-        executor.run(async move {
+        LocalSet::new().block_on(&runtime, async move {
             match listen(address) {
                 Ok((address, listener)) => {
                     let local = listen_locally(address).inspect_err(|error| {
@@ -78,7 +75,7 @@ pub fn spawn(address: SocketAddr, state: Arc<AdminState>) -> io::Result<AdminHan
                     let _ = bound.send(Ok(address));
                     serve(listener, address, local.ok(), served).await;
                 }
-                Err(error) => drop(bound.send(Err(into_io(error)))),
+                Err(error) => drop(bound.send(Err(error))),
             }
         });
     })?;
@@ -91,7 +88,7 @@ pub fn spawn(address: SocketAddr, state: Arc<AdminState>) -> io::Result<AdminHan
 struct Conversation {
     caller: Caller,
     phase: Rc<Cell<Phase>>,
-    task: Task<()>,
+    task: JoinHandle<()>,
 }
 
 /// What a connection does, and since when.
@@ -112,8 +109,10 @@ struct Desk {
 }
 
 /// As clients are listened for: IPv6 too, and though connections of a server before this one linger.
-fn listen(address: SocketAddr) -> glommio::Result<(SocketAddr, TcpListener), ()> {
-    let listener: TcpListener = ringbolt_ring::adopt(crate::io::listener::bind(address)?.into());
+fn listen(address: SocketAddr) -> io::Result<(SocketAddr, TcpListener)> {
+    let listener = crate::io::listener::bind(address)?;
+    listener.set_nonblocking(true)?;
+    let listener = TcpListener::from_std(listener)?;
     let port = listener.local_addr()?.port();
     Ok((SocketAddr::new(address.ip(), port), listener))
 }
@@ -132,22 +131,18 @@ async fn serve(
 ) {
     let (pulse, guard) = (RefCell::new(state.pulse()), RefCell::new(Guard::new()));
     let desk = Rc::new(Desk { state, pulse, guard, conversations: RefCell::default() });
-    let accepting = glommio::spawn_local(accept(listener, Rc::clone(&desk)));
+    spawn_local(accept(listener, Rc::clone(&desk)));
     while !desk.state.stop.load(Ordering::Relaxed) {
         desk.state.observe(&mut desk.pulse.borrow_mut());
         // The server before this one may have had its name.
         local = local.or_else(|| listen_locally(address).ok());
-        // Not accepted by the executor, whose streams do not say who is at their other end.
         let waiting = local.iter().flat_map(UnixListener::incoming).map_while(Result::ok);
         for stream in waiting.take(CONNECTIONS_MAX).filter(is_operator) {
-            let stream: UnixStream = ringbolt_ring::adopt(stream.into());
-            begin(&desk, Wire::new(stream, None), Caller::Operator).await;
+            if let Ok(stream) = stream.set_nonblocking(true).and_then(|()| UnixStream::from_std(stream)) {
+                begin(&desk, Wire::new(stream, None), Caller::Operator).await;
+            }
         }
         sleep(HEARTBEAT).await;
-    }
-    accepting.cancel().await;
-    for conversation in desk.conversations.take() {
-        conversation.task.cancel().await;
     }
 }
 
@@ -156,7 +151,7 @@ async fn accept(listener: TcpListener, desk: Rc<Desk>) {
     let (mut failures, started) = (Seldom::new(FAILURES_REPORTED_EVERY), Instant::now());
     loop {
         let stream = match listener.accept().await {
-            Ok(stream) => stream,
+            Ok((stream, _)) => stream,
             Err(error) => {
                 if let Some(times) = failures.happened(started.elapsed()) {
                     tracing::warn!(%error, times, "the admin address accepts no connection");
@@ -173,7 +168,7 @@ async fn accept(listener: TcpListener, desk: Rc<Desk>) {
             let _slower_without = stream.set_nodelay(true);
             begin(&desk, Wire::new(stream, wrap.as_ref()), Caller::At(address)).await;
         }
-        glommio::yield_if_needed().await;
+        yield_now().await;
     }
 }
 
@@ -181,13 +176,14 @@ async fn begin(desk: &Rc<Desk>, wire: Wire, caller: Caller) {
     let evicted = make_room(&mut desk.conversations.borrow_mut());
     let phase = Rc::new(Cell::new(Phase::Waiting(Instant::now())));
     let (shared, now) = (Rc::clone(desk), Rc::clone(&phase));
-    let task = glommio::spawn_local(async move {
+    let task = spawn_local(async move {
         converse(wire, caller, &shared, &now).await;
         now.set(Phase::Ended);
     });
     desk.conversations.borrow_mut().push(Conversation { caller, phase, task });
     if let Some(evicted) = evicted {
-        evicted.task.cancel().await;
+        evicted.task.abort();
+        let _cancelled = evicted.task.await;
     }
 }
 
@@ -233,10 +229,8 @@ async fn converse(mut wire: Wire, caller: Caller, desk: &Desk, phase: &Cell<Phas
                 (http::response(&answer, request.method, keep_alive, allowed), keep_alive)
             }
         };
-        let written = timeout(REQUEST_TIME_MAX, async {
-            wire.write(&answer, !keep_alive).await.map_err(GlommioError::<()>::from)
-        });
-        if written.await.is_err() || !keep_alive {
+        let written = timeout(REQUEST_TIME_MAX, wire.write(&answer, !keep_alive)).await;
+        if !matches!(written, Ok(Ok(()))) || !keep_alive {
             return;
         }
     }
@@ -291,14 +285,13 @@ async fn read_request(wire: &mut Wire, buffer: &mut Vec<u8>) -> Parsed {
     let deadline = Instant::now() + REQUEST_TIME_MAX;
     loop {
         // Who always has more to say would never wait.
-        glommio::yield_if_needed().await;
+        yield_now().await;
         match http::parse(buffer) {
             Parsed::Incomplete => {}
             parsed => return parsed,
         }
         let Some(left) = deadline.checked_duration_since(Instant::now()) else { return Parsed::Incomplete };
-        let read = timeout(left, async { wire.read(buffer).await.map_err(GlommioError::<()>::from) });
-        if !read.await.unwrap_or(false) {
+        if !matches!(timeout(left, wire.read(buffer)).await, Ok(Ok(true))) {
             return Parsed::Incomplete;
         }
     }
@@ -310,12 +303,5 @@ pub(super) fn within<'p>(base_path: &str, path: &'p str) -> &'p str {
         Some("") => "/",
         Some(rest) if rest.starts_with('/') => rest,
         _ => path,
-    }
-}
-
-fn into_io(error: GlommioError<()>) -> io::Error {
-    match error {
-        GlommioError::IoError(error) => error,
-        other => io::Error::other(other.to_string()),
     }
 }

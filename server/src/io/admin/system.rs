@@ -8,12 +8,12 @@ use crate::audit::Event;
 use crate::authority::{Server, omit_empty};
 use crate::io::clock::unix_nanos;
 use crate::io::post::Tray;
-use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use ringbolt_shard::access::{Rule, Rules};
 use ringbolt_shard::post::{Decree, Request, Service};
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use tokio::runtime::{Builder, Runtime};
 
 const HEARTBEAT_FIRST: Duration = Duration::from_secs(1);
 const HEARTBEAT: Duration = Duration::from_secs(10);
@@ -53,7 +53,8 @@ pub fn serve_requests(requests: &Tray<Box<Request>>, beats: bool, server: &Serve
         }
         let Some(request) = requests.take(beat.saturating_duration_since(Instant::now())) else { continue };
         executor = executor.or_else(start);
-        let payload = executor.as_ref().and_then(|executor| executor.run(answer(&request, server, state)));
+        let payload =
+            executor.as_ref().and_then(|executor| executor.block_on(answer(&request, server, state)));
         let at = request.client.at;
         payload
             .and_then(|payload| request.answer(payload))
@@ -64,8 +65,8 @@ pub fn serve_requests(requests: &Tray<Box<Request>>, beats: bool, server: &Serve
 }
 
 /// Pages wait for the shards by its timers.
-fn start() -> Option<LocalExecutor> {
-    let executor = LocalExecutorBuilder::new(Placement::Unbound).io_memory(64 << 10).ring_depth(16).make();
+fn start() -> Option<Runtime> {
+    let executor = Builder::new_current_thread().enable_time().build();
     executor.inspect_err(|error| tracing::error!("a request under $SYS is not answered: {error}")).ok()
 }
 

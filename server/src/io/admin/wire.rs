@@ -1,9 +1,9 @@
 //! A connection to the admin address, with TLS or without.
 
 use crate::io::layer::{Layer, Next, Unpacked, Wrap};
-use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use ringbolt_shard::{CloseReason, Nanos};
 use std::io;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Sealed at once: a page may have megabytes.
 const PACKED_BYTES_MAX: usize = 64 << 10;
