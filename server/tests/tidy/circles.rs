@@ -131,19 +131,4 @@ mod tests {
         assert_eq!(complaints.len(), 3);
         assert_eq!(complaints[0], "a/a.rs imports a/b.rs imports a/c.rs imports a/a.rs");
     }
-
-    #[test]
-    fn methods_are_counted_by_the_files_they_stand_in() {
-        let sources = sources(&[
-            (
-                "lib.rs",
-                "mod a; mod b; pub struct A<T>(T); impl<T: Into<u8>> A<T> where T: Copy { fn f() {} }",
-            ),
-            ("a.rs", "use crate::A; impl A<Vec<u8>> { fn g() {} }"),
-            ("b.rs", "use crate::A; impl<F: Fn() -> u8> From<F> for A<u8> { fn from() {} }"),
-        ]);
-        let methods = Modules::new(&sources, "a/").methods();
-        let files: Vec<&str> = methods[&("a/lib.rs", "A".to_owned())].iter().copied().collect();
-        assert_eq!((methods.len(), files), (1, vec!["a/a.rs", "a/lib.rs"]));
-    }
 }

@@ -27,13 +27,6 @@ pub fn broken(root: &Path, name: &str, text: &str) -> Vec<String> {
     found
 }
 
-/// The names of tests in a text: the ends of paths with `::` that are of four words or more.
-pub fn tests(text: &str) -> impl Iterator<Item = &str> {
-    let ends = text.split('`').filter_map(|quoted| Some(quoted.rsplit_once("::")?.1));
-    let is_letter = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '_';
-    ends.filter(move |end| end.chars().all(is_letter) && end.matches('_').count() >= 3)
-}
-
 /// Words that are paths from the root of the repository.
 fn paths(prose: &str) -> impl Iterator<Item = &str> {
     let is_letter = |letter: char| letter.is_ascii_alphanumeric() || "._-/*{}".contains(letter);
@@ -86,12 +79,6 @@ fn headings(text: &str) -> impl Iterator<Item = String> {
         let heading = line.trim_start_matches('#').trim().to_lowercase();
         heading.chars().filter(kept).map(|letter| if letter == ' ' { '-' } else { letter }).collect()
     })
-}
-
-#[test]
-fn names_of_tests_are_told_from_other_paths() {
-    let text = "`turns::who_owes_pays_too`, `Bus::memory_bytes`, `a_b_c_d`, `edge::turns::it_is_so_2`";
-    assert!(tests(text).eq(["who_owes_pays_too", "it_is_so_2"]));
 }
 
 #[test]

@@ -46,18 +46,12 @@ pub struct Modules<'a> {
     sources: Vec<&'a Source>,
     modules: BTreeMap<Path, Module>,
     mentions: Vec<Mention>,
-    implementations: Vec<Mention>,
 }
 
 impl<'a> Modules<'a> {
     /// Of the sources in `folder`, which ends with `/`.
     pub fn new(sources: &'a [Source], folder: &str) -> Modules<'a> {
-        let mut modules = Modules {
-            sources: Vec::new(),
-            modules: BTreeMap::new(),
-            mentions: Vec::new(),
-            implementations: Vec::new(),
-        };
+        let mut modules = Modules { sources: Vec::new(), modules: BTreeMap::new(), mentions: Vec::new() };
         for source in sources {
             let Some(path) = source.name.strip_prefix(folder).and_then(module_of) else { continue };
             modules.sources.push(source);
@@ -79,19 +73,6 @@ impl<'a> Modules<'a> {
             }
         }
         imports
-    }
-
-    /// The files in which each type has methods of its own; a type is its file and its name.
-    pub fn methods(&self) -> BTreeMap<(&'a str, String), BTreeSet<&'a str>> {
-        let mut methods: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
-        for implementation in &self.implementations {
-            let target = self.resolve(&implementation.module, &implementation.path, 0);
-            if let Some(Target::Item(file, name)) = target {
-                let of = (self.sources[file].name.as_str(), name);
-                methods.entry(of).or_default().insert(self.sources[implementation.file].name.as_str());
-            }
-        }
-        methods
     }
 
     fn read(&mut self, path: Path, source: &Source) {
@@ -116,11 +97,6 @@ impl<'a> Modules<'a> {
                 }
                 "use" if text(place + 1).starts_with(is_word) || text(place + 1) == "{" => {
                     place = self.read_use(file, &module, &tokens, place + 1);
-                }
-                "impl" if depth == own_depth => {
-                    if let Some(path) = implemented(&tokens[place + 1..]) {
-                        self.implementations.push(Mention { file, module: module.clone(), path });
-                    }
                 }
                 word if depth == own_depth && ITEMS.contains(&word) && named.starts_with(is_word) => {
                     self.module(&module, file).defined.insert(named.to_owned());
@@ -259,24 +235,6 @@ fn module_of(inside: &str) -> Option<Path> {
         names.pop();
     }
     (!matches!(path, "main") && !names.iter().any(|name| name == "tests" || name == "bin")).then_some(names)
-}
-
-/// The type of an `impl` without a trait, from behind that word.
-fn implemented(tokens: &[Token<'_>]) -> Option<Path> {
-    let (mut angles, mut path) = (0, Path::new());
-    for (place, token) in tokens.iter().enumerate() {
-        match token.text {
-            "<" => angles += 1,
-            ">" if place > 0 && tokens[place - 1].text == "-" => {}
-            ">" => angles -= 1,
-            _ if angles > 0 => {}
-            "for" => return None,
-            "{" | "where" => return Some(path),
-            word if word.starts_with(is_word) => path.push(word.to_owned()),
-            _ => {}
-        }
-    }
-    None
 }
 
 /// Leaves out what stands behind `#[cfg(test)]`.

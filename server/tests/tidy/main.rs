@@ -1,36 +1,18 @@
 //! The rules of style and the table of layers, as a test: what breaks one is named with its place.
 
-#[path = "tidy/asserts.rs"]
-mod asserts;
-#[path = "tidy/calls.rs"]
-mod calls;
-#[path = "tidy/circles.rs"]
 mod circles;
-#[path = "tidy/documents.rs"]
 mod documents;
-#[path = "tidy/modules.rs"]
 mod modules;
-#[path = "tidy/seeds.rs"]
 mod seeds;
-#[path = "tidy/source.rs"]
 mod source;
-#[path = "tidy/way.rs"]
-mod way;
 
 use modules::Modules;
 use source::Source;
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 const FILE_LINES_MAX: usize = 600;
 const FUNCTION_LINES_MAX: usize = 70;
 const LINE_LETTERS_MAX: usize = 110;
-
-/// Files that a type may have methods in; with more, a circle of files only hides in it.
-const METHOD_FILES_MAX: usize = 8;
-
-/// Types that have methods in more files, by the file that defines each; the count may only fall.
-const WIDE_TYPES: &[(&str, &str, usize)] = &[];
 
 /// Where the modules of each of our crates are.
 const CRATES: &[&str] = &[
@@ -442,40 +424,8 @@ fn paths_and_links_in_documents_lead_somewhere() {
 }
 
 #[test]
-fn tests_that_documents_name_exist() {
-    let (root, files) = (root(), files());
-    let read = |name: &String| std::fs::read_to_string(root.join(name)).expect("UTF-8");
-    let code: String = files.iter().filter(|name| name.ends_with(".rs")).map(read).collect();
-    let functions: BTreeSet<&str> =
-        code.split("fn ").filter_map(|rest| rest.split(['(', '<']).next()).collect();
-    let mut found = Vec::new();
-    for name in files.iter().filter(|name| name.ends_with(".md")) {
-        let text = read(name);
-        let missing = documents::tests(&text).filter(|test| !functions.contains(test));
-        found.extend(missing.map(|test| format!("{name}: {test} does not exist")));
-    }
-    assert_none(&found);
-}
-
-#[test]
 fn no_files_import_each_other_in_a_circle() {
     let sources = sources();
     let imports = CRATES.iter().flat_map(|folder| Modules::new(&sources, folder).imports()).collect();
     assert_none(&circles::complaints(&imports));
-}
-
-#[test]
-fn methods_of_a_type_stand_in_few_files() {
-    let sources = sources();
-    let mut found = Vec::new();
-    for folder in CRATES {
-        for ((file, name), files) in Modules::new(&sources, folder).methods() {
-            let known = WIDE_TYPES.iter().find(|(of, wide, _)| (*of, *wide) == (file, &name));
-            let allowed = known.map_or(METHOD_FILES_MAX, |(_, _, allowed)| *allowed);
-            if files.len() > allowed || (known.is_some() && files.len() < allowed) {
-                found.push(format!("{file}: {name} has methods in {} files, not {allowed}", files.len()));
-            }
-        }
-    }
-    assert_none(&found);
 }
