@@ -76,6 +76,8 @@ pub(crate) struct BufferRing {
     /// The length of the entries that the kernel has.
     fill_bytes: u32,
     mask: u16,
+    /// The next entry that the epoll backend fills. With io_uring the kernel tracks this.
+    head: u16,
     tail: u16,
     lent: u16,
     /// Neither lent nor the kernel's.
@@ -91,29 +93,20 @@ pub(crate) struct BufferRing {
 }
 
 impl BufferRing {
-    pub(crate) fn register(ring: &IoUring, config: BufferRingConfig) -> io::Result<BufferRing> {
+    pub(crate) fn new(config: BufferRingConfig) -> io::Result<BufferRing> {
         assert!(config.buffers.is_power_of_two() && config.buffers <= 32768, "buffers: a power of two");
         assert!(config.buffer_bytes > 0, "an empty buffer receives nothing");
         assert!(config.favoured != Some(0), "something is received");
         let entries = Region::new(usize::from(config.buffers) * size_of::<BufRingEntry>(), false)?;
         let bytes = usize::from(config.buffers) * config.buffer_bytes as usize;
         let region = Arc::new(Region::new(bytes, config.huge_pages)?);
-        // SAFETY: the region outlives the registration (`Ring` quiesces before it drops this) and
-        // has room for `buffers` entries, page-aligned as the kernel demands.
-        unsafe {
-            ring.submitter().register_buf_ring_with_flags(
-                entries.start() as u64,
-                config.buffers,
-                BUFFER_GROUP,
-                0,
-            )?;
-        }
         let mut this = BufferRing {
             entries,
             region,
             buffer_bytes: config.buffer_bytes,
             fill_bytes: config.buffer_bytes,
             mask: config.buffers - 1,
+            head: 0,
             tail: 0,
             lent: config.buffers,
             spare: Vec::new(),
@@ -127,6 +120,29 @@ impl BufferRing {
             this.recycle(ReceivedBuffer { id, filled_bytes: 0 });
         }
         Ok(this)
+    }
+
+    pub(crate) fn register(&self, ring: &IoUring) -> io::Result<()> {
+        let entries = self.entries.start() as u64;
+        // SAFETY: the region outlives the registration (`Ring` quiesces before it drops this) and
+        // has room for all entries, page-aligned as the kernel demands.
+        unsafe { ring.submitter().register_buf_ring_with_flags(entries, self.count(), BUFFER_GROUP, 0) }
+    }
+
+    /// The next provided buffer and its id. Only for the epoll backend, which takes the kernel's role.
+    pub(crate) fn front(&mut self) -> Option<(u16, &mut [u8])> {
+        let entries = self.entries.start().cast::<BufRingEntry>();
+        // SAFETY: the index is masked into the entries. A provided buffer is not lent, so nothing else refers
+        // to its bytes.
+        (self.head != self.tail).then(|| unsafe {
+            let id = (*entries.add(usize::from(self.head & self.mask))).bid();
+            (id, std::slice::from_raw_parts_mut(self.address(id), self.fill_bytes as usize))
+        })
+    }
+
+    /// Marks the buffer from [`BufferRing::front`] as filled.
+    pub(crate) fn pop_front(&mut self) {
+        self.head = self.head.wrapping_add(1);
     }
 
     /// The kernel says it filled `bytes` of buffer `id`.

@@ -1,6 +1,7 @@
 //! Calls on files. Each owns what the kernel looks at, and is reported once, when all of it is done.
 #![allow(unsafe_code)]
 
+use crate::raw::system_call;
 use crate::token::Kind;
 use io_uring::squeue::{Entry, Flags};
 use io_uring::{opcode, types};
@@ -14,6 +15,10 @@ use std::sync::Arc;
 const ALIGNMENT: usize = 4096;
 /// More is read and written piece by piece: a write is copied by the thread of the ring.
 const PIECE_BYTES_MAX: usize = 1 << 20;
+const CREATE_MODE: libc::mode_t = 0o600;
+const PUNCH_MODE: i32 = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
+/// Workers per ring, started on demand. There are enough that a sync never waits behind slow reads.
+pub(crate) const WORKERS_MAX: u32 = 64;
 
 /// How a write becomes durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,7 +76,7 @@ pub(crate) struct FileOperation {
     /// Holds the piece that is being written.
     pub staging: Vec<u8>,
     call: FileCall,
-    is_urgent: bool,
+    pub is_urgent: bool,
     read: Vec<u8>,
     written: usize,
     /// Of the call, and of the sync behind it; `None` while the kernel has it.
@@ -88,14 +93,15 @@ impl FileOperation {
         let file = types::Fd(self.file.as_raw_fd());
         let (entry, linked) = match &self.call {
             FileCall::Open { name, flags } => (
-                opcode::OpenAt::new(file, name.as_ptr()).flags(flags | libc::O_CLOEXEC).mode(0o600).build(),
+                opcode::OpenAt::new(file, name.as_ptr())
+                    .flags(flags | libc::O_CLOEXEC)
+                    .mode(CREATE_MODE)
+                    .build(),
                 None,
             ),
             FileCall::Unlink { name } => (opcode::UnlinkAt::new(file, name.as_ptr()).build(), None),
             FileCall::Write { offset, bytes, flush } => {
-                let rest = &bytes[self.written..];
-                let piece = stage(&mut self.staging, &rest[..rest.len().min(PIECE_BYTES_MAX)]);
-                let flush = flush.filter(|&form| form == FlushForm::Dsync || piece.len() == rest.len());
+                let (piece, flush) = next_piece(&mut self.staging, &bytes[self.written..], *flush);
                 write(file, offset + self.written as u64, piece, flush)
             }
             FileCall::Read { offset, bytes } => {
@@ -108,8 +114,7 @@ impl FileOperation {
             FileCall::SyncData => (sync_data(file), None),
             FileCall::SyncAll => (opcode::Fsync::new(file).build(), None),
             FileCall::Punch { offset, bytes } => {
-                let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-                (opcode::Fallocate::new(file, *bytes).offset(*offset).mode(mode).build(), None)
+                (opcode::Fallocate::new(file, *bytes).offset(*offset).mode(PUNCH_MODE).build(), None)
             }
         };
         self.results = [None, linked.is_none().then_some(0)];
@@ -118,6 +123,54 @@ impl FileOperation {
             entry.user_data(Kind::File.token(ticket)),
             linked.map(|sync| sync.user_data(Kind::LinkedSync.token(ticket))),
         )
+    }
+
+    /// Makes the whole call with blocking system calls.
+    pub fn perform(&mut self) -> FileOutcome {
+        loop {
+            let results = self.perform_step();
+            if let Some(outcome) = self.outcome(results) {
+                return outcome;
+            }
+        }
+    }
+
+    /// The blocking equivalent of [`FileOperation::entries`]: returns the results of both entries.
+    fn perform_step(&mut self) -> (i32, i32) {
+        let (file, mut needs_sync) = (self.file.as_raw_fd(), false);
+        // SAFETY: the file is open, and each pointer is valid for the length that is passed with it.
+        let result = system_call(|| unsafe {
+            match &self.call {
+                FileCall::Open { name, flags } => {
+                    libc::openat(file, name.as_ptr(), flags | libc::O_CLOEXEC, CREATE_MODE) as isize
+                }
+                FileCall::Unlink { name } => libc::unlinkat(file, name.as_ptr(), 0) as isize,
+                FileCall::Write { offset, bytes, flush } => {
+                    let (piece, flush) = next_piece(&mut self.staging, &bytes[self.written..], *flush);
+                    let vector =
+                        libc::iovec { iov_base: piece.as_ptr().cast_mut().cast(), iov_len: piece.len() };
+                    let flags = if flush == Some(FlushForm::Dsync) { libc::RWF_DSYNC } else { 0 };
+                    let offset = (offset + self.written as u64) as i64;
+                    let written = libc::pwritev2(file, &raw const vector, 1, offset, flags);
+                    needs_sync = flush == Some(FlushForm::Linked) && written == piece.len() as isize;
+                    written
+                }
+                FileCall::Read { offset, bytes } => {
+                    let had = self.read.len();
+                    let piece = (bytes - had).min(PIECE_BYTES_MAX);
+                    self.read.reserve(piece);
+                    let into = self.read.spare_capacity_mut().as_mut_ptr().cast();
+                    libc::pread(file, into, piece, (offset + had as u64) as i64)
+                }
+                FileCall::SyncData => libc::fdatasync(file) as isize,
+                FileCall::SyncAll => libc::fsync(file) as isize,
+                FileCall::Punch { offset, bytes } => {
+                    libc::fallocate(file, PUNCH_MODE, *offset as i64, *bytes as i64) as isize
+                }
+            }
+        });
+        // SAFETY: no pointers are passed.
+        (result, if needs_sync { system_call(|| unsafe { libc::fdatasync(file) as isize }) } else { 0 })
     }
 
     /// Takes the result of an entry. Returns both, once the kernel has let go.
@@ -178,6 +231,16 @@ fn write(file: types::Fd, offset: u64, bytes: &[u8], flush: Option<FlushForm>) -
 
 fn sync_data(file: types::Fd) -> Entry {
     opcode::Fsync::new(file).flags(types::FsyncFlags::DATASYNC).build()
+}
+
+/// Stages the next piece of a write. A linked sync follows only the last piece.
+fn next_piece<'s>(
+    staging: &'s mut Vec<u8>,
+    rest: &[u8],
+    flush: Option<FlushForm>,
+) -> (&'s [u8], Option<FlushForm>) {
+    let piece = stage(staging, &rest[..rest.len().min(PIECE_BYTES_MAX)]);
+    (piece, flush.filter(|&form| form == FlushForm::Dsync || piece.len() == rest.len()))
 }
 
 /// An aligned copy.

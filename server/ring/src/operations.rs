@@ -1,70 +1,57 @@
 //! The operations on sockets, and the reading of their completions.
 
 use crate::address::Address;
-use crate::buffers::BUFFER_GROUP;
 use crate::completion::{AcceptOutcome, Completion, ReceiveOutcome};
 use crate::connect::ConnectOperation;
 use crate::doorbell::Doorbell;
-use crate::entry::with_optlen;
-use crate::peer::Found;
-use crate::ring::{Ring, Wait, kind_of};
+use crate::raw::RawCompletion;
+use crate::ring::{Driver, Ring, dispatch};
 use crate::send::{Chunk, SendOperation};
 use crate::slot::Slot;
 use crate::token::Kind;
-use io_uring::{cqueue, opcode, squeue, types};
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{BorrowedFd, OwnedFd};
 
 /// Idle send operations kept for re-use.
 const IDLE_SENDS_MAX: usize = 1024;
 
 impl Ring {
-    /// Puts a descriptor into the table at `slot`, and closes the original: it no longer counts
-    /// against RLIMIT_NOFILE.
+    /// Puts a descriptor into the table at `slot`. With io_uring the original is closed, and no longer
+    /// counts against RLIMIT_NOFILE.
     pub fn install(&mut self, slot: Slot, descriptor: OwnedFd) -> io::Result<()> {
         assert!(slot.0 < self.slots(), "slot {} lies outside the table", slot.0);
-        self.io().submitter().register_files_update(slot.0, &[descriptor.as_raw_fd()])?;
-        Ok(())
+        dispatch!(self.install(slot, descriptor))
     }
 
     /// Accepts connections of a listener into free slots until cancelled.
     pub fn accept(&mut self, listener: u32, descriptor: BorrowedFd<'_>) -> io::Result<()> {
-        let accept = opcode::AcceptMulti::new(types::Fd(descriptor.as_raw_fd()))
-            .allocate_file_index(true)
-            .build()
-            .user_data(Kind::Accept.token(listener));
-        self.queue(&accept)
+        dispatch!(self.accept(listener, descriptor))
     }
 
     /// Ends [`Ring::accept`]; the listener reports [`AcceptOutcome::Ended`].
     pub fn cancel_accept(&mut self, listener: u32) -> io::Result<()> {
-        self.cancel(Kind::Accept.token(listener))
+        dispatch!(self.cancel(Kind::Accept, listener))
     }
 
-    /// Asks where an accepted connection comes from; one look-up at a time a slot. Kernels before 6.8
-    /// answer with nothing, and so does a Unix socket, whose peer has no address.
+    /// Asks where an accepted connection comes from; one look-up at a time a slot. The peer of a Unix
+    /// socket has no address.
     pub fn look_up_peer(&mut self, slot: Slot) -> io::Result<()> {
-        let entry = self.peers.entry(slot);
-        self.queue(&entry)
+        dispatch!(self.look_up_peer(slot))
     }
 
     /// Ends [`Ring::look_up_peer`] if the kernel is still at it: it then answers with nothing.
     pub fn cancel_look_up(&mut self, slot: Slot) -> io::Result<()> {
-        self.cancel(Kind::Peer.token(slot.0))
+        dispatch!(self.cancel(Kind::Peer, slot.0))
     }
 
     /// From now on [`Ring::receive`] ends by itself with the buffer that makes so many bytes. Returns whether
-    /// the kernel can do that: Linux 6.17 and newer. To be called before any other operation.
+    /// the backend can do that: epoll, or Linux 6.17 and newer. To be called before any other operation.
     pub fn limit_receives(&mut self, bytes: u32) -> io::Result<bool> {
-        assert_eq!(self.in_flight, 0, "the only completion is that of the probe");
-        // An entry is judged before its socket is looked for, and there is none beyond the table.
-        self.receive_bytes_max = bytes;
-        self.receive(Slot(self.slots()))?;
-        while !self.turn(Wait::Block(None))? {}
-        let Some(Completion::Received { outcome: ReceiveOutcome::Failed(error), .. }) = self.next() else {
-            unreachable!("nothing is received without a socket");
+        let outside = Slot(self.slots());
+        let is_known = match &mut self.driver {
+            Driver::Uring(uring) => uring.can_limit_receives(outside)?,
+            Driver::Epoll(_) => true,
         };
-        let is_known = error.raw_os_error() == Some(libc::EBADF);
         self.receive_bytes_max = if is_known { bytes } else { 0 };
         Ok(is_known)
     }
@@ -82,10 +69,7 @@ impl Ring {
     }
 
     fn receive_within(&mut self, slot: Slot, bytes: u32) -> io::Result<()> {
-        let receive = opcode::RecvMulti::new(types::Fixed(slot.0), BUFFER_GROUP)
-            .build()
-            .user_data(Kind::Receive.token(slot.0));
-        self.queue(&with_optlen(receive, self.receive_bytes_max.min(bytes)))
+        dispatch!(self.receive(slot, self.receive_bytes_max.min(bytes)))
     }
 
     /// Likewise, until the buffer that makes as many bytes as so many hold; into one, where the kernel has no
@@ -94,17 +78,12 @@ impl Ring {
         if buffers > 1 && self.receive_bytes_max > 0 {
             return self.receive_within(slot, self.buffers.buffer_bytes.saturating_mul(buffers.into()));
         }
-        let receive = opcode::Recv::new(types::Fixed(slot.0), std::ptr::null_mut(), 0)
-            .buf_group(BUFFER_GROUP)
-            .build()
-            .flags(squeue::Flags::BUFFER_SELECT)
-            .user_data(Kind::Receive.token(slot.0));
-        self.queue(&receive)
+        dispatch!(self.receive_once(slot))
     }
 
     /// Ends [`Ring::receive`] and [`Ring::receive_ration`]; bytes already received are still reported.
     pub fn cancel_receive(&mut self, slot: Slot) -> io::Result<()> {
-        self.cancel(Kind::Receive.token(slot.0))
+        dispatch!(self.cancel(Kind::Receive, slot.0))
     }
 
     /// Sends all chunks, in order. One send at a time a slot; the chunks come back with
@@ -117,9 +96,13 @@ impl Ring {
         assert!(self.sends[index].is_none(), "one send at a time a slot");
         let mut operation = self.idle_sends.pop().unwrap_or_else(|| Box::new(SendOperation::new()));
         operation.load(chunks);
-        let entry = operation.entry(slot, self.send_portion);
-        self.sends[index] = Some(operation);
-        self.queue(&entry)
+        self.send_next_portion(slot, operation)
+    }
+
+    fn send_next_portion(&mut self, slot: Slot, operation: Box<SendOperation>) -> io::Result<()> {
+        let operation = self.sends[slot.0 as usize].insert(operation);
+        operation.prepare(self.send_portion);
+        dispatch!(self.send(slot, operation))
     }
 
     /// Connects an installed socket.
@@ -129,14 +112,9 @@ impl Ring {
             self.connects.resize_with(index + 1, || None);
         }
         assert!(self.connects[index].is_none(), "one connect at a time a slot");
-        let (storage, bytes) = address.raw();
-        let operation = Box::new(ConnectOperation { address: storage });
-        let pointer = std::ptr::from_ref(&operation.address).cast();
-        self.connects[index] = Some(operation);
-        let connect = opcode::Connect::new(types::Fixed(slot.0), pointer, bytes)
-            .build()
-            .user_data(Kind::Connect.token(slot.0));
-        self.queue(&connect)
+        let (address, address_bytes) = address.raw();
+        let operation = self.connects[index].insert(Box::new(ConnectOperation { address, address_bytes }));
+        dispatch!(self.connect(slot, operation))
     }
 
     /// Ends both directions: sends fail, and receives report the end, unless they miss it: cancel them too.
@@ -150,10 +128,8 @@ impl Ring {
     }
 
     fn shut(&mut self, slot: Slot, how: i32) -> io::Result<()> {
-        let shutdown =
-            opcode::Shutdown::new(types::Fixed(slot.0), how).build().user_data(Kind::ShutDown.token(slot.0));
         self.shutting.entry(slot).or_default().under_way += 1;
-        self.queue(&shutdown)
+        dispatch!(self.shut_down(slot, how))
     }
 
     /// Closes the socket and frees its slot. A shutdown under way is awaited first: the kernel does it on
@@ -169,8 +145,7 @@ impl Ring {
     }
 
     fn close_now(&mut self, slot: Slot) -> io::Result<()> {
-        let close = opcode::Close::new(types::Fixed(slot.0)).build().user_data(Kind::Close.token(slot.0));
-        self.queue(&close)
+        dispatch!(self.close(slot))
     }
 
     /// Reports [`Completion::Doorbell`] whenever another thread rings.
@@ -182,32 +157,22 @@ impl Ring {
 
     fn arm_doorbell(&mut self) -> io::Result<()> {
         let Some(doorbell) = &self.doorbell else { return Ok(()) };
-        let descriptor = types::Fd(doorbell.descriptor().as_raw_fd());
-        let poll = opcode::PollAdd::new(descriptor, libc::POLLIN as u32)
-            .multi(true)
-            .build()
-            .user_data(Kind::Doorbell.token(0));
-        self.queue(&poll)
+        dispatch!(self.watch_doorbell(doorbell.descriptor()))
     }
 
-    fn cancel(&mut self, token: u64) -> io::Result<()> {
-        let cancel = opcode::AsyncCancel::new(token).build().user_data(Kind::Cancel.token(0));
-        self.queue(&cancel)
-    }
-
-    pub(crate) fn interpret(&mut self, entry: &cqueue::Entry) -> Option<Completion> {
-        let (kind, index) = kind_of(entry);
-        let (slot, result) = (Slot(index), entry.result());
+    pub(crate) fn interpret(&mut self, raw: RawCompletion) -> Option<Completion> {
+        let RawCompletion { kind, index, result, .. } = raw;
+        let slot = Slot(index);
         let error = (result < 0).then(|| io::Error::from_raw_os_error(-result));
         match kind {
-            Kind::Receive => Some(Completion::Received { slot, outcome: self.received(entry) }),
+            Kind::Receive => Some(Completion::Received { slot, outcome: self.received(raw) }),
             Kind::Send => Some(self.sent(slot, result, error)),
             Kind::Accept => {
                 let outcome = match error {
                     Some(error) => AcceptOutcome::Ended(error),
                     None => AcceptOutcome::Connection(Slot(result as u32)),
                 };
-                Some(Completion::Accepted { listener: index, outcome, armed: cqueue::more(entry.flags()) })
+                Some(Completion::Accepted { listener: index, outcome, armed: raw.more })
             }
             Kind::Connect => {
                 self.connects[index as usize] = None;
@@ -222,20 +187,14 @@ impl Ring {
                 if let Some(doorbell) = &self.doorbell {
                     doorbell.silence();
                 }
-                if !cqueue::more(entry.flags()) {
+                if !raw.more {
                     self.arm_doorbell().expect("the submission queue takes an entry after an enter");
                 }
                 Some(Completion::Doorbell)
             }
             Kind::Cancel | Kind::Release => None,
-            Kind::File | Kind::LinkedSync => self.called(kind, index, result),
-            Kind::Peer => match self.peers.found(slot, result) {
-                Found::Address(address) => Some(Completion::Peer { slot, address }),
-                Found::NoCommand => {
-                    self.look_up_peer(slot).expect("the submission queue takes an entry after an enter");
-                    None
-                }
-            },
+            Kind::File | Kind::LinkedSync => self.called(raw),
+            Kind::Peer => dispatch!(self.finish_look_up(slot, result)),
         }
     }
 
@@ -251,9 +210,9 @@ impl Ring {
         }
     }
 
-    fn received(&mut self, entry: &cqueue::Entry) -> ReceiveOutcome {
-        let armed = cqueue::more(entry.flags());
-        match (entry.result(), cqueue::buffer_select(entry.flags())) {
+    fn received(&mut self, raw: RawCompletion) -> ReceiveOutcome {
+        let armed = raw.more;
+        match (raw.result, raw.buffer) {
             (result @ 1.., Some(id)) => {
                 ReceiveOutcome::Data { buffer: self.buffers.lend(id, result as u32), armed }
             }
@@ -275,14 +234,12 @@ impl Ring {
     }
 
     fn sent(&mut self, slot: Slot, result: i32, error: Option<io::Error>) -> Completion {
-        let place = &mut self.sends[slot.0 as usize];
-        let mut operation = place.take().expect("a send completes once");
+        let mut operation = self.sends[slot.0 as usize].take().expect("a send completes once");
         if error.is_none() && result > 0 {
             operation.advance(result as usize);
             if !operation.done() {
-                let rest = operation.entry(slot, self.send_portion);
-                *place = Some(operation);
-                self.queue(&rest).expect("the submission queue takes an entry after an enter");
+                self.send_next_portion(slot, operation)
+                    .expect("the submission queue takes an entry after an enter");
                 return Completion::SentPart { slot };
             }
         }

@@ -2,13 +2,17 @@
 #![allow(unsafe_code)]
 
 use crate::buffers::LentBuffer;
+use crate::raw::system_call;
 use crate::slot::Slot;
 use crate::token::Kind;
 use bytes::Bytes;
 use io_uring::{opcode, squeue, types};
+use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// At most this many chunks leave in one send; the kernel's own limit is `UIO_MAXIOV` = 1024.
 pub(crate) const CHUNKS_MAX: usize = 256;
+/// Without `MSG_WAITALL`: short sends show the caller that a slow peer is still reading.
+const FLAGS: i32 = libc::MSG_NOSIGNAL;
 
 /// Bytes to send.
 #[derive(Debug)]
@@ -81,11 +85,8 @@ impl SendOperation {
         self.sent_bytes == self.total_bytes
     }
 
-    /// The submission for a portion of what is left. The operation must stay where it is until it completes.
-    pub(crate) fn entry(&mut self, slot: Slot, portion: u32) -> squeue::Entry {
-        // With MSG_WAITALL the kernel itself would go on after a short send, and nobody would see that the
-        // peer takes something.
-        let flags = libc::MSG_NOSIGNAL;
+    /// Selects the next `portion` bytes to send.
+    pub(crate) fn prepare(&mut self, portion: u32) {
         let (mut skip, mut room) = (self.sent_bytes, portion as usize);
         self.vectors.clear();
         for chunk in &self.chunks {
@@ -102,16 +103,31 @@ impl SendOperation {
                 break;
             }
         }
+        self.message.msg_iov = self.vectors.as_mut_ptr();
+        self.message.msg_iovlen = self.vectors.len();
+    }
+
+    /// Sends the prepared bytes with a system call.
+    pub(crate) fn perform(&self, socket: BorrowedFd<'_>) -> i32 {
+        // SAFETY: the vectors point into the chunks, which this operation owns.
+        system_call(|| unsafe {
+            match self.vectors[..] {
+                [only] => libc::send(socket.as_raw_fd(), only.iov_base, only.iov_len, FLAGS),
+                _ => libc::sendmsg(socket.as_raw_fd(), &raw const self.message, FLAGS),
+            }
+        })
+    }
+
+    /// The submission for the prepared bytes. The operation must stay where it is until it completes.
+    pub(crate) fn entry(&self, slot: Slot) -> squeue::Entry {
         let token = Kind::Send.token(slot.0);
         if let [only] = self.vectors[..] {
             let bytes = only.iov_len as u32;
-            let send = opcode::Send::new(types::Fixed(slot.0), only.iov_base.cast(), bytes).flags(flags);
+            let send = opcode::Send::new(types::Fixed(slot.0), only.iov_base.cast(), bytes).flags(FLAGS);
             return send.build().user_data(token);
         }
-        self.message.msg_iov = self.vectors.as_mut_ptr();
-        self.message.msg_iovlen = self.vectors.len();
         let message = std::ptr::from_ref(&self.message);
-        let send = opcode::SendMsg::new(types::Fixed(slot.0), message).flags(flags as u32);
+        let send = opcode::SendMsg::new(types::Fixed(slot.0), message).flags(FLAGS as u32);
         send.build().user_data(token)
     }
 }

@@ -1,15 +1,18 @@
 //! Where a connection comes from. getpeername(2) does not take a direct descriptor: from Linux 6.19 on the
 //! ring has a command for it; from 6.8 on an ordinary descriptor can be installed, asked and closed again.
+//! Older kernels use [`PlainAccepts`].
 #![allow(unsafe_code)]
 
-use crate::entry::with_optlen;
-use crate::slot::Slot;
+use super::entry::with_optlen;
+use crate::raw::negated;
+use crate::slot::{FreeSlots, Slot};
 use crate::token::Kind;
-use io_uring::{opcode, squeue, types};
+use io_uring::{IoUring, opcode, squeue, types};
 use socket2::{SockAddr, SockAddrStorage};
 use std::collections::BTreeMap;
+use std::io;
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
 /// See io_uring_prep_cmd_getsockname(3).
 const SOCKET_URING_OP_GETSOCKNAME: u32 = 5;
@@ -26,7 +29,7 @@ struct Name {
 pub(crate) struct Peers {
     /// Of commands in flight, by slot. The kernel points into the boxes.
     names: BTreeMap<u32, Box<Name>>,
-    lacks_command: bool,
+    pub lacks_command: bool,
 }
 
 /// What a completion of a look-up comes to.
@@ -78,37 +81,41 @@ impl Peers {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{BufferRingConfig, Completion, Ring, RingConfig, Wait};
-    use std::net::TcpListener;
+/// Before Linux 6.8, connections are accepted as ordinary descriptors. Their peer is recorded, and then they
+/// move into the ring's table.
+pub(crate) struct PlainAccepts {
+    free_slots: FreeSlots,
+    addresses: BTreeMap<Slot, Option<SocketAddr>>,
+}
 
-    /// A pipe refuses the command as every socket does before Linux 6.19.
-    #[test]
-    fn a_peer_is_found_by_the_command_and_alike_once_that_was_refused() {
-        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("a Linux system");
-        let kernel: Vec<u32> = release.split(['.', '-']).map_while(|number| number.parse().ok()).collect();
-        for listener in ["127.0.0.1:0", "[::1]:0"].into_iter().flat_map(TcpListener::bind) {
-            let buffers =
-                BufferRingConfig { buffer_bytes: 256, buffers: 2, favoured: None, huge_pages: false };
-            let config = RingConfig { entries: 8, completion_entries: 16, slots: 2, buffers };
-            let mut ring = Ring::new(config).expect("a ring");
-            let client = TcpStream::connect(listener.local_addr().expect("an address")).expect("connect");
-            ring.install(Slot(0), listener.accept().expect("accept").0.into()).expect("a free slot");
-            ring.install(Slot(1), std::io::pipe().expect("a pipe").0.into()).expect("a free slot");
-            let found = [0, 1, 0].map(|slot| {
-                ring.look_up_peer(Slot(slot)).expect("look up");
-                loop {
-                    ring.turn(Wait::Block(None)).expect("turn");
-                    if let Some(Completion::Peer { address, .. }) = ring.next() {
-                        return (address, ring.peers.lacks_command);
-                    }
-                }
-            });
-            let peer = client.local_addr().ok().filter(|_| kernel >= vec![6, 8]);
-            assert_eq!(found.map(|(address, _)| address), [peer, None, peer]);
-            assert!(found[1].1 && (!found[0].1 || kernel < vec![6, 19]), "{found:?}");
-        }
+impl PlainAccepts {
+    pub fn new(slots: u32) -> PlainAccepts {
+        PlainAccepts { free_slots: FreeSlots::new(slots), addresses: BTreeMap::new() }
+    }
+
+    /// Takes the result of a successful accept. Returns the slot, or a negated error number.
+    #[cold]
+    pub fn accepted(&mut self, ring: &IoUring, result: i32) -> i32 {
+        // SAFETY: the kernel has just created this descriptor, and it has no other owner.
+        let descriptor = unsafe { OwnedFd::from_raw_fd(result) };
+        let Some(slot) = self.free_slots.lowest() else { return -libc::ENFILE };
+        self.install(ring, slot, descriptor).map_or_else(|error| negated(&error), |()| slot.0 as i32)
+    }
+
+    pub fn install(&mut self, ring: &IoUring, slot: Slot, descriptor: OwnedFd) -> io::Result<()> {
+        ring.submitter().register_files_update(slot.0, &[descriptor.as_raw_fd()])?;
+        self.free_slots.take(slot);
+        self.addresses.insert(slot, TcpStream::from(descriptor).peer_addr().ok());
+        Ok(())
+    }
+
+    pub fn address(&self, slot: Slot) -> Option<SocketAddr> {
+        *self.addresses.get(&slot)?
+    }
+
+    #[cold]
+    pub fn closed(&mut self, slot: Slot) {
+        self.addresses.remove(&slot);
+        self.free_slots.release(slot);
     }
 }

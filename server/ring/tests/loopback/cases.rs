@@ -3,11 +3,14 @@
 
 use ringbolt_ring::*;
 use std::collections::BTreeSet;
+use std::ffi::CString;
+use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::sync::Arc;
 use std::time::Duration;
 
 fn ring(buffers: u16, buffer_bytes: u32) -> Ring {
@@ -15,7 +18,11 @@ fn ring(buffers: u16, buffer_bytes: u32) -> Ring {
 }
 
 fn ring_of(buffers: BufferRingConfig) -> Ring {
-    Ring::new(RingConfig { entries: 64, completion_entries: 256, slots: 64, buffers }).expect("a ring")
+    Ring::with_backend(
+        RingConfig { entries: 64, completion_entries: 256, slots: 64, buffers },
+        super::backend(),
+    )
+    .expect("a ring")
 }
 
 fn next(ring: &mut Ring) -> Completion {
@@ -420,4 +427,55 @@ fn a_peer_is_looked_up_once_and_that_of_a_unix_socket_has_no_address() {
     };
     ring.look_up_peer(slot).expect("look up");
     assert!(matches!(next(&mut ring), Completion::Peer { address: None, .. }));
+}
+
+#[test]
+fn a_shutdown_ends_a_send_that_the_peer_does_not_read() {
+    let mut ring = ring(8, 1024);
+    let (ours, _theirs) = UnixStream::pair().expect("a pair");
+    ring.install(Slot(0), ours.into()).expect("install");
+    ring.send(Slot(0), vec![Chunk::Owned(vec![0; 16 << 20])]).expect("send");
+    assert!(matches!(next(&mut ring), Completion::SentPart { .. }));
+    ring.shut_down(Slot(0)).expect("shut down");
+    while !matches!(next(&mut ring), Completion::Sent { error: Some(_), .. }) {}
+}
+
+#[test]
+fn the_end_of_a_stream_is_seen_when_it_arrives_with_the_last_bytes() {
+    let mut ring = ring(8, 1024);
+    let (slot, mut client) = accept(&mut ring, &TcpListener::bind("127.0.0.1:0").expect("bind"));
+    client.write_all(b"last").expect("write");
+    drop(client);
+    ring.receive(slot).expect("receive");
+    assert!(matches!(next(&mut ring), Completion::Received { outcome: ReceiveOutcome::Data { .. }, .. }));
+    assert!(matches!(next(&mut ring), Completion::Received { outcome: ReceiveOutcome::EndOfStream, .. }));
+}
+
+#[test]
+fn file_calls_write_read_punch_and_unlink() {
+    let mut ring = ring(2, 256);
+    let name = CString::new(format!("ring-{}-{:?}", std::process::id(), std::thread::current().id()))
+        .expect("a name");
+    let mut call = |file: &Arc<File>, call| {
+        ring.call(3, Arc::clone(file), call, false).expect("call");
+        let Completion::File { ticket: 3, outcome } = next(&mut ring) else { panic!("another completion") };
+        outcome
+    };
+    let directory = Arc::new(File::open(env!("CARGO_TARGET_TMPDIR")).expect("a directory"));
+    let open = FileCall::Open { name: name.clone(), flags: libc::O_RDWR | libc::O_CREAT };
+    let FileOutcome::Opened(file) = call(&directory, open) else { panic!("not opened") };
+    assert!(matches!(call(&directory, FileCall::Unlink { name: name.clone() }), FileOutcome::Done(_)));
+    assert!(matches!(call(&directory, FileCall::Unlink { name }), FileOutcome::Failed(..)));
+    let (file, mut expected) = (Arc::new(file), Vec::new());
+    for flush in [None, Some(FlushForm::Linked), Some(FlushForm::Dsync)] {
+        let (offset, bytes) = (expected.len() as u64, (0..1_200_000).map(|at| (at % 251) as u8).collect());
+        expected.extend(&bytes);
+        assert!(matches!(call(&file, FileCall::Write { offset, bytes, flush }), FileOutcome::Done(_)));
+    }
+    for other in [FileCall::Punch { offset: 4096, bytes: 4096 }, FileCall::SyncData, FileCall::SyncAll] {
+        assert!(matches!(call(&file, other), FileOutcome::Done(_)));
+    }
+    expected[4096..8192].fill(0u8);
+    let read = call(&file, FileCall::Read { offset: 0, bytes: 4 << 20 });
+    assert!(matches!(read, FileOutcome::Done(bytes) if bytes == expected));
 }

@@ -1,0 +1,181 @@
+//! Socket operations as submission entries.
+
+use super::entry::with_optlen;
+use super::peer::Found;
+use super::queue::Uring;
+use crate::buffers::BUFFER_GROUP;
+use crate::completion::Completion;
+use crate::connect::ConnectOperation;
+use crate::raw::Wait;
+use crate::send::SendOperation;
+use crate::slot::Slot;
+use crate::token::Kind;
+use io_uring::types::{Fd, Fixed};
+use io_uring::{opcode, squeue};
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+
+impl Uring {
+    pub fn install(&mut self, slot: Slot, descriptor: OwnedFd) -> io::Result<()> {
+        match &mut self.plain_accepts {
+            Some(accepts) => accepts.install(&self.io, slot, descriptor),
+            None => self.io.submitter().register_files_update(slot.0, &[descriptor.as_raw_fd()]).map(drop),
+        }
+    }
+
+    pub fn accept(&mut self, listener: u32, descriptor: BorrowedFd<'_>) -> io::Result<()> {
+        let accept = opcode::AcceptMulti::new(Fd(descriptor.as_raw_fd()));
+        let accept = match self.plain_accepts {
+            Some(_) => accept.flags(libc::SOCK_CLOEXEC),
+            None => accept.allocate_file_index(true),
+        };
+        self.queue(&accept.build().user_data(Kind::Accept.token(listener)))
+    }
+
+    pub fn look_up_peer(&mut self, slot: Slot) -> io::Result<()> {
+        let entry = match self.plain_accepts {
+            Some(_) => opcode::Nop::new().build().user_data(Kind::Peer.token(slot.0)),
+            None => self.peers.entry(slot),
+        };
+        self.queue(&entry)
+    }
+
+    /// Returns `None` if the look-up had to be started again.
+    pub fn finish_look_up(&mut self, slot: Slot, result: i32) -> Option<Completion> {
+        if let Some(accepts) = &self.plain_accepts {
+            return Some(Completion::Peer { slot, address: accepts.address(slot) });
+        }
+        match self.peers.found(slot, result) {
+            Found::Address(address) => Some(Completion::Peer { slot, address }),
+            Found::NoCommand => {
+                self.look_up_peer(slot).expect("the submission queue takes an entry after an enter");
+                None
+            }
+        }
+    }
+
+    /// Whether a multishot receive takes a byte limit. `outside` is a slot beyond the table.
+    pub fn can_limit_receives(&mut self, outside: Slot) -> io::Result<bool> {
+        assert_eq!(self.in_flight, 0, "the only completion is that of the probe");
+        // The kernel validates the entry before it looks for the socket.
+        self.receive(outside, 1)?;
+        while !self.turn(Wait::Block(None))? {}
+        Ok(self.next().is_some_and(|probe| probe.result == -libc::EBADF))
+    }
+
+    /// A `bytes_max` of 0 is no limit.
+    #[inline]
+    pub fn receive(&mut self, slot: Slot, bytes_max: u32) -> io::Result<()> {
+        let receive = opcode::RecvMulti::new(Fixed(slot.0), BUFFER_GROUP).build();
+        self.queue(&with_optlen(receive.user_data(Kind::Receive.token(slot.0)), bytes_max))
+    }
+
+    pub fn receive_once(&mut self, slot: Slot) -> io::Result<()> {
+        let receive = opcode::Recv::new(Fixed(slot.0), std::ptr::null_mut(), 0).buf_group(BUFFER_GROUP);
+        self.queue(
+            &receive.build().flags(squeue::Flags::BUFFER_SELECT).user_data(Kind::Receive.token(slot.0)),
+        )
+    }
+
+    /// `operation` must not move or change until it completes.
+    #[inline]
+    pub fn send(&mut self, slot: Slot, operation: &SendOperation) -> io::Result<()> {
+        self.queue(&operation.entry(slot))
+    }
+
+    /// `operation` must not move until it completes.
+    pub fn connect(&mut self, slot: Slot, operation: &ConnectOperation) -> io::Result<()> {
+        let address = std::ptr::from_ref(&operation.address).cast();
+        let connect = opcode::Connect::new(Fixed(slot.0), address, operation.address_bytes);
+        self.queue(&connect.build().user_data(Kind::Connect.token(slot.0)))
+    }
+
+    pub fn shut_down(&mut self, slot: Slot, how: i32) -> io::Result<()> {
+        self.queue(&opcode::Shutdown::new(Fixed(slot.0), how).build().user_data(Kind::ShutDown.token(slot.0)))
+    }
+
+    pub fn close(&mut self, slot: Slot) -> io::Result<()> {
+        self.queue(&opcode::Close::new(Fixed(slot.0)).build().user_data(Kind::Close.token(slot.0)))
+    }
+
+    pub fn watch_doorbell(&mut self, descriptor: BorrowedFd<'_>) -> io::Result<()> {
+        let poll = opcode::PollAdd::new(Fd(descriptor.as_raw_fd()), libc::POLLIN as u32).multi(true);
+        self.queue(&poll.build().user_data(Kind::Doorbell.token(0)))
+    }
+
+    pub fn cancel(&mut self, kind: Kind, index: u32) -> io::Result<()> {
+        self.queue(&opcode::AsyncCancel::new(kind.token(index)).build().user_data(Kind::Cancel.token(0)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::peer::PlainAccepts;
+    use super::*;
+    use crate::buffers::{BufferRing, BufferRingConfig};
+    use std::io::Write;
+    use std::net::{SocketAddr, TcpListener, TcpStream};
+    use std::os::fd::AsFd;
+
+    /// Runs `test` on a ring with two slots.
+    fn with_ring(test: impl FnOnce(&mut Uring)) {
+        let config = BufferRingConfig { buffer_bytes: 256, buffers: 2, favoured: None, huge_pages: false };
+        let buffers = BufferRing::new(config).expect("memory");
+        match Uring::new(8, 16, 2, &buffers) {
+            Ok(mut ring) => test(&mut ring),
+            Err(error) => {
+                writeln!(io::stderr(), "skipped: this test needs io_uring: {error}").expect("stderr")
+            }
+        }
+    }
+
+    fn next_result(ring: &mut Uring) -> i32 {
+        while !ring.turn(Wait::Block(None)).expect("turn") {}
+        ring.next().expect("a completion").result
+    }
+
+    fn peer(ring: &mut Uring, slot: u32) -> Option<SocketAddr> {
+        ring.look_up_peer(Slot(slot)).expect("look up");
+        loop {
+            let result = next_result(ring);
+            if let Some(Completion::Peer { address, .. }) = ring.finish_look_up(Slot(slot), result) {
+                return address;
+            }
+        }
+    }
+
+    /// A pipe refuses the command as every socket does before Linux 6.19.
+    #[test]
+    fn a_peer_is_found_before_and_after_the_command_was_refused() {
+        for listener in ["127.0.0.1:0", "[::1]:0"].into_iter().flat_map(TcpListener::bind) {
+            with_ring(|ring| {
+                let client = TcpStream::connect(listener.local_addr().expect("an address")).expect("connect");
+                ring.install(Slot(0), listener.accept().expect("accept").0.into()).expect("a free slot");
+                ring.install(Slot(1), io::pipe().expect("a pipe").0.into()).expect("a free slot");
+                let address = client.local_addr().ok();
+                assert_eq!([0, 1, 0].map(|slot| peer(ring, slot)), [address, None, address]);
+                assert!(ring.peers.lacks_command || ring.plain_accepts.is_some());
+            });
+        }
+    }
+
+    #[test]
+    fn peers_are_known_with_the_operations_of_linux_6_1() {
+        with_ring(|ring| {
+            ring.plain_accepts = Some(PlainAccepts::new(2));
+            let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+            ring.accept(0, listener.as_fd()).expect("accept");
+            let connect = |ring: &mut Uring, expected: i32| {
+                let client = TcpStream::connect(listener.local_addr().expect("an address")).expect("connect");
+                assert_eq!(next_result(ring), expected);
+                client.local_addr().ok()
+            };
+            let (first, second) = (connect(ring, 0), connect(ring, 1));
+            connect(ring, -libc::ENFILE);
+            assert_eq!((peer(ring, 0), peer(ring, 1)), (first, second));
+            ring.close(Slot(0)).expect("close");
+            assert_eq!(next_result(ring), 0);
+            assert_eq!(connect(ring, 0), peer(ring, 0));
+        });
+    }
+}
