@@ -1,6 +1,6 @@
 //! `docs/PROTOCOL.md` says what the code does: its hex, numbers, names and fields are compared.
 
-mod vectors;
+use crate::vectors;
 
 use ringbolt_protocol::limits;
 use ringbolt_protocol::native::control::{CloseCode, RefusalCode, SlowConsumer};

@@ -1,6 +1,6 @@
 //! The bytes of every frame are fixed: clients in other languages are written against them.
 
-mod vectors;
+use crate::vectors;
 
 use ringbolt_protocol::command::{Compression, Deliver, Flags, Priority, Publish, SubjectRef};
 use ringbolt_protocol::native::batch::{DeliverBatch, Messages, PublishBatch, deliver_batch, publish_batch};

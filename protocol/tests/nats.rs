@@ -1,7 +1,6 @@
 //! The NATS parser: what each line means, cut anywhere, and what ends a connection.
 
-#[path = "checks/nats_parse.rs"]
-mod nats_parse;
+use crate::checks::nats_parse;
 
 use nats_parse::LIMITS;
 use proptest::prelude::*;

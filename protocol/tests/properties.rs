@@ -1,12 +1,8 @@
 //! What holds for all frames, all bytes, all subjects.
 
-mod vectors;
+use crate::vectors;
 
-mod checks {
-    //! Shared with the fuzz targets.
-    pub mod native_decode;
-    pub mod subject_pattern;
-}
+use crate::checks;
 
 use proptest::prelude::*;
 use proptest::test_runner::FileFailurePersistence;

@@ -1,7 +1,6 @@
 //! Headers of the PROXY protocol, however they are cut.
 
-#[path = "checks/proxy_header.rs"]
-mod proxy_header;
+use crate::checks::proxy_header;
 
 use proptest::prelude::*;
 use ringbolt_protocol::proxy::{Header, NoHeader, parse};

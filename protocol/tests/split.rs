@@ -1,7 +1,7 @@
 //! A stream of frames may be cut anywhere: the frames are the same, and a decoder asks only for what
 //! it really lacks.
 
-mod vectors;
+use crate::vectors;
 
 use ringbolt_protocol::error::DecodeError;
 use ringbolt_protocol::limits::{

@@ -1,7 +1,7 @@
 //! Groups that acknowledge: who is given a message, and that nobody else can acknowledge it, however it is
 //! said.
 
-use crate::play::{CONNECT, Play, connect_as, hpub, reply_in, user};
+use super::play::{CONNECT, Play, connect_as, hpub, reply_in, user};
 use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::small_limits;

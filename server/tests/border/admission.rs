@@ -1,6 +1,6 @@
 //! What clients may send before they are admitted: little each, and a bounded amount together.
 
-use crate::play::{CONNECT, Play, connect_as};
+use super::play::{CONNECT, Play, connect_as};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{SimClient, small_limits};
 use ringbolt_shard::access::{Access, Credential, Permissions, Rule, Rules, Secret, User, Verdict};

@@ -1,6 +1,6 @@
 //! Answers come in the order of what they answer.
 
-use crate::play::{CONNECT, Play};
+use super::play::{CONNECT, Play};
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;

@@ -1,6 +1,6 @@
 //! Why a connection ends is one thing, whoever is told: the client, the metrics, monitoring, the log.
 
-use crate::play::{Play, user};
+use super::play::{Play, user};
 use ringbolt_protocol::native::control::{Close, CloseCode, Control, SlowConsumer};
 use ringbolt_shard::access::Access;
 use ringbolt_shard::{CloseReason, Dialect};

@@ -1,7 +1,7 @@
 //! Messages that are kept and that nobody on their shard may have: where they go, and that none is lost on
 //! the way.
 
-use crate::play::{CONNECT, Play, connect_as, hpub, reply_in, user};
+use super::play::{CONNECT, Play, connect_as, hpub, reply_in, user};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::access::{Access, Rule};

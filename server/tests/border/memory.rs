@@ -1,6 +1,6 @@
 //! What clients may have the server keep: nobody takes what others need.
 
-use crate::play::Play;
+use super::play::Play;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::CloseReason;

@@ -1,6 +1,6 @@
 //! Numbers of subjects are a client's own, and take a place in a table that all share.
 
-use crate::play::Play;
+use super::play::Play;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_shard::CloseReason;
 use ringbolt_shard::metrics::Counter;

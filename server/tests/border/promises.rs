@@ -1,6 +1,6 @@
 //! What a native client is promised of subjects holds, whoever publishes to them.
 
-use crate::play::{Play, reply_in};
+use super::play::{Play, reply_in};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_shard::metrics::Counter;
 

@@ -1,6 +1,6 @@
 //! A reply subject that is no subject is nobody's.
 
-use crate::play::{Play, hpub};
+use super::play::{Play, hpub};
 use ringbolt_protocol::native::control::SlowConsumer;
 
 #[test]

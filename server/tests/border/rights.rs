@@ -1,6 +1,6 @@
 //! What the server publishes because a client asked for it, goes where that client might publish itself.
 
-use crate::play::{Play, connect_as, hpub, reply_in, user};
+use super::play::{Play, connect_as, hpub, reply_in, user};
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::access::{Access, Link, LinkKind, Mapping, Permissions, Responses, Rule, Rules, User};
 use ringbolt_shard::limits::Limits;

@@ -1,6 +1,6 @@
 //! Headers that the server alone writes. Nobody is believed who writes them in its place.
 
-use crate::play::{Play, hpub, reply_in};
+use super::play::{Play, hpub, reply_in};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_shard::metrics::Counter;
 

@@ -1,6 +1,6 @@
 //! Subjects that the server alone publishes to. Nothing a client says is taken for its word.
 
-use crate::play::{Play, connect_as, hpub, reply_in, user};
+use super::play::{Play, connect_as, hpub, reply_in, user};
 use ringbolt_protocol::command::{Flags, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_protocol::native::control::SlowConsumer;

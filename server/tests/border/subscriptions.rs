@@ -1,6 +1,6 @@
 //! A subscription is known by one id, byte for byte, and ends once.
 
-use crate::play::{Play, connect_as, hpub, reply_in, user};
+use super::play::{Play, connect_as, hpub, reply_in, user};
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;

@@ -1,6 +1,6 @@
 //! Clients' words in what the server writes: they are one value, and never more than that.
 
-use crate::play::{Play, reply_in};
+use super::play::{Play, reply_in};
 use ringbolt_protocol::native::control::SlowConsumer;
 
 const ODD: [&str; 9] = ["\r", "\n", "\x0b", "\x0c", "\x1c", "\x00", "\x7f", "\u{85}", "\u{2028}"];

@@ -1,8 +1,8 @@
 //! Many agents at once: they publish with mixed priorities, work off each other's messages, fall behind, and
 //! come back.
 
-use crate::client::{Client, Got};
-use crate::server::{PATIENCE, Server};
+use crate::harness::native::{Client, Got};
+use crate::harness::server::{PATIENCE, Server};
 use ringbolt_protocol::command::{Compression, Flags, Priority, Publish, SubjectRef};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_protocol::native::encode;

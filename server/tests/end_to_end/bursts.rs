@@ -1,7 +1,7 @@
 //! Publishers who all say much at once wait in their sockets, also where there is little memory.
 
-use crate::client::{Client, publish_frame};
-use crate::server::Server;
+use crate::harness::native::{Client, publish_frame};
+use crate::harness::server::Server;
 use std::io::Write;
 
 const SMALL_SHARD: [&str; 4] = ["--shards", "1", "--memory-bytes-max", "16MiB"];

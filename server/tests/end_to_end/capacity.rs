@@ -1,8 +1,8 @@
 //! Many connections, few buffers, few descriptors: bounds are held and nothing is lost.
 
-use crate::client::{Client, Got};
-use crate::nats_interoperation::RawNats;
-use crate::server::{PATIENCE, Server};
+use super::nats_interoperation::RawNats;
+use crate::harness::native::{Client, Got};
+use crate::harness::server::{PATIENCE, Server};
 use ringbolt_protocol::native::control::CloseCode;
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};

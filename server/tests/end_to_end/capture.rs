@@ -2,8 +2,8 @@
 //!
 //! `RINGBOLT_CAPTURE_SECONDS=60` loads it for a minute, and says what that came to.
 
-use crate::client::Client;
-use crate::server::{Server, await_some};
+use crate::harness::native::Client;
+use crate::harness::server::{Server, await_some};
 use ringbolt_protocol::command::{Compression, Flags, Priority, SubjectRef};
 use ringbolt_protocol::native::batch::{Messages, PublishBatch, publish_batch};
 use ringbolt_protocol::varint;

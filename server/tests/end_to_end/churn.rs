@@ -2,7 +2,7 @@
 //!
 //! `RINGBOLT_CHURN_SECONDS=n` goes on for so long.
 
-use crate::server::{Server, await_some};
+use crate::harness::server::{Server, await_some};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};

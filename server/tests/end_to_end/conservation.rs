@@ -2,8 +2,8 @@
 //!
 //! `RINGBOLT_DEPARTURES=n` does each n times, the second with 24 000 messages.
 
-use crate::client::{Client, Got, publish_frame, publish_frame_with};
-use crate::server::{PATIENCE, Server, await_some};
+use crate::harness::native::{Client, Got, publish_frame, publish_frame_with};
+use crate::harness::server::{PATIENCE, Server, await_some};
 use ringbolt_shard::random::Random;
 use std::collections::BTreeSet;
 use std::sync::Mutex;

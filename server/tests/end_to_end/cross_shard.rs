@@ -1,7 +1,7 @@
 //! Messages between shards: order, queue groups, requests.
 
-use crate::client::{Client, Got, publish_frame};
-use crate::server::Server;
+use crate::harness::native::{Client, Got, publish_frame};
+use crate::harness::server::Server;
 use ringbolt_protocol::native::control::RefusalCode;
 use std::collections::HashMap;
 use std::thread;

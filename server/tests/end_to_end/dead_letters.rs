@@ -1,7 +1,7 @@
 //! Dead letters of a running server, by the command a reader has for them.
 
-use crate::client::{Client, publish_frame, publish_frame_with};
-use crate::server::Server;
+use crate::harness::native::{Client, publish_frame, publish_frame_with};
+use crate::harness::server::Server;
 use std::process::{Command, Output};
 
 pub fn dlq(server: &Server, arguments: &[&str]) -> (Option<i32>, String, String) {

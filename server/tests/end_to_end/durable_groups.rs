@@ -1,9 +1,9 @@
 //! Groups whose messages and dead letters outlast the server.
 
-use crate::client::{Client, Delivery, Got, publish_frame, publish_frame_with};
-use crate::dead_letters::dlq;
-use crate::server::{PATIENCE, Server, await_some};
-use crate::store::{Store, connect_as};
+use super::dead_letters::dlq;
+use super::store::{Store, connect_as};
+use crate::harness::native::{Client, Delivery, Got, publish_frame, publish_frame_with};
+use crate::harness::server::{PATIENCE, Server, await_some};
 use ringbolt_protocol::native::control::{Control, RefusalCode, SlowConsumer, Subscribe};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;

@@ -1,7 +1,7 @@
 //! Bytes no honest client sends, and clients that fall silent.
 
-use crate::client::{Client, Got, hello, publish_frame};
-use crate::server::{PATIENCE, Server};
+use crate::harness::native::{Client, Got, hello, publish_frame};
+use crate::harness::server::{PATIENCE, Server};
 use ringbolt_protocol::native::control::{CloseCode, Control, Ping, RefusalCode, encode_control};
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,6 +1,6 @@
 //! A server without work takes no processor time.
 
-use crate::server::Server;
+use crate::harness::server::Server;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 

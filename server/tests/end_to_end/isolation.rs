@@ -1,7 +1,7 @@
 //! Whatever one client does, the others do not notice.
 
-use crate::client::{Client, publish_frame};
-use crate::server::Server;
+use crate::harness::native::{Client, publish_frame};
+use crate::harness::server::Server;
 use std::net::Shutdown;
 
 const MESSAGES: u32 = 2_000;

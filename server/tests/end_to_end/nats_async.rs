@@ -1,6 +1,6 @@
 //! async-nats, the NATS client for Rust, unchanged: what its users do.
 
-use crate::server::Server;
+use crate::harness::server::Server;
 use async_nats::{Client, ConnectOptions, Event, HeaderMap, RequestErrorKind, Subscriber};
 use futures_util::StreamExt;
 use std::io::Write;

@@ -1,7 +1,7 @@
 //! nats-py and the client of npm, unchanged, where they are installed: `RINGBOLT_PYTHON` names a Python that
 //! has nats-py, `RINGBOLT_NODE_MODULES` a folder of modules with `@nats-io/transport-node`.
 
-use crate::server::Server;
+use crate::harness::server::Server;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;

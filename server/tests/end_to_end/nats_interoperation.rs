@@ -1,6 +1,6 @@
 //! Native clients and NATS clients on one bus: messages, headers, priorities and requests cross.
 
-use crate::server::{PATIENCE, Server};
+use crate::harness::server::{PATIENCE, Server};
 use ringbolt_protocol::command::{Compression, Flags, Priority, Publish, SubjectRef};
 use ringbolt_protocol::native::encode;
 use std::io::{Read, Write};
@@ -163,7 +163,7 @@ fn a_request_crosses_the_dialects_both_ways() {
     native.subscribe("native.answers", None);
     nats.say("SUB nats.service 1\r\nSUB in.* 2\r\n");
     nats.settle();
-    native.write(&crate::client::publish_frame("nats.service", Some("native.answers"), 0, b"ask"));
+    native.write(&crate::harness::native::publish_frame("nats.service", Some("native.answers"), 0, b"ask"));
     assert_eq!(nats.read_past("ask\r\n"), "MSG nats.service 1 native.answers 3\r\nask\r\n");
     nats.say("PUB native.answers 6\r\nanswer\r\n");
     assert_eq!(native.delivery().payload, b"answer");

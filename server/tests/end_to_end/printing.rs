@@ -1,7 +1,7 @@
 //! Every command that prints: into a full disk, and to a reader that has seen enough.
 
-use crate::client::publish_frame_with;
-use crate::server::Server;
+use crate::harness::native::publish_frame_with;
+use crate::harness::server::Server;
 use std::process::{Command, Stdio};
 
 /// Runs it both ways. Returns its name.

@@ -1,7 +1,7 @@
 //! Settings that are read again: what a client was told holds for it.
 
-use crate::client::{Client, Got, publish_frame};
-use crate::server::{Server, await_some};
+use crate::harness::native::{Client, Got, publish_frame};
+use crate::harness::server::{Server, await_some};
 use ringbolt_protocol::native::control::RefusalCode;
 use std::io::{BufRead, BufReader};
 use std::net::TcpStream;

@@ -1,7 +1,7 @@
 //! What happens to a receiver that is too slow, by policy.
 
-use crate::client::{Client, Got};
-use crate::server::Server;
+use crate::harness::native::{Client, Got};
+use crate::harness::server::Server;
 use ringbolt_protocol::native::control::SlowConsumer;
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! The end of a server: in order, by force, and the start after it.
 
-use crate::client::{Client, Got, publish_frame};
-use crate::server::Server;
+use crate::harness::native::{Client, Got, publish_frame};
+use crate::harness::server::Server;
 use ringbolt_protocol::native::control::CloseCode;
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,7 +1,7 @@
 //! Servers that keep streams in one directory, one after the other. A server that is dropped is killed.
 
-use crate::client::{Client, Got};
-use crate::server::Server;
+use crate::harness::native::{Client, Got};
+use crate::harness::server::Server;
 use ringbolt_protocol::native::control::{Control, Hello, Proof};
 
 const USERS: &str = r#"no_auth_user: all

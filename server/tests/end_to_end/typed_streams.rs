@@ -1,8 +1,8 @@
 //! Streams as a native client uses them, without JSON.
 
-use crate::client::{Client, Delivery, Got};
-use crate::server::Server;
-use crate::store::{Store, connect_as};
+use super::store::{Store, connect_as};
+use crate::harness::native::{Client, Delivery, Got};
+use crate::harness::server::Server;
 use ringbolt_protocol::command::{Compression, Flags, Priority};
 use ringbolt_protocol::native::control::{CloseCode, Control, RefusalCode, Stream};
 use ringbolt_protocol::native::streams::{Operation, StreamAnswer, StreamRequest};

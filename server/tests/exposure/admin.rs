@@ -1,7 +1,7 @@
 //! The admin address: operators, rates, TLS.
 
-use crate::peers::{Authority, ask, from, program, server};
-use crate::server::{Server, await_some};
+use super::peers::{Authority, ask, from, program, server};
+use crate::harness::server::{Server, await_some};
 use ringbolt_server::io::admin::local_socket;
 use rustix::process::{Uid, geteuid};
 use std::io::Write;

@@ -1,6 +1,6 @@
 //! A record of TLS waits whole, so a burst needs more room than those of `end_to_end/bursts.rs`.
 
-use crate::peers::{Authority, ask, from, is_served, server};
+use super::peers::{Authority, ask, from, is_served, server};
 use std::io::Write;
 
 /// What docs/DELIVERY.md says to allow for each who sends in bulk.

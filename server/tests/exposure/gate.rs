@@ -1,7 +1,7 @@
 //! Limits by address hold over all shards, say nothing, and leave other addresses alone.
 
-use crate::peers::{Authority, HELLO, UPGRADE, ask, await_limited, drop_in, from, is_served, server};
-use crate::server::await_some;
+use super::peers::{Authority, HELLO, UPGRADE, ask, await_limited, drop_in, from, is_served, server};
+use crate::harness::server::await_some;
 use socket2::SockRef;
 use std::io::Write;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Clients by address and by certificate, and servers for them.
 
-use crate::server::{PATIENCE, Server};
+use crate::harness::server::{PATIENCE, Server};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa,
     KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,

@@ -1,6 +1,6 @@
 //! Proxies say whose connections they pass on; nobody else does.
 
-use crate::peers::{Authority, HELLO, UPGRADE, ask, await_limited, drop_in, from, is_served, server};
+use super::peers::{Authority, HELLO, UPGRADE, ask, await_limited, drop_in, from, is_served, server};
 use std::io::Write;
 
 const PROXY: u8 = 9;

@@ -1,6 +1,6 @@
 //! Records that no library sends: by a client that has the keys and no manners.
 
-use crate::tls_seam::{DATA, Forger, HANDSHAKE, KEY_UPDATE, check};
+use crate::checks::tls_seam::{DATA, Forger, HANDSHAKE, KEY_UPDATE, check};
 use proptest::prelude::*;
 use ringbolt_server::io::Next;
 use ringbolt_shard::CloseReason;

@@ -1,7 +1,7 @@
 //! Certificates and their lists change while the server runs.
 
-use crate::peers::{Authority, HELLO, UPGRADE, ask, drop_in, from, is_served, server};
-use crate::server::{Server, await_some};
+use super::peers::{Authority, HELLO, UPGRADE, ask, drop_in, from, is_served, server};
+use crate::harness::server::{Server, await_some};
 use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
     PKCS_RSA_SHA256,

@@ -1,7 +1,7 @@
 //! No secret in a core dump, on the command line, in the log, on a page or in a capture (CVE-2026-33216).
 
-use crate::peers::{Authority, UPGRADE, ask, drop_in, from, program};
-use crate::server::Server;
+use super::peers::{Authority, UPGRADE, ask, drop_in, from, program};
+use crate::harness::server::Server;
 use rustix::process::{Resource, getrlimit};
 
 const PLANTED: &str = "pl4nted";
@@ -38,7 +38,7 @@ fn planted_secrets_are_found_nowhere() {
     assert!(ask(&mut right, login(PLANTED), "PONG").contains("PONG"));
     ask(&mut from(1, &server.nats), login(&PLANTED.repeat(2)), "");
     let address = || Some(text(&log).split_once("ws://")?.1.split_once('\n')?.0.to_owned());
-    let mut page = from(1, &crate::server::await_some("its line", address));
+    let mut page = from(1, &crate::harness::server::await_some("its line", address));
     ask(&mut page, format!("{UPGRADE}Nats-No-Masking: true\r\nCookie: t={PLANTED}\r\n\r\n"), "}");
     assert!(ask(&mut page, b"\x82\x12CONNECT {}\r\nPING\r\n", "PONG").contains("PONG"));
     let mut seen = vec![of_process(&server, "cmdline")];

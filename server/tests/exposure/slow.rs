@@ -1,7 +1,7 @@
 //! A byte now and then buys no time: every stage before admission has a deadline that counts from its start.
 
-use crate::peers::{Authority, UPGRADE, ask, drop_in, from, is_served, server};
-use crate::server::PATIENCE;
+use super::peers::{Authority, UPGRADE, ask, drop_in, from, is_served, server};
+use crate::harness::server::PATIENCE;
 use ringbolt_protocol::native::control::{Control, Hello, encode_control};
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};

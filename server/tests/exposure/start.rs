@@ -1,7 +1,7 @@
 //! What starts beyond loopback, and what does not. Nothing listens there: settings are only checked.
 
-use crate::nats_blocks;
-use crate::peers::{Authority, program};
+use super::peers::{Authority, program};
+use crate::checks::nats_blocks;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proptest::prelude::*;

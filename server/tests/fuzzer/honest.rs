@@ -1,6 +1,6 @@
 //! Two clients that talk while others do what they like.
 
-use crate::nats::Nats;
+use crate::hostile::nats::Nats;
 use std::time::{Duration, Instant};
 
 pub struct Honest {

@@ -1,8 +1,8 @@
 //! The lives of a client: it connects, says things, reads or not, and ends in some way.
 
-use crate::native_words::NativeWords;
-use crate::nats_words::NatsWords;
-use crate::words::{once_in, pick};
+use super::native_words::NativeWords;
+use super::nats_words::NatsWords;
+use super::words::{once_in, pick};
 use ringbolt_shard::random::Random;
 use socket2::SockRef;
 use std::io::{ErrorKind, Read, Write};

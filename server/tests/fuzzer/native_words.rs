@@ -1,6 +1,6 @@
 //! A native client: what it says next, and the reply subjects it has heard.
 
-use crate::words::{Manner, damaged, group, headers, once_in, pattern, payload, pick, subject, verdict};
+use super::words::{Manner, damaged, group, headers, once_in, pattern, payload, pick, subject, verdict};
 use ringbolt_protocol::command::{Compression, Flags, Priority, Publish, SubjectRef};
 use ringbolt_protocol::limits::FRAME_BODY_BYTES_CEILING;
 use ringbolt_protocol::native::batch::{BatchWriter, Messages};

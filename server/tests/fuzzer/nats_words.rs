@@ -1,6 +1,6 @@
 //! A NATS client: what it says next, and the reply subjects it has heard.
 
-use crate::words::{Manner, damaged, group, headers, once_in, pattern, payload, pick, subject, verdict};
+use super::words::{Manner, damaged, group, headers, once_in, pattern, payload, pick, subject, verdict};
 use ringbolt_shard::random::Random;
 
 const OTHERS: &[&str] = &[

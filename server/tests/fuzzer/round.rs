@@ -1,12 +1,12 @@
 //! One round: a server, its clients, and what is left of them.
 
-use crate::honest::Honest;
-use crate::life::{Words, live};
-use crate::native_words::NativeWords;
-use crate::nats_words::NatsWords;
-use crate::server::{PATIENCE, Server, await_some};
-use crate::settings;
-use crate::words::{Manner, once_in, pick};
+use super::honest::Honest;
+use super::life::{Words, live};
+use super::native_words::NativeWords;
+use super::nats_words::NatsWords;
+use super::settings;
+use super::words::{Manner, once_in, pick};
+use crate::harness::server::{PATIENCE, Server, await_some};
 use ringbolt_server::io::admin::local_socket;
 use ringbolt_shard::random::Random;
 use std::io::{Read, Write};

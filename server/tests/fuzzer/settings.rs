@@ -1,6 +1,6 @@
 //! Small limits, chosen at random: those of ringbolt's own file, and those of a nats.conf with accounts.
 
-use crate::words::{once_in, pick};
+use super::words::{once_in, pick};
 use ringbolt_shard::random::Random;
 
 pub const MEMORY_BYTES: &[u64] = &[24 << 20, 64 << 20, 256 << 20];

@@ -1,7 +1,7 @@
 //! Attacks by very many connections, or by very many messages between shards.
 
-use crate::nats::{Nats, give_way};
-use crate::victim::during;
+use super::nats::{Nats, give_way};
+use super::victim::during;
 use socket2::SockRef;
 use std::io::Write;
 use std::net::TcpStream;

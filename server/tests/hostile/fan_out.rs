@@ -1,7 +1,7 @@
 //! Attacks by what a client publishes, and to how many.
 
-use crate::nats::Nats;
-use crate::victim::during;
+use super::nats::Nats;
+use super::victim::during;
 
 /// Publishes until all is said, or the server ends the connection, which reads nothing.
 fn publish(nats: &mut Nats, lines: impl Iterator<Item = String>) {

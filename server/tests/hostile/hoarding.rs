@@ -1,8 +1,8 @@
 //! What clients say to make a server keep much. `memory.rs` and `siege.rs` say it to the real one;
 //! `server/tests/ledger/` has a `Server` and a `Nats` of its own, and counts what one shard allocates.
 
-use crate::nats::Nats;
-use crate::server::Server;
+use super::Server;
+use super::nats::Nats;
 
 /// Of the whole server.
 pub const BYTES_MAX: u64 = 64 << 20;

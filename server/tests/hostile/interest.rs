@@ -1,7 +1,7 @@
 //! Attacks by what a client subscribes to.
 
-use crate::nats::Nats;
-use crate::victim::during;
+use super::nats::Nats;
+use super::victim::during;
 
 /// Subscriptions of one connection; the default limit is 65 536.
 const SUBSCRIPTIONS: usize = 65_000;

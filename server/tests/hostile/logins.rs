@@ -1,7 +1,7 @@
 //! Attacks by who one claims to be.
 
-use crate::nats::Nats;
-use crate::server::{Server, await_some};
+use super::nats::Nats;
+use crate::harness::server::{Server, await_some};
 use socket2::{Domain, Socket, Type};
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};

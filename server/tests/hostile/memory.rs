@@ -1,10 +1,10 @@
 //! Attacks by what the server is made to keep. However it is asked, what it takes stays within
 //! `memory_bytes_max`, and is given back.
 
-use crate::hoarding::{self, BYTES_MAX, deaf};
-use crate::nats::Nats;
-use crate::server::Server;
-use crate::victim::{Taken, during_within};
+use super::hoarding::{self, BYTES_MAX, deaf};
+use super::nats::Nats;
+use super::victim::{Taken, during_within};
+use crate::harness::server::Server;
 use ringbolt_protocol::command::{Flags, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
 

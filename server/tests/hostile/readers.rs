@@ -1,11 +1,11 @@
 //! Attacks by who is sent much and reads nothing, or little.
 
-use crate::client::{Client, Got, publish_frame};
-use crate::memory::within_memory;
-use crate::nats::{Nats, narrow};
-use crate::server::Server;
-use crate::victim::during;
-use crate::work::publish_for;
+use super::memory::within_memory;
+use super::nats::{Nats, narrow};
+use super::victim::during;
+use super::work::publish_for;
+use crate::harness::native::{Client, Got, publish_frame};
+use crate::harness::server::Server;
 use ringbolt_protocol::native::control::{Control, Ping, SlowConsumer, Subscribe, encode_control};
 use std::thread;
 use std::time::Duration;

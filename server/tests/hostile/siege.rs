@@ -4,10 +4,10 @@
 //! `RINGBOLT_SIEGE_SECONDS=n` goes on for so long. With `RINGBOLT_CGROUP=FOLDER` the server lives in that
 //! cgroup, and is told of no other limit.
 
-use crate::hoarding::{ATTACKS, BYTES_MAX};
-use crate::memory::FLAGS;
-use crate::server::{Server, await_some};
-use crate::victim::Victims;
+use super::hoarding::{ATTACKS, BYTES_MAX};
+use super::memory::FLAGS;
+use super::victim::Victims;
+use crate::harness::server::{Server, await_some};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;

@@ -1,6 +1,6 @@
 //! Attacks by who speaks TLS, or begins to, beside clients that speak without.
 
-use crate::victim::during_within;
+use super::victim::during_within;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};

@@ -1,7 +1,7 @@
 //! Two honest clients of different shards, one of which asks the other all the time.
 
-use crate::nats::{Nats, PATIENCE, give_way};
-use crate::server::{Server, await_some};
+use super::nats::{Nats, PATIENCE, give_way};
+use crate::harness::server::{Server, await_some};
 use core_affinity::CoreId;
 use std::fmt;
 use std::fs::File;

@@ -1,7 +1,7 @@
 //! Attacks by WebSocket, beside clients that speak without.
 
-use crate::victim::during_within;
-use crate::websocket_client::{Client, compressed, frame};
+use super::victim::during_within;
+use crate::harness::websocket::{Client, compressed, frame};
 use ringbolt_protocol::websocket::Opcode;
 use std::io::Write;
 use std::time::{Duration, Instant};

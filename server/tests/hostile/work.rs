@@ -1,8 +1,8 @@
 //! Attacks by requests and by groups whose members acknowledge.
 
-use crate::nats::Nats;
-use crate::server::Server;
-use crate::victim::{during, during_on};
+use super::nats::Nats;
+use super::victim::{during, during_on};
+use crate::harness::server::Server;
 use ringbolt_shard::moment;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

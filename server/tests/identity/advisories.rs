@@ -1,8 +1,8 @@
 //! What has gone wrong with identity in other servers, each by its name. docs/TESTING.md has the whole table.
 
-use crate::mint::{Creds, ISSUED, Operator, jwt, now, with};
-use crate::server::Server;
-use crate::wire::{FULL, Nats, Place, REFUSED};
+use super::mint::{Creds, ISSUED, Operator, jwt, now, with};
+use super::wire::{FULL, Nats, Place, REFUSED};
+use crate::harness::server::Server;
 use nkeys::KeyPair;
 use serde_json::{Value, json};
 
@@ -168,7 +168,7 @@ fn emqx_18436_what_has_expired_ends_users_accounts_activations_and_hours() {
     for (mut client, (what, creds)) in clients.into_iter().zip(users) {
         assert_eq!(client.rest(), format!("-ERR '{what} Authentication Expired'\nEND\n"));
         // The clock of a shard may be a little ahead.
-        crate::server::await_some("that second", || (now() >= soon).then_some(()));
+        crate::harness::server::await_some("that second", || (now() >= soon).then_some(()));
         assert!(Nats::with(&realm.server, &creds).is_err());
     }
     assert!(!flows());
@@ -191,7 +191,7 @@ fn cve_2023_47090_a_system_account_lets_nobody_in_beside_a_callout_or_an_authori
         ));
         let server = place.start("--hello-timeout 500ms");
         assert!(Nats::knock(1, &server, |_| json!({})).admitted().is_err());
-        assert!(crate::client::Client::silent(&server.native).try_greet().is_err());
+        assert!(crate::harness::native::Client::silent(&server.native).try_greet().is_err());
     }
 }
 
@@ -202,9 +202,13 @@ fn advisories_2026_16_and_24_who_names_nobody_passes_the_same_checks() {
             "authorization {{ users: [{{user: a, clients: [{way}]}}] }}\nno_auth_user: a"
         ));
         let server = place.start("");
-        let silent =
-            crate::peers::ask(&mut crate::peers::from(1, &server.nats), "PING\r\n", "PONG").contains("PONG");
-        let native = crate::client::Client::silent(&server.native).try_greet().is_ok();
+        let silent = crate::exposure::peers::ask(
+            &mut crate::exposure::peers::from(1, &server.nats),
+            "PING\r\n",
+            "PONG",
+        )
+        .contains("PONG");
+        let native = crate::harness::native::Client::silent(&server.native).try_greet().is_ok();
         assert_eq!(
             [silent, native, Nats::knock(1, &server, |_| json!({})).admitted().is_ok()],
             [is_admitted; 3]
@@ -214,14 +218,14 @@ fn advisories_2026_16_and_24_who_names_nobody_passes_the_same_checks() {
 
 #[test]
 fn advisory_2026_22_no_line_end_or_blank_of_a_native_client_reaches_a_nats_line() {
-    let place = Place::with(crate::system::FILE);
+    let place = Place::with(super::system::FILE);
     let server = place.start("--shards 1");
-    let (mut nats, mut native) = (Nats::named(&server, "ann"), crate::native::named(&server, "ann"));
+    let (mut nats, mut native) = (Nats::named(&server, "ann"), super::native::named(&server, "ann"));
     nats.ask("SUB > 1\r\n");
     for text in ["a\r\nPING", "a\r", "a\nb", "a\0", "a b", "a\tb"] {
         for (subject, reply) in [(text, None), ("a", Some(text))] {
-            native.write(&crate::client::publish_frame(subject, reply, 0, b""));
-            assert!(matches!(native.next(), Some(crate::client::Got::Refused { .. })), "{text:?}");
+            native.write(&crate::harness::native::publish_frame(subject, reply, 0, b""));
+            assert!(matches!(native.next(), Some(crate::harness::native::Got::Refused { .. })), "{text:?}");
         }
     }
     assert_eq!(nats.ask(""), "");

@@ -1,12 +1,12 @@
 //! The audit log, who may do what at the admin address, and that no secret is found anywhere.
 
-use crate::callout;
-use crate::mint::{Creds, Operator};
-use crate::native::{login, password};
-use crate::peers::{Authority, from};
-use crate::server::{Server, await_some};
-use crate::system::FILE;
-use crate::wire::{Nats, Place, TOKEN, admin, admin_by, reload};
+use super::callout;
+use super::mint::{Creds, Operator};
+use super::native::{login, password};
+use super::system::FILE;
+use super::wire::{Nats, Place, TOKEN, admin, admin_by, reload};
+use crate::exposure::peers::{Authority, from};
+use crate::harness::server::{Server, await_some};
 use nkeys::KeyPair;
 use ringbolt_protocol::native::control::Proof;
 use serde_json::{Value, json};
@@ -73,7 +73,7 @@ fn who_logs_in_again_and_again_waits_and_crowds_out_no_event() {
 #[test]
 fn pushes_are_recorded_with_who_made_them_and_files_that_went_are_missed() {
     let (operator, account) = (Operator::new(), KeyPair::new_account());
-    let place = audited(&operator.file(&json!({}), crate::wire::FULL, &[]));
+    let place = audited(&operator.file(&json!({}), super::wire::FULL, &[]));
     let (server, creds) = (place.start(AUDITED), operator.administrator());
     let mut sys = Nats::of(&server, &creds);
     assert!(sys.push(&operator.account(&account, &json!({}))));
@@ -175,14 +175,15 @@ fn readers_read_and_only_operators_change_by_token_and_by_certificate() {
         ("localhost", TOKEN, "200"),
         ("ann", "", "200"),
     ] {
-        let mut client = crate::native::named(&server, "ann");
+        let mut client = super::native::named(&server, "ann");
         let page = status(name, "GET /connz?sort=uptime", token);
         let page: Value = page[page.find('{').expect("JSON")..].parse().expect("JSON");
         let kick = format!("POST /kick?cid={}", page["connections"][0]["cid"]);
         for request in ["POST /reload", "POST /dead-letters/purge?all=1", "GET /dead-letters", &kick] {
             assert_eq!(&status(name, request, token)[..3], wanted, "{name} {request}");
         }
-        let kicked = crate::client::Got::Closed(ringbolt_protocol::native::control::CloseCode::Kicked);
+        let kicked =
+            crate::harness::native::Got::Closed(ringbolt_protocol::native::control::CloseCode::Kicked);
         if wanted == "200" {
             client.expect(&kicked);
         } else {
@@ -278,7 +279,7 @@ fn nor_what_a_callout_is_asked() {
         let mut sys = by(json!({})).expect("it is let in");
         sys.ask("SUB > 1\r\n");
         assert!(by(json!({ "error": options["pass"] })).is_err() && by(json!({})).is_ok());
-        (sys, vec![crate::mint::base64("pl4nted".repeat(3))])
+        (sys, vec![super::mint::base64("pl4nted".repeat(3))])
     });
 }
 

@@ -1,11 +1,11 @@
 //! Wrong logins as fast as 10 000 a second from one address. Honest ones must work and the audit log stay
 //! small; their times are printed. `RINGBOLT_ROUNDS=7` takes so many rounds of calm and flood in turn.
 
-use crate::audit::{AUDITED, audited, stop};
-use crate::mint::{Operator, sign};
-use crate::peers::from;
-use crate::server::Server;
-use crate::wire::Nats;
+use super::audit::{AUDITED, audited, stop};
+use super::mint::{Operator, sign};
+use super::wire::Nats;
+use crate::exposure::peers::from;
+use crate::harness::server::Server;
 use nkeys::KeyPair;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
@@ -46,7 +46,7 @@ fn withstands(name: &str, conf: &str, honest: &dyn Fn(&str) -> Value, wrong: &Va
             }
         };
         let (mut calm, mut flooded, mut rates) = (Vec::new(), Vec::new(), Vec::new());
-        for _ in 0..crate::seeds::number("RINGBOLT_ROUNDS").unwrap_or(1) {
+        for _ in 0..ringbolt_testkit::seeds::number("RINGBOLT_ROUNDS").unwrap_or(1) {
             server.await_metric("ringbolt_offload_waiting", |count| count == 0.0);
             log_in(&mut calm);
             let is_over = AtomicBool::new(false);

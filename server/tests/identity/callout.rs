@@ -1,8 +1,8 @@
 //! A service says who clients are.
 
-use crate::mint::{Creds, Operator, claims_of, jwt, with};
-use crate::server::Server;
-use crate::wire::{FULL, Nats, Place, REFUSED, both};
+use super::mint::{Creds, Operator, claims_of, jwt, with};
+use super::wire::{FULL, Nats, Place, REFUSED, both};
+use crate::harness::server::Server;
 use nkeys::{KeyPair, XKey};
 use serde_json::{Value, json};
 
@@ -149,6 +149,6 @@ fn cve_2026_23479_who_leaves_while_it_is_asked_about_leaves_nothing_and_other_ac
         service.publish(&message.reply, admit(&claims_of(&String::from_utf8_lossy(&message.payload))));
         assert!(client.is_none_or(|client| client.admitted().is_ok()));
     }
-    let is_alone = || crate::wire::admin(&server, "GET /metrics", "").contains("ringbolt_grants 1\n");
-    crate::server::await_some("grants to be given back", || is_alone().then_some(()));
+    let is_alone = || super::wire::admin(&server, "GET /metrics", "").contains("ringbolt_grants 1\n");
+    crate::harness::server::await_some("grants to be given back", || is_alone().then_some(()));
 }

@@ -1,9 +1,9 @@
 //! nats-py, `@nats-io` and async-nats, unchanged: `.creds`, a signing key that is rotated, revocation,
 //! expiry, and a callout. Each finds the same files, and pushes accounts as nsc does.
 
-use crate::callout;
-use crate::mint::{Creds, Operator, claims_of, now};
-use crate::wire::{FULL, Nats, Place};
+use super::callout;
+use super::mint::{Creds, Operator, claims_of, now};
+use super::wire::{FULL, Nats, Place};
 use async_nats::{ConnectOptions, Event};
 use nkeys::KeyPair;
 use serde_json::json;

@@ -1,12 +1,12 @@
 //! Random operators, accounts and users, and what they do before and after an update: nats-server and
 //! ringbolt admit, deliver and refuse alike. `RINGBOLT_SEEDS=10000` runs so many.
 
-use crate::make::{Dice, PATTERNS, SUBJECTS, Tenant};
-use crate::mint::{Creds, Operator, claims_of, jwt};
-use crate::seeds;
-use crate::server::Server;
-use crate::wire::{FULL, Nats, both};
+use super::make::{Dice, PATTERNS, SUBJECTS, Tenant};
+use super::mint::{Creds, Operator, claims_of, jwt};
+use super::wire::{FULL, Nats, both};
+use crate::harness::server::Server;
 use ringbolt_shard::random::Random;
+use ringbolt_testkit::seeds;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;

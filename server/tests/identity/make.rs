@@ -1,6 +1,6 @@
 //! Random accounts and users: most are in order, and each rule is broken now and then.
 
-use crate::mint::{Creds, ISSUED, jwt, now, with};
+use super::mint::{Creds, ISSUED, jwt, now, with};
 use nkeys::KeyPair;
 use ringbolt_shard::random::Random;
 use serde_json::{Value, json};

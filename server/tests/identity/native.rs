@@ -1,11 +1,11 @@
 //! Native clients say who they are, by every method, and again in place.
 
-use crate::advisories::Realm;
-use crate::client::{Client, Got, publish_frame};
-use crate::mint::{Creds, now, sign, with};
-use crate::peers::{Authority, ask, from};
-use crate::server::{Server, await_some};
-use crate::wire::{Nats, Place, reload};
+use super::advisories::Realm;
+use super::mint::{Creds, now, sign, with};
+use super::wire::{Nats, Place, reload};
+use crate::exposure::peers::{Authority, ask, from};
+use crate::harness::native::{Client, Got, publish_frame};
+use crate::harness::server::{Server, await_some};
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use nkeys::KeyPair;
 use ringbolt_protocol::command::SubjectRef;
@@ -208,7 +208,7 @@ fn tokens_of_a_provider_admit_by_its_keys_and_the_roles_of_the_file() {
         let jwk = jsonwebtoken::jwk::Jwk::from_encoding_key(key, Algorithm::ES256).expect("a key");
         place.write(
             "jwks",
-            &json!({ "keys": [jwk, { "kty": "oct", "k": crate::mint::base64([7; 32]) }] }).to_string(),
+            &json!({ "keys": [jwk, { "kty": "oct", "k": super::mint::base64([7; 32]) }] }).to_string(),
         );
     };
     publish(&key);

@@ -1,9 +1,9 @@
 //! Rates in the real server; `simulation/rates.rs` holds their bounds.
 
-use crate::client::{Client, Got, publish_frame};
-use crate::native::{named, password, proves};
-use crate::system::FILE;
-use crate::wire::{Nats, Place, admin, reload};
+use super::native::{named, password, proves};
+use super::system::FILE;
+use super::wire::{Nats, Place, admin, reload};
+use crate::harness::native::{Client, Got, publish_frame};
 use ringbolt_protocol::native::control::{CloseCode, Control, Hello, RefusalCode};
 use std::time::{Duration, Instant};
 

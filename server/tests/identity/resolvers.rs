@@ -1,9 +1,9 @@
 //! Where accounts come from, and how they go.
 
-use crate::advisories::Realm;
-use crate::mint::{Creds, Operator, jwt, with};
-use crate::peers::ask;
-use crate::wire::{FULL, Nats, Place, REFUSED, TOKEN, admin, both, reload};
+use super::advisories::Realm;
+use super::mint::{Creds, Operator, jwt, with};
+use super::wire::{FULL, Nats, Place, REFUSED, TOKEN, admin, both, reload};
+use crate::exposure::peers::ask;
 use nkeys::KeyPair;
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -1,10 +1,10 @@
 //! The system account: what nats-surveyor and the nats command ask, events, and what other accounts may not.
 
-use crate::advisories::Realm;
-use crate::client::{Got, publish_frame, publish_frame_with};
-use crate::mint::Creds;
-use crate::native::named;
-use crate::wire::{Nats, Place, both};
+use super::advisories::Realm;
+use super::mint::Creds;
+use super::native::named;
+use super::wire::{Nats, Place, both};
+use crate::harness::native::{Got, publish_frame, publish_frame_with};
 use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::native::batch::BatchWriter;
 use serde_json::{Value, json};
@@ -114,7 +114,7 @@ fn an_account_is_told_of_itself_alone_also_through_an_import_and_asks_little_at_
     let creds = Creds::plain(&account);
     let proof = ringbolt_protocol::native::control::Proof { jwt: &creds.jwt, ..Default::default() };
     let (mut native, mut batch) =
-        (crate::native::login(&realm.server, proof, Some(&creds.key)).expect("it is let in"), Vec::new());
+        (super::native::login(&realm.server, proof, Some(&creds.key)).expect("it is let in"), Vec::new());
     let writer =
         BatchWriter::publish(&mut batch, Default::default(), 0, 0, SubjectRef::Literal(b"own.CONNZ"));
     (0..1000).for_each(|_| writer.message_head(0, &mut batch));

@@ -1,8 +1,8 @@
 //! Tokens that are not what they should be, most of them validly signed: none crashes the server, none
 //! admits.
 
-use crate::mint::{Creds, HEADER, Operator, base64, claims_of, jwt, seal, sign};
-use crate::wire::{FULL, Nats, Place, REFUSED, both};
+use super::mint::{Creds, HEADER, Operator, base64, claims_of, jwt, seal, sign};
+use super::wire::{FULL, Nats, Place, REFUSED, both};
 use nkeys::KeyPair;
 use serde_json::{Value, json};
 

@@ -1,8 +1,8 @@
 //! Servers in folders of their own, and a NATS client that shows what it is sent.
 
-use crate::mint::{Creds, Operator, with};
-use crate::peers::{from, program};
-use crate::server::Server;
+use super::mint::{Creds, Operator, with};
+use crate::exposure::peers::{from, program};
+use crate::harness::server::Server;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -73,7 +73,7 @@ pub fn admin(server: &Server, request: &str, token: &str) -> String {
 
 pub fn admin_by(stream: &mut (impl Read + Write), request: &str, token: &str) -> String {
     let request = format!("{request} HTTP/1.0\r\nRingbolt-Admin: 1\r\nAuthorization: Bearer {token}\r\n\r\n");
-    crate::peers::ask(stream, request, "").replacen("HTTP/1.1 ", "", 1)
+    crate::exposure::peers::ask(stream, request, "").replacen("HTTP/1.1 ", "", 1)
 }
 
 pub fn reload(server: &Server) {

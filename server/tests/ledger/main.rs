@@ -8,6 +8,7 @@ mod server;
 mod states;
 
 use peak_alloc::PeakAlloc;
+use server::Server;
 use states::{Counted, KINDS};
 use std::collections::BTreeSet;
 
@@ -27,7 +28,7 @@ fn the_ledger_counts_what_is_allocated() {
 
 fn at_the_height_of_each_attack() {
     for &(name, attack) in hoarding::ATTACKS {
-        let server = server::Server::start(hoarding::BYTES_MAX);
+        let server = Server::start(hoarding::BYTES_MAX);
         attack(&server);
         let server::Height { allocated, counted } = server.nats.borrow().height;
         let percent = counted * 100 / allocated;

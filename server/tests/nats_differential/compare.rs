@@ -1,7 +1,7 @@
 //! What two servers answered, side by side, without what may differ.
 
-use crate::play::Heard;
-use crate::transcript::Transcript;
+use super::play::Heard;
+use super::transcript::Transcript;
 use std::fmt::Write;
 
 /// The first difference, in words; `None` if there is none.

@@ -1,6 +1,6 @@
 //! Plays a transcript to a server and notes what each client reads.
 
-use crate::transcript::{Step, Transcript};
+use super::transcript::{Step, Transcript};
 use ringbolt_protocol::nats::peek_frame;
 use socket2::SockRef;
 use std::io::{Read, Write};

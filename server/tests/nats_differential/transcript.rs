@@ -1,6 +1,6 @@
 //! Random command streams of a few clients: mostly right, sometimes odd, sometimes wrong.
 
-use crate::dice::Dice;
+use crate::harness::dice::Dice;
 
 /// One thing a client does, before everyone is waited for.
 #[derive(Clone, Debug)]

@@ -3,8 +3,8 @@
 //! What ringbolt does not serve yet it is told to let be, and nats-server gets the file without it. A hashed
 //! password in these files is that of [`SECRET`], and an nkey has one of [`SEEDS`].
 
-use crate::effect;
-use crate::server::{Claim, ENVIRONMENT, nats_server, ringbolt, verdict};
+use super::effect;
+use super::server::{Claim, ENVIRONMENT, nats_server, ringbolt, verdict};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;

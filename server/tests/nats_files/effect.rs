@@ -1,7 +1,7 @@
 //! What a file comes to, as clients see it: who is let in, what each may say and hears of the others, and
 //! which limits hold.
 
-use crate::server::{Claim, Client, Server};
+use super::server::{Claim, Client, Server};
 use std::path::Path;
 use std::process::Command;
 

@@ -1,6 +1,6 @@
 //! What a file that is read again does to who is connected, with both servers.
 
-use crate::server::{Claim, Client, Server, nats_server, ringbolt};
+use super::server::{Claim, Client, Server, nats_server, ringbolt};
 use std::path::PathBuf;
 use std::process::Command;
 

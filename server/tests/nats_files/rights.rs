@@ -1,6 +1,6 @@
 //! Files that say who may do what: accounts, what they have from one another, users and their permissions.
 
-use crate::make::{once_in, pick};
+use super::make::{once_in, pick};
 use ringbolt_shard::random::Random;
 
 /// The password of each is its name.

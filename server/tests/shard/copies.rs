@@ -1,6 +1,6 @@
 //! What is copied for each of many receivers is paid for, and no more of it than a turn has steps for.
 
-use crate::turns::{Lone, client};
+use super::turns::{Lone, client};
 use ringbolt_protocol::command::{Flags, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_server::sim::{SimClient, small_limits};

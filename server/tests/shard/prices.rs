@@ -1,9 +1,9 @@
 //! What grows with a number that a client chooses is paid for, or is not done for each event. Where a test
 //! asserts little, it builds the state in which `tally` stops at a scan.
 
-use crate::offers::given;
-use crate::turns::{self, Lone};
-use crate::wide::{client, publish};
+use super::offers::given;
+use super::turns::{self, Lone};
+use super::wide::{client, publish};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{World, small_limits};
 use ringbolt_shard::access::{Access, Credential, Permissions, Responses, Rule, Rules, Secret, User};

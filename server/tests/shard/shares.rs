@@ -1,7 +1,7 @@
 //! What a client leaves behind in groups that acknowledge makes room for those who come after it.
 
-use crate::offers::given;
-use crate::turns::{Lone, client};
+use super::offers::given;
+use super::turns::{Lone, client};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{World, small_limits};
 use ringbolt_shard::access::Access;

@@ -1,6 +1,6 @@
 //! Messages to very many: nobody else waits for all of their deliveries, and each receiver has its order.
 
-use crate::turns::Lone;
+use super::turns::Lone;
 use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{Received, World, small_limits};

@@ -3,7 +3,6 @@
 //!
 //! `RINGBOLT_SEED=n` repeats one run and tells its steps; `RINGBOLT_SEEDS=n` runs so many.
 
-use crate::seeds;
 use ringbolt_protocol::command::{Compression, Flags, Priority, SubjectRef};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{Received, World, small_limits, some_pieces, some_steps};
@@ -12,6 +11,7 @@ use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::moment;
 use ringbolt_shard::random::Random;
+use ringbolt_testkit::seeds;
 use std::collections::{BTreeMap, BTreeSet};
 
 const SEEDS: u64 = 500;

@@ -1,7 +1,7 @@
 //! Streams among accounts, permissions, shards and slow readers.
 
-use crate::server::Server;
-use crate::wire::{INBOX, Nats, Store, ours};
+use super::wire::{INBOX, Nats, Store, ours};
+use crate::harness::server::Server;
 use serde_json::{Value, json};
 use std::time::Duration;
 

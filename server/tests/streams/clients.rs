@@ -1,8 +1,8 @@
 //! nats-py, `@nats-io` and async-nats, unchanged: streams, buckets and object stores. Each flow also runs
 //! against nats-server, which shows that it expects the right things.
 
-use crate::server::PATIENCE;
-use crate::wire::{Store, ours, theirs};
+use super::wire::{Store, ours, theirs};
+use crate::harness::server::PATIENCE;
 use async_nats::jetstream::consumer::{pull, push};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::{self, AckKind, Context, kv, object_store, stream};

@@ -1,8 +1,8 @@
 //! What the ledger says that streams have, beside what the process took for them. That is more than was
 //! allocated: it includes what the allocator keeps.
 
-use crate::bus::{consume, create};
-use crate::wire::{INBOX, Nats, Store, ours};
+use super::bus::{consume, create};
+use super::wire::{INBOX, Nats, Store, ours};
 use serde_json::json;
 use std::time::{Duration, Instant};
 

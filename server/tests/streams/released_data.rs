@@ -1,7 +1,7 @@
 //! Stores and audit logs written by version 0.1.0 open with all their contents.
 
-use crate::server::{Server, await_some};
-use crate::wire::{INBOX, Nats};
+use super::wire::{INBOX, Nats};
+use crate::harness::server::{Server, await_some};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;

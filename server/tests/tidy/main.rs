@@ -56,6 +56,7 @@ const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
     ("benches", &[]),
     ("benches/instructions", &[]),
     ("sysctl", &[]),
+    ("testkit", &[]),
 ];
 
 /// Where a path may be named at all: folders, then what only they may name.

@@ -1,7 +1,7 @@
 //! What clients hear over WebSocket, message by message.
 
-use crate::client::{Client, Heard};
-use crate::servers::{Server, section};
+use super::servers::{Server, section};
+use crate::harness::websocket::{Client, Heard};
 
 const QUIET: &str = "{\"verbose\":false}";
 

@@ -1,7 +1,7 @@
 //! permessage-deflate, as nats-server agrees on it.
 
-use crate::client::{Client, Heard, REQUEST, ask, compressed};
-use crate::servers::{Server, section};
+use super::servers::{Server, section};
+use crate::harness::websocket::{Client, Heard, REQUEST, ask, compressed};
 use ringbolt_protocol::websocket::deflate::AGREED;
 use std::io::Write;
 use std::net::Shutdown;

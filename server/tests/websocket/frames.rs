@@ -1,7 +1,7 @@
 //! Wrong frames end a connection as with nats-server, and this server says why.
 
-use crate::client::{Client, Heard};
-use crate::servers::{Server, section};
+use super::servers::{Server, section};
+use crate::harness::websocket::{Client, Heard};
 use ringbolt_protocol::websocket::Opcode;
 
 /// What wrong frames are closed with.

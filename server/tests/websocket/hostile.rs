@@ -1,7 +1,7 @@
 //! Clients that mean harm: others are answered meanwhile, and what the server keeps is bounded.
 
-use crate::client::{Client, Heard, REQUEST, ask, frame};
-use crate::servers::{Server, section};
+use super::servers::{Server, section};
+use crate::harness::websocket::{Client, Heard, REQUEST, ask, frame};
 use ringbolt_protocol::websocket::Opcode;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};

@@ -1,7 +1,7 @@
 //! The native protocol over WebSocket.
 
-use crate::client::{Client, Heard};
-use crate::servers::{Server, section};
+use super::servers::{Server, section};
+use crate::harness::websocket::{Client, Heard};
 use ringbolt_protocol::native::control::{Control, Hello, Ping, SlowConsumer, Subscribe, encode_control};
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::websocket::Opcode;

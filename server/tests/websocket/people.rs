@@ -1,7 +1,7 @@
 //! Who may come by WebSocket, and how a page says who its user is.
 
-use crate::client::{Client, Heard};
-use crate::servers::{Server, section};
+use super::servers::{Server, section};
+use crate::harness::websocket::{Client, Heard};
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,7 +1,7 @@
 //! Requests to begin a WebSocket are answered as by nats-server.
 
-use crate::client::{REQUEST, ask};
-use crate::servers::{Server, section};
+use super::servers::{Server, section};
+use crate::harness::websocket::{REQUEST, ask};
 use std::time::{Duration, Instant};
 
 /// Lines of the answer that clients look at.

@@ -79,7 +79,7 @@ impl Server {
     /// A page of monitoring.
     pub fn page(&self, path: &str) -> serde_json::Value {
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-        let (mut stream, _, mut body) = super::client::ask(self.admin, request.as_bytes());
+        let (mut stream, _, mut body) = crate::harness::websocket::ask(self.admin, request.as_bytes());
         std::io::Read::read_to_end(&mut stream, &mut body).expect("the rest");
         let start = body.iter().position(|&byte| byte == b'{').expect("an object");
         let end = body.iter().rposition(|&byte| byte == b'}').expect("its end");

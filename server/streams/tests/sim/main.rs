@@ -10,6 +10,4 @@ mod model;
 mod random;
 mod reports;
 mod schedules;
-#[path = "../../../tests/simulation/seeds.rs"]
-mod seeds;
 mod world;

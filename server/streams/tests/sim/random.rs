@@ -5,9 +5,9 @@
 use crate::client::{consumer_config, stream_config};
 use crate::disk::Fault;
 use crate::model::{Command, Kind, Model};
-use crate::seeds;
 use crate::world::{MILLISECOND, SECOND, World};
 use ringbolt_streams::{FileKind, Mode, SyncPolicy};
+use ringbolt_testkit::seeds;
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, VecDeque};
 use std::panic::catch_unwind;

@@ -2,9 +2,8 @@
 //! confirmed.
 
 use super::world::{EPOCH, SECOND, SHARDS, Sabotage, World};
-use crate::mint::{Creds, Operator};
-use crate::native::RENEW;
-use crate::seeds;
+use crate::identity::mint::{Creds, Operator};
+use crate::identity::native::RENEW;
 use nkeys::KeyPair;
 use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::native::control::Proof;
@@ -12,6 +11,7 @@ use ringbolt_server::authority::Settings;
 use ringbolt_server::authority::token::Token;
 use ringbolt_server::authority::trust::Trust;
 use ringbolt_shard::access::{Access, Delegation};
+use ringbolt_testkit::seeds;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::LazyLock;

@@ -2,12 +2,12 @@
 //! loses nothing, and gets the rate.
 
 use super::world::{SECOND, SHARDS, Sabotage, World};
-use crate::native::password;
-use crate::seeds;
+use crate::identity::native::password;
 use ringbolt_server::authority::Settings;
 use ringbolt_shard::access::{Access, Credential, Secret, User};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::rates::settings::{RatePolicy, Rates, Scoped};
+use ringbolt_testkit::seeds;
 
 const BURST: u64 = SECOND / 5;
 /// What a message costs; a large one of 2000 bytes ten times as much, where bytes count.

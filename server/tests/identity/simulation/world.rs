@@ -1,7 +1,7 @@
 //! The queues, and clients of both dialects.
 
-use crate::make::Dice;
-use crate::native::HELLO;
+use crate::identity::make::Dice;
+use crate::identity::native::HELLO;
 use ringbolt_protocol::native::control::{Control, Proof, SlowConsumer};
 use ringbolt_server::authority::{Authority, Checked, Input, Output, Server, Settings};
 use ringbolt_server::sim::nats_client::{Heard, NatsClient};

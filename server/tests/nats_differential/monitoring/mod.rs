@@ -5,9 +5,9 @@ mod pages;
 mod people;
 mod queries;
 
-use crate::dice::Dice;
-use crate::number_of;
-use crate::servers::Servers;
+use super::number_of;
+use super::servers::Servers;
+use crate::harness::dice::Dice;
 use people::People;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! Clients that come, say something and go, alike on both servers.
 
-use crate::dice::Dice;
-use crate::play::Player;
+use crate::harness::dice::Dice;
+use crate::nats_differential::play::Player;
 use std::net::SocketAddr;
 
 const OPEN_MAX: usize = 8;

@@ -2,7 +2,7 @@
 
 use super::pages::Known;
 use super::people::People;
-use crate::dice::Dice;
+use crate::harness::dice::Dice;
 use serde_json::{Map, Value, json};
 
 pub struct Query {

@@ -20,9 +20,9 @@ mod run;
 mod tempo;
 mod turns;
 
-use crate::seeds;
 use ending::Outcome;
 use ringbolt_server::sim::edge::Sabotage;
+use ringbolt_testkit::seeds;
 use run::Run;
 
 const SEEDS: u64 = 3000;

@@ -1,7 +1,7 @@
 //! The differences that docs/NATS.md lists, each under the conditions that bring it about.
 
 use super::view::Difference;
-use crate::wire::INBOX;
+use crate::streams::wire::INBOX;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 

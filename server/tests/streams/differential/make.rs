@@ -2,8 +2,8 @@
 
 use super::known::deliveries;
 use super::words::{self, Rows};
-use crate::dice::Dice;
-use crate::wire::INBOX;
+use crate::harness::dice::Dice;
+use crate::streams::wire::INBOX;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -9,8 +9,8 @@ mod play;
 mod view;
 mod words;
 
-use crate::server::Server;
-use crate::wire::{Store, ours, theirs};
+use super::wire::{Store, ours, theirs};
+use crate::harness::server::Server;
 use make::Maker;
 use play::Play;
 use std::collections::BTreeMap;
@@ -125,9 +125,9 @@ fn transcript(failure: &Failure) -> String {
 fn random_sequences_get_the_answers_and_deliveries_of_nats_server() {
     let Some(stage) = Stage::new() else { return };
     let mut kinds = BTreeMap::<String, Vec<Failure>>::new();
-    for failure in
-        lasting(crate::seeds::range(100).collect(), |user, rest, seed| stage.seed(user, rest, *seed))
-    {
+    for failure in lasting(ringbolt_testkit::seeds::range(100).collect(), |user, rest, seed| {
+        stage.seed(user, rest, *seed)
+    }) {
         kinds.entry(failure.difference.kind.clone()).or_default().push(failure);
     }
     println!("ended at a known difference: {:?}", stage.excused.lock().expect("a lock"));

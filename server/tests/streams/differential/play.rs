@@ -10,8 +10,8 @@
 
 use super::known::Known;
 use super::view::{Difference, difference, view};
-use crate::server::Server;
-use crate::wire::{INBOX, Nats};
+use crate::harness::server::Server;
+use crate::streams::wire::{INBOX, Nats};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
 //! What is compared of a message, and where two differ.
 
-use crate::wire::Message;
+use crate::streams::wire::Message;
 use base64::Engine;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

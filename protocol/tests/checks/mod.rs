@@ -1,0 +1,9 @@
+//! Properties shared by the tests and the fuzz targets.
+
+pub mod native_decode;
+pub mod nats_parse;
+pub mod proxy_header;
+pub mod subject_pattern;
+pub mod websocket_frames;
+pub mod websocket_head;
+pub mod websocket_inflate;

@@ -1,0 +1,14 @@
+//! All integration tests of the crate, in one executable.
+
+mod checks;
+mod document;
+mod encoding;
+mod golden;
+mod nats;
+mod properties;
+mod proxy;
+mod schema;
+mod split;
+mod subjects;
+mod vectors;
+mod websocket;

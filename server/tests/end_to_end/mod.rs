@@ -1,0 +1,24 @@
+//! The real server over loopback: what clients are promised, whatever other clients do.
+
+mod agents;
+mod bursts;
+mod capacity;
+mod capture;
+mod churn;
+mod config;
+mod conservation;
+mod cross_shard;
+mod dead_letters;
+mod durable_groups;
+mod hostile;
+mod idle;
+mod isolation;
+mod nats_async;
+mod nats_foreign;
+mod nats_interoperation;
+mod printing;
+mod reload;
+mod slow_consumers;
+mod stopping;
+mod store;
+mod typed_streams;

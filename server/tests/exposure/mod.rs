@@ -1,0 +1,13 @@
+//! A server that strangers can reach: what starts, who is limited, who is believed, what stays secret.
+//! Strangers come from addresses of loopback that the server is told not to trust.
+
+mod admin;
+mod bursts;
+mod gate;
+pub mod peers;
+mod proxies;
+mod records;
+mod renewal;
+mod secrets;
+mod slow;
+mod start;

@@ -1,0 +1,10 @@
+//! The server launcher and the clients shared by all tests that run a real process.
+
+#![allow(dead_code, reason = "each test executable uses a different part")]
+
+pub mod dice;
+pub mod http;
+pub mod native;
+pub mod nats;
+pub mod server;
+pub mod websocket;

@@ -1,0 +1,18 @@
+//! Who clients are and what they may: operators, callouts, the system account, native logins, rates, the
+//! audit log.
+
+mod advisories;
+mod audit;
+mod brute_force;
+mod callout;
+mod clients;
+mod differential;
+mod make;
+mod mint;
+mod native;
+mod rates;
+mod resolvers;
+mod simulation;
+mod system;
+mod tokens;
+mod wire;

@@ -1,0 +1,13 @@
+//! Tests that run the real server over loopback, some of them next to nats-server.
+
+mod checks;
+mod end_to_end;
+mod exposure;
+mod harness;
+mod identity;
+mod nats_command;
+mod nats_differential;
+mod nats_files;
+mod nats_tls;
+mod streams;
+mod websocket;
