@@ -1,6 +1,6 @@
-//! A shard's counters: plain numbers, written by the shard alone; the edge copies them out.
+//! A shard's counters: plain numbers that only the shard writes. The I/O layer copies them out.
 
-/// Whether a number only grows.
+/// The Prometheus metric type.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     Counter,
@@ -15,218 +15,286 @@ pub struct Description {
     pub kind: Kind,
     /// Value of the `reason` label, if the metric is split by reason.
     pub reason: Option<&'static str>,
+    /// Describes the whole metric, not one reason.
     pub help: &'static str,
 }
 
+/// Rows have the form `Kind "name", "Help." => Variant;`. A metric with a `reason` label lists
+/// `Variant by "reason": "Meaning."` for each value.
 macro_rules! counters {
-    ($($variant:ident: $kind:ident $name:literal $(by $reason:literal)?, $help:literal;)*) => {
+    ($($topic:literal { $(
+        $kind:ident $name:literal, $help:literal =>
+            $($variant:ident $(by $reason:literal: $meaning:literal)?),+;
+    )* })*) => {
         /// One number a shard keeps.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         #[repr(usize)]
-        pub enum Counter { $($variant,)* }
+        pub enum Counter { $($($($variant,)+)*)* }
 
         impl Counter {
-            pub const ALL: &'static [Counter] = &[$(Counter::$variant,)*];
+            pub const ALL: &'static [Counter] = &[$($($(Counter::$variant,)+)*)*];
             pub const COUNT: usize = Counter::ALL.len();
 
             pub fn description(self) -> Description {
-                match self { $(Counter::$variant => Description {
+                match self { $($($(Counter::$variant => Description {
                     name: $name,
                     kind: Kind::$kind,
-                    reason: counters!(@reason $($reason)?),
+                    reason: counters!(@optional $($reason)?),
                     help: $help,
-                },)* }
+                },)+)*)* }
+            }
+
+            /// The heading of this metric in the reference.
+            pub fn topic(self) -> &'static str {
+                match self { $($($(Counter::$variant => $topic,)+)*)* }
+            }
+
+            /// The meaning of this counter's `reason` label, if it has one.
+            pub fn reason_help(self) -> Option<&'static str> {
+                match self { $($($(Counter::$variant => counters!(@optional $($meaning)?),)+)*)* }
             }
         }
     };
-    (@reason) => { None };
-    (@reason $reason:literal) => { Some($reason) };
+    (@optional) => { None };
+    (@optional $text:literal) => { Some($text) };
 }
 
 counters! {
-    Connections: Gauge "connections", "Open connections.";
-    ConnectionsOpened: Counter "connections_opened", "Connections accepted.";
-    ConnectionsRefused: Counter "connections_refused",
-        "Connections refused: connections_max, draining, no descriptors, or no time.";
-    ConnectionsClosedClient: Counter "connections_closed" by "client", "Connections closed.";
-    ConnectionsClosedProtocolError: Counter "connections_closed" by "protocol_error", "Connections closed.";
-    ConnectionsClosedSlowConsumer: Counter "connections_closed" by "slow_consumer", "Connections closed.";
-    ConnectionsClosedStale: Counter "connections_closed" by "stale", "Connections closed.";
-    ConnectionsClosedHelloTimeout: Counter "connections_closed" by "hello_timeout", "Connections closed.";
-    ConnectionsClosedUnadmittedBytes: Counter "connections_closed" by "unadmitted_bytes",
-        "Connections closed.";
-    ConnectionsClosedMemory: Counter "connections_closed" by "memory", "Connections closed.";
-    ConnectionsClosedShutdown: Counter "connections_closed" by "shutdown", "Connections closed.";
-    ConnectionsClosedLimit: Counter "connections_closed" by "limit", "Connections closed.";
-    ConnectionsClosedError: Counter "connections_closed" by "error", "Connections closed.";
-    ConnectionsClosedAuthorization: Counter "connections_closed" by "authorization", "Connections closed.";
-    ConnectionsClosedExpired: Counter "connections_closed" by "expired", "Connections closed.";
-    ConnectionsClosedRevoked: Counter "connections_closed" by "revoked", "Connections closed.";
-    ConnectionsClosedKicked: Counter "connections_closed" by "kicked", "Connections closed.";
-    ConnectionsClosedRate: Counter "connections_closed" by "rate", "Connections closed.";
-    ConnectionsClosedTls: Counter "connections_closed" by "tls_handshake", "Connections closed.";
-    LimitedRate: Counter "limited" by "rate",
-        "Connections closed at the gate, by the limit that they met.";
-    LimitedAddressRate: Counter "limited" by "address_rate",
-        "Connections closed at the gate, by the limit that they met.";
-    LimitedAddressConnections: Counter "limited" by "address_connections",
-        "Connections closed at the gate, by the limit that they met.";
-    LimitedAddressUnadmitted: Counter "limited" by "address_unadmitted",
-        "Connections closed at the gate, by the limit that they met.";
-    LimitedAddressFailures: Counter "limited" by "address_failures",
-        "Connections closed at the gate, by the limit that they met.";
-    LimitedUnadmitted: Counter "limited" by "unadmitted",
-        "Connections closed at the gate, by the limit that they met.";
-    LimitedAudit: Counter "limited" by "audit",
-        "Connections closed at the gate, by the limit that they met.";
-    LimitedProxyHeader: Counter "limited" by "proxy_header",
-        "Connections closed at the gate, by the limit that they met.";
-    Unadmitted: Gauge "unadmitted_connections", "Connections of limited addresses that are not admitted yet.";
-    LayersBytes: Gauge "layers_bytes",
-        "Memory for what TLS and WebSocket have received in part, or are sending.";
-    TlsHandshakes: Counter "tls_handshakes", "Connections that TLS protects, so far.";
-    TlsFailures: Counter "tls_failures",
-        "Connections closed because TLS did not come about, or could not go on.";
-    TlsHandshakesWaiting: Gauge "tls_handshakes_waiting", "Handshakes that wait for a turn.";
-    Subscriptions: Gauge "subscriptions", "Subscriptions in force.";
-    SubscriptionsMade: Counter "subscriptions_made", "Subscriptions made so far.";
-    InternedSubjects: Gauge "interned_subjects", "Subject numbers held by connections.";
-    SubjectsCached: Gauge "subjects_cached", "Subjects in the table of routes.";
-    RouteCacheHits: Counter "route_cache_hits", "Messages routed by a cached route.";
-    RouteCacheMisses: Counter "route_cache_misses", "Routes computed.";
-    RouteReceivers: Counter "route_receivers", "Subscriptions and groups of routes when they were computed.";
-    RouteReceiversMax: Gauge "route_receivers_max", "The most that a route has had.";
-    RoutesBytes: Gauge "routes_bytes", "Memory that cached routes take, their table aside.";
-    MessagesIn: Counter "messages_in", "Messages published by this shard's connections.";
-    MessagesOut: Counter "messages_out", "Messages put into outboxes of this shard's connections.";
-    MessageBytesIn: Counter "message_bytes_in", "Headers and payloads of messages published here.";
-    MessageBytesOut: Counter "message_bytes_out", "Headers and payloads of messages put into outboxes.";
-    BytesIn: Counter "bytes_in", "Bytes received.";
-    BytesOut: Counter "bytes_out", "Bytes handed to the kernel to send.";
-    DropsSlowConsumerOldest: Counter "messages_dropped" by "slow_consumer_oldest",
-        "Messages dropped.";
-    DropsSlowConsumerNewest: Counter "messages_dropped" by "slow_consumer_newest",
-        "Messages dropped.";
-    DropsOutboxHardLimit: Counter "messages_dropped" by "outbox_hard_limit", "Messages dropped.";
-    DropsConnectionEnded: Counter "messages_dropped" by "connection_ended", "Messages dropped.";
-    DropsMeshFull: Counter "messages_dropped" by "mesh_full", "Messages dropped.";
-    DropsNativeLimits: Counter "messages_dropped" by "native_limits", "Messages dropped.";
-    DropsStreamReceivers: Counter "messages_dropped" by "stream_receivers",
-        "Deliveries of a consumer to more than 256 subscriptions of a shard.";
-    DropsNoQueueMember: Counter "messages_dropped" by "no_queue_member", "Messages dropped.";
-    DropsExpired: Counter "messages_dropped" by "expired", "Messages dropped.";
-    DropsWorkFull: Counter "messages_dropped" by "work_full", "Messages dropped.";
-    DropsEmergency: Counter "messages_dropped" by "emergency", "Messages dropped.";
-    DropsAccountRemoved: Counter "messages_dropped" by "account_removed", "Messages dropped.";
-    DropsRate: Counter "messages_dropped" by "rate", "Messages dropped.";
-    DropsDraining: Counter "messages_dropped" by "draining", "Messages dropped.";
-    WorkMessages: Gauge "work_messages", "Messages kept until they are acknowledged.";
-    WorkInFlight: Gauge "work_in_flight", "Those of them that a member of a queue group has.";
-    WorkBytes: Gauge "work_bytes", "Bytes of messages kept until acknowledged, and beyond 64 KiB of groups.";
-    Duplicates: Counter "duplicates", "Messages that were published before, by their ids, and dropped.";
-    Redeliveries: Counter "redeliveries", "Deliveries of messages that were delivered before.";
-    AcknowledgementsAck: Counter "acknowledgements" by "ack", "What members of groups said.";
-    AcknowledgementsNak: Counter "acknowledgements" by "nak", "What members of groups said.";
-    AcknowledgementsProgress: Counter "acknowledgements" by "progress", "What members of groups said.";
-    AcknowledgementsTerm: Counter "acknowledgements" by "term", "What members of groups said.";
-    AcknowledgementsStray: Counter "acknowledgements" by "stray", "What members of groups said.";
-    BreakerChanges: Counter "breaker_changes", "Times a breaker of a member of a group changed.";
-    DeadLettersExhausted: Counter "dead_letters" by "exhausted", "Messages that became dead letters.";
-    DeadLettersExpired: Counter "dead_letters" by "expired", "Messages that became dead letters.";
-    DeadLettersRejected: Counter "dead_letters" by "rejected", "Messages that became dead letters.";
-    DeadLettersUnroutable: Counter "dead_letters" by "unroutable", "Messages that became dead letters.";
-    DeadLettersPoison: Counter "dead_letters" by "poison", "Messages that became dead letters.";
-    DeadLettersKept: Gauge "dead_letters_kept", "Dead letters that can be shown and replayed.";
-    DeadLettersBytes: Gauge "dead_letters_bytes", "Bytes they take.";
-    DeadLettersForgotten: Counter "dead_letters_forgotten", "Dead letters no longer kept for want of room.";
-    DeadLettersReplayed: Counter "dead_letters_replayed", "Dead letters published anew as they were.";
-    OffloadWaitingPasswordHash: Gauge "offload_waiting" by "password_hash",
-        "Proofs of identity that wait for a thread that checks such.";
-    OffloadWaitingSignature: Gauge "offload_waiting" by "signature",
-        "Proofs of identity that wait for a thread that checks such.";
-    OffloadRefusedPasswordHash: Counter "offload_refused" by "password_hash",
-        "Logins refused because too many of their kind wait on this shard.";
-    OffloadRefusedSignature: Counter "offload_refused" by "signature",
-        "Logins refused because too many of their kind wait on this shard.";
-    PermissionViolations: Counter "permission_violations",
-        "Publishes and subscriptions that the client may not make.";
-    LoginsAccepted: Counter "logins" by "accepted", "Times a client said who it is, by what became of that.";
-    LoginsRefused: Counter "logins" by "refused", "Times a client said who it is, by what became of that.";
-    RateConnection: Counter "rate_exceeded" by "connection", "Operations that met a rate limit, by whose.";
-    RateUser: Counter "rate_exceeded" by "user", "Operations that met a rate limit, by whose.";
-    RateAccount: Counter "rate_exceeded" by "account", "Operations that met a rate limit, by whose.";
-    RateServer: Counter "rate_exceeded" by "server", "Operations that met a rate limit, by whose.";
-    SystemRequests: Counter "system_requests", "Messages to the services of the server under $SYS.";
-    SystemRequestsDropped: Counter "system_requests_dropped", "Those that were too large, or too many.";
-    Streams: Gauge "streams", "Streams of this shard.";
-    StreamConsumers: Gauge "stream_consumers", "Their consumers.";
-    StreamMessages: Gauge "stream_messages", "Their messages.";
-    StreamBytesMemory: Gauge "stream_bytes" by "memory", "Bytes of those, as limits count them.";
-    StreamBytesFile: Gauge "stream_bytes" by "file", "Bytes of those, as limits count them.";
-    StreamMessagesLost: Gauge "stream_messages_lost", "Messages that are known to be damaged on disk.";
-    StreamFlushes: Counter "stream_flushes", "Writes and syncs of the log.";
-    StreamFlushNanos: Counter "stream_flush_nanoseconds", "The time those were in flight.";
-    StreamCheckpoints: Counter "stream_checkpoints", "Checkpoints that were completed.";
-    StreamCheckpointing: Gauge "stream_checkpointing", "Checkpoints under way.";
-    StreamColdReads: Counter "stream_cold_reads", "Chunks of messages that were read from disk.";
-    StreamVolumesFull: Gauge "stream_volumes_full", "Volumes that refuse messages for want of room.";
-    StreamVolumesFailed: Gauge "stream_volumes_failed", "Volumes that are read-only after a fault.";
-    StreamRefusals: Counter "stream_refusals",
-        "Messages and requests that met a limit of the server or of their account.";
-    StreamDiskFaults: Counter "stream_disk_faults", "Disk operations that failed, or found damage.";
-    StreamClockSteps: Counter "stream_clock_steps", "Times that a stream saw the clock go back far.";
-    RequestsWatched: Gauge "requests_watched", "Requests whose replies are looked after.";
-    RequestsUnwatched: Counter "requests_unwatched",
-        "Requests whose replies are delivered whenever they come: there are too many.";
-    RepliesLate: Counter "replies_late", "Replies dropped: too late, or more than were wanted.";
-    NoResponders: Counter "no_responders", "Requests that reached nobody.";
-    PublishersPaused: Gauge "publishers_paused",
-        "Connections not read from because a receiver, or a link to another shard, is full.";
-    PublisherPauses: Counter "publisher_pauses", "Times a connection was no longer read from.";
-    MessagesInPieces: Counter "messages_in_pieces", "Messages for so many that they took several turns, and \
-        those of other shards behind them.";
-    ClientsDeferred: Counter "clients_deferred",
-        "What clients said that waited for a later turn: they, or all together, had done enough in one.";
-    MeshMessagesOut: Counter "mesh_messages_out", "Messages sent to other shards.";
-    MeshMessagesIn: Counter "mesh_messages_in", "Messages received from other shards.";
-    MeshBatchesOut: Counter "mesh_batches_out", "Batches sent to other shards.";
-    MeshPendingBytes: Gauge "mesh_pending_bytes", "Bytes waiting for room in the mesh.";
-    MeshDepthBatches: Gauge "mesh_depth_batches", "Batches waiting for room in the mesh.";
-    Doorbells: Counter "doorbells", "Times another shard had to be woken.";
-    ReceiveBuffers: Gauge "receive_buffers", "Receive buffers that may be used.";
-    ReceiveBuffersFree: Gauge "receive_buffers_free", "Receive buffers the kernel may fill.";
-    ReceiveFillBytes: Gauge "receive_fill_bytes", "How far a receive buffer may be filled.";
-    ReceiveBufferExhausted: Counter "receive_buffer_exhausted",
-        "Receives that found no buffer and were armed again.";
-    OutboxBytes: Gauge "memory_bytes" by "outboxes",
-        "Memory that is kept for clients, by what it is for: emergency_level goes by the sum.";
-    MemoryWork: Gauge "memory_bytes" by "work", "Kept messages, groups without members, dead letters, ids.";
-    MemoryBegun: Gauge "memory_bytes" by "begun", "Beginnings of messages.";
-    MemoryDeferred: Gauge "memory_bytes" by "deferred",
-        "What clients said that waits for a turn or for room.";
-    MemoryGathered: Gauge "memory_bytes" by "gathered", "Large messages that have begun, in full.";
-    MemoryInterest: Gauge "memory_bytes" by "interest",
-        "Subscriptions and groups, also those of other shards.";
-    MemoryRequests: Gauge "memory_bytes" by "requests", "Requests that are looked after.";
-    MemoryStreams: Gauge "memory_bytes" by "streams", "Streams, their consumers and their cache.";
-    MemoryConnections: Gauge "memory_bytes" by "connections",
-        "Connections by themselves, and their subject numbers.";
-    MemorySubjects: Gauge "memory_bytes" by "subjects", "The table of subjects and their routes.";
-    MessagesWaiting: Gauge "messages_waiting_for_room",
-        "Large messages that have begun and are not read further until there is memory for them.";
-    EmergencyLevel: Gauge "emergency_level",
-        "Lanes that are shed because memory_bytes_max is near, the least important first.";
-    BufferPoolHits: Counter "buffer_pool_hits", "Outbox buffers taken from the pool.";
-    BufferPoolMisses: Counter "buffer_pool_misses", "Outbox buffers allocated.";
-    BufferPoolFree: Gauge "buffer_pool_free", "Outbox buffers in the pool.";
-    Turns: Counter "turns", "Turns of the loop that found work.";
-    Waits: Counter "waits", "Times the shard slept.";
-    Spins: Counter "spins", "Turns of the loop that found nothing and did not sleep.";
-    ShortTurns: Gauge "short_turns", "1 while the shard takes short turns.";
-    ShortestTurns: Counter "shortest_turns", "Turns with fewer steps, since short ones took long.";
-    Capturing: Gauge "capturing", "1 while the shard's capture is written.";
-    CaptureBytes: Counter "capture_bytes", "Bytes written to the shard's capture.";
-    MemoryHugePages: Gauge "memory_huge_pages", "1 if the receive buffers lie in reserved huge pages.";
+    "Connections" {
+        Gauge "connections", "Open client connections." => Connections;
+        Counter "connections_opened", "Client connections accepted." => ConnectionsOpened;
+        Counter "connections_refused",
+            "Connections refused because of a connection limit, shutdown, a lack of file descriptors or a \
+             timeout before the peer address was known." => ConnectionsRefused;
+        Counter "connections_closed", "Client connections closed, by reason." =>
+            ConnectionsClosedClient by "client": "The client closed the connection.",
+            ConnectionsClosedProtocolError by "protocol_error": "The client violated the protocol.",
+            ConnectionsClosedSlowConsumer by "slow_consumer":
+                "The client did not read its messages fast enough.",
+            ConnectionsClosedStale by "stale": "The client did not answer pings.",
+            ConnectionsClosedHelloTimeout by "hello_timeout":
+                "The client did not log in within `hello_timeout`.",
+            ConnectionsClosedUnadmittedBytes by "unadmitted_bytes":
+                "The client sent too much data before logging in.",
+            ConnectionsClosedMemory by "memory": "The shard needed the memory that the client held.",
+            ConnectionsClosedShutdown by "shutdown": "The server was shutting down.",
+            ConnectionsClosedLimit by "limit":
+                "A limit on connections, subscriptions, handshakes or payload size was exceeded.",
+            ConnectionsClosedError by "error": "A socket operation failed.",
+            ConnectionsClosedAuthorization by "authorization": "Authentication or authorization failed.",
+            ConnectionsClosedExpired by "expired": "The user's or the account's credentials expired.",
+            ConnectionsClosedRevoked by "revoked": "The client's credentials were revoked.",
+            ConnectionsClosedKicked by "kicked": "An administrator disconnected the client.",
+            ConnectionsClosedRate by "rate": "The client exceeded a rate limit with the `close` policy.",
+            ConnectionsClosedTls by "tls_handshake": "The TLS handshake failed.";
+        Counter "limited", "Connections rejected by the connection limiter, by the limit reached." =>
+            LimitedRate by "rate": "`connections_per_second_max` was reached.",
+            LimitedAddressRate by "address_rate": "`address_connections_per_second_max` was reached.",
+            LimitedAddressConnections by "address_connections": "`address_connections_max` was reached.",
+            LimitedAddressUnadmitted by "address_unadmitted": "`address_unadmitted_max` was reached.",
+            LimitedAddressFailures by "address_failures": "`address_failures_per_minute_max` was reached.",
+            LimitedUnadmitted by "unadmitted": "An unauthenticated connection was evicted for a new one.",
+            LimitedAudit by "audit": "The audit log was behind and `audit_full` is `refuse`.",
+            LimitedProxyHeader by "proxy_header": "A proxy did not send a valid PROXY header in time.";
+        Gauge "unadmitted_connections",
+            "Connections from untrusted addresses that have not logged in yet." => Unadmitted;
+    }
+    "TLS, authentication and rate limits" {
+        Counter "tls_handshakes", "Completed TLS handshakes." => TlsHandshakes;
+        Counter "tls_failures",
+            "Connections closed because of a TLS error during or after the handshake." => TlsFailures;
+        Gauge "tls_handshakes_waiting", "TLS handshakes queued for processing." => TlsHandshakesWaiting;
+        Counter "logins", "Login attempts, by result." =>
+            LoginsAccepted by "accepted": "The login succeeded.",
+            LoginsRefused by "refused": "The login was rejected.";
+        Gauge "offload_waiting", "Credential checks queued for a worker thread, by kind." =>
+            OffloadWaitingPasswordHash by "password_hash": "bcrypt password checks.",
+            OffloadWaitingSignature by "signature": "Signature checks.";
+        Counter "offload_refused",
+            "Logins rejected because the shard's queue of credential checks was full, by kind." =>
+            OffloadRefusedPasswordHash by "password_hash": "bcrypt password checks.",
+            OffloadRefusedSignature by "signature": "Signature checks.";
+        Counter "permission_violations",
+            "Publishes and subscriptions denied by permissions." => PermissionViolations;
+        Counter "rate_exceeded", "Operations that exceeded a rate limit, by the scope of the limit." =>
+            RateConnection by "connection": "The per-connection limit.",
+            RateUser by "user": "The per-user limit.",
+            RateAccount by "account": "The per-account limit.",
+            RateServer by "server": "The server-wide limit.";
+        Counter "system_requests", "Requests to the server's `$SYS` services." => SystemRequests;
+        Counter "system_requests_dropped",
+            "`$SYS` requests dropped because they were too large or too many were pending."
+            => SystemRequestsDropped;
+    }
+    "Subscriptions" {
+        Gauge "subscriptions", "Active subscriptions." => Subscriptions;
+        Counter "subscriptions_made", "Subscriptions created." => SubscriptionsMade;
+        Gauge "interned_subjects", "Subjects interned by native connections." => InternedSubjects;
+        Gauge "subjects_cached", "Subjects in the subject cache." => SubjectsCached;
+        Counter "route_cache_hits",
+            "Messages whose matching subscriptions were found in the subject cache." => RouteCacheHits;
+        Counter "route_cache_misses",
+            "Times the matching subscriptions of a subject had to be computed." => RouteCacheMisses;
+        Counter "route_receivers",
+            "Subscriptions and queue groups matched, summed over all cache misses." => RouteReceivers;
+        Gauge "route_receivers_max",
+            "Most subscriptions and queue groups that one subject has matched." => RouteReceiversMax;
+    }
+    "Messages" {
+        Counter "messages_in", "Messages published by clients." => MessagesIn;
+        Counter "messages_out", "Messages queued for delivery to clients." => MessagesOut;
+        Counter "message_bytes_in", "Header and payload bytes published by clients." => MessageBytesIn;
+        Counter "message_bytes_out",
+            "Header and payload bytes queued for delivery to clients." => MessageBytesOut;
+        Counter "bytes_in", "Bytes received from clients." => BytesIn;
+        Counter "bytes_out", "Bytes passed to the kernel for sending to clients." => BytesOut;
+        Counter "messages_dropped", "Messages dropped, by reason." =>
+            DropsSlowConsumerOldest by "slow_consumer_oldest":
+                "A queued message was dropped from a full outbox.",
+            DropsSlowConsumerNewest by "slow_consumer_newest": "A new message did not fit in a full outbox.",
+            DropsOutboxHardLimit by "outbox_hard_limit":
+                "An outbox reached its hard limit although its publishers were paused.",
+            DropsConnectionEnded by "connection_ended": "The connection closed with messages still queued.",
+            DropsMeshFull by "mesh_full": "The queue to another shard was full.",
+            DropsNativeLimits by "native_limits":
+                "The message cannot be represented in the subscriber's native protocol.",
+            DropsStreamReceivers by "stream_receivers":
+                "A consumer's delivery subject matched more than 256 subscriptions on one shard.",
+            DropsNoQueueMember by "no_queue_member":
+                "No member of the queue group was left or permitted to receive the message.",
+            DropsExpired by "expired": "The message's deadline passed.",
+            DropsWorkFull by "work_full": "Ack groups reached `work_bytes_max`.",
+            DropsEmergency by "emergency": "The shard was under memory pressure.",
+            DropsAccountRemoved by "account_removed": "The message's account was removed.",
+            DropsRate by "rate": "The publisher exceeded a rate limit with the `drop` policy.",
+            DropsDraining by "draining": "The message was published during shutdown.";
+        Gauge "publishers_paused",
+            "Publishers currently paused because a subscriber or another shard is not keeping up."
+            => PublishersPaused;
+        Counter "publisher_pauses", "Times a publisher was paused by backpressure." => PublisherPauses;
+    }
+    "Requests" {
+        Gauge "requests_watched",
+            "Pending requests whose deadline or reply count is tracked." => RequestsWatched;
+        Counter "requests_unwatched",
+            "Requests not tracked because too many were pending. All their replies are delivered."
+            => RequestsUnwatched;
+        Counter "replies_late",
+            "Replies dropped because the deadline had passed or enough replies had arrived." => RepliesLate;
+        Counter "no_responders", "Requests that had no subscriber." => NoResponders;
+    }
+    "Ack groups and dead letters" {
+        Gauge "work_messages", "Unacknowledged messages held by ack groups." => WorkMessages;
+        Gauge "work_in_flight",
+            "Ack group messages delivered to a member and not yet acknowledged." => WorkInFlight;
+        Gauge "work_bytes",
+            "Bytes counted against `work_bytes_max`: unacknowledged messages, plus group state over 64 KiB."
+            => WorkBytes;
+        Counter "duplicates",
+            "Messages that an ack group dropped because of a repeated message ID." => Duplicates;
+        Counter "redeliveries", "Ack group messages delivered again." => Redeliveries;
+        Counter "acknowledgements", "Acknowledgements received from ack group members, by kind." =>
+            AcknowledgementsAck by "ack": "The message was processed.",
+            AcknowledgementsNak by "nak": "The member asked for redelivery.",
+            AcknowledgementsProgress by "progress": "The member asked for more time.",
+            AcknowledgementsTerm by "term": "The member rejected the message permanently.",
+            AcknowledgementsStray by "stray": "The acknowledgement matched no pending delivery.";
+        Counter "breaker_changes", "Circuit breaker state changes of ack group members." => BreakerChanges;
+        Counter "dead_letters", "Messages dead-lettered, by reason." =>
+            DeadLettersExhausted by "exhausted": "The maximum number of deliveries was reached.",
+            DeadLettersExpired by "expired": "The message's deadline passed.",
+            DeadLettersRejected by "rejected": "A member sent `+TERM`.",
+            DeadLettersUnroutable by "unroutable":
+                "The message had no subscriber and its `Ringbolt-Unroutable` header asked for a dead \
+                 letter.",
+            DeadLettersPoison by "poison": "Too many different members failed to process the message.";
+        Gauge "dead_letters_kept", "Dead letters held in memory." => DeadLettersKept;
+        Gauge "dead_letters_bytes", "Size of the dead letters held in memory." => DeadLettersBytes;
+        Counter "dead_letters_forgotten", "Dead letters discarded for lack of space." => DeadLettersForgotten;
+        Counter "dead_letters_replayed", "Dead letters published again by a replay." => DeadLettersReplayed;
+    }
+    "Streams" {
+        Gauge "streams", "Streams owned by the shard." => Streams;
+        Gauge "stream_consumers", "Stream consumers." => StreamConsumers;
+        Gauge "stream_messages", "Messages stored in streams." => StreamMessages;
+        Gauge "stream_bytes", "Size of stored messages as counted against stream limits, by storage type." =>
+            StreamBytesMemory by "memory": "Memory streams.",
+            StreamBytesFile by "file": "File streams.";
+        Gauge "stream_messages_lost", "Stored messages known to be damaged on disk." => StreamMessagesLost;
+        Counter "stream_flushes", "Flushes (writes and syncs) of the stream log." => StreamFlushes;
+        Counter "stream_flush_nanoseconds", "Total duration of stream log flushes." => StreamFlushNanos;
+        Counter "stream_checkpoints", "Completed checkpoints." => StreamCheckpoints;
+        Gauge "stream_checkpointing", "Checkpoints in progress." => StreamCheckpointing;
+        Counter "stream_cold_reads",
+            "Message chunks read from disk because they were not cached." => StreamColdReads;
+        Gauge "stream_volumes_full",
+            "Volumes that reject messages because the disk is full." => StreamVolumesFull;
+        Gauge "stream_volumes_failed",
+            "Volumes that are read-only after a disk error or corruption." => StreamVolumesFailed;
+        Counter "stream_refusals",
+            "Stream publishes and API requests rejected by a server or account limit, or by permissions on \
+             a transformed subject." => StreamRefusals;
+        Counter "stream_disk_faults", "Disk operations that failed or found corruption." => StreamDiskFaults;
+        Counter "stream_clock_steps",
+            "Large backward jumps of the system clock detected by streams." => StreamClockSteps;
+    }
+    "Memory" {
+        Gauge "memory_bytes", "Accounted memory, by use. The sum determines memory pressure." =>
+            OutboxBytes by "outboxes": "Messages queued for clients.",
+            MemoryWork by "work": "Ack group messages, groups without members, dead letters and message IDs.",
+            MemoryBegun by "begun": "Partially received messages.",
+            MemoryDeferred by "deferred": "Client input and large fan-outs deferred to a later turn.",
+            MemoryGathered by "gathered": "Space reserved for large messages that are being received.",
+            MemoryInterest by "interest": "Subscriptions and queue groups, including those of other shards.",
+            MemoryRequests by "requests": "Tracked requests.",
+            MemoryStreams by "streams": "Streams, consumers and the message cache.",
+            MemoryConnections by "connections": "Connection state and interned subjects.",
+            MemorySubjects by "subjects": "The subject cache and its match sets.";
+        Gauge "layers_bytes",
+            "Memory used by TLS and WebSocket for partial input and pending output." => LayersBytes;
+        Gauge "routes_bytes", "Memory used by cached match sets, excluding the subject table." => RoutesBytes;
+        Gauge "messages_waiting_for_room",
+            "Large messages whose reading is paused until memory is available." => MessagesWaiting;
+        Gauge "emergency_level",
+            "Number of priority lanes, lowest first, that drop messages because of memory pressure."
+            => EmergencyLevel;
+        Gauge "receive_buffers", "Receive buffers currently enabled." => ReceiveBuffers;
+        Gauge "receive_buffers_free", "Receive buffers available for new input." => ReceiveBuffersFree;
+        Gauge "receive_fill_bytes",
+            "Current limit on the bytes read into one receive buffer." => ReceiveFillBytes;
+        Counter "receive_buffer_exhausted",
+            "Receives retried because no buffer was free." => ReceiveBufferExhausted;
+        Counter "buffer_pool_hits", "Outbox buffers reused from the pool." => BufferPoolHits;
+        Counter "buffer_pool_misses", "Outbox buffers newly allocated." => BufferPoolMisses;
+        Gauge "buffer_pool_free", "Unused outbox buffers in the pool." => BufferPoolFree;
+        Gauge "memory_huge_pages", "1 if the receive buffers are in reserved huge pages." => MemoryHugePages;
+    }
+    "Traffic between shards" {
+        Counter "mesh_messages_out", "Messages sent to other shards." => MeshMessagesOut;
+        Counter "mesh_messages_in", "Messages received from other shards." => MeshMessagesIn;
+        Counter "mesh_batches_out", "Batches sent to other shards." => MeshBatchesOut;
+        Gauge "mesh_pending_bytes",
+            "Bytes waiting for space in the queues to other shards." => MeshPendingBytes;
+        Gauge "mesh_depth_batches",
+            "Batches waiting for space in the queues to other shards." => MeshDepthBatches;
+        Counter "doorbells", "Times the shard woke another shard." => Doorbells;
+    }
+    "Event loop" {
+        Counter "turns", "Event-loop iterations (turns) that found work." => Turns;
+        Counter "waits", "Times the shard went to sleep." => Waits;
+        Counter "spins", "Event-loop iterations that found no work and did not sleep." => Spins;
+        Gauge "short_turns", "1 while the shard uses short turns to favour latency." => ShortTurns;
+        Counter "shortest_turns",
+            "Turns run with the smallest work budget because short turns took too long." => ShortestTurns;
+        Counter "messages_in_pieces",
+            "Messages delivered over several turns because of a large fan-out, including messages from \
+             other shards queued behind them." => MessagesInPieces;
+        Counter "clients_deferred",
+            "Times client input was deferred because the client or the shard had used up its work budget."
+            => ClientsDeferred;
+        Gauge "capturing", "1 while the shard is recording a capture." => Capturing;
+        Counter "capture_bytes", "Bytes written to the shard's capture." => CaptureBytes;
+    }
 }
 
 /// Upper bound of the first bucket, in nanoseconds; each further bucket doubles it.

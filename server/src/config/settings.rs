@@ -1,20 +1,29 @@
-//! The table of settings: one row each drives the file, the environment, the flags, `--help`,
-//! `print-config` and `docs/OPERATIONS.md`.
+//! The table of settings. Each row defines a TOML key, an environment variable, a flag, its help and its
+//! entry in `docs/reference/settings.md`.
+
+use ringbolt_shard::limits::RELOADABLE;
 
 /// One setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    /// Its key in the TOML file.
+    /// The key in the TOML file.
     pub key: &'static str,
-    /// Shape of its value, as shown in the help.
+    /// The value placeholder shown in the help.
     pub value: &'static str,
-    /// Empty: not set.
+    /// Empty if the setting is unset by default.
     pub default: &'static str,
     pub help: &'static str,
 }
 
+/// Settings that share a heading in the help and the reference.
+#[derive(Clone, Copy, Debug)]
+pub struct Topic {
+    pub title: &'static str,
+    pub settings: &'static [Setting],
+}
+
 impl Setting {
-    /// `--outbox-bytes-max`, without the dashes in front.
+    /// `--outbox-bytes-max`, without the leading dashes.
     pub fn flag(&self) -> String {
         self.key.replace('_', "-")
     }
@@ -27,556 +36,346 @@ impl Setting {
     pub fn find(key: &str) -> Option<&'static Setting> {
         SETTINGS.iter().find(|setting| setting.key == key)
     }
+
+    /// Whether a reload applies a new value. Other settings need a restart.
+    pub fn is_reloadable(&self) -> bool {
+        match self.key {
+            "log" | "open" | "access_file" | "auth_plaintext" => true,
+            "admin_token_file" | "admin_reader_token_file" | "admin_operators" | "admin_readers" => true,
+            "tls_watch" | "tls_handshake_threads" | "tls_native" | "tls_websocket" | "tls_admin" => false,
+            key => key.starts_with("tls_") || RELOADABLE.contains(&key),
+        }
+    }
 }
 
-const fn row(key: &'static str, value: &'static str, default: &'static str, help: &'static str) -> Setting {
-    Setting { key, value, default, help }
+/// Rows have the form `key: "VALUE" = "default", "Help.";`.
+macro_rules! settings {
+    ($($title:literal { $($key:ident: $value:literal = $default:literal, $help:literal;)* })*) => {
+        pub const SETTINGS: &[Setting] = &[$($(settings!(@row $key $value $default $help),)*)*];
+        pub const TOPICS: &[Topic] =
+            &[$(Topic { title: $title, settings: &[$(settings!(@row $key $value $default $help),)*] },)*];
+    };
+    (@row $key:ident $value:literal $default:literal $help:literal) => {
+        Setting { key: stringify!($key), value: $value, default: $default, help: $help }
+    };
 }
 
-pub const SETTINGS: &[Setting] = &[
-    row(
-        "cores",
-        "LIST",
-        "",
-        "Cores to pin shards to, one shard each: 0,1 or 0-3. Unset: all cores this process may use.",
-    ),
-    row("shards", "N", "", "Number of shards. With cores it must agree; alone it takes the first N cores."),
-    row(
-        "wait",
-        "MODE",
-        "balanced",
-        "How a shard waits: latency (never sleeps, a whole core), balanced (spins briefly, then sleeps), \
-         efficient (sleeps at once).",
-    ),
-    row(
-        "turns",
-        "LENGTH",
-        "auto",
-        "How much a busy shard does before it looks for new requests: short (others wait less), long (less \
-         CPU a message), auto (short while some client publishes only a little at a time).",
-    ),
-    row(
-        "native",
-        "ADDR|off",
-        "127.0.0.1:7700",
-        "Address of the native protocol, or off. Port 0: any free port.",
-    ),
-    row(
-        "native_unix",
-        "PATH",
-        "",
-        "Unix socket that also speaks the native protocol, for clients on this host. Unset: none.",
-    ),
-    row(
-        "nats",
-        "ADDR|off",
-        "127.0.0.1:4222",
-        "Address of the NATS client protocol, or off. Port 0: any free port.",
-    ),
-    row(
-        "nats_advertise",
-        "ADDR",
-        "",
-        "HOST:PORT told to NATS clients as where to connect. Unset: the bound address.",
-    ),
-    row(
-        "websocket",
-        "ADDR|off",
-        "off",
-        "Address of WebSocket clients, or off. They speak the NATS client protocol, or, unless that is off, \
-         the native one, with the subprotocol ringbolt or the path /native. Port 0: any free port.",
-    ),
-    row(
-        "websocket_advertise",
-        "ADDR",
-        "",
-        "HOST:PORT told to NATS clients as where to connect by WebSocket. Unset: the bound address.",
-    ),
-    row(
-        "websocket_origins",
-        "LIST",
-        "same",
-        "Whose pages in browsers may connect: same (as the address they connect to), https://HOST[:PORT], or \
-         *: any. With sites, same allows only those of them that are the same. A site that points its own \
-         name at this host passes as the same: naming sites is safer.",
-    ),
-    row(
-        "websocket_handshake_timeout",
-        "TIME",
-        "5s",
-        "Time a WebSocket client has until its request is whole, from when the server turns to it; \
-         hello_timeout runs meanwhile.",
-    ),
-    row(
-        "websocket_hello_timeout",
-        "TIME",
-        "",
-        "hello_timeout of WebSocket clients. Unset: as that of others.",
-    ),
-    row(
-        "websocket_ping_interval",
-        "TIME",
-        "",
-        "ping_interval of WebSocket clients. Unset: as that of others.",
-    ),
-    row(
-        "websocket_compression",
-        "yes|no",
-        "no",
-        "Whether messages are compressed for WebSocket clients that offer permessage-deflate.",
-    ),
-    row(
-        "websocket_demo",
-        "yes|no",
-        "no",
-        "Whether the WebSocket address serves the client for browsers at /ringbolt.js, and a page that \
-         uses it at /demo.",
-    ),
-    row(
-        "tls_cert_file",
-        "LIST",
-        "",
-        "Certificates of this server, as PEM files with those that sign them; with several, what a \
-         client asks for decides. Unset: no TLS.",
-    ),
-    row(
-        "tls_key_file",
-        "LIST",
-        "",
-        "The private keys of these certificates, as PEM files in the same order.",
-    ),
-    row("tls_ca_file", "PATH", "", "Certificates of those who sign clients' certificates."),
-    row("tls_crl_file", "PATH", "", "Lists of certificates that these have revoked."),
-    row(
-        "tls_verify",
-        "WORD",
-        "no",
-        "Whether clients show a certificate: no, yes, or map, where it also says which user a client is.",
-    ),
-    row(
-        "tls_pinned_keys",
-        "LIST",
-        "",
-        "SHA-256 of clients' public keys (SPKI) in hexadecimal; others are closed.",
-    ),
-    row(
-        "tls_timeout",
-        "TIME",
-        "5s",
-        "Time until the handshake is done, from when the server turns to a new connection.",
-    ),
-    row(
-        "tls_min_version",
-        "VERSION",
-        "1.2",
-        "Oldest version, 1.2 or 1.3; the native address takes 1.3 only.",
-    ),
-    row(
-        "tls_cipher_suites",
-        "LIST",
-        "",
-        "Cipher suites for TLS 1.2, the first preferred. Unset: all that are safe.",
-    ),
-    row(
-        "tls_curves",
-        "LIST",
-        "",
-        "Ways to agree on keys: X25519MLKEM768, SecP256r1MLKEM768, X25519, CurveP256, CurveP384. Unset: \
-         all but the second, in this order.",
-    ),
-    row(
-        "tls_handshake_first",
-        "WORD|TIME",
-        "no",
-        "Whether NATS clients begin TLS before they read INFO: no, yes, or those that do so within this time \
-         (auto: 50ms).",
-    ),
-    row(
-        "tls_nats",
-        "WORD",
-        "required",
-        "Whether NATS clients must use TLS, where there is a certificate: required or optional.",
-    ),
-    row(
-        "tls_native",
-        "WORD",
-        "required",
-        "Whether native clients use TLS, where there is a certificate: required or off.",
-    ),
-    row(
-        "tls_websocket",
-        "WORD",
-        "required",
-        "Whether WebSocket clients use TLS, where there is a certificate: required or off.",
-    ),
-    row("tls_admin", "WORD", "off", "Whether the admin address uses TLS: required or off."),
-    row(
-        "tls_watch",
-        "TIME|off",
-        "10s",
-        "How often the files of TLS are looked at, to be read again if they changed. SIGHUP reads them \
-         too.",
-    ),
-    row(
-        "tls_handshake_threads",
-        "N|auto",
-        "auto",
-        "Threads for handshakes; 0: the shards do them. auto: one for each core without a shard, 4 at \
-         most.",
-    ),
-    row(
-        "tls_handshakes_per_second_max",
-        "N",
-        "0",
-        "NATS clients that may begin a handshake in a second; others are told so and closed. 0: any number.",
-    ),
-    row(
-        "access_file",
-        "PATH",
-        "",
-        "File that says who may connect and what they may do, in the language of nats.conf: \
-         authorization, accounts, operator, resolver, oidc. Unset: everyone, everything.",
-    ),
-    row(
-        "auth_plaintext",
-        "yes|no",
-        "no",
-        "Whether native clients of other hosts may send passwords and tokens without TLS.",
-    ),
-    row(
-        "messages_per_second_max",
-        "LIST",
-        "",
-        "Messages a second that may be published: connection=N,user=N,account=N,server=N; user:NAME=N and \
-         account:NAME=N for one of them. 0 or unset: any number.",
-    ),
-    row("bytes_per_second_max", "LIST", "", "Likewise, bytes of headers and payloads: connection=1MiB."),
-    row(
-        "subscription_changes_per_second_max",
-        "N",
-        "0",
-        "Subscriptions a second that a connection may make or end; further ones wait. 0: any number.",
-    ),
-    row("rate_burst", "TIME", "1s", "What these rates allow in this time may come at once."),
-    row(
-        "rate_exceeded",
-        "POLICY",
-        "pause",
-        "What happens beyond a rate: pause (the connection is not read from), drop, or close.",
-    ),
-    row(
-        "audit_file",
-        "PATH",
-        "",
-        "File that security events are appended to as JSON lines, opened again at SIGUSR1. Unset: none.",
-    ),
-    row(
-        "audit_key_file",
-        "PATH",
-        "",
-        "Key that vouches for its lines, made by `keys new audit`. The server keeps replacing it: keep a \
-         copy of the first elsewhere.",
-    ),
-    row(
-        "audit_full",
-        "POLICY",
-        "count",
-        "What happens while events cannot be written: count them, or also refuse new connections.",
-    ),
-    row(
-        "open",
-        "yes|no",
-        "no",
-        "Whether other hosts may connect without saying who they are. Otherwise an address beyond loopback \
-         needs access_file or tls_verify.",
-    ),
-    row(
-        "core_dumps",
-        "yes|no",
-        "no",
-        "Whether a server that holds keys, passwords or tokens may dump core, and be traced or profiled by \
-         its own user.",
-    ),
-    row(
-        "proxy_trusted",
-        "LIST",
-        "",
-        "Addresses and networks of proxies: what they say in PROXY headers and X-Forwarded-For is \
-         believed.",
-    ),
-    row(
-        "proxy_protocol",
-        "LIST",
-        "",
-        "Where these proxies begin with a PROXY header of version 1 or 2: native, nats, websocket.",
-    ),
-    row(
-        "trusted_addresses",
-        "LIST",
-        "127.0.0.0/8,::1",
-        "Addresses and networks that connections_per_second_max and the limits address_… do not hold for; \
-         *: all; or none.",
-    ),
-    row(
-        "connections_per_second_max",
-        "N",
-        "5000",
-        "New connections a second of all other addresses together; those of ten seconds may come at once. \
-         0: any number.",
-    ),
-    row(
-        "address_connections_max",
-        "N",
-        "1024",
-        "Connections of one address. For IPv6 that is a /64, and a /48 has 16 times as much of each limit. \
-         0: any number.",
-    ),
-    row(
-        "address_connections_per_second_max",
-        "N",
-        "100",
-        "New connections a second of one address; those of ten seconds may come at once. 0: any number.",
-    ),
-    row(
-        "address_unadmitted_max",
-        "N",
-        "64",
-        "Connections of one address that are in a handshake or yet to say who they are. 0: any number.",
-    ),
-    row(
-        "address_failures_per_minute_max",
-        "N",
-        "10",
-        "Wrong credentials a minute from one address; beyond that, none of it are checked. 0: any number.",
-    ),
-    row(
-        "address_requests_per_second_max",
-        "N",
-        "50",
-        "Requests a second of one address to the admin address; others are answered 429. 0: any number.",
-    ),
-    row("admin", "ADDR|off", "127.0.0.1:9090", "Address of health, metrics and monitoring pages, or off."),
-    row(
-        "admin_token_file",
-        "PATH",
-        "",
-        "File with the bearer token of operators, for dead letters, reload and kick over TCP. Where other \
-         hosts reach the admin address, all pages but probes need credentials.",
-    ),
-    row(
-        "admin_reader_token_file",
-        "PATH",
-        "",
-        "File with a bearer token that may read the monitoring pages, and change nothing.",
-    ),
-    row(
-        "admin_operators",
-        "LIST",
-        "",
-        "DNS names, mail addresses or URIs: a certificate by tls_ca_file that has one may do what the \
-         token of admin_token_file may. Needs tls_admin.",
-    ),
-    row("admin_readers", "LIST", "", "Likewise, what the token of admin_reader_token_file may."),
-    row(
-        "admin_hosts",
-        "LIST",
-        "",
-        "Names by which the admin address may be asked, beside localhost, addresses and the name of this \
-         host; *: any.",
-    ),
-    row(
-        "admin_origins",
-        "LIST",
-        "",
-        "Pages in browsers that may read the monitoring pages, as https://HOST[:PORT]; *: any.",
-    ),
-    row("admin_base_path", "PATH", "", "What the paths of the monitoring pages begin with."),
-    row("name", "TEXT", "ringbolt", "Name of this server, as told to clients."),
-    row("log", "FILTER", "info", "What is logged: error, warn, info, debug, or a tracing filter."),
-    row(
-        "traced_payload_bytes_max",
-        "N",
-        "8192",
-        "Bytes of a payload that are logged, where the filter has clients=trace; 8192 at most.",
-    ),
-    row("log_format", "FORMAT", "text", "text, json, or nats: lines as nats-server writes them."),
-    row("log_file", "PATH", "", "File to log to, opened again at SIGUSR1. Unset: standard error."),
-    row("pid_file", "PATH", "", "File to write the process id to."),
-    row("ports_file", "PATH", "", "File to write the bound addresses to, as JSON, once the server is ready."),
-    row(
-        "nats_ports_directory",
-        "PATH",
-        "",
-        "Directory to write nats-server_<pid>.ports to: where clients and tools connect, as URLs in JSON.",
-    ),
-    row("huge_pages", "try|off", "try", "Whether receive buffers try reserved huge pages first."),
-    row("connections_max", "N", "16384", "Connections a shard accepts; the open-file limit may lower it."),
-    row("nats_connections_max", "N", "65536", "Connections of NATS clients, on all shards together."),
-    row(
-        "closed_connections_max",
-        "N",
-        "10000",
-        "Closed NATS connections that monitoring shows; each shard keeps its part, in 1/16 of its memory.",
-    ),
-    row("subscriptions_max", "N", "65536", "Subscriptions a connection may hold."),
-    row("nats_pattern_tokens_max", "N", "65536", "Tokens of a pattern that a NATS client subscribes to."),
-    row("interned_subjects_max", "N", "4096", "Subject numbers a connection may define."),
-    row("subjects_max", "N", "262144", "Subjects a shard keeps routes of; twice that for all accounts."),
-    row("payload_bytes_max", "SIZE", "1MiB", "Largest payload."),
-    row(
-        "control_line_bytes_max",
-        "SIZE",
-        "4KiB",
-        "Longest arguments of one operation of a NATS client: subject, reply subject, options.",
-    ),
-    row("outbox_bytes_max", "SIZE", "64MiB", "Bytes queued for one connection before slow_consumer decides."),
-    row(
-        "slow_consumer",
-        "POLICY",
-        "hold",
-        "What happens when an outbox is full: hold, disconnect, drop-oldest, drop-newest, or \
-         pause-publisher. A subscription may choose its own.",
-    ),
-    row(
-        "pause_publisher_by_clients",
-        "yes|no",
-        "no",
-        "Whether a subscription may choose pause-publisher, with which it can stop its publishers.",
-    ),
-    row(
-        "slow_consumer_by_subject",
-        "LIST",
-        "",
-        "Other policies for some subjects: metrics.>=drop-oldest,audit.*=pause-publisher; the first pattern \
-         that matches counts.",
-    ),
-    row(
-        "shared_payload_bytes_min",
-        "SIZE",
-        "8KiB",
-        "Payloads from this size on are copied to no receiver; smaller ones are, unless many get the same.",
-    ),
-    row(
-        "outbox_segment_bytes",
-        "SIZE",
-        "64KiB",
-        "Bytes gathered in one buffer of an outbox; 8KiB at most while outboxes hold much.",
-    ),
-    row(
-        "mesh_pending_bytes_max",
-        "SIZE",
-        "8MiB",
-        "Bytes waiting for another shard before all who add to them are held back; less where memory or \
-         outbox_bytes_max is little.",
-    ),
-    row("mesh_batch_bytes", "SIZE", "64KiB", "Bytes sent to another shard at once; less in short turns."),
-    row(
-        "mesh_ring_batches",
-        "N",
-        "4",
-        "Batches a link between two shards holds; a power of two; fewer where memory or outbox_bytes_max \
-         is little.",
-    ),
-    row("receive_buffer_bytes", "SIZE", "32KiB", "Size of a receive buffer."),
-    row(
-        "receive_buffers",
-        "N",
-        "128",
-        "Receive buffers a shard; a power of two. Fewer are used while their bytes have no room to wait.",
-    ),
-    row("hello_timeout", "TIME", "5s", "Time a client has from accept until it is admitted."),
-    row("ping_interval", "TIME", "30s", "Silence after which a client is asked whether it lives."),
-    row("ping_outstanding_max", "N", "2", "Unanswered pings after which a connection is closed."),
-    row("drain_time_max", "TIME", "10s", "Time a graceful stop may take before what is left is cut."),
-    row(
-        "lame_duck_grace",
-        "TIME",
-        "10s",
-        "Time between telling NATS clients to leave (SIGUSR2) and closing the first of them.",
-    ),
-    row("lame_duck_time", "TIME", "2m", "Time over which the clients are closed after that."),
-    row(
-        "send_stall_time_max",
-        "TIME",
-        "10s",
-        "Time a client may take no bytes while some wait, whatever its policy.",
-    ),
-    row(
-        "lane_shares_min",
-        "PERCENTS",
-        "0,10,10,5,2",
-        "Least share of bytes that each lane gets while it waits: critical, high, normal, low, background; \
-         at most 50 in all. The rest goes to the most important lane that waits.",
-    ),
-    row(
-        "work_bytes_max",
-        "SIZE",
-        "256MiB",
-        "Bytes of messages a shard keeps until they are acknowledged, three eighths of its memory at most; \
-         beyond, the group that takes most drops its least important.",
-    ),
-    row(
-        "memory_bytes_max",
-        "SIZE",
-        "auto",
-        "Memory for all that the server keeps for clients; the shards have equal parts of seven eighths, and \
-         what is on its way between them the rest. Where there is TLS or WebSocket, that takes an eighth \
-         of its own. `auto`: three quarters of the cgroup's memory.max, or \
-         half of the machine's memory. Short of it, who holds much and takes nothing is closed, and lanes \
-         are shed, the least important first. As it was at the start, cached routes of an account take a \
-         sixteenth at most.",
-    ),
-    row(
-        "dead_letters_bytes_max",
-        "SIZE",
-        "16MiB",
-        "Bytes of dead letters a shard keeps to be shown and replayed, a sixteenth of its memory at most; \
-         beyond, the oldest go. 0: none.",
-    ),
-    row(
-        "dead_letters",
-        "memory|stream",
-        "memory",
-        "Where dead letters are kept. Those of durable groups are in the stream DEAD_LETTERS in any case.",
-    ),
-    row("streams_directory", "PATH", "", "Folder that streams are kept in. Unset: there are no streams."),
-    row(
-        "streams_sync",
-        "WORD|TIME",
-        "always",
-        "What is acknowledged is synced to the disk: always, within this time, or when the os likes.",
-    ),
-    row("streams_domain", "TEXT", "", "The JetStream API also answers under $JS.DOMAIN.API."),
-    row("streams_strict", "yes|no", "yes", "Whether requests with unknown fields are refused."),
-    row(
-        "streams_memory_bytes_max",
-        "SIZE",
-        "auto",
-        "Bytes of messages in all memory streams. `auto`: the part of memory_bytes_max that streams have.",
-    ),
-    row("streams_file_bytes_max", "SIZE", "auto", "Likewise in file streams. `auto`: the size of the disk."),
-    row("streams_ack_pending_max", "N", "0", "Largest max_ack_pending of a consumer. 0: any."),
-    row("streams_request_batch_max", "N", "0", "Most messages that one pull may ask for. 0: any number."),
-    row("streams_duplicate_window_max", "TIME", "", "Longest duplicate_window of a stream. Unset: any."),
-    row(
-        "capture_directory",
-        "PATH",
-        "",
-        "Folder that each shard records itself to from the start on, for bug reports. Not set: none does.",
-    ),
-    row(
-        "capture_bytes_max",
-        "SIZE",
-        "1GiB",
-        "Length of a shard's capture; it ends there, the server goes on.",
-    ),
-    row(
-        "capture_payloads",
-        "WORD",
-        "lengths",
-        "What captures hold of payloads: their lengths, or kept for all of them.",
-    ),
-];
+settings! {
+    "Listeners" {
+        nats: "ADDR|off" = "127.0.0.1:4222", "Listen address for NATS clients. Port 0 picks a free port.";
+        nats_advertise: "ADDR" = "",
+            "HOST:PORT advertised to NATS clients. If unset, the listen address is advertised.";
+        native: "ADDR|off" = "127.0.0.1:7700",
+            "Listen address for native protocol clients. Port 0 picks a free port.";
+        native_unix: "PATH" = "", "Path of an additional Unix socket for native protocol clients.";
+        name: "TEXT" = "ringbolt", "Server name reported to clients.";
+    }
+    "Shards and scheduling" {
+        cores: "LIST" = "",
+            "CPU cores to run on, such as 0,1 or 0-3. Each core gets one shard, which always stays pinned \
+             to it. If unset, shards start pinned to the available cores, and a shard releases its pin \
+             while other programs compete for its core.";
+        shards: "N" = "",
+            "Number of shards (event-loop threads). It must match `cores` if both are set. If neither is \
+             set, the server uses as many as the CPU affinity mask, the cgroup CPU quota, memory and \
+             RLIMIT_MEMLOCK allow.";
+        wait: "MODE" = "balanced",
+            "How an idle shard waits for work. `latency` never sleeps and uses a whole core, `balanced` \
+             spins briefly and then sleeps, `efficient` sleeps immediately.";
+        turns: "LENGTH" = "auto",
+            "How much work a busy shard does per event-loop iteration. `short` lowers latency, `long` \
+             lowers CPU time per message, `auto` uses short turns while an interactive client is \
+             publishing.";
+    }
+    "Streams" {
+        streams_directory: "PATH" = "", "Directory for stream storage. Setting it enables JetStream.";
+        streams_sync: "always|os|TIME" = "always",
+            "When stream writes are synced to disk: `always` (before they are acknowledged), within a time \
+             such as 2s, or `os` (left to the kernel).";
+        streams_domain: "TEXT" = "", "JetStream domain. The API is also served under `$JS.DOMAIN.API`.";
+        streams_strict: "yes|no" = "yes", "Reject JetStream API requests that contain unknown fields.";
+        streams_memory_bytes_max: "SIZE" = "auto",
+            "Maximum total size of messages in memory streams. `auto` is the share of `memory_bytes_max` \
+             reserved for streams.";
+        streams_file_bytes_max: "SIZE" = "auto",
+            "Maximum total size of messages in file streams. `auto` is the size of the disk.";
+        streams_ack_pending_max: "N" = "0", "Largest `max_ack_pending` a consumer may set. 0 means no limit.";
+        streams_request_batch_max: "N" = "0", "Largest batch a pull request may ask for. 0 means no limit.";
+        streams_duplicate_window_max: "TIME" = "",
+            "Longest `duplicate_window` a stream may set. If unset, there is no limit.";
+    }
+    "WebSocket" {
+        websocket: "ADDR|off" = "off",
+            "Listen address for WebSocket clients. Port 0 picks a free port. Clients use the NATS protocol \
+             by default. The subprotocol `ringbolt` or the path /native selects the native protocol, if a \
+             native listener is enabled.";
+        websocket_advertise: "ADDR" = "",
+            "HOST:PORT advertised to NATS clients that use WebSocket. If unset, the listen address is \
+             advertised.";
+        websocket_origins: "LIST" = "same",
+            "Browser origins allowed to connect: `https://HOST[:PORT]`, `same` (the origin must match the \
+             Host header) or `*` (any). If `same` is combined with origins, both checks apply. Listing \
+             origins is safer, because `same` does not prevent DNS rebinding.";
+        websocket_handshake_timeout: "TIME" = "5s",
+            "Time allowed for the HTTP upgrade request, counted from when the server starts reading it. \
+             `hello_timeout` applies at the same time.";
+        websocket_hello_timeout: "TIME" = "", "Overrides `hello_timeout` for WebSocket clients.";
+        websocket_ping_interval: "TIME" = "", "Overrides `ping_interval` for WebSocket clients.";
+        websocket_compression: "yes|no" = "no",
+            "Compress messages for WebSocket clients that offer permessage-deflate.";
+        websocket_demo: "yes|no" = "no",
+            "Serve the browser client at /ringbolt.js and a demo page at /demo on the WebSocket listener.";
+    }
+    "TLS" {
+        tls_cert_file: "LIST" = "",
+            "Server certificate chains (PEM). Setting this enables TLS. With several files, the client's \
+             handshake determines which one is used.";
+        tls_key_file: "LIST" = "",
+            "Private keys (PEM) of the certificates. List them in the order of `tls_cert_file`.";
+        tls_ca_file: "PATH" = "", "CA certificates (PEM) used to verify client certificates.";
+        tls_crl_file: "PATH" = "",
+            "Certificate revocation lists that client certificates are checked against.";
+        tls_verify: "no|yes|map" = "no",
+            "Require client certificates: `no`, `yes`, or `map`, which also takes the user name from the \
+             certificate.";
+        tls_pinned_keys: "LIST" = "",
+            "SHA-256 digests (hex) of the allowed client public keys (SPKI). Clients with other keys are \
+             disconnected.";
+        tls_timeout: "TIME" = "5s",
+            "Time allowed for the TLS handshake, counted from when the server starts handling the \
+             connection.";
+        tls_min_version: "VERSION" = "1.2",
+            "Minimum TLS version: 1.2 or 1.3. The native listener always requires 1.3.";
+        tls_cipher_suites: "LIST" = "",
+            "TLS 1.2 cipher suites in order of preference. If unset, all supported suites are enabled.";
+        tls_curves: "LIST" = "",
+            "Key exchange groups in order of preference. If unset, the server uses X25519MLKEM768, X25519, \
+             CurveP256 and CurveP384. SecP256r1MLKEM768 is also supported.";
+        tls_handshake_first: "no|yes|auto|TIME" = "no",
+            "Expect NATS clients to start TLS before the server sends INFO: `no`, `yes`, or a time to wait \
+             for the handshake before falling back to sending INFO first (`auto` is 50ms).";
+        tls_nats: "required|optional" = "required",
+            "TLS on the NATS listener when a certificate is configured: `required` or `optional`.";
+        tls_native: "required|off" = "required",
+            "TLS on the native listener when a certificate is configured: `required` or `off`.";
+        tls_websocket: "required|off" = "required",
+            "TLS on the WebSocket listener when a certificate is configured: `required` or `off`.";
+        tls_admin: "required|off" = "off", "TLS on the admin listener: `required` or `off`.";
+        tls_watch: "TIME|off" = "10s",
+            "How often certificate, key and CRL files are checked for changes and reloaded. SIGHUP also \
+             reloads them.";
+        tls_handshake_threads: "N|auto" = "auto",
+            "Worker threads for TLS handshakes. With 0, handshakes run on the shards. `auto` is one thread \
+             per core that has no shard, up to 4.";
+        tls_handshakes_per_second_max: "N" = "0",
+            "Maximum TLS handshakes per second from NATS clients. Further clients receive an error and are \
+             disconnected. 0 means no limit.";
+    }
+    "Authentication and audit" {
+        access_file: "PATH" = "",
+            "File with users, accounts and permissions. It uses nats.conf syntax and may contain \
+             `authorization`, `accounts`, `operator`, `resolver` and `oidc`. If unset, clients need no \
+             credentials and have all permissions.";
+        open: "yes|no" = "no",
+            "Allow unauthenticated clients from other hosts. With `no`, a client listener on a non-loopback \
+             address requires `access_file` or `tls_verify`.";
+        auth_plaintext: "yes|no" = "no",
+            "Allow native clients on other hosts to send passwords and tokens without TLS.";
+        core_dumps: "yes|no" = "no",
+            "Allow core dumps, and tracing or profiling by the same user, even when the server holds keys, \
+             passwords or tokens.";
+        audit_file: "PATH" = "",
+            "File that security events are appended to as JSON lines. SIGUSR1 reopens it. Requires \
+             `audit_key_file`.";
+        audit_key_file: "PATH" = "",
+            "Key that authenticates the audit log, created with `keys new audit`. The server overwrites it \
+             as the key advances, so keep a copy of the original on another host for `audit verify`.";
+        audit_full: "POLICY" = "count",
+            "Action while audit events cannot be written: `count` counts the lost events, `refuse` also \
+             refuses new connections.";
+    }
+    "Proxies and per-address limits" {
+        proxy_trusted: "LIST" = "",
+            "Addresses and networks of proxies whose PROXY protocol and X-Forwarded-For headers are \
+             trusted.";
+        proxy_protocol: "LIST" = "",
+            "Listeners on which trusted proxies must send a PROXY protocol header (v1 or v2): `native`, \
+             `nats`, `websocket`.";
+        trusted_addresses: "LIST" = "127.0.0.0/8,::1",
+            "Addresses and networks exempt from `connections_per_second_max` and the `address_*` limits. \
+             Also accepts `*` (all) or `none`.";
+        connections_per_second_max: "N" = "5000",
+            "Maximum new connections per second from all untrusted addresses together. Bursts of ten times \
+             this number are allowed. 0 means no limit.";
+        address_connections_max: "N" = "1024",
+            "Maximum open connections per client address. In all per-address limits an IPv6 /64 counts as \
+             one address, and a /48 gets 16 times the limit. 0 means no limit.";
+        address_connections_per_second_max: "N" = "100",
+            "Maximum new connections per second per client address. Bursts of ten times this number are \
+             allowed. 0 means no limit.";
+        address_unadmitted_max: "N" = "64",
+            "Maximum connections per client address that have not finished the handshake and login. 0 means \
+             no limit.";
+        address_failures_per_minute_max: "N" = "10",
+            "Maximum failed logins per minute per client address. Further logins from that address are \
+             rejected without being checked. 0 means no limit.";
+        address_requests_per_second_max: "N" = "50",
+            "Maximum admin API requests per second per client address. Further requests get status 429. 0 \
+             means no limit.";
+    }
+    "Rate limits" {
+        messages_per_second_max: "LIST" = "",
+            "Maximum published messages per second, as SCOPE=N pairs such as \
+             connection=1000,account:ORDERS=50000. The scopes are `connection`, `user`, `account`, \
+             `server`, `user:NAME` and `account:NAME`. 0 or unset means no limit.";
+        bytes_per_second_max: "LIST" = "",
+            "Maximum published header and payload bytes per second, as SCOPE=SIZE pairs such as \
+             connection=1MiB. It takes the same scopes as `messages_per_second_max`.";
+        subscription_changes_per_second_max: "N" = "0",
+            "Maximum subscribe and unsubscribe operations per second per connection. Further operations are \
+             delayed. 0 means no limit.";
+        rate_burst: "TIME" = "1s",
+            "Burst size of the rate limits, as a time: with 2s, two seconds' worth of traffic may arrive at \
+             once.";
+        rate_exceeded: "POLICY" = "pause",
+            "Action when a publisher exceeds a rate limit: `pause` reading from it, `drop` the message, or \
+             `close` the connection.";
+    }
+    "Client limits" {
+        connections_max: "N" = "16384", "Maximum connections per shard. The open-file limit may lower it.";
+        nats_connections_max: "N" = "65536", "Maximum NATS client connections across all shards.";
+        subscriptions_max: "N" = "65536", "Maximum subscriptions per connection.";
+        nats_pattern_tokens_max: "N" = "65536", "Maximum tokens in the subject of a NATS subscription.";
+        interned_subjects_max: "N" = "4096",
+            "Maximum subjects a native connection may intern (refer to by number).";
+        payload_bytes_max: "SIZE" = "1MiB", "Maximum message payload size.";
+        control_line_bytes_max: "SIZE" = "4KiB",
+            "Maximum length of the arguments in a NATS protocol line, such as the subject and reply subject \
+             or the CONNECT options.";
+    }
+    "Timeouts and shutdown" {
+        hello_timeout: "TIME" = "5s",
+            "Time a client has to finish its handshake and login after the connection is accepted.";
+        ping_interval: "TIME" = "30s", "Idle time after which the server pings a client.";
+        ping_outstanding_max: "N" = "2", "Unanswered pings after which a client is disconnected.";
+        drain_time_max: "TIME" = "10s",
+            "Time limit for a graceful shutdown. Remaining connections are then closed.";
+        lame_duck_grace: "TIME" = "10s",
+            "Delay between announcing lame duck mode (SIGUSR2) to NATS clients and disconnecting the first \
+             client.";
+        lame_duck_time: "TIME" = "2m",
+            "Period over which lame duck mode disconnects clients, after `lame_duck_grace`.";
+    }
+    "Delivery" {
+        outbox_bytes_max: "SIZE" = "64MiB",
+            "Maximum bytes queued for one connection (its outbox) before the `slow_consumer` policy \
+             applies.";
+        slow_consumer: "POLICY" = "hold",
+            "Policy for a subscriber that cannot keep up: `hold` (slow its publishers briefly, and \
+             disconnect it if its outbox still fills), `disconnect`, `drop-oldest`, `drop-newest` or \
+             `pause-publisher`. A subscription may choose its own policy.";
+        slow_consumer_by_subject: "LIST" = "",
+            "Slow consumer policies by subject, such as `metrics.>=drop-oldest,audit.*=pause-publisher`. \
+             The first matching pattern applies.";
+        pause_publisher_by_clients: "yes|no" = "no",
+            "Allow subscriptions to choose the `pause-publisher` policy, which lets a subscriber block its \
+             publishers.";
+        send_stall_time_max: "TIME" = "10s",
+            "Disconnect a client that reads nothing for this long while data is queued for it, whatever its \
+             slow consumer policy.";
+        lane_shares_min: "PERCENTS" = "0,10,10,5,2",
+            "Minimum percentage of sent bytes for each priority lane that has queued messages, in the order \
+             critical, high, normal, low, background. The sum may not exceed 50. The rest goes to the \
+             highest-priority lane with queued messages.";
+        work_bytes_max: "SIZE" = "256MiB",
+            "Maximum size of unacknowledged ack group messages per shard, capped at 3/8 of the shard's \
+             memory. At the limit, the largest group drops its lowest-priority messages.";
+        dead_letters: "memory|stream" = "memory",
+            "Where dead letters are stored. `stream` uses the DEAD_LETTERS stream and requires \
+             `streams_directory`. Durable groups always use that stream.";
+        dead_letters_bytes_max: "SIZE" = "16MiB",
+            "Maximum size of dead letters in memory per shard, capped at 1/16 of the shard's memory. At the \
+             limit, the oldest are discarded. 0 keeps none.";
+    }
+    "Memory and buffers" {
+        memory_bytes_max: "SIZE" = "auto",
+            "Memory limit for messages and client state. `auto` is 3/4 of the cgroup limit, or half of the \
+             host's RAM if there is none. 1/8 is reserved for traffic between shards and another 1/8 for \
+             TLS and WebSocket if enabled; the shards share the rest equally. Near the limit, a shard \
+             disconnects stalled clients that hold much memory and drops messages, lowest priority first. \
+             Each account's subject cache is capped at 1/16 of a shard's memory at startup.";
+        subjects_max: "N" = "262144",
+            "Maximum subjects whose matching subscriptions a shard caches per account. All accounts \
+             together may use twice this number. A low memory limit reduces it.";
+        shared_payload_bytes_min: "SIZE" = "8KiB",
+            "Payloads of at least this size are shared between subscribers instead of copied. Smaller \
+             payloads are shared only in a large fan-out.";
+        outbox_segment_bytes: "SIZE" = "64KiB",
+            "Size of one outbox buffer. It is reduced to 8KiB while outboxes use much memory.";
+        mesh_pending_bytes_max: "SIZE" = "8MiB",
+            "Maximum bytes queued for another shard before publishers to that shard are paused. A low \
+             `memory_bytes_max` or `outbox_bytes_max` reduces it.";
+        mesh_batch_bytes: "SIZE" = "64KiB",
+            "Size of a batch sent to another shard. Short turns use smaller batches.";
+        mesh_ring_batches: "N" = "4",
+            "Batches in the queue between two shards; must be a power of two. A low `memory_bytes_max` or \
+             `outbox_bytes_max` reduces it.";
+        receive_buffer_bytes: "SIZE" = "32KiB", "Size of one socket receive buffer.";
+        receive_buffers: "N" = "128",
+            "Receive buffers per shard; must be a power of two. Fewer are used while there is little memory \
+             left for deferred input.";
+        huge_pages: "try|off" = "try",
+            "With `try`, receive buffers use reserved huge pages (vm.nr_hugepages) if available.";
+    }
+    "Admin API" {
+        admin: "ADDR|off" = "127.0.0.1:9090",
+            "HTTP listen address for health and metrics. It also serves the NATS monitoring pages and the \
+             admin operations.";
+        admin_token_file: "PATH" = "",
+            "File with the administrator's bearer token, needed over TCP for dead letters, reload and kick. \
+             On a non-loopback admin address, every path except /healthz and /readyz requires credentials.";
+        admin_reader_token_file: "PATH" = "",
+            "File with a bearer token for read-only access to the admin API.";
+        admin_operators: "LIST" = "",
+            "Client certificate names (DNS, email or URI) with administrator access to the admin API. \
+             Requires `tls_admin` and `tls_ca_file`.";
+        admin_readers: "LIST" = "",
+            "Client certificate names (DNS, email or URI) with read-only access to the admin API. Requires \
+             `tls_admin` and `tls_ca_file`.";
+        admin_hosts: "LIST" = "",
+            "Host header values accepted in addition to localhost, IP addresses and this host's name. `*` \
+             accepts any.";
+        admin_origins: "LIST" = "",
+            "Browser origins allowed to read the monitoring pages (CORS), as `https://HOST[:PORT]`. `*` \
+             allows any.";
+        admin_base_path: "PATH" = "", "URL path prefix of the monitoring pages.";
+        closed_connections_max: "N" = "10000",
+            "Number of closed NATS connections kept for /connz. They are divided among the shards and use \
+             at most 1/16 of a shard's memory.";
+    }
+    "Logging and diagnostics" {
+        log: "FILTER" = "info",
+            "Log level: error, warn, info or debug. A tracing filter such as `info,clients=trace` is also \
+             accepted.";
+        log_format: "FORMAT" = "text", "Log format: `text`, `json`, or `nats` (the format of nats-server).";
+        log_file: "PATH" = "", "File to log to instead of standard error. SIGUSR1 reopens it.";
+        traced_payload_bytes_max: "N" = "8192",
+            "Payload bytes logged per message when the log filter contains `clients=trace`, up to 8192.";
+        pid_file: "PATH" = "", "File to write the process ID to.";
+        ports_file: "PATH" = "", "File to write the listen addresses to, as JSON, once the server is ready.";
+        nats_ports_directory: "PATH" = "",
+            "Directory for a ports file in the format of nats-server (`nats-server_<pid>.ports`), which \
+             lists the listener URLs as JSON.";
+        capture_directory: "PATH" = "",
+            "Directory where each shard records its input from startup, for use with `replay`. It cannot be \
+             combined with `streams_directory`.";
+        capture_bytes_max: "SIZE" = "1GiB",
+            "Maximum size of one shard's capture. At the limit, recording stops and the server keeps \
+             running.";
+        capture_payloads: "lengths|kept" = "lengths",
+            "What a capture records of payloads: `lengths` only, or `kept` for the full content.";
+    }
+}
 
 #[cfg(test)]
 mod tests {

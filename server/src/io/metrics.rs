@@ -131,7 +131,7 @@ impl Collector for ShardCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let loaded: Vec<Counters> = self.shards.iter().map(|shared| shared.load()).collect();
         self.encode_counters(&mut encoder, &loaded)?;
-        let help = "How long a turn of a shard's loop took";
+        let help = "Duration of event-loop iterations that found work";
         let mut metric =
             encoder.encode_descriptor("turn_duration_seconds", help, None, MetricType::Histogram)?;
         for (shard, counters) in loaded.iter().enumerate() {
@@ -152,18 +152,22 @@ impl Collector for ShardCollector {
             )?;
         }
         let gauges = [
-            ("start_time_seconds", "When the server started, Unix time", self.started_unix_seconds),
-            ("uptime_seconds", "How long it has run", self.started.elapsed().as_secs_f64()),
+            ("start_time_seconds", "Server start time as a Unix timestamp", self.started_unix_seconds),
+            ("uptime_seconds", "Time since the server started", self.started.elapsed().as_secs_f64()),
         ];
         for (name, help, value) in gauges {
             let metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             ConstGauge::new(value).encode(metric)?;
         }
-        let help = "Lines of the log that could not be written in time";
+        let help = "Log lines dropped because the log was too slow or not writable";
         let metric = encoder.encode_descriptor("log_lines_dropped", help, None, MetricType::Counter)?;
         ConstCounter::new(log::lines_dropped()).encode(metric)?;
-        let mut metric =
-            encoder.encode_descriptor("build_info", "The version that runs", None, MetricType::Gauge)?;
+        let mut metric = encoder.encode_descriptor(
+            "build_info",
+            "Always 1, labelled with the server version",
+            None,
+            MetricType::Gauge,
+        )?;
         let labels = [("version", env!("CARGO_PKG_VERSION"))];
         ConstGauge::new(1i64).encode(metric.encode_family(&labels)?)
     }

@@ -25,8 +25,8 @@ impl Collector for Safety {
         let open = self.open.each_ref().map(|open| Some(open.load(Ordering::Relaxed).into()));
         let ends = Listener::ALL.map(|listener| Some(self.protections.terms(listener)?.not_after_seconds));
         for (name, help, values) in [
-            ("listener_open", "1 if other hosts may come without saying who they are", open),
-            ("tls_certificate_not_after_seconds", "When the first certificate expires, Unix time", ends),
+            ("listener_open", "1 if the listener accepts unauthenticated clients from other hosts", open),
+            ("tls_certificate_not_after_seconds", "Earliest certificate expiry as a Unix timestamp", ends),
         ] {
             let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for (listener, value) in Listener::ALL.into_iter().zip(values) {
@@ -36,8 +36,8 @@ impl Collector for Safety {
             }
         }
         let gauges = [
-            ("grants", "Connections that a JWT, a callout or a provider vouches for"),
-            ("logins_waiting", "Logins that wait for a callout, a resolver or a shard"),
+            ("grants", "Connections authenticated by a JWT, an auth callout or an OIDC provider"),
+            ("logins_waiting", "Logins waiting for an auth callout, an account resolver or a shard"),
         ];
         for ((name, help), count) in gauges.into_iter().zip(&self.post.counts) {
             ConstGauge::new(count.load(Ordering::Relaxed) as i64).encode(encoder.encode_descriptor(
@@ -50,22 +50,22 @@ impl Collector for Safety {
         for (name, help, count) in [
             (
                 "audit_lost",
-                "Events that the audit log has not got",
+                "Events that could not be written to the audit log",
                 self.post.unaudited.load(Ordering::Relaxed),
             ),
             (
                 "system_events_lost",
-                "Events that the system account has not got",
+                "Events that could not be published to the system account",
                 self.post.unpublished.load(Ordering::Relaxed),
             ),
             (
                 "tls_watch_failures",
-                "Times changed files of TLS could not be used",
+                "Times changed TLS files could not be loaded",
                 self.protections.failures(),
             ),
             (
                 "admin_refused",
-                "Requests refused for their token or rate",
+                "Admin API requests rejected with status 401, 403 or 429",
                 self.refused.load(Ordering::Relaxed),
             ),
         ] {
