@@ -1,4 +1,4 @@
-//! `ringbolt-server audit verify`: whether an audit log is as the server wrote it.
+//! `ringbolt-server audit verify`: detects tampering with an audit log.
 
 use super::words::say;
 use crate::audit::{Expected, State, Verifier};
@@ -10,31 +10,19 @@ use std::path::PathBuf;
 
 const FINDINGS_SHOWN_MAX: u64 = 100;
 
-const HELP: &str = "\
-Finds lines of an audit log that were changed, removed or inserted, and a tail that was cut
-
-{usage-heading} ringbolt-server audit verify --key FILE [OPTIONS] LOG...
-
-  LOG...               The files of the log, the oldest first
-  --key FILE           The copy of audit_key_file that was made before the server first used it
-  --checkpoints FILE   Lines from $SYS.AUDIT.CHECKPOINT that were kept elsewhere: each must be there
-  --part               Older files were thrown away: the log need not begin with its first line
-  --running            The server still writes: the log need not end with its stop
-
-Exits with 0 if it finds nothing, and with 1 otherwise.
-";
-
 pub fn command() -> Command {
-    let paths = [arg!(--key <FILE>).required(true), arg!(--checkpoints <FILE>), arg!(<LOG>...)];
+    let paths = [
+        arg!(--key <FILE> "Copy of audit_key_file made before the server first used it").required(true),
+        arg!(--checkpoints <FILE> "Saved $SYS.AUDIT.CHECKPOINT messages that must all appear in the log"),
+        arg!(<LOG>... "Log files, oldest first"),
+    ];
     let verify = Command::new("verify")
-        .help_template(HELP)
+        .about("Detect changed, removed or inserted lines and truncation in an audit log")
+        .after_help("Exit status: 0 if the log is intact, 1 otherwise.")
         .args(paths.map(|path| path.value_parser(value_parser!(PathBuf))))
-        .args([arg!(--part), arg!(--running)]);
-    Command::new("audit")
-        .about("Checks an audit log")
-        .help_template(HELP)
-        .subcommand_required(true)
-        .subcommand(verify)
+        .arg(arg!(--part "Accept a log whose oldest files have been deleted"))
+        .arg(arg!(--running "Accept a log that the server is still writing"));
+    Command::new("audit").about("Verify an audit log").subcommand_required(true).subcommand(verify)
 }
 
 pub fn main(matches: &ArgMatches) -> Result<String, String> {
@@ -66,7 +54,7 @@ pub fn main(matches: &ArgMatches) -> Result<String, String> {
     }
     let until = verifier.end()?;
     if findings > 0 {
-        return Err(format!("the log is not as it was written; findings: {findings}"));
+        return Err(format!("the audit log failed verification; findings: {findings}"));
     }
-    Ok(format!("{lines} lines are as they were written, until {until}\n"))
+    Ok(format!("{lines} lines verified, up to {until}\n"))
 }

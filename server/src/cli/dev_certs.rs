@@ -15,19 +15,14 @@ const LIFE: Duration = Duration::from_secs(365 * 24 * 3600);
 const NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 const HELP: &str = "\
-{about-with-newline}
-{usage-heading} ringbolt-server dev-certs DIR
-
-Writes ca.pem, server.pem, server-key.pem, client.pem and client-key.pem, good for localhost and a year. The
-key that signed them is not kept. Whoever has the other keys can be this server, or this client: they are for
-trials on one host.
-";
+Writes ca.pem, server.pem, server-key.pem, client.pem and client-key.pem, valid for localhost for one year. \
+The CA's private key is discarded. Use these certificates only for local testing.";
 
 pub fn command() -> Command {
     Command::new("dev-certs")
-        .about("Writes certificates to try TLS with: of a server, a client, and who signed them")
-        .help_template(HELP)
-        .arg(Arg::new("directory").value_name("DIR").required(true))
+        .about("Create CA, server and client certificates for testing")
+        .after_help(HELP)
+        .arg(Arg::new("directory").value_name("DIR").required(true).help("Output directory"))
 }
 
 pub fn main(matches: &ArgMatches) -> ExitCode {
@@ -47,7 +42,7 @@ pub fn main(matches: &ArgMatches) -> ExitCode {
     let (ca, server, key) = (shown("ca.pem"), shown("server.pem"), shown("server-key.pem"));
     say(&format!(
         "ringbolt-server --tls-cert-file {server} --tls-key-file {key}\n\
-         clients trust {ca}; for tls_verify = yes it is the tls_ca_file too\n"
+         Clients must trust {ca}. To require client certificates, add --tls-verify yes --tls-ca-file {ca}\n"
     ))
 }
 
@@ -77,7 +72,7 @@ fn params(name: &str, hosts: &[&str]) -> Result<CertificateParams, rcgen::Error>
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name.push(DnType::CommonName, name);
     let now = date_time_ymd(1970, 1, 1) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    // Clocks differ.
+    // Allow for clock skew.
     params.not_before = now - Duration::from_secs(3600);
     params.not_after = now + LIFE;
     Ok(params)

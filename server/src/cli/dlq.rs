@@ -15,25 +15,29 @@ use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// A server that says nothing for so long is not there.
+/// Timeout for connecting and for each read.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(15);
 const HEADERS_MAX: usize = 16;
 
 pub fn command() -> Command {
-    let id = || Arg::new("id").value_name("ID").help("The letter's name, as list shows it");
+    let id = || Arg::new("id").value_name("ID").help("ID of a dead letter, as shown by `dlq list`");
     let some = |name: &'static str, about: &'static str| {
-        let all = Arg::new("all").long("all").action(ArgAction::SetTrue).help("All letters");
+        let all = Arg::new("all").long("all").action(ArgAction::SetTrue).help("All dead letters");
         let one = ArgGroup::new("which").args(["id", "all"]).required(true);
         Command::new(name).about(about).arg(id()).arg(all).group(one)
     };
     Command::new("dlq")
-        .about("Shows, replays and purges the dead letters of a running server, over its --admin address")
-        .after_help("Run it on the server's host: as root, as the server's user, or with --admin-token-file.")
+        .about("List, replay or purge a running server's dead letters")
+        .after_help("Run on the server's host as root, as the server's user, or with --admin-token-file.")
         .subcommand_required(true)
-        .subcommand(Command::new("list").about("One line a letter, the oldest of each shard first"))
-        .subcommand(Command::new("show").about("All of a letter").arg(id().required(true)))
-        .subcommand(some("replay", "Publishes letters anew as they were; those that nobody takes stay"))
-        .subcommand(some("purge", "Throws letters away"))
+        .subcommand(Command::new("list").about("List dead letters, oldest first within each shard"))
+        .subcommand(
+            Command::new("show")
+                .about("Show a dead letter with its headers and payload")
+                .arg(id().required(true)),
+        )
+        .subcommand(some("replay", "Publish dead letters again; any without a subscriber are kept"))
+        .subcommand(some("purge", "Delete dead letters"))
 }
 
 pub fn main(matches: &ArgMatches, config: &Config) -> ExitCode {
@@ -100,15 +104,15 @@ fn exchange(config: &Config, address: SocketAddr, mut head: String) -> Result<Ve
     if let Some(stream) = connect_locally(address) {
         stream.set_read_timeout(Some(ANSWER_TIME_MAX)).map_err(failed)?;
         match converse(stream, &head) {
-            // Who is no operator is closed unheard.
+            // The local socket disconnects users other than root and the server's own.
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) => {}
             answer => return answer.map_err(failed),
         }
     }
     if !address.ip().is_loopback() || config.tls.contains_key(&Listener::Admin) {
-        let cure = "run this on the server's host as root or its user, or ask /dead-letters with curl";
-        return Err(format!("{address}: dlq speaks no TLS, and sends no token to other hosts: {cure}"));
+        let cure = "run this on the server's host as root or its user, or use /dead-letters with curl";
+        return Err(format!("{address}: dlq has no TLS support and sends no token to other hosts: {cure}"));
     }
     if let Some(token) = &config.security.admin.tokens[Role::Operator as usize] {
         head += &format!("Authorization: Bearer {}\r\n", *AdminToken::read(&token.file)?);
@@ -119,16 +123,16 @@ fn exchange(config: &Config, address: SocketAddr, mut head: String) -> Result<Ve
 }
 
 fn ask(config: &Config, method: &str, target: &str) -> Result<Value, String> {
-    let address = config.admin.ok_or("the admin address is off: name it with --admin")?;
+    let address = config.admin.ok_or("the admin listener is off: give its address with --admin")?;
     if target.bytes().any(|byte| byte <= b' ' || byte >= 0x7f) {
-        return Err("a letter's name is SHARD-NUMBER".to_owned());
+        return Err("invalid dead letter ID: use an ID shown by `dlq list`".to_owned());
     }
     let head = format!("{method} {target} HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\n");
     let answer = exchange(config, address, head)?;
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let Ok(httparse::Status::Complete(head_bytes)) = response.parse(&answer) else {
-        return Err(format!("{address} is not an admin address"));
+        return Err(format!("{address} did not answer with HTTP: check that --admin is the admin address"));
     };
     let body = &answer[head_bytes..];
     match response.code {
@@ -145,7 +149,7 @@ fn text(value: &Value) -> String {
     }
 }
 
-/// Likewise, on one line: subjects and errors are anybody's words, and a terminal obeys some of them.
+/// Like [`text`], without control characters: subjects and errors come from clients.
 fn line(value: &Value) -> String {
     one_line(&text(value)).into_owned()
 }
@@ -202,7 +206,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_clients_said_is_one_line_and_commands_no_terminal() {
+    fn control_characters_from_clients_are_not_printed() {
         let letter = json!({ "subject": "a\u{1b}[2J\u{9b}b\rc", "error": "no\nid  0-1", "headers": "" });
         for told in [list(&json!([letter])), show(&letter)] {
             assert!(told.contains("a [2J b c\n"), "{told}");

@@ -8,53 +8,52 @@ use crate::io::files::{create, named};
 use crate::io::secrets;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use clap::{Arg, ArgAction, ArgMatches, Command, arg};
+use clap::{ArgMatches, Command, arg};
 use nkeys::{KeyPair, XKey};
 use serde_json::json;
 use std::path::Path;
 use zeroize::Zeroizing;
 
-const HELP: &str = "\
-Makes and shows keys, and issues credentials for tests and small set-ups
-
-{usage-heading} ringbolt-server keys COMMAND
-
-  new KIND FILE     Writes a secret: an nkey of an operator, an account or a user, or a curve key for
-                    callouts, and prints its public key; a token for the admin address; an audit key
-  show FILE         Prints the public key of a seed, or the claims of a JWT or a .creds file
-  init DIR          Makes an operator with the accounts SYS and APP, sys.creds, and access.conf
-  user DIR NAME     Writes DIR/NAME.creds for a user of APP
-      --publish SUBJECT, --subscribe SUBJECT    All that it may; each may be repeated [default: everything]
-      --responses                               It may answer what it is asked
-      --expires TIME                            After so long, like 30d [default: never]
-      --bearer                                  Its JWT is enough, without a signature
-  revoke DIR NAME   Revokes that user, from the next reload of the server on
-";
+const NEW_HELP: &str = "\
+operator, account and user create an nkey seed, and curve creates an encryption key for auth callouts; the \
+public key is printed. token creates a bearer token for the admin API. audit creates an audit_key_file.";
 
 pub fn command() -> Command {
-    let list = |name| Arg::new(name).long(name).value_name("SUBJECT").action(ArgAction::Append);
-    let (kinds, named) =
-        (["operator", "account", "user", "curve", "token", "audit"], [arg!(<DIR>), arg!(<NAME>)]);
-    let expires = arg!(--expires <TIME>).value_parser(humantime::parse_duration);
-    let all = [
-        Command::new("new").args([arg!(<KIND>).value_parser(kinds), arg!(<FILE>)]),
-        Command::new("show").arg(arg!(<FILE>)),
-        Command::new("init").arg(arg!(<DIR>)),
-        Command::new("user").args(&named).args([
-            list("publish"),
-            list("subscribe"),
-            arg!(--responses),
-            expires,
-            arg!(--bearer),
-        ]),
-        Command::new("revoke").args(&named),
+    let kinds = ["operator", "account", "user", "curve", "token", "audit"];
+    let user = [arg!(<DIR> "Directory created by `keys init`"), arg!(<NAME> "User name")];
+    let options = [
+        arg!(--publish <SUBJECT>... "Subject the user may publish to; repeatable [default: all]"),
+        arg!(--subscribe <SUBJECT>... "Subject the user may subscribe to; repeatable [default: all]"),
+        arg!(--responses "Allow one reply to each request the user receives"),
+        arg!(--expires <TIME> "Lifetime of the credentials, such as 30d [default: unlimited]")
+            .value_parser(humantime::parse_duration),
+        arg!(--bearer "Accept the JWT alone, without a signature from the user's key"),
     ];
-    let keys = Command::new("keys").about("Makes and shows keys, and issues credentials").help_template(HELP);
-    keys.subcommand_required(true).subcommands(all.map(|one| one.help_template(HELP)))
+    let subcommands = [
+        Command::new("new")
+            .about("Create a key or token in a file that only its owner can read")
+            .after_help(NEW_HELP)
+            .args([arg!(<KIND> "Kind of secret").value_parser(kinds), arg!(<FILE> "File to create")]),
+        Command::new("show")
+            .about("Print the public key of a seed, or the claims of a JWT")
+            .arg(arg!(<FILE> "Seed, JWT or .creds file")),
+        Command::new("init")
+            .about("Create an operator, accounts SYS and APP, sys.creds and access.conf")
+            .arg(arg!(<DIR> "Output directory")),
+        Command::new("user")
+            .about("Create DIR/NAME.creds for a user in account APP")
+            .args(&user)
+            .args(options),
+        Command::new("revoke").about("Revoke a user; takes effect when the server reloads").args(&user),
+    ];
+    Command::new("keys")
+        .about("Create and inspect keys, tokens and user credentials")
+        .subcommand_required(true)
+        .subcommands(subcommands)
 }
 
 pub fn main(matches: &ArgMatches) -> Result<String, String> {
-    secrets::seal().map_err(|error| format!("core dumps cannot be switched off: {error}"))?;
+    secrets::seal().map_err(|error| format!("cannot disable core dumps: {error}"))?;
     let (name, matches) = matches.subcommand().expect("clap requires it");
     let text = |name: &str| matches.get_one::<String>(name).expect("clap requires it").as_str();
     let list = |name: &str| matches.get_many::<String>(name).map(Iterator::collect::<Vec<_>>);
@@ -77,7 +76,7 @@ pub fn main(matches: &ArgMatches) -> Result<String, String> {
 
 fn new(kind: &str, path: &Path) -> Result<String, String> {
     let mut random = Zeroizing::new([0; 32]);
-    aws_lc_rs::rand::fill(&mut *random).map_err(|_| "the system has no random numbers")?;
+    aws_lc_rs::rand::fill(&mut *random).map_err(|_| "the system random number generator failed")?;
     let seed = |seed: Result<String, _>| Zeroizing::new(seed.expect("it has one"));
     let (secret, words) = match kind {
         "token" => (BASE64_URL_SAFE_NO_PAD.encode(*random).into(), Some("")),
@@ -85,7 +84,7 @@ fn new(kind: &str, path: &Path) -> Result<String, String> {
             let state = State { key: Key::first(&random), sequence: 0, mac: String::new() };
             (
                 state.text(),
-                Some("copy it to another host before the server first uses it: `audit verify` needs it\n"),
+                Some("copy this key to another host before the server uses it: `audit verify` needs it\n"),
             )
         }
         "curve" => (seed(XKey::new().seed()), None),
@@ -105,11 +104,13 @@ fn show(path: &Path) -> Result<String, String> {
             .ok()
     };
     if path.to_str().and_then(public).is_some() {
-        return Err("that is a seed, and other users may have seen it by now: name a file".to_owned());
+        return Err(
+            "expected a file name, got a seed: other users may have seen it, so replace it".to_owned()
+        );
     }
     let text = Zeroizing::new(std::fs::read_to_string(path).map_err(named(path))?);
     let shown = match token::in_file(&text) {
-        "" => text.split_whitespace().find_map(public).ok_or("there is neither a seed nor a JWT in it"),
+        "" => text.split_whitespace().find_map(public).ok_or("the file contains no seed or JWT"),
         jwt => token::verified(jwt).map(|claims| format!("{claims:#}")),
     };
     Ok(shown.map_err(named(path))? + "\n")

@@ -1,9 +1,11 @@
 //! The command line: flags from the table of settings, and the subcommands.
 
 mod audit;
+mod command;
 mod dev_certs;
 mod dlq;
 mod keys;
+mod manual;
 mod nats;
 mod realm;
 mod replay;
@@ -11,81 +13,30 @@ mod start;
 mod streams;
 mod words;
 
-use crate::config::settings::{SETTINGS, Setting};
+use crate::config::settings::SETTINGS;
 use crate::config::{Config, ConfigError, Listener, Origin, Sources};
-use clap::{Arg, ArgMatches, Command};
+use clap::ArgMatches;
+use clap::parser::ValueSource;
 use start::{Read, check_host, checked, config_errors, run, secured, sentence};
 use std::path::Path;
 use std::process::ExitCode;
 use words::{complain, printed, say, told};
 
-/// The whole command line, also rendered into `docs/OPERATIONS.md`.
-pub fn command() -> Command {
-    let run = "Runs the server. The same settings may stand in the --config file (TOML) or in the \
-               environment; flags win over the environment, the environment over the file.";
-    let mut command = Command::new("ringbolt-server")
-        .version(env!("CARGO_PKG_VERSION"))
-        .about("Thread-per-core io_uring message bus server")
-        .long_about(run)
-        .arg(
-            Arg::new("config")
-                .long("config")
-                .value_name("FILE")
-                .env("RINGBOLT_CONFIG")
-                .global(true)
-                .help("Settings as TOML"),
-        )
-        .subcommand(Command::new("check-config").about("Says what is wrong with the settings; runs nothing"))
-        .subcommand(Command::new("print-config").about("Prints every setting as TOML, with its origin"))
-        .subcommand(Command::new("check-host").about("Says what keeps this host from running the server"))
-        .subcommand(dlq::command())
-        .subcommand(dev_certs::command())
-        .subcommand(keys::command())
-        .subcommand(audit::command())
-        .subcommand(streams::command())
-        .subcommand(replay::command())
-        .subcommand(
-            Command::new("nats")
-                .about("Runs the server in place of nats-server: its flags, its configuration file")
-                .disable_help_flag(true)
-                .arg(Arg::new("flags").num_args(0..).trailing_var_arg(true).allow_hyphen_values(true)),
-        );
-    for setting in SETTINGS {
-        command = command.arg(flag(setting));
-    }
-    command
-}
-
-fn flag(setting: &'static Setting) -> Arg {
-    let mut help = setting.help.trim_end_matches('.').to_owned();
-    if !setting.default.is_empty() {
-        help += &format!(" [default: {}]", setting.default);
-    }
-    Arg::new(setting.key)
-        .long(setting.flag())
-        .value_name(setting.value)
-        .help(format!("{help} [env: {}]", setting.environment()))
-        .global(true)
-}
+pub use command::command;
 
 pub fn main() -> ExitCode {
-    // Its flags are not of clap's kind: one dash before a whole word.
+    // nats-server's long flags may start with a single dash, which clap cannot parse.
     let mut arguments = std::env::args().skip(1);
     if arguments.next().as_deref() == Some("nats") {
         return nats::main(arguments);
     }
     let matches = match command().try_get_matches() {
         Ok(matches) => matches,
-        // Also the help, and the version.
+        // clap also returns --help and --version as errors.
         Err(words) => return printed(words.print(), ExitCode::from(words.exit_code() as u8)),
     };
-    match matches.subcommand() {
-        Some(("replay", matches)) => return replay::main(matches),
-        Some(("dev-certs", matches)) => return dev_certs::main(matches),
-        Some(("keys", matches)) => return told(keys::main(matches)),
-        Some(("streams", matches)) => return told(streams::main(matches)),
-        Some(("audit", matches)) => return told(audit::main(matches)),
-        _ => {}
+    if let Some(status) = matches.subcommand().and_then(|(name, matches)| run_tool(name, matches)) {
+        return status;
     }
     let (sources, errors) = sources(&matches);
     if matches.subcommand_name() == Some("print-config") {
@@ -120,18 +71,41 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Whom the limits by address hold for, where other hosts may come.
+/// Runs a subcommand that does not read the server's settings. Returns `None` for the others.
+fn run_tool(name: &str, matches: &ArgMatches) -> Option<ExitCode> {
+    let tool: fn(&ArgMatches) -> ExitCode = match name {
+        "replay" => replay::main,
+        "dev-certs" => dev_certs::main,
+        "keys" => |matches| told(keys::main(matches)),
+        "streams" => |matches| told(streams::main(matches)),
+        "audit" => |matches| told(audit::main(matches)),
+        "man" => |_| say(&manual::man_page(command::documented())),
+        "completions" => |matches| {
+            let shell = *matches.get_one("SHELL").expect("clap requires it");
+            say(&manual::completions(command::documented(), shell))
+        },
+        _ => return None,
+    };
+    for key in SETTINGS.iter().map(|setting| setting.key).chain(["config"]) {
+        if matches.value_source(key) == Some(ValueSource::CommandLine) {
+            complain(format_args!("warning: --{} has no effect on `{name}`", key.replace('_', "-")));
+        }
+    }
+    Some(tool(matches))
+}
+
+/// Describes the per-address limits, if other hosts can reach a listener.
 fn limited(sources: &Sources, config: &Config) -> String {
     match sources.value("trusted_addresses").unwrap_or_default() {
         _ if Listener::ALL.into_iter().all(|listener| config.exposed(listener).is_none()) => String::new(),
-        _ if config.security.gate.trusted.is_everyone() => "limits by address are off\n".to_owned(),
+        _ if config.security.gate.trusted.is_everyone() => "per-address limits are off\n".to_owned(),
         trusted => {
-            format!("limits by address are on; not for proxies, nor for trusted_addresses: {trusted}\n")
+            format!("per-address limits are on, except for proxies and trusted_addresses: {trusted}\n")
         }
     }
 }
 
-/// Defaults, then the file, the environment, the flags; what could be read, and what was wrong.
+/// Layers the file, the environment and the flags over the defaults, and collects all errors.
 fn sources(matches: &ArgMatches) -> (Sources, Vec<ConfigError>) {
     let matches = matches.subcommand().map_or(matches, |(_, below)| below);
     let mut sources = Sources::defaults();

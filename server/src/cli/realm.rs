@@ -81,8 +81,9 @@ impl Realm<'_> {
             .and_then(|folder| folder.lock().map(|()| folder))
             .map_err(named(self.0))?;
         let (accounts, now, path) = (self.read(ACCOUNTS)?, unix_nanos(), self.0.join(ACCOUNTS));
-        let before =
-            token::in_file(accounts.split_once(&user.iss).ok_or("that user is of no account here")?.1);
+        let before = token::in_file(
+            accounts.split_once(&user.iss).ok_or("the user's account is not in accounts.conf")?.1,
+        );
         let mut claims = token::verified(before)?;
         claims["nats"]["revocations"][&user.sub] = json!(user.iat.max((now / SECOND) as i64));
         let jwt = token::encode("account", claims, &self.key("operator")?, now);
@@ -92,7 +93,7 @@ impl Realm<'_> {
 
     fn key(&self, name: &str) -> Result<KeyPair, String> {
         KeyPair::from_seed(self.read(&format!("{name}.nk"))?.trim())
-            .map_err(|_| format!("{name}.nk is no seed"))
+            .map_err(|_| format!("{name}.nk does not contain a valid nkey seed"))
     }
 
     fn read(&self, name: &str) -> Result<Zeroizing<String>, String> {
@@ -109,7 +110,7 @@ impl Realm<'_> {
 fn creds(name: &str) -> Result<String, &'static str> {
     (!name.is_empty() && !name.contains('/'))
         .then(|| format!("{name}.creds"))
-        .ok_or("a name has letters, and no slash")
+        .ok_or("a user name must not be empty or contain a slash")
 }
 
 fn seed(key: &KeyPair) -> Zeroizing<String> {

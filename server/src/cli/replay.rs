@@ -7,32 +7,23 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// The replay answers something else.
+/// The output differs from the capture.
 const EXIT_DIFFERENT: u8 = 1;
-/// The file is not whole, or none.
+/// The file is damaged or is not a capture.
 const EXIT_DAMAGED: u8 = 2;
 
-/// The settings of a server, which are flags of every command, mean nothing to this one.
 const HELP: &str = "\
-{about-with-newline}
-{usage-heading} ringbolt-server replay [--verbose] [--partial] FILE
-
-  FILE       The capture: shard-N.ringbolt-capture
-  --verbose  Print every record before it is run
-  --partial  Replay a file that was cut or damaged as far as it is whole
-
-Exit status: 0 if everything is the same; 1 if something differs, which is named by its record, its time
-and its byte in the file; 2 if the file is damaged, which is named likewise.
-";
+Exit status: 0 if the output matches the capture, 1 if it differs, 2 if the file is damaged. The first \
+difference or damage is reported with its position in the file.";
 
 pub fn command() -> Command {
     let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
     Command::new("replay")
-        .about("Runs a shard again from its capture, without sockets, and compares what it sends")
-        .help_template(HELP)
-        .arg(Arg::new("file").value_name("FILE").required(true))
-        .arg(flag("verbose"))
-        .arg(flag("partial"))
+        .about("Replay a shard's capture offline and compare the output")
+        .after_help(HELP)
+        .arg(Arg::new("file").value_name("FILE").required(true).help("A shard-N.ringbolt-capture file"))
+        .arg(flag("verbose").help("Print each record before replaying it"))
+        .arg(flag("partial").help("Replay the intact part of a truncated or damaged file"))
 }
 
 pub fn main(matches: &ArgMatches) -> ExitCode {
@@ -55,12 +46,15 @@ fn run(path: &Path, capture: &Capture<'_>, matches: &ArgMatches) -> ExitCode {
     }
     let own = env!("CARGO_PKG_VERSION");
     if capture.header.version != own {
-        complain(format_args!("it was written by {}, this is {own}: it may differ", capture.header.version));
+        complain(format_args!(
+            "the capture is from version {} and this is {own}, so the replay may differ",
+            capture.header.version
+        ));
     }
     if let Some(damage) = &capture.damage {
         complain(format_args!("{}: {damage}", path.display()));
         if !matches.get_flag("partial") {
-            complain("replay what stands before that with --partial");
+            complain("use --partial to replay the records before the damage");
             return ExitCode::from(EXIT_DAMAGED);
         }
     }
@@ -69,16 +63,16 @@ fn run(path: &Path, capture: &Capture<'_>, matches: &ArgMatches) -> ExitCode {
     let outcome = replay(capture, |place, at, entry| {
         if verbose {
             let at = Duration::from_nanos(at.0).as_secs_f64();
-            // Who reads it may have seen enough; the outcome counts.
+            // The exit status reports the comparison, even if the output is closed.
             let _ = say(&format!("{} byte {} {at:.9} {}\n", place.record, place.offset, describe(entry)));
         }
     });
     match outcome {
         Outcome::Same { events } => {
             let seconds = began.elapsed().as_secs_f64();
-            say(&format!("replayed {events} events to the same bytes in {seconds:.1} s\n"))
+            say(&format!("replayed {events} events with identical output in {seconds:.1} s\n"))
         }
-        Outcome::Panicked { events } => say(&format!("replayed {events} events to the same panic\n")),
+        Outcome::Panicked { events } => say(&format!("replayed {events} events and reproduced the panic\n")),
         Outcome::Differs(difference) => {
             let at = Duration::from_nanos(difference.at.0).as_secs_f64();
             complain(format_args!(
@@ -93,10 +87,10 @@ fn run(path: &Path, capture: &Capture<'_>, matches: &ArgMatches) -> ExitCode {
 fn about(path: &Path, capture: &Capture<'_>) -> String {
     let header = &capture.header;
     let payloads = match header.payloads {
-        Payloads::Lengths => "their lengths only",
+        Payloads::Lengths => "lengths only",
         Payloads::Kept => "kept",
     };
-    let end = capture.end.map_or("it does not say".to_owned(), |end| end.to_string());
+    let end = capture.end.map_or("not recorded".to_owned(), |end| end.to_string());
     format!(
         "capture   {}\nserver    {} {}\nshard     {} of {}\npayloads  {payloads}\nrecords   {}\n\
          duration  {:.1} s\nend       {end}\n",

@@ -1,4 +1,4 @@
-//! `ringbolt-server streams`: the files of streams while no server runs, and the disk below them.
+//! `ringbolt-server streams`: offline checks and repair of stream storage, and a disk benchmark.
 
 use super::words::say;
 use crate::io::files::named;
@@ -8,22 +8,22 @@ use ringbolt_streams::Mode;
 use std::path::{Path, PathBuf};
 
 const HELP: &str = "\
-Checks or repairs the files of streams while no server uses them, or measures a disk
+Actions:
+  check    Verify all files without changing them; exit with 1 on any problem
+  repair   Discard unreadable data so that damaged volumes accept writes again
+  measure  Time fdatasync and RWF_DSYNC writes, with idle and with busy cores
 
-{usage-heading} ringbolt-server streams check|repair|measure DIR
-
-  check     Reads everything, and writes nothing. Exits with 1 if anything is wrong
-  repair    Gives up what cannot be read, so that a damaged volume takes writes again. Copy DIR first
-  measure   Times both forms of a flush, also while cores are kept busy; takes some seconds
-  DIR       streams_directory, or store_dir
-";
+Stop the server before check or repair, and back up DIR before repair.";
 
 pub fn command() -> Command {
     Command::new("streams")
-        .about("Checks or repairs the files of streams, or measures their disk")
-        .help_template(HELP)
-        .arg(arg!(<ACTION>).value_parser(["check", "repair", "measure"]))
-        .arg(arg!(<DIR>).value_parser(value_parser!(PathBuf)))
+        .about("Check or repair stream storage, or measure its disk")
+        .after_help(HELP)
+        .arg(arg!(<ACTION> "Action to perform").value_parser(["check", "repair", "measure"]))
+        .arg(
+            arg!(<DIR> "The server's streams_directory, or store_dir from nats.conf")
+                .value_parser(value_parser!(PathBuf)),
+        )
 }
 
 pub fn main(matches: &ArgMatches) -> Result<String, String> {
@@ -41,20 +41,20 @@ pub fn main(matches: &ArgMatches) -> Result<String, String> {
 fn examine(path: &Path, mode: Mode) -> Result<String, String> {
     let volumes = recover_all(&Directory::lock(path).map_err(|error| error.to_string())?, 0, mode)?;
     if volumes.is_empty() {
-        return Err("there are no files of streams in it".to_owned());
+        return Err("the directory contains no stream files".to_owned());
     }
     for finding in volumes.iter().flat_map(|volume| &volume.findings) {
         say(&format!("{finding}\n"));
     }
     if let Some(damaged) = volumes.iter().find(|volume| volume.is_damaged()) {
         return Err(format!(
-            "volume {} is damaged: `streams repair` gives up what is lost",
+            "volume {} is damaged: back up the directory, then run `streams repair` to discard unreadable data",
             damaged.volume()
         ));
     }
     if mode == Mode::Check && volumes.iter().any(|volume| !volume.findings.is_empty()) {
-        return Err("it can be served, but it is not whole".to_owned());
+        return Err("the store is usable, but has the problems listed above".to_owned());
     }
     let streams: usize = volumes.iter().map(|volume| volume.listings().len()).sum();
-    Ok(format!("{} can be served; volumes: {}, streams: {streams}\n", path.display(), volumes.len()))
+    Ok(format!("{} is usable; volumes: {}, streams: {streams}\n", path.display(), volumes.len()))
 }

@@ -1,4 +1,4 @@
-//! What is told to whoever ran the program: text, which may find its reader gone, and exit statuses.
+//! Exit statuses, and output that tolerates a closed pipe.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Write, stderr, stdout};
@@ -11,16 +11,16 @@ pub(super) const EXIT_HOST: u8 = 1;
 /// The configuration or the command line is wrong.
 pub(super) const EXIT_CONFIG: u8 = 2;
 
-/// How long a complaint may take.
+/// How long writing an error message may block.
 const COMPLAINT_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Writes to standard output. A reader that has seen enough closes its end; any other failure is one.
+/// Writes to standard output. A closed pipe is not an error.
 pub(super) fn say(text: &str) -> ExitCode {
     let mut output = stdout().lock();
     printed(output.write_all(text.as_bytes()).and_then(|()| output.flush()), ExitCode::SUCCESS)
 }
 
-/// The exit status after something was printed, or was not.
+/// Returns `status`, unless printing failed.
 pub(super) fn printed(result: io::Result<()>, status: ExitCode) -> ExitCode {
     match result {
         Ok(()) => status,
@@ -32,7 +32,7 @@ pub(super) fn printed(result: io::Result<()>, status: ExitCode) -> ExitCode {
     }
 }
 
-/// Writes a line to standard error, if it takes it: the exit status is told in any case.
+/// Writes a line to standard error. Gives up if that blocks, so that the program can still exit.
 pub(super) fn complain(message: impl Display) {
     let line = format!("ringbolt-server: {message}\n");
     let (written, end) = mpsc::channel();
@@ -43,7 +43,7 @@ pub(super) fn complain(message: impl Display) {
     let _ = end.recv_timeout(COMPLAINT_TIME_MAX);
 }
 
-/// Says what a command has done, or why it could not.
+/// Prints a command's output or its error.
 pub(super) fn told(outcome: Result<String, String>) -> ExitCode {
     outcome.map(|text| say(&text)).unwrap_or_else(|why| {
         complain(why);

@@ -243,7 +243,7 @@ fn a_server_under_load_is_replayed_to_the_same_bytes() {
         let (status, text) = replay(&file, &[]);
         let bytes = std::fs::read(&file).expect("a capture");
         println!("{} bytes, replay {:?}\n{text}", bytes.len(), began.elapsed());
-        assert!(status == 0 && text.contains("to the same bytes"), "{text}");
+        assert!(status == 0 && text.contains("with identical output"), "{text}");
         assert!(text.contains("the shard ended"), "{text}");
         assert!(bytes.len() > 100_000 && contains(&bytes, b"load.nats"), "the load is there");
         assert!(contains(&bytes, b"\"subscriptions_max\":50"), "the reload is there");
@@ -259,7 +259,7 @@ fn payloads_are_kept_if_that_is_asked_for_and_passwords_are_not() {
     captured.stop();
     for file in captured.files() {
         let (status, text) = replay(&file, &[]);
-        assert!(status == 0 && text.contains("to the same bytes"), "{text}");
+        assert!(status == 0 && text.contains("with identical output"), "{text}");
         let bytes = std::fs::read(&file).expect("a capture");
         assert!(contains(&bytes, PAYLOAD) && !contains(&bytes, &PASSWORD.as_bytes()[..8]));
     }
@@ -276,7 +276,7 @@ fn a_damaged_capture_is_told_by_its_position_and_that_of_a_killed_server_can_be_
     let (status, text) = replay(&file, &[]);
     assert!(status == 2 && text.contains(&format!("byte {}", whole.len())), "{text}");
     let (status, text) = replay(&file, &["--partial"]);
-    assert!(status == 0 && text.contains("to the same bytes"), "{text}");
+    assert!(status == 0 && text.contains("with identical output"), "{text}");
     let mut changed = whole.clone();
     changed[whole.len() / 2] ^= 1;
     std::fs::write(&file, &changed).expect("writes");

@@ -39,6 +39,8 @@ fn what_cannot_be_printed_is_an_error_unless_nobody_reads_it() {
             &["--help"][..],
             &["--version"],
             &["help", "dlq"],
+            &["man"],
+            &["completions", "bash"],
             &["check-config"],
             &["print-config"],
             &["dev-certs", "."],

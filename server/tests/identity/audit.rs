@@ -98,7 +98,7 @@ fn verify_finds_every_changed_removed_and_inserted_line_and_every_cut() {
     Nats::named(&server, "bob");
     stop(server);
     stop(place.start(AUDITED));
-    assert!(place.must("audit verify --key first old audit").starts_with("7 lines are as they were written"));
+    assert!(place.must("audit verify --key first old audit").starts_with("7 lines verified"));
     assert!(
         !place.run("audit verify --key first audit").0
             && place.run("audit verify --key first --part audit").0

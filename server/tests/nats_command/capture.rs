@@ -51,7 +51,7 @@ fn who_was_let_in_is_let_in_again_and_no_secret_is_in_the_file() {
     let replay = Command::new(env!("CARGO_BIN_EXE_ringbolt-server")).arg("replay").arg(&file).output();
     let replay = replay.expect("it runs");
     let text = String::from_utf8_lossy(&[replay.stdout, replay.stderr].concat()).into_owned();
-    assert!(replay.status.success() && text.contains("to the same bytes"), "{text}");
+    assert!(replay.status.success() && text.contains("with identical output"), "{text}");
     let bytes = std::fs::read(file).expect("a capture");
     let contains = |text: &str| bytes.windows(text.len()).any(|part| part == text.as_bytes());
     assert!(contains("ann") && contains("cid"), "who they are is in the file");

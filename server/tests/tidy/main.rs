@@ -3,6 +3,7 @@
 mod circles;
 mod documents;
 mod modules;
+mod reference_pages;
 mod seeds;
 mod source;
 

@@ -1,0 +1,181 @@
+//! Generates `docs/reference/{settings,metrics,cli}.md` from the code and checks that they are current.
+//! The load generator's tests generate its half of `cli.md`.
+//!
+//! `RINGBOLT_BLESS=1 cargo test reference_page` updates the pages.
+
+use clap::Command;
+use ringbolt_server::config::nats::flags;
+use ringbolt_server::config::settings::TOPICS;
+use ringbolt_server::config::{Config, Sources};
+use ringbolt_server::io::admin::Safety;
+use ringbolt_server::io::metrics::ShardCollector;
+use ringbolt_server::io::tls::{Protections, Renewal};
+use ringbolt_shard::metrics::{Counter, Kind};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
+
+/// Compares the generated part of a page with `expected`, or replaces it.
+fn check_page(name: &str, expected: &str) {
+    const START: &str = "<!-- generated from ringbolt-server -->\n";
+    const END: &str = "\n<!-- end of ringbolt-server -->";
+    let path = format!("{DOCS}/reference/{name}");
+    let page = fs::read_to_string(&path).expect("the page exists");
+    let (head, rest) = page.split_once(START).expect("a start marker");
+    let (found, tail) = rest.split_once(END).expect("an end marker");
+    if std::env::var_os("RINGBOLT_BLESS").is_some() {
+        // Other tests read the page at the same time.
+        let temporary = format!("{path}.new");
+        fs::write(&temporary, [head, START, expected, END, tail].concat()).expect("docs are writable");
+        fs::rename(temporary, path).expect("docs are writable");
+    } else {
+        assert!(found == expected, "{name} is stale: run RINGBOLT_BLESS=1 cargo test reference_page");
+    }
+}
+
+fn row(cells: &[&str]) -> String {
+    cells.iter().map(|cell| format!("| {} ", cell.replace('|', "\\|"))).collect::<String>() + "|\n"
+}
+
+fn table(heading: &str, columns: &[&str]) -> String {
+    format!("\n{heading}\n\n{}{}|\n", row(columns), "|---".repeat(columns.len()))
+}
+
+fn code(text: &str) -> String {
+    if text.is_empty() { String::new() } else { format!("`{text}`") }
+}
+
+#[test]
+fn settings_reference_page_is_current() {
+    let mut text = String::new();
+    for topic in TOPICS {
+        text +=
+            &table(&format!("## {}", topic.title), &["Setting", "Value", "Default", "Reload", "Description"]);
+        for setting in topic.settings {
+            let reload = if setting.is_reloadable() { "yes" } else { "" };
+            text += &row(&[&code(setting.key), setting.value, &code(setting.default), reload, setting.help]);
+        }
+    }
+    check_page("settings.md", &text);
+}
+
+#[test]
+fn metrics_reference_page_is_current() {
+    let mut text = String::new();
+    for topic in Counter::ALL.chunk_by(|a, b| a.topic() == b.topic()) {
+        text += &table(&format!("## {}", topic[0].topic()), &["Metric", "Type", "Description"]);
+        let mut reasons = String::new();
+        for family in topic.chunk_by(|a, b| a.description().name == b.description().name) {
+            let metric = family[0].description();
+            let kind = if metric.kind == Kind::Counter { "counter" } else { "gauge" };
+            let name = code(&sample_name(metric.name, kind));
+            text += &row(&[&name, kind, metric.help]);
+            if metric.reason.is_some() {
+                reasons += &table(&format!("Labels of {name}:"), &["`reason`", "Meaning"]);
+            }
+            for (reason, help) in
+                family.iter().filter_map(|one| one.description().reason.zip(one.reason_help()))
+            {
+                reasons += &row(&[&code(reason), help]);
+            }
+        }
+        text += &reasons;
+    }
+    check_page("metrics.md", &(text + &other_metrics()));
+}
+
+fn sample_name(family: &str, kind: &str) -> String {
+    format!("ringbolt_{family}{}", if kind == "counter" { "_total" } else { "" })
+}
+
+/// The metrics of a scrape that are not in the shard's table.
+fn other_metrics() -> String {
+    let mut text = table("## Other metrics", &["Metric", "Type", "Labels", "Description"]);
+    for family in scrape().split("# HELP ringbolt_").skip(1) {
+        let lines: Vec<&str> = family.lines().collect();
+        let (name, help) = lines[0].split_once(' ').expect("a description");
+        if Counter::ALL.iter().all(|counter| counter.description().name != name) {
+            let kind = lines[1].rsplit(' ').next().expect("a type");
+            let labels = lines[2].split(['{', ',']).filter_map(|pair| Some(code(pair.split_once('=')?.0)));
+            let labels = labels.collect::<Vec<_>>().join(", ");
+            text += &row(&[&code(&sample_name(name, kind)), kind, &labels, &format!("{help}.")]);
+        }
+    }
+    text
+}
+
+#[test]
+fn cli_reference_page_is_current() {
+    let mut command = ringbolt_server::cli::command().term_width(100).disable_help_subcommand(true);
+    command.build();
+    check_page("cli.md", &help_sections(&mut command, "##"));
+}
+
+fn help_sections(command: &mut Command, level: &str) -> String {
+    let help = if command.get_name() == "nats" { flags::help() } else { command.render_help().to_string() };
+    let help = help.lines().map(str::trim_end).collect::<Vec<_>>().join("\n");
+    let name = command.get_bin_name().unwrap_or(command.get_name());
+    let mut text = format!("\n{level} {name}\n\n```text\n{help}\n```\n");
+    text.extend(command.get_subcommands_mut().map(|subcommand| help_sections(subcommand, "###")));
+    text
+}
+
+#[test]
+fn example_on_the_settings_reference_page_is_valid() {
+    let page = fs::read_to_string(format!("{DOCS}/reference/settings.md")).expect("the page exists");
+    let example = page.split("```toml\n").nth(1).expect("an example").split("```").next().expect("its end");
+    let mut sources = Sources::defaults();
+    sources.add_toml(example, Path::new("the example")).expect("known settings");
+    Config::from_sources(&sources).expect("valid settings").limits().expect("consistent settings");
+}
+
+#[test]
+fn every_metric_named_in_the_manual_exists() {
+    const CRATES: [&str; 6] = ["protocol", "ring", "shard", "streams", "server", "loadgen"];
+    let scrape = scrape();
+    let known: Vec<&str> = metric_names(&scrape).collect();
+    let mut checked = 0;
+    for path in pages(Path::new(DOCS)) {
+        for name in metric_names(&fs::read_to_string(&path).expect("a text file")) {
+            let is_prefix = name.is_empty() || name.ends_with('_');
+            let exists = known.iter().any(|metric| *metric == name || is_prefix && metric.starts_with(name));
+            assert!(exists || CRATES.contains(&name), "{}: no metric ringbolt_{name}", path.display());
+            checked += 1;
+        }
+    }
+    assert!(checked > 100, "only {checked} metric names were found");
+}
+
+fn metric_names(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|character: char| !character.is_ascii_lowercase() && character != '_');
+    words.filter_map(|word| word.strip_prefix("ringbolt_"))
+}
+
+fn pages(path: &Path) -> Vec<PathBuf> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flat_map(|entry| pages(&entry.expect("an entry").path())).collect(),
+        Err(_) if path.extension().is_some_and(|extension| extension == "md") => vec![path.to_owned()],
+        Err(_) => Vec::new(),
+    }
+}
+
+fn scrape() -> String {
+    let mut registry = prometheus_client::registry::Registry::with_prefix("ringbolt");
+    registry.register_collector(Box::new(ShardCollector::new(vec![Default::default()])));
+    registry.register_collector(Box::new(Safety { protections: protections(), ..Safety::default() }));
+    let mut scrape = String::new();
+    prometheus_client::encoding::text::encode(&mut scrape, &registry).expect("encodes");
+    scrape
+}
+
+/// Some metrics exist only when TLS is configured.
+fn protections() -> Protections {
+    let made = rcgen::generate_simple_self_signed([]).expect("a certificate");
+    let (file, mut sources) = (tempfile::NamedTempFile::new().expect("a file"), Sources::defaults());
+    std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem()).expect("writes");
+    sources
+        .add_toml(&format!("tls_cert_file = {0:?}\ntls_key_file = {0:?}", file.path()), file.path())
+        .expect("TOML");
+    Protections::new(Renewal::load(&Config::from_sources(&sources).expect("settings").tls).expect("terms"))
+}
