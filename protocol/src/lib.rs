@@ -3,7 +3,7 @@
 //! - [`subject`]: validated subjects and patterns.
 //! - [`command`]: the dialect-neutral forms of a publish and a delivery.
 //! - [`headers`]: the block of headers in front of a payload, the same in both dialects.
-//! - [`native`]: the native dialect; `docs/PROTOCOL.md` describes it byte by byte.
+//! - [`native`]: the native dialect; `docs/reference/protocol.md` describes it byte by byte.
 //! - [`nats`]: the NATS client protocol.
 //! - [`websocket`]: what carries both dialects to browsers.
 //! - [`proxy`]: what a proxy says of its client before all else.
@@ -21,3 +21,7 @@ pub mod subject;
 pub mod swar;
 pub mod varint;
 pub mod websocket;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/reference/libraries.md")]
+mod manual_examples {}

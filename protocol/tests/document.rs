@@ -1,4 +1,4 @@
-//! `docs/PROTOCOL.md` says what the code does: its hex, numbers, names and fields are compared.
+//! `docs/reference/protocol.md` says what the code does: its hex, numbers, names and fields are compared.
 
 use crate::vectors;
 
@@ -10,7 +10,7 @@ use ringbolt_protocol::varint;
 use std::collections::HashSet;
 use std::path::Path;
 
-const DOCUMENT: &str = include_str!("../../docs/PROTOCOL.md");
+const DOCUMENT: &str = include_str!("../../docs/reference/protocol.md");
 const SCHEMA: &str = include_str!("../schema/control.fbs");
 
 /// Name and bytes of every block marked as hex; what follows `#` on a line is a comment.
@@ -181,7 +181,7 @@ fn limits_are_those_of_the_code() {
 
 #[test]
 fn links_lead_somewhere() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference");
     let anchors: HashSet<String> =
         DOCUMENT.lines().filter(|line| line.starts_with('#')).map(anchor_of_heading).collect();
     let mut links = 0;

@@ -278,7 +278,7 @@ fn every_frame_has_its_golden_bytes() {
     let now: Vec<_> = frames().iter().map(|(name, frame)| (name.clone(), encoded(frame))).collect();
     if std::env::var_os("RINGBOLT_BLESS_GOLDEN_VECTORS").is_some() {
         let mut text = String::from(
-            "# Frames of the native dialect, version 1, as docs/PROTOCOL.md describes them: name = hex.\n",
+            "# Native frames, version 1 (docs/reference/protocol.md): name = hex.\n",
         );
         for (name, bytes) in &now {
             text += &format!("{name} = {}\n", to_hex(bytes));

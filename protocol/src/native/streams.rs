@@ -1,5 +1,5 @@
-//! What is asked of streams and what they answer, as plain borrowed structs. `docs/PROTOCOL.md` says what
-//! each field means.
+//! What is asked of streams and what they answer, as plain borrowed structs. `docs/reference/protocol.md`
+//! says what each field means.
 
 use super::generated::ringbolt::control as table;
 use flatbuffers::FlatBufferBuilder;

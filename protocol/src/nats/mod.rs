@@ -1,7 +1,7 @@
 //! The NATS client protocol: lines of text, and payloads of counted bytes.
 //!
 //! The rules are those of nats-server, down to what it does with input that no document allows:
-//! `docs/NATS.md` names the few differences.
+//! `docs/reference/nats-compatibility.md` names the few differences.
 
 pub mod connect;
 pub mod encode;

@@ -2,9 +2,9 @@
 //! client's requests are answered, and when it is over nothing is left of it.
 //!
 //! Each attack prints how long requests took, and the memory the server took; with
-//! `cargo test --release --package ringbolt-server --test hostile -- --nocapture --test-threads 1` these are
-//! the figures of docs/results/attacks.md. Only an answer within a second is asserted, more on a busy
-//! machine.
+//! `cargo test --release --package ringbolt-server --test stress hostile:: -- --nocapture --test-threads 1`
+//! they can be compared (docs/benchmarks/results.md). Only an answer within a second is asserted, more on a
+//! busy machine.
 
 mod connections;
 mod fan_out;

@@ -14,7 +14,7 @@ pub const FILE: &str = "server_tags: [edge], system_account: SYS, accounts {
     A { users: [{user: ann, pass: ann}, {user: bob, pass: bob, permissions: { publish: { deny: secret } }}] }
 }";
 
-/// What nats-server says and ringbolt does not: see docs/NATS.md.
+/// What nats-server says and ringbolt does not: see docs/reference/nats-compatibility.md.
 const ABSENT: &[&str] = &[
     "disk_io_wait_stats",
     "feature_flags",

@@ -34,10 +34,10 @@ pub fn difference(
     None
 }
 
-/// The frames as text, without what `docs/NATS.md` says may differ: when `INFO` and `PING` come, leading
-/// zeros of sizes, how often a wrong subject of one publish is named, and whether it is when the publish is
-/// wrong in other ways too, and which of a client's subscriptions gets a message first, or a 503. So messages
-/// in a row are sorted by subscription, and keep their order within each.
+/// The frames as text, without what `docs/reference/nats-compatibility.md` says may differ: when `INFO` and
+/// `PING` come, leading zeros of sizes, how often a wrong subject of one publish is named, and whether it is
+/// when the publish is wrong in other ways too, and which of a client's subscriptions gets a message first,
+/// or a 503. So messages in a row are sorted by subscription, and keep their order within each.
 fn comparable(heard: &Heard, several_shards: bool) -> Vec<String> {
     let frames = heard.frames.iter().filter(|frame| !frame.starts_with(b"INFO ") && *frame != b"PING\r\n");
     let mut frames: Vec<(Option<String>, String)> =

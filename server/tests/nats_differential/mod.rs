@@ -1,5 +1,5 @@
 //! The same transcripts played to nats-server and to ringbolt: the answers are the same, but for the
-//! differences that `docs/NATS.md` lists.
+//! differences that `docs/reference/nats-compatibility.md` lists.
 //!
 //! `RINGBOLT_NATS_SERVER` names the nats-server to compare with; without it nothing is compared, and the
 //! test says so. `RINGBOLT_TRANSCRIPTS` is how many are played, `RINGBOLT_SEED` with which first seed.

@@ -1,5 +1,6 @@
 //! Configuration files, made up at random and as people write them: ringbolt takes those that nats-server
-//! takes, and they come to the same, but for the differences that `docs/NATS.md` lists.
+//! takes, and they come to the same, but for the differences that `docs/reference/nats-compatibility.md`
+//! lists.
 //!
 //! `RINGBOLT_NATS_SERVER` names the nats-server to compare with; without it nothing is compared, and the
 //! tests say so. `RINGBOLT_FILES` is how many are made, `RINGBOLT_SEED` with which first seed.

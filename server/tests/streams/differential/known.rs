@@ -1,4 +1,5 @@
-//! The differences that docs/NATS.md lists, each under the conditions that bring it about.
+//! The differences that docs/reference/nats-compatibility.md lists, each under the conditions that bring it
+//! about.
 
 use super::view::Difference;
 use crate::streams::wire::INBOX;

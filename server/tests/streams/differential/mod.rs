@@ -1,4 +1,5 @@
-//! ringbolt beside nats-server: the same answers and deliveries, but for what docs/NATS.md lists.
+//! ringbolt beside nats-server: the same answers and deliveries, but for what
+//! docs/reference/nats-compatibility.md lists.
 //!
 //! Nothing tells when nats-server has done all that follows from a step. So what differs is played again
 //! with longer rests, and counts if it differs at every pace.

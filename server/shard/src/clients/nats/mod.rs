@@ -1,6 +1,6 @@
 //! Clients that speak the NATS protocol: what their operations do, and what they are answered.
 //!
-//! The rules are those of nats-server; `docs/NATS.md` names the differences.
+//! The rules are those of nats-server; `docs/reference/nats-compatibility.md` names the differences.
 
 mod access;
 mod answers;

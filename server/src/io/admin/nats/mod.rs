@@ -1,5 +1,5 @@
-//! The monitoring pages that tools of nats-server read, with the same names, types and errors; `docs/NATS.md`
-//! names what differs.
+//! The monitoring pages that tools of nats-server read, with the same names, types and errors;
+//! `docs/reference/nats-compatibility.md` names what differs.
 
 mod absent;
 mod accounts;
