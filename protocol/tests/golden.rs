@@ -277,9 +277,7 @@ fn to_hex(bytes: &[u8]) -> String {
 fn every_frame_has_its_golden_bytes() {
     let now: Vec<_> = frames().iter().map(|(name, frame)| (name.clone(), encoded(frame))).collect();
     if std::env::var_os("RINGBOLT_BLESS_GOLDEN_VECTORS").is_some() {
-        let mut text = String::from(
-            "# Native frames, version 1 (docs/reference/protocol.md): name = hex.\n",
-        );
+        let mut text = String::from("# Native frames, version 1 (docs/reference/protocol.md): name = hex.\n");
         for (name, bytes) in &now {
             text += &format!("{name} = {}\n", to_hex(bytes));
         }
