@@ -54,7 +54,8 @@ impl Variant {
         let known = Dialect::named(dialect)
             .ok_or_else(|| format!("'{dialect}' is not a dialect: native, nats, redis, mqtt or raw"))?;
         let address = address.parse().map_err(|_| format!("'{address}' is not an address: write IP:PORT"))?;
-        let program = line.split_whitespace().next().ok_or("a server's command follows its address")?;
+        let program =
+            line.split_whitespace().next().ok_or("the variant needs a server command after its address")?;
         let name = Path::new(program).file_name().map_or(program.into(), |name| name.to_string_lossy());
         let label = name.into_owned();
         let server = Server::Command { dialect: known, address, line: line.to_owned() };

@@ -63,11 +63,15 @@ struct Crowd<'p> {
 
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     let (_server, address, pid) = plan.server.reach(plan.dialect, &plan.transport)?;
-    let Address::Inet(address) = address else { return Err("--address: a crowd comes by TCP".to_owned()) };
+    let Address::Inet(address) = address else {
+        return Err("--address: crowd requires a TCP address".to_owned());
+    };
     let buffers = BufferRingConfig { buffer_bytes: 4096, buffers: 1024, favoured: None, huge_pages: false };
     let ring =
         Ring::new(RingConfig { entries: 1024, completion_entries: 65_536, slots: plan.clients, buffers })
-            .map_err(|error| format!("no ring for {} clients ({error}): see `ulimit -Hn`", plan.clients))?;
+            .map_err(|error| {
+                format!("cannot set up I/O for {} clients ({error}): see `ulimit -Hn`", plan.clients)
+            })?;
     let usage = || ProcessUsage::read(pid?).ok();
     let (before, began) = (usage(), Instant::now());
     let (clients, plain) = (Vec::new(), Vec::new());
@@ -80,12 +84,14 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     crowd.gather(plan.hold).map_err(failed)?;
     let admitted = say_times("admitted", crowd.clients.iter().filter_map(|client| client.admitted).collect());
     let closed = say_times("closed", crowd.clients.iter().filter_map(|client| client.closed).collect());
-    crowd.first_fault.iter().for_each(|fault| say(format_args!("  the first: {fault}\n")));
+    crowd.first_fault.iter().for_each(|fault| say(format_args!("  first error: {fault}\n")));
     if let Some((before, after)) = before.zip(usage()) {
         let micros = 1e6 * (after.cpu_seconds - before.cpu_seconds) / f64::from(plan.clients);
         let bytes = after.resident_bytes.saturating_sub(before.resident_bytes) / u64::from(plan.clients);
         let all = after.resident_bytes >> 20;
-        say(format_args!("  server    {micros:.0} µs of CPU and {bytes} bytes a client, {all} MiB in all\n"));
+        say(format_args!(
+            "  server    {micros:.0} µs of CPU and {bytes} bytes per client, {all} MiB total\n"
+        ));
     }
     let passes =
         [admitted, closed] == if plan.trickle.is_some() { [0, plan.clients] } else { [plan.clients, 0] };
@@ -98,7 +104,7 @@ fn say_times(what: &str, mut times: Vec<Duration>) -> u32 {
     times.sort_unstable();
     let spread = times.last().map(|longest| {
         let [p50, p99] = [50, 99].map(|percent| times[times.len() * percent / 100]);
-        format!(", after p50 {p50:.1?}, p99 {p99:.1?}, at most {longest:.1?}")
+        format!(", after p50 {p50:.1?}, p99 {p99:.1?}, max {longest:.1?}")
     });
     say(format_args!("  {what:<9} {}{}\n", times.len(), spread.unwrap_or_default()));
     times.len() as u32
@@ -183,7 +189,7 @@ impl Crowd<'_> {
             Completion::Received { slot, outcome: ReceiveOutcome::BuffersExhausted } => {
                 return self.ring.receive(slot).map(|()| None);
             }
-            Completion::Received { slot, .. } => (slot, Err("closed without a word".to_owned())),
+            Completion::Received { slot, .. } => (slot, Err("closed without an error message".to_owned())),
             _ => return Ok(None),
         };
         let client = &mut self.clients[slot.0 as usize];

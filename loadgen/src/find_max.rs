@@ -27,13 +27,13 @@ pub fn search(
     reporter: &mut Reporter,
 ) -> Result<RunResult, String> {
     let Pacing::Open { rate, poisson } = workload.pacing else {
-        return Err("--find-max searches open-loop rates".to_owned());
+        return Err("--find-max cannot be combined with --closed".to_owned());
     };
     let seconds = workload.duration.as_secs_f64();
     let trial = |rate: f64, reporter: &mut Reporter| -> Result<RunResult, String> {
         if rate * seconds < P99_MESSAGES_MIN {
             return Err(format!(
-                "{rate:.0} messages a second for {seconds} s are too few for a P99: make --duration longer"
+                "{rate:.0} msg/s for {seconds} s gives too few samples for a p99: increase --duration"
             ));
         }
         let pacing = Pacing::Open { rate: Ramp::constant(rate), poisson };
@@ -83,10 +83,10 @@ pub fn search(
             (Some(lower), Some(upper)) => (lower + upper) / 2.0,
             (Some(lower), None) => lower * 2.0,
             (None, Some(upper)) if upper > 100.0 => upper / 2.0,
-            _ => return Err("not even 100 messages a second hold the objective".to_owned()),
+            _ => return Err("the --slo is not met even at 100 msg/s".to_owned()),
         };
     }
-    holds.ok_or_else(|| "no rate held the objective in the trials allowed".to_owned())
+    holds.ok_or_else(|| "no rate met the --slo within the trial limit".to_owned())
 }
 
 /// The best run until a signal came, or else the last, which may have ended just before it.
@@ -96,7 +96,7 @@ pub fn cut_short(holds: Option<RunResult>, last: Result<RunResult, String>) -> R
         _ => last?,
     };
     if !best.interrupted {
-        let what = if best.verdict.pass { "a higher rate was ruled out" } else { "any rate held" };
+        let what = if best.verdict.pass { "a higher rate was ruled out" } else { "any rate met the --slo" };
         best.interrupt(format!("interrupted before {what}"));
     }
     Ok(best)

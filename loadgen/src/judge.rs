@@ -97,17 +97,17 @@ fn verdict(
     let twice = counts.duplicated > 0 && !workload.members.fails();
     fail(twice, format!("{} deliveries were duplicates", counts.duplicated));
     fail(counts.reordered > 0, format!("{} deliveries were out of order", counts.reordered));
-    fail(counts.corrupted > 0, format!("{} payloads were not as sent", counts.corrupted));
-    fail(counts.refused > 0, format!("the server refused {} times: {words}", counts.refused));
+    fail(counts.corrupted > 0, format!("{} payloads were corrupted", counts.corrupted));
+    fail(counts.refused > 0, format!("the server refused {} operations: {words}", counts.refused));
     fail(counts.disconnects > 0, format!("{} connections were lost: {words}", counts.disconnects));
     fail(counts.delivered == 0, "nothing was delivered".to_owned());
-    fail(counts.overflow > 0, format!("{} latencies exceed what a histogram holds", counts.overflow));
+    fail(counts.overflow > 0, format!("{} latencies exceed the histogram's range", counts.overflow));
     if let (Pacing::Open { rate, poisson }, None) = (workload.pacing, workload.count) {
         let asked = mean_rate(rate, outcome);
         // The number of independent arrivals has its square root as standard deviation.
         let chance = if poisson { DEVIATIONS_MAX / (asked * rates.seconds).max(1.0).sqrt() } else { 0.0 };
         let missed = rates.sent_per_second < (RATE_SHARE_MIN - chance) * asked;
-        fail(missed, format!("sent {:.0} messages a second of {asked:.0} asked", rates.sent_per_second));
+        fail(missed, format!("sent {:.0} msg/s instead of the requested {asked:.0}", rates.sent_per_second));
     }
     verdict.pass = verdict.reasons.is_empty();
     let (lateness, response) = (quantile(&total.lateness, 0.999), quantile(&total.response, 0.999));
@@ -115,8 +115,8 @@ fn verdict(
         && lateness as f64 > LATENESS_SHARE_MAX * response as f64
     {
         verdict.warnings.push(format!(
-            "the generator was the bottleneck in the tail: its own lateness P99.9 is {:.1} µs of \
-             {:.1} µs response",
+            "the generator was the bottleneck in the tail: at p99.9 it sent {:.1} µs late, and the \
+             response time was {:.1} µs",
             lateness as f64 / 1e3,
             response as f64 / 1e3
         ));
@@ -124,7 +124,7 @@ fn verdict(
     let busy = outcome.recorder.busy_share_max;
     if busy > BUSY_SHARE_MAX {
         verdict.warnings.push(format!(
-            "the generator was the bottleneck: a driver was busy {:.0} % of the time; the server may be \
+            "the generator was the bottleneck: a thread was busy {:.0} % of the time; the server may be \
              faster than shown",
             100.0 * busy
         ));

@@ -7,7 +7,7 @@ use std::time::Duration;
 pub fn parse_lane(text: &str) -> Result<Priority, String> {
     let lane = LANES.iter().find(|(name, _)| *name == text.trim());
     lane.map(|&(_, priority)| priority)
-        .ok_or_else(|| format!("'{text}' is no lane: write critical, high, normal, low or background"))
+        .ok_or_else(|| format!("'{text}' is not a lane: write critical, high, normal, low or background"))
 }
 
 /// `8ms`, or `4ms..12ms`.
@@ -17,13 +17,15 @@ pub fn parse_work(text: &str) -> Result<WorkTime, String> {
         None => (parse_time(text)?, parse_time(text)?),
     };
     let order = least <= most;
-    order.then_some(WorkTime { least, most }).ok_or_else(|| format!("'{text}': the shorter time comes first"))
+    order
+        .then_some(WorkTime { least, most })
+        .ok_or_else(|| format!("'{text}': the shorter time must come first"))
 }
 
 /// A part of something, from 0 to 1.
 pub fn parse_share(text: &str) -> Result<f64, String> {
     let share = text.parse().ok().filter(|share| (0.0..=1.0).contains(share));
-    share.ok_or_else(|| format!("'{text}' is not a share: write a number from 0 to 1"))
+    share.ok_or_else(|| format!("'{text}' is not a fraction: write a number from 0 to 1"))
 }
 
 /// `0,1` or `0-3`.
@@ -47,7 +49,7 @@ pub fn parse_prefix(text: &str) -> Result<String, String> {
     let token = !text.is_empty() && text.len() <= 64 && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
     token
         .then(|| text.to_owned())
-        .ok_or_else(|| format!("'{text}' is not a token: letters and digits, at most 64"))
+        .ok_or_else(|| format!("'{text}' is not a token: use 1 to 64 letters and digits"))
 }
 
 pub fn parse_rate(text: &str) -> Result<f64, String> {
@@ -58,7 +60,11 @@ pub fn parse_rate(text: &str) -> Result<f64, String> {
     };
     let rate: f64 = number.parse().map_err(|_| format!("'{text}' is not a rate: write 5000, 50k or 2.5M"))?;
     let rate = rate * factor;
-    if (0.0..=1e9).contains(&rate) { Ok(rate) } else { Err(format!("'{text}' is out of bounds: 0 to 1000M")) }
+    if (0.0..=1e9).contains(&rate) {
+        Ok(rate)
+    } else {
+        Err(format!("'{text}' is out of range: use 0 to 1000M"))
+    }
 }
 
 pub fn parse_count(text: &str) -> Result<u64, String> {
@@ -69,7 +75,7 @@ pub fn parse_count(text: &str) -> Result<u64, String> {
 /// One that something is sent at.
 pub fn parse_pace(text: &str) -> Result<f64, String> {
     let rate = parse_rate(text)?;
-    if rate > 0.0 { Ok(rate) } else { Err("at no rate nothing is sent".to_owned()) }
+    if rate > 0.0 { Ok(rate) } else { Err("the rate must be greater than zero".to_owned()) }
 }
 
 pub fn parse_ramp(text: &str) -> Result<Ramp, String> {

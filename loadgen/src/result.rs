@@ -237,12 +237,12 @@ impl RunResult {
             io::Error::new(io::ErrorKind::InvalidData, format!("{}: {error}", path.display()))
         };
         let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
-        let result: RunResult =
-            serde_json::from_str(&text).map_err(|error| named(format!("is no run.json ({error})")))?;
+        let result: RunResult = serde_json::from_str(&text)
+            .map_err(|error| named(format!("is not a valid run.json ({error})")))?;
         if result.schema_version > SCHEMA_VERSION {
             let version = result.schema_version;
             return Err(named(format!(
-                "layout {version} is newer than this program reads ({SCHEMA_VERSION})"
+                "schema version {version} is newer than this program supports ({SCHEMA_VERSION})"
             )));
         }
         Ok(result)

@@ -43,9 +43,9 @@ impl Door {
             (Dialect::Native, false) => Ok(Door::Native),
             (Dialect::Native, true) => Ok(Door::NativeUnix),
             (Dialect::Nats, false) => Ok(Door::Nats),
-            (Dialect::Nats, true) => Err("--unix goes with the native dialect".to_owned()),
+            (Dialect::Nats, true) => Err("--unix requires --dialect native".to_owned()),
             (Dialect::Redis | Dialect::Mqtt | Dialect::Raw, _) => {
-                Err("--address: which server speaks that dialect?".to_owned())
+                Err("--address is required: ringbolt-server does not support this dialect".to_owned())
             }
         }
     }
@@ -73,7 +73,7 @@ impl ServerProcess {
         transport: &Transport,
     ) -> Result<ServerProcess, String> {
         if door == Door::NativeUnix && !transport.is_plain() {
-            return Err("--unix goes with neither TLS nor WebSocket".to_owned());
+            return Err("--unix cannot be combined with TLS or WebSocket".to_owned());
         }
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -124,7 +124,7 @@ impl ServerProcess {
     pub fn command(words: &[String], cores: &str, address: SocketAddr) -> Result<ServerProcess, String> {
         let (program, arguments) = words.split_first().ok_or("the server's command is empty")?;
         if TcpStream::connect_timeout(&address, Duration::from_millis(200)).is_ok() {
-            return Err(format!("something listens on {address} already: stop it first"));
+            return Err(format!("another process is listening on {address}: stop it first"));
         }
         let cores = parse_cores(cores)?;
         let mut command = Command::new(program);
@@ -174,7 +174,7 @@ impl ServerProcess {
                 return Ok(value);
             }
             if let Ok(Some(status)) = self.child.try_wait() {
-                return Err(format!("the server ended before it listened ({status}): its message is above"));
+                return Err(format!("the server exited during startup ({status}): see its output above"));
             }
             if started.elapsed() > START_TIME_MAX {
                 return Err(format!("the server did not listen within {START_TIME_MAX:?}"));

@@ -90,7 +90,7 @@ impl Metric {
             Metric::Response(share) => format!("response p{}", (share * 1e7).round() / 1e5),
             Metric::ResponseMost => "longest response".to_owned(),
             Metric::Rate => "delivered".to_owned(),
-            Metric::Cpu => "server CPU a message".to_owned(),
+            Metric::Cpu => "server CPU per message".to_owned(),
             Metric::Cores => "server cores".to_owned(),
             Metric::Growth => "server memory growth per 100 000 messages".to_owned(),
             Metric::Moved => "share of messages whose key moved".to_owned(),
@@ -164,8 +164,8 @@ mod tests {
         assert_eq!(said("p99.9 < 1ms"), Ok("response p99.9 at most 1000.0 µs".to_owned()));
         assert_eq!(said("max<5ms"), Ok("longest response at most 5000.0 µs".to_owned()));
         assert_eq!(said("rate>1M"), Ok("delivered at least 1 000 000 msg/s".to_owned()));
-        assert_eq!(said("cpu<900ns"), Ok("server CPU a message at most 900 ns".to_owned()));
-        assert_eq!(said("cpu<2us"), Ok("server CPU a message at most 2000 ns".to_owned()));
+        assert_eq!(said("cpu<900ns"), Ok("server CPU per message at most 900 ns".to_owned()));
+        assert_eq!(said("cpu<2us"), Ok("server CPU per message at most 2000 ns".to_owned()));
         assert_eq!(said("moved<0.01"), Ok("share of messages whose key moved at most 0.0100".to_owned()));
         assert_eq!(said("cores<0.6"), Ok("server cores at most 0.60".to_owned()));
         assert_eq!(

@@ -63,7 +63,7 @@ impl Trial {
         check(&self.workload)?;
         let (_server, address, pid) = self.server.reach(self.workload.dialect, &self.workload.transport)?;
         if self.find_max {
-            let slo = self.slo.ok_or("--find-max wants the objective: --slo 1ms")?;
+            let slo = self.slo.ok_or("--find-max requires a latency limit, such as --slo 1ms")?;
             return find_max::search(&self.workload, &address, slo.as_nanos() as u64, pid, reporter);
         }
         self.measure_at(&address, pid, reporter)

@@ -1,4 +1,4 @@
-//! Workloads whose figures are known in advance, one after the other, and whether each was reached.
+//! Runs the built-in workloads and checks their performance targets.
 
 use crate::dialect::Dialect;
 use crate::progress::Reporter;
@@ -57,23 +57,23 @@ pub const ROWS: &[Row] = &[
     Row { name: "keys",
           flags: "--workload queue -p 4 -s 8 --group workers;ack;key=Key --keys 1000 --rate 5k",
           targets: &["moved<0.01"] },
-    Row { name: "s47-1000", flags: "--preset s47-1000", targets: &["p95<1ms"] },
-    Row { name: "s47-5000", flags: "--preset s47-5000", targets: &["p95<1ms"] },
-    Row { name: "s47-10000", flags: "--preset s47-10000", targets: &["p95<1ms"] },
+    Row { name: "connections-1000", flags: "--preset connections-1000", targets: &["p95<1ms"] },
+    Row { name: "connections-5000", flags: "--preset connections-5000", targets: &["p95<1ms"] },
+    Row { name: "connections-10000", flags: "--preset connections-10000", targets: &["p95<1ms"] },
 ];
 
 pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
     let mut all = true;
-    for row in chosen(&plan.rows)? {
-        let run = row.trial(plan, read)?.measure(&mut Reporter::new(plan.quiet))?;
+    for (name, row) in chosen(&plan.rows)? {
+        let run = row.trial(name, plan, read)?.measure(&mut Reporter::new(plan.quiet))?;
         all &= run.verdict.pass;
         if plan.quiet {
-            say(summary(row, &run));
+            say(summary(&run));
         } else {
             say(output::table(&run));
         }
         if let Some(directory) = &plan.out {
-            let directory = directory.join(row.name);
+            let directory = directory.join(name);
             output::write_all(&directory, &run)
                 .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;
         }
@@ -82,19 +82,20 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
     }
     say(format_args!(
         "\n{}\n",
-        if all { "PASS  everything was reached" } else { "FAIL  something was not reached" }
+        if all { "PASS  all targets were met" } else { "FAIL  at least one workload failed" }
     ));
     Ok(if all { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn chosen(names: &[String]) -> Result<Vec<&'static Row>, String> {
+/// The selected rows, each with the name it was selected by: `s47-N` is an alias of `connections-N`.
+fn chosen<'a>(names: &'a [String]) -> Result<Vec<(&'a str, &'static Row)>, String> {
     if names.is_empty() {
-        return Ok(ROWS.iter().collect());
+        return Ok(ROWS.iter().map(|row| (row.name, row)).collect());
     }
-    let find = |name: &String| {
+    let find = |name: &'a String| {
         let known = || ROWS.iter().map(|row| row.name).collect::<Vec<_>>().join(", ");
-        let row = ROWS.iter().find(|row| row.name == name);
-        row.ok_or_else(|| format!("there is no row '{name}': choose among {}", known()))
+        let row = ROWS.iter().find(|row| row.name == name.replace("s47-", "connections-"));
+        Ok((name.as_str(), row.ok_or_else(|| format!("unknown row '{name}': choose from {}", known()))?))
     };
     names.iter().map(find).collect()
 }
@@ -104,10 +105,10 @@ impl Row {
         self.targets.iter().map(|text| text.parse()).collect()
     }
 
-    fn trial(&self, plan: &Plan, read: Read) -> Result<Trial, String> {
+    fn trial(&self, name: &str, plan: &Plan, read: Read) -> Result<Trial, String> {
         let mut trial = read(self.flags).map_err(|error| format!("row {}: {error}", self.name))?;
         trial.targets = self.targets()?;
-        trial.workload.name = self.name.to_owned();
+        trial.workload.name = name.to_owned();
         trial.workload.dialect = plan.dialect;
         if trial.workload.count.is_none() {
             trial.workload.duration = plan.duration;
@@ -120,9 +121,9 @@ impl Row {
 }
 
 /// The verdict and what it rests on, a line each.
-fn summary(row: &Row, run: &RunResult) -> String {
+fn summary(run: &RunResult) -> String {
     let word = |pass: bool| if pass { "PASS" } else { "FAIL" };
-    let mut text = format!("{}  {}\n", word(run.verdict.pass), row.name);
+    let mut text = format!("{}  {}\n", word(run.verdict.pass), run.name);
     for target in &run.verdict.targets {
         text += &format!("      {}  {}: {}\n", word(target.pass), target.asked, target.seen);
     }
@@ -141,5 +142,8 @@ mod tests {
     fn rows_are_chosen_by_name() {
         assert_eq!(chosen(&[]).map(|rows| rows.len()).ok(), Some(ROWS.len()));
         assert!(chosen(&["latency".to_owned(), "none".to_owned()]).is_err());
+        let alias = ["s47-5000".to_owned()];
+        let (name, row) = chosen(&alias).expect("a known alias")[0];
+        assert_eq!((name, row.name), ("s47-5000", "connections-5000"));
     }
 }

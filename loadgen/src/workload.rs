@@ -113,7 +113,7 @@ impl FromStr for Sizes {
             let allowed = crate::payload::STAMP_BYTES..=crate::payload::PAYLOAD_BYTES_MAX;
             let (least, most) = (allowed.start(), allowed.end());
             allowed.contains(&bytes).then_some(bytes).ok_or(format!(
-                "a payload has {least} to {most} bytes: the first {least} carry times and checks"
+                "payloads must be {least} to {most} bytes: {least} are needed for verification"
             ))
         };
         if let Some((least, most)) = text.split_once("..") {

@@ -10,19 +10,18 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Compares later runs with the first. Rounds of one variant: LABEL=run1.json,run2.json
 #[derive(clap::Args, Debug)]
 pub struct CompareArgs {
-    /// run.json, a directory with one, or LABEL=FILE,FILE,…
+    /// A run.json file, a directory that contains one, or LABEL=FILE,FILE,...
     #[arg(required = true, num_args = 2.., value_name = "RUN")]
     runs: Vec<String>,
     /// Exit with 1 if this metric is significantly worse: p50, p90, p99, p99.9, mean, rate, cpu
     #[arg(long, value_name = "METRIC")]
     gate: Option<String>,
-    /// … by more than this many percent
+    /// Regression in percent that --gate tolerates
     #[arg(long, value_name = "PERCENT", default_value_t = 0.0, requires = "gate")]
     fail_over: f64,
-    /// Write a page with the comparison and overlaid plots
+    /// Write an HTML report with the comparison and overlaid plots
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Write the comparison as JSON
@@ -30,21 +29,15 @@ pub struct CompareArgs {
     json: Option<PathBuf>,
 }
 
-/// Runs two variants in ABBA rounds, each against a server started anew, and gives one verdict
-///
-/// A variant is flags for ringbolt-server, like "--wait latency", perhaps behind the dialect to drive it in,
-/// like "nats --wait latency"; or any server's command behind its dialect and address:
-/// "nats@127.0.0.1:4333 nats-server -a 127.0.0.1 -p 4333". With --profile both are
-/// the same server, before and after tuning the host; the host is put back after every round.
 #[derive(clap::Args, Debug)]
 pub struct AbArgs {
-    /// First variant
+    /// First variant: ringbolt-server flags, or DIALECT@ADDRESS and a server command
     #[arg(long, value_name = "VARIANT", default_value = "", allow_hyphen_values = true)]
     a: String,
-    /// Second variant
+    /// Second variant, in the same form as --a
     #[arg(long, value_name = "VARIANT", default_value = "", allow_hyphen_values = true)]
     b: String,
-    /// Apply this profile of ringbolt-tune for the second variant
+    /// Apply this ringbolt-tune profile for the second variant
     #[arg(long, value_name = "PROFILE")]
     profile: Option<String>,
     /// Pairs of runs
@@ -53,7 +46,7 @@ pub struct AbArgs {
     /// Exit with 1 if this metric of the second variant is significantly worse
     #[arg(long, value_name = "METRIC")]
     gate: Option<String>,
-    /// … by more than this many percent
+    /// Regression in percent that --gate tolerates
     #[arg(long, value_name = "PERCENT", default_value_t = 0.0, requires = "gate")]
     fail_over: f64,
     #[command(flatten)]
@@ -74,91 +67,87 @@ pub struct DemoArgs {
     out: PathBuf,
 }
 
-/// Runs rows of workloads against ringbolt, other servers and a relay that only moves the bytes
-///
-/// Peers without a path are left out; nothing is installed. Servers run on --server-cores, the generator
-/// on --driver-cores. Every round visits all systems of a row, each second round in reverse; medians and
-/// extremes over rounds are printed, and with --out written as peers.json and index.html.
 #[derive(clap::Args, Debug)]
 pub struct PeersArgs {
     #[command(flatten)]
     programs: ProgramArgs,
-    /// The rows of streams instead, with their targets; by default 3 rounds of 1s
+    /// Run the stream workloads instead; changes the defaults to 3 rounds of 1s
     #[arg(long, conflicts_with_all = ["redis_server", "mosquitto"])]
     streams: bool,
-    /// Where their stores are made; default: the temporary directory
+    /// Directory for stream storage [default: the temporary directory]
     #[arg(long, value_name = "DIR", requires = "streams")]
     directory: Option<PathBuf>,
-    /// Rows to run, by name; default: all
+    /// Workloads to run [default: all]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     rows: Vec<String>,
-    /// Name the rows and end
+    /// List the workloads and exit
     #[arg(long)]
     list: bool,
+    /// Runs per workload and system
     #[arg(long, value_name = "N", default_value_t = 5, default_value_if("streams", "true", "3"))]
     rounds: u32,
-    /// Of each run, not measured
+    /// Warm-up time of each run
     #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "500ms")]
     warm_up: Duration,
-    /// Of each run, measured
+    /// Measurement time of each run
     #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "2s")]
     #[arg(default_value_if("streams", "true", "1s"))]
     duration: Duration,
-    /// Cores of the servers
+    /// Cores for the servers
     #[arg(long, value_name = "LIST", default_value = "0")]
     server_cores: String,
-    /// Cores of the generator; default: the last one allowed
+    /// Cores for the generator [default: the last available core]
     #[arg(long, value_name = "LIST")]
     driver_cores: Option<String>,
-    /// Print an earlier comparison, and write its page anew; runs nothing
+    /// Print the results saved in DIR and regenerate their HTML report
     #[arg(long, value_name = "DIR", conflicts_with_all = ["rows", "out"])]
     again: Option<PathBuf>,
-    /// Write peers.json and index.html there
+    /// Write peers.json and index.html to this directory
     #[arg(short, long, value_name = "DIR")]
     out: Option<PathBuf>,
+    /// Do not print progress
     #[arg(short, long)]
     quiet: bool,
 }
 
-/// Programs to compare with, as given on the command line.
 #[derive(clap::Args, Debug)]
 pub struct ProgramArgs {
-    /// The nats-server program
+    /// Path of the nats-server executable
     #[arg(long, value_name = "PATH", help_heading = "Peers")]
     nats_server: Option<PathBuf>,
-    /// The redis-server program
+    /// Path of the redis-server executable
     #[arg(long, value_name = "PATH", help_heading = "Peers")]
     redis_server: Option<PathBuf>,
-    /// The mosquitto program
+    /// Path of the mosquitto executable
     #[arg(long, value_name = "PATH", help_heading = "Peers")]
     mosquitto: Option<PathBuf>,
 }
 
-/// Runs workloads whose figures are known in advance, and says which were reached
 #[derive(clap::Args, Debug)]
 pub struct ValidateArgs {
-    /// Only these rows: messages, latency, ordinary, request, lanes, retries, keys, s47-1000, s47-5000,
-    /// s47-10000
+    /// Workloads to run: messages, latency, ordinary, request, lanes, retries, keys, connections-1000,
+    /// connections-5000, connections-10000 [default: all]
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     rows: Vec<String>,
-    /// The measured part of each row but the first, which ends with its millionth message
+    /// Measurement time of each workload except `messages`, which sends one million messages
     #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "10s")]
     duration: Duration,
-    /// Server to drive; starts ringbolt-server itself, anew for each row, if unset
+    /// Server to test [default: start a new ringbolt-server for each workload]
     #[arg(long, value_name = "HOST:PORT|unix:PATH")]
     address: Option<String>,
+    /// Protocol to use
     #[arg(long, value_enum, default_value = "native")]
     dialect: Dialect,
-    /// Flags for the server it starts, as one string
+    /// Flags for the started server, as one string
     #[arg(long, value_name = "FLAGS", default_value = "", allow_hyphen_values = true)]
     server_flags: String,
-    /// Process whose CPU time and memory count, where it does not start the server
+    /// Process ID of the server at --address, for CPU and memory targets
     #[arg(long, value_name = "PID")]
     server_pid: Option<u32>,
-    /// Write each row's run.json, histograms and report below there
+    /// Write each workload's results and report to a subdirectory of DIR
     #[arg(short, long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Only what was reached and what was not
+    /// Print only which targets passed and failed
     #[arg(short, long)]
     quiet: bool,
 }
@@ -168,13 +157,13 @@ pub struct LimitArgs {
     /// Address to listen on
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7799")]
     listen: SocketAddr,
-    /// Core to run on; default: wherever the kernel puts it
+    /// Core to pin the relay to [default: not pinned]
     #[arg(long, value_name = "N")]
     core: Option<String>,
-    /// Never sleep
+    /// Busy-poll instead of sleeping
     #[arg(long)]
     spin: bool,
-    /// Connections it may have
+    /// Maximum number of connections
     #[arg(long, value_name = "N", default_value_t = 4096)]
     connections: u32,
 }
@@ -195,7 +184,7 @@ impl AbArgs {
         let mut variants = [Variant::parse(&self.a)?, Variant::parse(&self.b)?];
         if let Some(profile) = &self.profile {
             variants[1].label = format!("profile {profile}");
-            variants[0].label = "as it is".to_owned();
+            variants[0].label = "untuned".to_owned();
             variants[1].profile = Some(profile.clone());
         }
         if variants[0] == variants[1] {
@@ -261,7 +250,7 @@ impl LimitArgs {
     pub fn plan(&self) -> Result<limit::Plan, String> {
         let one = |text: &String| match parse_cores(text)?[..] {
             [core] => Ok(core),
-            _ => Err("--core: one core".to_owned()),
+            _ => Err("--core takes exactly one core".to_owned()),
         };
         let core = self.core.as_ref().map(one).transpose()?;
         Ok(limit::Plan { listen: self.listen, core, spin: self.spin, connections: self.connections })

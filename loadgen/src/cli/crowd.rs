@@ -10,29 +10,29 @@ use std::time::Duration;
 
 #[derive(Args, Debug)]
 pub struct CrowdArgs {
-    /// Clients in all
+    /// Total number of clients
     #[arg(short = 'n', long, value_name = "N", default_value_t = 10_000)]
     #[arg(value_parser = value_parser!(u32).range(1..=1_000_000))]
     clients: u32,
-    /// Clients that are on their way in at once; as many as --clients make a storm
+    /// Concurrent connection attempts; set it to --clients for a connection storm
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = value_parser!(u32).range(1..))]
     at_once: u32,
-    /// How long they stay, idle, once all are in
+    /// Idle time after all clients have connected
     #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "2s")]
     hold: Duration,
-    /// Slow-loris: all come at once and send one byte in this time; passes if the server closes them all
+    /// Connect all clients at once and send one byte per TIME; passes if the server disconnects them all
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["at_once", "hold"])]
     trickle: Option<Duration>,
-    /// Give up when nobody was admitted or closed for so long
+    /// Give up if no client logs in or is disconnected for this long
     #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "30s")]
     patience: Duration,
-    /// Server to drive; starts ringbolt-server itself, on core 0, if unset
+    /// Server to test [default: start ringbolt-server]
     #[arg(long, value_name = "HOST:PORT", help_heading = "Server")]
     address: Option<String>,
     /// Report CPU time and memory of this process
     #[arg(long, value_name = "PID", help_heading = "Server")]
     server_pid: Option<u32>,
-    /// Flags for the server it starts, as one string
+    /// Flags for the started server, as one string
     #[arg(long, value_name = "FLAGS", allow_hyphen_values = true, help_heading = "Server")]
     server_flags: Option<String>,
     #[command(flatten)]

@@ -3,6 +3,7 @@
 mod commands;
 mod crowd;
 mod delivery;
+mod manual;
 mod run;
 mod streams;
 mod transport;
@@ -10,7 +11,7 @@ mod transport;
 use crate::progress::Reporter;
 use crate::words::{heed, say, status, tell};
 use crate::{ab, compare, demo, interrupts, limit, output, peers, validate};
-use clap::{Parser, Subcommand};
+use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use commands::{AbArgs, CompareArgs, DemoArgs, LimitArgs, PeersArgs, ValidateArgs};
 use crowd::CrowdArgs;
 use run::{RunArgs, read};
@@ -19,13 +20,25 @@ use streams::{ScaleArgs, StreamsArgs, read_streams};
 
 const EXIT_NOT_RUN: u8 = 2;
 
-/// Open-loop load generator for ringbolt, NATS and Redis.
+/// The options that `-h` lists in place of the full set.
+const COMMON_OPTIONS: &str = "\
+Common options (--help lists all):
+      --address <HOST:PORT>  Server to test [default: start ringbolt-server]
+      --dialect <DIALECT>    Protocol, such as native or nats
+      --workload <WORKLOAD>  pubsub, request, fanout, queue, churn or sink
+  -r, --rate <RATE>          Messages per second, such as 50k
+  -d, --duration <TIME>      Measurement time, such as 10s
+  -o, --out <DIR>            Write results and an HTML report to this directory";
+
+const EXIT_STATUS: &str = "\
+Exit status: 0 passed, 1 failed, 2 could not run, 130 interrupted. SIGINT, SIGTERM or SIGHUP ends the run \
+and reports the results so far. A second signal exits immediately.";
+
+/// Load generator for ringbolt, NATS, Redis and MQTT servers
 ///
-/// Without --address it starts ringbolt-server itself, on the first core, and drives it from the last.
-/// Latency counts from the time a message was due, not from when the generator got to send it. Every
-/// delivery is checked for loss, duplication, order and content. Exit status: 0 pass, 1 fail, 2 not
-/// run, 130 interrupted: SIGINT, SIGTERM and SIGHUP end the run; what was measured until then is
-/// reported and written. A second signal ends the program at once.
+/// Without a command, runs one workload. Unless --address is given, it starts ringbolt-server on the first
+/// core and generates load from the last. Latency is measured from each message's scheduled send time, which
+/// avoids coordinated omission. Every delivery is checked for loss, duplication, reordering and corruption.
 #[derive(Parser, Debug)]
 #[command(version, name = "ringbolt-loadgen", args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -36,32 +49,63 @@ struct Cli {
 }
 
 #[derive(Subcommand, Debug)]
-#[allow(clippy::large_enum_variant, reason = "one is made a process, and clap cannot box arguments")]
+#[allow(clippy::large_enum_variant, reason = "only one value exists, and clap cannot box arguments")]
 enum Sub {
-    /// Compares runs: quantile differences with confidence, beside the hosts' differences.
+    /// Compare saved runs, with confidence intervals
+    ///
+    /// Compares each later run with the first and lists how the hosts differ. To combine several rounds of
+    /// one variant, write LABEL=run1.json,run2.json.
     Compare(CompareArgs),
-    /// Runs two variants in ABBA rounds and gives one verdict.
+    /// Compare two server variants in alternating (ABBA) rounds
+    ///
+    /// Each run starts a new server. A variant is either ringbolt-server flags with an optional dialect in
+    /// front ("nats --wait latency"), or DIALECT@ADDRESS and the command of any server
+    /// ("nats@127.0.0.1:4333 nats-server -a 127.0.0.1 -p 4333"). With --profile, the second variant runs on a
+    /// tuned host, and the tuning is reverted after every round.
     Ab(AbArgs),
     /// Builds the server and compares it before and after tuning the host; writes an HTML report.
     Demo(DemoArgs),
-    /// Runs rows of workloads against ringbolt and other servers, interleaved.
+    /// Benchmark ringbolt against other servers
+    ///
+    /// Runs named workloads (rows) against ringbolt, the baseline relay and each server whose path is given.
+    /// Every round runs all systems, in reverse order every second round. The report shows the median over
+    /// the rounds and half the range.
     Peers(PeersArgs),
-    /// Runs workloads whose figures are known in advance, and says which were reached.
+    /// Check a server against built-in performance targets
     Validate(ValidateArgs),
-    /// Connects many clients that only subscribe: storms of handshakes, idle crowds, slow-loris.
+    /// Test connection storms, idle clients and slow handshakes
     Crowd(CrowdArgs),
-    /// Drives streams and key-value buckets by the JetStream API, also through crashes of the server.
+    /// Benchmark or crash-test streams and key-value buckets
     Streams(StreamsArgs),
-    /// Measures what many keys, idle consumers and deletes cost, and how long a restart takes.
+    /// Measure large buckets, idle consumers and restart time
     StreamsScale(ScaleArgs),
-    /// Relays bytes between connections without looking at them: the bound of any server.
+    /// Run the baseline relay, which only copies bytes
     Limit(LimitArgs),
+    /// Print a shell completion script
+    Completions {
+        /// Shell to generate the script for
+        shell: clap_complete::Shell,
+    },
+    /// Print the man page in roff format
+    Man,
+}
+
+/// The definition of the command line.
+pub fn command() -> Command {
+    // The options of a run are those with a heading.
+    let shorten = |command: Command| {
+        command.after_help(COMMON_OPTIONS).after_long_help(EXIT_STATUS).mut_args(|flag| {
+            let has_heading = flag.get_help_heading().is_some();
+            flag.hide_short_help(has_heading)
+        })
+    };
+    shorten(Cli::command()).mut_subcommands(|sub| if sub.get_name() == "ab" { shorten(sub) } else { sub })
 }
 
 pub fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let cli = match command().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
-        // Also the help, and the version.
+        // clap also returns --help and --version as errors.
         Err(told) => {
             heed(told.print());
             return status(ExitCode::from(told.exit_code() as u8));
@@ -79,15 +123,22 @@ pub fn main() -> ExitCode {
         Some(Sub::Streams(args)) => crate::streams::run(&args.plan()?),
         Some(Sub::StreamsScale(args)) => crate::streams::scale::run(&args.plan()?),
         Some(Sub::Validate(args)) => validate::run(&args.plan()?, read),
+        Some(Sub::Completions { shell }) => Ok(print(&manual::completions(command(), *shell))),
+        Some(Sub::Man) => Ok(print(&manual::man_page(command()))),
         None => one_run(&cli.run),
     });
     let ended = result.unwrap_or_else(|error| {
         tell(format_args!("ringbolt-loadgen: {error}"));
         ExitCode::from(EXIT_NOT_RUN)
     });
-    // The relay has no other end.
+    // A signal is the normal way to stop the relay.
     let interrupted = interrupts::caught() && !matches!(cli.command, Some(Sub::Limit(_)));
     status(if interrupted { ExitCode::from(interrupts::EXIT_INTERRUPTED) } else { ended })
+}
+
+fn print(text: &str) -> ExitCode {
+    say(text);
+    ExitCode::SUCCESS
 }
 
 fn one_run(args: &RunArgs) -> Result<ExitCode, String> {
@@ -104,10 +155,9 @@ fn one_run(args: &RunArgs) -> Result<ExitCode, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
+        command().debug_assert();
     }
 }

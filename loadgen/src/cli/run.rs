@@ -7,6 +7,7 @@ use crate::parse::{parse_cores, parse_pace, parse_prefix, parse_ramp, parse_shar
 use crate::targets::Target;
 use crate::trial::{ServerPlan, Trial};
 use crate::workload::{Kind, Pacing, Ramp, Sizes, Workload};
+use clap::builder::PossibleValue;
 use clap::{Args, Parser, ValueEnum};
 use ringbolt_ring::Address;
 use std::net::ToSocketAddrs;
@@ -15,11 +16,17 @@ use std::time::Duration;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum KindName {
+    /// Publishers and subscribers on --subjects subjects
     Pubsub,
+    /// Request and reply
     Request,
+    /// One publisher whose messages go to every subscriber
     Fanout,
+    /// Subscribers in one queue group
     Queue,
+    /// Repeatedly connect, subscribe, receive one message and disconnect
     Churn,
+    /// Publish without subscribers
     Sink,
 }
 
@@ -31,23 +38,19 @@ pub enum Arrival {
     Poisson,
 }
 
-/// Connections × messages a second × payload of the S47 stress rows.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Preset {
-    /// 1 000 connections, 10 000 msg/s, 1024 bytes
-    #[value(name = "s47-1000")]
-    Connections1000,
-    /// 5 000 connections, 50 000 msg/s, 512 bytes
-    #[value(name = "s47-5000")]
-    Connections5000,
-    /// 10 000 connections, 100 000 msg/s, 256 bytes
-    #[value(name = "s47-10000")]
-    Connections10000,
+/// Connections, messages per second and payload bytes of each preset.
+const PRESETS: [(u32, f64, usize); 3] =
+    [(1_000, 10_000.0, 1024), (5_000, 50_000.0, 512), (10_000, 100_000.0, 256)];
+
+fn preset_value((connections, rate, payload): (u32, f64, usize)) -> PossibleValue {
+    PossibleValue::new(format!("connections-{connections}"))
+        .alias(format!("s47-{connections}"))
+        .help(format!("{connections} connections, {rate} msg/s, {payload}-byte payloads"))
 }
 
 #[derive(Args, Clone, Debug)]
 pub struct RunArgs {
-    /// Server to drive; starts ringbolt-server itself if unset
+    /// Server to test [default: start ringbolt-server]
     #[arg(long, value_name = "HOST:PORT|unix:PATH", help_heading = "Server")]
     pub address: Option<String>,
     #[command(flatten)]
@@ -55,10 +58,10 @@ pub struct RunArgs {
     /// Report CPU time and memory of this process
     #[arg(long, value_name = "PID", help_heading = "Server")]
     pub server_pid: Option<u32>,
-    /// Drive the server it starts over a Unix socket
+    /// Connect to the started server over a Unix socket
     #[arg(long, conflicts_with = "address", help_heading = "Server")]
     pub unix: bool,
-    /// Flags for the server it starts, as one string
+    /// Flags for the started server, as one string
     #[arg(
         long,
         value_name = "FLAGS",
@@ -67,28 +70,29 @@ pub struct RunArgs {
         help_heading = "Server"
     )]
     pub server_flags: String,
-    /// Cores of the server it starts
+    /// Cores for the started server
     #[arg(long, value_name = "LIST", default_value = "0", help_heading = "Server")]
     pub server_cores: String,
 
+    /// Traffic pattern
     #[arg(long, value_enum, default_value = "pubsub", help_heading = "Workload")]
     pub workload: KindName,
     /// Name of the run in reports
     #[arg(long, value_name = "TEXT", help_heading = "Workload")]
     pub name: Option<String>,
-    /// Publishers, requesters or churners
+    /// Number of publishers, requesters or reconnecting clients
     #[arg(short, long, value_name = "N", default_value_t = 8, help_heading = "Workload")]
     pub publishers: u32,
-    /// Subscribers, responders or members of the group
+    /// Number of subscribers, responders or queue group members
     #[arg(short, long, value_name = "N", default_value_t = 8, help_heading = "Workload")]
     pub subscribers: u32,
-    /// Of the subscribers, how many never read what they get (pubsub and fanout)
+    /// Number of subscribers that never read (pubsub and fanout only)
     #[arg(long, value_name = "N", default_value_t = 0, help_heading = "Workload")]
     pub stalled: u32,
-    /// Subjects, dealt out in turn; default: as many as publishers
+    /// Number of subjects, assigned round-robin [default: one per publisher]
     #[arg(short = 'k', long, value_name = "N", help_heading = "Workload")]
     pub subjects: Option<u32>,
-    /// First token of all subjects: runs beside each other on one server need different ones
+    /// First token of all subjects; concurrent runs on one server need different prefixes
     #[arg(
         long,
         value_name = "TOKEN",
@@ -97,7 +101,7 @@ pub struct RunArgs {
         help_heading = "Workload"
     )]
     pub prefix: String,
-    /// Share of subscribers with a wildcard pattern, 0 to 1
+    /// Fraction of subscribers that use a wildcard, from 0 to 1
     #[arg(
         long,
         value_name = "SHARE",
@@ -111,11 +115,11 @@ pub struct RunArgs {
     pub payload: Sizes,
     #[command(flatten)]
     pub delivery: DeliveryArgs,
-    /// A stress row: sets connections, rate and payload
-    #[arg(long, value_enum, help_heading = "Workload")]
-    pub preset: Option<Preset>,
+    /// Predefined load; overrides --publishers, --subscribers, --subjects, --rate and --payload
+    #[arg(long, value_parser = PRESETS.map(preset_value), help_heading = "Workload")]
+    pub preset: Option<String>,
 
-    /// Messages a second, by a schedule that waits for nothing (open loop)
+    /// Messages per second, sent on schedule however fast the server responds (open loop)
     #[arg(
         short,
         long,
@@ -126,7 +130,7 @@ pub struct RunArgs {
         help_heading = "Pacing"
     )]
     pub rate: f64,
-    /// Rising rate instead: FROM..TO:TIME, like 0..100k:30s
+    /// Change the rate over time instead of using --rate: FROM..TO:TIME, such as 0..100k:30s
     #[arg(
         long,
         value_name = "RAMP",
@@ -135,11 +139,13 @@ pub struct RunArgs {
         help_heading = "Pacing"
     )]
     pub ramp: Option<Ramp>,
+    /// Distribution of send times
     #[arg(long, value_enum, default_value = "constant", conflicts_with = "closed", help_heading = "Pacing")]
     pub arrival: Arrival,
-    /// Send as fast as answers come, --window messages outstanding a publisher (closed loop)
+    /// Send a new message whenever an earlier one completes (closed loop)
     #[arg(long, help_heading = "Pacing")]
     pub closed: bool,
+    /// Messages in flight per publisher with --closed
     #[arg(
         long,
         value_name = "N",
@@ -150,51 +156,52 @@ pub struct RunArgs {
     )]
     pub window: u32,
 
-    /// Messages a frame at most, 1 to 1024 (native dialect)
+    /// Maximum messages per frame, from 1 to 1024 (native protocol only)
     #[arg(long, value_name = "N", default_value_t = 1, requires = "closed", help_heading = "Pacing")]
     pub batch: u32,
 
-    /// Not measured, before the measured part
+    /// Warm-up time before the measurement
     #[arg(
         long,
         value_name = "TIME",
         value_parser = parse_time,
         default_value = "2s",
-        help_heading = "Length"
+        help_heading = "Run"
     )]
     pub warm_up: Duration,
-    /// The measured part
+    /// Measurement time
     #[arg(
         short,
         long,
         value_name = "TIME",
         value_parser = parse_time,
         default_value = "10s",
-        help_heading = "Length"
+        help_heading = "Run"
     )]
     pub duration: Duration,
     /// Stop after this many messages
-    #[arg(short, long, value_name = "N", help_heading = "Length")]
+    #[arg(short, long, value_name = "N", help_heading = "Run")]
     pub count: Option<u64>,
-    /// Cores of the generator, one thread each; default: the last one allowed
-    #[arg(long, value_name = "LIST", help_heading = "Length")]
+    /// Cores for the generator, one thread each [default: the last available core]
+    #[arg(long, value_name = "LIST", help_heading = "Run")]
     pub driver_cores: Option<String>,
 
-    /// Find the highest rate whose response P99 stays under --slo
-    #[arg(long, conflicts_with_all = ["closed", "ramp"], help_heading = "Judging")]
+    /// Find the highest rate whose p99 response time stays under --slo
+    #[arg(long, conflicts_with_all = ["closed", "ramp"], help_heading = "Targets")]
     pub find_max: bool,
-    /// Response P99 to hold; without --find-max the run fails above it
-    #[arg(long, value_name = "TIME", value_parser = parse_time, help_heading = "Judging")]
+    /// Limit for the p99 response time; without --find-max the run fails above it
+    #[arg(long, value_name = "TIME", value_parser = parse_time, help_heading = "Targets")]
     pub slo: Option<Duration>,
-    /// Figures to reach: p99<250us, max<5ms, rate>1M, cpu<2us, cores<0.6, growth<10MiB (per 100 000
-    /// messages), moved<0.01 (share of messages whose key changed the member)
-    #[arg(long, value_name = "LIST", value_delimiter = ',', help_heading = "Judging")]
+    /// Targets the run must meet, such as p99<250us, max<5ms, rate>1M, cpu<2us, cores<0.6, growth<10MiB
+    /// (server memory per 100,000 messages), moved<0.01 (fraction of messages whose key moved to another
+    /// group member)
+    #[arg(long, value_name = "LIST", value_delimiter = ',', help_heading = "Targets")]
     pub target: Vec<Target>,
 
-    /// Write run.json, run.hlog, run.hgrm and report.html there
+    /// Write run.json, run.hlog, run.hgrm and report.html to this directory
     #[arg(short, long, value_name = "DIR", help_heading = "Output")]
     pub out: Option<PathBuf>,
-    /// Only the final table
+    /// Print only the final table
     #[arg(short, long, help_heading = "Output")]
     pub quiet: bool,
 }
@@ -235,7 +242,7 @@ impl RunArgs {
 
     fn workload(&self) -> Result<Workload, String> {
         let mut args = self.clone();
-        if let Some(preset) = args.preset {
+        if let Some(preset) = &self.preset {
             args.apply(preset);
         }
         let kind = match args.workload {
@@ -281,17 +288,14 @@ impl RunArgs {
         Pacing::Open { rate, poisson: self.arrival == Arrival::Poisson }
     }
 
-    fn apply(&mut self, preset: Preset) {
-        let (connections, rate, payload) = match preset {
-            Preset::Connections1000 => (1_000, 10_000.0, 1024),
-            Preset::Connections5000 => (5_000, 50_000.0, 512),
-            Preset::Connections10000 => (10_000, 100_000.0, 256),
-        };
+    fn apply(&mut self, name: &str) {
+        let preset = PRESETS.into_iter().find(|&preset| preset_value(preset).matches(name, false));
+        let (connections, rate, payload) = preset.expect("clap has checked the name");
         (self.publishers, self.subscribers) = (connections / 2, connections / 2);
         self.subjects = Some(connections / 2);
         self.rate = rate;
         self.payload = Sizes::Fixed(payload);
-        self.name.get_or_insert(format!("s47-{connections}"));
+        self.name.get_or_insert(name.to_owned());
     }
 }
 
@@ -328,10 +332,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_preset_sets_its_row() {
-        let workload = read("--preset s47-5000").expect("valid").workload;
-        assert_eq!(workload.connections(), 5_000);
-        assert_eq!(workload.payload, Sizes::Fixed(512));
-        assert_eq!(workload.pacing, Pacing::Open { rate: Ramp::constant(50_000.0), poisson: false });
+    fn a_preset_sets_the_load_under_its_name_and_its_alias() {
+        for name in ["connections-5000", "s47-5000"] {
+            let workload = read(&format!("--preset {name}")).expect("valid").workload;
+            assert_eq!(workload.name, name);
+            assert_eq!(workload.connections(), 5_000);
+            assert_eq!(workload.payload, Sizes::Fixed(512));
+            assert_eq!(workload.pacing, Pacing::Open { rate: Ramp::constant(50_000.0), poisson: false });
+        }
     }
 }

@@ -15,17 +15,17 @@ const READ_BATCH: u64 = 500;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Workload {
-    /// Publishes, and awaits acknowledgements
+    /// Publish and wait for acknowledgements
     StreamPublish,
-    /// Stores --messages, and reads them with a --consumer
+    /// Store --messages, then read them with a --consumer
     StreamConsume,
-    /// Stores --messages, and reads them with an ordered consumer
+    /// Store --messages, then read them with an ordered consumer
     Replay,
-    /// Puts values to --keys in turn
+    /// Put values to --keys round-robin
     KvPut,
-    /// Stores --keys, and gets them directly
+    /// Store --keys, then read them with direct gets
     KvGet,
-    /// Puts values, and awaits them at a watcher
+    /// Put values and wait for a watcher to receive them
     KvWatch,
 }
 
@@ -46,43 +46,44 @@ enum GetName {
 
 #[derive(Parser, Debug)]
 pub struct StreamsArgs {
+    /// Operation to measure
     workload: Workload,
-    /// Publishes or gets that are unanswered at a time, for each stream; 1 is synchronous
+    /// Publishes or gets in flight per stream; 1 is synchronous
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = value_parser!(u64).range(1..=1_000_000))]
     window: u64,
-    /// Messages published together (default: 1), or asked for by a pull or a direct get (default: 500)
+    /// Messages per publish batch [default: 1], or per pull or direct get [default: 500]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=1_000_000))]
     batch: Option<u64>,
-    /// Streams or buckets that are written to
+    /// Number of streams or buckets to write to
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
     streams: u16,
-    /// Stored before a stream is read
+    /// Messages to store before reading the stream
     #[arg(long, value_name = "N", default_value = "1M", value_parser = parse_count)]
     messages: u64,
-    /// Of a bucket
+    /// Keys per bucket
     #[arg(long, value_name = "N", default_value = "1000", value_parser = parse_count)]
     keys: u64,
-    /// Of stream-consume; default: pull
+    /// Consumer type for stream-consume [default: pull]
     #[arg(long)]
     consumer: Option<ConsumerName>,
-    /// What kv-get asks for: a key (the default), a --batch of sequences, or all last values
+    /// Request type for kv-get: one key, a --batch of sequences, or all latest values [default: key]
     #[arg(long)]
     get: Option<GetName>,
-    /// Not measured
+    /// Warm-up time before the measurement
     #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "500ms")]
     warm_up: Duration,
-    /// Keep the latencies during ringbolt's checkpoints apart; runs on until there are enough
+    /// Report latency during ringbolt's checkpoints separately; runs until it has enough samples
     #[arg(long, conflicts_with_all = ["window", "streams", "address", "nats_server", "crash_after"])]
     checkpoints: bool,
-    /// Kill the server after about this time of publishing and consuming, restart it, and check everything
+    /// Kill the server after about this long under load, restart it and verify all messages and acks
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "address")]
     crash_after: Option<Duration>,
-    /// Crashes
+    /// Number of crashes with --crash-after
     #[arg(long, value_name = "N", default_value_t = 10, requires = "crash_after")]
     #[arg(value_parser = value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Server to drive; starts one itself if unset
+    /// Server to test [default: start one]
     #[arg(long, value_name = "HOST:PORT", help_heading = "Server")]
     #[arg(conflicts_with_all = ["nats_server", "server_flags"])]
     address: Option<String>,
@@ -95,13 +96,13 @@ pub struct StreamsArgs {
 
 #[derive(Args, Debug)]
 pub struct ScaleArgs {
-    /// Keys of the large bucket; 0 leaves that part out
+    /// Keys in the large bucket; 0 skips this measurement
     #[arg(long, value_name = "N", default_value = "1M", value_parser = parse_count)]
     keys: u64,
-    /// Idle streams, with ten consumers each; 0 leaves that part out
+    /// Idle streams, with ten consumers each; 0 skips this measurement
     #[arg(long, value_name = "N", default_value_t = 1000)]
     streams: u16,
-    /// Interior deletes; 0 leaves that part out
+    /// Messages to delete from the middle of a stream; 0 skips this measurement
     #[arg(long, value_name = "N", default_value = "10M", value_parser = parse_count)]
     deletes: u64,
     #[command(flatten)]
@@ -110,20 +111,20 @@ pub struct ScaleArgs {
 
 #[derive(Args, Debug)]
 struct CommonArgs {
-    /// Bytes of a message
+    /// Payload size
     #[arg(long, value_name = "BYTES", default_value_t = 128)]
     #[arg(value_parser = value_parser!(u32).range(16..=1 << 20))]
     payload: u32,
-    /// Measured
+    /// Measurement time
     #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "3s")]
     duration: Duration,
-    /// Core of the generator; default: the last one allowed
+    /// Core for the generator [default: the last available core]
     #[arg(long, value_name = "N")]
     driver_core: Option<usize>,
-    /// The disk to measure, and to make the store on; default: the temporary directory
+    /// Directory for stream storage and the disk measurement [default: the temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Server")]
     directory: Option<PathBuf>,
-    /// Cores of the server it starts
+    /// Cores for the started server
     #[arg(long, value_name = "LIST", default_value = "0", help_heading = "Server")]
     server_cores: String,
     /// Flags for ringbolt-server, as one string
@@ -132,7 +133,7 @@ struct CommonArgs {
     /// Start this nats-server instead
     #[arg(long, value_name = "PATH", conflicts_with = "server_flags", help_heading = "Server")]
     nats_server: Option<PathBuf>,
-    /// … with `sync_interval: always`
+    /// Run nats-server with `sync_interval: always`
     #[arg(long, requires = "nats_server", help_heading = "Server")]
     nats_sync_always: bool,
 }
@@ -149,23 +150,23 @@ impl StreamsArgs {
         let batch = self.batch.unwrap_or(if reads { READ_BATCH } else { 1 });
         let is = |workload| self.workload == workload;
         let mistakes = [
-            (self.keys == 0 || self.messages == 0, "--keys and --messages: at least 1"),
-            (self.consumer.is_some() && !is(Workload::StreamConsume), "--consumer goes with stream-consume"),
-            (self.get.is_some() && !is(Workload::KvGet), "--get goes with kv-get"),
+            (self.keys == 0 || self.messages == 0, "--keys and --messages must be at least 1"),
+            (self.consumer.is_some() && !is(Workload::StreamConsume), "--consumer requires stream-consume"),
+            (self.get.is_some() && !is(Workload::KvGet), "--get requires kv-get"),
             (
                 self.crash_after.is_some() && !is(Workload::StreamPublish),
-                "--crash-after goes with stream-publish",
+                "--crash-after requires stream-publish",
             ),
             (
                 self.checkpoints && kind != Kind::Checkpoints,
-                "--checkpoints goes with stream-publish or kv-put",
+                "--checkpoints requires stream-publish or kv-put",
             ),
-            (self.streams > 1 && kind != Kind::Publish, "--streams goes with stream-publish or kv-put"),
-            (!reads && batch > self.window, "--batch: no more than --window"),
-            (kind == Kind::Watch && self.window > self.keys, "--window: no more than --keys"),
+            (self.streams > 1 && kind != Kind::Publish, "--streams requires stream-publish or kv-put"),
+            (!reads && batch > self.window, "--batch must not exceed --window"),
+            (kind == Kind::Watch && self.window > self.keys, "--window must not exceed --keys"),
             (
                 kind == Kind::Get(Get::MultiLast) && self.keys > MULTI_LAST_KEYS_MAX,
-                "--get multi-last: at most 1024 --keys",
+                "--get multi-last supports at most 1024 --keys",
             ),
         ];
         if let Some((_, mistake)) = mistakes.into_iter().find(|(made, _)| *made) {
@@ -173,7 +174,7 @@ impl StreamsArgs {
         }
         let tcp = |text| match resolve(text, Dialect::Nats)? {
             Address::Inet(address) => Ok(address),
-            _ => Err("--address: streams are driven by TCP".to_owned()),
+            _ => Err("--address: stream workloads require a TCP address".to_owned()),
         };
         Ok(Plan {
             kind,

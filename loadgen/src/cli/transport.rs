@@ -1,4 +1,4 @@
-//! The flags that say what is spoken, and what carries it.
+//! The flags that select the protocol and the transport.
 
 use crate::dialect::Dialect;
 use crate::transport::{Tls, Transport};
@@ -8,30 +8,30 @@ use std::path::PathBuf;
 
 #[derive(Args, Clone, Debug)]
 pub struct TransportArgs {
-    /// What is spoken
+    /// Protocol to use
     #[arg(long, value_parser = dialects(), default_value = "native", help_heading = "Server")]
     dialect: String,
-    /// Use TLS; a server that it starts is given certificates
+    /// Use TLS; certificates are generated for a started server
     #[arg(long, help_heading = "TLS")]
     tls: bool,
-    /// Likewise, and begin with the handshake, before a NATS server's INFO
+    /// Use TLS and start the handshake before the NATS server sends INFO
     #[arg(long, help_heading = "TLS")]
     tls_first: bool,
-    /// Who signed the certificate of the server, as PEM; implies --tls
+    /// CA certificates (PEM) used to verify the server; implies --tls
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     ca: Option<PathBuf>,
-    /// Certificate to show to the server, as PEM
+    /// Client certificate (PEM)
     #[arg(long, value_name = "FILE", requires_all = ["key", "ca"], help_heading = "TLS")]
     cert: Option<PathBuf>,
-    /// Its private key
+    /// Private key (PEM) of the client certificate
     #[arg(long, value_name = "FILE", requires = "cert", help_heading = "TLS")]
     key: Option<PathBuf>,
 }
 
 fn dialects() -> PossibleValuesParser {
     let carried = [
-        ("ws+native", "The native protocol by WebSocket"),
-        ("ws+nats", "The NATS protocol by WebSocket"),
+        ("ws+native", "The native protocol over WebSocket"),
+        ("ws+nats", "The NATS protocol over WebSocket"),
         ("wss+native", "ws+native with --tls"),
         ("wss+nats", "ws+nats with --tls"),
     ];
@@ -52,7 +52,7 @@ impl TransportArgs {
         let mut tls = match (&self.ca, address) {
             (Some(ca), _) => Some(Tls::new(name, ca, self.cert.as_deref().zip(self.key.as_deref()))?),
             (None, _) if !is_secured => None,
-            (None, Some(_)) => return Err("--ca: who signed the certificate of that server?".to_owned()),
+            (None, Some(_)) => return Err("--ca is required to verify the server at --address".to_owned()),
             (None, None) => Some(Tls::for_own_server()?),
         };
         tls.iter_mut().for_each(|tls| tls.first = self.tls_first);

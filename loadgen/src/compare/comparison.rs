@@ -87,13 +87,13 @@ fn pair(before: &Group, after: &Group) -> Comparison {
     let mut warnings = Vec::new();
     let rounds = before.compared().len().min(after.compared().len());
     if rounds < 3 {
-        warnings.push(format!("{rounds} rounds a variant: with fewer than 3 a difference may be chance"));
+        warnings.push(format!("{rounds} rounds per variant: with fewer than 3, a difference may be noise"));
     }
     for group in [before, after] {
         let (runs, compared, label) = (group.runs.len(), group.compared(), &group.label);
         if compared.len() < runs {
             let left_out = runs - compared.len();
-            warnings.push(format!("left out, as interrupted: {left_out} of {runs} runs of {label}"));
+            warnings.push(format!("{left_out} of {runs} runs of {label} were interrupted and are excluded"));
         }
         let failed = compared.iter().filter(|run| !run.verdict.pass).count();
         if failed > 0 {
@@ -150,7 +150,7 @@ impl Comparison {
         let mut out = format!("\n{} → {}\n\n", self.before, self.after);
         let _ = writeln!(
             out,
-            "  {:<8} {:>14} {:>14} {:>10} {:>22} {:>11}  finding",
+            "  {:<12} {:>10} {:>14} {:>10} {:>22} {:>11}  finding",
             "metric", "before", "after", "change", "95 % interval", "detectable"
         );
         for row in &self.rows {
@@ -168,7 +168,7 @@ impl Comparison {
                 Finding::Better => "better",
                 Finding::Worse => "worse",
                 Finding::NotSeen => "no difference seen",
-                Finding::Unknown => "cannot be said",
+                Finding::Unknown => "not enough data",
             };
             let (before, after) = (value(row.before), value(row.after));
             let _ = writeln!(

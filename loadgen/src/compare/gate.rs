@@ -18,7 +18,7 @@ impl Gate {
         let Gate { metric, percent } = self;
         for comparison in comparisons {
             let Some(row) = comparison.row(metric) else {
-                return Err(io::Error::other(format!("--gate: there is no metric '{metric}'")));
+                return Err(io::Error::other(format!("--gate: unknown metric '{metric}'")));
             };
             let change = row.difference.map_or(0.0, |difference| difference.percent.abs());
             if row.finding == Finding::Worse && change > *percent {
@@ -30,7 +30,7 @@ impl Gate {
                 return Ok(ExitCode::FAILURE);
             }
         }
-        say(format_args!("gate: {metric} holds\n"));
+        say(format_args!("gate: {metric} passed\n"));
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -23,7 +23,7 @@ pub enum Dialect {
     Redis,
     /// MQTT 3.1.1, quality of service 0.
     Mqtt,
-    /// Length and bytes, for `ringbolt-loadgen limit`.
+    /// Length-prefixed frames for the baseline relay (`ringbolt-loadgen limit`).
     Raw,
 }
 

@@ -48,7 +48,7 @@ pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
     let Some((&kind, rest)) = input.split_first() else { return Ok(None) };
     let known = matches!(kind & 0xf0, CONNACK | PUBLISH | SUBACK | PINGRESP);
     if !known {
-        return Err(format!("not an MQTT packet of a server: {kind:#04x}"));
+        return Err(format!("unexpected MQTT packet type: {kind:#04x}"));
     }
     let Some((length, length_bytes)) = take_length(rest)? else { return Ok(None) };
     let consumed = 1 + length_bytes + length;

@@ -51,7 +51,7 @@ pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
         return Ok(Some((Incoming::InForce, HEAD_BYTES)));
     }
     if length > PAYLOAD_BYTES_MAX {
-        return Err(format!("a frame of {length} bytes"));
+        return Err(format!("invalid frame length {length}"));
     }
     let Some(payload) = rest.get(..length) else { return Ok(None) };
     // A responder answers on the channel it gives: any name will do.

@@ -57,7 +57,7 @@ pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
         _ => return Err(format!("not RESP: {:?}", String::from_utf8_lossy(&line[..line.len().min(40)]))),
     }
     let count = number(&line[1..]).filter(|&count| (1..=ELEMENTS_MAX).contains(&count));
-    let count = count.ok_or("an array of a length no push has")?;
+    let count = count.ok_or("unexpected RESP array length")?;
     let mut words: [&[u8]; ELEMENTS_MAX] = [&[]; ELEMENTS_MAX];
     for word in &mut words[..count] {
         let Some((text, bytes)) = bulk(&input[at..])? else { return Ok(None) };
@@ -93,7 +93,7 @@ fn bulk(input: &[u8]) -> Result<Option<(&[u8], usize)>, String> {
         Some((b':', rest)) => Ok(Some((rest, at))),
         Some((b'$', b"-1")) => Ok(Some((&[], at))),
         Some((b'$', length)) => {
-            let length = number(length).ok_or("a bulk string of no length")?;
+            let length = number(length).ok_or("invalid RESP bulk string length")?;
             let whole = input.get(at..at + length + 2);
             Ok(whole.map(|text| (&text[..length], at + length + 2)))
         }

@@ -24,7 +24,7 @@ const GATHER_BYTES: usize = 128 << 10;
 /// Bytes an open loop may hold back when the server takes none.
 const BACKLOG_BYTES_MAX: usize = 512 << 20;
 /// What a run fails with beyond that.
-pub const TOO_SLOW: &str = "the server takes bytes too slowly";
+pub const TOO_SLOW: &str = "the server reads too slowly";
 /// Barriers that share a window, so that a publisher need not stop for one.
 const SINK_BARRIERS: u64 = 8;
 /// Messages generated before time is read again.
@@ -117,7 +117,7 @@ impl Driver {
         self.shared.prepared.wait();
         self.shared.prepared.wait();
         prepared?;
-        let &(epoch, unix_nanos) = self.shared.epoch.get().ok_or("the run was given up")?;
+        let &(epoch, unix_nanos) = self.shared.epoch.get().ok_or("the run was aborted")?;
         self.epoch = epoch;
         self.state.set_epoch(unix_nanos);
         self.measuring = true;
@@ -387,7 +387,7 @@ impl Driver {
                 }
                 if self.state.backlog_bytes > BACKLOG_BYTES_MAX {
                     let bound = BACKLOG_BYTES_MAX >> 20;
-                    self.state.fail(format!("{TOO_SLOW}: {bound} MiB wait to be sent"));
+                    self.state.fail(format!("{TOO_SLOW}: {bound} MiB are queued"));
                 }
                 self.pacer = Some(pacer);
                 worked

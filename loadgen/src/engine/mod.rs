@@ -111,7 +111,7 @@ fn drive(
     let driver = if pinned {
         Driver::new(number, address, state, pacer, budget).map_err(|error| format!("io_uring: {error}"))
     } else {
-        Err(format!("cannot run on core {core}: choose among the cores this process may use with --cores"))
+        Err(format!("cannot run on core {core}: choose an available core with --driver-cores"))
     };
     match driver {
         Ok(driver) => driver.run(),
@@ -147,7 +147,7 @@ fn supervise(
     }
     shared.prepared.wait();
     if shared.stop.load(Ordering::Relaxed) {
-        return Err("the run was given up".to_owned());
+        return Err("the run was aborted".to_owned());
     }
     // Returns when it is: sooner if a signal came.
     let until = |nanos: u64| -> u64 {

@@ -253,7 +253,7 @@ impl State {
                     self.connections[index as usize].partial.extend_from_slice(rest);
                     break;
                 }
-                Err(error) => return self.fail(format!("the server's bytes make no sense: {error}")),
+                Err(error) => return self.fail(format!("invalid data from the server: {error}")),
             }
         }
         self.recorder.settle(now);
@@ -284,7 +284,7 @@ impl State {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    self.fail(format!("the server's bytes make no sense: {error}"));
+                    self.fail(format!("invalid data from the server: {error}"));
                     return None;
                 }
             }

@@ -22,8 +22,9 @@ pub struct Activity {
 
 impl ProcessUsage {
     pub fn read(pid: u32) -> io::Result<ProcessUsage> {
-        let usage = parse(&std::fs::read_to_string(format!("/proc/{pid}/stat"))?)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "an unknown /proc/PID/stat"))?;
+        let usage = parse(&std::fs::read_to_string(format!("/proc/{pid}/stat"))?).ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidData, "unexpected format of /proc/PID/stat")
+        })?;
         let precise = on_cpu_nanos(pid).map(|nanos| nanos as f64 / 1e9);
         Ok(ProcessUsage { cpu_seconds: precise.unwrap_or(0.0).max(usage.cpu_seconds), ..usage })
     }

@@ -11,7 +11,7 @@ use std::fmt::Write;
 use std::io;
 
 /// A comment, of both kinds of histogram files.
-pub const INTERRUPTED: &str = "#[Interrupted: shorter than what was asked for]\n";
+pub const INTERRUPTED: &str = "#[Interrupted: shorter than requested]\n";
 const NANOS_A_MILLI: f64 = 1e6;
 
 /// The whole log.

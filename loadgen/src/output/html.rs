@@ -46,7 +46,7 @@ pub fn plots(runs: &[&RunResult]) -> io::Result<String> {
         lines = vec![
             ("response".to_owned(), &set.response),
             ("service".to_owned(), &set.service),
-            ("send lateness".to_owned(), &set.lateness),
+            ("send delay".to_owned(), &set.lateness),
         ];
     }
     let names: Vec<String> = lines.iter().map(|(name, _)| name.clone()).collect();
@@ -65,9 +65,9 @@ pub fn plots(runs: &[&RunResult]) -> io::Result<String> {
     section(&mut body, "Latency over time", &names, &plot::over_time(&latency, "µs").map_err(broken)?);
     let names: Vec<String> = noise.iter().map(|line| line.name.clone()).collect();
     let picture = plot::over_time(&noise, "per interval").map_err(broken)?;
-    section(&mut body, "Noise of the machine, same time axis", &names, &picture);
-    body += "<p class=\"note\">Gaps are pauses of the generator's own spinning loop above 5 µs: time the \
-             machine took from it. They are no part of the server, and the server's core has its own.</p>\n";
+    section(&mut body, "Host noise over time", &names, &picture);
+    body += "<p class=\"note\">A gap is a pause of more than 5 µs in the generator's polling loop, caused by \
+         the host. Gaps on the server's cores are not shown.</p>\n";
     Ok(body)
 }
 
@@ -170,7 +170,7 @@ fn verdicts(runs: &[&RunResult], body: &mut String) {
     rows += &row("lost / duplicated / reordered", &|run| {
         format!("{} / {} / {}", run.counts.lost, run.counts.duplicated, run.counts.reordered)
     });
-    rows += &row("server CPU a message, ns", &|run| {
+    rows += &row("server CPU per message, ns", &|run| {
         run.usage.server.map_or("-".to_owned(), |server| format!("{:.0}", server.cpu_nanos_per_message))
     });
     for (name, share) in QUANTILES {
@@ -209,7 +209,7 @@ pub fn hosts(runs: &[&RunResult]) -> String {
         let _ = writeln!(rows, "<tr{class}><th>{}</th><td>{cell}</td></tr>", escaped(name));
     }
     format!(
-        "<section><h2>Host</h2><details><summary>Facts at the time of the run</summary>\
+        "<section><h2>Host</h2><details><summary>Configuration at the time of the run</summary>\
              <div class=\"wide\"><table>{rows}</table></div></details></section>\n"
     )
 }

@@ -36,7 +36,7 @@ fn write(run: &RunResult, out: &mut String) -> std::fmt::Result {
     if let Some(server) = &run.usage.server {
         writeln!(
             out,
-            "  server     {:>14.0} ns CPU a message; {:.2} cores; {:.1} MiB resident ({:+.1})",
+            "  server     {:>14.0} ns CPU per message; {:.2} cores; {:.1} MiB resident ({:+.1})",
             server.cpu_nanos_per_message,
             server.cpu_seconds / rates.seconds,
             server.resident_bytes as f64 / 1048576.0,
@@ -65,8 +65,8 @@ fn verdict(run: &RunResult, out: &mut String) -> std::fmt::Result {
         workload.address
     )?;
     let pacing = match (workload.rate_asked, workload.window) {
-        (Some(rate), _) => format!("open loop, {} msg/s asked", grouped(rate)),
-        (None, window) => format!("closed loop, {} outstanding a publisher", window.unwrap_or(1)),
+        (Some(rate), _) => format!("open loop, {} msg/s requested", grouped(rate)),
+        (None, window) => format!("closed loop, {} in flight per publisher", window.unwrap_or(1)),
     };
     writeln!(
         out,
@@ -101,10 +101,7 @@ fn members(run: &RunResult, out: &mut String) -> std::fmt::Result {
     )?;
     if members.keys > 0 {
         let (keys, moved) = (members.keys, members.moved);
-        writeln!(
-            out,
-            "  keys       {keys:>14} keys; {moved} messages at another member than the one before"
-        )?;
+        writeln!(out, "  keys       {keys:>14} keys; {moved} times a key moved to another member")?;
     }
     Ok(())
 }
@@ -143,7 +140,7 @@ fn lane_table<'r>(
 }
 
 fn latencies(set: &LatencySet, out: &mut String) -> std::fmt::Result {
-    writeln!(out, "\n  latency, µs {:>12} {:>12} {:>12}", "response", "service", "send late")?;
+    writeln!(out, "\n  latency, µs {:>12} {:>12} {:>12}", "response", "service", "send delay")?;
     let columns = [&set.response, &set.service, &set.lateness];
     let mut unresolved = false;
     for (name, share) in QUANTILES {
@@ -164,7 +161,7 @@ fn latencies(set: &LatencySet, out: &mut String) -> std::fmt::Result {
     writeln!(out, "{}", line("mean", |histogram| histogram.mean() as u64))?;
     writeln!(out, "  {} samples", grouped(set.response.len() as f64))?;
     if unresolved {
-        writeln!(out, "  - : fewer than ten samples lie above it, so it cannot be stated")?;
+        writeln!(out, "  - : not reported, because fewer than ten samples lie above this percentile")?;
     }
     Ok(())
 }
@@ -173,7 +170,11 @@ fn latencies(set: &LatencySet, out: &mut String) -> std::fmt::Result {
 pub fn summary(histogram: &hdrhistogram::Histogram<u64>) -> String {
     let [p50, p99] =
         [0.5, 0.99].map(|share| crate::histogram::quantile(histogram, share).map_or("-".to_owned(), micros));
-    format!("p50 {p50}, p99 {p99}, max {} µs of {}", micros(histogram.max()), grouped(histogram.len() as f64))
+    format!(
+        "p50 {p50}, p99 {p99}, max {} µs ({} samples)",
+        micros(histogram.max()),
+        grouped(histogram.len() as f64)
+    )
 }
 
 /// Microseconds with a tenth.

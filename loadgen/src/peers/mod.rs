@@ -92,7 +92,7 @@ fn chosen(names: &[String], known: &[&str]) -> Result<Vec<usize>, String> {
         known
             .iter()
             .position(|row| row == name)
-            .ok_or_else(|| format!("no row '{name}': {}", known.join(", ")))
+            .ok_or_else(|| format!("unknown row '{name}': choose from {}", known.join(", ")))
     };
     names.iter().map(find).collect()
 }

@@ -17,7 +17,7 @@ const COLUMNS: [&str; 9] = [
     "p99, µs",
     "p99.9, µs",
     "MiB",
-    "times as good",
+    "relative score",
     "driver busy",
 ];
 
@@ -43,14 +43,19 @@ fn cells(row: &RowResult, entry: &Entry) -> [String; COLUMNS.len()] {
     ]
 }
 
-/// What else is to be said of a system in a row.
+/// The name of a system in reports. `peers.json` keeps the identifier that scripts match.
+fn display_name(entry: &Entry) -> String {
+    entry.system.replace("limit, ", "baseline relay, ").replace(" a frame", "/frame")
+}
+
+/// Notes printed below a system's figures.
 fn remarks(row: &RowResult, entry: &Entry) -> Vec<String> {
     let mut remarks: Vec<String> = entry.failed.iter().map(|reason| format!("failed: {reason}")).collect();
     if row.interrupted {
         remarks.push("interrupted: only the runs that had finished count".to_owned());
     }
     if figure_of(&row.name) == Some(Figure::Memory) {
-        remarks.push(format!("{} bytes a connection", cell(entry.bytes_per_connection, 0)));
+        remarks.push(format!("{} bytes per connection", cell(entry.bytes_per_connection, 0)));
     }
     remarks
 }
@@ -62,7 +67,7 @@ pub fn table(row: &RowResult) -> String {
     out.extend(COLUMNS.map(|column| format!(" {column:>18}")));
     out.push('\n');
     for entry in &row.entries {
-        let _ = write!(out, "  {:<30}", entry.system);
+        let _ = write!(out, "  {:<30}", display_name(entry));
         out.extend(cells(row, entry).map(|cell| format!(" {cell:>18}")));
         out.push('\n');
         out.extend(remarks(row, entry).iter().map(|remark| format!("  {:<30} {remark}\n", "")));
@@ -76,7 +81,7 @@ fn table_of_page(row: &RowResult) -> String {
     let head: String = COLUMNS.iter().map(|column| format!("<th>{column}</th>")).collect();
     let mut rows = format!("<tr><th></th>{head}</tr>\n");
     for entry in &row.entries {
-        let name = html::escaped(&entry.system);
+        let name = html::escaped(&display_name(entry));
         let data: String = cells(row, entry).iter().map(|cell| format!("<td>{cell}</td>")).collect();
         let _ = writeln!(rows, "<tr><th>{name}</th>{data}</tr>");
         for remark in remarks(row, entry) {
@@ -133,8 +138,8 @@ pub fn write(peers: &Peers, folder: &Path) -> io::Result<()> {
 
 fn page(peers: &Peers) -> io::Result<String> {
     let mut body = format!(
-        "<section><p>{}</p><p class=\"note\">Medians of {} rounds of {} s with half the spread. \"Times as \
-         good\" compares the figure that counts in a row with the first system of it.</p></section>\n",
+        "<section><p>{}</p><p class=\"note\">Medians of {} rounds of {} s ± half the range. The relative \
+         score compares a workload's main figure with the first system; higher is better.</p></section>\n",
         html::escaped(&peers.command_line.join(" ")),
         peers.rounds,
         peers.seconds
@@ -150,7 +155,7 @@ fn page(peers: &Peers) -> io::Result<String> {
         );
         let responses: Vec<_> =
             row.entries.iter().map(|entry| decode(&entry.response)).collect::<io::Result<_>>()?;
-        let names: Vec<String> = row.entries.iter().map(|entry| entry.system.clone()).collect();
+        let names: Vec<String> = row.entries.iter().map(display_name).collect();
         let lines: Vec<_> =
             names.iter().cloned().zip(&responses).filter(|(_, response)| !response.is_empty()).collect();
         if lines.is_empty() {

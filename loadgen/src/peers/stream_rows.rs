@@ -68,6 +68,6 @@ pub const STREAM_ROWS: &[StreamRow] = &[
         "streams kv-get --get multi-last", Figure::Rate, &[Lazy(2.0)]),
     row("checkpoints", "one synchronous publisher, 128 B, during checkpoints and outside",
         "streams stream-publish --checkpoints", Figure::P50, &[Checkpoints(3.0)]),
-    row("checkpoints-3k", "the same with 3 KiB, which gives checkpoints much to write",
+    row("checkpoints-3k", "one synchronous publisher, 3 KiB, during large checkpoints and outside",
         "streams stream-publish --checkpoints --payload 3072", Figure::P50, &[Checkpoints(3.0)]),
 ];

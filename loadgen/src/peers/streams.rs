@@ -65,20 +65,24 @@ fn judge(aim: Aim, figure: Figure, entries: &[Entry], sync_micros: f64, slowdown
     let of = |label: &str| entries.iter().find(|entry| entry.system == label && entry.failed.is_empty());
     let better = |one, than| ratio(figure, of(than)?, of(one)?);
     let (what, found, bound) = match aim {
-        Aim::Lazy(times) => ("times as good as the default", better(BALANCED, LAZY), Bound::AtLeast(times)),
+        Aim::Lazy(times) => {
+            ("speedup over nats-server's default", better(BALANCED, LAZY), Bound::AtLeast(times))
+        }
         Aim::LazySpinning(times) => {
-            ("the same with --wait latency", better(SPINNING, LAZY), Bound::AtLeast(times))
+            ("speedup with --wait latency", better(SPINNING, LAZY), Bound::AtLeast(times))
         }
         Aim::Always(bound) if figure == Figure::P50 => {
-            ("times the p50 of always", better(ALWAYS, BALANCED), bound)
+            ("p50 relative to nats-server with sync always", better(ALWAYS, BALANCED), bound)
         }
-        Aim::Always(bound) => ("times the rate of always", better(BALANCED, ALWAYS), bound),
+        Aim::Always(bound) => {
+            ("rate relative to nats-server with sync always", better(BALANCED, ALWAYS), bound)
+        }
         Aim::Disk => {
             let p50 = of(BALANCED).and_then(|entry| entry.p50_micros).map(|p50| p50.median);
-            ("p50 against 1.5 syncs and 30 µs", p50, Bound::AtMost(1.5 * sync_micros + 30.0))
+            ("p50 in µs (limit: 1.5 disk syncs + 30 µs)", p50, Bound::AtMost(1.5 * sync_micros + 30.0))
         }
         Aim::Checkpoints(times) => {
-            ("p99 during checkpoints, times that outside", slowdown, Bound::AtMost(times))
+            ("p99 during checkpoints relative to outside", slowdown, Bound::AtMost(times))
         }
     };
     format!("{what}: {}", found.map_or("not measured".to_owned(), |found| bound.verdict(found)))

@@ -182,13 +182,13 @@ impl Client {
     pub fn turn(&mut self, load: &mut impl Load) -> Result<(), String> {
         interrupts::check()?;
         let (before, quiet) = (self.session.now, self.session.out.is_empty());
-        let came = self.exchange().map_err(|error| format!("the ring: {error}"))?;
+        let came = self.exchange().map_err(|error| format!("I/O error: {error}"))?;
         let now = self.read_clock();
         if self.closed {
             return Err("the server closed the connection".to_owned());
         }
         if Duration::from_nanos(now - self.heard_at) > PATIENCE {
-            return Err(format!("nothing came for {PATIENCE:?}"));
+            return Err(format!("no response for {PATIENCE:?}"));
         }
         if came {
             return self.parse(load);
@@ -287,7 +287,7 @@ fn success(message: &Delivery<'_>) -> Result<Value, String> {
     let answer = serde_json::from_slice::<Value>(message.payload).ok();
     answer
         .filter(|answer| answer.get("error").is_none())
-        .ok_or_else(|| unexpected("an answer of success", message))
+        .ok_or_else(|| unexpected("a successful response", message))
 }
 
 /// The number that a subject ends in.

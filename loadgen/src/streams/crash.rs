@@ -26,7 +26,7 @@ struct Ledger {
     read: u64,
     /// By sequence.
     fates: Vec<Fate>,
-    /// Sequences that were delivered although their ack was answered before a crash.
+    /// Sequences that were delivered although their ack was confirmed before a crash.
     redelivered: Vec<u64>,
 }
 
@@ -34,7 +34,7 @@ struct Ledger {
 enum Fate {
     Undelivered,
     Delivered,
-    /// Its ack was answered, first in this round.
+    /// Its ack was confirmed, first in this round.
     Answered(u32),
 }
 
@@ -68,11 +68,11 @@ fn conclude(ledgers: &[Ledger], rounds: u32, took: Duration) -> Result<(), Strin
     let fates = ledgers.iter().flat_map(|ledger| &ledger.fates);
     let answered = fates.filter(|fate| matches!(fate, Fate::Answered(round) if *round < rounds)).count();
     let again: Vec<_> = ledgers.iter().flat_map(|ledger| &ledger.redelivered).collect();
-    say(format_args!("  {rounds} crashes in {took:.1?}: {messages} messages there, once and in order\n"));
-    say(format_args!("  {answered} acks answered before a crash, {} delivered again\n", again.len()));
+    say(format_args!("  {rounds} crashes in {took:.1?}: {messages} messages stored, once and in order\n"));
+    say(format_args!("  {answered} acks confirmed before a crash, {} delivered again\n", again.len()));
     match again.first() {
-        Some(first) => Err(format!("message {first} was delivered again after its ack was answered")),
-        None if answered == 0 => Err("no ack was answered before a crash: raise --crash-after".to_owned()),
+        Some(first) => Err(format!("message {first} was delivered again after its ack was confirmed")),
+        None if answered == 0 => Err("no ack was confirmed before a crash: raise --crash-after".to_owned()),
         None => Ok(()),
     }
 }
@@ -125,7 +125,7 @@ impl Ledger {
             return Err(format!("the acknowledged messages {} to {} are lost", last + 1, self.promised));
         }
         if last > self.sent {
-            return Err(format!("it has {last} messages, and only {} were sent", self.sent));
+            return Err(format!("the stream has {last} messages, but only {} were sent", self.sent));
         }
         if self.fates.len() as u64 > last + 1 {
             return Err(format!("message {} was delivered, and is lost", self.fates.len() - 1));

@@ -89,7 +89,7 @@ impl Run<'_> {
         let plan = self.plan;
         let mut publisher = Publisher::new(stores.iter().map(|store| (store, 0)), plan.window, plan.batch);
         let measured = if plan.kind == Kind::Checkpoints {
-            let admin = self.admin.ok_or("the server shows no metrics")?;
+            let admin = self.admin.ok_or("the server has no metrics endpoint")?;
             self.client.run(&mut publisher, plan.warm_up)?;
             let (measured, seen) = timed(self.client, self.pid, |client| {
                 Checkpoints::measure(client, &mut publisher, admin, plan.duration)
@@ -146,7 +146,7 @@ impl Measured {
 impl fmt::Display for Measured {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [messages, rate] = [self.messages as f64, self.rate()].map(grouped);
-        writeln!(out, "  checked  {messages} messages in {:.2} s, {rate} a second", self.seconds)?;
+        writeln!(out, "  checked  {messages} messages in {:.2} s, {rate} per second", self.seconds)?;
         if !self.latency.is_empty() {
             writeln!(out, "  latency  {}", summary(&self.latency))?;
         }
@@ -157,11 +157,11 @@ impl fmt::Display for Measured {
             let (nanos, cores) = (grouped(self.nanos_a_message(cpu_seconds)), cpu_seconds / self.seconds);
             writeln!(
                 out,
-                "  server   {nanos} ns of CPU a message, {cores:.2} cores, {} MiB",
+                "  server   {nanos} ns of CPU per message, {cores:.2} cores, {} MiB",
                 resident_bytes >> 20
             )?;
         }
         let nanos = grouped(self.nanos_a_message(self.driver_busy_share * self.seconds));
-        writeln!(out, "  driver   {nanos} ns a message, {:.0} % busy", 100.0 * self.driver_busy_share)
+        writeln!(out, "  driver   {nanos} ns per message, {:.0} % busy", 100.0 * self.driver_busy_share)
     }
 }

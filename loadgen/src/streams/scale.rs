@@ -56,13 +56,16 @@ fn keys(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
     let (few_p50, few_bytes) = fill_and_get(plan, server, &few, FEW_KEYS)?;
     let (many_p50, many_bytes) = fill_and_get(plan, server, &many, plan.keys)?;
     let a_key = |bytes: u64| bytes.saturating_sub(few_bytes) as f64 / plan.keys as f64;
-    let mut met = at_most("get p50, times that of 1 000 keys", many_p50 / few_p50, 1.5);
-    met &= at_most("resident bytes a key", a_key(many_bytes), 130.0);
+    let mut met = at_most("get p50, relative to 1 000 keys", many_p50 / few_p50, 1.5);
+    met &= at_most("resident bytes per key", a_key(many_bytes), 130.0);
     if !server.process.stop() {
-        return Err("the server did not stop in order".to_owned());
+        return Err("the server did not shut down cleanly".to_owned());
     }
     met &= at_most("start after a clean stop, s", restart(server, &many, plan.keys)?, 1.0);
-    say(format_args!("  resident bytes a key after that: {:.2}\n", a_key(usage(server)?.resident_bytes)));
+    say(format_args!(
+        "  resident bytes per key after the restart: {:.2}\n",
+        a_key(usage(server)?.resident_bytes)
+    ));
     // Every key anew, so that the crash leaves something to recover.
     let mut publisher = Publisher::new([(&many, plan.keys)], FEW_KEYS, 1);
     publisher.last = 2 * plan.keys;

@@ -76,7 +76,7 @@ impl Tls {
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let all: Vec<_> = CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(wrong(path))?;
-    if all.is_empty() { Err(wrong(path)("there is no certificate in it, in PEM")) } else { Ok(all) }
+    if all.is_empty() { Err(wrong(path)("the file contains no PEM certificate")) } else { Ok(all) }
 }
 
 fn wrong<E: Display>(path: &Path) -> impl FnOnce(E) -> String {

@@ -113,7 +113,7 @@ impl Frames {
             head.extend_from_slice(received);
             if !head.iter().zip(b"HTTP/1.1 101").all(|(one, other)| one == other) {
                 let line = head.split(|&byte| byte == b'\r').next().unwrap_or_default();
-                return Err(format!("no WebSocket: the server says {:.40}", line.escape_ascii().to_string()));
+                return Err(format!("WebSocket upgrade failed: {:.40}", line.escape_ascii().to_string()));
             }
             let Some(length) = end.find(head).map_err(|error| error.to_string())? else { return Ok(()) };
             (self.head, received) = (None, &mut received[length - before..]);

@@ -48,7 +48,7 @@ fn what_a_server_does_wrong_is_counted_by_kind_and_fails_the_run() {
         (Fault::Lose(300), |counts| counts.lost, "lost"),
         (Fault::Duplicate(300), |counts| counts.duplicated, "duplicates"),
         (Fault::Swap(300), |counts| counts.reordered, "out of order"),
-        (Fault::Corrupt(300), |counts| counts.corrupted, "not as sent"),
+        (Fault::Corrupt(300), |counts| counts.corrupted, "were corrupted"),
     ];
     for (fault, count, words) in cases {
         let (run, code) = against(fault, &["-r", &RATE.to_string(), "-k", "1"]);
@@ -74,5 +74,5 @@ fn percentiles_that_the_samples_cannot_support_are_not_stated() {
     let finished = loadgen(&["-r", "500", "-d", "1s", "--warm-up", "100ms", "--quiet"]);
     let line = finished.stdout.lines().find(|line| line.trim().starts_with("p99.99 ")).expect("a row");
     assert!(line.contains(" - "), "{line}");
-    assert!(finished.stdout.contains("cannot be stated"));
+    assert!(finished.stdout.contains("not reported"));
 }

@@ -2,6 +2,7 @@
 
 mod comparing;
 mod files;
+mod help;
 mod honesty;
 mod interrupted;
 mod liar;

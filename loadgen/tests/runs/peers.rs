@@ -142,7 +142,7 @@ fn peers_are_compared_row_by_row_and_written_down() {
     let wrong = loadgen(&["peers", "--rows", "nonsense"]);
     assert_eq!(wrong.code, Some(2));
     assert!(
-        wrong.stderr.contains("no row 'nonsense'") && wrong.stderr.contains("pubsub-16"),
+        wrong.stderr.contains("unknown row 'nonsense'") && wrong.stderr.contains("pubsub-16"),
         "{}",
         wrong.stderr
     );

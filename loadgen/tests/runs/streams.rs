@@ -73,7 +73,7 @@ fn a_server_that_forgets_what_it_acknowledged_is_found_out() {
 #[test]
 fn a_row_without_its_peer_claims_no_ratio() {
     let said = passes("peers --streams --rows kv-put --rounds 1 --warm-up 0s -d 50ms");
-    assert!(said.contains("times the p50 of always: not measured"), "{said}");
+    assert!(said.contains("nats-server with sync always: not measured"), "{said}");
 }
 
 #[test]

@@ -158,7 +158,7 @@ fn find_max_ends_with_a_rate_that_holds() {
     assert!(finished.stdout.contains("PASS"), "{}", finished.stdout);
     let finished = search(&["-r", "1k", "-d", "300ms"]);
     assert_eq!(finished.code, Some(2));
-    assert!(finished.stderr.contains("too few for a P99"), "{}", finished.stderr);
+    assert!(finished.stderr.contains("too few samples"), "{}", finished.stderr);
 }
 
 #[test]

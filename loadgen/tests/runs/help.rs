@@ -1,0 +1,58 @@
+//! The help, the man page, shell completions and the load generator's half of `docs/reference/cli.md`.
+
+use super::support::loadgen;
+use clap::Command;
+use ringbolt_loadgen::cli::command;
+
+#[test]
+fn cli_reference_page_is_current() {
+    const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
+    const START: &str = "<!-- generated from ringbolt-loadgen -->\n";
+    const END: &str = "\n<!-- end of ringbolt-loadgen -->";
+    let root = command().term_width(110).disable_help_subcommand(true).after_help(None);
+    let mut root = root.mut_args(|flag| flag.hide_short_help(false));
+    root.build();
+    let mut expected = section(&root, "##");
+    expected.extend(root.get_subcommands().map(|subcommand| section(subcommand, "###")));
+    let page = std::fs::read_to_string(PATH).expect("the page exists");
+    let (head, rest) = page.split_once(START).expect("a start marker");
+    let (found, tail) = rest.split_once(END).expect("an end marker");
+    if std::env::var_os("RINGBOLT_BLESS").is_some() {
+        std::fs::write(PATH, [head, START, &expected, END, tail].concat()).expect("docs are writable");
+    } else {
+        assert!(found == expected, "cli.md is stale: run RINGBOLT_BLESS=1 cargo test reference_page");
+    }
+}
+
+fn section(command: &Command, level: &str) -> String {
+    let about = command.get_long_about().or(command.get_about()).expect("a description");
+    let help = command.clone().about(about.clone()).render_help().to_string();
+    let help = help.lines().map(str::trim_end).collect::<Vec<_>>().join("\n");
+    let name = command.get_bin_name().unwrap_or(command.get_name());
+    format!("\n{level} {name}\n\n```text\n{help}\n```\n")
+}
+
+#[test]
+fn short_help_fits_one_screen() {
+    for arguments in [&["-h"][..], &["ab", "-h"]] {
+        let help = loadgen(arguments).stdout;
+        assert!(help.contains("--rate") && help.lines().count() <= 32, "{help}");
+    }
+}
+
+#[test]
+fn every_option_is_in_the_long_help_the_man_page_and_the_completions() {
+    let man = loadgen(&["man"]).stdout.replace("\\-", "-");
+    let scripts = ["bash", "zsh", "fish"].map(|shell| loadgen(&["completions", shell]).stdout);
+    let root = command();
+    let subcommands = root.get_subcommands().map(|sub| (sub, vec![sub.get_name(), "--help"]));
+    for (command, arguments) in subcommands.chain([(&root, vec!["--help"])]) {
+        let help = loadgen(&arguments).stdout;
+        for flag in command.get_arguments() {
+            assert!(flag.get_help().is_some(), "{command}: {} has no description", flag.get_id());
+            let Some(name) = flag.get_long() else { continue };
+            assert!([&help, &man].iter().all(|text| text.contains(&format!("--{name}"))), "--{name}");
+            assert!(scripts.iter().all(|script| script.contains(name)), "--{name}");
+        }
+    }
+}
