@@ -144,17 +144,79 @@ impl<'a> Pattern<'a> {
         if !self.has_wildcard {
             return self.text == subject.0;
         }
-        let mut subject = subject.tokens();
-        for token in self.tokens() {
-            match (token, subject.next()) {
-                (">", Some(_)) => return true,
-                ("*", Some(_)) => {}
-                (token, Some(other)) if token == other => {}
-                _ => return false,
-            }
-        }
-        subject.next().is_none()
+        matches(self.text, subject.0)
     }
+}
+
+// The functions below take text that is already validated.
+
+/// Whether a pattern has no wildcard token.
+pub fn is_literal(pattern: &str) -> bool {
+    tokens(pattern).all(|token| token != b"*" && token != b">")
+}
+
+/// Whether a pattern matches a subject. In the subject, `*` and `>` are ordinary tokens.
+pub fn matches(pattern: &str, subject: &str) -> bool {
+    compare(pattern, subject, |wanted, token| (wanted != b"*" && wanted != token).then_some(false))
+}
+
+/// Whether `wide` matches every subject that `narrow` matches, that is, whether `narrow` is a subset.
+pub fn covers(wide: &str, narrow: &str) -> bool {
+    compare(wide, narrow, |wide, narrow| (narrow == b">" || wide != b"*" && wide != narrow).then_some(false))
+}
+
+/// Whether some subject matches both patterns.
+pub fn overlap(left: &str, right: &str) -> bool {
+    compare(left, right, |left, right| match (left, right) {
+        (_, b">") => Some(true),
+        (b"*", _) | (_, b"*") => None,
+        _ => (left != right).then_some(false),
+    })
+}
+
+/// Builds a subject from `template` and the tokens of `subject` that the wildcards of `pattern` matched.
+///
+/// In the template, `$1` stands for the token matched by the first `*`, each `*` for the next such token, and
+/// `>` for the tokens matched by `>`. Returns `None` if the template refers to a wildcard that the pattern
+/// lacks. The caller checks that the pattern matches the subject.
+pub fn transform(pattern: &str, subject: &str, template: &str) -> Option<String> {
+    let (mut captured, mut rest) = (Vec::new(), None);
+    for (wanted, part) in pattern.split('.').zip(subject.splitn(tokens(pattern).count(), '.')) {
+        match wanted {
+            "*" => captured.push(part),
+            ">" => rest = Some(part),
+            _ => {}
+        }
+    }
+    let mut in_order = captured.iter();
+    let parts = template.split('.').map(|token| match token {
+        "*" => in_order.next().copied(),
+        ">" => rest,
+        _ => match token.strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) {
+            Some(number) => captured.get(number.checked_sub(1)?).copied(),
+            None => Some(token),
+        },
+    });
+    Some(parts.collect::<Option<Vec<_>>>()?.join("."))
+}
+
+fn tokens(text: &str) -> impl Iterator<Item = &[u8]> {
+    text.as_bytes().split(|&byte| byte == b'.')
+}
+
+/// Walks both texts token by token until `pattern` has a `>`, a text ends, or `decide` returns the result.
+fn compare(pattern: &str, other: &str, decide: impl Fn(&[u8], &[u8]) -> Option<bool>) -> bool {
+    let mut others = tokens(other);
+    for token in tokens(pattern) {
+        let Some(other) = others.next() else { return false };
+        if token == b">" {
+            return true;
+        }
+        if let Some(result) = decide(token, other) {
+            return result;
+        }
+    }
+    others.next().is_none()
 }
 
 #[derive(Default)]
@@ -248,5 +310,45 @@ impl Shape {
             _ => {}
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn texts(alphabet: &[&str], tokens_max: usize) -> Vec<String> {
+        let mut all: Vec<String> = alphabet.iter().map(|&token| token.to_owned()).collect();
+        for tail in if tokens_max > 1 { texts(alphabet, tokens_max - 1) } else { Vec::new() } {
+            all.extend(alphabet.iter().filter(|&&token| token != ">").map(|token| format!("{token}.{tail}")));
+        }
+        all
+    }
+
+    #[test]
+    fn covers_and_overlap_agree_with_the_sets_of_matched_subjects() {
+        let (patterns, subjects) = (texts(&["a", "a*", "*", ">"], 3), texts(&["a", "a*", "c"], 4));
+        for left in &patterns {
+            for right in &patterns {
+                let of_right = || subjects.iter().filter(|subject| matches(right, subject));
+                assert_eq!(covers(left, right), of_right().all(|one| matches(left, one)), "{left} {right}");
+                assert_eq!(overlap(left, right), of_right().any(|one| matches(left, one)), "{left} {right}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_wildcard_in_a_subject_is_an_ordinary_token() {
+        assert!(matches("a.*", "a.>") && !matches("a.b", "a.*") && !matches("a.*.c", "a.>"));
+    }
+
+    #[test]
+    fn transform_substitutes_matched_tokens() {
+        for (template, expected) in
+            [("$2.$1.>", Some("2.1.x.y")), ("*.$KV.*", Some("1.$KV.2")), ("$3", None), ("$0", None)]
+        {
+            assert_eq!(transform("a.*.*.>", "a.1.2.x.y", template).as_deref(), expected, "{template}");
+        }
+        assert_eq!(transform("a.*", "a.b", ">"), None);
     }
 }

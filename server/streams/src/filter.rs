@@ -1,6 +1,7 @@
 //! Which subjects are meant.
 
 use ringbolt_protocol::subject::Pattern;
+pub use ringbolt_protocol::subject::{covers, is_literal, overlap};
 
 /// Bytes of a pattern in a configuration.
 const PATTERN_BYTES_MAX: usize = 1024;
@@ -55,40 +56,8 @@ impl Filter {
     }
 }
 
-fn tokens(text: &str) -> impl Iterator<Item = &[u8]> {
-    text.as_bytes().split(|&byte| byte == b'.')
-}
-
 pub fn is_valid(pattern: &str) -> bool {
     pattern.len() <= PATTERN_BYTES_MAX
         && !pattern.bytes().any(|byte| byte <= b' ')
         && Pattern::relaxed(pattern.as_bytes()).is_ok()
-}
-
-pub fn is_literal(pattern: &str) -> bool {
-    tokens(pattern).all(|token| token != b"*" && token != b">")
-}
-
-/// Whether a pattern matches a subject, or all that another pattern matches.
-pub fn covers(pattern: &str, other: &str) -> bool {
-    let (mut own, mut others) = (tokens(pattern), tokens(other));
-    loop {
-        match (own.next(), others.next()) {
-            (None, None) | (Some(b">"), Some(_)) => return true,
-            (Some(own), Some(other)) if own == other || own == b"*" && other != b">" => {}
-            _ => return false,
-        }
-    }
-}
-
-/// Whether some subject matches both.
-pub fn overlap(one: &str, other: &str) -> bool {
-    let (mut ones, mut others) = (tokens(one), tokens(other));
-    loop {
-        match (ones.next(), others.next()) {
-            (None, None) | (Some(b">"), Some(_)) | (Some(_), Some(b">")) => return true,
-            (Some(one), Some(other)) if one == other || one == b"*" || other == b"*" => {}
-            _ => return false,
-        }
-    }
 }

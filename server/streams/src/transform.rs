@@ -1,20 +1,13 @@
-//! One subject made of another: `orders.*.>` to `copy.{{wildcard(1)}}.>`.
+//! Validated subject transforms of a stream, such as `orders.*.>` to `copy.{{wildcard(1)}}.>`.
 
 use crate::filter;
+use ringbolt_protocol::subject;
 
 #[derive(Debug)]
 pub struct Transform {
     source: String,
-    parts: Vec<Part>,
-}
-
-#[derive(Debug)]
-enum Part {
-    Text(String),
-    /// The token at that place.
-    Token(usize),
-    /// All from that place on.
-    Rest(usize),
+    /// The destination in the syntax of [`subject::transform`]. `None` leaves subjects unchanged.
+    template: Option<String>,
 }
 
 /// What a subject may grow to.
@@ -32,12 +25,9 @@ impl Transform {
             return Err("a transform has at most 32 tokens");
         }
         if destination.is_empty() {
-            return Ok(Transform { source: source.to_owned(), parts: vec![Part::Rest(0)] });
+            return Ok(Transform { source: source.to_owned(), template: None });
         }
-        let tokens: Vec<&str> = source.split('.').collect();
-        let places = |wildcard| {
-            tokens.iter().enumerate().filter(move |&(_, &token)| token == wildcard).map(|(place, _)| place)
-        };
+        let count = |wildcard, text: &str| text.split('.').filter(|&token| token == wildcard).count();
         let part = |token: &str| {
             let call = token.strip_prefix("{{").and_then(|call| call.strip_suffix("}}"));
             let number = match call.map(|call| call.replace(' ', "").to_ascii_lowercase()) {
@@ -52,37 +42,31 @@ impl Transform {
                 None => token.strip_prefix('$').and_then(|number| number.parse::<usize>().ok()),
             };
             match (number, token) {
-                (Some(number), _) => (places("*").nth(number.wrapping_sub(1)).map(Part::Token))
-                    .ok_or("invalid mapping destination: wildcard index out of range"),
-                (None, ">") => places(">").next().map(Part::Rest).ok_or("invalid subject"),
+                (Some(number), _) if (1..=count("*", source)).contains(&number) => Ok(format!("${number}")),
+                (Some(_), _) => Err("invalid mapping destination: wildcard index out of range"),
                 (None, text) if text == "*" || text.contains(' ') => Err("invalid subject"),
-                (None, text) => Ok(Part::Text(text.to_owned())),
+                (None, text) => Ok(text.to_owned()),
             }
         };
         if !filter::is_valid(&destination.replace(' ', "_")) {
             return Err("invalid subject");
         }
-        let parts = destination.split('.').map(part).collect::<Result<Vec<Part>, _>>()?;
-        if places(">").next().is_some() != matches!(parts.last(), Some(Part::Rest(_))) {
+        let parts = destination.split('.').map(part).collect::<Result<Vec<String>, _>>()?;
+        if count(">", source) != count(">", destination) {
             return Err("invalid subject");
         }
-        Ok(Transform { source: source.to_owned(), parts })
+        Ok(Transform { source: source.to_owned(), template: Some(parts.join(".")) })
     }
 
-    /// `None`: it is not for this subject.
+    /// Returns `None` if the source does not match or the result would be too long.
     pub fn apply(&self, subject: &str) -> Option<String> {
         if !filter::covers(&self.source, subject) {
             return None;
         }
-        let tokens: Vec<&str> = subject.split('.').collect();
-        let mut made = Vec::new();
-        for part in &self.parts {
-            match *part {
-                Part::Text(ref text) => made.push(text.as_str()),
-                Part::Token(place) => made.push(tokens[place]),
-                Part::Rest(place) => made.extend(&tokens[place..]),
-            }
-        }
-        (made.iter().map(|token| token.len() + 1).sum::<usize>() <= SUBJECT_BYTES_MAX).then(|| made.join("."))
+        let mapped = match &self.template {
+            Some(template) => subject::transform(&self.source, subject, template)?,
+            None => subject.to_owned(),
+        };
+        (mapped.len() < SUBJECT_BYTES_MAX).then_some(mapped)
     }
 }

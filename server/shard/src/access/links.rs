@@ -1,8 +1,9 @@
 //! What one account lets another have: streams of its messages, and services that answer requests.
 
-use super::permissions::collide;
-use ringbolt_protocol::subject::{Pattern, Subject};
+use ringbolt_protocol::subject::{Pattern, Subject, overlap, transform};
 use serde::{Deserialize, Serialize};
+
+pub use ringbolt_protocol::subject::covers as contains;
 
 /// A message published in one account that is also one of another account.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -66,7 +67,7 @@ impl Link {
         Some(match &self.mapping {
             Mapping::Same => subject.to_owned(),
             Mapping::Prefix(prefix) => format!("{prefix}.{subject}"),
-            Mapping::To(to) => rewritten(&self.pattern, subject, to)?,
+            Mapping::To(to) => transform(&self.pattern, subject, to)?,
         })
     }
 }
@@ -85,7 +86,7 @@ fn leads_back(links: &[Link], first: &Link, pattern: &str, through: &mut Vec<u16
     let here = through[through.len() - 1];
     links.iter().any(|next| {
         let follows = next.kind == first.kind && next.from == here && next.to != here;
-        if !follows || !collide(pattern, &next.pattern) {
+        if !follows || !overlap(pattern, &next.pattern) {
             return false;
         }
         if through.contains(&next.to) {
@@ -96,45 +97,6 @@ fn leads_back(links: &[Link], first: &Link, pattern: &str, through: &mut Vec<u16
         through.pop();
         back
     })
-}
-
-fn rewritten(pattern: &str, subject: &str, to: &str) -> Option<String> {
-    let mut matched = Vec::new();
-    let mut rest = None;
-    let mut place = 0;
-    for (wanted, token) in pattern.split('.').zip(subject.split('.')) {
-        match wanted {
-            "*" => matched.push(token),
-            ">" => rest = subject.get(place..),
-            _ => {}
-        }
-        if wanted == ">" {
-            break;
-        }
-        place += token.len() + 1;
-    }
-    let mut next = matched.iter();
-    let tokens = to.split('.').map(|token| match token {
-        "*" => next.next().copied(),
-        ">" => rest,
-        token => match token.strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) {
-            Some(number) => matched.get(number.checked_sub(1)?).copied(),
-            None => Some(token),
-        },
-    });
-    Some(tokens.collect::<Option<Vec<_>>>()?.join("."))
-}
-
-/// Whether everything one pattern matches is matched by the other.
-pub fn contains(wide: &str, narrow: &str) -> bool {
-    let (mut wide, mut narrow) = (wide.split('.'), narrow.split('.'));
-    loop {
-        match (wide.next(), narrow.next()) {
-            (None, None) | (Some(">"), Some(_)) => return true,
-            (Some(own), Some(other)) if own == other || own == "*" && other != ">" => {}
-            _ => return false,
-        }
-    }
 }
 
 #[cfg(test)]

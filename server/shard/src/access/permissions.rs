@@ -1,6 +1,6 @@
 //! What a user may publish and subscribe to.
 
-use ringbolt_protocol::subject::{Pattern, Subject};
+use ringbolt_protocol::subject::{Pattern, Subject, overlap};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -62,19 +62,6 @@ impl Rule {
 
     fn matches(&self, text: &str) -> bool {
         matches(&self.pattern, text)
-    }
-}
-
-/// Whether some subject matches both patterns.
-pub fn collide(left: &str, right: &str) -> bool {
-    let (mut left, mut right) = (left.split('.'), right.split('.'));
-    loop {
-        match (left.next(), right.next()) {
-            (None, None) => return true,
-            (Some(">"), Some(_)) | (Some(_), Some(">")) => return true,
-            (Some(one), Some(other)) if one == other || one == "*" || other == "*" => {}
-            _ => return false,
-        }
     }
 }
 
@@ -164,7 +151,7 @@ impl Permissions {
     /// Whether messages for such a subscription must be looked at: a wildcard may reach what is denied.
     pub fn filters(&self, pattern: Pattern<'_>) -> bool {
         pattern.has_wildcard()
-            && self.subscribe.deny.iter().any(|rule| collide(&rule.pattern, pattern.as_str()))
+            && self.subscribe.deny.iter().any(|rule| overlap(&rule.pattern, pattern.as_str()))
     }
 
     /// Whether nothing denies it: a subscription, or the delivery of a message to a wildcard.
