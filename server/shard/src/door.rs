@@ -417,7 +417,7 @@ impl Bus {
             }
             _ => {}
         }
-        let Some(name) = way.group else { return false };
+        let Some(name) = way.group() else { return false };
         turn.charge(route.search_steps());
         match route.group(name) {
             Some(group) => fan_out.chosen(group, &message, turn),

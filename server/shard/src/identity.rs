@@ -54,6 +54,15 @@ impl PublisherId {
     }
 }
 
+/// The part of the streams engine that a published message is routed to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum StreamTarget {
+    /// JetStream API requests, acknowledgements and flow control replies.
+    Api,
+    /// A stream that stores the message.
+    Stream(ringbolt_streams::StreamId),
+}
+
 /// A space of subjects of its own. Messages never leave their account's space by themselves.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct AccountId(pub u16);

@@ -46,7 +46,6 @@ mod streams;
 mod subscriptions;
 mod system;
 pub mod tally;
-mod typed;
 mod wide;
 
 pub use bus::ServerIdentity;

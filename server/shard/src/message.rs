@@ -46,6 +46,9 @@ pub struct Marks<'a> {
     pub unroutable_dies: bool,
     /// Only its way is asked for (of nats-server): nobody gets it.
     pub is_trace: bool,
+    /// The subject that subscribe permissions apply to, if receivers see another one. Streams set this: a
+    /// consumer routes by its deliver subject but shows the stored subject.
+    pub permission_subject: Option<&'a str>,
 }
 
 impl Marks<'static> {
@@ -59,6 +62,7 @@ impl Marks<'static> {
         confirm: None,
         unroutable_dies: false,
         is_trace: false,
+        permission_subject: None,
     };
 }
 
@@ -79,6 +83,7 @@ impl<'a> Marks<'a> {
             confirm: said.expected_stream.and_then(confirming_group),
             unroutable_dies: said.unroutable == Some(DEAD_LETTER),
             is_trace: said.trace_destination.is_some() && said.trace_only.is_some_and(only),
+            permission_subject: None,
         }
     }
 

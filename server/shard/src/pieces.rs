@@ -4,7 +4,7 @@ use crate::bus::Bus;
 use crate::delivery::fan_out::FanOut;
 use crate::identity::{ConnectionId, PublisherId};
 use crate::ledger::Kind;
-use crate::mesh::batch::{MeshPublish, Reader, Way};
+use crate::mesh::batch::{MeshPublish, Reader, Recipient, Way};
 use crate::message::{Marks, Message, Publication, steps_of_heeding};
 use crate::metrics::Counter;
 use crate::outcome::Outcome;
@@ -44,6 +44,7 @@ impl Bus {
         let foreign = route.foreign || publication.foreign;
         let mut fan_out = FanOut { outlets: &mut self.outlets, subject_hash, hops: 0, foreign };
         fan_out.other_shards(route, &message, turn);
+        fan_out.streams(route, &message, turn);
         let made = self.outlets.delivery.subscriptions_made;
         let part = Part::of(&message, subject_hash, To::Everyone(except), made);
         self.deliver_later(part, turn);
@@ -57,7 +58,7 @@ impl Bus {
     pub fn keep_of_shard(&mut self, mut at: Reader<'_>, turn: &mut Turn<'_>) {
         let MeshPublish { subject, ref publication, way } = at.message();
         let subject = std::str::from_utf8(subject).expect("the other shard has it as text");
-        let to = To::OfShard { plain: way.plain, group: way.group.map(Into::into), hops: way.hops };
+        let to = To::OfShard { plain: way.plain, group: way.group().map(Into::into), hops: way.hops };
         let message = Message { subject, publication };
         let part = Part::of(&message, way.subject_hash, to, self.outlets.delivery.subscriptions_made);
         self.deliver_later(part, turn);
@@ -228,7 +229,12 @@ impl Bus {
             return true;
         };
         let publication = part.publication(marks, self.outlets.limits.shared_payload_bytes_min);
-        let way = Way { subject_hash: part.subject_hash, plain, group: group.as_deref(), hops };
+        let way = Way {
+            subject_hash: part.subject_hash,
+            plain,
+            recipient: group.as_deref().map(Recipient::Group),
+            hops,
+        };
         turn.charge(part.payload.len() / BYTES_A_STEP);
         let publish = MeshPublish { subject: part.subject.as_bytes(), publication, way };
         !self.publish_from_shard(publish, true, turn)

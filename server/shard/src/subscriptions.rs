@@ -202,23 +202,33 @@ impl Bus {
         count: u32,
         turn: &mut Turn<'_>,
     ) {
-        debug_assert!(
-            shard != self.outlets.own || self.for_streams.is_some(),
-            "only streams are behind its own link"
-        );
-        self.tell_streams(account, pattern);
-        let pattern = Pattern::relaxed(pattern.as_bytes()).expect("the other shard validated it");
-        turn.charge(interest_steps(pattern));
-        let Some(space) = self.accounts.space_of_other(account) else { return };
-        let before = space.router.bytes();
-        space.router.set_remote(pattern, group, shard, count);
-        let after = space.router.bytes();
-        space.invalidate(pattern);
-        self.patterns_take(before, after);
+        debug_assert_ne!(shard, self.outlets.own, "local subscriptions are added by `subscribe`");
+        self.edit_router(account, pattern, turn, |router, pattern| {
+            router.set_remote(pattern, group, shard, count);
+        });
         if let Some(group) = group.filter(|_| count > 0) {
             // What was kept for want of a member may have found one.
             self.outlets.work.members_elsewhere(account, group);
         }
+    }
+
+    /// Changes the interest of other shards or of streams in a validated pattern. Nothing is announced.
+    pub fn edit_router(
+        &mut self,
+        account: AccountId,
+        pattern: &str,
+        turn: &mut Turn<'_>,
+        edit: impl FnOnce(&mut Router, Pattern<'_>),
+    ) {
+        self.tell_streams(account, pattern);
+        let pattern = Pattern::relaxed(pattern.as_bytes()).expect("the pattern was validated");
+        turn.charge(interest_steps(pattern));
+        let Some(space) = self.accounts.space_of_other(account) else { return };
+        let before = space.router.bytes();
+        edit(&mut space.router, pattern);
+        let after = space.router.bytes();
+        space.invalidate(pattern);
+        self.patterns_take(before, after);
     }
 
     /// Whether a client may subscribe to that: there is memory for it, and the receivers of a subject are

@@ -3,7 +3,7 @@
 use super::payloads::{LEFT_OUT_BYTES_MAX, Payloads, is_understood};
 use ringbolt_protocol::command::Flags;
 use ringbolt_shard::mesh::MeshBatch;
-use ringbolt_shard::mesh::batch::{Forward, MeshPublish, OfferAnswer, Read, Record, Way};
+use ringbolt_shard::mesh::batch::{Forward, MeshPublish, OfferAnswer, Read, Recipient, Record, Way};
 use ringbolt_shard::message::{self, Message, Publication};
 use ringbolt_shard::{AccountId, ConnectionId, PublisherId};
 use serde::{Deserialize, Serialize};
@@ -110,7 +110,7 @@ fn write_publish(publish: &MeshPublish<'_>, payloads: Payloads, into: &mut Vec<u
     let omitted = (whole.len() - kept.len()) as u32;
     let payload = Payload { kept: Bytes::new(kept), omitted, shared };
     let reply = publication.reply.map(Bytes::new);
-    write_item(&Item::Publish(head, subject, reply, way.group, payload), into);
+    write_item(&Item::Publish(head, subject, reply, way.group(), payload), into);
 }
 
 fn write_item(item: &Item<'_>, into: &mut Vec<u8>) {
@@ -162,7 +162,7 @@ fn push(item: &Item<'_>, batch: &mut MeshBatch) {
             };
             let message = Message { subject, publication: &publication };
             let &Head { subject_hash, plain, hops, .. } = head;
-            let way = Way { subject_hash, plain, group, hops };
+            let way = Way { subject_hash, plain, recipient: group.map(Recipient::Group), hops };
             batch.push_message(&Forward { message: &message, way });
             return;
         }

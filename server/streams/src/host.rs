@@ -1,5 +1,6 @@
 //! All that streams can ask of the shard they live on.
 
+use crate::content::Content;
 use crate::settings::AccountLimits;
 use crate::store::disk::Operation;
 use serde::{Deserialize, Serialize};
@@ -118,6 +119,12 @@ pub enum Incident {
 
 pub trait Host {
     fn send(&mut self, to: Address<'_>, message: Outgoing<'_>);
+
+    /// Sends a message together with its meaning. Streams send everything through this method; a host that
+    /// only needs the bytes can keep the default.
+    fn send_typed(&mut self, to: Address<'_>, message: Outgoing<'_>, _content: Content<'_>) {
+        self.send(to, message);
+    }
 
     fn reach(&mut self, to: Address<'_>) -> Reach;
 

@@ -1,6 +1,7 @@
 //! What everything but the application of commands may use while a shard gives streams their turn.
 
 use crate::budget::Budget;
+use crate::content::{Content, Response, Status};
 use crate::error::{Error, Result};
 use crate::host::{ADVISED, Address, Host, Incident, Outgoing, Reach};
 use crate::json;
@@ -60,9 +61,9 @@ impl Turn<'_> {
         (0..letters).map(|_| char::from(LETTERS[self.random() as usize % LETTERS.len()])).collect()
     }
 
-    pub fn send(&mut self, to: Address<'_>, message: Outgoing<'_>) {
+    pub fn send(&mut self, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
         if !to.subject.is_empty() {
-            self.host.send(to, message);
+            self.host.send_typed(to, message, content);
             self.budget.charge_bytes(message.whole.len());
             self.budget.charge(self.host.steps());
         }
@@ -78,23 +79,38 @@ impl Turn<'_> {
     pub fn compose(
         &mut self,
         to: Address<'_>,
-        like: Outgoing<'_>,
+        reply: &[u8],
+        content: Content<'_>,
         write: impl FnOnce(&mut Vec<u8>) -> usize,
     ) {
         let mut whole = std::mem::take(&mut self.common.scratch);
         let header_bytes = write(&mut whole);
-        self.send(to, Outgoing { header_bytes, whole: &whole, ..like });
+        self.send(to, Outgoing { shown: "", reply, header_bytes, whole: &whole }, content);
         whole.clear();
         whole.shrink_to(SCRATCH_BYTES_MAX);
         self.common.scratch = whole;
     }
 
-    /// A message of headers alone: code, description, and further lines.
-    pub fn status(&mut self, to: Address<'_>, words: Arguments<'_>) {
-        self.compose(to, Outgoing::default(), |out| {
-            put(out, format_args!("NATS/1.0 {words}\r\n\r\n"));
+    pub fn status(&mut self, to: Address<'_>, status: &Status) {
+        self.status_with(to, status, format_args!(""));
+    }
+
+    /// Sends a status with header lines, each of which ends in CRLF.
+    pub fn status_with(
+        &mut self,
+        to: Address<'_>,
+        Status { code, description }: &Status,
+        headers: Arguments<'_>,
+    ) {
+        self.compose(to, b"", Content::status(*code, description), |out| {
+            put(out, format_args!("NATS/1.0 {code} {description}\r\n{headers}\r\n"));
             out.len()
         });
+    }
+
+    /// Confirms a client's acknowledgement with an empty message.
+    pub fn confirm_ack(&mut self, to: Address<'_>) {
+        self.send(to, Outgoing::default(), Content::Response(Response::default()));
     }
 
     fn send_json(&mut self, to: Address<'_>, value: &Value, (after, more): (&str, &str)) {
@@ -103,7 +119,7 @@ impl Turn<'_> {
         if let Some(place) = text.find(after) {
             text.insert_str(place + after.len(), more);
         }
-        self.send(to, Outgoing { whole: text.as_bytes(), ..Outgoing::default() });
+        self.send(to, Outgoing { whole: text.as_bytes(), ..Outgoing::default() }, Content::response(value));
     }
 
     /// Answers a request of the API, and counts it.

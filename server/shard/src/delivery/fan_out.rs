@@ -6,8 +6,9 @@ use super::subscription::Subscription;
 use super::{Delivery, write_native, write_nats};
 use crate::event::Dialect;
 use crate::identity::{ConnectionId, PublisherId, ShardId};
+use crate::ledger::{Kind, Ledger};
 use crate::mesh::Forwarded;
-use crate::mesh::batch::{Forward, Way};
+use crate::mesh::batch::{Forward, Recipient, Way};
 use crate::message::{Message, Publication, heeded, steps_of_heeding};
 use crate::metrics::Counter;
 use crate::outlets::Outlets;
@@ -20,7 +21,7 @@ use ringbolt_protocol::headers;
 use std::hash::BuildHasher;
 
 /// Shards a queue group's message may be passed on to when its member has just left.
-const HOPS_MAX: u8 = 4;
+pub const HOPS_MAX: u8 = 4;
 
 /// Members that are asked in one go whether they take a kept message.
 const PLAIN_MEMBERS_MAX: usize = 256;
@@ -41,6 +42,52 @@ pub struct FanOut<'s> {
     pub hops: u8,
     /// The message is beyond what native clients are promised of subjects: they do not get it.
     pub foreign: bool,
+}
+
+/// A message as [`FanOut`] sees it. `FanOut` chooses the receivers; the message encodes itself for each.
+pub trait Deliverable {
+    /// The message, if its deadline, its key and ack groups apply. They do not apply to the output of a
+    /// stream, which tracks acknowledgements itself.
+    fn published(&self) -> Option<&Message<'_>>;
+
+    /// Delivers to a subscription of this shard. Returns whether the message was taken.
+    fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool;
+
+    /// Forwards to another shard, for one member of `group` or else for its plain subscriptions.
+    fn forward(
+        &self,
+        fan_out: &mut FanOut<'_>,
+        shard: ShardId,
+        group: Option<&str>,
+        turn: &mut Turn<'_>,
+    ) -> bool;
+}
+
+impl Deliverable for Message<'_> {
+    #[inline(always)]
+    fn published(&self) -> Option<&Message<'_>> {
+        Some(self)
+    }
+
+    #[inline(always)]
+    fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool {
+        !fan_out.spares(target, turn) && fan_out.outlets.delivery.deliver(target, self, turn)
+    }
+
+    fn forward(
+        &self,
+        fan_out: &mut FanOut<'_>,
+        shard: ShardId,
+        group: Option<&str>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let FanOut { subject_hash, hops, .. } = *fan_out;
+        let way = Way { subject_hash, plain: group.is_none(), recipient: group.map(Recipient::Group), hops };
+        match fan_out.outlets.mesh.forward(shard, &Forward { message: self, way }, turn) {
+            Forwarded::Taken => true,
+            forwarded => fan_out.heed_forwarded(forwarded, self.publication, turn),
+        }
+    }
 }
 
 impl FanOut<'_> {
@@ -65,10 +112,16 @@ impl FanOut<'_> {
         self.elsewhere(route, message, turn);
     }
 
-    /// To every shard that has plain subscriptions, and one member of every queue group.
+    /// To every shard that has plain subscriptions, every stream, and one member of every queue group.
     #[inline]
     pub fn elsewhere(&mut self, route: &Route, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let mut taken = self.other_shards(route, message, turn);
+        if route.by_receiver {
+            return taken;
+        }
+        if !route.streams().is_empty() {
+            taken |= self.streams(route, message, turn);
+        }
         for group in &route.groups {
             taken |= self.member(group, message, turn);
         }
@@ -77,10 +130,10 @@ impl FanOut<'_> {
 
     /// To every shard that has plain subscriptions.
     #[inline]
-    pub fn other_shards(&mut self, route: &Route, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+    pub fn other_shards(&mut self, route: &Route, message: &impl Deliverable, turn: &mut Turn<'_>) -> bool {
         let mut taken = false;
         for shard in route.remote.iter() {
-            taken |= self.forward(shard, true, None, message, turn);
+            taken |= message.forward(self, shard, None, turn);
         }
         taken
     }
@@ -149,7 +202,7 @@ impl FanOut<'_> {
                 );
             }
             run.each(common.publication, |publication| {
-                self.forward(shard, true, None, &Message { publication, ..*common }, turn);
+                Message { publication, ..*common }.forward(self, shard, None, turn);
             });
         }
     }
@@ -175,16 +228,18 @@ impl FanOut<'_> {
     fn plain_foreign(&mut self, route: &Route, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let mut taken = false;
         for &target in &route.plain {
-            taken |= !self.spares(target, turn) && self.outlets.delivery.deliver(target, message, turn);
+            taken |= message.deliver(self, target, turn);
         }
         taken
     }
 
     /// To one member of a queue group, wherever it is; every member is as likely.
-    pub fn member(&mut self, group: &GroupRoute, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+    pub fn member(&mut self, group: &GroupRoute, message: &impl Deliverable, turn: &mut Turn<'_>) -> bool {
         turn.charge(MEMBER_STEPS);
         let mut home = None;
-        if message.publication.header_bytes > 0 {
+        if let Some(message) = message.published()
+            && message.publication.header_bytes > 0
+        {
             if self.drops_expired_for(group, message.publication, turn) {
                 return true;
             }
@@ -198,15 +253,16 @@ impl FanOut<'_> {
             }
         };
         match shard {
-            Some(shard) => self.forward(shard, false, Some(&group.name), message, turn),
+            Some(shard) => message.forward(self, shard, Some(&group.name), turn),
             None => self.local_member(group, choice, message, turn),
         }
     }
 
     /// A message that another shard chose a member of this one for.
-    pub fn chosen(&mut self, group: &GroupRoute, message: &Message<'_>, turn: &mut Turn<'_>) {
-        let late =
-            message.publication.header_bytes > 0 && self.drops_expired_for(group, message.publication, turn);
+    pub fn chosen(&mut self, group: &GroupRoute, message: &impl Deliverable, turn: &mut Turn<'_>) {
+        let late = message.published().is_some_and(|Message { publication, .. }| {
+            publication.header_bytes > 0 && self.drops_expired_for(group, publication, turn)
+        });
         if !late {
             let members = group.local.len() as u32;
             let choice = if members > 0 { turn.random.below(members) } else { 0 };
@@ -256,7 +312,7 @@ impl FanOut<'_> {
         &mut self,
         group: &GroupRoute,
         choice: u32,
-        message: &Message<'_>,
+        message: &impl Deliverable,
         turn: &mut Turn<'_>,
     ) -> bool {
         let (local, members) = (&group.local[..], group.local.len());
@@ -266,7 +322,9 @@ impl FanOut<'_> {
         for step in 0..members {
             let place = choice as usize + step;
             let target = *local.get(place).unwrap_or_else(|| &local[place - members]);
-            if let Some(work) = self.outlets.delivery.subscriptions.at(target.subscription).work() {
+            if let Some(message) = message.published()
+                && let Some(work) = self.outlets.delivery.subscriptions.at(target.subscription).work()
+            {
                 if refused != Some(work) && self.outlets.has_member_for(work, message, self.foreign, turn) {
                     return self.outlets.work_off(work, message, turn);
                 }
@@ -276,12 +334,14 @@ impl FanOut<'_> {
             if target.slot == deaf {
                 continue;
             }
-            if !self.spares(target, turn) && self.outlets.delivery.deliver(target, message, turn) {
+            if message.deliver(self, target, turn) {
                 turn.charge(step / MEMBERS_A_STEP);
                 return true;
             }
             // One connection may be tens of thousands of members.
-            if self.outlets.delivery.takes_nothing_of(target.slot, message.publication.publisher) {
+            let publisher =
+                message.published().map_or(Publication::EMPTY.publisher, |own| own.publication.publisher);
+            if self.outlets.delivery.takes_nothing_of(target.slot, publisher) {
                 deaf = target.slot;
             }
         }
@@ -322,7 +382,7 @@ impl FanOut<'_> {
     }
 
     /// To a member of another shard, if there is one.
-    fn pass_on(&mut self, group: &GroupRoute, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+    fn pass_on(&mut self, group: &GroupRoute, message: &impl Deliverable, turn: &mut Turn<'_>) -> bool {
         let members = group.local.len();
         let remote: u32 = group.remote.iter().map(|&(_, count)| count).sum();
         debug_assert_eq!(remote + members as u32, group.members(), "every member is here or there");
@@ -333,22 +393,21 @@ impl FanOut<'_> {
         let number = members as u32 + turn.random.below(remote);
         let shard = group.remote_shard(number).expect("the remote members come after the local ones");
         let on = &mut FanOut { outlets: self.outlets, hops: self.hops + 1, ..*self };
-        on.forward(shard, false, Some(&group.name), message, turn)
+        message.forward(on, shard, Some(&group.name), turn)
     }
 
-    fn forward(
-        &mut self,
-        shard: ShardId,
-        plain: bool,
-        group: Option<&str>,
-        message: &Message<'_>,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let way = Way { subject_hash: self.subject_hash, plain, group, hops: self.hops };
-        match self.outlets.mesh.forward(shard, &Forward { message, way }, turn) {
-            Forwarded::Taken => true,
-            forwarded => self.heed_forwarded(forwarded, message.publication, turn),
+    /// To every stream that stores the subject, and to the JetStream API.
+    #[inline(never)]
+    pub fn streams(&mut self, route: &Route, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        let mut taken = false;
+        for &target in route.streams() {
+            turn.charge(MEMBER_STEPS);
+            let recipient = Some(Recipient::Streams(target));
+            let way = Way { subject_hash: self.subject_hash, plain: false, recipient, hops: 0 };
+            let forwarded = self.outlets.mesh.forward_to_streams(&Forward { message, way }, turn);
+            taken |= self.heed_forwarded(forwarded, message.publication, turn);
         }
+        taken
     }
 
     /// What a link that is full, or whose shard is outrun, means for the publisher. Returns whether the
@@ -395,10 +454,28 @@ impl Delivery {
         self.deliver_within(self.outbox_room, target, message, turn)
     }
 
-    /// Likewise, for streams, whose code need not have a copy of all that.
+    /// Delivers a message of a stream. With `names_subject`, the subject is written out even for an exact
+    /// subscription, whose deliveries otherwise imply its pattern.
     #[inline(never)]
-    pub fn deliver_shown(&mut self, target: Target, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
-        self.deliver(target, message, turn)
+    pub fn deliver_from_stream(
+        &mut self,
+        target: Target,
+        message: &Message<'_>,
+        names_subject: bool,
+        ledger: &mut Ledger,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let subscription = self.subscriptions.at_mut(target.subscription);
+        // A native client tells typed answers from plain messages by the implied subject.
+        let stays_exact = subscription.exact && subscription.is_native();
+        if subscription.exact && names_subject {
+            let line = Subscription::nats_line("", false, subscription.sid());
+            ledger.subtract(Kind::Interest, subscription.line.len() - line.len());
+            (subscription.line, subscription.exact) = (line, false);
+        }
+        let is_taken = self.deliver(target, message, turn);
+        self.subscriptions.at_mut(target.subscription).exact |= stays_exact;
+        is_taken
     }
 
     /// Likewise; an outbox that would hold more than `room` is looked at twice.
@@ -424,7 +501,9 @@ impl Delivery {
         if receiver.watch.is_some() && declines(receiver, subscription, message, self.own) {
             return false;
         }
-        if subscription.is_dear() && !subscription.passes(message.subject, turn) {
+        if subscription.is_dear()
+            && !subscription.passes(publication.marks.permission_subject.unwrap_or(message.subject), turn)
+        {
             return false;
         }
         let payload_bytes = publication.payload.bytes().len();
@@ -477,5 +556,6 @@ impl Delivery {
 /// Out of line: what it takes of a message would be fetched for every delivery.
 #[inline(never)]
 fn declines(receiver: &Receiver, subscription: &Subscription, message: &Message<'_>, own: ShardId) -> bool {
-    receiver.declines(subscription, message.subject, (message.publication.publisher, own))
+    let subject = message.publication.marks.permission_subject.unwrap_or(message.subject);
+    receiver.declines(subscription, subject, (message.publication.publisher, own))
 }

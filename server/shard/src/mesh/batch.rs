@@ -3,11 +3,12 @@
 //! Both ends are the same process of the same build: the layout is private, carries no version, and
 //! a record that does not parse is a bug.
 
-use crate::identity::{AccountId, ConnectionId, PublisherId};
+use crate::identity::{AccountId, ConnectionId, PublisherId, StreamTarget};
 use crate::message::{Marks, Message, Payload, Publication};
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
 use ringbolt_protocol::command::Flags;
+use ringbolt_streams::StreamId;
 use serde::{Deserialize, Serialize};
 
 /// What one turn of a shard has for another.
@@ -35,10 +36,25 @@ pub struct Way<'a> {
     pub subject_hash: u64,
     /// To the plain subscriptions there.
     pub plain: bool,
-    /// To one member of this queue group there.
-    pub group: Option<&'a str>,
+    pub recipient: Option<Recipient<'a>>,
     /// Shards that found no member of the queue group any more.
     pub hops: u8,
+}
+
+/// A destination other than plain subscriptions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Recipient<'a> {
+    /// One member of this queue group.
+    Group(&'a str),
+    /// Only on a shard's link to itself.
+    Streams(StreamTarget),
+}
+
+impl<'a> Way<'a> {
+    #[inline]
+    pub fn group(&self) -> Option<&'a str> {
+        if let Some(Recipient::Group(name)) = self.recipient { Some(name) } else { None }
+    }
 }
 
 /// A message for the subscriptions of this shard, from another one.
@@ -101,6 +117,8 @@ pub enum Record<'a> {
     /// For the streams of the receiver, which know how to read it.
     Streams {
         bytes: &'a [u8],
+        /// A full queue may drop it: the client that sent it notices the missing reply.
+        droppable: bool,
     },
     /// The sender accepts no more of its clients' messages. What it hands over or says itself may follow.
     Fence,
@@ -121,11 +139,6 @@ impl Record<'_> {
             Record::Answer { .. } | Record::Offer { .. } | Record::Streams { .. } | Record::Fence => false,
         }
     }
-}
-
-/// Whether what is for streams comes from a client, which will miss the answer.
-pub fn may_be_dropped(bytes: &[u8]) -> bool {
-    bytes.first() == Some(&0)
 }
 
 /// What a shard says of a message that it was offered.
@@ -163,6 +176,9 @@ const PLAIN: u8 = 1;
 const REPLY: u8 = 2;
 const GROUP: u8 = 4;
 const SHARED: u8 = 8;
+const API: u8 = 16;
+const STREAM: u8 = 32;
+const RECIPIENT: u8 = GROUP | API | STREAM;
 
 /// Most bytes of a subject, reply subject or name between shards.
 pub const TEXT_BYTES_MAX: usize = u16::MAX as usize;
@@ -173,7 +189,7 @@ const TEXT_LENGTH_BYTES: usize = 2;
 /// What a publish has of fixed length.
 pub const HEAD_BYTES: usize = 46;
 const _: () = assert!(HEAD_BYTES == 4 + 2 + 2 + 4 + 4 + 8 + 8 + 8 + 4 + 2);
-const _: () = assert!(PLAIN ^ REPLY ^ GROUP ^ SHARED == 15, "a bit for each part");
+const _: () = assert!(PLAIN ^ REPLY ^ RECIPIENT ^ SHARED == 63, "a bit for each part");
 const _: () = assert!(size_of::<MeshBatch>() == 64, "a hop moves one cache line");
 
 impl MeshBatch {
@@ -213,9 +229,10 @@ impl MeshBatch {
                 self.bytes.extend_from_slice(&account.0.to_le_bytes());
                 self.put(group.as_bytes());
             }
-            Record::Streams { bytes } => {
+            Record::Streams { bytes, droppable } => {
                 self.push_number(STREAMS, bytes.len() as u64);
                 self.bytes.extend_from_slice(bytes);
+                self.bytes.push(droppable.into());
             }
             Record::Fence => self.bytes.push(FENCE),
         }
@@ -266,10 +283,15 @@ impl MeshBatch {
     pub fn push_message(&mut self, forward: &Forward<'_>) {
         let Forward { message, way } = forward;
         let publication = message.publication;
-        debug_assert!(way.plain || way.group.is_some(), "a message is for somebody there");
+        debug_assert!(way.plain || way.recipient.is_some(), "a message is for somebody there");
         let mut parts = if way.plain { PLAIN } else { 0 };
         parts |= if publication.reply.is_some() { REPLY } else { 0 };
-        parts |= if way.group.is_some() { GROUP } else { 0 };
+        parts |= match way.recipient {
+            None => 0,
+            Some(Recipient::Group(_)) => GROUP,
+            Some(Recipient::Streams(StreamTarget::Api)) => API,
+            Some(Recipient::Streams(StreamTarget::Stream(_))) => STREAM,
+        };
         parts |= if matches!(publication.payload, Payload::Shared(_)) { SHARED } else { 0 };
         let mut head = [0u8; HEAD_BYTES];
         head[..4].copy_from_slice(&[PUBLISH, parts, publication.flags.0, way.hops]);
@@ -287,8 +309,13 @@ impl MeshBatch {
         if let Some(reply) = publication.reply {
             self.put(reply);
         }
-        if let Some(group) = way.group {
-            self.put(group.as_bytes());
+        match way.recipient {
+            None | Some(Recipient::Streams(StreamTarget::Api)) => {}
+            Some(Recipient::Group(name)) => self.put(name.as_bytes()),
+            Some(Recipient::Streams(StreamTarget::Stream(id))) => {
+                self.bytes.extend_from_slice(&id.volume.to_le_bytes());
+                self.bytes.extend_from_slice(&id.number.to_le_bytes());
+            }
         }
         match publication.payload {
             Payload::Copied(payload) => {
@@ -411,7 +438,7 @@ impl<'a> Reader<'a> {
             STREAMS => {
                 self.take(1);
                 let length = self.u64() as usize;
-                Record::Streams { bytes: self.take(length) }
+                Record::Streams { bytes: self.take(length), droppable: self.take(1)[0] != 0 }
             }
             FENCE => {
                 self.take(1);
@@ -425,13 +452,19 @@ impl<'a> Reader<'a> {
     pub fn message(&mut self) -> MeshPublish<'a> {
         let head = self.take(HEAD_BYTES);
         let (parts, flags, hops) = (head[1], head[2], head[3]);
-        debug_assert_eq!(parts & !(PLAIN | REPLY | GROUP | SHARED), 0, "only what is known was written");
+        debug_assert_eq!(parts & !(PLAIN | REPLY | RECIPIENT | SHARED), 0, "only what is known was written");
         let u16_at = |at: usize| u16::from_le_bytes([head[at], head[at + 1]]);
         let u32_at = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().expect("four bytes"));
         let u64_at = |at: usize| u64::from_le_bytes(head[at..at + 8].try_into().expect("eight bytes"));
         let subject = self.short();
         let reply = (parts & REPLY != 0).then(|| self.short());
-        let group = (parts & GROUP != 0).then(|| self.text());
+        let recipient = (parts & RECIPIENT != 0).then(|| match parts & RECIPIENT {
+            GROUP => Recipient::Group(self.text()),
+            API => Recipient::Streams(StreamTarget::Api),
+            _ => {
+                Recipient::Streams(StreamTarget::Stream(StreamId { volume: self.u16(), number: self.u64() }))
+            }
+        });
         let payload = if parts & SHARED != 0 {
             Payload::Shared(self.shared.next().expect("a shared payload for its record"))
         } else {
@@ -454,7 +487,7 @@ impl<'a> Reader<'a> {
             payload,
             backing: None,
         };
-        let way = Way { subject_hash: u64_at(32), plain: parts & PLAIN != 0, group, hops };
+        let way = Way { subject_hash: u64_at(32), plain: parts & PLAIN != 0, recipient, hops };
         MeshPublish { subject, publication, way }
     }
 
@@ -490,99 +523,4 @@ impl<'a> Reader<'a> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn records_are_read_as_they_were_written() {
-        let large = Bytes::from(vec![7; 9000]);
-        let connection = ConnectionId { slot: 1, generation: 2 };
-        let publish = |payload, reply, group: Option<&'static str>| MeshPublish {
-            subject: b"a.b",
-            publication: Publication {
-                publisher: PublisherId { shard: 3, connection: ConnectionId { slot: 4, generation: 5 } },
-                account: AccountId(300),
-                flags: Flags(0x43),
-                timestamp_nanos: 6,
-                correlation_id: 7,
-                reply,
-                header_bytes: 70_000,
-                deliveries: 500,
-                payload,
-                ..Publication::EMPTY
-            },
-            way: Way { subject_hash: 8, plain: group.is_none(), group, hops: 1 },
-        };
-        let interest = |sequence, count, pattern, group| Record::Interest {
-            sequence,
-            account: AccountId(7),
-            count,
-            pattern,
-            group,
-        };
-        let records = [
-            Read::Publish(publish(Payload::Copied(b"small"), None, None)),
-            Read::Control(interest(9, 2, "a.*", Some("workers"))),
-            Read::Publish(publish(Payload::Shared(&large), Some(b"inbox.1"), Some("workers"))),
-            Read::Control(interest(10, 0, ">", None)),
-            Read::Control(Record::InterestInForce { sequence: 11 }),
-            Read::Control(Record::Pause { publisher: connection }),
-            Read::Publish(publish(Payload::Copied(b""), None, None)),
-            Read::Control(Record::Resume { publisher: connection }),
-            Read::Control(Record::Answer {
-                client: connection,
-                account: AccountId(3),
-                reply: b"in.1",
-                words: b"done",
-            }),
-            Read::Control(Record::OfferAnswered { number: 12, answer: OfferAnswer::Taken }),
-            Read::Control(Record::OfferAnswered { number: 13, answer: OfferAnswer::Unwanted }),
-            Read::Control(Record::OfferAnswered { number: 14, answer: OfferAnswer::Full }),
-            Read::Control(Record::Offer { number: 15 }),
-            Read::Publish(publish(Payload::Copied(b"kept"), None, Some("workers"))),
-            Read::Control(Record::MembersChanged { account: AccountId(3), group: "workers" }),
-            Read::Control(Record::Fence),
-        ];
-        let mut batch = MeshBatch::default();
-        for record in &records {
-            match record {
-                Read::Control(record) => batch.push(record),
-                Read::Publish(publish) => {
-                    let message = Message { subject: "a.b", publication: &publish.publication };
-                    batch.push_message(&Forward { message: &message, way: publish.way });
-                }
-            }
-        }
-        assert_eq!(batch.records().collect::<Vec<_>>(), records);
-        assert_eq!(batch.messages(), 4);
-        assert!(batch.size_bytes() > 9000);
-    }
-
-    #[test]
-    fn a_message_that_was_read_last_is_read_again() {
-        let large = Bytes::from(vec![7; 9000]);
-        let payloads = [
-            Payload::Copied(b"small"),
-            Payload::Shared(&large),
-            Payload::Copied(b""),
-            Payload::Shared(&large),
-            Payload::Shared(&large),
-        ];
-        let mut batch = MeshBatch::default();
-        batch.push(&Record::InterestInForce { sequence: 11 });
-        for (payload, number) in payloads.into_iter().zip(0..) {
-            let publication = Publication { payload, correlation_id: number, ..Publication::EMPTY };
-            let message = Message { subject: "a.b", publication: &publication };
-            let way = Way { subject_hash: 8, plain: true, group: None, hops: 1 };
-            batch.push_message(&Forward { message: &message, way });
-        }
-        let mut reader = batch.reader();
-        assert_eq!(reader.control(), Record::InterestInForce { sequence: 11 });
-        while reader.kind().is_some() {
-            let message = reader.message();
-            let mut again = batch.again(&reader, message.subject.as_ptr());
-            assert_eq!(again.message(), message);
-            assert_eq!((again.rest, again.shared.len()), (reader.rest, reader.shared.len()));
-        }
-    }
-}
+mod tests;

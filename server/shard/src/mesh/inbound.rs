@@ -1,7 +1,7 @@
 //! What the other shards send: messages for this shard's subscriptions, their interest, their pauses.
 
 use super::MeshBatch;
-use super::batch::{Kind, Record, may_be_dropped};
+use super::batch::{Kind, Record};
 use crate::bus::Bus;
 use crate::identity::ShardId;
 use crate::metrics::Counter;
@@ -78,11 +78,11 @@ impl Bus {
                 self.outlets.work.offer_answered(from, number, answer);
             }
             Record::MembersChanged { account, group } => self.outlets.work.members_elsewhere(account, group),
-            Record::Streams { bytes } => {
+            Record::Streams { bytes, droppable } => {
                 let (own, mesh) = (self.outlets.own, &mut self.outlets.mesh);
                 // More than streams take to open it: what waits for them does not grow.
                 turn.charge(MEMBER_STEPS + 4 * steps_of(bytes.len()));
-                if may_be_dropped(bytes) && !mesh.has_room_for(own, bytes.len()) {
+                if droppable && !mesh.has_room_for(own, bytes.len()) {
                     turn.counters.add(Counter::DropsMeshFull, 1);
                 } else {
                     mesh.push(own, record, turn);

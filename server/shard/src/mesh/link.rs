@@ -78,13 +78,18 @@ impl Mesh {
     /// Hands one message to a link.
     #[inline]
     pub fn forward(&mut self, shard: ShardId, forward: &Forward<'_>, turn: &mut Turn<'_>) -> Forwarded {
-        debug_assert!(shard != self.own || !forward.way.plain, "what is here is delivered here");
+        debug_assert_ne!(shard, self.own, "what is here is delivered here");
         let link = &self.links[usize::from(shard)];
         if link.pending_bytes() >= link.careful_from {
             return self.forward_with_care(shard, forward, turn);
         }
         self.push_message(shard, forward, turn);
         Forwarded::Taken
+    }
+
+    /// Queues a message for the next turn of this shard's streams, with the backpressure of any other link.
+    pub fn forward_to_streams(&mut self, forward: &Forward<'_>, turn: &mut Turn<'_>) -> Forwarded {
+        self.forward_with_care(self.own, forward, turn)
     }
 
     #[inline]

@@ -1,7 +1,7 @@
 //! The interest in one pattern, and its union over all patterns a subject matches: the route.
 
 use super::subscribers::{Subscribers, Target, spilled_bytes};
-use crate::identity::{ShardId, ShardSet};
+use crate::identity::{ShardId, ShardSet, StreamTarget};
 use crate::limits::Limits;
 use crate::steps::{BYTES_A_STEP, MEMBER_STEPS};
 use crate::tally;
@@ -36,7 +36,12 @@ pub(super) struct Interest {
     remote: ShardSet,
     /// Each in its own place: most patterns have one, and a node of the map has room for eleven.
     groups: BTreeMap<Rc<str>, Box<Group>>,
+    streams: StreamTargets,
 }
+
+/// Rarely more than one, because the subjects of an account's streams do not overlap. Routes share the list
+/// of their pattern, so computing a route does not allocate.
+type StreamTargets = Option<Rc<[StreamTarget]>>;
 
 const PLACE_BYTES: usize = size_of::<(Rc<str>, Box<Group>)>();
 const FIRST_NODE_BYTES: usize = 11 * PLACE_BYTES;
@@ -93,6 +98,14 @@ impl Entry {
             }
         }
         self.settle(group);
+    }
+
+    pub(super) fn set_stream(&mut self, target: StreamTarget, listens: bool) {
+        let streams = &mut self.many().streams;
+        let others = streams.as_deref().unwrap_or_default().iter().copied().filter(|&other| other != target);
+        let all: Rc<[StreamTarget]> = others.chain(listens.then_some(target)).collect();
+        *streams = (!all.is_empty()).then_some(all);
+        self.settle(None);
     }
 
     pub(super) fn groups(&self) -> usize {
@@ -161,7 +174,7 @@ impl Entry {
                 interest.groups.clear();
             }
         }
-        if interest.remote.is_empty() && interest.groups.is_empty() {
+        if interest.remote.is_empty() && interest.groups.is_empty() && interest.streams.is_none() {
             match interest.plain.only() {
                 Some(target) => *self = Entry::One(target),
                 None if interest.plain.is_empty() => *self = Entry::Nobody,
@@ -181,7 +194,12 @@ impl Interest {
     /// Without what groups take beyond being there.
     fn heap_bytes(&self) -> usize {
         let first_node = if self.groups.is_empty() { 0 } else { FIRST_NODE_BYTES };
-        size_of::<Interest>() + self.plain.heap_bytes() + first_node + self.groups.len() * GROUP_BYTES
+        let streams = self.streams.as_deref().map_or(0, |all| 2 * size_of::<usize>() + size_of_val(all));
+        size_of::<Interest>()
+            + streams
+            + self.plain.heap_bytes()
+            + first_node
+            + self.groups.len() * GROUP_BYTES
     }
 
     fn subscribers(&mut self, group: Option<&str>) -> &mut Subscribers {
@@ -208,8 +226,9 @@ pub struct Route {
     pub remote: ShardSet,
     /// One member of each of these gets a copy. By name.
     pub groups: Vec<GroupRoute>,
+    streams: StreamTargets,
     /// Every connection is in it once at most: whether several messages may go to one receiver before any
-    /// goes to the next.
+    /// goes to the next. Never set for a route with groups or streams.
     pub by_receiver: bool,
     /// The subject is beyond what native clients are promised.
     pub foreign: bool,
@@ -326,7 +345,13 @@ impl GroupRoute {
 
 impl Route {
     pub fn is_empty(&self) -> bool {
-        self.plain.is_empty() && self.remote.is_empty() && self.groups.is_empty()
+        self.plain.is_empty() && self.remote.is_empty() && self.groups.is_empty() && self.streams.is_none()
+    }
+
+    /// Each of these gets a copy.
+    #[inline]
+    pub fn streams(&self) -> &[StreamTarget] {
+        self.streams.as_deref().unwrap_or_default()
     }
 
     /// Whether [`Route::steps`] are to be charged for a message.
@@ -429,6 +454,7 @@ impl Route {
         let asks_many = self.groups.iter().any(|group| group.local.len() > ASKED_FOR_NOTHING);
         self.dear = self.copies() > FEW || self.groups.len() > FEW || asks_many;
         self.by_receiver = self.groups.is_empty()
+            && self.streams.is_none()
             && match &self.plain[..] {
                 [] | [_] => true,
                 // Of so many nobody asks.
@@ -445,6 +471,7 @@ impl Route {
         self.plain.clear();
         self.remote = ShardSet::default();
         self.groups.clear();
+        self.streams = None;
     }
 
     #[inline]
@@ -456,10 +483,21 @@ impl Route {
         }
     }
 
+    #[cold]
+    fn merge_streams(&mut self, more: &Rc<[StreamTarget]>) {
+        self.streams = Some(match self.streams() {
+            [] => Rc::clone(more),
+            known => known.iter().chain(more.iter().filter(|new| !known.contains(new))).copied().collect(),
+        });
+    }
+
     fn merge_many(&mut self, interest: &Interest) {
         tally::did(interest.plain.len() / COPIED_A_STEP + interest.groups.len());
         interest.plain.append_to(&mut self.plain);
         self.remote = self.remote.union(interest.remote);
+        if let Some(streams) = &interest.streams {
+            self.merge_streams(streams);
+        }
         if interest.groups.is_empty() {
             return;
         }

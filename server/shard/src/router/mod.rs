@@ -14,7 +14,7 @@ pub use entry::{GroupRoute, Route, Size};
 pub use subscribers::Target;
 pub use width::WIDTH_MAX;
 
-use crate::identity::{HashSeed, ShardId};
+use crate::identity::{HashSeed, ShardId, StreamTarget};
 use crate::parts::Parts;
 use compact_str::CompactString;
 use entry::Entry;
@@ -89,6 +89,11 @@ impl Router {
     /// Another shard has `count` subscriptions of that pattern and group.
     pub fn set_remote(&mut self, pattern: Pattern<'_>, group: Option<&str>, shard: ShardId, count: u32) {
         self.change(pattern, group, |entry| entry.set_remote(group, shard, count));
+    }
+
+    /// Starts or stops routing the subjects of a pattern to a stream or to the JetStream API.
+    pub fn set_stream(&mut self, pattern: Pattern<'_>, target: StreamTarget, listens: bool) {
+        self.change(pattern, None, |entry| entry.set_stream(target, listens));
     }
 
     /// Computes the route of a subject into `route`, which is cleared first.

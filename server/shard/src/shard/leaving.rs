@@ -172,7 +172,7 @@ impl Members {
         let is_storing = self
             .streams
             .as_ref()
-            .is_some_and(|bridge| bridge.has_mail(&self.bus) || bridge.streams.is_busy());
+            .is_some_and(|bridge| bridge.has_input(&self.bus) || bridge.streams.is_busy());
         if !unpublished
             && !is_storing
             && !self.is_behind()
@@ -256,7 +256,7 @@ impl Members {
                 "and what was counted of it"
             );
             turn.effects.drained =
-                self.streams.as_mut().is_none_or(|bridge| bridge.streams.stop() && !bridge.has_mail(bus));
+                self.streams.as_mut().is_none_or(|bridge| bridge.streams.stop() && !bridge.has_input(bus));
         }
     }
 

@@ -432,7 +432,7 @@ impl Members {
 
     fn meet_accounts(&mut self, turn: &mut Turn<'_>) {
         if let Some(bridge) = &mut self.streams {
-            bridge.meet_accounts(&mut self.bus, turn);
+            bridge.register_accounts(&mut self.bus, turn);
         }
     }
 

@@ -1,40 +1,38 @@
-//! The turn of a shard's streams: what has come for them is taken in, then they work.
+//! Drives a shard's streams engine: passes it queued messages and disk results, then lets it work.
 
-use super::clerk::{Clerk, Question};
+use super::envelope::{ADMINISTRATOR, Envelope, INTERNAL_INBOX, Output, asker_of, publisher_of};
+use super::host::{Destination, HostState, Scope, ShardHost};
+use super::internal_client::{InternalClient, Request};
 use super::letters::{LETTERS_STREAM, REPLAY_LETTER};
-use super::listening::{listen, stream_of};
-use super::parcel::{CLERK, OPERATOR, Parcel, asker_of, publisher_of};
-use super::port::{Known, Port};
-use super::sending::Destination;
 use crate::bus::Bus;
 use crate::clients::Clients;
 use crate::event::StreamsEvent;
-use crate::identity::{AccountId, Nanos, PublisherId, ShardId};
+use crate::identity::{AccountId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::ledger::Kind;
 use crate::mesh::MeshBatch;
-use crate::mesh::batch::{MeshPublish, Read, Record};
+use crate::mesh::batch::{MeshPublish, Read, Recipient, Record};
 use crate::message::Publication;
 use crate::metrics::{Counter, Counters};
-use crate::reserved::ACKNOWLEDGEMENTS;
 use crate::steps::{steps_of, steps_of_text};
 use crate::turn::Turn;
 use ringbolt_protocol::headers::{self, ServerHeaders};
-use ringbolt_streams::{Address, Asker, Clock, Done, Host, Incoming, Reach, StreamId, Streams};
+use ringbolt_streams::{Address, Asker, Clock, Done, Host, Incoming, Reach, Streams};
 use std::borrow::Cow;
+use std::cell::OnceCell;
 
-/// Subjects that other shards are told are congested, and how often they are looked at.
+/// Limit on the subjects reported as congested, and the interval at which they are checked again.
 const WATCHED_MAX: usize = 1024;
 const WATCH_NANOS: u64 = 1_000_000;
 
 #[derive(Debug)]
 pub struct Bridge {
     pub streams: Streams,
-    known: Known,
-    clerk: Clerk,
-    /// By number, the accounts that are listened in.
+    state: HostState,
+    internal_client: InternalClient,
+    /// The names of the registered accounts, by account number.
     names: Vec<String>,
     /// A batch that a turn had no time for, and how many of its records are done.
-    begun: Option<(MeshBatch, usize)>,
+    unfinished: Option<(MeshBatch, usize)>,
     watch_due: Nanos,
 }
 
@@ -42,52 +40,58 @@ impl Bridge {
     pub fn new(streams: Streams) -> Bridge {
         Bridge {
             streams,
-            known: Known::default(),
-            clerk: Clerk::default(),
+            state: HostState::default(),
+            internal_client: InternalClient::default(),
             names: Vec::new(),
-            begun: None,
+            unfinished: None,
             watch_due: Nanos(0),
         }
     }
 
-    pub fn has_mail(&self, bus: &Bus) -> bool {
-        self.begun.is_some() || !self.known.answers.is_empty() || bus.outlets.mesh.has_own()
+    pub fn has_input(&self, bus: &Bus) -> bool {
+        self.unfinished.is_some() || !self.state.answers.is_empty() || bus.outlets.mesh.has_own()
     }
 
     pub fn due(&self, bus: &Bus) -> Option<Nanos> {
-        if self.has_mail(bus) || bus.for_streams.as_ref().is_some_and(|news| !news.interest.is_empty()) {
+        if self.has_input(bus) || bus.for_streams.as_ref().is_some_and(|news| !news.interest.is_empty()) {
             return Some(Nanos(0));
         }
         self.streams
             .due()
             .map(Nanos)
             .into_iter()
-            .chain(self.known.watched.first_key_value().map(|_| self.watch_due))
-            .chain(self.clerk.due(bus, &self.streams))
+            .chain(self.state.watched.first_key_value().map(|_| self.watch_due))
+            .chain(self.internal_client.due(bus, &self.streams))
             .min()
     }
 
-    /// Listens in the accounts that have come since it last looked.
-    pub fn meet_accounts(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+    /// Registers the API and stream subjects of accounts added since the last call.
+    pub fn register_accounts(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         debug_assert!(
             self.names.len() <= bus.accounts.access().account_numbers(),
             "numbers are never given again"
         );
         for number in self.names.len()..bus.accounts.access().account_numbers() {
             let (account, domain) = (AccountId(number as u16), self.streams.domain());
-            let name =
-                bus.accounts.access().account(account.0).map(|known| known.name.clone()).unwrap_or_default();
+            let name = bus
+                .accounts
+                .access()
+                .account(account.0)
+                .map(|account| account.name.clone())
+                .unwrap_or_default();
             let of_domain = (!domain.is_empty()).then(|| format!("$JS.{domain}.API.>"));
             let requests = ["$JS.API.>", "$JS.ACK.>", "$JS.FC.>"]
                 .into_iter()
                 .chain(of_domain.as_deref())
-                .map(|pattern| (pattern, None));
-            for (pattern, stream) in
-                requests.chain(self.streams.patterns(&name).map(|(pattern, id)| (pattern, Some(id))))
+                .map(|pattern| (pattern, StreamTarget::Api));
+            for (pattern, target) in requests
+                .chain(self.streams.patterns(&name).map(|(pattern, id)| (pattern, StreamTarget::Stream(id))))
             {
-                listen(bus, (account, pattern), stream, true, turn);
+                bus.edit_router(account, pattern, turn, |router, pattern| {
+                    router.set_stream(pattern, target, true);
+                });
             }
-            self.known.accounts.insert(name.clone(), account);
+            self.state.accounts.insert(name.clone(), account);
             self.names.push(name);
         }
     }
@@ -97,17 +101,17 @@ impl Bridge {
         clients: &Clients,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
-        act: impl FnOnce(&mut Desk<'_, '_>),
+        act: impl FnOnce(&mut Dispatcher<'_, '_>),
     ) {
         // Interest may have changed since.
-        self.known.routed.0 = None;
+        self.state.routed.0 = None;
         let clock = Clock { now: turn.now.0, unix: bus.identity.unix_epoch_nanos + turn.now.0 };
-        let port = Port { known: &mut self.known, clients, bus, told: turn.taken(), turn };
-        act(&mut Desk {
-            port,
+        let host = ShardHost { state: &mut self.state, clients, bus, steps_reported: turn.taken(), turn };
+        act(&mut Dispatcher {
+            host,
             streams: &mut self.streams,
             names: &self.names,
-            clerk: &mut self.clerk,
+            internal_client: &mut self.internal_client,
             clock,
         });
         bus.outlets.ledger.set(Kind::Streams, self.streams.memory_bytes());
@@ -120,37 +124,40 @@ impl Bridge {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        let (mut begun, watches) = (self.begun.take(), self.watch_due <= turn.now);
+        let (mut unfinished, watches) = (self.unfinished.take(), self.watch_due <= turn.now);
         if watches {
             self.watch_due = Nanos(turn.now.0 + WATCH_NANOS);
         }
-        self.enter(clients, bus, turn, |desk| {
+        self.enter(clients, bus, turn, |dispatcher| {
             if watches {
-                desk.look_at_watched();
+                dispatcher.recheck_congestion();
             }
             match event {
                 StreamsEvent::Disk(Done { tag, result }) => {
                     let done = Done { tag: *tag, result: std::mem::replace(result, Ok(Vec::new())) };
-                    desk.call(|streams, host, clock| streams.disk(done, host, clock));
+                    dispatcher.call(|streams, host, clock| streams.disk(done, host, clock));
                 }
                 StreamsEvent::Ask { ticket, account, subject, payload }
                     if subject.strip_prefix("$JS.API.") == Some(REPLAY_LETTER) =>
                 {
-                    if let Some(&account) = desk.port.known.accounts.get(account) {
+                    if let Some(&account) = dispatcher.host.state.accounts.get(account) {
                         let which = serde_json::from_slice(payload).unwrap_or_default();
-                        desk.clerk.replay(account, (ticket, which), &desk.port);
-                        desk.ask_for_clerk();
+                        dispatcher.internal_client.replay(account, (ticket, which), &dispatcher.host);
+                        dispatcher.send_internal_request();
                     }
                 }
                 StreamsEvent::Ask { ticket, account, subject, payload } => {
-                    let (asker, reply) = (desk.operator(ticket), "operator");
-                    desk.pass_on(None, Incoming { account, asker, subject, reply, headers: b"", payload });
+                    let (asker, reply) = (dispatcher.administrator(ticket), "operator");
+                    dispatcher.dispatch(
+                        StreamTarget::Api,
+                        Incoming { account, asker, subject, reply, headers: b"", payload },
+                    );
                 }
-                StreamsEvent::Turn => desk.take_turn(&mut begun),
+                StreamsEvent::Turn => dispatcher.take_turn(&mut unfinished),
             }
         });
-        self.begun = begun;
-        for (application, verdict) in self.clerk.verdicts.drain(..) {
+        self.unfinished = unfinished;
+        for (application, verdict) in self.internal_client.verdicts.drain(..) {
             if let Some(client) = clients.get_mut(application.client) {
                 client.join(&application, verdict, bus, turn);
             }
@@ -158,7 +165,9 @@ impl Bridge {
     }
 
     pub fn leave(&mut self, clients: &Clients, bus: &mut Bus, turn: &mut Turn<'_>) {
-        self.enter(clients, bus, turn, |desk| desk.streams.leave(&mut desk.port, desk.clock));
+        self.enter(clients, bus, turn, |dispatcher| {
+            dispatcher.streams.leave(&mut dispatcher.host, dispatcher.clock);
+        });
     }
 
     pub fn refresh_gauges(&self, counters: &mut Counters) {
@@ -185,93 +194,100 @@ impl Bridge {
 }
 
 /// Streams and their host, during one event.
-struct Desk<'a, 't> {
-    port: Port<'a, 't>,
+struct Dispatcher<'a, 't> {
+    host: ShardHost<'a, 't>,
     streams: &'a mut Streams,
     names: &'a [String],
-    clerk: &'a mut Clerk,
+    internal_client: &'a mut InternalClient,
     clock: Clock,
 }
 
-impl Desk<'_, '_> {
+impl Dispatcher<'_, '_> {
     fn call(&mut self, act: impl FnOnce(&mut Streams, &mut dyn Host, Clock) -> usize) {
-        let before = self.port.turn.taken();
-        self.port.told = before;
-        let steps = act(self.streams, &mut self.port, self.clock);
-        debug_assert!(self.port.told >= before, "steps are not given back");
-        self.port.turn.charge(steps.saturating_sub((self.port.told - before) as usize));
+        let before = self.host.turn.taken();
+        self.host.steps_reported = before;
+        let steps = act(self.streams, &mut self.host, self.clock);
+        debug_assert!(self.host.steps_reported >= before, "steps are not given back");
+        self.host.turn.charge(steps.saturating_sub((self.host.steps_reported - before) as usize));
     }
 
-    fn operator(&self, ticket: u64) -> Asker {
-        let operator = PublisherId { shard: self.port.bus.outlets.own, connection: OPERATOR };
-        Asker { correlation_id: ticket, ..asker_of(operator) }
+    fn administrator(&self, ticket: u64) -> Asker {
+        let sender = PublisherId { shard: self.host.bus.outlets.own, connection: ADMINISTRATOR };
+        Asker { correlation_id: ticket, ..asker_of(sender) }
     }
 
-    fn ask_for_clerk(&mut self) {
-        // Nothing is begun once other shards were told that this one ends.
-        let question = self.clerk.question.take().filter(|_| !self.port.bus.draining);
-        if let Some(Question { ticket, account, stream, subject, headers, payload }) = &question {
-            let (account, asker) = (&self.names[usize::from(account.0)], self.operator(*ticket));
-            self.pass_on(*stream, Incoming { account, asker, subject, reply: CLERK, headers, payload });
+    fn send_internal_request(&mut self) {
+        // A draining shard starts no new requests.
+        let request = self.internal_client.request.take().filter(|_| !self.host.bus.draining);
+        if let Some(Request { ticket, account, stream, subject, headers, payload }) = &request {
+            let (account, asker) = (&self.names[usize::from(account.0)], self.administrator(*ticket));
+            let target = stream.map_or(StreamTarget::Api, StreamTarget::Stream);
+            self.dispatch(
+                target,
+                Incoming { account, asker, subject, reply: INTERNAL_INBOX, headers, payload },
+            );
         }
     }
 
-    fn take_turn(&mut self, begun: &mut Option<(MeshBatch, usize)>) {
-        let (own, steps) = (self.port.bus.outlets.own, i64::from(self.port.bus.limits().turn_steps));
-        let news = self.port.bus.for_streams.as_mut().expect("there are streams");
+    fn take_turn(&mut self, unfinished: &mut Option<(MeshBatch, usize)>) {
+        let (own, steps) = (self.host.bus.outlets.own, i64::from(self.host.bus.limits().turn_steps));
+        let news = self.host.bus.for_streams.as_mut().expect("there are streams");
         for (account, pattern) in std::mem::take(&mut news.interest) {
             self.names
                 .get(usize::from(account.0))
                 .into_iter()
                 .for_each(|name| self.streams.interest(name, &pattern));
         }
-        while self.port.turn.taken() <= steps / 2 && self.clerk.step(self.streams, &mut self.port) {
-            self.ask_for_clerk();
+        while self.host.turn.taken() <= steps / 2 && self.internal_client.step(self.streams, &mut self.host) {
+            self.send_internal_request();
         }
-        while self.port.turn.taken() < steps
+        while self.host.turn.taken() < steps
             && let Some((batch, done)) =
-                begun.take().or_else(|| Some((self.port.bus.outlets.mesh.take(own)?, 0)))
+                unfinished.take().or_else(|| Some((self.host.bus.outlets.mesh.take(own)?, 0)))
         {
             let left = batch.records().skip(done).position(|record| {
                 match record {
-                    _ if self.port.turn.taken() >= steps => return true,
-                    Read::Publish(publish) => self.take(&publish),
-                    Read::Control(Record::Streams { bytes }) => self.open(bytes),
+                    _ if self.host.turn.taken() >= steps => return true,
+                    Read::Publish(publish) => self.ingest(&publish),
+                    Read::Control(Record::Streams { bytes, .. }) => self.open(bytes),
                     Read::Control(other) => unreachable!("{other:?} is for another shard"),
                 }
                 false
             });
-            *begun = left.map(|more| (batch, done + more));
+            *unfinished = left.map(|more| (batch, done + more));
         }
-        self.port.bus.mesh_room(own, self.port.turn);
+        self.host.bus.mesh_room(own, self.host.turn);
         self.call(|streams, host, clock| streams.work(steps, host, clock));
     }
 
-    /// What was published on this shard.
-    fn take(&mut self, MeshPublish { subject, publication, way }: &MeshPublish<'_>) {
-        let (stream, (block, payload)) = (way.group.and_then(stream_of), publication.parts());
+    /// Handles a message that was published on this shard.
+    fn ingest(&mut self, MeshPublish { subject, publication, way }: &MeshPublish<'_>) {
+        let Some(Recipient::Streams(target)) = way.recipient else {
+            unreachable!("{way:?} is for another shard")
+        };
+        let (block, payload) = publication.parts();
         let (subject, reply) = (
             str::from_utf8(subject).expect("it was routed as text"),
             publication.reply.and_then(|reply| str::from_utf8(reply).ok()),
         );
-        let is_confirmation =
-            subject.as_bytes().starts_with(ACKNOWLEDGEMENTS) && payload.starts_with(br#"{"stream""#);
-        // Nobody has the server ask in its place, by a reply subject or a republished message.
-        if stream.is_none() && publication.publisher.is_server() && !is_confirmation {
+        // A client must not make the server send a request for it, by a reply subject or by republishing.
+        if target == StreamTarget::Api && publication.publisher.is_server() {
             return;
         }
         let mut headers = Cow::Borrowed(block);
-        if stream.is_some()
+        if target != StreamTarget::Api
             && headers::needed(publication.flags, 0)
             && ServerHeaders::read(block).flags != publication.flags
         {
             headers = Vec::new().into();
             headers::write(publication.flags, 0, block, headers.to_mut());
         }
-        let is_mapped = stream.is_none() && !ringbolt_streams::is_request(subject.as_bytes());
-        let Some(subject) =
-            (if is_mapped { self.map(subject, publication).map(Cow::Owned) } else { Some(subject.into()) })
-        else {
+        let is_mapped = target == StreamTarget::Api && !ringbolt_streams::is_request(subject.as_bytes());
+        let Some(subject) = (if is_mapped {
+            self.map_domain(subject, publication).map(Cow::Owned)
+        } else {
+            Some(subject.into())
+        }) else {
             return;
         };
         let asker = Asker {
@@ -280,139 +296,138 @@ impl Desk<'_, '_> {
             ..asker_of(publication.publisher)
         };
         let (account, reply) = (&self.names[usize::from(publication.account.0)], reply.unwrap_or_default());
-        // These are kept in memory, from where the clerk may file them.
-        if publication.publisher.is_of_letters() && stream == self.streams.find(account, LETTERS_STREAM) {
+        // Dead letters of ack groups stay in memory until the internal client stores them.
+        if publication.publisher.is_of_letters()
+            && Some(target) == self.streams.find(account, LETTERS_STREAM).map(StreamTarget::Stream)
+        {
             return;
         }
-        self.pass_on(
-            stream,
+        self.dispatch(
+            target,
             Incoming { account, asker, subject: &subject, reply, headers: &headers, payload },
         );
     }
 
-    /// The request that a subject of the domain stands for, if its publisher may make that. What stands for a
-    /// subject of a bucket is published.
-    fn map(&mut self, subject: &str, publication: &Publication<'_>) -> Option<String> {
+    /// Maps `$JS.<domain>.API.…` to its `$JS.API.…` subject, if the publisher is permitted to use that.
+    /// A key-value or object subject is published again instead.
+    fn map_domain(&mut self, subject: &str, publication: &Publication<'_>) -> Option<String> {
         let rest = subject.splitn(4, '.').nth(3)?;
         let is_request = !rest.starts_with("$KV.") && !rest.starts_with("$OBJ.");
         let mapped = if is_request { format!("$JS.API.{rest}") } else { rest.to_owned() };
-        let sender = self.port.clients.get(publication.publisher.connection)?.sender();
-        if sender.account == publication.account && !sender.may_publish_to(mapped.as_bytes(), self.port.turn)
+        let sender = self.host.clients.get(publication.publisher.connection)?.sender();
+        if sender.account == publication.account && !sender.may_publish_to(mapped.as_bytes(), self.host.turn)
         {
-            self.port.turn.counters.add(Counter::StreamRefusals, 1);
+            self.host.turn.counters.add(Counter::StreamRefusals, 1);
             return None;
         }
         if !is_request {
-            self.port.bus.say_as(publication.publisher, &mapped, publication, self.port.turn);
+            self.host.bus.say_as(publication.publisher, &mapped, publication, self.host.turn);
         }
         is_request.then_some(mapped)
     }
 
-    fn pass_on(&mut self, stream: Option<StreamId>, incoming: Incoming<'_>) {
-        let (outlets, bytes) = (&self.port.bus.outlets, incoming.payload.len());
-        let shard = stream.map_or_else(
-            || self.streams.shard_of(incoming.account, incoming.subject),
-            |id| id.shard(outlets.limits.shards as u16),
-        );
+    fn dispatch(&mut self, target: StreamTarget, incoming: Incoming<'_>) {
+        let (outlets, bytes) = (&self.host.bus.outlets, incoming.payload.len());
+        let shard = match target {
+            StreamTarget::Api => self.streams.shard_of(incoming.account, incoming.subject),
+            StreamTarget::Stream(id) => id.shard(outlets.limits.shards as u16),
+        };
         if shard == outlets.own {
-            return self.hand_in(stream, incoming);
+            return self.submit(target, incoming);
         }
-        if outlets.mesh.is_slowed(shard, publisher_of(incoming.asker), self.port.turn.now) {
-            self.port.slow_down(incoming.asker, bytes);
+        if outlets.mesh.is_slowed(shard, publisher_of(incoming.asker), self.host.turn.now) {
+            self.host.slow_down(incoming.asker, bytes);
         }
         // Like a message that is forwarded: its publisher waits for the link, and nothing is lost.
-        let (outlets, client) = (&mut self.port.bus.outlets, publisher_of(incoming.asker).connection);
+        let (outlets, client) = (&mut self.host.bus.outlets, publisher_of(incoming.asker).connection);
         if outlets.mesh.holds_back(shard, client) {
-            outlets.delivery.hold_back(client, self.port.turn);
+            outlets.delivery.hold_back(client, self.host.turn);
         }
-        if outlets.mesh.has_room_for(shard, bytes) {
-            self.port.post(shard, &Parcel::Incoming(stream, incoming));
-        } else {
-            self.port.turn.counters.add(Counter::DropsMeshFull, 1);
-        }
+        self.host.send_envelope(shard, &Envelope::Incoming(target, incoming));
     }
 
-    fn hand_in(&mut self, stream: Option<StreamId>, incoming: Incoming<'_>) {
-        let parsed = if stream.is_none() { 8 * incoming.payload.len() } else { 0 };
-        self.port.turn.charge(
+    fn submit(&mut self, target: StreamTarget, incoming: Incoming<'_>) {
+        let parsed = if target == StreamTarget::Api { 8 * incoming.payload.len() } else { 0 };
+        self.host.turn.charge(
             steps_of(incoming.payload.len())
                 + steps_of_text(incoming.subject.len() + incoming.headers.len() + parsed),
         );
-        self.call(|streams, host, clock| match stream {
-            Some(id) => streams.publish(id, incoming, host, clock),
-            None => streams.request(incoming, host, clock),
+        self.call(|streams, host, clock| match target {
+            StreamTarget::Stream(id) => streams.publish(id, incoming, host, clock),
+            StreamTarget::Api => streams.request(incoming, host, clock),
         });
     }
 
     fn open(&mut self, bytes: &[u8]) {
-        self.port.turn.charge(steps_of(bytes.len()));
+        self.host.turn.charge(steps_of(bytes.len()));
         match postcard::from_bytes(bytes).expect("a shard has written it") {
-            Parcel::Incoming(stream, incoming) => {
-                debug_assert!(crate::mesh::batch::may_be_dropped(bytes), "it is known by its first byte");
-                if self.port.bus.outlets.mesh.is_half_full(self.port.bus.outlets.own) {
-                    self.port.slow_down(incoming.asker, bytes.len());
+            Envelope::Incoming(target, incoming) => {
+                if self.host.bus.outlets.mesh.is_half_full(self.host.bus.outlets.own) {
+                    self.host.slow_down(incoming.asker, bytes.len());
                 }
-                self.hand_in(stream, incoming);
+                self.submit(target, incoming);
             }
-            Parcel::Note(note) => self.call(|streams, host, clock| streams.note(note, host, clock)),
-            Parcel::Answer(from, to, message) => {
-                debug_assert_eq!(
-                    to.asker.map(|asker| asker.shard),
-                    Some(self.port.bus.outlets.own),
-                    "it goes no further"
-                );
-                self.port.send(to, message);
+            Envelope::Note(note) => self.call(|streams, host, clock| streams.note(note, host, clock)),
+            Envelope::Reply { from, output: Output { to, message, content } } => {
+                self.host.send_typed(to, message, content);
                 self.watch(from, to);
             }
-            Parcel::Routed(from, to, message) => {
-                let Some(found) = self.port.resolve(Address { asker: None, ..to }) else { return };
-                match self.port.find_route(found.account, to.subject) {
-                    true if to.group.is_empty() => self.port.deliver_plain(&found, to, message),
-                    true => self.port.deliver_to_member(&found, to, message),
-                    false => {}
-                }
-                self.port.known.shared = None;
-                self.watch(from, to);
+            Envelope::Routed { from, output } => {
+                let Some(found) = self.host.resolve(Address { asker: None, ..output.to }) else { return };
+                self.host.fan_out(&found, &output, &OnceCell::new(), Scope::ThisShard);
+                self.watch(from, output.to);
             }
-            Parcel::Congested(shard, account, subject, is_so) => {
-                let (congested, key) = (&mut self.port.known.congested, (shard, account, subject.to_owned()));
-                let has_changed = if is_so { congested.insert(key) } else { congested.remove(&key) };
-                assert!(has_changed, "each is said once, and taken back once");
+            stored @ Envelope::DeadLetterStored { account, reply } => {
+                let Some(account) = self.names.get(usize::from(account.0)) else { return };
+                match self.streams.shard_of(account, reply) {
+                    shard if shard != self.host.bus.outlets.own => self.host.send_envelope(shard, &stored),
+                    _ => self.call(|streams, host, clock| {
+                        streams.confirm_dead_letter(account, reply, host, clock)
+                    }),
+                }
+            }
+            Envelope::Congested { shard, account, subject, is_full } => {
+                let (congested, key) = (&mut self.host.state.congested, (shard, account, subject.to_owned()));
+                let has_changed = if is_full { congested.insert(key) } else { congested.remove(&key) };
+                assert!(has_changed, "congestion reports alternate");
             }
         }
     }
 
-    /// Tells the shard of a stream when those whom it sends to have much to read.
+    /// Reports to the stream's shard if all local subscribers of the address have full outboxes.
     fn watch(&mut self, from: ShardId, to: Address<'_>) {
-        debug_assert_ne!(from, self.port.bus.outlets.own, "streams here see the outboxes");
-        let Some(found) = self.port.resolve(Address { asker: None, ..to }) else { return };
-        if self.port.reach_of(&found, to.group).0 == Reach::Full
-            && self.port.known.watched.len() < WATCHED_MAX
+        debug_assert_ne!(from, self.host.bus.outlets.own, "streams here see the outboxes");
+        let Some(found) = self.host.resolve(Address { asker: None, ..to }) else { return };
+        if self.host.reach_of(&found, to.group).0 == Reach::Full
+            && self.host.state.watched.len() < WATCHED_MAX
             && self
-                .port
-                .known
+                .host
+                .state
                 .watched
                 .insert((from, found.account, found.subject.to_string()), to.group.to_owned())
                 .is_none()
         {
-            self.port.post(
-                from,
-                &Parcel::Congested(self.port.bus.outlets.own, found.account, &found.subject, true),
-            );
+            self.report_congestion(from, found.account, &found.subject, true);
         }
     }
 
-    fn look_at_watched(&mut self) {
-        let mut watched = std::mem::take(&mut self.port.known.watched);
+    fn report_congestion(&mut self, to: ShardId, account: AccountId, subject: &str, is_full: bool) {
+        self.host.send_envelope(
+            to,
+            &Envelope::Congested { shard: self.host.bus.outlets.own, account, subject, is_full },
+        );
+    }
+
+    fn recheck_congestion(&mut self) {
+        let mut watched = std::mem::take(&mut self.host.state.watched);
         debug_assert!(watched.len() <= WATCHED_MAX, "all are looked at in one go");
         watched.retain(|(shard, account, subject), group| {
-            let is_full = self.port.reach_of(&Destination::new(*account, subject), group).0 == Reach::Full;
+            let is_full = self.host.reach_of(&Destination::new(*account, subject), group).0 == Reach::Full;
             if !is_full {
-                self.port
-                    .post(*shard, &Parcel::Congested(self.port.bus.outlets.own, *account, subject, false));
+                self.report_congestion(*shard, *account, subject, false);
             }
             is_full
         });
-        self.port.known.watched = watched;
+        self.host.state.watched = watched;
     }
 }

@@ -1,91 +1,313 @@
-//! What streams ask of the shard, done.
+//! The shard's side of [`Host`]: resolves the engine's addresses and reports whether their receivers keep up.
 
-use super::listening::listen;
-use super::parcel::{CLERK, OPERATOR, Parcel, publisher_of};
-use super::port::Port;
-use super::sending::{Destination, marks_of, publication_of};
-use crate::clients::Client;
-use crate::identity::Nanos;
+use super::envelope::{ADMINISTRATOR, Envelope, EnvelopeWriter, INTERNAL_INBOX, Output, publisher_of};
+use super::output::StreamMessage;
+use crate::accounts::links::Hop;
+use crate::bus::Bus;
+use crate::clients::{Client, Clients};
+use crate::delivery::fan_out::{Deliverable, FanOut, HOPS_MAX};
+use crate::identity::{AccountId, ConnectionId, Nanos, ShardId, StreamTarget};
 use crate::metrics::Counter;
-use crate::reserved::{self, ACKNOWLEDGEMENTS, DEAD_LETTERS};
-use crate::router::Target;
+use crate::reserved::{self, ACKNOWLEDGEMENTS, SERVICE_REPLIES};
+use crate::router::{Route, Target};
+use crate::steps::{MEMBER_STEPS, steps_of_text};
+use crate::turn::Turn;
 use crate::work::options::durable_name;
+use bytes::Bytes;
+use ringbolt_protocol::subject::Subject;
 use ringbolt_streams::{
-    AccountLimits, Address, Asker, GROUPS, Host, Incident, Operation, Outgoing, Reach, StreamId,
+    ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Operation, Outgoing, Reach,
+    Response, StreamId,
 };
+use std::borrow::Cow;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Between two lines of the log about incidents of one kind.
+/// Minimum time between two log lines about incidents of one kind.
 const LINE_NANOS: u64 = 1_000_000_000;
+/// Consumers pause when an outbox holds this much.
+const QUEUED_BYTES_MAX: usize = 4 << 20;
+/// Limit on the subscriptions, and on the groups, that receive one delivery on a shard.
+const RECEIVERS_MAX: usize = 256;
 
-impl Port<'_, '_> {
-    fn route(&mut self, mut found: Destination<'_>, to: Address<'_>, message: Outgoing<'_>) {
-        let is_letter = found.subject.starts_with(DEAD_LETTERS)
-            && message.shown.is_empty()
-            && message.reply.starts_with(ACKNOWLEDGEMENTS);
-        let is_of_group =
-            to.subject.starts_with(GROUPS) && !message.shown.is_empty() && durable_name(to.group).is_some();
-        let speaks_as_server = reserved::is_special(found.subject.as_bytes()) && !is_letter && !is_of_group;
-        if speaks_as_server || !self.find_route(found.account, &found.subject) {
-            return;
-        }
-        if let Some(asker) = to.asker
-            && message.shown.is_empty()
-            && message.whole[..message.header_bytes].starts_with(b"NATS/1.0 503\r")
-        {
-            // As the bus says it: to who asked, if that wants to know.
-            let client = publisher_of(asker).connection;
-            if matches!(self.clients.get(client), Some(Client::Nats(client)) if !client.options.no_responders)
-            {
-                return;
-            }
-            found.only = Some(client);
-        }
-        let route = &self.known.route;
-        let is_inbox = |target: &Target| {
-            to.asker.is_some_and(|asker| asker.slot == target.slot) && self.lane_of_inbox(*target).is_some()
-        };
-        let is_typed = || route.plain.iter().any(is_inbox);
-        let is_simple = route.groups.is_empty()
-            && !route.has_many_alike()
-            && !self.bus.accounts.links.concern(found.account);
-        if message.shown.is_empty() && found.only.is_none() && !is_simple && !is_typed() {
-            self.bus.say(
-                &found.subject,
-                &publication_of(found.account, message, &marks_of(to, message, true)),
-                self.turn,
-            );
-            return;
-        }
-        debug_assert!(self.known.shared.is_none(), "it would be another message");
-        self.spread(&found, to, message);
-        self.beyond(&found).iter().for_each(|there| self.spread(there, to, message));
-        self.known.shared = None;
+/// The state that the host keeps between events.
+#[derive(Debug, Default)]
+pub struct HostState {
+    /// Streams refer to accounts by name, because account numbers change at a restart.
+    pub accounts: BTreeMap<String, AccountId>,
+    /// The last route looked up, and its key. Reply subjects are used once and would flush the subject cache.
+    pub route: Route,
+    pub routed: (Option<AccountId>, String),
+    /// Subjects that other shards have reported as congested.
+    pub congested: BTreeSet<(ShardId, AccountId, String)>,
+    /// Subjects that this shard has reported as congested, with their queue group.
+    pub watched: BTreeMap<(ShardId, AccountId, String), String>,
+    /// Responses for the internal client, with their tickets.
+    pub answers: VecDeque<(u64, Vec<u8>)>,
+    /// When each kind of incident may be logged again.
+    lines_due: [Nanos; 3],
+    envelopes: EnvelopeWriter,
+}
+
+pub struct ShardHost<'a, 't> {
+    pub state: &'a mut HostState,
+    pub clients: &'a Clients,
+    pub bus: &'a mut Bus,
+    pub turn: &'a mut Turn<'t>,
+    /// The steps of this event that were already reported to the engine.
+    pub steps_reported: i64,
+}
+
+/// Which of a subject's subscribers receive a message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    AllShards,
+    /// Another shard has routed the message and chosen this one.
+    ThisShard,
+}
+
+/// A resolved address.
+pub struct Destination<'a> {
+    pub account: AccountId,
+    pub subject: Cow<'a, str>,
+    /// Restricts delivery to one client, as when a requester may not publish to its own reply subject.
+    pub only: Option<ConnectionId>,
+}
+
+impl<'a> Destination<'a> {
+    pub fn new(account: AccountId, subject: &'a str) -> Destination<'a> {
+        Destination { account, subject: subject.into(), only: None }
     }
 }
 
-impl Host for Port<'_, '_> {
-    fn send(&mut self, to: Address<'_>, message: Outgoing<'_>) {
-        let own = self.bus.outlets.own;
-        match to.asker {
-            // Its rights are known there.
-            Some(asker) if asker.shard != own => {
-                self.post_unless_full(asker.shard, &Parcel::Answer(own, to, message));
+impl ShardHost<'_, '_> {
+    pub fn send_envelope(&mut self, shard: ShardId, envelope: &Envelope<'_>) {
+        self.state.envelopes.send(shard, envelope, &mut self.bus.outlets, self.turn);
+    }
+
+    /// Looks up a subject into [`HostState::route`]. Returns false if the subject or account is invalid.
+    pub fn find_route(&mut self, account: AccountId, subject: &str) -> bool {
+        let HostState { route, routed, .. } = self.state;
+        if routed.0 == Some(account) && routed.1 == subject {
+            return true;
+        }
+        let (Ok(valid), Some(space)) =
+            (Subject::relaxed(subject.as_bytes()), self.bus.accounts.known_space(account))
+        else {
+            return false;
+        };
+        space.router.match_into(valid, route);
+        self.turn.charge(route.walk_steps() + steps_of_text(subject.len()));
+        routed.0 = Some(account);
+        subject.clone_into(&mut routed.1);
+        true
+    }
+
+    /// Follows service reply subjects to their account. Returns `None` if the requester has disconnected.
+    pub fn resolve<'a>(&mut self, to: Address<'a>) -> Option<Destination<'a>> {
+        let mut found = Destination::new(*self.state.accounts.get(to.account)?, to.subject);
+        while found.subject.starts_with(SERVICE_REPLIES) {
+            self.turn.charge(MEMBER_STEPS + steps_of_text(found.subject.len()));
+            let (account, subject) = self.bus.accounts.links.answered(&found.subject, found.account)?;
+            (found.account, found.subject) = (account, subject.into());
+        }
+        if let Some(asker) = to
+            .asker
+            .map(publisher_of)
+            .filter(|asker| asker.shard == self.bus.outlets.own && !asker.is_server())
+        {
+            let sender = self.clients.get(asker.connection)?.sender();
+            if sender.account != found.account {
+                return None;
             }
-            Some(asker) if publisher_of(asker).connection == OPERATOR => {
+            found.only = (!sender.may_publish_to(found.subject.as_bytes(), self.turn)).then_some(sender.id);
+        }
+        Some(found)
+    }
+
+    /// The same subject in the accounts that import it as a stream.
+    fn importers(&mut self, found: &Destination<'_>) -> Vec<Destination<'static>> {
+        if found.only.is_some()
+            || !self.bus.accounts.links.concern(found.account)
+            || found.subject.starts_with(GROUPS)
+        {
+            return Vec::new();
+        }
+        let hops =
+            self.bus.next_hops(&Hop::first(found.account, &found.subject, None), self.turn).into_iter();
+        hops.filter(|hop| !hop.is_request)
+            .map(|hop| Destination { account: hop.account, subject: hop.subject.into(), only: None })
+            .collect()
+    }
+
+    /// The state of the readiest subscriber on this shard, and on other shards.
+    pub fn reach_of(&mut self, found: &Destination<'_>, group: &str) -> (Reach, Reach) {
+        if !self.find_route(found.account, &found.subject) {
+            return (Reach::Nobody, Reach::Nobody);
+        }
+        let (route, outlets) = (&self.state.route, &mut self.bus.outlets);
+        let most = if outlets.delivery.emergency.is_tight() {
+            0
+        } else {
+            QUEUED_BYTES_MAX.min(outlets.limits.outbox_bytes_max / 4)
+        };
+        // Streams store advisories, but not the deliveries of consumers.
+        let streams = (group == ADVISED && !route.streams().is_empty()).then_some(outlets.own);
+        let group = if group == ADVISED { "" } else { group };
+        let groups = route.groups.iter().filter(|own| group.is_empty() || *own.name == *group);
+        let plain = if group.is_empty() { &route.plain[..] } else { &[] };
+        let (mut here, mut elsewhere) = (Reach::Nobody, Reach::Nobody);
+        for target in plain.iter().chain(groups.clone().flat_map(|group| &group.local)) {
+            self.turn.charge(1);
+            let subscription = outlets.delivery.subscriptions.at(target.subscription);
+            let listens = subscription.left > 0 && found.only.is_none_or(|only| only.slot == target.slot);
+            match outlets.delivery.receivers.at(target.slot).filter(|receiver| listens && receiver.open) {
+                Some(receiver) if receiver.outbox.queued_bytes() <= most => return (Reach::Ready, elsewhere),
+                Some(_) => here = Reach::Full,
+                None => {}
+            }
+        }
+        let members = groups.flat_map(|group| &group.remote).map(|&(shard, _)| shard).chain(streams);
+        for shard in
+            route.remote.iter().filter(|_| group.is_empty()).chain(members).filter(|_| found.only.is_none())
+        {
+            let congested = &self.state.congested;
+            let is_full = outlets.mesh.is_half_full(shard)
+                || !congested.is_empty()
+                    && congested.contains(&(shard, found.account, found.subject.to_string()));
+            elsewhere = elsewhere.max(if is_full { Reach::Full } else { Reach::Ready });
+        }
+        (here, elsewhere)
+    }
+
+    fn route(&mut self, mut found: Destination<'_>, output: &Output<'_>) {
+        let Output { to, content, .. } = *output;
+        let is_delivery = matches!(content, Content::Delivery(_));
+        // Clients choose reply and deliver subjects, and must not reach reserved subjects that way.
+        let may_be_reserved = matches!(content, Content::DeadLetter)
+            || is_delivery && to.subject.starts_with(GROUPS) && durable_name(to.group).is_some();
+        if reserved::is_special(found.subject.as_bytes()) && !may_be_reserved
+            || !self.find_route(found.account, &found.subject)
+        {
+            return;
+        }
+        match (content, to.asker) {
+            (Content::NoResponders, Some(asker)) => {
+                let id = publisher_of(asker).connection;
+                if matches!(self.clients.get(id), Some(Client::Nats(client)) if !client.options.no_responders)
+                {
+                    return;
+                }
+                found.only = Some(id);
+            }
+            // Only a dead letter has such a reply subject: clients may not use one.
+            (Content::PubAck { .. }, _) if found.subject.as_bytes().starts_with(ACKNOWLEDGEMENTS) => {
+                let stored = Envelope::DeadLetterStored { account: found.account, reply: &found.subject };
+                self.send_envelope(self.bus.outlets.own, &stored);
+            }
+            _ => {}
+        }
+        if !is_delivery && found.only.is_none() && self.needs_publish(found.account, to.asker) {
+            self.bus.say(&found.subject, &output.publication(found.account, &output.marks(true)), self.turn);
+            return;
+        }
+        let shared = OnceCell::new();
+        for there in [&found].into_iter().chain(&self.importers(&found)) {
+            self.fan_out(there, output, &shared, Scope::AllShards);
+        }
+    }
+
+    /// Whether the current route needs what only a regular publish does: storing in streams, ack groups,
+    /// service imports or a large fan-out. A regular publish cannot serve a native inbox.
+    fn needs_publish(&self, account: AccountId, asker: Option<Asker>) -> bool {
+        let route = &self.state.route;
+        let is_inbox = |target: &Target| {
+            asker.is_some_and(|asker| asker.slot == target.slot)
+                && self
+                    .bus
+                    .for_streams
+                    .as_ref()
+                    .is_some_and(|all| all.inboxes.contains_key(&target.subscription))
+        };
+        let is_simple = route.groups.is_empty() && route.streams().is_empty() && !route.has_many_alike();
+        (!is_simple || self.bus.accounts.links.concern(account)) && !route.plain.iter().any(is_inbox)
+    }
+
+    pub fn fan_out(
+        &mut self,
+        found: &Destination<'_>,
+        output: &Output<'_>,
+        shared: &OnceCell<Bytes>,
+        scope: Scope,
+    ) {
+        if !self.find_route(found.account, &found.subject) {
+            return;
+        }
+        let (HostState { route, envelopes, .. }, turn) = (&*self.state, &mut *self.turn);
+        let Some(account) = self.bus.accounts.access().account(found.account.0) else { return };
+        let to = Address { account: &account.name, subject: &found.subject, ..output.to };
+        let inboxes = &self.bus.for_streams.as_ref().expect("streams are enabled").inboxes;
+        let output = Output { to, ..*output };
+        let message = &StreamMessage { account: found.account, output, shared, inboxes, envelopes };
+        // No further hops: if no member takes a message, its consumer redelivers it.
+        let fan_out =
+            &mut FanOut { outlets: &mut self.bus.outlets, subject_hash: 0, hops: HOPS_MAX, foreign: false };
+        if to.subject.starts_with(GROUPS) || scope == Scope::ThisShard && !to.group.is_empty() {
+            match (route.group(to.group), scope) {
+                (Some(group), Scope::AllShards) => _ = fan_out.member(group, message, turn),
+                (Some(group), Scope::ThisShard) => fan_out.chosen(group, message, turn),
+                (None, _) => turn.counters.add(Counter::DropsNoQueueMember, 1),
+            }
+            return;
+        }
+        // The requester's subscriptions are counted apart, so that other subscribers cannot crowd it out.
+        let requester = to.asker.filter(|asker| asker.shard == fan_out.outlets.own).map(|asker| asker.slot);
+        let mut served = [0, 0];
+        turn.charge(route.plain.len() / 16);
+        for &target in &route.plain {
+            let is_requester = requester == Some(target.slot);
+            served[usize::from(is_requester)] += 1;
+            if served[usize::from(is_requester)] > RECEIVERS_MAX {
+                turn.counters.add(Counter::DropsStreamReceivers, 1);
+            } else if is_requester || found.only.is_none() {
+                message.deliver(fan_out, target, turn);
+            }
+        }
+        if scope == Scope::AllShards && found.only.is_none() {
+            fan_out.other_shards(route, message, turn);
+            for group in route.groups.iter().take(RECEIVERS_MAX) {
+                fan_out.member(group, message, turn);
+            }
+        }
+    }
+}
+
+impl Host for ShardHost<'_, '_> {
+    fn send(&mut self, to: Address<'_>, message: Outgoing<'_>) {
+        self.send_typed(to, message, Content::Response(Response::default()));
+    }
+
+    fn send_typed(&mut self, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
+        let (from, output) = (self.bus.outlets.own, Output { to, message, content });
+        match to.asker {
+            Some(asker) if asker.shard != from => {
+                self.send_envelope(asker.shard, &Envelope::Reply { from, output });
+            }
+            Some(asker) if publisher_of(asker).connection == ADMINISTRATOR => {
                 let answer = (asker.correlation_id, message.whole.to_vec());
-                if to.subject == CLERK {
-                    self.known.answers.push_back(answer);
+                if to.subject == INTERNAL_INBOX {
+                    self.state.answers.push_back(answer);
                 } else {
                     self.turn.effects.stream_answers.push(answer);
                 }
             }
-            _ => self.resolve(to).into_iter().for_each(|found| self.route(found, to, message)),
+            _ => self.resolve(to).into_iter().for_each(|found| self.route(found, &output)),
         }
     }
 
     fn reach(&mut self, to: Address<'_>) -> Reach {
         match to.asker {
-            Some(asker) if publisher_of(asker).connection == OPERATOR => return Reach::Ready,
+            Some(asker) if publisher_of(asker).connection == ADMINISTRATOR => return Reach::Ready,
             Some(asker)
                 if asker.shard != self.bus.outlets.own && self.bus.outlets.mesh.is_half_full(asker.shard) =>
             {
@@ -94,7 +316,7 @@ impl Host for Port<'_, '_> {
             _ => {}
         }
         let Some(found) = self.resolve(to) else { return Reach::Nobody };
-        self.beyond(&found).iter().chain([&found]).fold(Reach::Nobody, |best, there| {
+        self.importers(&found).iter().chain([&found]).fold(Reach::Nobody, |best, there| {
             let (here, elsewhere) = self.reach_of(there, to.group);
             best.max(here).max(elsewhere)
         })
@@ -102,18 +324,20 @@ impl Host for Port<'_, '_> {
 
     fn steps(&mut self) -> usize {
         debug_assert!(self.turn.is_unbounded(), "streams keep to a budget of their own");
-        (self.turn.taken() - std::mem::replace(&mut self.told, self.turn.taken())) as usize
+        (self.turn.taken() - std::mem::replace(&mut self.steps_reported, self.turn.taken())) as usize
     }
 
     fn listen(&mut self, account: &str, pattern: &str, stream: StreamId, listens: bool) {
-        self.known.routed.0 = None;
-        if let Some(&account) = self.known.accounts.get(account) {
-            listen(self.bus, (account, pattern), Some(stream), listens, self.turn);
+        self.state.routed.0 = None;
+        if let Some(&account) = self.state.accounts.get(account) {
+            self.bus.edit_router(account, pattern, self.turn, |router, pattern| {
+                router.set_stream(pattern, StreamTarget::Stream(stream), listens);
+            });
         }
     }
 
     fn tell(&mut self, shard: u16, note: &[u8]) {
-        self.post(shard, &Parcel::Note(note.into()));
+        self.send_envelope(shard, &Envelope::Note(note.into()));
     }
 
     fn disk(&mut self, operation: Operation) {
@@ -121,23 +345,23 @@ impl Host for Port<'_, '_> {
     }
 
     fn slow_down(&mut self, asker: Asker, bytes: usize) {
-        if asker.slot != OPERATOR.slot {
+        if asker.slot != ADMINISTRATOR.slot {
             self.turn.charge(1);
             self.bus.outlets.delivery.hold_back_briefly(publisher_of(asker), bytes, self.turn);
         }
     }
 
     fn allowance(&mut self, account: &str) -> Option<AccountLimits> {
-        self.bus.accounts.access().account(self.known.accounts.get(account)?.0)?.streams
+        self.bus.accounts.access().account(self.state.accounts.get(account)?.0)?.streams
     }
 
-    fn report(&mut self, incident: Incident, words: std::fmt::Arguments<'_>) {
+    fn report(&mut self, incident: Incident, message: std::fmt::Arguments<'_>) {
         let counters = [Counter::StreamRefusals, Counter::StreamDiskFaults, Counter::StreamClockSteps];
         self.turn.counters.add(counters[incident as usize], 1);
-        let due = &mut self.known.lines_due[incident as usize];
+        let due = &mut self.state.lines_due[incident as usize];
         if *due <= self.turn.now {
             *due = Nanos(self.turn.now.0 + LINE_NANOS);
-            self.turn.effects.stream_lines.push((incident, words.to_string()));
+            self.turn.effects.stream_lines.push((incident, message.to_string()));
         }
     }
 }

@@ -1,8 +1,7 @@
 //! The stream of an account's dead letters.
 
-use super::listening::HIDDEN;
-use super::parcel::{CLERK, OPERATOR};
-use super::port::Port;
+use super::envelope::{ADMINISTRATOR, INTERNAL_INBOX};
+use super::host::ShardHost;
 use crate::identity::{AccountId, PublisherId};
 use crate::limits::Limits;
 use crate::message::{Marks, Payload, Publication};
@@ -28,35 +27,35 @@ pub fn creation(limits: &Limits) -> (String, Value) {
 
 /// Publishes the message of a letter, as the API shows that. Returns whether a stream will answer with the
 /// ticket; `None` if nobody has taken it.
-pub fn replay(letter: &Value, account: AccountId, ticket: u64, port: &mut Port<'_, '_>) -> Option<bool> {
+pub fn replay(letter: &Value, account: AccountId, ticket: u64, host: &mut ShardHost<'_, '_>) -> Option<bool> {
     let subject = letter["subject"].as_str()?.splitn(3, '.').nth(2)?;
     let is_for_server = reserved::is_special(subject.as_bytes()) || subject.starts_with("$JS.");
-    if is_for_server || !port.find_route(account, subject) {
+    if is_for_server || !host.find_route(account, subject) {
         return None;
     }
-    let is_stored = port.known.route.groups.iter().any(|group| group.name.starts_with(HIDDEN));
+    let is_stored = !host.state.route.streams().is_empty();
     let part = |name: &str| BASE64_STANDARD.decode(letter[name].as_str().unwrap_or_default()).ok();
     let block = part("hdrs")?;
     let own = headers::without_owned(&block)?;
     let own = without_headers(&own, &[MESSAGE_ID, UNROUTABLE]);
     let whole = [&own[..], &part("data")?].concat();
-    let marks = Marks::read(&own, port.bus.identity.unix_epoch_nanos);
+    let marks = Marks::read(&own, host.bus.identity.unix_epoch_nanos);
     let reply = headers::find(&block, REPLY).filter(|reply| !reserved::refuses_reply(reply));
     let publication = Publication {
         account,
         flags: marks.flags,
         correlation_id: if is_stored { ticket } else { marks.correlation_id },
-        reply: if is_stored { Some(CLERK.as_bytes()) } else { reply },
+        reply: if is_stored { Some(INTERNAL_INBOX.as_bytes()) } else { reply },
         marks: &marks,
         header_bytes: own.len() as u32,
         payload: Payload::Copied(&whole),
         ..Publication::EMPTY
     };
-    let operator = PublisherId { shard: port.bus.outlets.own, connection: OPERATOR };
+    let operator = PublisherId { shard: host.bus.outlets.own, connection: ADMINISTRATOR };
     let is_taken = if is_stored {
-        port.bus.say_as(operator, subject, &publication, port.turn)
+        host.bus.say_as(operator, subject, &publication, host.turn)
     } else {
-        port.bus.say(subject, &publication, port.turn)
+        host.bus.say(subject, &publication, host.turn)
     };
     is_taken.then_some(is_stored)
 }

@@ -1,15 +1,14 @@
-//! Streams in the bus (`docs/decisions/0027`).
+//! Connects the streams engine to a shard (`docs/decisions/0027`).
 //!
-//! To the router a stream is a queue group with a name that no client can give, and with its only member
-//! behind the shard's link to itself. So a message that no stream wants pays nothing for them. That link is
-//! emptied once a turn: into the streams of this shard, or to the shard of another.
+//! The router lists streams beside subscriptions and queue groups, and the fan-out queues their messages on
+//! the shard's link to itself. Once per turn `bridge` drains that link into the local engine, or into an
+//! `envelope` for the shard that owns the stream. The engine acts through `host`, which passes its `output`
+//! back to the fan-out.
 
 pub mod bridge;
-mod clerk;
+mod envelope;
 mod groups;
 mod host;
+mod internal_client;
 pub mod letters;
-mod listening;
-mod parcel;
-mod port;
-mod sending;
+mod output;

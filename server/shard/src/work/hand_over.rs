@@ -7,7 +7,7 @@ use crate::accounts::Accounts;
 use crate::bus::Bus;
 use crate::delivery::fan_out::{FanOut, PlainMember};
 use crate::identity::{AccountId, ConnectionId, ShardId};
-use crate::mesh::batch::{Forward, MeshPublish, OfferAnswer, Reader, Record, Way};
+use crate::mesh::batch::{Forward, MeshPublish, OfferAnswer, Reader, Recipient, Record, Way};
 use crate::message::{Marks, Message, Publication};
 use crate::metrics::Counter;
 use crate::router::GroupRoute;
@@ -148,7 +148,7 @@ impl Bus {
             Taker::Nobody if plain == PlainMember::Later => return Taker::Later,
             _ => return taker,
         };
-        let way = Way { subject_hash, plain: false, group: Some(&name), hops: 0 };
+        let way = Way { subject_hash, plain: false, recipient: Some(Recipient::Group(&name)), hops: 0 };
         let offer = Forward { message: &message, way };
         if self.outlets.mesh.offer(shard, id, &offer, turn) { taker } else { Taker::Later }
     }
@@ -164,7 +164,7 @@ impl Bus {
     fn take_over(&mut self, offer: MeshPublish<'_>, turn: &mut Turn<'_>) -> OfferAnswer {
         let MeshPublish { subject, mut publication, way } = offer;
         let space = self.accounts.known_space(publication.account);
-        let (Some(name), Some(space)) = (way.group, space) else { return OfferAnswer::Unwanted };
+        let (Some(name), Some(space)) = (way.group(), space) else { return OfferAnswer::Unwanted };
         let payload = publication.payload;
         let block = &payload.bytes()[..publication.header_bytes as usize];
         let read = Marks::read(block, self.identity.unix_epoch_nanos);

@@ -5,6 +5,7 @@ use super::pull::Pull;
 use super::serve::Origin;
 use super::state::Consumer;
 use crate::config::consumer::AckPolicy;
+use crate::content::Status;
 use crate::host::Reply;
 use crate::time::parse_duration;
 use crate::turn::Turn;
@@ -55,9 +56,6 @@ impl Consumer {
                 self.pull(request, reply.clone(), origin, turn);
                 return false;
             }
-            (_, Some(pending)) if pending.death.is_some() && words.starts_with(br#"{"stream""#) => {
-                self.settle(delivery, origin, turn);
-            }
             (_, Some(pending)) if pending.death.is_some() => {}
             (b"+WPI", Some(pending)) if !matches!(pending.next, Next::Line(_)) => {
                 self.progress.reschedule(sequence, Next::Timer(now + self.config.wait(pending.deliveries)));
@@ -86,6 +84,14 @@ impl Consumer {
             _ => {}
         }
         true
+    }
+
+    /// Settles a dead-lettered message now that another stream has stored it.
+    pub fn confirm_dead_letter(&mut self, delivery: Delivery, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+        if self.progress.pending.get(&delivery.sequence).is_some_and(|pending| pending.death.is_some()) {
+            self.times.active = Some(turn.clock.now);
+            self.settle(delivery, origin, turn);
+        }
     }
 
     fn settle(&mut self, delivery: Delivery, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
@@ -117,7 +123,7 @@ impl Consumer {
         let to = reply.within(origin.account);
         let pull = match Pull::read(words, reply.clone(), &self.config, turn.clock.now) {
             Ok(pull) => pull,
-            Err(status) => return turn.status(to, format_args!("{status}")),
+            Err(status) => return turn.status(to, &status),
         };
         self.times.active = Some(turn.clock.now);
         // Many are looked at once a second anyway.
@@ -128,13 +134,13 @@ impl Consumer {
         let ready = self.wanted + self.progress.line().len() as u64;
         turn.budget.charge(if pull.no_wait { self.pulls.count() / 16 } else { 0 });
         if pull.no_wait && pull.expires.is_none() && ready == 0 && self.counting.is_none() {
-            turn.status(to, format_args!("404 No Messages"));
+            turn.status(to, &Status::new(404, "No Messages"));
         } else if pull.no_wait && ready > 0 && ready < self.pulls.wanted() {
-            turn.status(to, format_args!("408 Requests Pending"));
+            turn.status(to, &Status::new(408, "Requests Pending"));
         } else if !(self.pulls.is_full(&self.config) || turn.common.is_tight && self.pulls.count() > 1) {
             self.pulls.push(pull);
         } else if pull.heartbeat.is_none() {
-            turn.status(to, format_args!("409 Exceeded MaxWaiting"));
+            turn.status(to, &Status::new(409, "Exceeded MaxWaiting"));
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::agenda::earliest;
 use crate::config::consumer::ConsumerConfig;
+use crate::content::Status;
 use crate::host::{Reach, Reply};
 use crate::json;
 use crate::time::duration_text;
@@ -39,11 +40,11 @@ pub struct Pull {
 }
 
 impl Pull {
-    /// The error is a status.
-    pub fn read(words: &[u8], reply: Reply, config: &ConsumerConfig, now: u64) -> Result<Pull, String> {
+    pub fn read(words: &[u8], reply: Reply, config: &ConsumerConfig, now: u64) -> Result<Pull, Status> {
         let asked = match words.trim_ascii() {
-            words @ [b'{', ..] => json::parse(words, false)
-                .map_err(|error| format!("400 Bad Request - {}", error.description.escape_debug()))?,
+            words @ [b'{', ..] => json::parse(words, false).map_err(|error| {
+                Status::owned(400, format!("Bad Request - {}", error.description.escape_debug()))
+            })?,
             words => Asked {
                 batch: str::from_utf8(words).ok().and_then(|text| text.parse().ok()).unwrap_or(1),
                 ..Asked::default()
@@ -52,24 +53,25 @@ impl Pull {
         let exceeds = |amount: i64, most: i64| most > 0 && amount > most;
         let positive = |amount: i64| (amount > 0).then_some(amount as u64);
         match () {
-            () if config.is_push() => Err("409 Consumer is push based".to_owned()),
+            () if config.is_push() => Err(Status::new(409, "Consumer is push based")),
             () if asked.idle_heartbeat > asked.expires.max(0) / 2 => {
-                Err("400 Bad Request - heartbeat value too large".to_owned())
+                Err(Status::new(400, "Bad Request - heartbeat value too large"))
             }
             () if exceeds(asked.batch, config.max_batch) => {
-                Err(format!("409 Exceeded MaxRequestBatch of {}", config.max_batch))
+                Err(Status::owned(409, format!("Exceeded MaxRequestBatch of {}", config.max_batch)))
             }
-            () if exceeds(asked.expires, config.max_expires) => {
-                Err(format!("409 Exceeded MaxRequestExpires of {}", duration_text(config.max_expires as u64)))
-            }
+            () if exceeds(asked.expires, config.max_expires) => Err(Status::owned(
+                409,
+                format!("Exceeded MaxRequestExpires of {}", duration_text(config.max_expires as u64)),
+            )),
             () if exceeds(asked.max_bytes, config.max_bytes) => {
-                Err(format!("409 Exceeded MaxRequestMaxBytes of {}", config.max_bytes))
+                Err(Status::owned(409, format!("Exceeded MaxRequestMaxBytes of {}", config.max_bytes)))
             }
             () if asked.min_pending != 0 || asked.min_ack_pending != 0 => {
-                Err("400 Bad Request - Not a Overflow Priority consumer".to_owned())
+                Err(Status::new(400, "Bad Request - Not a Overflow Priority consumer"))
             }
             () if !asked.id.is_empty() => {
-                Err("400 Bad Request - Not a Pinned Client Priority consumer".to_owned())
+                Err(Status::new(400, "Bad Request - Not a Pinned Client Priority consumer"))
             }
             () => Ok(Pull {
                 reply,
@@ -93,11 +95,10 @@ impl Pull {
     }
 
     /// Tells its client why it ends, and what it has not got.
-    pub fn end(&self, status: &str, account: &str, turn: &mut Turn<'_>) {
+    pub fn end(&self, status: &Status, account: &str, turn: &mut Turn<'_>) {
         let (messages, bytes) = (self.messages_left, self.bytes_left.unwrap_or(0));
-        let words =
-            format_args!("{status}\r\nNats-Pending-Messages: {messages}\r\nNats-Pending-Bytes: {bytes}");
-        turn.status(self.reply.within(account), words);
+        let headers = format_args!("Nats-Pending-Messages: {messages}\r\nNats-Pending-Bytes: {bytes}\r\n");
+        turn.status_with(self.reply.within(account), status, headers);
     }
 }
 
@@ -163,12 +164,12 @@ impl Pulls {
             let Some(mut pull) = self.pop() else { break };
             let to = pull.reply.within(account);
             if pull.expires.is_some_and(|expires| expires <= now) {
-                pull.end("408 Request Timeout", account, turn);
+                pull.end(&Status::new(408, "Request Timeout"), account, turn);
             } else if is_dry && pull.no_wait && (pull.has_got_some || pull.expires.is_none()) {
-                turn.status(to, format_args!("404 No Messages"));
+                turn.status(to, &Status::new(404, "No Messages"));
             } else if turn.reach(to) != Reach::Nobody {
                 if pull.due().is_some_and(|due| due <= now) {
-                    turn.status(to, format_args!("{heartbeat}"));
+                    turn.status_with(to, &Status::HEARTBEAT, format_args!("{heartbeat}"));
                     pull.heard = now;
                 }
                 self.push(pull);

@@ -6,6 +6,7 @@ use super::push::Window;
 use super::state::Consumer;
 use crate::agenda::earliest;
 use crate::config::consumer::{AckPolicy, ReplayPolicy};
+use crate::content::{Content, DeliveryInfo, Status};
 use crate::host::{Address, Outgoing, Reach};
 use crate::index::messages::{Messages, Stored, Unread};
 use crate::json::without_empty;
@@ -97,12 +98,13 @@ impl Consumer {
         Some(self.times.active.filter(|_| is_idle)? + self.config.inactive_threshold as u64)
     }
 
+    /// The header lines of a heartbeat.
     fn heartbeat(&self) -> String {
         let (consumer, stream) = (self.progress.delivered.consumer_seq, self.next - 1);
         let stalled =
-            self.window.asked.as_ref().map(|(subject, _)| format!("\r\nNats-Consumer-Stalled: {subject}"));
+            self.window.asked.as_ref().map(|(subject, _)| format!("Nats-Consumer-Stalled: {subject}\r\n"));
         let stalled = stalled.unwrap_or_default();
-        format!("100 Idle Heartbeat\r\nNats-Last-Consumer: {consumer}\r\nNats-Last-Stream: {stream}{stalled}")
+        format!("Nats-Last-Consumer: {consumer}\r\nNats-Last-Stream: {stream}\r\n{stalled}")
     }
 
     /// Finds out who still listens, and sends the heartbeats that are due.
@@ -121,7 +123,7 @@ impl Consumer {
             (self.window, self.times.sent) = (Window::default(), now);
         } else if (1..=now - self.times.sent).contains(&(self.config.idle_heartbeat as u64)) {
             self.times.sent = now;
-            turn.status(self.address(account), format_args!("{}", self.heartbeat()));
+            turn.status_with(self.address(account), &Status::HEARTBEAT, format_args!("{}", self.heartbeat()));
         }
     }
 
@@ -135,13 +137,17 @@ impl Consumer {
                 let mut reply = Vec::new();
                 wait = match origin.messages.read(sequence, false) {
                     Ok(message) => {
-                        self.write_reply(&mut reply, origin.name, message, pending.deliveries);
+                        write_ack_subject(
+                            &mut reply,
+                            self.delivery_info(origin.name, message, pending.deliveries),
+                        );
                         let subject = format!("$DLQ.{}.{}", death.name(), message.subject);
                         let write =
                             |out: &mut Vec<u8>| letters::write(message, origin.name, (pending, death), out);
                         turn.compose(
                             Address::new(origin.account, &subject),
-                            Outgoing { reply: &reply, ..Outgoing::default() },
+                            &reply,
+                            Content::DeadLetter,
                             write,
                         );
                         // The more are stuck, the less often each is tried.
@@ -300,17 +306,20 @@ impl Consumer {
         self.has_moved = true;
     }
 
-    fn write_reply(&self, reply: &mut Vec<u8>, stream: &str, message: Stored<'_>, deliveries: u64) {
-        reply.clear();
-        for part in ["$JS.ACK.", stream, ".", &self.config.name] {
-            reply.extend_from_slice(part.as_bytes());
-        }
-        let left = self.wanted - u64::from(message.sequence >= self.next);
-        for number in
-            [deliveries, message.sequence, self.progress.delivered.consumer_seq + 1, message.time, left]
-        {
-            reply.push(b'.');
-            decimal::put(reply, number);
+    fn delivery_info<'a>(
+        &'a self,
+        stream: &'a str,
+        message: Stored<'_>,
+        deliveries: u64,
+    ) -> DeliveryInfo<'a> {
+        DeliveryInfo {
+            stream,
+            consumer: &self.config.name,
+            deliveries,
+            sequence: message.sequence,
+            consumer_sequence: self.progress.delivered.consumer_seq + 1,
+            unix_nanos: message.time,
+            pending: self.wanted - u64::from(message.sequence >= self.next),
         }
     }
 
@@ -325,7 +334,7 @@ impl Consumer {
         let (sequence, now) = (message.sequence, turn.clock.now);
         let before = if sequence < self.next { self.progress.pending.get(&sequence).copied() } else { None };
         let deliveries = before.map_or(1, |before| before.deliveries + 1);
-        self.write_reply(reply, stream, message, deliveries);
+        write_ack_subject(reply, self.delivery_info(stream, message, deliveries));
         let mut outgoing = Outgoing {
             shown: message.subject,
             reply,
@@ -341,7 +350,7 @@ impl Consumer {
             );
             (outgoing.header_bytes, outgoing.whole) = (block.len(), &block);
         }
-        if !self.send(outgoing, (account, stream), turn) {
+        if !self.send(outgoing, (message, deliveries), (account, stream), turn) {
             return;
         }
         self.pass(sequence);
@@ -361,10 +370,18 @@ impl Consumer {
     }
 
     /// To the first pull request, or to the deliver subject. Returns whether it was taken.
-    fn send(&mut self, message: Outgoing<'_>, (account, stream): (&str, &str), turn: &mut Turn<'_>) -> bool {
+    fn send(
+        &mut self,
+        message: Outgoing<'_>,
+        (stored, deliveries): (Stored<'_>, u64),
+        (account, stream): (&str, &str),
+        turn: &mut Turn<'_>,
+    ) -> bool {
         let bytes = message.shown.len() + message.reply.len() + message.whole.len();
-        let Some(mut pull) = self.pulls.pop() else {
-            turn.send(self.address(account), message);
+        let pull = self.pulls.pop();
+        let content = Content::Delivery(self.delivery_info(stream, stored, deliveries));
+        let Some(mut pull) = pull else {
+            turn.send(self.address(account), message, content);
             let subject = || format!("$JS.FC.{stream}.{}.{}", self.config.name, turn.random_name(4));
             if self.config.flow_control
                 && let Some(reply) = self.window.sent(bytes, subject).map(str::to_owned)
@@ -373,24 +390,36 @@ impl Consumer {
                 turn.send(
                     self.address(account),
                     Outgoing { shown: "", reply: reply.as_bytes(), header_bytes: whole.len(), whole },
+                    Content::status(100, "FlowControl Request"),
                 );
             }
             return true;
         };
         if pull.bytes_left.is_some_and(|left| left < bytes) {
-            pull.end("409 Message Size Exceeds MaxBytes", account, turn);
+            pull.end(&Status::new(409, "Message Size Exceeds MaxBytes"), account, turn);
             return false;
         }
-        turn.send(pull.reply.within(account), message);
+        turn.send(pull.reply.within(account), message, content);
         (pull.messages_left, pull.bytes_left) =
             (pull.messages_left - 1, pull.bytes_left.map(|left| left - bytes));
         (pull.heard, pull.has_got_some) = (turn.clock.now, true);
         match (pull.messages_left, pull.bytes_left) {
             (_, Some(0)) | (0, None) => {}
-            (0, Some(_)) => pull.end("409 Batch Completed", account, turn),
+            (0, Some(_)) => pull.end(&Status::new(409, "Batch Completed"), account, turn),
             _ => self.pulls.push(pull),
         }
         true
+    }
+}
+
+fn write_ack_subject(out: &mut Vec<u8>, info: DeliveryInfo<'_>) {
+    out.clear();
+    for part in ["$JS.ACK.", info.stream, ".", info.consumer] {
+        out.extend_from_slice(part.as_bytes());
+    }
+    for number in [info.deliveries, info.sequence, info.consumer_sequence, info.unix_nanos, info.pending] {
+        out.push(b'.');
+        decimal::put(out, number);
     }
 }
 

@@ -4,8 +4,9 @@ use super::state::Engine;
 use super::usage::Amount;
 use crate::agenda::earliest;
 use crate::api::requests::Call;
-use crate::api::subjects::{self, Asks};
+use crate::api::subjects::{self, Asks, Target};
 use crate::budget::Budget;
+use crate::content::{Content, Status};
 use crate::error::{Error, NOT_ENABLED};
 use crate::filter::{covers, is_literal};
 use crate::host::{Gauges, Host, Incoming, StreamId};
@@ -15,7 +16,7 @@ use crate::store::disk::{Done, Tag};
 use crate::store::recovery::Recovered;
 use crate::stream::state::Stream;
 use crate::time::Clock;
-use crate::turn::{Common, Turn};
+use crate::turn::{Common, Turn, put};
 use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
 use ringbolt_protocol::{decimal, headers};
 
@@ -188,12 +189,36 @@ impl Streams {
             match id.filter(|&id| is_enabled && engine.is_there(id)) {
                 Some(_) if is_too_new => turn.status(
                     incoming.reply().within(incoming.account),
-                    format_args!("412 Required Api Level"),
+                    &Status::new(412, "Required Api Level"),
                 ),
                 Some(id)
                     if engine.rouse(id, |stream| stream.request(target, incoming, turn)) == Some(true) => {}
                 _ => no_responders(incoming, turn),
             }
+        })
+    }
+
+    /// Reports that a stream has stored the [`Content::DeadLetter`] that had this reply subject. Until then
+    /// its consumer keeps the message and resends it. Call this on the shard given by [`Streams::shard_of`].
+    pub fn confirm_dead_letter(
+        &mut self,
+        account: &str,
+        reply: &str,
+        host: &mut dyn Host,
+        clock: Clock,
+    ) -> usize {
+        let Some(Target { asks: Asks::Acknowledge(delivery), stream, rest }) = subjects::read(reply) else {
+            return 0;
+        };
+        let Some(id) = self.find(account, stream).filter(|&id| self.engine.is_there(id)) else { return 0 };
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
+            engine.rouse(id, |stream| {
+                let Some(key) = stream.machine.consumers.find(subjects::first(rest).0) else { return };
+                stream.with_consumer(key, |consumer, origin| {
+                    consumer.confirm_dead_letter(delivery, origin, turn);
+                });
+                stream.machine.consumers.agenda.wake(key);
+            });
         })
     }
 
@@ -278,7 +303,7 @@ impl Streams {
                     for key in stream.machine.consumers.names.values().copied().collect::<Vec<usize>>() {
                         stream.with_consumer(key, |consumer, origin| {
                             while let Some(pull) = consumer.pulls.pop() {
-                                pull.end("409 Server Shutdown", origin.account, turn);
+                                pull.end(&Status::new(409, "Server Shutdown"), origin.account, turn);
                             }
                         });
                     }
@@ -336,10 +361,12 @@ impl Streams {
     }
 }
 
-/// What the bus says of a request that nobody listens to.
 fn no_responders(incoming: Incoming<'_>, turn: &mut Turn<'_>) {
-    turn.status(
-        incoming.reply().within(incoming.account),
-        format_args!("503\r\nNats-Subject: {}", headers::one_line(incoming.subject)),
-    );
+    turn.compose(incoming.reply().within(incoming.account), b"", Content::NoResponders, |out| {
+        put(
+            out,
+            format_args!("NATS/1.0 503\r\nNats-Subject: {}\r\n\r\n", headers::one_line(incoming.subject)),
+        );
+        out.len()
+    });
 }

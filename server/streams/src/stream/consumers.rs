@@ -6,6 +6,7 @@ use crate::api::subjects::Verb;
 use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::config::stream::Retention;
 use crate::consumer::state::{Consumer, Definition};
+use crate::content::Status;
 use crate::error::{NOT_ENABLED, Result, SERVER_FULL, refuse};
 use crate::filter::{Filter, overlap};
 use crate::host::{Reach, Reply};
@@ -237,7 +238,7 @@ impl Stream {
     pub fn dismissed(&mut self, consumer: &mut Consumer, turn: &mut Turn<'_>) {
         turn.budget.charge(consumer.bytes() / 512);
         while let Some(pull) = consumer.pulls.pop() {
-            turn.status(pull.reply.within(self.account()), format_args!("409 Consumer Deleted"));
+            turn.status(pull.reply.within(self.account()), &Status::new(409, "Consumer Deleted"));
         }
         if !self.machine.is_deleted {
             self.announce(consumer, ("DELETED", "delete"), turn);

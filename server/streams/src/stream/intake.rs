@@ -6,8 +6,9 @@ use super::state::Stream;
 use crate::api::requests::Get;
 use crate::api::subjects::{Asks, Target, first};
 use crate::config::consumer::AckPolicy;
+use crate::content::{Content, Response, Status};
 use crate::error::{Error, Result, TOO_MANY};
-use crate::host::{Incoming, Outgoing, Reply};
+use crate::host::{Incoming, Reply};
 use crate::json;
 use crate::machine::Screened;
 use crate::machine::command::{Command, Message};
@@ -41,7 +42,7 @@ impl Stream {
             fits.and(room).and(Stream::make_room(self.log.bytes, &reply, incoming.bytes(), turn))
         {
             let error = turn.refusal(self.account(), &self.machine.config.name, error);
-            return self.confirm(&reply, 0, Err(error), turn);
+            return self.confirm(&reply, 0, &Err(error), turn);
         }
         let mapped = self.transform.as_ref().and_then(|transform| transform.apply(incoming.subject));
         let stripped = headers::find(incoming.headers, REQUEST_INFO)
@@ -54,14 +55,27 @@ impl Stream {
             && let Poll::Ready(screened) = self.machine.foresee(turn.clock.unix, message)
             && screened != Ok(None)
         {
-            return self.confirm(&reply, 0, screened, turn);
+            return self.confirm(&reply, 0, &screened, turn);
         }
         self.log.propose(turn.clock.unix, &Command::Publish(message), Waiter::Publisher(reply));
     }
 
     /// Tells a publisher what became of its message; some parsers want exactly these bytes.
-    pub fn confirm(&self, reply: &Reply, sequence: u64, screened: Screened, turn: &mut Turn<'_>) {
-        turn.compose(reply.within(self.account()), Outgoing::default(), |out| match screened {
+    pub fn confirm(&self, reply: &Reply, sequence: u64, screened: &Screened, turn: &mut Turn<'_>) {
+        let stream = &self.machine.config.name;
+        let content = match screened {
+            Ok(first) => {
+                Content::PubAck { stream, sequence: first.unwrap_or(sequence), duplicate: first.is_some() }
+            }
+            Err(error) => Content::Response(Response {
+                status: error.code,
+                error: error.err_code,
+                description: if *error == TOO_MANY { "Too Many Requests" } else { &error.description },
+                stream,
+                ..Response::default()
+            }),
+        };
+        turn.compose(reply.within(self.account()), b"", content, |out| match screened {
             Ok(first) => {
                 out.extend_from_slice(self.ack_head.as_bytes());
                 decimal::put(out, first.unwrap_or(sequence));
@@ -69,9 +83,8 @@ impl Stream {
                 0
             }
             Err(error) => {
-                let headers = if error == TOO_MANY { "NATS/1.0 429 Too Many Requests\r\n\r\n" } else { "" };
-                let (error, name) =
-                    (serde_json::to_string(&error).unwrap_or_default(), json!(self.machine.config.name));
+                let headers = if *error == TOO_MANY { "NATS/1.0 429 Too Many Requests\r\n\r\n" } else { "" };
+                let (error, name) = (serde_json::to_string(&error).unwrap_or_default(), json!(stream));
                 put(out, format_args!(r#"{headers}{{"error":{error},"stream":{name},"seq":0}}"#));
                 headers.len()
             }
@@ -85,7 +98,7 @@ impl Stream {
             if self.machine.config.allow_direct
                 && let Err(status) = self.get(target.rest, incoming, reply, turn)
             {
-                turn.status(incoming.reply().within(incoming.account), format_args!("{status}"));
+                turn.status(incoming.reply().within(incoming.account), &status);
             }
             return self.machine.config.allow_direct;
         }
@@ -105,7 +118,7 @@ impl Stream {
                     if is_logged || !self.is_on_disk() {
                         self.acknowledgers.push(reply);
                     } else {
-                        turn.send(reply.within(incoming.account), Outgoing::default());
+                        turn.confirm_ack(reply.within(incoming.account));
                     }
                 }
             }
@@ -118,31 +131,30 @@ impl Stream {
         true
     }
 
-    /// The error is a status.
     fn get(
         &mut self,
         subject: &str,
         incoming: Incoming<'_>,
         reply: Reply,
         turn: &mut Turn<'_>,
-    ) -> std::result::Result<(), &'static str> {
+    ) -> std::result::Result<(), Status> {
         let mut get: Get = match incoming.payload {
             b"" => Get::default(),
-            text => json::parse(text, false).map_err(|_| "408 Malformed Request")?,
+            text => json::parse(text, false).map_err(|_| Status::new(408, "Malformed Request"))?,
         };
         match (subject.is_empty(), get.selects()) {
-            (true, false) => return Err("408 Empty Request"),
-            (false, true) => return Err("408 Bad Request"),
+            (true, false) => return Err(Status::new(408, "Empty Request")),
+            (false, true) => return Err(Status::new(408, "Bad Request")),
             (true, true) => {}
             (false, false) => get.last_by_subj = subject.to_owned(),
         }
         let wildcards = get.multi_last.iter().filter(|pattern| !crate::filter::is_literal(pattern));
         if !get.is_sound() || wildcards.map(String::len).sum::<usize>() > 16 << 10 {
-            return Err("408 Bad Request");
+            return Err(Status::new(408, "Bad Request"));
         }
         if let Err(error) = self.reads.push(Read::new(&get, reply, true, &self.machine), turn) {
             turn.refusal(incoming.account, &self.machine.config.name, error);
-            return Err("429 Too Many Requests");
+            return Err(Status::new(429, "Too Many Requests"));
         }
         Ok(())
     }

@@ -4,9 +4,10 @@ use crate::agenda::earliest;
 use crate::api::requests::Get;
 use crate::budget::Budget;
 use crate::consumer::serve::{Halt, retry_time};
+use crate::content::{Content, Status};
 use crate::error::{Error, LOST, NO_MESSAGE, TOO_MANY};
 use crate::filter::Filter;
-use crate::host::{Address, Outgoing, Reach, Reply};
+use crate::host::{Address, Reach, Reply};
 use crate::index::messages::{Messages, Stored, Unread};
 use crate::json::without_empty;
 use crate::machine::state::Machine;
@@ -21,7 +22,8 @@ use std::task::{Poll, ready};
 
 const LASTS_MAX: usize = 1024;
 const BATCH_BYTES: i64 = 64 << 20;
-const NOT_FOUND: &str = "404 Message Not Found";
+const END_OF_BATCH: Status = Status::new(204, "EOB");
+const NOT_FOUND: Status = Status::new(404, "Message Not Found");
 
 #[derive(Debug)]
 enum Search {
@@ -96,7 +98,7 @@ impl Reads {
                 self.ready.pop_front().or_else(|| self.cold.pop()).or_else(|| self.resting.pop())
         {
             self.forget(&read);
-            read.end(NOT_FOUND, machine, turn);
+            read.end(&NOT_FOUND, machine, turn);
         }
     }
 
@@ -196,7 +198,7 @@ impl Read {
             {
                 Ok(message) => message,
                 Err(Unread::Cold) => return Poll::Ready(Halt::Cold),
-                Err(Unread::Lost | Unread::Absent) => break "500 Message Unreadable",
+                Err(Unread::Lost | Unread::Absent) => break Status::new(500, "Message Unreadable"),
             };
             self.pending = self.pending.saturating_sub(1);
             self.send(message, &machine.config.name, to, turn);
@@ -208,17 +210,12 @@ impl Read {
                 break NOT_FOUND;
             }
         };
-        self.end(status, machine, turn);
+        self.end(&status, machine, turn);
         Poll::Ready(Halt::Dry)
     }
 
-    /// The next to be sent, which is found again until it was. The error is a status.
-    fn find(
-        &mut self,
-        messages: &Messages,
-        end: u64,
-        budget: &mut Budget,
-    ) -> Poll<Result<u64, &'static str>> {
+    /// The next to be sent, which is found again until it was.
+    fn find(&mut self, messages: &Messages, end: u64, budget: &mut Budget) -> Poll<Result<u64, Status>> {
         let found = match &mut self.search {
             Search::Last => {
                 // What is found may be replaced before it is read: then the search begins anew.
@@ -263,7 +260,9 @@ impl Read {
             return turn.answer(to, "stream_msg_get", Ok(json!({ "message": without_empty(shown, "") })));
         }
         turn.budget.charge(4);
-        turn.compose(to, Outgoing::default(), |out| {
+        let sent =
+            if self.no_headers { Stored { header_bytes: 0, whole: payload, ..message } } else { message };
+        turn.compose(to, b"", Content::stored(sent, stream), |out| {
             if !self.no_headers {
                 describe(out, message, stream);
                 if self.batch.is_some() {
@@ -282,21 +281,23 @@ impl Read {
         });
     }
 
-    fn end(&self, status: &str, machine: &Machine, turn: &mut Turn<'_>) {
+    fn end(&self, status: &Status, machine: &Machine, turn: &mut Turn<'_>) {
         let to = self.reply.within(&machine.birth.account);
-        let end = format_args!(
-            "204 EOB\r\nNats-Num-Pending: {}\r\nNats-Last-Sequence: {}",
-            self.pending, self.previous
-        );
-        match (&self.search, status == NOT_FOUND) {
+        let end =
+            format_args!("Nats-Num-Pending: {}\r\nNats-Last-Sequence: {}\r\n", self.pending, self.previous);
+        match (&self.search, *status == NOT_FOUND) {
             (_, is_absent) if !self.is_direct => {
                 turn.answer(to, "stream_msg_get", Err(if is_absent { NO_MESSAGE } else { LOST }));
             }
             (Search::Listed(_), true) => {
-                turn.status(to, format_args!("{end}\r\nNats-UpTo-Sequence: {}", self.range.end - 1));
+                turn.status_with(
+                    to,
+                    &END_OF_BATCH,
+                    format_args!("{end}Nats-UpTo-Sequence: {}\r\n", self.range.end - 1),
+                );
             }
-            (_, true) if self.previous > 0 => turn.status(to, end),
-            _ => turn.status(to, format_args!("{status}")),
+            (_, true) if self.previous > 0 => turn.status_with(to, &END_OF_BATCH, end),
+            _ => turn.status(to, status),
         }
     }
 }
@@ -308,7 +309,7 @@ fn collect(
     (next, lasts): (&mut usize, &mut Vec<u64>),
     messages: &Messages,
     budget: &mut Budget,
-) -> Poll<Result<(), &'static str>> {
+) -> Poll<Result<(), Status>> {
     let subjects = &messages.subjects;
     while *next < if filter.is_literal() { filter.literals.len() } else { subjects.numbers() as usize } {
         ready!(budget.take(1));
@@ -321,10 +322,10 @@ fn collect(
         }
         *next += 1;
         if lasts.len() > LASTS_MAX {
-            return Poll::Ready(Err("413 Too Many Results"));
+            return Poll::Ready(Err(Status::new(413, "Too Many Results")));
         }
     }
-    Poll::Ready(if lasts.is_empty() { Err("404 No Results") } else { Ok(()) })
+    Poll::Ready(if lasts.is_empty() { Err(Status::new(404, "No Results")) } else { Ok(()) })
 }
 
 /// Appends a message's headers and those that say which it is, without the line that ends them.

@@ -8,8 +8,9 @@ use crate::agenda::earliest;
 use crate::api::subjects::is_request;
 use crate::config::stream::Retention;
 use crate::consumer::serve::Halt;
+use crate::content::Content;
 use crate::error::Error;
-use crate::host::{Address, Incident, Outgoing, Reply};
+use crate::host::{Address, Incident, Reply};
 use crate::index::messages::Stored;
 use crate::machine::command::{self, Command, Message, Outcome};
 use crate::machine::state::Marker;
@@ -91,17 +92,17 @@ impl Stream {
     fn tell(&mut self, waiter: Waiter, outcome: Outcome, turn: &mut Turn<'_>) {
         match (waiter, outcome) {
             (Waiter::Publisher(reply), Outcome::Stored(sequence, _)) => {
-                self.confirm(&reply, sequence, Ok(None), turn);
+                self.confirm(&reply, sequence, &Ok(None), turn);
             }
             (Waiter::Publisher(reply), Outcome::Duplicate(first)) => {
-                self.confirm(&reply, 0, Ok(Some(first)), turn);
+                self.confirm(&reply, 0, &Ok(Some(first)), turn);
             }
-            (Waiter::Publisher(reply), Outcome::Refused(error)) => self.confirm(&reply, 0, Err(error), turn),
+            (Waiter::Publisher(reply), Outcome::Refused(error)) => self.confirm(&reply, 0, &Err(error), turn),
             (Waiter::Copier(ticket), Outcome::Refused(error)) => {
                 self.copies.failed(ticket, error, turn.clock.now);
             }
             (Waiter::Acknowledger(reply), Outcome::Done) => {
-                turn.send(reply.within(self.account()), Outgoing::default());
+                turn.confirm_ack(reply.within(self.account()));
             }
             (Waiter::Caller, outcome) => self.conclude(outcome, turn),
             _ => {}
@@ -129,17 +130,22 @@ impl Stream {
         let headers = raised.as_ref().map_or(message.headers, |(headers, _)| headers);
         let stored =
             Stored { sequence, time, subject: message.subject, header_bytes: headers.len(), whole: headers };
-        turn.compose(Address::new(self.account(), &subject), Outgoing::default(), |out| {
-            describe(out, stored, &config.name);
-            put(out, format_args!("Nats-Last-Sequence: {before}\r\n"));
-            let mut payload = message.payload;
-            if config.republish.as_ref().is_some_and(|own| own.headers_only) {
-                put(out, format_args!("Nats-Msg-Size: {}\r\n", std::mem::take(&mut payload).len()));
-            }
-            out.extend_from_slice(b"\r\n");
-            out.extend_from_slice(payload);
-            out.len() - payload.len()
-        });
+        turn.compose(
+            Address::new(self.account(), &subject),
+            b"",
+            Content::stored(stored, &config.name),
+            |out| {
+                describe(out, stored, &config.name);
+                put(out, format_args!("Nats-Last-Sequence: {before}\r\n"));
+                let mut payload = message.payload;
+                if config.republish.as_ref().is_some_and(|own| own.headers_only) {
+                    put(out, format_args!("Nats-Msg-Size: {}\r\n", std::mem::take(&mut payload).len()));
+                }
+                out.extend_from_slice(b"\r\n");
+                out.extend_from_slice(payload);
+                out.len() - payload.len()
+            },
+        );
     }
 
     /// Refuses what has not reached the disk: messages, or everything. What may have reached it is not

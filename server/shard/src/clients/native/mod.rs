@@ -5,6 +5,7 @@ mod greeting;
 mod hello;
 mod publish;
 mod receive;
+mod stream_requests;
 mod streams;
 
 use super::sender::{Sender, Stage};

@@ -1,10 +1,10 @@
 //! A STREAM is handled as the PUBLISH that it stands for: with its rights, rates and refusals.
 
 use super::NativeClient;
+use super::stream_requests::{ApiRequest, api_request};
 use crate::bus::Bus;
 use crate::steps::{REFUSAL_STEPS, steps_of_text};
 use crate::turn::Turn;
-use crate::typed::{Equivalent, equivalent};
 use ringbolt_protocol::command::{Flags, Priority, Publish, SubjectRef};
 use ringbolt_protocol::native::control::{RefusalCode, Stream};
 use ringbolt_protocol::native::encode;
@@ -55,8 +55,8 @@ impl NativeClient {
             ));
         }
         let reply = inbox.map(|inbox| &*inbox.details.pattern);
-        let Equivalent { subject, header_bytes, whole } =
-            equivalent(request, reply).map_err(|words| (RefusalCode::InvalidSubject, words))?;
+        let ApiRequest { subject, header_bytes, whole } =
+            api_request(request, reply).map_err(|words| (RefusalCode::InvalidSubject, words))?;
         if whole.len() > self.promise.payload_bytes_max as usize {
             return Err(TOO_LARGE);
         }

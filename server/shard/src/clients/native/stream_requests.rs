@@ -1,28 +1,28 @@
-//! The typed operations of the native dialect in the words of the JetStream API, and its answers back.
+//! The JetStream API request that each native stream operation stands for. Permissions, rate limits and
+//! service imports apply to that request, and subscribers of its subject receive it.
 
-use crate::moment;
 use ringbolt_protocol::headers::{self, EXPECTED_STREAM, MESSAGE_ID};
-use ringbolt_protocol::native::streams::{Operation, StreamAnswer, StreamRequest};
-use ringbolt_streams::{Outgoing, Time, is_name};
+use ringbolt_protocol::native::streams::{Operation, StreamRequest};
+use ringbolt_streams::{Time, is_name};
 use serde_json::{Value, json};
 
-/// Of the names and subjects of one request.
+/// Limit on the total length of the names and subjects in one request.
 const TEXTS_BYTES_MAX: usize = 4096;
 
 /// The message that a request stands for.
-pub struct Equivalent {
+pub struct ApiRequest {
     pub subject: String,
     pub header_bytes: usize,
     pub whole: Vec<u8>,
 }
 
-pub fn equivalent(request: &StreamRequest<'_>, inbox: Option<&str>) -> Result<Equivalent, &'static str> {
+pub fn api_request(request: &StreamRequest<'_>, inbox: Option<&str>) -> Result<ApiRequest, &'static str> {
     let StreamRequest { operation, stream, consumer, subject, wait_nanos, .. } = *request;
     if stream.len() + consumer.len() + subject.len() + request.message_id.len() > TEXTS_BYTES_MAX {
         return Err("its names and subjects are too long");
     }
     let needs_consumer = matches!(operation, Operation::Consume | Operation::Fetch);
-    let (subject, words) = match operation {
+    let (subject, body) = match operation {
         Operation::Publish => return Ok(publish(request)),
         Operation::Ack => (subject.to_owned(), "+ACK".to_owned()),
         Operation::Nak => (subject.to_owned(), format!(r#"-NAK {{"delay":{wait_nanos}}}"#)),
@@ -42,23 +42,23 @@ pub fn equivalent(request: &StreamRequest<'_>, inbox: Option<&str>) -> Result<Eq
             let filter = if subject.contains(['*', '>']) { "" } else { subject };
             let names: Vec<&str> =
                 [stream, consumer, filter].into_iter().take_while(|name| !name.is_empty()).collect();
-            let words = json!({ "stream_name": stream, "config": consumer_of(request, inbox) });
-            (format!("$JS.API.CONSUMER.CREATE.{}", names.join(".")), words.to_string())
+            let body = json!({ "stream_name": stream, "config": consumer_of(request, inbox) });
+            (format!("$JS.API.CONSUMER.CREATE.{}", names.join(".")), body.to_string())
         }
         Operation::Fetch => {
-            let words = json!({
+            let body = json!({
                 "batch": request.messages_max.max(1), "max_bytes": request.bytes_max,
                 "expires": wait_nanos, "no_wait": wait_nanos == 0,
             });
-            (format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}"), words.to_string())
+            (format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}"), body.to_string())
         }
         Operation::Last => (format!("$JS.API.DIRECT.GET.{stream}.{subject}"), String::new()),
         _ => return Err("this server knows no such operation"),
     };
-    Ok(Equivalent { subject, header_bytes: 0, whole: words.into_bytes() })
+    Ok(ApiRequest { subject, header_bytes: 0, whole: body.into_bytes() })
 }
 
-fn publish(request: &StreamRequest<'_>) -> Equivalent {
+fn publish(request: &StreamRequest<'_>) -> ApiRequest {
     let (sequence, mut whole) = (request.sequence.to_string(), Vec::new());
     let expected = |expects| if expects { sequence.as_bytes() } else { b"" };
     let mut lines = vec![
@@ -73,7 +73,7 @@ fn publish(request: &StreamRequest<'_>) -> Equivalent {
     }
     let header_bytes = whole.len();
     whole.extend_from_slice(request.payload);
-    Equivalent { subject: request.subject.to_owned(), header_bytes, whole }
+    ApiRequest { subject: request.subject.to_owned(), header_bytes, whole }
 }
 
 fn stream_of(request: &StreamRequest<'_>) -> Value {
@@ -114,67 +114,4 @@ fn consumer_of(request: &StreamRequest<'_>, inbox: Option<&str>) -> Value {
         config["deliver_policy"] = json!("last_per_subject");
     }
     config
-}
-
-/// What streams send, as a `StreamAnswer`, and the subject of the stored message if it is one.
-pub fn answer(message: Outgoing<'_>) -> (&str, Vec<u8>) {
-    let (block, payload) = message.whole.split_at(message.header_bytes);
-    let stored = StreamAnswer { is_message: true, headers: block, payload, ..StreamAnswer::default() };
-    if !message.shown.is_empty() {
-        let mut tokens = str::from_utf8(message.reply).unwrap_or_default().split('.').skip(2);
-        let [stream, consumer, numbers @ ..] = [(); 7].map(|()| tokens.next().unwrap_or_default());
-        let [deliveries, sequence, consumer_sequence, unix_nanos, pending] =
-            numbers.map(|text| text.parse().unwrap_or(0));
-        let answer = StreamAnswer {
-            stream,
-            consumer,
-            deliveries,
-            sequence,
-            consumer_sequence,
-            unix_nanos,
-            pending,
-            ..stored
-        };
-        return (message.shown, answer.to_bytes());
-    }
-    got(stored).unwrap_or_else(|| ("", verdict(block, payload)))
-}
-
-/// The answer to a direct get: the server's headers follow those of the message, which may have their names.
-fn got(stored: StreamAnswer<'_>) -> Option<(&str, Vec<u8>)> {
-    const FIRST: &[u8] = b"\nNats-Stream: ";
-    let start = stored.headers.windows(FIRST.len()).rposition(|window| window == FIRST)?;
-    let said = |name| str::from_utf8(headers::find(&stored.headers[start..], name)?).ok();
-    let own = &stored.headers[..=start];
-    let own = if own == headers::VERSION_LINE { Vec::new() } else { [own, b"\r\n"].concat() };
-    let answer = StreamAnswer {
-        stream: said("Nats-Stream")?,
-        sequence: said("Nats-Sequence")?.parse().ok()?,
-        unix_nanos: moment::parse(said("Nats-Time-Stamp")?.as_bytes())?,
-        headers: &own,
-        ..stored
-    };
-    Some((said("Nats-Subject")?, answer.to_bytes()))
-}
-
-/// Of a status line, of JSON, or of the nothing that confirms an acknowledgement.
-fn verdict(block: &[u8], payload: &[u8]) -> Vec<u8> {
-    let line = str::from_utf8(block).ok().and_then(|block| block.lines().next());
-    let mut words = line.unwrap_or_default().splitn(3, ' ').skip(1);
-    let json: Value = serde_json::from_slice(payload).unwrap_or_default();
-    let text =
-        |places: &[&str]| places.iter().find_map(|place| json.pointer(place)?.as_str()).unwrap_or_default();
-    let number = |place| json.pointer(place).and_then(Value::as_u64).unwrap_or(0);
-    let answer = StreamAnswer {
-        status: words.next().and_then(|code| code.parse().ok()).unwrap_or(number("/error/code") as u16),
-        error: number("/error/err_code") as u16,
-        description: words.next().unwrap_or(text(&["/error/description"])),
-        stream: text(&["/stream", "/stream_name", "/config/name"]),
-        consumer: text(&["/name"]),
-        sequence: number("/seq").max(number("/state/last_seq")),
-        pending: number("/num_pending"),
-        duplicate: json["duplicate"] == true,
-        ..StreamAnswer::default()
-    };
-    answer.to_bytes()
 }

@@ -1,0 +1,88 @@
+//! Stream traffic between shards.
+
+use crate::identity::{AccountId, ConnectionId, PublisherId, ShardId, StreamTarget};
+use crate::mesh::batch::Record;
+use crate::metrics::Counter;
+use crate::outlets::Outlets;
+use crate::steps::steps_of;
+use crate::turn::Turn;
+use ringbolt_streams::{Address, Asker, Content, Incoming, Outgoing};
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+
+/// The sender of requests from the admin API and the internal client. The correlation id is their ticket.
+pub const ADMINISTRATOR: ConnectionId = ConnectionId { slot: u32::MAX, generation: 2 };
+
+/// The reply subject of the internal client.
+pub const INTERNAL_INBOX: &str = "_INBOX.ringbolt";
+
+const BUFFER_BYTES_MAX: usize = 256 << 10;
+
+/// A message that the streams engine sends.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(bound(deserialize = "'de: 'a"))]
+pub struct Output<'a> {
+    pub to: Address<'a>,
+    pub message: Outgoing<'a>,
+    pub content: Content<'a>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Envelope<'a> {
+    /// A client's message, for the shard that owns the stream.
+    Incoming(StreamTarget, #[serde(borrow)] Incoming<'a>),
+    /// From one engine to another.
+    Note(&'a serde_bytes::Bytes),
+    /// To be routed by the requester's shard, which knows the requester's permissions.
+    Reply { from: ShardId, output: Output<'a> },
+    /// Already routed: for one member of the address's group, or else for the plain subscriptions.
+    Routed { from: ShardId, output: Output<'a> },
+    /// Whether all subscribers of a subject on that shard have full outboxes.
+    Congested { shard: ShardId, account: AccountId, subject: &'a str, is_full: bool },
+    /// A stream has stored the dead letter that had this reply subject.
+    DeadLetterStored { account: AccountId, reply: &'a str },
+}
+
+/// Serialises envelopes onto mesh links through one reused buffer.
+#[derive(Debug, Default)]
+pub struct EnvelopeWriter(RefCell<Vec<u8>>);
+
+impl EnvelopeWriter {
+    /// Returns whether the envelope was queued. An overfull link drops those that are retried or redelivered.
+    pub fn send(
+        &self,
+        shard: ShardId,
+        envelope: &Envelope<'_>,
+        outlets: &mut Outlets,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let fits = match envelope {
+            Envelope::Note(_) | Envelope::Congested { .. } => true,
+            Envelope::Incoming(_, incoming) => outlets.mesh.has_room_for(shard, incoming.payload.len()),
+            _ => !outlets.mesh.is_overfull(shard),
+        };
+        if !fits {
+            turn.counters.add(Counter::DropsMeshFull, 1);
+            return false;
+        }
+        let bytes = &mut *self.0.borrow_mut();
+        postcard::to_io(envelope, &mut *bytes).expect("writing to a vector cannot fail");
+        turn.charge(steps_of(bytes.len()));
+        let droppable = matches!(envelope, Envelope::Incoming(..) | Envelope::DeadLetterStored { .. });
+        outlets.mesh.push(shard, &Record::Streams { bytes, droppable }, turn);
+        bytes.clear();
+        bytes.shrink_to(BUFFER_BYTES_MAX);
+        true
+    }
+}
+
+pub fn publisher_of(asker: Asker) -> PublisherId {
+    PublisherId {
+        shard: asker.shard,
+        connection: ConnectionId { slot: asker.slot, generation: asker.generation },
+    }
+}
+
+pub fn asker_of(PublisherId { shard, connection }: PublisherId) -> Asker {
+    Asker { shard, slot: connection.slot, generation: connection.generation, ..Asker::default() }
+}

@@ -1,0 +1,212 @@
+//! The shard's own JetStream API client. It sets up durable groups, and stores and replays dead letters.
+
+use super::groups::Stage;
+use super::host::ShardHost;
+use super::letters::{self, LETTERS_STREAM};
+use crate::bus::Bus;
+use crate::for_streams::Application;
+use crate::identity::{AccountId, Nanos};
+use crate::metrics::Counter;
+use crate::steps::steps_of_text;
+use ringbolt_protocol::headers;
+use ringbolt_streams::{StreamId, Streams, without_headers};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// A request or its answer may be dropped between shards.
+const TIMEOUT_NANOS: u64 = 8_000_000_000;
+/// With this many requests outstanding, dead letters wait in memory.
+const FILING_MAX: usize = 64;
+
+/// The operation that an outstanding request belongs to.
+#[derive(Debug)]
+enum Pending {
+    Join(Application, Stage),
+    /// For the letter of that number the stream is made, and then it is stored.
+    Prepare(u64),
+    File(u64),
+    /// A letter is read, published and deleted.
+    Read(Replay),
+    Publish(Replay),
+    Delete(Replay),
+}
+
+/// The administrator's ticket, and the request body that identifies the dead letter.
+type Replay = (u64, Value);
+
+/// A message for that stream, or a request.
+#[derive(Debug, Default)]
+pub struct Request {
+    pub ticket: u64,
+    pub account: AccountId,
+    pub stream: Option<StreamId>,
+    pub subject: String,
+    pub headers: Vec<u8>,
+    pub payload: Vec<u8>,
+}
+
+#[derive(Debug, Default)]
+pub struct InternalClient {
+    /// By ticket, with the time at which it is given up.
+    outstanding: BTreeMap<u64, (Nanos, AccountId, Pending)>,
+    tickets: u64,
+    /// The number of the last letter that it has tried to file.
+    filed: u64,
+    /// For the bridge to pass on.
+    pub request: Option<Request>,
+    pub verdicts: Vec<(Application, Result<(), String>)>,
+}
+
+impl InternalClient {
+    pub fn due(&self, bus: &Bus, streams: &Streams) -> Option<Nanos> {
+        let is_applied_to = bus.for_streams.as_ref().is_some_and(|news| !news.applications.is_empty());
+        if is_applied_to || self.next_letter(bus, streams).is_some() {
+            return Some(Nanos(0));
+        }
+        self.outstanding.first_key_value().map(|(_, &(until, ..))| until)
+    }
+
+    fn next_letter(&self, bus: &Bus, streams: &Streams) -> Option<u64> {
+        let may = streams.keeps_letters() && self.outstanding.len() < FILING_MAX && !bus.draining;
+        may.then(|| bus.outlets.work.letters.first_of(self.filed + 1..=u64::MAX)).flatten()
+    }
+
+    /// Handles one response, timeout, subscription or dead letter. Returns false if there is none.
+    pub fn step(&mut self, streams: &Streams, host: &mut ShardHost<'_, '_>) -> bool {
+        let late = self.outstanding.first_key_value().filter(|(_, (until, ..))| *until <= host.turn.now);
+        if let Some((ticket, answer)) =
+            host.state.answers.pop_front().or(late.map(|(&ticket, _)| (ticket, Vec::new())))
+        {
+            debug_assert!(ticket <= self.tickets, "what is answered was asked");
+            host.turn.charge(steps_of_text(8 * answer.len()));
+            if let Some((_, account, pending)) = self.outstanding.remove(&ticket) {
+                self.on_response(
+                    account,
+                    pending,
+                    &serde_json::from_slice(&answer).unwrap_or_default(),
+                    streams,
+                    host,
+                );
+            }
+        } else if let Some(application) =
+            host.bus.for_streams.as_mut().and_then(|news| news.applications.pop())
+        {
+            self.join(application, None, host);
+        } else if let Some(number) = self.next_letter(host.bus, streams) {
+            self.filed = number;
+            self.file(number, true, streams, host);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    pub fn replay(&mut self, account: AccountId, replay: Replay, host: &ShardHost<'_, '_>) {
+        let request = (format!("$JS.API.STREAM.MSG.GET.{LETTERS_STREAM}"), replay.1.clone());
+        self.ask(account, request, Pending::Read(replay), host);
+    }
+
+    fn begin(&mut self, account: AccountId, pending: Pending, host: &ShardHost<'_, '_>) -> u64 {
+        debug_assert!(self.request.is_none(), "each is passed on before the next step");
+        self.tickets += 1;
+        self.outstanding.insert(self.tickets, (Nanos(host.turn.now.0 + TIMEOUT_NANOS), account, pending));
+        self.tickets
+    }
+
+    fn ask(
+        &mut self,
+        account: AccountId,
+        (subject, body): (String, Value),
+        pending: Pending,
+        host: &ShardHost<'_, '_>,
+    ) {
+        let (ticket, payload) = (self.begin(account, pending, host), body.to_string().into_bytes());
+        self.request = Some(Request { ticket, account, subject, payload, ..Request::default() });
+    }
+
+    /// `answer` is null if none has come.
+    fn on_response(
+        &mut self,
+        account: AccountId,
+        pending: Pending,
+        answer: &Value,
+        streams: &Streams,
+        host: &mut ShardHost<'_, '_>,
+    ) {
+        let is_done = answer.is_object() && answer["error"].is_null();
+        match pending {
+            Pending::Join(application, stage) => self.join(application, Some((stage, answer)), host),
+            Pending::Prepare(number) => self.file(number, false, streams, host),
+            Pending::File(number) if is_done => drop(host.bus.outlets.work.letters.take(number)),
+            // It stays in memory.
+            Pending::File(_) => {}
+            Pending::Read(replay) => {
+                match letters::replay(&answer["message"], account, self.tickets + 1, host) {
+                    Some(true) => {
+                        self.begin(account, Pending::Publish(replay), host);
+                    }
+                    Some(false) => self.on_response(account, Pending::Publish(replay), answer, streams, host),
+                    None => self.on_response(account, Pending::Publish(replay), &Value::Null, streams, host),
+                }
+            }
+            Pending::Publish(replay) if is_done => {
+                host.turn.counters.add(Counter::DeadLettersReplayed, 1);
+                let request = (format!("$JS.API.STREAM.MSG.DELETE.{LETTERS_STREAM}"), replay.1.clone());
+                self.ask(account, request, Pending::Delete(replay), host);
+            }
+            Pending::Publish((ticket, _)) | Pending::Delete((ticket, _)) => {
+                host.turn
+                    .effects
+                    .stream_answers
+                    .push((ticket, json!({ "success": is_done }).to_string().into()));
+            }
+        }
+    }
+
+    fn join(
+        &mut self,
+        application: Application,
+        answered: Option<(Stage, &Value)>,
+        host: &mut ShardHost<'_, '_>,
+    ) {
+        let Some(client) = host.clients.get(application.client) else { return };
+        let next = answered.map_or(Ok(Some(Stage::Look)), |(stage, answer)| {
+            let (creation, _) = Stage::Stream.request(&application, host.bus.limits());
+            stage.next(&application, answer, client.sender().may_publish_to(creation.as_bytes(), host.turn))
+        });
+        match next {
+            Ok(Some(stage)) => {
+                let request = stage.request(&application, host.bus.limits());
+                self.ask(client.sender().account, request, Pending::Join(application, stage), host);
+            }
+            verdict => self.verdicts.push((application, verdict.map(drop))),
+        }
+    }
+
+    fn file(&mut self, number: u64, prepares: bool, streams: &Streams, host: &ShardHost<'_, '_>) {
+        debug_assert!(number <= self.filed, "it is not taken up a second time");
+        let Some(letter) = host.bus.outlets.work.letters.get(number) else { return };
+        let (task, account) = (&letter.task, letter.task.account);
+        let stream = host
+            .bus
+            .accounts
+            .access()
+            .account(account.0)
+            .and_then(|own| streams.find(&own.name, LETTERS_STREAM));
+        if stream.is_some() {
+            let ((subject, block), mut headers) = (host.bus.head_of_letter(letter), Vec::new());
+            // What the message expected of a stream is not meant for this one.
+            headers::write(
+                task.flags,
+                task.correlation_id,
+                &without_headers(&block, &["Nats-"]),
+                &mut headers,
+            );
+            let (ticket, payload) =
+                (self.begin(account, Pending::File(number), host), task.parts().1.to_vec());
+            self.request = Some(Request { ticket, account, stream, subject, headers, payload });
+        } else if prepares {
+            self.ask(account, letters::creation(host.bus.limits()), Pending::Prepare(number), host);
+        }
+    }
+}

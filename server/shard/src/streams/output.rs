@@ -1,0 +1,135 @@
+//! Encodes a stream's output for each receiver that the fan-out chooses.
+
+use super::envelope::{Envelope, EnvelopeWriter, Output};
+use crate::delivery::fan_out::{Deliverable, FanOut};
+use crate::identity::{AccountId, ShardId};
+use crate::message::{Marks, Message, Payload, Publication};
+use crate::metrics::Counter;
+use crate::outlets::Outlets;
+use crate::router::Target;
+use crate::steps::{MEMBER_STEPS, steps_of, steps_of_text};
+use crate::turn::Turn;
+use bytes::Bytes;
+use ringbolt_protocol::command::{Flags, Priority};
+use ringbolt_protocol::headers::ServerHeaders;
+use ringbolt_protocol::native::streams::StreamAnswer;
+use ringbolt_protocol::subject::{Subject, covers};
+use ringbolt_streams::{Address, Content, DeliveryInfo, GROUPS, Outgoing, Response};
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+/// Output whose address is resolved to a subject in one account.
+pub struct StreamMessage<'a> {
+    pub account: AccountId,
+    pub output: Output<'a>,
+    /// The one copy of a large payload that all receivers share.
+    pub shared: &'a OnceCell<Bytes>,
+    /// The native subscriptions that receive a [`StreamAnswer`], with the lane of pushed messages.
+    pub inboxes: &'a BTreeMap<u32, Priority>,
+    pub envelopes: &'a EnvelopeWriter,
+}
+
+impl Deliverable for StreamMessage<'_> {
+    fn published(&self) -> Option<&Message<'_>> {
+        None
+    }
+
+    fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool {
+        let Outlets { delivery, ledger, limits, .. } = &mut *fan_out.outlets;
+        let Output { to, message, .. } = self.output;
+        turn.charge(steps_of(self.shared.get().map_or(message.whole.len(), |_| message.header_bytes)));
+        let subscription = delivery.subscriptions.at(target.subscription);
+        let (mut marks, lane) =
+            (self.output.marks(subscription.is_native()), self.inboxes.get(&target.subscription));
+        if let (Some(&lane), None) = (lane, to.asker) {
+            marks.flags = Flags::new(lane, marks.flags.compression());
+        }
+        // Members of a durable group subscribed to the stored subjects, other clients to the address.
+        let is_durable = to.subject.starts_with(GROUPS);
+        marks.permission_subject = (!is_durable).then_some(to.subject);
+        let (mut shown, mut publication) = (message.shown, self.output.publication(self.account, &marks));
+        let answer;
+        if lane.is_some() {
+            turn.charge(MEMBER_STEPS + steps_of_text(message.whole.len()));
+            (shown, answer) = native_answer(message, self.output.content);
+            (publication.header_bytes, publication.payload) = (0, Payload::Copied(&answer));
+        } else if message.whole.len() >= limits.shared_payload_bytes_min {
+            publication.payload =
+                Payload::Shared(self.shared.get_or_init(|| Bytes::copy_from_slice(message.whole)));
+        }
+        let subject = if shown.is_empty() { to.subject } else { shown };
+        let mut subjects = [subject.as_bytes()].into_iter().chain(publication.reply);
+        if subscription.is_native() && subjects.any(|text| Subject::new(text).is_err()) {
+            turn.counters.add(Counter::DropsNativeLimits, 1);
+            return false;
+        }
+        // The group may have been recreated with other subjects since this member joined.
+        if is_durable && !covers(&subscription.details.pattern, subject) {
+            return false;
+        }
+        let message = Message { subject, publication: &publication };
+        delivery.deliver_from_stream(target, &message, lane.is_some() || subject != to.subject, ledger, turn)
+    }
+
+    fn forward(
+        &self,
+        fan_out: &mut FanOut<'_>,
+        shard: ShardId,
+        group: Option<&str>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let to = Address { group: group.unwrap_or_default(), ..self.output.to };
+        let envelope = Envelope::Routed { from: fan_out.outlets.own, output: Output { to, ..self.output } };
+        self.envelopes.send(shard, &envelope, fan_out.outlets, turn)
+    }
+}
+
+impl<'a> Output<'a> {
+    /// Output takes the lane and correlation id of its request. The stored lanes would reorder a stream.
+    pub fn marks(&self, with_compression: bool) -> Marks<'a> {
+        let (asker, block) =
+            (self.to.asker.unwrap_or_default(), &self.message.whole[..self.message.header_bytes]);
+        let stored = if with_compression { ServerHeaders::read(block).flags } else { Flags::default() };
+        let flags = Flags::new(Flags(asker.flags).priority(), stored.compression());
+        Marks { flags, correlation_id: asker.correlation_id, ..Marks::PLAIN }
+    }
+
+    pub fn publication(&self, account: AccountId, marks: &'a Marks<'a>) -> Publication<'a> {
+        Publication {
+            account,
+            flags: marks.flags,
+            correlation_id: marks.correlation_id,
+            reply: Some(self.message.reply).filter(|reply| !reply.is_empty()),
+            marks,
+            header_bytes: self.message.header_bytes as u32,
+            payload: Payload::Copied(self.message.whole),
+            ..Publication::EMPTY
+        }
+    }
+}
+
+/// Returns the subject of the stored message, if there is one, and the encoded [`StreamAnswer`].
+fn native_answer<'a>(message: Outgoing<'a>, content: Content<'a>) -> (&'a str, Vec<u8>) {
+    let ((headers, payload), empty) = (message.whole.split_at(message.header_bytes), StreamAnswer::default());
+    let stored = StreamAnswer { is_message: true, headers, payload, ..empty };
+    let answer = match content {
+        Content::PubAck { stream, sequence, duplicate } => {
+            StreamAnswer { stream, sequence, duplicate, ..empty }
+        }
+        Content::Delivery(info) => {
+            let DeliveryInfo { stream, consumer, deliveries, consumer_sequence, pending, .. } = info;
+            let stored = StreamAnswer { sequence: info.sequence, unix_nanos: info.unix_nanos, ..stored };
+            StreamAnswer { stream, consumer, deliveries, consumer_sequence, pending, ..stored }
+        }
+        Content::Stored { stream, subject, sequence, unix_nanos, own_header_bytes: end } => {
+            let headers = &if end == 0 { Vec::new() } else { [&headers[..end], b"\r\n"].concat() };
+            return (subject, StreamAnswer { stream, sequence, unix_nanos, headers, ..stored }.to_bytes());
+        }
+        Content::NoResponders => StreamAnswer { status: 503, ..empty },
+        Content::Response(Response { status, error, description, stream, consumer, sequence, pending }) => {
+            StreamAnswer { status, error, description, stream, consumer, sequence, pending, ..empty }
+        }
+        _ => empty,
+    };
+    (message.shown, answer.to_bytes())
+}
