@@ -5,6 +5,7 @@ mod end_to_end;
 mod exposure;
 mod harness;
 mod identity;
+mod manual;
 mod nats_command;
 mod nats_differential;
 mod nats_files;

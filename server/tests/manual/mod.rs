@@ -1,0 +1,82 @@
+//! Runs the examples of the README and the manual against the real server.
+//!
+//! The fenced blocks of a page run in order, in one shell and one empty directory:
+//!
+//! | block | treatment |
+//! |---|---|
+//! | first line `# NAME.EXT` | saved as that file |
+//! | `sh`, `python` | run, and must succeed; a final `&` starts a server, which must become ready |
+//! | `text` | lines that the previous block must print, in this order; `…` matches any text |
+//! | `toml` | must contain only known settings |
+//! | `sh no-run`, other languages | not run: builds, installation and host changes |
+
+mod page;
+
+use page::{blocks, read, run};
+
+macro_rules! pages {
+    ($($test:ident: $path:literal,)*) => {$(
+        #[test]
+        fn $test() {
+            let Some(python) = python_and_curl() else { return };
+            run(&read($path), &python).unwrap_or_else(|error| panic!("{}: {error}", $path));
+        }
+    )*};
+}
+
+pages! {
+    readme_sends_a_first_message: "README.md",
+    quick_start_keeps_messages_through_a_crash: "docs/quick-start.md",
+    messaging_guide_prioritises_expires_and_gathers: "docs/guides/messaging.md",
+    work_queue_guide_replays_a_durable_dead_letter: "docs/guides/work-queues.md",
+    streams_guide_stores_messages_keys_and_objects: "docs/guides/streams.md",
+    migration_guide_starts_from_a_nats_conf: "docs/guides/migrating-from-nats.md",
+    browser_guide_downloads_the_client: "docs/guides/browser.md",
+    deploy_page_starts_from_a_settings_file: "docs/operating/deploy.md",
+    security_page_enables_tls_and_users: "docs/operating/security.md",
+    authentication_page_issues_credentials: "docs/operating/authentication.md",
+    audit_page_verifies_a_log: "docs/operating/audit.md",
+    storage_page_restores_a_backup: "docs/operating/storage.md",
+    monitoring_page_scrapes_and_reloads: "docs/operating/monitoring.md",
+    troubleshooting_page_finds_a_slow_consumer: "docs/operating/troubleshooting.md",
+}
+
+fn python_and_curl() -> Option<std::ffi::OsString> {
+    ringbolt_testkit::tool("curl")?;
+    Some(ringbolt_testkit::python()?.get_program().to_owned())
+}
+
+#[test]
+fn first_pages_exempt_only_build_and_install_commands() {
+    let text = read("README.md") + &read("docs/quick-start.md");
+    let allowed = [
+        "cargo install --locked --path server",
+        "cargo test",
+        "cargo demo",
+        "python3 -m venv",
+        "pip install",
+    ];
+    for block in blocks(&text).iter().filter(|block| !["sh", "python", "text"].contains(&block.language)) {
+        for line in block.body.lines() {
+            assert!(allowed.iter().any(|start| line.starts_with(start)), "no test runs `{line}`");
+        }
+    }
+}
+
+#[test]
+fn wrong_examples_are_reported() {
+    let check = |command: &str, output: &str| {
+        run(&format!("```sh\n{command}\n```\n```text\n{output}\n```\n"), "unused".as_ref())
+    };
+    assert_eq!(check("echo a b c; echo d", "a … c\nd"), Ok(()));
+    for (command, output) in [
+        ("echo a", "b"),
+        ("echo 10", "1"),
+        ("echo a; echo b", "b\na"),
+        ("false; echo a", "a"),
+        ("echo a; false && true", "a"),
+        ("echo a; ringbolt-server --no-such-flag &", "a"),
+    ] {
+        assert!(check(command, output).is_err(), "`{command}` passed");
+    }
+}

@@ -1,0 +1,121 @@
+//! Turns a Markdown page into a shell script, runs it and compares its output with the page.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use ringbolt_server::config::Sources;
+use ringbolt_server::config::settings::Setting;
+
+const PRELUDE: &str = r#"
+set -eo pipefail
+trap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT
+PATH=${SERVER%/*}:$PATH
+python3() { command "$PYTHON" "$@"; }
+await_server() {
+    until curl -fso /dev/null "http://$RINGBOLT_ADMIN/readyz"; do kill -0 $!; sleep 0.1; done
+}
+"#;
+
+pub struct Block<'a> {
+    pub language: &'a str,
+    pub body: &'a str,
+}
+
+impl Block<'_> {
+    fn file_name(&self) -> Option<&str> {
+        let comment = self.body.lines().next()?.strip_prefix("# ")?;
+        (comment.contains('.') && !comment.contains([' ', '/'])).then_some(comment)
+    }
+
+    /// The shell commands that carry out this block.
+    fn commands(&self) -> String {
+        let body = self.body;
+        match (self.file_name(), self.language) {
+            (Some(name), _) => format!("cat >{name} <<'END_OF_BLOCK'\n{body}END_OF_BLOCK\n"),
+            (None, "python") => format!("python3 - <<'END_OF_BLOCK'\n{body}END_OF_BLOCK\n"),
+            (None, "sh") if body.ends_with("&\n") => format!("{body}await_server\n"),
+            // `set -e` ignores a failure on the left of `&&`.
+            (None, "sh") => format!("{body}test $? = 0\n"),
+            _ => String::new(),
+        }
+    }
+}
+
+pub fn read(path: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).expect(path)
+}
+
+pub fn blocks(text: &str) -> Vec<Block<'_>> {
+    let fenced = text.split("```").skip(1).step_by(2);
+    let parts = fenced.map(|block| block.split_once('\n').expect("a fence ends its line"));
+    parts.map(|(language, body)| Block { language, body }).collect()
+}
+
+/// A port below the ephemeral range, so that no other test takes it while a page restarts its server.
+fn free_port() -> u32 {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let first = 20_000 + std::process::id() % 50 * 200;
+    let mut ports = (0..1000).map(|_| first + NEXT.fetch_add(1, Ordering::Relaxed));
+    ports.find(|port| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok()).expect("a free port")
+}
+
+/// Moves the default listeners to free ports, both in the page and in the server's environment.
+fn use_free_ports(text: &str, shell: &mut Command) -> String {
+    let mut text = text.replace(":8080", &format!(":{}", free_port()));
+    for key in ["nats", "native", "admin"] {
+        let setting = Setting::find(key).expect("a listener setting");
+        let (host, default) = setting.default.split_once(':').expect("a default");
+        let port = free_port();
+        for separator in [':', '/'] {
+            text = text.replace(&format!("{separator}{default}"), &format!("{separator}{port}"));
+        }
+        shell.env(setting.environment(), format!("{host}:{port}"));
+    }
+    text
+}
+
+fn matches(pattern: &str, line: &str) -> bool {
+    let Some((start, pattern)) = pattern.split_once('…') else { return pattern.trim() == line.trim() };
+    let Some(rest) = line.trim().strip_prefix(start.trim()) else { return false };
+    (0..=rest.len()).filter_map(|skipped| rest.get(skipped..)).any(|rest| matches(pattern, rest))
+}
+
+pub fn run(text: &str, python: &OsStr) -> Result<(), String> {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    // `timeout` kills its whole process group, which includes the page's servers.
+    let mut shell = Command::new("timeout");
+    shell.args(["--signal=KILL", "120", "bash", "-c"]).current_dir(&directory);
+    shell.env("SERVER", env!("CARGO_BIN_EXE_ringbolt-server")).env("PYTHON", python).env("no_proxy", "*");
+    let text = use_free_ports(text, &mut shell);
+    let blocks = blocks(&text);
+    assert!(blocks.iter().any(|block| block.language == "sh"), "the page has no commands");
+
+    let mut script = PRELUDE.to_owned();
+    for (index, block) in blocks.iter().enumerate() {
+        script += &format!("exec >>{index}.out 2>&1\n{}", block.commands());
+    }
+    let status = shell.arg(script).status().expect("timeout and bash are installed");
+    let output = |index| fs::read_to_string(directory.path().join(format!("{index}.out"))).ok();
+    let outputs: Vec<String> = (0..blocks.len()).map_while(output).collect();
+    if !status.success() {
+        let failed = blocks[outputs.len().saturating_sub(1)].body;
+        return Err(format!("{status} in:\n{failed}\noutput of the page:\n{}", outputs.concat()));
+    }
+
+    for (index, block) in blocks.iter().enumerate() {
+        if block.language == "toml" {
+            let parsed = Sources::defaults().add_toml(block.body, Path::new("example"));
+            parsed.map_err(|error| format!("{error:?}"))?;
+        } else if block.language == "text" {
+            let mut printed = outputs[index - 1].lines();
+            if !block.body.lines().all(|pattern| printed.any(|line| matches(pattern, line))) {
+                return Err(format!("expected:\n{}\nprinted:\n{}", block.body, outputs[index - 1]));
+            }
+        }
+    }
+    Ok(())
+}
