@@ -2,8 +2,8 @@
 //! again without sockets, to the same bytes.
 //!
 //! A shard is a function of its arguments and its events. The file holds both, and of what was answered a
-//! length and a digest. Payloads are left out unless they are asked for, secrets always: `docs/OPERATIONS.md`
-//! lists what a file still holds.
+//! length and a digest. Payloads are left out unless they are asked for, secrets always:
+//! `docs/operating/troubleshooting.md` lists what a file still holds.
 
 mod answers;
 mod batch;

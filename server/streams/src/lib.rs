@@ -2,7 +2,7 @@
 //!
 //! Each shard has one [`Streams`]. It is given messages, notes of other shards and results of disk
 //! operations, and acts through a [`Host`]. Every change of a stream is ordered, made durable, applied, and
-//! only then acknowledged. `docs/STREAMS.md` has the promises and the formats.
+//! only then acknowledged. See `docs/guides/streams.md` and `docs/reference/storage-format.md`.
 
 mod agenda;
 mod api;

@@ -3,7 +3,7 @@
 use super::peers::{Authority, ask, from, is_served, server};
 use std::io::Write;
 
-/// What docs/DELIVERY.md says to allow for each who sends in bulk.
+/// The allowance in docs/operating/deploy.md for each client that sends bulk data.
 const PUBLISHER_BYTES: usize = 512 << 10;
 /// Of messages to subjects in turn, which make no runs: a turn handles few of them.
 const PAIRS: usize = 8000;

@@ -116,7 +116,8 @@ fn a_broken_profile_is_refused_with_its_line() {
 
 #[test]
 fn the_guide_lists_every_value_as_it_ships() {
-    let guide = fs::read_to_string(sysctl_directory().join("../docs/TUNING.md")).expect("docs/TUNING.md");
+    let guide = fs::read_to_string(sysctl_directory().join("../docs/operating/tuning.md"))
+        .expect("docs/operating/tuning.md");
     let shipped = PROFILES.map(rows);
     let keys: BTreeSet<&String> = shipped.iter().flatten().map(|row| &row.0).collect();
     for key in keys {
@@ -126,11 +127,11 @@ fn the_guide_lists_every_value_as_it_ships() {
         };
         let cells = shipped.each_ref().map(cell);
         let line = format!("| `{key}` |{} |{} |{} |", cells[0], cells[1], cells[2]);
-        assert!(guide.contains(&line), "docs/TUNING.md has no line\n{line}");
+        assert!(guide.contains(&line), "docs/operating/tuning.md has no line\n{line}");
     }
     let rejected = fs::read_to_string(sysctl_directory().join("not-shipped.conf")).expect("not-shipped.conf");
     for key in rejected.lines().filter_map(|line| line.strip_prefix("not-shipped  ")) {
-        assert!(guide.contains(&format!("`{key}`")), "docs/TUNING.md does not speak of {key}");
+        assert!(guide.contains(&format!("`{key}`")), "docs/operating/tuning.md does not speak of {key}");
     }
 }
 
