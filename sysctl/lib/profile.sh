@@ -6,7 +6,7 @@
 #   #: source  who measured or recommends it
 #   #: name    short names for `explain` (optional)
 #   #: opt-in  when to ask for it; such a row is used only with --with KEY (optional)
-#   sysctl:net.core.somaxconn  raise-only  4096
+#   sysctl:net.core.somaxconn  raise-only  4096  # an optional comment
 #
 # The list of what is not shipped has the same comments (asked, instead, why, source) above "not-shipped KEY".
 
@@ -39,15 +39,35 @@ find_profile() {
     die "$EXIT_USAGE" "there is no profile $1: choose one of$names, or give the path of a file"
 }
 
+# Sets REPLY to the text of file $1, with LF line endings and without byte order marks or no-break spaces.
+read_text() {
+    local newlines
+    [[ -r $1 ]] || die "$EXIT_BROKEN" "$1: permission denied: make the file readable"
+    # read succeeds only if it finds the delimiter, a NUL byte.
+    if IFS= read -r -d '' REPLY <"$1"; then
+        [[ $REPLY != $'\xff\xfe'* && $REPLY != $'\xfe\xff'* ]] ||
+            die "$EXIT_BROKEN" "$1: the file is UTF-16 or UTF-32: save it as UTF-8"
+        newlines=${REPLY//[!$'\n']/}
+        die "$EXIT_BROKEN" "$1:$((${#newlines} + 1)): the line contains a NUL byte: save the file as UTF-8"
+    fi
+    REPLY=${REPLY//$'\xef\xbb\xbf'/}
+    REPLY=${REPLY//$'\xc2\xa0'/ }
+    REPLY=${REPLY//$'\r\n'/$'\n'}
+    REPLY=${REPLY//$'\r'/$'\n'}
+}
+
 # Appends the rows of file $1; $2 is the profile's name.
 load_rows() {
     local line field='' number=0
     local -a lines
     local -A text=()
-    mapfile -t lines <"$1"
+    read_text "$1"
+    mapfile -t lines <<<"$REPLY"
     for line in "${lines[@]}"; do
         number=$((number + 1))
-        if [[ $line =~ ^\#:\ ([a-z-]+)\ +(.+)$ ]]; then
+        line=${line#"${line%%[![:space:]]*}"}
+        line=${line%"${line##*[![:space:]]}"}
+        if [[ $line =~ ^\#:\ ([a-z-]+)[[:blank:]]+(.+)$ ]]; then
             field=${BASH_REMATCH[1]}
             [[ " ${ROW_FIELDS[*]} " == *" $field "* ]] ||
                 die "$EXIT_BROKEN" "$1:$number: #: $field is unknown: use one of ${ROW_FIELDS[*]}"
@@ -55,7 +75,7 @@ load_rows() {
         elif [[ $line =~ ^\#:\ \ +(.+)$ && -n $field ]]; then
             text[$field]+=" ${BASH_REMATCH[1]}"
         elif [[ $line != \#* && $line =~ [^[:space:]] ]]; then
-            add_row "$1:$number" "$2" "$line"
+            add_row "$1:$number" "$2" "${line%%[[:space:]]#*}"
             text=()
             field=''
         fi

@@ -7,6 +7,7 @@ mod host;
 mod interrupts;
 mod journal;
 mod output;
+mod profile_syntax;
 mod profiles;
 mod promise;
 mod released_data;
