@@ -18,7 +18,10 @@ impl Hosts {
     }
 
     /// Whether a `Host` header names this server. An address does: nobody can point one elsewhere.
-    pub(super) fn admit(&self, host: &[u8]) -> bool {
+    ///
+    /// Service names of Kubernetes and Compose are admitted if other hosts can reach the listener. Only the
+    /// local network can spoof such a name, and it can already connect by address.
+    pub(super) fn admit(&self, host: &[u8], is_exposed: bool) -> bool {
         let Ok(host) = std::str::from_utf8(host) else { return false };
         let name = without_port(host.trim());
         let name = name.strip_suffix('.').unwrap_or(name);
@@ -26,8 +29,22 @@ impl Hosts {
             name.rsplit('.').next().is_some_and(|last| last.eq_ignore_ascii_case("localhost"));
         under_localhost
             || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-            || self.names.iter().any(|known| known == "*" || known.eq_ignore_ascii_case(name))
+            || self.names.iter().any(|pattern| matches(pattern, name))
+            || is_exposed && is_service_name(name)
     }
+}
+
+/// `pattern` is a name, `*.suffix` or `*`.
+fn matches(pattern: &str, name: &str) -> bool {
+    let (pattern, name) = (pattern.to_ascii_lowercase(), name.to_ascii_lowercase());
+    pattern.strip_prefix('*').map_or(pattern == name, |suffix| name.ends_with(suffix))
+}
+
+/// Names that cannot be registered in public DNS. `SERVICE.NAMESPACE` can: `dev` is a top-level domain.
+fn is_service_name(name: &str) -> bool {
+    let is_label =
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    is_label || matches("*.svc", name) || matches("*.svc.cluster.local", name)
 }
 
 fn without_port(host: &str) -> &str {
@@ -56,7 +73,7 @@ mod tests {
             "metrics.example.org",
             "Metrics.Example.org.:9090",
         ] {
-            assert!(hosts.admit(host.as_bytes()), "{host}");
+            assert!(hosts.admit(host.as_bytes(), false), "{host}");
         }
         for host in [
             "",
@@ -69,9 +86,20 @@ mod tests {
             "x.metrics.example.org",
             "127.0.0.1@evil.example",
         ] {
-            assert!(!hosts.admit(host.as_bytes()), "{host}");
+            assert!(!hosts.admit(host.as_bytes(), true), "{host}");
         }
-        assert!(!hosts.admit(b"\xff"));
-        assert!(Hosts { names: vec!["*".to_owned()] }.admit(b"any.example"));
+        assert!(!hosts.admit(b"\xff", true));
+        assert!(Hosts { names: vec!["*".to_owned()] }.admit(b"any.example", false));
+    }
+
+    #[test]
+    fn service_names_are_admitted_unless_the_listener_is_on_loopback() {
+        let hosts = Hosts::default();
+        for host in ["nats:8222", "nats.dev.svc", "nats-0.nats.dev.svc.cluster.local.:8222"] {
+            assert!(hosts.admit(host.as_bytes(), true) && !hosts.admit(host.as_bytes(), false), "{host}");
+        }
+        for host in ["nats.dev", "nats.svc.example", "nats.dev.svc.cluster.local.example"] {
+            assert!(!hosts.admit(host.as_bytes(), true), "{host}");
+        }
     }
 }

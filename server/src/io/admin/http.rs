@@ -80,7 +80,7 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         _ => target,
     };
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let (path, query) = (path.to_owned(), query.to_owned());
+    let (path, query) = (clean(path), query.to_owned());
     let connection = value("connection").unwrap_or(b"");
     let asks_for = |token: &str| {
         let mut tokens = connection.split(|&byte| byte == b',');
@@ -108,6 +108,20 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         from_a_page,
         bearer,
     })
+}
+
+/// Resolves `//`, `.` and `..`, as nats-server does by a redirect. Access checks see only the result.
+fn clean(path: &str) -> String {
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => drop(segments.pop()),
+            name => segments.push(name),
+        }
+    }
+    segments.extend(path.ends_with('/').then_some(""));
+    format!("/{}", segments.join("/"))
 }
 
 pub(super) fn response(

@@ -35,6 +35,11 @@ const FAILURES_REPORTED_EVERY: Duration = Duration::from_secs(10);
 const HEARTBEAT: Duration = Duration::from_millis(50);
 /// Shutdown continues without the admin thread after this time.
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
+/// Pages that fail until the server has started.
+const NEED_READINESS: [&str; 3] = ["/healthz", "/readyz", "/jsz"];
+/// How long those pages wait for the start before they report that it is still in progress.
+const START_WAIT_MAX: Duration = Duration::from_secs(3);
+const START_POLL: Duration = Duration::from_millis(5);
 
 /// A running admin thread.
 #[derive(Debug)]
@@ -211,7 +216,12 @@ async fn converse(mut wire: Wire, caller: Caller, desk: &Desk, phase: &Cell<Phas
         let (answer, keep_alive) = match request {
             Parsed::Incomplete => return,
             Parsed::Bad(status) => {
-                let answer = (status, "text/plain", format!("status {status}\n"));
+                let problem = match status {
+                    413 => "request bodies are not accepted: use query parameters",
+                    431 => "the request has too many or too long headers",
+                    _ => "malformed HTTP request",
+                };
+                let answer = (status, "text/plain", format!("{problem}\n"));
                 (http::response(&answer, Method::Get, false, None), false)
             }
             Parsed::Request(Request { method: Method::Other, .. }) => {
@@ -240,9 +250,10 @@ async fn answer(request: &Request, caller: Caller, names: &[String], desk: &Desk
     let (state, query) = (&*desk.state, Query(&request.query));
     let path = within(&state.facts.base_path, &request.path);
     state.requests.count(path);
-    let elsewhere = request.host.as_ref().is_some_and(|host| !state.facts.hosts.admit(host));
-    if elsewhere && !SAID_TO_ANYBODY.contains(&path) {
-        return (421, TEXT, "this server has another name: see the setting admin_hosts\n".to_owned());
+    let unknown = request.host.as_ref().filter(|host| !state.facts.hosts.admit(host, state.facts.is_exposed));
+    if let Some(host) = unknown.filter(|_| !SAID_TO_ANYBODY.contains(&path)) {
+        let fix = "add its name to the admin_hosts setting (--admin-hosts NAME), or use an IP address";
+        return (421, TEXT, format!("host '{}' is not allowed: {fix}\n", host.escape_ascii()));
     }
     if is_for_operators(path) && request.from_a_page {
         return (403, TEXT, "not from a page: send the header Ringbolt-Admin\n".to_owned());
@@ -252,7 +263,12 @@ async fn answer(request: &Request, caller: Caller, names: &[String], desk: &Desk
     {
         return refusal;
     }
-    let answer = carry_out(request.method, path, &query, desk).await;
+    let was_starting = !state.ready.load(Ordering::Relaxed);
+    let mut answer = carry_out(request.method, path, &query, desk).await;
+    if was_starting && answer.0 >= 500 && NEED_READINESS.contains(&path) {
+        await_ready(state).await;
+        answer = carry_out(request.method, path, &query, desk).await;
+    }
     if is_for_operators(path) {
         let address = if let Caller::At(address) = caller { Some(address) } else { None };
         let about = ["id", "cid"].iter().find_map(|key| query.get(key));
@@ -262,6 +278,14 @@ async fn answer(request: &Request, caller: Caller, names: &[String], desk: &Desk
         state.post().audit(|| Event::new("admin.request", data));
     }
     answer
+}
+
+/// Client ports open before the shards run. A client that connects then waits, and so does a probe.
+async fn await_ready(state: &AdminState) {
+    let deadline = Instant::now() + START_WAIT_MAX;
+    while !state.ready.load(Ordering::Relaxed) && Instant::now() < deadline {
+        sleep(START_POLL).await;
+    }
 }
 
 async fn carry_out(method: Method, path: &str, query: &Query<'_>, desk: &Desk) -> Answer {

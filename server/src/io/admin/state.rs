@@ -49,6 +49,8 @@ pub struct AdminState {
     pub(super) facts: ServerFacts,
     settings: Mutex<Settings>,
     pub(super) started: SystemTime,
+    /// The same moment on the monotonic clock, for the uptime.
+    pub(super) running_since: Instant,
     pub(super) inquirer: Option<Box<dyn Inquire>>,
     /// All shards serve.
     pub ready: AtomicBool,
@@ -88,6 +90,7 @@ impl AdminState {
             facts,
             settings: Mutex::new(Settings::new(access, limits, digest)),
             started: SystemTime::now(),
+            running_since: Instant::now(),
             inquirer,
             ready: AtomicBool::new(false),
             draining: AtomicBool::new(false),

@@ -262,3 +262,39 @@ fn token() -> Option<AdminToken> {
     std::fs::write(&file, "0123456789abcdefghijklmn").expect("writes");
     AdminToken::load(file.path().to_owned()).ok()
 }
+
+#[test]
+fn probes_sent_during_startup_wait_for_it() {
+    for path in ["/healthz", "/readyz"] {
+        let mut state = state_of(Arc::default());
+        state.facts.health_is_readiness = true;
+        let state = Arc::new(state);
+        let handle = spawn(SocketAddr::from(([127, 0, 0, 1], 0)), Arc::clone(&state)).expect("a free port");
+        let mut probe = connect(&handle);
+        probe.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).expect("writes");
+        assert!(get(&handle, "/metrics").starts_with("HTTP/1.1 200 "), "other requests do not wait");
+        state.ready.store(true, Ordering::Relaxed);
+        let reply = std::io::read_to_string(probe).expect("a reply");
+        assert!(reply.starts_with("HTTP/1.1 200 "), "{reply}");
+        handle.stop();
+    }
+}
+
+#[test]
+fn paths_are_cleaned_before_routing_and_access_checks() {
+    let (handle, ..) = start();
+    for (path, status) in
+        [("//varz", 200), ("/a/.././varz", 200), ("//", 200), ("/healthz/..//dead-letters", 403)]
+    {
+        assert!(get(&handle, path).starts_with(&format!("HTTP/1.1 {status} ")), "{path}");
+    }
+    handle.stop();
+}
+
+#[test]
+fn uptime_ignores_wall_clock_steps() {
+    let mut state = state_of(Arc::default());
+    state.started -= Duration::from_secs(86_400);
+    let varz = super::nats::varz(&state);
+    assert!(!varz["uptime"].as_str().expect("text").contains('d'), "{varz}");
+}

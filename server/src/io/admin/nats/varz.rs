@@ -160,7 +160,7 @@ pub(super) fn page<'s>(state: &'s AdminState, jetstream: Value) -> Page<'s> {
         write_deadline: settings.write_deadline_nanos,
         start: time::rfc3339(started),
         now: time::rfc3339(now),
-        uptime: time::since(now.saturating_sub(started)),
+        uptime: time::since(state.running_since.elapsed().as_nanos() as u64),
         mem: resident_bytes(),
         cores: std::thread::available_parallelism().map_or(facts.cores, usize::from),
         gomaxprocs: facts.cores,
