@@ -3,9 +3,10 @@
 use super::power_cut::PowerCut;
 use crate::io::files::sync_folder_of;
 use ringbolt_streams::FileName;
+use rustix::fs::{Access, AtFlags, CWD, accessat};
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,8 +26,10 @@ pub struct Directory {
 impl Directory {
     /// Makes it, if it is not there, and locks it.
     pub(super) fn create(path: &Path) -> io::Result<Directory> {
+        let path = &locate(path);
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         let directory = Directory::lock(path)?;
+        directory.check_access(Access::WRITE_OK)?;
         if directory.list()?.is_empty() {
             // Whoever made the way here, perhaps a start that was cut off, may not have synced it.
             for folder in path.canonicalize()?.ancestors().filter(|folder| folder.parent().is_some()) {
@@ -44,6 +47,7 @@ impl Directory {
     }
 
     pub fn lock(path: &Path) -> io::Result<Directory> {
+        check_access(path, Access::READ_OK | Access::EXEC_OK)?;
         let file = File::open(path)?;
         if let Some(theirs) = [path, &path.join("jetstream")].into_iter().find_map(streams_of_nats_server) {
             return Err(io::Error::other(format!(
@@ -56,7 +60,15 @@ impl Directory {
             await_lock(&file, LOCK_TIME_MAX)?;
         }
         let power_cut = PowerCut::is_wanted().then(|| PowerCut::strike(path)).transpose()?;
-        Ok(Directory { path: path.to_owned(), file: Arc::new(file), power_cut })
+        let directory = Directory { path: path.to_owned(), file: Arc::new(file), power_cut };
+        directory.check_access(Access::READ_OK)?;
+        Ok(directory)
+    }
+
+    /// Recovery would take a file that it may not open for a damaged one, and a repair would discard it.
+    fn check_access(&self, access: Access) -> io::Result<()> {
+        check_access(&self.path, access)?;
+        store_files(&self.path).try_for_each(|file| check_access(&file, access))
     }
 
     /// The files of the store, with their lengths.
@@ -80,6 +92,45 @@ impl Directory {
         let system = rustix::fs::fstatvfs(&self.file).ok()?;
         system.f_blocks.checked_mul(system.f_frsize).filter(|&bytes| bytes > 0)
     }
+}
+
+/// `store_dir` gets `jetstream` appended and `streams_directory` does not, so a path is easily one level
+/// off. An existing store there is preferred to starting empty.
+fn locate(path: &Path) -> PathBuf {
+    let is_store = |path: &Path| store_files(path).next().is_some();
+    let above = path.parent().filter(|_| path.ends_with("jetstream")).map(Path::to_owned);
+    let mut neighbours = above.into_iter().chain([path.join("jetstream")]);
+    let Some(other) = neighbours.find(|other| is_store(other)) else { return path.to_owned() };
+    if is_store(path) {
+        tracing::warn!(
+            "Streams: using {}; a second store in {} is not served",
+            path.display(),
+            other.display()
+        );
+        return path.to_owned();
+    }
+    tracing::warn!("Streams: {} has no store; using the one in {}", path.display(), other.display());
+    other
+}
+
+fn store_files(path: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = path.read_dir().into_iter().flatten().flatten();
+    entries
+        .filter(|entry| entry.file_name().to_str().and_then(FileName::parse).is_some())
+        .map(|entry| entry.path())
+}
+
+fn check_access(path: &Path, access: Access) -> io::Result<()> {
+    if accessat(CWD, path, access, AtFlags::EACCESS) != Err(rustix::io::Errno::ACCESS) {
+        return Ok(());
+    }
+    let (file, user) = (path.metadata()?, rustix::process::geteuid().as_raw());
+    let fix = if file.uid() == user { "chmod -R u+rwX".to_owned() } else { format!("chown -R {user}") };
+    let (path, owner, mode) = (path.display(), file.uid(), file.mode() & 0o777);
+    let message = format!(
+        "permission denied for uid {user} on {path} (owner {owner}, mode {mode:03o}): run `{fix}` on the store"
+    );
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, message))
 }
 
 pub(super) fn await_lock(file: &File, patience: Duration) -> io::Result<()> {
