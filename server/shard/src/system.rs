@@ -23,7 +23,10 @@ pub fn service(bus: &Bus, account: AccountId, subject: &[u8]) -> Option<Service>
     if subject.starts_with(SERVER_INBOX.as_bytes()) {
         return (access.delegation != Delegation::None).then_some(Service::Inbox);
     }
-    let is_system = access.system_account? == account.0;
+    if access.system_account.is_none() && !access.has_default_system_account {
+        return None;
+    }
+    let is_system = access.system_account == Some(account.0);
     let asked = std::str::from_utf8(subject.strip_prefix(b"$SYS.REQ.")?).ok()?;
     match *asked.splitn(4, '.').collect::<Vec<&str>>() {
         ["USER", "INFO"] | ["ACCOUNT", "PING", "CONNZ"] => Some(Service::Own),

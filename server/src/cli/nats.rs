@@ -2,9 +2,9 @@
 
 use super::start::{Read, checked, config_errors, run, secured, sentence};
 use super::words::{EXIT_CONFIG, EXIT_HOST, complain, say};
-use crate::config::ConfigFile;
 use crate::config::nats::flags::{self, Action, Flags};
 use crate::config::nats::{self as nats_config, ThisProcess};
+use crate::config::{Config, ConfigError, ConfigFile, Origin, text};
 use crate::io::secrets;
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use rustix::process::{Pid, Signal, kill_process};
@@ -34,12 +34,12 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
         Err(errors) => return config_errors(&errors),
     };
     config.file = ConfigFile { path: flags.config.clone(), digest: options.digest.clone(), is_of_nats: true };
-    if !options.settings.iter().any(|(key, ..)| *key == "name") {
+    if matches!(sources.get("name"), Some((_, Origin::Default))) {
         config.server_name.clear();
     }
     let warnings = std::mem::take(&mut options.warnings);
     options.complete(&mut config);
-    if let Err(errors) = secured(&sources, &config, &config) {
+    if let Err(errors) = check_open(&config, &config).and_then(|()| secured(&sources, &config, &config)) {
         return config_errors(&errors);
     }
     if flags.action == Action::Test && !warnings.is_empty() {
@@ -53,6 +53,7 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
         return say(&format!("ringbolt-server: configuration {file} is valid{digest}\n"));
     }
     let read = Read::at_start(sources, &config);
+    let listening = &config;
     let reload = || {
         let (now, options, errors) = nats_config::sources(&flags, &ThisProcess);
         if options.says_nothing {
@@ -61,9 +62,15 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
         let (mut config, limits) = checked(&now, errors).map_err(|errors| sentence(&errors))?;
         config.file.digest.clone_from(&options.digest);
         options.complete(&mut config);
+        check_open(&config, listening).map_err(|errors| sentence(&errors))?;
         read.again(now, config, limits)
     };
     run(&config, &limits, &reload)
+}
+
+/// Like nats-server, this mode allows listeners without authentication, unless `open` is set to `no`.
+fn check_open(config: &Config, listening: &Config) -> Result<(), Vec<ConfigError>> {
+    if config.security.open { Ok(()) } else { config.check_exposure(listening) }
 }
 
 /// Every user of the host can read a command line.
@@ -107,11 +114,11 @@ fn signal_of(command: &str) -> Result<Signal, String> {
 fn pid_of(process: Option<&str>) -> Result<Pid, String> {
     let number = match process {
         Some(text) if text.bytes().all(|byte| byte.is_ascii_digit()) => text.to_owned(),
-        Some(path) => std::fs::read_to_string(path).map_err(|error| format!("pid file {path}: {error}"))?,
+        Some(path) => text::read(path.as_ref()).map_err(|error| format!("pid file {path}: {error}"))?,
         None => return only_server(),
     };
-    let number = number.trim().parse().ok().and_then(Pid::from_raw);
-    number.ok_or_else(|| "that is no process id".to_owned())
+    let number = number.trim().parse().ok().filter(|&number| number > 0).and_then(Pid::from_raw);
+    number.ok_or_else(|| format!("'{}' is neither a process id nor a pid file", process.unwrap_or_default()))
 }
 
 /// The one process of this program's name beside this one.
@@ -127,7 +134,7 @@ fn only_server() -> Result<Pid, String> {
         .filter(|pid| std::fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == own_name))
         .collect();
     match *found {
-        [pid] => Pid::from_raw(pid).ok_or_else(|| "that is no process id".to_owned()),
+        [pid] => Pid::from_raw(pid).ok_or_else(|| format!("{pid} is not a process id")),
         [] => Err("no server is running: name one with --signal CMD=PID".to_owned()),
         _ => Err(format!("several servers are running {found:?}: name one with --signal CMD=PID")),
     }

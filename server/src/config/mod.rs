@@ -17,6 +17,7 @@ mod read_tls;
 mod security;
 pub mod settings;
 pub mod sources;
+pub(crate) mod text;
 mod tls;
 mod values;
 mod websocket;

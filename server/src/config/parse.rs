@@ -218,6 +218,7 @@ impl<'s> Reader<'s> {
         let mut policies = Vec::new();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
             let (pattern, name) = part.rsplit_once('=').unwrap_or((part, ""));
+            let (pattern, name) = (pattern.trim(), name.trim());
             let policy = SlowConsumerPolicy::NAMES.iter().find(|(known, _)| *known == name);
             match (Pattern::new(pattern.as_bytes()), policy) {
                 (Ok(_), Some(&(_, policy))) => policies.push((pattern.to_owned(), policy)),
@@ -235,7 +236,10 @@ impl<'s> Reader<'s> {
     pub(super) fn hosts(&mut self, key: &str) -> Vec<String> {
         let hosts = self.list(key);
         let part_of_name = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
-        for name in hosts.iter().filter(|name| *name != "*" && !name.chars().all(part_of_name)) {
+        for name in hosts
+            .iter()
+            .filter(|name| *name != "*" && !name.strip_prefix("*.").unwrap_or(name).chars().all(part_of_name))
+        {
             self.fail(key, format!("'{name}' is no name of a host: write example.org,db.example.org, or *"));
         }
         hosts
@@ -333,23 +337,26 @@ fn size_text(bytes: usize) -> String {
     }
 }
 
+/// Parses `4096`, `64KiB`, `1Gi` or `1.5 GB`. A fraction needs a unit and is rounded down to whole bytes.
 pub(super) fn parse_size(text: &str) -> Option<usize> {
-    let digits =
-        text.len() - text.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '_').len();
-    let (number, unit) = text.split_at(digits);
-    let number: usize = number.replace('_', "").parse().ok()?;
-    let factor = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" | "kib" => 1 << 10,
-        "m" | "mib" => 1 << 20,
-        "g" | "gib" => 1 << 30,
-        "t" | "tib" => 1 << 40,
+    let text = text.trim().replace('_', "");
+    let unit = text.trim_start_matches(|next: char| next.is_ascii_digit() || next == '.');
+    let number = &text[..text.len() - unit.len()];
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let factor: u128 = match unit.trim().to_ascii_lowercase().as_str() {
+        "" | "b" if fraction.is_empty() => 1,
+        "k" | "ki" | "kib" => 1 << 10,
+        "m" | "mi" | "mib" => 1 << 20,
+        "g" | "gi" | "gib" => 1 << 30,
+        "t" | "ti" | "tib" => 1 << 40,
         "kb" => 1_000,
         "mb" => 1_000_000,
         "gb" => 1_000_000_000,
+        "tb" => 1_000_000_000_000,
         _ => return None,
     };
-    number.checked_mul(factor)
+    let scaled = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul(factor)?;
+    usize::try_from(scaled / 10u128.checked_pow(fraction.len() as u32)?).ok()
 }
 
 fn parse_duration(text: &str) -> Option<u64> {
@@ -371,7 +378,12 @@ mod tests {
         for (text, nanos) in [("5s", 5_000_000_000), ("10ms", 10_000_000), ("2m", 120_000_000_000)] {
             assert_eq!(parse_duration(text), Some(nanos), "{text}");
         }
-        assert_eq!(parse_size("many"), None);
+        for (text, bytes) in [("1Gi", 1 << 30), ("1.5 GiB", 3 << 29), ("0.1kb", 100), ("1.001Ki", 1025)] {
+            assert_eq!(parse_size(text), Some(bytes), "{text}");
+        }
+        for text in ["many", "1.500", "1,5GiB", "1.2.3GiB", ".GiB", "-1GiB"] {
+            assert_eq!(parse_size(text), None, "{text}");
+        }
         assert_eq!(parse_size("99999999999999999999"), None);
         assert_eq!(parse_duration("10"), None, "a time without a unit is ambiguous");
     }

@@ -28,7 +28,7 @@ impl Reader<'_> {
         for part in self.list(key) {
             let read = part
                 .rsplit_once('=')
-                .and_then(|(scope, text)| Some((place(&mut scoped, scope)?, amount(text)?)));
+                .and_then(|(scope, text)| Some((place(&mut scoped, scope.trim())?, amount(text.trim())?)));
             match read {
                 Some((place, amount)) => *place = amount as u64,
                 None => {

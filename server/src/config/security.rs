@@ -129,7 +129,7 @@ impl AdminToken {
 
     /// The token itself, for who is to show it.
     pub fn read(file: &Path) -> Result<Zeroizing<String>, String> {
-        let text = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
+        let text = super::text::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
         let token = Zeroizing::new(Zeroizing::new(text).trim().to_owned());
         if token.len() < TOKEN_BYTES_MIN || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(format!(

@@ -76,6 +76,12 @@ impl Sources {
 
     /// Adds a layer over what is there.
     pub fn set(&mut self, setting: &Setting, value: String, origin: Origin) {
+        let word = match value.to_ascii_lowercase().as_str() {
+            "true" | "yes" | "on" => switch_word(setting, true),
+            "false" | "no" | "off" => switch_word(setting, false),
+            _ => None,
+        };
+        let value = word.map_or(value, str::to_owned);
         self.values.insert(setting.key, (value, origin));
     }
 
@@ -89,8 +95,7 @@ impl Sources {
 
     pub fn add_file(&mut self, path: &Path) -> Result<(), Vec<ConfigError>> {
         let error = |message: String| vec![ConfigError { key: path.display().to_string(), message }];
-        let text = std::fs::read_to_string(path)
-            .map_err(|cause| error(format!("cannot be read ({cause}): name an existing TOML file")))?;
+        let text = super::text::read(path).map_err(|cause| error(format!("cannot be read: {cause}")))?;
         self.add_toml(&text, path)
     }
 
@@ -107,7 +112,7 @@ impl Sources {
                 errors.push(unknown(key, path.display()));
                 continue;
             };
-            match plain_text(value) {
+            match plain_text(setting, value) {
                 Some(text) => self.set(setting, text, Origin::File(path.to_owned())),
                 None => errors.push(ConfigError {
                     key: key.clone(),
@@ -185,19 +190,38 @@ fn is_of_service(key: &str, value: &str) -> bool {
         || behind_port.is_some_and(is_number)
 }
 
-fn plain_text(value: &toml::Value) -> Option<String> {
+/// The word that turns a setting on or off, if the setting has one.
+pub(super) fn switch_word(setting: &Setting, is_on: bool) -> Option<&'static str> {
+    let (on, off) = match setting.default {
+        "yes" | "no" => (Some("yes"), "no"),
+        "try" => (Some("try"), "off"),
+        "required" | "off" if setting.key.starts_with("tls_") => (Some("required"), "off"),
+        _ if setting.value.ends_with("|off") => (None, "off"),
+        _ => return None,
+    };
+    if is_on { on } else { Some(off) }
+}
+
+/// Whether an unquoted `1.3` or `1e6` is safe to accept. As a name or a path, `1.10` would lose a digit.
+pub(super) fn is_numeric(setting: &Setting) -> bool {
+    setting.default == "auto" || setting.default.starts_with(|first: char| first.is_ascii_digit())
+}
+
+fn plain_text(setting: &Setting, value: &toml::Value) -> Option<String> {
     match value {
         toml::Value::String(text) => Some(text.clone()),
         toml::Value::Integer(number) => Some(number.to_string()),
+        toml::Value::Float(number) if is_numeric(setting) => Some(number.to_string()),
+        toml::Value::Boolean(is_on) => switch_word(setting, *is_on).map(str::to_owned),
         toml::Value::Array(list) => {
-            let parts: Option<Vec<String>> = list.iter().map(plain_text).collect();
+            let parts: Option<Vec<String>> = list.iter().map(|value| plain_text(setting, value)).collect();
             parts.map(|parts| parts.join(","))
         }
         _ => None,
     }
 }
 
-fn unknown(key: &str, origin: impl fmt::Display) -> ConfigError {
+pub(super) fn unknown(key: &str, origin: impl fmt::Display) -> ConfigError {
     let bare = key.strip_prefix("RINGBOLT_").unwrap_or(key).to_lowercase();
     let closest = SETTINGS
         .iter()

@@ -47,6 +47,8 @@ pub struct Access {
     pub delegation: Delegation,
     /// Number of the account whose clients watch and steer the server.
     pub system_account: Option<u16>,
+    /// Clients may ask `$SYS.REQ` about their own user and account even without a `system_account`.
+    pub has_default_system_account: bool,
     /// There is an audit log.
     pub is_audited: bool,
     /// Native clients of other hosts may send secrets without TLS.
@@ -153,6 +155,7 @@ impl Default for Access {
             by_certificate: Ways::NONE,
             delegation: Delegation::None,
             system_account: None,
+            has_default_system_account: false,
             is_audited: false,
             auth_plaintext: false,
             given: Given { accounts: 1, users: 0 },

@@ -38,6 +38,8 @@ pub(super) struct Context<'f> {
     pub(super) jetstream: Option<Origin>,
     pub(super) store_directory: Option<PathBuf>,
     pub(super) settings: Vec<(&'static str, String, Origin)>,
+    /// From the `ringbolt` block. They override the rest of the file.
+    pub(super) own_settings: Vec<(&'static str, String, Origin)>,
     pub(super) errors: Vec<ConfigError>,
     /// What keeps no server from starting, and is no valid file to `-t`.
     pub(super) warnings: Vec<ConfigError>,

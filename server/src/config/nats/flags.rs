@@ -1,6 +1,6 @@
 //! The flags of nats-server: one dash or two, `=` or a blank before the value.
 
-use crate::config::settings::Setting;
+use crate::config::settings::{SETTINGS, Setting};
 use std::path::PathBuf;
 
 /// What the command line says.
@@ -87,43 +87,7 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
         "CMD[=PID]",
         "Tell a server: stop, quit, term, reopen, reload or ldm; PID is a number or a pid file",
     ),
-    (&["cores"], "LIST", "ringbolt: cores to pin shards to, one shard each: 0,1 or 0-3"),
-    (&["shards"], "N", "ringbolt: number of shards"),
-    (&["wait"], "MODE", "ringbolt: how a shard waits: latency, balanced or efficient"),
-    (&["turns"], "LENGTH", "ringbolt: how much a busy shard does at once: auto, short or long"),
-    (&["native"], "ADDR|off", "ringbolt: address of the native protocol (default off)"),
-    (&["admin_hosts"], "LIST", "ringbolt: names by which monitoring may be asked; *: any"),
-    (
-        &["admin_origins"],
-        "LIST",
-        "ringbolt: pages in browsers that may read monitoring: https://HOST; *: any",
-    ),
-    (
-        &["admin_token_file"],
-        "PATH",
-        "ringbolt: bearer token for dead letters, and monitoring beyond loopback",
-    ),
-    (&["auth_plaintext"], "yes|no", "ringbolt: native clients may send secrets without TLS"),
-    (&["messages_per_second_max"], "LIST", "ringbolt: connection=N,user=N,account=N,server=N"),
-    (&["bytes_per_second_max"], "LIST", "ringbolt: likewise, with sizes"),
-    (&["subscription_changes_per_second_max"], "N", "ringbolt: of a connection"),
-    (&["rate_burst"], "TIME", "ringbolt: what rates allow in this time may come at once (default 1s)"),
-    (&["rate_exceeded"], "POLICY", "ringbolt: pause (default), drop or close"),
-    (&["audit_file"], "PATH", "ringbolt: file for security events, as JSON lines"),
-    (&["audit_key_file"], "PATH", "ringbolt: key that vouches for its lines"),
-    (&["audit_full"], "POLICY", "ringbolt: count (default) lost events, or refuse new connections"),
-    (&["admin_reader_token_file"], "PATH", "ringbolt: bearer token that only reads monitoring"),
-    (&["admin_operators"], "LIST", "ringbolt: names in certificates of operators"),
-    (&["admin_readers"], "LIST", "ringbolt: names in certificates that only read monitoring"),
-    (&["proxy_trusted"], "LIST", "ringbolt: networks of proxies, for proxy_protocol and X-Forwarded-For"),
-    (&["trusted_addresses"], "LIST", "ringbolt: networks that are not limited by address (default *: all)"),
-    (&["tls_crl_file"], "PATH", "ringbolt: lists of clients' certificates that were revoked"),
-    (&["tls_watch"], "TIME|off", "ringbolt: how often to look for new certificates (default off)"),
-    (&["tls_handshake_threads"], "N|auto", "ringbolt: threads for handshakes (default auto: on free cores)"),
-    (&["core_dumps"], "yes|no", "ringbolt: whether a server with secrets may dump core (default no)"),
-    (&["capture_directory"], "PATH", "ringbolt: folder that each shard records itself to, for bug reports"),
-    (&["capture_bytes_max"], "SIZE", "ringbolt: length of a shard's capture (default 1GiB)"),
-    (&["capture_payloads"], "WORD", "ringbolt: lengths (default), or kept for payloads too"),
+    (&["log_filter"], "FILTER", "The ringbolt setting `log`: a level or a tracing filter"),
     (&["v", "version"], "", "Print the version"),
     (&["h", "help"], "", "Print this help"),
 ];
@@ -161,21 +125,21 @@ pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Flags, String> {
             }
             continue;
         }
-        let Some((names, shape, _)) = FLAGS.iter().find(|(names, ..)| names.contains(&name)) else {
-            return Err(format!("'{argument}' is not a flag of nats-server that ringbolt knows: see --help"));
+        let Some((canonical, shape)) = find(name) else {
+            return Err(format!("-{name} is neither a nats-server flag nor a ringbolt setting: see --help"));
         };
         let value = match (shape.is_empty(), given) {
-            (true, Some(value)) if names[0] == "js" => value,
+            (true, Some(value)) if canonical == "js" => value,
             (true, Some(value)) if value == "false" => continue,
             (true, _) => String::new(),
             (false, Some(value)) => value,
             (false, None) => arguments.next().ok_or_else(|| format!("-{name} wants {shape}"))?,
         };
-        if value.is_empty() && !["", "N", "PORT"].contains(shape) {
+        if value.is_empty() && !["", "N", "PORT"].contains(&shape) {
             // As if it were not there.
             continue;
         }
-        flags.set(names[0], name, value)?;
+        flags.set(canonical, name, value)?;
     }
     for (name, part) in not_supported {
         if !flags.ignore.iter().any(|ignored| ignored.eq_ignore_ascii_case(part)) {
@@ -183,6 +147,14 @@ pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Flags, String> {
         }
     }
     Ok(flags)
+}
+
+/// The canonical name of a flag and the shape of its value. Flags of nats-server take precedence.
+fn find(name: &str) -> Option<(&'static str, &'static str)> {
+    let name = name.replace('-', "_");
+    let flag = FLAGS.iter().find(|(names, ..)| names.contains(&name.as_str()));
+    flag.map(|(names, shape, _)| (names[0], *shape))
+        .or_else(|| Setting::find(&name).map(|setting| (setting.key, setting.value)))
 }
 
 pub fn help() -> String {
@@ -194,6 +166,12 @@ pub fn help() -> String {
         let names: Vec<String> = names.iter().map(|name| format!("-{name}")).collect();
         let left = format!("{} {shape}", names.join(", "));
         text += &format!("  {left:<36} {help}\n");
+    }
+    text += "\nEvery ringbolt setting is a flag too; `ringbolt-server --help` describes them. Settings are also\n\
+             read from a `ringbolt { KEY: VALUE }` block in the file, and from RINGBOLT_KEY variables.\n\
+             Flags override the file, and the file overrides the environment.\n\n";
+    for setting in SETTINGS.iter().filter(|setting| find(setting.key) == Some((setting.key, setting.value))) {
+        text += &format!("  -{} {}\n", setting.key, setting.value);
     }
     text
 }
@@ -214,6 +192,7 @@ impl Flags {
             "client_advertise" => setting("nats_advertise", value),
             "P" => setting("pid_file", value),
             "ports_file_dir" => setting("nats_ports_directory", value),
+            "log_filter" => setting("log", value),
             "l" => setting("log_file", value),
             "D" | "V" | "VV" | "DV" | "DVV" => {
                 self.debug |= canonical.contains('D');
@@ -283,7 +262,7 @@ mod tests {
     fn what_is_no_flag_is_named() {
         for (line, told) in [
             ("run", "'run' is not a flag"),
-            ("--jetstrem", "'--jetstrem' is not a flag of nats-server that ringbolt knows"),
+            ("--jetstrem", "-jetstrem is neither a nats-server flag nor a ringbolt setting"),
             ("--routes a", "-routes is not supported yet: remove it, or start with --ignore cluster"),
             ("-p", "-p wants PORT"),
             ("-p x", "-p wants a number, not 'x'"),

@@ -9,6 +9,7 @@ mod language;
 mod oidc;
 mod operator;
 mod options;
+mod own_settings;
 mod tls;
 mod trade;
 mod websocket;
@@ -17,7 +18,7 @@ pub use jetstream::temporary_store;
 pub use language::{Fault, Surroundings, ThisProcess};
 pub use options::NatsOptions;
 
-use super::settings::Setting;
+use super::settings::{SETTINGS, Setting};
 use super::{Config, ConfigError, Origin, Sources};
 use ringbolt_shard::Transport;
 
@@ -26,6 +27,7 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("native", "off"),
     ("nats", "0.0.0.0:4222"),
     ("admin", "off"),
+    ("open", "yes"),
     ("log_format", "nats"),
     ("ping_interval", "2m"),
     ("hello_timeout", "2s"),
@@ -46,13 +48,33 @@ pub fn sources(
     for &(key, value) in DEFAULTS {
         set(&mut sources, key, value.to_owned(), Origin::Default);
     }
-    let (options, errors) = options::read(flags, surroundings);
-    for (key, value, origin) in &options.settings {
+    for setting in SETTINGS {
+        if let Some(value) = surroundings.variable(&setting.environment()) {
+            sources.set(setting, value, Origin::Environment(setting.environment()));
+        }
+    }
+    let (options, mut errors) = options::read(flags, surroundings);
+    for (key, value, origin) in options.settings.iter().filter(|(.., origin)| *origin != Origin::Default) {
         set(&mut sources, key, value.clone(), origin.clone());
     }
     for (key, value, origin) in &options.websocket.tls {
         let own = sources.websocket_tls.get_or_insert_with(|| Box::new(Sources::defaults()));
         set(own, key, value.clone(), origin.clone());
+    }
+    // A revoked client must not get in through the WebSocket listener.
+    let revocations = sources.get("tls_crl_file").map(|(path, origin)| (path.to_owned(), origin.clone()));
+    if let (Some(own), Some((path, origin))) = (&mut sources.websocket_tls, revocations) {
+        set(own, "tls_crl_file", path, origin);
+    }
+    let access = &options.access;
+    let has_own_access = access.accounts().len() > 1
+        || !access.has_default_system_account
+        || [Transport::Tcp, Transport::WebSocket].into_iter().any(|transport| access.required(transport));
+    if has_own_access && sources.value("access_file").is_some_and(|path| !path.is_empty()) {
+        let message =
+            "conflicts with the users or accounts in nats.conf or the flags: keep them in one place";
+        errors
+            .push(sources.place(ConfigError { key: "access_file".to_owned(), message: message.to_owned() }));
     }
     (sources, options, errors)
 }
@@ -82,12 +104,16 @@ pub fn read_access_file(config: &mut Config) -> Result<(), Vec<ConfigError>> {
 impl NatsOptions {
     /// Adds what has no settings to what they come to.
     pub fn complete(self, config: &mut Config) {
-        config.admit(self.access, self.trust);
+        if config.security.access_file.is_none() {
+            config.admit(self.access, self.trust);
+        } else {
+            config.trust.tags.extend(self.trust.tags);
+        }
         if let Some(websocket) = &mut config.websocket {
             websocket.cookies = self.websocket.cookies;
             websocket.rules.headers = self.websocket.headers;
-            // As nats-server, which takes any path and subprotocol for its own.
-            websocket.rules.native = false;
+            // As nats-server, which takes any path and subprotocol for its own. The demo page is native.
+            websocket.rules.native &= websocket.demo;
         }
     }
 }

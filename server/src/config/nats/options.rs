@@ -6,7 +6,7 @@ use super::context::{Context, join, of_flag, origin};
 use super::flags::Flags;
 use super::language::{self, Entry, Node, Place, Surroundings, Value};
 use super::websocket::{self, WebSocketExtras};
-use super::{jetstream, oidc, operator, tls};
+use super::{jetstream, oidc, operator, own_settings, tls};
 use crate::authority::trust::Trust;
 use crate::config::{ConfigError, Origin};
 use ringbolt_shard::access::{Access, Credential, Delegation, Secret, User};
@@ -57,9 +57,6 @@ const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("trace_headers", Kind::Switch),
     ("disable_sublist_cache", Kind::Switch),
     ("no_sublist_cache", Kind::Switch),
-    ("no_system_account", Kind::Switch),
-    ("no_system", Kind::Switch),
-    ("no_sys_acc", Kind::Switch),
     ("prof_port", Kind::Number),
     ("prof_block_rate", Kind::Number),
     ("connect_error_reports", Kind::Number),
@@ -70,6 +67,9 @@ const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("server_metadata", Kind::Any),
     ("default_js_domain", Kind::Any),
 ];
+
+/// Keys of [`Context::entry`] that an access file may use.
+const ACCESS_FILE_KEYS: [&str; 3] = ["authorization", "accounts", "no_system_account"];
 
 /// What a key takes.
 #[derive(Clone, Copy)]
@@ -134,10 +134,12 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
         jetstream: None,
         store_directory: None,
         settings: Vec::new(),
+        own_settings: Vec::new(),
         errors: Vec::new(),
         warnings: Vec::new(),
     };
     let mut access = Access::default();
+    access.has_default_system_account = true;
     let mut listening = Listening::default();
     let (mut no_auth_user, mut system_account) = (None, None);
     let (mut says_nothing, mut digest) = (false, String::new());
@@ -157,7 +159,7 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
                         "oidc" if !entry.is_named => oidc::oidc(entry, surroundings, &mut context),
                         "no_auth_user" => no_auth_user = named(context.text(&entry.node)),
                         "system_account" | "system" => system_account = named(context.text(&entry.node)),
-                        key if flags.is_access_file && !["authorization", "accounts"].contains(&key) => {
+                        key if flags.is_access_file && !ACCESS_FILE_KEYS.contains(&key) => {
                             context.unknown(entry);
                         }
                         _ => context.entry(entry, &mut listening, &mut access),
@@ -273,6 +275,10 @@ impl Context<'_> {
             }
             "tls" | "allow_non_tls" => tls::entry(entry, self),
             "authorization" => authorization::authorization(node, access, self),
+            "no_system_account" | "no_system" | "no_sys_acc" => {
+                access.has_default_system_account = !self.flag(node)
+            }
+            "ringbolt" if !entry.is_named && !self.is_let_be(&key) => own_settings::block(entry, self),
             "jetstream" => jetstream::server(entry, self),
             "store_dir" | "storedir" => jetstream::store_directory(entry, self),
             "accounts" => authorization::accounts(node, access, self),
@@ -391,8 +397,10 @@ impl Context<'_> {
 
     /// Flags win over the file.
     fn flags_over(&mut self) {
+        self.settings.append(&mut self.own_settings);
         for (key, value, flag) in &self.flags.settings {
-            if *key == "tls_verify" && self.says(key) {
+            let current = self.settings.iter().rfind(|(other, ..)| other == key);
+            if flag == "tlsverify" && current.is_some_and(|(_, word, _)| word == "map") {
                 // The file may ask for more: that a certificate says who it is.
                 continue;
             }

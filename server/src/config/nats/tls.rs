@@ -1,6 +1,6 @@
 //! `tls { … }`: how clients' connections are protected.
 
-use super::context::{Context, of_flag};
+use super::context::Context;
 use super::language::{Entry, Node, Value};
 use crate::config::Origin;
 
@@ -23,9 +23,6 @@ pub(super) fn entry(entry: &Entry, context: &mut Context<'_>) {
 pub(super) fn apart(entry: &Entry, context: &mut Context<'_>) -> Vec<(&'static str, String, Origin)> {
     let others = std::mem::take(&mut context.settings);
     tls(entry, false, context);
-    // Who was revoked must not come in by the other listener.
-    let lists = context.flags.settings.iter().filter(|(key, ..)| *key == "tls_crl_file");
-    context.settings.extend(lists.map(|(key, path, flag)| (*key, path.clone(), of_flag(flag))));
     std::mem::replace(&mut context.settings, others)
 }
 

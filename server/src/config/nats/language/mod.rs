@@ -26,8 +26,7 @@ pub struct ThisProcess;
 
 impl Surroundings for ThisProcess {
     fn file(&self, path: &Path) -> std::io::Result<String> {
-        // Comments come in any encoding.
-        std::fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+        crate::config::text::read_lossy(path)
     }
 
     fn variable(&self, name: &str) -> Option<String> {
@@ -43,8 +42,8 @@ pub fn read(path: &Path, surroundings: &dyn Surroundings) -> Result<Vec<Entry>, 
 /// An included file is read by itself: it does not know the variables of others, and gives them its own.
 fn read_file(path: &Path, surroundings: &dyn Surroundings, depth: usize) -> Result<Vec<Entry>, Fault> {
     let text = surroundings.file(path).map_err(|error| Fault {
-        place: Place { file: path.to_owned(), line: 1 },
-        message: format!("cannot be read ({error})"),
+        place: Place { file: path.to_owned(), line: 0 },
+        message: format!("cannot be read: {error}"),
     })?;
     let mut scopes = Blocks { surroundings, depth, open: vec![Vec::new()] };
     Reader::new(&text, path, 1).file(&mut scopes)?;

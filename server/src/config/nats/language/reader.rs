@@ -37,10 +37,8 @@ pub(super) struct Reader<'t> {
 }
 
 impl<'t> Reader<'t> {
-    /// A text ends before a NUL.
     pub(super) fn new(text: &'t str, file: &'t Path, line: usize) -> Reader<'t> {
-        let rest = text.split('\0').next().unwrap_or_default();
-        Reader { rest, line, file, nesting: 0 }
+        Reader { rest: text, line, file, nesting: 0 }
     }
 
     /// Everything up to the end of the text, into the innermost scope.
@@ -68,6 +66,16 @@ impl<'t> Reader<'t> {
 
     fn fault(&self, message: impl Into<String>) -> Fault {
         Fault { place: self.place(), message: message.into() }
+    }
+
+    /// Only comments may be in another encoding: a name, password or subject would silently change.
+    fn check_encoding(&self, text: &str) -> Result<(), Fault> {
+        if text.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(
+                self.fault("this line is not UTF-8 (Latin-1 or Windows-1252?): save the file as UTF-8")
+            );
+        }
+        Ok(())
     }
 
     fn advance(&mut self, bytes: usize) {
@@ -108,6 +116,7 @@ impl<'t> Reader<'t> {
         let place = self.place();
         let is_quoted = self.rest.starts_with(['"', '\'']);
         let key = if is_quoted { self.quoted_key()? } else { self.key()? };
+        self.check_encoding(&key)?;
         if !is_quoted && key.eq_ignore_ascii_case("include") && self.rest.starts_with(char::is_whitespace) {
             return self.include(within, scopes);
         }
@@ -218,6 +227,9 @@ impl<'t> Reader<'t> {
                 }
             }
         };
+        if let Value::Text(text) = &value {
+            self.check_encoding(text)?;
+        }
         self.nesting -= 1;
         Ok(Node { key: String::new(), place, value })
     }

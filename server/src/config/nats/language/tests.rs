@@ -141,7 +141,7 @@ fn what_is_wrong_is_said_with_its_line() {
         ("a: $TWO", "a.conf:1: in $TWO: expected the end of the line"),
         ("a: $SELF", "more than 16 variables name one another"),
         ("x: 1\ninclude x.conf", "x.conf:1: the variable $x is set neither"),
-        ("include nothing.conf", "nothing.conf:1: cannot be read"),
+        ("include nothing.conf", "nothing.conf: cannot be read"),
         ("include a.conf", "more than 16 files include one another"),
         ("a: (\nb", "a ')' on a line of its own is missing"),
     ] {
