@@ -1,6 +1,6 @@
 //! Tokens of an OpenID Connect provider (RFC 7519), by its published keys (RFC 7517).
 
-use super::token::{Fault, SECOND};
+use super::token::{Fault, SECOND, without_newline};
 use super::trust::Oidc;
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation};
@@ -38,6 +38,7 @@ impl Keys {
 
     /// The claims of a token that one of them has signed.
     pub fn verify(&self, token: &str) -> Result<Value, Fault> {
+        let token = without_newline(token);
         let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is no JWT")?;
         let named =
             self.0.iter().find(|(id, ..)| *id == header.kid || header.kid.is_none() && self.0.len() == 1);
@@ -67,10 +68,15 @@ pub fn holder<'c>(claims: &'c Value, settings: &Oidc, now: u64) -> Result<(&'c s
         .ok_or("the token has expired, or is not valid yet")?;
     let named =
         claims.get(&settings.claim).or_else(|| claims.pointer(&settings.claim)).unwrap_or(&Value::Null);
+    // Only scopes are space-separated (RFC 8693, 4.2): the group "not admin" must not match the role "admin".
+    let is_scope = matches!(settings.claim.rsplit('/').next(), Some("scope" | "scp"));
+    let scopes = named.as_str().filter(|_| is_scope).unwrap_or_default();
     let role = settings
         .roles
         .iter()
-        .position(|role| has(named, &role.name))
+        .position(|role| {
+            has(named, &role.name) || scopes.split_ascii_whitespace().any(|scope| scope == role.name)
+        })
         .ok_or("the token names no role of the settings")?;
     Ok((
         claims["sub"].as_str().filter(|name| !name.is_empty()).ok_or("the token names nobody")?,

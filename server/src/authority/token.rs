@@ -71,6 +71,7 @@ impl<K: Kind> Token<K> {
 /// The claims of a token that its issuer has signed, as version 2 has them.
 pub fn verified(text: &str) -> Result<Value, Fault> {
     const MALFORMED: Fault = "the JWT is malformed";
+    let text = without_newline(text);
     let parts: Vec<&str> = text.splitn(4, '.').collect();
     let (&[header, body, signature], true) = (&*parts, text.len() <= TOKEN_BYTES_MAX) else {
         return Err(MALFORMED);
@@ -96,6 +97,11 @@ pub fn verified(text: &str) -> Result<Value, Fault> {
     let is_signed =
         claims["iss"].as_str().is_some_and(|issuer| verifies(issuer, signed.as_bytes(), &signature));
     is_signed.then_some(claims).ok_or("the signature of the JWT is wrong")
+}
+
+/// Clients often send a token as they read it from a file, with its line ending.
+pub(super) fn without_newline(text: &str) -> &str {
+    text.trim_end_matches(['\r', '\n'])
 }
 
 /// Names count whatever their case, and a member that is null is absent: nsc writes such.
@@ -151,7 +157,7 @@ pub fn sign(key: &KeyPair, message: &[u8]) -> String {
 
 /// The signature is base64 in the alphabet for URLs or the other one, padded or not: clients differ.
 pub fn is_signed(key: &str, message: &[u8], signature: &str) -> bool {
-    let plain = signature.trim_end_matches('=').replace('+', "-").replace('/', "_");
+    let plain = without_newline(signature).trim_end_matches('=').replace('+', "-").replace('/', "_");
     BASE64_URL_SAFE_NO_PAD.decode(plain).is_ok_and(|signature| verifies(key, message, &signature))
 }
 

@@ -1,7 +1,7 @@
 //! The file of the audit log, and that of its key. A line that cannot be written whole has never been.
 
 use crate::audit::{Chain, State};
-use crate::config::Audit;
+use crate::config::{Audit, text};
 use crate::io::files::{self, named};
 use std::fs::File;
 use std::io::{self, Write};
@@ -23,7 +23,7 @@ impl AuditFile {
         // The file itself is replaced, not a link to it: that would leave the first key here.
         let key_file = settings.key_file.canonicalize().map_err(named(&settings.key_file))?;
         let mut file = append_to(&settings.file).map_err(named(&settings.file))?;
-        let text = Zeroizing::new(std::fs::read_to_string(&key_file).map_err(named(&key_file))?);
+        let text = Zeroizing::new(text::read(&key_file).map_err(named(&key_file))?);
         let state = State::read(&text).map_err(named(&key_file))?;
         files::replace(&key_file, &text).map_err(named(&key_file))?;
         let last = last_line(&mut file).map_err(named(&settings.file))?;

@@ -21,10 +21,13 @@ const WARNINGS: usize = 10;
 pub(super) fn run(mut authority: Authority, errands: &Tray<Errand>, state: &AdminState) {
     let (post, started) = (state.post(), Instant::now());
     let (mut fetcher, mut warnings) = (Fetcher::new(post), [const { Seldom::new(PATIENCE_MAX) }; WARNINGS]);
+    let mut failed_fetches = Vec::new();
     loop {
         let due = authority.due().map(|due| Duration::from_nanos(due.saturating_sub(unix_nanos())));
-        let (input, _done) = errands
-            .take(due.map_or(Duration::MAX, |due| due.min(PATIENCE_MAX)))
+        let (input, _done) = failed_fetches
+            .pop()
+            .map(|input| (input, None))
+            .or_else(|| errands.take(due.map_or(Duration::MAX, |due| due.min(PATIENCE_MAX))))
             .unwrap_or((Input::Tick, None));
         if let Input::Settings(settings) = &input {
             fetcher.watch_keys(settings.trust.oidc.clone());
@@ -43,7 +46,7 @@ pub(super) fn run(mut authority: Authority, errands: &Tray<Errand>, state: &Admi
                 Output::ToAll(decree) => {
                     (0..post.shards() as ShardId).for_each(|shard| post.decree(shard, decree.clone()));
                 }
-                Output::Fetch { account, url } => fetcher.fetch(account, url),
+                Output::Fetch { account, url } => failed_fetches.extend(fetcher.fetch(account, url)),
                 Output::Account { change, number, key, name, issuer } => {
                     state.change_account(number, &key, (change != Change::Deleted).then_some(&name));
                     let kind = match change {

@@ -3,6 +3,7 @@
 use crate::authority::token::is_key;
 use crate::authority::trust::Directory;
 use crate::authority::{Charter, Store};
+use crate::config::text;
 use crate::io::clock::unix_nanos;
 use crate::io::files::{self, named};
 use std::io::ErrorKind;
@@ -49,7 +50,7 @@ impl Folder {
 
 impl Store for Folder {
     fn load(&self, key: &str) -> Result<Option<String>, String> {
-        match std::fs::read_to_string(self.path(key)) {
+        match text::read(&self.path(key)) {
             Ok(_) if self.0.ttl_nanos > 0 && self.age(key) > Duration::from_nanos(self.0.ttl_nanos) => {
                 Ok(None)
             }

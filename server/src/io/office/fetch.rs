@@ -4,12 +4,15 @@
 use crate::authority::token::TOKEN_BYTES_MAX;
 use crate::authority::trust::Oidc;
 use crate::authority::{Input, Keys};
+use crate::config::text;
 use crate::io::post::Post;
 use crate::io::tls::https_client;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender, TryRecvError};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::Builder;
 use std::time::Duration;
 
+const NO_THREAD: &str = "cannot start a thread: raise the process limit (ulimit -u, pids.max)";
 const THREADS: usize = 4;
 /// As nats-server.
 const FETCH_TIME_MAX: Duration = Duration::from_millis(1900);
@@ -29,25 +32,32 @@ impl Fetcher<'_> {
         Fetcher { post, accounts: None, doubts: None }
     }
 
-    pub fn fetch(&mut self, account: String, url: String) {
-        let accounts = self.accounts.get_or_insert_with(|| {
+    /// Starts a fetch. If it cannot, returns the failure: the caller's thread cannot wait on its own queue.
+    pub fn fetch(&mut self, account: String, url: String) -> Option<Input> {
+        self.accounts = self.accounts.take().or_else(|| {
             let (sender, wanted) = mpsc::channel();
             let wanted = Arc::new(Mutex::new(wanted));
-            for _ in 0..THREADS {
+            let started = (0..THREADS).map_while(|_| {
                 let (wanted, post) = (Arc::clone(&wanted), Arc::clone(self.post));
-                std::thread::spawn(move || fetch_accounts(&wanted, &post));
-            }
-            sender
+                Builder::new().name("resolver".to_owned()).spawn(move || fetch_accounts(&wanted, &post)).ok()
+            });
+            (started.count() > 0).then_some(sender)
         });
-        accounts.send((account, url)).expect("the threads end with this");
+        match &self.accounts {
+            Some(accounts) => accounts.send((account, url)).expect("the threads outlive the sender"),
+            None => return Some(Input::Fetched(account, Err(NO_THREAD.to_owned()))),
+        }
+        None
     }
 
     /// Reads the keys of this provider from now on, and those of no other.
     pub fn watch_keys(&mut self, provider: Option<Oidc>) {
-        self.doubts = provider.map(|provider| {
+        self.doubts = provider.and_then(|provider| {
             let ((sender, doubts), post) = (mpsc::sync_channel(1), Arc::clone(self.post));
-            std::thread::spawn(move || fetch_keys(&provider, &doubts, &post));
-            sender
+            let thread =
+                Builder::new().name("jwks".to_owned()).spawn(move || fetch_keys(&provider, &doubts, &post));
+            thread.inspect_err(|error| tracing::error!("oidc: {NO_THREAD}, then reload ({error})")).ok()?;
+            Some(sender)
         });
     }
 
@@ -57,28 +67,36 @@ impl Fetcher<'_> {
 }
 
 fn fetch_accounts(wanted: &Mutex<Receiver<(String, String)>>, post: &Post) {
-    let client = https_client(FETCH_TIME_MAX);
+    let mut client = None;
     let next = || wanted.lock().unwrap_or_else(PoisonError::into_inner).recv();
     while let Ok((account, url)) = next() {
-        post.submit(Input::Fetched(account, get(&client, &url)));
+        // All URLs have the same host: changing the resolver needs a restart.
+        let client = client.get_or_insert_with(|| https_client(&url, FETCH_TIME_MAX));
+        post.submit(Input::Fetched(account, get(client, &url)));
     }
 }
 
 /// Those that were read last stay while none can be.
 fn fetch_keys(provider: &Oidc, doubts: &Receiver<()>, post: &Post) {
-    let client = provider.is_remote().then(|| https_client(KEYS_TIME_MIN));
+    let client = provider.is_remote().then(|| https_client(&provider.jwks, KEYS_TIME_MIN));
     loop {
         let text = match &client {
             Some(client) => get(client, &provider.jwks).and_then(|text| text.ok_or("not found".to_owned())),
-            None => std::fs::read_to_string(&provider.jwks).map_err(|error| error.to_string()),
+            None => text::read(provider.jwks.as_ref()).map_err(|error| error.to_string()),
         };
         if doubts.try_recv() == Err(TryRecvError::Disconnected) {
             return;
         }
         let patience = match text.and_then(|text| Ok(Keys::read(&text)?)) {
+            // An empty reply is a provider outage. An emptied local file withdraws the keys on purpose.
+            Ok(keys) if keys.is_empty() && provider.is_remote() => {
+                tracing::warn!("oidc: the jwks URL returned no signing key; keeping the previous keys");
+                Duration::ZERO
+            }
             Ok(keys) => {
+                let patience = if keys.is_empty() { Duration::ZERO } else { KEYS_TIME_MAX };
                 post.submit(Input::Keys(provider.jwks.clone(), keys));
-                KEYS_TIME_MAX
+                patience
             }
             Err(why) => {
                 tracing::warn!("oidc: the keys of the provider cannot be read: {why}");
@@ -98,9 +116,9 @@ fn get(client: &ureq::Agent, url: &str) -> Result<Option<String>, String> {
         return Err("redirects are not followed".to_owned());
     }
     match answer
-        .and_then(|mut answer| answer.body_mut().with_config().limit(TOKEN_BYTES_MAX as u64).read_to_string())
+        .and_then(|mut answer| answer.body_mut().with_config().limit(TOKEN_BYTES_MAX as u64).read_to_vec())
     {
-        Ok(text) => Ok(Some(text)),
+        Ok(body) => text::decode(&body).map(Some).map_err(|error| error.to_string()),
         Err(ureq::Error::StatusCode(404)) => Ok(None),
         Err(ureq::Error::BadUri(_)) => Err("the URL is malformed".to_owned()),
         Err(error) => Err(error.to_string()),

@@ -1,6 +1,7 @@
 //! Who may sign clients' certificates. rustls takes of a trusted certificate only its name and key, and of
 //! none its key usage; nats-server holds each to what it says of itself, and files rely on that.
 
+use super::explain::webpki_cause;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
-/// Refuses some of what `inner` accepts.
+/// Applies these checks on top of `inner`, and admits a certificate that is itself in the CA file.
 #[derive(Debug)]
 pub struct Authorities {
     inner: Arc<dyn ClientCertVerifier>,
@@ -56,6 +57,25 @@ impl Authorities {
     }
 }
 
+fn is_about_chain(error: &CertificateError) -> bool {
+    *error == CertificateError::UnknownIssuer
+        || webpki_cause(error) == Some(&webpki::Error::CaUsedAsEndEntity)
+}
+
+/// A certificate that is itself in the CA file needs no chain. Revocation is checked after the handshake.
+fn verify_listed(certificate: &[u8], now: UnixTime) -> Result<ClientCertVerified, CertificateError> {
+    let (_, own) = X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    let usage = own.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
+    match now.as_secs() as i64 {
+        now if now < own.validity().not_before.timestamp() => Err(CertificateError::NotValidYet),
+        now if now > own.validity().not_after.timestamp() => Err(CertificateError::Expired),
+        _ if usage.is_none_or(|usage| usage.value.any || usage.value.client_auth) => {
+            Ok(ClientCertVerified::assertion())
+        }
+        _ => Err(CertificateError::InvalidPurpose),
+    }
+}
+
 impl ClientCertVerifier for Authorities {
     fn verify_client_cert(
         &self,
@@ -63,14 +83,20 @@ impl ClientCertVerifier for Authorities {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.inner.verify_client_cert(own, intermediates, now)?;
+        let is_listed = self.trusted.iter().any(|trusted| **trusted == **own);
+        let verified = match self.inner.verify_client_cert(own, intermediates, now) {
+            Err(Error::InvalidCertificate(cause)) if is_listed && is_about_chain(&cause) => {
+                return Ok(verify_listed(own, now)?);
+            }
+            verified => verified?,
+        };
         let reaches = |power: &Option<Power>, below: usize| {
             let power = power.as_ref().filter(|power| power.unix_seconds.contains(&(now.as_secs() as i64)));
             power.is_some_and(|power| below <= power.intermediates_max)
         };
         let is_any_path_good = self.powers.iter().all(|power| reaches(power, intermediates.len()))
             && intermediates.iter().all(|one| Power::of(one).is_some());
-        if is_any_path_good || self.trusted.iter().any(|trusted| **trusted == **own) {
+        if is_any_path_good || is_listed {
             return Ok(verified);
         }
         let is_good = |path: &VerifiedPath<'_>| {

@@ -1,6 +1,7 @@
 //! TLS as a layer of a connection: when it begins, how long that may take, and what comes instead of it.
 
 use super::engine::{Engine, Progress};
+use super::explain::handshake_error;
 use super::peer::{self, Fingerprint};
 use super::protection::Protection;
 use super::terms::Terms;
@@ -144,7 +145,7 @@ impl TlsLayer {
             engine.feed(received, &mut into.plain, &mut into.answer)
         };
         match fed {
-            Err(error) => self.fail(error.to_string(), into),
+            Err(error) => self.fail(handshake_error(&error, &self.terms.settings), into),
             Ok(Progress::Handshaking) => Next::Peer,
             Ok(Progress::Ended) if engine.is_handshaking() => self.fail("the peer gave up", into),
             Ok(progress) => self.finish(progress, into),

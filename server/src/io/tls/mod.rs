@@ -2,9 +2,11 @@
 
 mod authorities;
 mod engine;
+mod explain;
 mod layer;
 mod outbound;
 mod peer;
+mod pem;
 mod protection;
 mod protections;
 mod terms;

@@ -1,12 +1,13 @@
 //! What the settings about TLS come to: certificates, keys and whom to trust, read and checked as a whole.
 
 use super::authorities::Authorities;
+use super::explain::certificate_problem;
 use super::peer::{self, Fingerprint};
+use super::pem::{self, Kind};
 use crate::config::{ClientCertificates, ConfigError, TlsSettings, TlsVersion};
 use ringbolt_shard::{Shown, Tls};
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{
@@ -22,7 +23,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
-use zeroize::Zeroizing;
 
 /// Before its certificate ends, whoever runs the server is told of it.
 const ENDS_SOON_SECONDS: i64 = 14 * 24 * 3600;
@@ -77,6 +77,7 @@ impl Terms {
             advise(&certified, certificate, key, &mut advice);
             keys.push(Arc::new(certified));
         }
+        advise_of_unused_blocks(settings, &mut advice);
         let not_after_seconds = keys.iter().filter_map(|key| not_after(key)).min().unwrap_or_default();
         let verifier = match settings.clients {
             ClientCertificates::Unasked => WebPkiClientVerifier::no_client_auth(),
@@ -230,14 +231,19 @@ fn certified_key(
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, ConfigError> {
     let chain = certificates("tls_cert_file", certificate)?;
-    let in_key = |message: String| wrong("tls_key_file", format!("{}: {message}", key.display()));
-    let der = PrivateKeyDer::from_pem_slice(&Zeroizing::new(read("tls_key_file", key)?))
-        .map_err(|_| in_key("there is no private key in it, in PEM".to_owned()))?;
+    let in_key = in_file("tls_key_file", key);
+    let der: PrivateKeyDer<'_> = pem::read(key, Kind::PrivateKey, |_| true).map_err(&in_key)?.swap_remove(0);
     CertifiedKey::from_der(chain, der, provider).map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => {
-            in_key(format!("it is not the key of {}", certificate.display()))
+        rustls::Error::InconsistentKeys(_) => in_key(format!(
+            "the key does not match {}: the server's own certificate must come first in that file",
+            certificate.display()
+        )),
+        rustls::Error::InvalidCertificate(cause) => {
+            in_file("tls_cert_file", certificate)(format!("the certificate {}", certificate_problem(&cause)))
         }
-        error => in_key(error.to_string()),
+        _ => in_key(
+            "the key is damaged or unsupported: use ECDSA, Ed25519, or RSA with 2048 bits or more".into(),
+        ),
     })
 }
 
@@ -258,37 +264,53 @@ fn verifier(
     let anchors = roots.roots.clone();
     let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider));
     if let Some(path) = &settings.crl_file {
-        let pem = read("tls_crl_file", path)?;
-        let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(&pem).collect();
-        let lists = lists.ok().filter(|lists| !lists.is_empty());
-        let lists = lists.ok_or_else(|| {
-            wrong(
-                "tls_crl_file",
-                format!("{}: there is no list of revoked certificates in it, in PEM", path.display()),
-            )
-        })?;
-        for list in &lists {
-            let damaged = || wrong("tls_crl_file", format!("{}: a list in it is damaged", path.display()));
-            revoked.extend(peer::revoked(list).ok_or_else(damaged)?);
-        }
+        let is_intact = |list: &CertificateRevocationListDer<'_>| peer::revoked(list).is_some();
+        let lists =
+            pem::read(path, Kind::RevocationList, is_intact).map_err(in_file("tls_crl_file", path))?;
+        revoked.extend(lists.iter().filter_map(|list| peer::revoked(list)).flatten());
         builder = builder.with_crls(lists);
     }
     if !settings.clients.are_required() {
         builder = builder.allow_unauthenticated();
     }
-    let inner = builder.build().map_err(|error| wrong("tls_crl_file", error.to_string()))?;
+    let inner = builder.build().map_err(|error| {
+        let path = settings.crl_file.as_ref().unwrap_or(path);
+        in_file("tls_crl_file", path)(format!("{error}: issue a version 2 CRL with a CRL number"))
+    })?;
     Ok(Arc::new(Authorities::new(inner, provider.signature_verification_algorithms.all, trusted, anchors)))
 }
 
 fn certificates(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
-    let pem = read(key, path)?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    let found = found.ok().filter(|found| !found.is_empty());
-    found.ok_or_else(|| wrong(key, format!("{}: there is no certificate in it, in PEM", path.display())))
+    pem::read(path, Kind::Certificate, |der| peer::not_after(der).is_some()).map_err(in_file(key, path))
 }
 
-fn read(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
-    std::fs::read(path).map_err(|error| wrong(key, format!("{}: {error}", path.display())))
+/// Warns about each PEM block that no setting reads. One file may serve several settings.
+fn advise_of_unused_blocks(settings: &TlsSettings, advice: &mut Vec<String>) {
+    for path in settings.files() {
+        let has_certificates = settings.ca_file.as_ref() == Some(path)
+            || settings.certificates.iter().any(|(certificate, _)| certificate == path);
+        let mut wants_key = settings.certificates.iter().any(|(_, key)| key == path);
+        for block in pem::blocks(path).unwrap_or_default() {
+            let reason = match block.kind() {
+                Some(Kind::Certificate) if !has_certificates => "move it to tls_cert_file or tls_ca_file",
+                Some(Kind::PrivateKey) if !std::mem::take(&mut wants_key) => {
+                    "only the first key in tls_key_file is used"
+                }
+                Some(Kind::RevocationList) if settings.crl_file.as_ref() != Some(path) => {
+                    "move it to tls_crl_file"
+                }
+                // `openssl ecparam -genkey` writes these before the key, which repeats them.
+                None if block.label != "EC PARAMETERS" => "convert it with openssl, or remove it",
+                _ => continue,
+            };
+            let (path, label, line) = (path.display(), block.label.escape_debug(), block.line);
+            advice.push(format!("{path}: the {label} block at line {line} is ignored: {reason}"));
+        }
+    }
+}
+
+fn in_file(key: &str, path: &Path) -> impl Fn(String) -> ConfigError {
+    move |message| wrong(key, format!("{}: {message}", path.display()))
 }
 
 fn wrong(key: &str, message: String) -> ConfigError {
