@@ -56,7 +56,7 @@ impl State {
     /// An error has nothing of the text.
     pub fn read(text: &str) -> Result<State, &'static str> {
         serde_json::from_str(text)
-            .map_err(|_| "it is no audit key: make one with `ringbolt-server keys new audit FILE`")
+            .map_err(|_| "not an audit key: create one with `ringbolt-server keys new audit FILE`")
     }
 
     pub fn text(&self) -> zeroize::Zeroizing<String> {

@@ -46,7 +46,7 @@ impl Event {
                 ("access.denied", json!({ "action": action, "subject": subject }))
             }
             Happening::Limited(scope) => {
-                ("limit.reached", json!({ "why": format!("the rate of the {scope}") }))
+                ("limit.reached", json!({ "why": format!("{scope} rate limit exceeded") }))
             }
             Happening::Closed(Expired | AccountExpired) => ("auth.expired", json!({})),
             Happening::Closed(Revoked | Disowned) => ("auth.revoked", json!({})),

@@ -58,26 +58,30 @@ impl Verifier {
     /// Takes the next line. An error says what is wrong with it, or before it; later ones can be checked all
     /// the same.
     pub fn line(&mut self, text: &str) -> Result<(), String> {
-        let line: Line = serde_json::from_str(text).map_err(|_| "it is no line of an audit log")?;
+        let line: Line = serde_json::from_str(text).map_err(|_| "the line is not an audit record")?;
         if self.last.as_ref().is_some_and(|last| line.seq <= last.seq && line.epoch <= last.epoch) {
-            return Err("it was inserted: it belongs earlier".to_owned());
+            return Err("the line is out of sequence: it was inserted or moved".to_owned());
         }
         self.key = self
             .key_of(&line, text)
-            .ok_or("it was changed or inserted, or the key is not the first of this log")?;
+            .ok_or("the line was changed or inserted, or --key is not this log's initial key")?;
         if line.is_checkpoint() {
             self.expected.checkpoints.retain(|kept| kept != text);
         }
         let found = match &self.last {
-            _ if line.is_checkpoint() && !line.is_signed() => Err("its signature is wrong".to_owned()),
-            None if self.expected.is_part || (line.seq, line.epoch) == (1, 1) => Ok(()),
-            None => Err("the beginning of the log is missing (--part, if it was thrown away)".to_owned()),
-            Some(last) if line.seq > last.seq.saturating_add(1) => {
-                Err(format!("lines are missing before it: {}", line.seq - last.seq - 1))
+            _ if line.is_checkpoint() && !line.is_signed() => {
+                Err("the checkpoint signature is invalid".to_owned())
             }
-            Some(last) if line.prev != last.mac => Err("it does not follow the line before it".to_owned()),
+            None if self.expected.is_part || (line.seq, line.epoch) == (1, 1) => Ok(()),
+            None => Err("the beginning of the log is missing (use --part if it was rotated away)".to_owned()),
+            Some(last) if line.seq > last.seq.saturating_add(1) => {
+                Err(format!("lines are missing before this one: {}", line.seq - last.seq - 1))
+            }
+            Some(last) if line.prev != last.mac => {
+                Err("the line does not follow the previous one".to_owned())
+            }
             Some(last) if line.epoch != last.epoch + u64::from(last.is_checkpoint()) => {
-                Err("no checkpoint ends the epoch before it: the server was killed, or lines were cut"
+                Err("the previous epoch has no checkpoint: the server was killed, or lines were removed"
                     .to_owned())
             }
             Some(_) => Ok(()),
@@ -97,13 +101,14 @@ impl Verifier {
 
     /// There are no more lines. Returns the time of the last.
     pub fn end(self) -> Result<String, String> {
-        let last = self.last.ok_or("there is no genuine line")?;
+        let last = self.last.ok_or("no line could be verified: check the log file and --key")?;
         if !self.expected.checkpoints.is_empty() {
-            return Err("a checkpoint that was kept elsewhere is not there: the log was cut".to_owned());
+            return Err("a line from --checkpoints is missing: the log was truncated".to_owned());
         }
         if self.expected.is_running || last.is_checkpoint() && last.data["why"] == "stop" {
             return Ok(last.time);
         }
-        Err("the tail was cut, or the server did not stop in order (--running, if it runs)".to_owned())
+        Err("the log was truncated, or the server did not stop cleanly (use --running for a live log)"
+            .to_owned())
     }
 }

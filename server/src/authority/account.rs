@@ -44,7 +44,7 @@ impl Charter {
             && authorization.auth_users.iter().all(|user| is_key(user, "U"))
             && (authorization.xkey.is_empty() || nkeys::XKey::from_public_key(&authorization.xkey).is_ok());
         if !has_keys {
-            return Err("the account names a wrong kind of key");
+            return Err("the account JWT contains a key of the wrong type");
         }
         default_permissions.permissions()?;
         check_exports(exports, limits.wildcards || limits.exports == -1 || *limits == Default::default())?;
@@ -53,7 +53,7 @@ impl Charter {
         let services = imports.iter().filter(|wish| wish.kind == LinkKind::Service);
         let local = |wish: &Wish| renaming::link(wish.kind, 0, &wish.subject, 0, &wish.name).pattern;
         if overlap(&services.map(|wish| (&*wish.exporter, local(wish))).collect::<Vec<_>>()) {
-            return Err("imports of services overlap");
+            return Err("the account's service imports overlap");
         }
         Ok(Charter { jwt: jwt.to_owned(), token, imports })
     }
@@ -81,7 +81,7 @@ impl Charter {
     ) -> Result<(Grant, Terms), Denial> {
         let (account, deny) = (&self.token, |reason, why| Err(Denial::new(reason, why)));
         let Some(operator) = trust.operator_of(&account.iss) else {
-            return deny(CloseReason::Disowned, "no trusted operator has signed the account");
+            return deny(CloseReason::Disowned, "the account is not signed by a trusted operator");
         };
         if !account.is_current(now) || !operator.is_current(now) {
             return deny(
@@ -93,11 +93,11 @@ impl Charter {
             return deny(CloseReason::Revoked, "the user is revoked");
         }
         if !self.is_signed_for_by(&user.iss, trust) {
-            return deny(CloseReason::Disowned, "the issuer does not sign for the account");
+            return deny(CloseReason::Disowned, "the user's issuer is not a signing key of the account");
         }
         let terms = self.terms_of(user)?;
         if terms.bearer_token && account.nats.limits.disallow_bearer {
-            return Err("the account allows no bearer tokens".into());
+            return Err("the account does not allow bearer tokens".into());
         }
         let mut grant = grant(number, user, method, &terms)?;
         if grant.permissions.is_none() {
@@ -116,7 +116,7 @@ impl Charter {
             return Ok(user.nats.terms.clone());
         };
         if !user.nats.terms.are_empty() {
-            return Err("the user of a scope has permissions or limits of its own");
+            return Err("a user issued by a scoped signing key must not set permissions or limits");
         }
         let [publish, sub] =
             [&template.publish, &template.sub].map(|list| templates::fill(list, user, &self.token));
@@ -176,14 +176,14 @@ fn check_exports(exports: &[Export], may_be_wild: bool) -> Result<(), Fault> {
         kind(&export.kind)?;
         let pattern = renaming::pattern(&export.subject).ok_or("an export has no subject")?;
         if pattern.has_wildcard() && !may_be_wild {
-            return Err("the account may export no wildcards");
+            return Err("the account's limits do not allow wildcard exports");
         }
         if export
             .account_token_position
             .checked_sub(1)
             .is_some_and(|place| pattern.tokens().nth(place) != Some("*"))
         {
-            return Err("account_token_position is not that of a *");
+            return Err("account_token_position does not point at a * in the export's subject");
         }
     }
     let all: Vec<_> = exports.iter().map(|export| (&*export.kind, export.subject.clone())).collect();
@@ -207,10 +207,10 @@ fn wish(import: &Import, importer: &str) -> Result<Wish, Fault> {
         ("", local) => renamed(&import.subject, local),
         (prefix, "") if kind == LinkKind::Stream => (import.subject.as_str(), renaming::prefix(prefix)),
         (there, "") => renamed(there, &import.subject),
-        _ => return Err("an import has either to or local_subject"),
+        _ => return Err("an import has both 'to' and 'local_subject'"),
     };
     let name = name.ok().filter(|_| renaming::pattern(subject).is_some() && is_key(&import.account, "A"));
-    let name = name.ok_or("an import has no account, no subject, or a name that does not fit it")?;
+    let name = name.ok_or("an import has a missing or invalid account, subject or local subject")?;
     let activation =
         (!import.token.is_empty()).then(|| Token::<Activation>::decode(&import.token)).transpose()?;
     let is_for_it = |Token { sub, iss, nats, .. }: &Token<Activation>| {
@@ -218,7 +218,7 @@ fn wish(import: &Import, importer: &str) -> Result<Wish, Fault> {
         is_between_them && nats.kind == import.kind && contains(&nats.subject, subject)
     };
     if !activation.as_ref().is_none_or(is_for_it) {
-        return Err("an activation is for another import");
+        return Err("an activation token does not match its import");
     }
     Ok(Wish { kind, exporter: import.account.clone(), subject: subject.to_owned(), name, activation })
 }

@@ -46,7 +46,7 @@ impl Basis {
     pub fn grant(&self, registry: &Registry, now: u64) -> Result<(Grant, Terms), Denial> {
         let disowned = |why| Denial::new(CloseReason::Disowned, why);
         let numbered = |name: &str| {
-            Ok::<_, Denial>(registry.entries.get(name).ok_or(disowned("there is no such account"))?.number)
+            Ok::<_, Denial>(registry.entries.get(name).ok_or(disowned("account not found"))?.number)
         };
         match self {
             Basis::Jwt(user) => of_account(user, Method::Jwt, registry, now),
@@ -61,7 +61,7 @@ impl Basis {
                     .authorization
                     .allowed_accounts;
                 if own != asked && !allowed.iter().any(|key| key == own || key == "*") {
-                    return Err(disowned("the callout may not name users of that account"));
+                    return Err(disowned("the account is not in the auth callout's allowed_accounts"));
                 }
                 let (mut grant, terms) = of_account(user, Method::Callout, registry, now)?;
                 of_sentinel.expiry.into_iter().for_each(|(at, reason)| grant.end_by(Some(at), reason));
@@ -71,14 +71,14 @@ impl Basis {
                 let is_trusted =
                     registry.trust.callout.as_ref().is_some_and(|callout| callout.issuer == user.iss);
                 if !is_trusted || !user.nats.issuer_account.is_empty() {
-                    return Err(disowned("the issuer of the callout has not signed the user"));
+                    return Err(disowned("the user JWT is not signed by the auth callout issuer"));
                 }
                 check_time(user, now)?;
                 let terms = user.nats.terms.clone();
                 Ok((account::grant(numbered(&user.aud)?, user, Method::Callout, &terms)?, terms))
             }
             Basis::Oidc(claims) => {
-                let settings = registry.trust.oidc.as_ref().ok_or(disowned("no provider is trusted"))?;
+                let settings = registry.trust.oidc.as_ref().ok_or(disowned("oidc is not configured"))?;
                 let (user, role, expiry) = oidc::holder(claims, settings, now).map_err(disowned)?;
                 let role = &settings.roles[role];
                 let grant = Grant {
@@ -106,7 +106,7 @@ fn of_account(
     check_time(user, now)?;
     let (key, pinned) = (account_key(user), &registry.trust.pinned_accounts);
     let charter =
-        registry.charter(key).ok_or(Denial::new(CloseReason::AccountExpired, "there is no such account"))?;
+        registry.charter(key).ok_or(Denial::new(CloseReason::AccountExpired, "account not found"))?;
     if !pinned.is_empty() && !pinned.iter().any(|one| one == key) {
         return Err("the account is not among resolver_pinned_accounts".into());
     }

@@ -86,27 +86,32 @@ impl Question {
         now: u64,
     ) -> Result<Token<User>, Denial> {
         if payload.is_empty() {
-            return Err("the callout has refused".into());
+            return Err("the auth callout rejected the login".into());
         }
         let opened = self
             .service_key()
             .filter(|_| !payload.starts_with(b"eyJ"))
             .map(|service| server.xkey.open(payload, &service));
-        let opened = opened.transpose().map_err(|_| "the answer of the callout cannot be opened")?;
+        let opened =
+            opened.transpose().map_err(|_| "cannot decrypt the auth callout response: check xkey")?;
         let answer =
             Token::<CalloutAnswer>::decode(&String::from_utf8_lossy(opened.as_deref().unwrap_or(payload)))?;
         if opened.is_none() && !may_sign(&answer.iss) {
-            return Err("the answer of the callout is signed by somebody else".into());
+            return Err("the auth callout response is not signed by the configured issuer".into());
         }
         if answer.sub != self.user || answer.aud != server.id || !answer.is_current(now) {
-            return Err("the answer of the callout is to another question".into());
+            return Err("the auth callout response has expired, or its sub or aud is wrong".into());
         }
         // Its words may repeat the password.
         if !answer.nats.error.is_empty() {
-            return Err("the callout has refused".into());
+            return Err("the auth callout rejected the login".into());
         }
         let user = Token::<User>::decode(&answer.nats.jwt)?;
-        if user.sub == self.user { Ok(user) } else { Err("the callout names another user".into()) }
+        if user.sub == self.user {
+            Ok(user)
+        } else {
+            Err("the auth callout's user JWT is not for the request's user_nkey".into())
+        }
     }
 
     fn service_key(&self) -> Option<XKey> {

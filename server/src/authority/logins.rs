@@ -34,7 +34,7 @@ impl Authority {
     pub(super) fn login(&mut self, Checked { login, user, has_seed }: Checked, now: u64) {
         let (trust, shown) = (&self.registry.trust, &login.credentials);
         let basis = if !self.waiting.has_room_for(&login) {
-            Err(later("too many logins wait"))
+            Err(later("too many pending logins"))
         } else if !trust.operators.is_empty() {
             let user = if shown.jwt.is_empty() && !trust.sentinel.is_empty() {
                 Token::decode(&trust.sentinel)
@@ -45,7 +45,7 @@ impl Authority {
         } else if trust.callout.is_some() {
             Ok(None)
         } else if self.keys.is_empty() {
-            Err(later("no key of the provider is known"))
+            Err(later("no OIDC signing key is loaded: check oidc.jwks"))
         } else {
             let token = if shown.jwt.is_empty() { &shown.auth_token } else { &shown.jwt };
             self.keys.verify(token).map(|claims| Some(Basis::Oidc(claims))).map_err(Denial::from)
@@ -71,7 +71,7 @@ impl Authority {
     pub(super) fn go_on_without(&mut self, key: &str, now: u64) {
         while let Some(attempt) = self.waiting.take(&Awaited::Account(key.to_owned())) {
             if attempt.basis.iter().flat_map(Basis::users).any(|user| account_key(user) == key) {
-                self.tell(&attempt.login, Err(later("the resolver has failed")));
+                self.tell(&attempt.login, Err(later("the account resolver failed")));
             } else {
                 self.attempt(attempt, now);
             }
@@ -85,13 +85,13 @@ impl Authority {
                     let shard =
                         self.reached.iter().position(|&reached| reached < barrier).expect("it is waited for");
                     let words =
-                        format!("shard {shard} is late with a change of accounts: logins wait for it");
+                        format!("shard {shard} is slow to apply an account update, which delays logins");
                     self.registry.outputs.push(Output::Warning(words.clone()));
                     later(&words)
                 }
-                Awaited::Account(_) => later("the resolver has not answered in time"),
+                Awaited::Account(_) => later("the account resolver timed out"),
                 // Services may refuse so.
-                Awaited::Answer(_) => "the callout has not answered in time".into(),
+                Awaited::Answer(_) => "the auth callout timed out".into(),
             };
             self.tell(&attempt.login, Err(denial));
         }
@@ -152,18 +152,17 @@ impl Authority {
         let (mut grant, terms) =
             basis.grant(&self.registry, now).map_err(|denial| Denial::from(&*denial.why))?;
         if matches!(basis, Basis::Jwt(_)) && !terms.bearer_token && !attempt.has_seed {
-            return Err("the signature of the nonce is wrong".into());
+            return Err("the nonce signature is invalid: the client's seed must match its JWT".into());
         }
         let end_of_hours = terms.admit(&attempt.login, now)?;
         if basis.calls_out(&self.registry) {
             return Err(self.call_out(attempt, now));
         }
-        if self.sessions.others(grant.account, attempt.login.at) >= connections_max(basis, &self.registry) {
-            return Err(Denial::new(
-                CloseReason::AccountConnectionsMax,
-                "the account has all the connections that it may",
-            )
-            .into());
+        let limit = connections_max(basis, &self.registry);
+        if self.sessions.others(grant.account, attempt.login.at) >= limit {
+            let account = basis.users().next().map(account_key).unwrap_or_default();
+            let message = format!("account {account} has reached its limit of {limit} connections");
+            return Err(Denial::new(CloseReason::AccountConnectionsMax, &message).into());
         }
         grant.end_by(end_of_hours, CloseReason::Expired);
         self.sessions.begin(attempt.login.at, basis.clone(), &grant, end_of_hours);
@@ -179,7 +178,7 @@ impl Authority {
         now: u64,
     ) -> Result<(), Hitch> {
         if !is_key(key, "A") {
-            return Err("issuer_account is no key of an account".into());
+            return Err("issuer_account is not a public account key".into());
         }
         let is_new = self.registry.charter(key).is_none();
         match is_new.then(|| self.registry.stored(key)) {
@@ -196,7 +195,7 @@ impl Authority {
             let mut lacking = lacking.map(String::as_str).chain(charter.is_none().then_some(key));
             if let Some(lacking) = lacking.find(|key| !fetched.contains(*key)).map(str::to_owned) {
                 if !self.fetch_for(&lacking, login.source(), now) {
-                    return Err(later("too many accounts are being asked for").into());
+                    return Err(later("too many pending account lookups").into());
                 }
                 fetched.insert(lacking.clone());
                 return Err(Hitch::Wait(Awaited::Account(lacking)));

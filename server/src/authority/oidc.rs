@@ -16,7 +16,7 @@ pub struct Keys(Vec<(Option<String>, DecodingKey, Validation)>);
 impl Keys {
     /// Keys for something else than signatures are passed over, and so are shared secrets.
     pub fn read(text: &str) -> Result<Keys, Fault> {
-        let set: Value = serde_json::from_str(text).map_err(|_| "it is not JSON")?;
+        let set: Value = serde_json::from_str(text).map_err(|_| "the JWKS is not valid JSON")?;
         let usable = |jwk: &Value| {
             let jwk: Jwk = serde_json::from_value(jwk.clone()).ok()?;
             let signs =
@@ -33,19 +33,21 @@ impl Keys {
                 (false, false, false);
             Some((jwk.common.key_id, key, validation))
         };
-        Ok(Keys(set["keys"].as_array().ok_or("it has no list of keys")?.iter().filter_map(usable).collect()))
+        Ok(Keys(
+            set["keys"].as_array().ok_or("the JWKS has no 'keys' array")?.iter().filter_map(usable).collect(),
+        ))
     }
 
     /// The claims of a token that one of them has signed.
     pub fn verify(&self, token: &str) -> Result<Value, Fault> {
         let token = without_newline(token);
-        let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is no JWT")?;
+        let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is not a JWT")?;
         let named =
             self.0.iter().find(|(id, ..)| *id == header.kid || header.kid.is_none() && self.0.len() == 1);
-        let (_, key, validation) = named.ok_or("the provider has no key of that id")?;
+        let (_, key, validation) = named.ok_or("the token's kid is not in the provider's JWKS")?;
         jsonwebtoken::decode(token, key, validation)
             .map(|data| data.claims)
-            .map_err(|_| "the signature of the token is wrong, or it has no exp")
+            .map_err(|_| "the token has an invalid signature or no exp claim")
     }
 
     pub fn is_empty(&self) -> bool {
@@ -59,7 +61,7 @@ pub fn holder<'c>(claims: &'c Value, settings: &Oidc, now: u64) -> Result<(&'c s
         claim == text || claim.as_array().is_some_and(|all| all.iter().any(|one| one == text))
     };
     if claims["iss"] != settings.issuer || !has(&claims["aud"], &settings.audience) {
-        return Err("the token is of another issuer, or for another audience");
+        return Err("the token's iss or aud does not match oidc.issuer and oidc.audience");
     }
     let time = |claim: &Value| claim.as_f64().map(|seconds| (seconds as u64).saturating_mul(SECOND));
     let has_begun = claims.get("nbf").is_none_or(|claim| time(claim).is_some_and(|at| at <= now + LEEWAY));
@@ -77,9 +79,9 @@ pub fn holder<'c>(claims: &'c Value, settings: &Oidc, now: u64) -> Result<(&'c s
         .position(|role| {
             has(named, &role.name) || scopes.split_ascii_whitespace().any(|scope| scope == role.name)
         })
-        .ok_or("the token names no role of the settings")?;
+        .ok_or("the token's role claim matches none of oidc.roles")?;
     Ok((
-        claims["sub"].as_str().filter(|name| !name.is_empty()).ok_or("the token names nobody")?,
+        claims["sub"].as_str().filter(|name| !name.is_empty()).ok_or("the token has no sub claim")?,
         role,
         expiry,
     ))

@@ -61,9 +61,11 @@ impl Registry {
     /// The charter that a JWT is, if a trusted operator has signed it for that account, or for any.
     pub fn check(&self, key: Option<&str>, jwt: &str) -> Result<Charter, String> {
         let charter = Charter::read(jwt.trim())?;
-        self.trust.operator_of(&charter.token.iss).ok_or("no trusted operator has signed the account")?;
+        self.trust
+            .operator_of(&charter.token.iss)
+            .ok_or("the account is not signed by a trusted operator")?;
         if key.is_some_and(|key| key != charter.token.sub) {
-            return Err("the JWT is of another account".to_owned());
+            return Err("the JWT is for another account".to_owned());
         }
         Ok(charter)
     }
@@ -122,7 +124,7 @@ impl Registry {
         let key = charter.token.sub.clone();
         if !self.entries.contains_key(&key) {
             let Ok(number) = u16::try_from(self.entries.len()) else {
-                return self.warn(&key, "no account can be added any more: restart the server");
+                return self.warn(&key, "out of account numbers: restart the server");
             };
             self.entries.insert(key.clone(), Entry { number, ..Entry::default() });
             self.outputs.push(Output::ToAll(Decree::Account(number, key.clone())));

@@ -20,7 +20,7 @@ pub fn fill(list: &Subjects, user: &Token<User>, account: &Token<Account>) -> Re
     for template in &list.deny {
         let denied = each(template, user, account, &mut room)?;
         if denied.is_empty() {
-            return Err("a rule that denies names a tag that is not there");
+            return Err("a deny template refers to a missing tag");
         }
         filled.deny.extend(denied);
     }
@@ -45,16 +45,16 @@ fn each(
         };
         *room = room
             .checked_sub(1 + user.nats.tags.len() + account.nats.tags.len())
-            .ok_or("templates search too many tags")?;
+            .ok_or("permission templates look up too many tags")?;
         for value in values(&call[2..call.len() - 2], user, account)? {
             // Whoever chooses a name would choose what it may do.
             if value.contains(|letter: char| {
                 "*>{}".contains(letter) || letter.is_whitespace() || letter.is_control()
             }) {
-                return Err("a name or tag in a template has a wildcard or a blank");
+                return Err("a name or tag in a template has a wildcard or a space");
             }
             let bytes = text.len() + text.matches(call).count() * value.len();
-            *room = room.checked_sub(bytes).ok_or("templates make too many subjects")?;
+            *room = room.checked_sub(bytes).ok_or("permission templates expand to too many subjects")?;
             open.push(text.replace(call, value));
         }
     }

@@ -25,7 +25,7 @@ impl Terms {
         let (mut publish, subscribe) = (rules(&self.publish, false)?, rules(&self.sub, true)?);
         if subscribe.deny.len() > DENIED_SUBSCRIPTIONS_MAX || publish.count() + subscribe.count() > RULES_MAX
         {
-            return Err("there are too many rules");
+            return Err("the JWT has too many permission rules");
         }
         let responses = self.resp.as_ref().map(|said| {
             // Answers are an exception from nothing else, then.
@@ -53,7 +53,7 @@ impl Terms {
         if self.proxy_required
             || !ways.is_empty() && !ways.iter().any(|allowed| allowed.eq_ignore_ascii_case(way))
         {
-            return Err("the user may not connect this way");
+            return Err("the connection type is not in the user's allowed_connection_types");
         }
         let networks: Result<Vec<IpNet>, _> = match &self.src {
             None => Ok(Vec::new()),
@@ -62,11 +62,11 @@ impl Terms {
                 text.split_terminator(',').map(|text| text.trim().parse()).collect()
             }
         };
-        let networks = networks.map_err(|_| "src is no list of networks")?;
+        let networks = networks.map_err(|_| "the src claim is not a list of CIDR networks")?;
         if !networks.is_empty()
             && !login.peer.is_some_and(|peer| networks.iter().any(|network| network.contains(&peer.ip())))
         {
-            return Err("the user may not connect from there");
+            return Err("the client address is not in the user's src networks");
         }
         self.end_of_hours(now)
     }
@@ -74,9 +74,9 @@ impl Terms {
     fn end_of_hours(&self, now: u64) -> Result<Option<u64>, Fault> {
         let zone = match self.times_location.as_str() {
             "" | "Local" => None,
-            name => {
-                Some(TimeZone::get(name).map_err(|_| "times_location is no time zone that this host knows")?)
-            }
+            name => Some(
+                TimeZone::get(name).map_err(|_| "times_location is not in this host's time zone database")?,
+            ),
         };
         if self.times.is_empty() {
             return Ok(None);
@@ -85,7 +85,7 @@ impl Terms {
         let now = zone.to_datetime(Timestamp::from_nanosecond(now.into()).expect("584 years fit"));
         let ends: Result<Vec<Option<u64>>, _> =
             self.times.iter().map(|hours| end_of(hours, now, &zone)).collect();
-        let last = ends.map_err(|_| "times are not HH:MM:SS")?.into_iter().flatten().max();
+        let last = ends.map_err(|_| "the times claim must use HH:MM:SS")?.into_iter().flatten().max();
         last.map(Some).ok_or("the user may not connect at this time")
     }
 }
@@ -107,7 +107,7 @@ fn rules(list: &Subjects, has_groups: bool) -> Result<Rules, Fault> {
         Rule::parse(text).filter(|rule| text.trim() == text && (has_groups || rule.group.is_none()))
     };
     let each = |texts: &Vec<String>| {
-        texts.iter().map(rule).collect::<Option<Vec<Rule>>>().ok_or("a permission is no subject")
+        texts.iter().map(rule).collect::<Option<Vec<Rule>>>().ok_or("a permission has an invalid subject")
     };
     // By itself an empty list says nothing.
     let allow = list.allow.as_ref().filter(|allow| !allow.is_empty() || !list.deny.is_empty());

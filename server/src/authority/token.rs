@@ -46,12 +46,12 @@ impl<K: Kind> Token<K> {
     pub fn decode(text: &str) -> Result<Token<K>, Fault> {
         let claims = verified(text)?;
         if !K::TYPE.is_empty() && claims["nats"]["type"] != K::TYPE {
-            return Err("the JWT is of another type");
+            return Err("the JWT has the wrong nats.type");
         }
         let token: Token<K> =
             serde_json::from_value(claims).map_err(|_| "a claim of the JWT has a wrong type")?;
         let has_keys = is_key(&token.iss, K::ISSUERS) && is_key(&token.sub, K::SUBJECTS);
-        has_keys.then_some(token).ok_or("the JWT names a wrong kind of key")
+        has_keys.then_some(token).ok_or("the JWT's iss or sub is the wrong type of key")
     }
 
     /// As Unix time in nanoseconds.
@@ -87,16 +87,16 @@ pub fn verified(text: &str) -> Result<Value, Fault> {
             ("ed25519", body)
         }
         Some(2) => ("ed25519-nkey", &text[..header.len() + 1 + body.len()]),
-        _ => return Err("the JWT is of an unknown version"),
+        _ => return Err("the JWT version is not supported: use 1 or 2"),
     };
     let says = |key: &str, word: &str| head[key].as_str().is_some_and(|said| said.eq_ignore_ascii_case(word));
     if !says("typ", "JWT") || !says("alg", algorithm) {
-        return Err("the JWT names another algorithm");
+        return Err("the JWT header has an unsupported typ or alg");
     }
     let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).map_err(|_| MALFORMED)?;
     let is_signed =
         claims["iss"].as_str().is_some_and(|issuer| verifies(issuer, signed.as_bytes(), &signature));
-    is_signed.then_some(claims).ok_or("the signature of the JWT is wrong")
+    is_signed.then_some(claims).ok_or("the JWT signature is invalid")
 }
 
 /// Clients often send a token as they read it from a file, with its line ending.

@@ -80,7 +80,7 @@ impl Authority {
     fn update(&mut self, key: Option<&str>, jwt: &str, now: u64) -> Result<String, String> {
         let charter = self.registry.check(key, jwt)?;
         if self.registry.is_outdated(&charter, now) {
-            return Err("a JWT of the account is known that was issued later".to_owned());
+            return Err("the server already has a newer JWT for this account".to_owned());
         }
         let key = charter.token.sub.clone();
         let saved = self.registry.store.save(&key, &charter.jwt);
@@ -193,13 +193,15 @@ impl Authority {
         let updated = |account| json!({ "account": account, "code": 200, "message": "jwt updated" });
         let keeps = matches!(self.registry.trust.resolver, Resolver::Directory(_));
         let outcome = match request.subject.split('.').collect::<Vec<&str>>()[2..] {
-            ["ACCOUNT", key, _, _] if !is_key(key, "A") => Err("that is no key of an account".to_owned()),
+            ["ACCOUNT", key, _, _] if !is_key(key, "A") => {
+                Err("the subject has no valid account key".to_owned())
+            }
             ["ACCOUNT", key, _, "UPDATE"]
                 if keeps || self.registry.store.load(key).is_ok_and(|jwt| jwt.is_some()) =>
             {
                 self.update(Some(key), text, now).map(updated)
             }
-            _ if !keeps => Err("the resolver of this server has no directory".to_owned()),
+            _ if !keeps => Err("this request needs a resolver of type full or cache".to_owned()),
             ["ACCOUNT", key, _, "LOOKUP"] => {
                 return self
                     .registry
@@ -231,9 +233,7 @@ impl Authority {
         let members = match outcome {
             Ok(data) => json!({ "data": data }),
             Err(why) => {
-                self.registry
-                    .outputs
-                    .push(Output::Warning(format!("a request about accounts was refused: {why}")));
+                self.registry.outputs.push(Output::Warning(format!("account claims request refused: {why}")));
                 json!({ "error": { "code": 500, "description": why } })
             }
         };

@@ -57,7 +57,7 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
     let reload = || {
         let (now, options, errors) = nats_config::sources(&flags, &ThisProcess);
         if options.says_nothing {
-            return Err("the configuration file says nothing: what was read before stays".to_owned());
+            return Err("the configuration file is empty: keeping the previous settings".to_owned());
         }
         let (mut config, limits) = checked(&now, errors).map_err(|errors| sentence(&errors))?;
         config.file.digest.clone_from(&options.digest);
@@ -80,7 +80,9 @@ fn hide_secrets(flags: &Flags) {
     if !values.is_empty() {
         let seen =
             if secrets::hide_arguments(&values).is_ok() { "while the server starts" } else { "with ps" };
-        complain(format_args!("-pass, -auth: other users can read it {seen}: a configuration file is safer"));
+        complain(format_args!(
+            "-pass, -auth: other users can read the secret {seen}: use a configuration file"
+        ));
     }
 }
 
@@ -106,7 +108,7 @@ fn signal_of(command: &str) -> Result<Signal, String> {
         "reopen" => Signal::USR1,
         "reload" => Signal::HUP,
         "ldm" => Signal::USR2,
-        _ => return Err(format!("'{command}' is no command: stop, quit, term, reopen, reload or ldm")),
+        _ => return Err(format!("'{command}' is not a signal: use stop, quit, term, reopen, reload or ldm")),
     })
 }
 

@@ -42,7 +42,7 @@ impl Config {
                 (Exposure::Clear, _) => return None,
                 (_, Listener::Admin) => "set admin_token_file, or listen on 127.0.0.1",
                 _ if self.security.open => return None,
-                _ => "set access_file or tls_verify = yes, listen on 127.0.0.1, or say open = yes",
+                _ => "set access_file or tls_verify = yes, listen on 127.0.0.1, or set open = yes",
             };
             let message = format!("{address} would be open to anyone who can reach it: {cure}");
             Some(ConfigError { key: listener.key().to_owned(), message })

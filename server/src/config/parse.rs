@@ -59,7 +59,10 @@ impl<'s> Reader<'s> {
     pub(super) fn name(&mut self, key: &str) -> String {
         let name = self.text(key);
         if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
-            self.fail(key, format!("is not a name: write 1 to {NAME_BYTES_MAX} bytes of text on one line"));
+            self.fail(
+                key,
+                format!("{name:?} is not a valid name: use 1 to {NAME_BYTES_MAX} printable bytes"),
+            );
         }
         name
     }
@@ -93,7 +96,10 @@ impl<'s> Reader<'s> {
         let path = self.path(key)?;
         let longest = ringbolt_ring::UNIX_PATH_BYTES_MAX;
         if path.as_os_str().len() > longest {
-            self.fail(key, format!("a socket's path has at most {longest} bytes: choose a shorter one"));
+            self.fail(
+                key,
+                format!("{} is too long for a socket: use at most {longest} bytes", path.display()),
+            );
         }
         Some(path)
     }
@@ -146,7 +152,7 @@ impl<'s> Reader<'s> {
         match text.replace('_', "").parse() {
             Ok(number) if (least..=most).contains(&number) => number,
             _ => {
-                self.fail(key, format!("'{text}' does not fit: write a number from {least} to {most}"));
+                self.fail(key, format!("'{text}' is not valid: write a number from {least} to {most}"));
                 least
             }
         }
@@ -205,7 +211,8 @@ impl<'s> Reader<'s> {
         match shares.map(|shares| shares.map(|percent| 10 * percent)) {
             Some(shares) if shares.iter().sum::<u16>() <= Shares::SUM_MAX => Shares(shares),
             _ => {
-                let message = format!("'{text}' does not fit: write {LANES} percentages, at most 50 in all");
+                let message =
+                    format!("'{text}' is not valid: write {LANES} percentages totalling at most 50");
                 self.fail(key, message);
                 Shares::default()
             }
@@ -222,10 +229,10 @@ impl<'s> Reader<'s> {
             let policy = SlowConsumerPolicy::NAMES.iter().find(|(known, _)| *known == name);
             match (Pattern::new(pattern.as_bytes()), policy) {
                 (Ok(_), Some(&(_, policy))) => policies.push((pattern.to_owned(), policy)),
-                (Err(error), _) => self.fail(key, format!("'{pattern}' is no pattern: {error}")),
+                (Err(error), _) => self.fail(key, format!("'{pattern}' is not a subject pattern: {error}")),
                 (_, None) => {
                     let names: Vec<&str> = SlowConsumerPolicy::NAMES.iter().map(|&(name, _)| name).collect();
-                    self.fail(key, format!("'{part}' has no policy behind its '=': {}", names.join(", ")));
+                    self.fail(key, format!("'{part}' needs a policy after '=': one of {}", names.join(", ")));
                 }
             }
         }
@@ -240,7 +247,7 @@ impl<'s> Reader<'s> {
             .iter()
             .filter(|name| *name != "*" && !name.strip_prefix("*.").unwrap_or(name).chars().all(part_of_name))
         {
-            self.fail(key, format!("'{name}' is no name of a host: write example.org,db.example.org, or *"));
+            self.fail(key, format!("'{name}' is not a host name: write example.org, *.example.org or *"));
         }
         hosts
     }
@@ -257,7 +264,7 @@ impl<'s> Reader<'s> {
         for origin in origins.iter().filter(|origin| *origin != "*" && !is_origin(origin)) {
             self.fail(
                 key,
-                format!("'{origin}' is no origin: write https://example.org or http://host:8080, or *"),
+                format!("'{origin}' is not an origin: write https://example.org or http://host:8080, or *"),
             );
         }
         origins
@@ -268,7 +275,7 @@ impl<'s> Reader<'s> {
         let text = self.value(key).unwrap_or("").to_owned();
         let path = text.trim_matches('/');
         if !path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte)) {
-            self.fail(key, format!("'{text}' is no path: write /monitoring"));
+            self.fail(key, format!("'{text}' is not a URL path: write one like /monitoring"));
         }
         if path.is_empty() { String::new() } else { format!("/{path}") }
     }
@@ -423,12 +430,12 @@ mod tests {
                 "payload_bytes_max = '1GiB'",
                 "payload_bytes_max: 1GiB is out of bounds: write 16 bytes to 64MiB",
             ),
-            ("connections_max = 0", "connections_max: '0' does not fit: write a number from 1 to 1000000"),
+            ("connections_max = 0", "connections_max: '0' is not valid: write a number from 1 to 1000000"),
             ("receive_buffers = 100", "receive_buffers: 100 is not a power of two: write 128"),
             ("ping_interval = '48h'", "ping_interval: '48h' is not a time up to 24h"),
             ("hello_timeout = '0s'", "hello_timeout: '0s' is not a time"),
             ("cores = '0,x'", "cores: 'x' is not a core"),
-            ("name = ''", "name: is not a name"),
+            ("name = ''", "name: \"\" is not a valid name"),
             ("native = '127.0.0.1'", "native: '127.0.0.1' is not an address: write HOST:PORT"),
         ] {
             assert!(error(text).starts_with(told), "{}", error(text));

@@ -10,7 +10,10 @@ impl Reader<'_> {
     pub(super) fn rates(&mut self) -> Rates {
         let burst_nanos = self.duration("rate_burst");
         if burst_nanos < BURST_NANOS_MIN {
-            self.fail("rate_burst", "is 10ms at least".to_owned());
+            self.fail(
+                "rate_burst",
+                format!("'{}' is too short: write 10ms or more", self.text("rate_burst")),
+            );
         }
         let policies =
             [("pause", RatePolicy::Pause), ("drop", RatePolicy::Drop), ("close", RatePolicy::Close)];
@@ -33,7 +36,7 @@ impl Reader<'_> {
                 Some((place, amount)) => *place = amount as u64,
                 None => {
                     let scopes = "connection, user, account, server, user:NAME or account:NAME";
-                    self.fail(key, format!("'{part}' is no rate: write SCOPE=N, with {scopes}"));
+                    self.fail(key, format!("'{part}' is not a rate: write SCOPE=N, where SCOPE is {scopes}"));
                 }
             }
         }

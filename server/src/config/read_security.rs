@@ -29,7 +29,7 @@ impl Reader<'_> {
         if file.is_some() != key_file.is_some() {
             self.fail(
                 "audit_key_file",
-                "goes with audit_file: make one with `ringbolt-server keys new audit FILE`".to_owned(),
+                "must be set together with audit_file: create a key with `ringbolt-server keys new audit FILE`".to_owned(),
             );
         }
         Some(Audit { file: file?, key_file: key_file?, refuses_when_full })
@@ -39,8 +39,7 @@ impl Reader<'_> {
         let (trusted, proxies) = (self.networks("trusted_addresses"), self.networks("proxy_trusted"));
         let proxy_protocol = self.listeners("proxy_protocol");
         if !proxy_protocol.is_empty() && proxies.is_empty() {
-            let message = "anyone could claim any address: name the proxies with proxy_trusted (in the place \
-                           of nats-server: -proxy_trusted 10.0.0.0/8)";
+            let message = "would let any client forge its address: list the proxies in proxy_trusted, for example --proxy-trusted 10.0.0.0/8";
             self.fail("proxy_protocol", message.to_owned());
         }
         let mut limit = |key| self.count(key, 0, 10_000_000);
@@ -59,7 +58,10 @@ impl Reader<'_> {
 
     fn networks(&mut self, key: &str) -> Networks {
         Networks::parse(&self.text(key)).unwrap_or_else(|wrong| {
-            self.fail(key, format!("'{wrong}' is no network: write 10.0.0.0/8,::1, or * or none alone"));
+            self.fail(
+                key,
+                format!("'{wrong}' is not a network: write a list like 10.0.0.0/8,::1, or *, or none"),
+            );
             Networks::default()
         })
     }

@@ -12,13 +12,16 @@ pub(super) fn streams(read: &mut Reader<'_>) -> Option<StreamSettings> {
         "os" => SyncPolicy::Os,
         "always" => SyncPolicy::Always,
         other => {
-            read.fail("streams_sync", format!("'{other}' does not fit: write always, a time like 2s, or os"));
+            read.fail("streams_sync", format!("'{other}' is not valid: write always, a time like 2s, or os"));
             SyncPolicy::Always
         }
     };
     let domain = read.text("streams_domain");
     if domain.len() > 255 || domain.contains(|letter: char| letter <= ' ' || ".*>\"\\".contains(letter)) {
-        read.fail("streams_domain", format!("'{domain}' is no domain: write one token of a subject"));
+        read.fail(
+            "streams_domain",
+            format!("'{domain}' is not a valid domain: write a single subject token"),
+        );
     }
     let stored_bytes_max = ["streams_memory_bytes_max", "streams_file_bytes_max"]
         .map(|key| (read.text(key) != "auto").then(|| read.size(key, 0, i64::MAX as usize) as u64));
@@ -37,11 +40,11 @@ pub(super) fn streams(read: &mut Reader<'_>) -> Option<StreamSettings> {
         ..Settings::default()
     };
     if rules.keeps_letters && read.path("streams_directory").is_none() {
-        read.fail("dead_letters", "there are no streams: set streams_directory".to_owned());
+        read.fail("dead_letters", "'stream' requires streams: set streams_directory".to_owned());
     }
     let directory = read.path("streams_directory")?;
     if read.path("capture_directory").is_some() {
-        let message = "a capture cannot replay what streams have stored: start without one of them";
+        let message = "captures do not work with streams: unset this setting or streams_directory";
         read.fail("capture_directory", message.to_owned());
     }
     Some(StreamSettings { directory, rules })

@@ -33,15 +33,15 @@ impl Reader<'_> {
     pub(super) fn tls(&mut self) -> BTreeMap<Listener, TlsSettings> {
         let (common, own) = (self.tls_of_nats(), self.of_websocket(Reader::tls_of_nats));
         if common.is_none() && self.text("tls_admin") == "required" {
-            self.fail("tls_admin", "needs a certificate of the server, and its key".to_owned());
+            self.fail(
+                "tls_admin",
+                "needs a server certificate: set tls_cert_file and tls_key_file".to_owned(),
+            );
         }
         let asks = common.iter().chain(&own).any(|tls| tls.clients != ClientCertificates::Unasked);
         let named = ["admin_operators", "admin_readers"].into_iter().find(|key| !self.list(key).is_empty());
         if !asks && named.is_none() && self.path("tls_crl_file").is_some() {
-            self.fail(
-                "tls_crl_file",
-                "keeps nobody out unless clients show certificates: see tls_verify".to_owned(),
-            );
+            self.fail("tls_crl_file", "has no effect without client certificates: set tls_verify".to_owned());
         }
         let [native, websocket, admin] = ["tls_native", "tls_websocket", "tls_admin"].map(|key| {
             let is_required = self.choice(key, &[("required", true), ("off", false)]);
@@ -93,13 +93,13 @@ impl Reader<'_> {
                 || settings.ca_file.is_some()
                 || self.is_said("tls_cert_file");
             if wanted {
-                let message = "TLS needs a certificate of the server, and its key in tls_key_file";
+                let message = "TLS needs a server certificate: set tls_cert_file and tls_key_file";
                 self.fail("tls_cert_file", message.to_owned());
             }
             return None;
         }
         if settings.clients != ClientCertificates::Unasked && settings.ca_file.is_none() {
-            let message = "tls_verify needs to know who signs clients' certificates: name a file";
+            let message = "is required by tls_verify: set it to the CA that signs client certificates";
             self.fail("tls_ca_file", message.to_owned());
         }
         Some(settings)
@@ -108,8 +108,11 @@ impl Reader<'_> {
     fn certificates(&mut self) -> Vec<(PathBuf, PathBuf)> {
         let [certificates, keys] = ["tls_cert_file", "tls_key_file"].map(|key| self.list(key));
         if certificates.len() != keys.len() {
-            let message =
-                format!("{} keys for {} certificates: each has its own", keys.len(), certificates.len());
+            let message = format!(
+                "{} keys for {} certificates: list one key per certificate",
+                keys.len(),
+                certificates.len()
+            );
             self.fail("tls_key_file", message);
         }
         certificates.into_iter().zip(keys).map(|(one, key)| (one.into(), key.into())).collect()
@@ -121,7 +124,7 @@ impl Reader<'_> {
             match digest(&text) {
                 Some(digest) => digests.push(digest),
                 None => {
-                    self.fail(key, format!("'{text}' is no SHA-256 of a public key: write 64 hex digits"));
+                    self.fail(key, format!("'{text}' is not a SHA-256 public key hash: write 64 hex digits"));
                 }
             }
         }

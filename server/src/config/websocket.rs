@@ -51,7 +51,8 @@ impl Reader<'_> {
     ) {
         self.apart(&[("native", native), ("nats", nats), ("websocket", websocket), ("admin", admin)]);
         if native.or(nats).or(websocket).is_none() && !by_unix {
-            let message = "nobody could connect: give native, nats, native_unix or websocket an address";
+            let message =
+                "all client listeners are off: give native, nats, native_unix or websocket an address";
             self.fail("native", message.to_owned());
         }
     }
@@ -74,7 +75,7 @@ impl Reader<'_> {
                 None => {
                     self.fail(
                         key,
-                        format!("'{name}' is no site: write https://example.org, same, or * alone"),
+                        format!("'{name}' is not an origin: write https://example.org, same, or * alone"),
                     );
                 }
             }

@@ -129,7 +129,7 @@ fn check_config_names_everything_that_is_wrong_in_one_run() {
 fn a_file_that_is_missing_or_no_toml_is_told_apart() {
     let (code, _, stderr) = output(server().args(["check-config", "--config", "/nonexistent/ringbolt.toml"]));
     assert_eq!(code, Some(EXIT_CONFIG));
-    assert!(stderr.contains("/nonexistent/ringbolt.toml: cannot be read ("), "{stderr}");
+    assert!(stderr.contains("/nonexistent/ringbolt.toml: cannot be read: "), "{stderr}");
     assert!(stderr.contains("name an existing TOML file"), "{stderr}");
     let directory = directory();
     let path = file(directory.path(), "name = \"x\"\nwait = \n");

@@ -20,8 +20,8 @@ fn nothing_is_open_to_other_hosts_unless_that_is_said_aloud() {
     let mutual = format!("{} --tls-verify yes", tls.replace("first yes", "first no"));
     for (flags, told) in [
         ("--native 0.0.0.0:1", "native: 0.0.0.0:1 would be open to anyone"),
-        ("--nats [::]:1", "say open = yes"),
-        ("--websocket 192.0.2.1:1", "say open = yes"),
+        ("--nats [::]:1", "set open = yes"),
+        ("--websocket 192.0.2.1:1", "set open = yes"),
         ("--nats [::1]:1 --native 127.0.0.2:2", "is valid"),
         ("--nats 0.0.0.0:1 --open yes", "is valid\nper-address limits are on"),
         ("--nats 0.0.0.0:1 --open yes --trusted-addresses *", "is valid\nper-address limits are off"),
@@ -32,12 +32,12 @@ fn nothing_is_open_to_other_hosts_unless_that_is_said_aloud() {
         (&format!("--websocket 0.0.0.0:1 {mutual} --tls-websocket off"), "would be open"),
         (&format!("--admin 0.0.0.0:1 {mutual} --tls-admin required --open yes"), "set admin_token_file"),
         (&format!("--admin 0.0.0.0:1 --admin-token-file {token}"), "is valid"),
-        (&format!("--admin-token-file {short}"), "22 letters or more"),
-        ("--proxy-protocol nats", "name the proxies"),
-        ("--proxy-trusted 10.0.0.0/33", "is no network"),
-        (&format!("{tls} --tls-crl-file a"), "keeps nobody out"),
-        ("--tls-admin required", "needs a certificate"),
-        ("--tls-cert-file , --tls-key-file ,", "needs a certificate"),
+        (&format!("--admin-token-file {short}"), "22 or more ASCII"),
+        ("--proxy-protocol nats", "list the proxies"),
+        ("--proxy-trusted 10.0.0.0/33", "is not a network"),
+        (&format!("{tls} --tls-crl-file a"), "has no effect"),
+        ("--tls-admin required", "needs a server certificate"),
+        ("--tls-cert-file , --tls-key-file ,", "needs a server certificate"),
     ] {
         let output =
             program().env_clear().arg("check-config").args(flags.split(' ')).output().expect("it runs");

@@ -83,7 +83,7 @@ fn pushes_are_recorded_with_who_made_them_and_files_that_went_are_missed() {
     std::fs::remove_dir_all(place.0.path().join("jwts")).expect("it goes");
     std::fs::remove_file(place.0.path().join("audit")).expect("it goes");
     reload(&server);
-    await_some("a complaint", || place.read("log").contains("it was deleted").then_some(()));
+    await_some("a complaint", || place.read("log").contains("file was deleted").then_some(()));
     assert_eq!(sys.ask(""), "", "what is in force stays");
 }
 
@@ -117,15 +117,15 @@ fn verify_finds_every_changed_removed_and_inserted_line_and_every_cut() {
     };
     for (at, line) in lines.iter().enumerate() {
         let (before, after, changed) = (&lines[..at], &lines[at + 1..], line.replacen('2', "1", 1));
-        finds(&[before, &[&changed], after], "", &format!("edited:{}: it was changed", at + 1));
+        finds(&[before, &[&changed], after], "", &format!("edited:{}: the line was changed", at + 1));
         finds(&[before, &[line, line], after], "", &format!("edited:{}: it was inserted", at + 2));
         finds(&[before, &[&changed, line], after], "", "inserted");
-        finds(&[before, after], "", if after.is_empty() { "cut" } else { "missing" });
+        finds(&[before, after], "", if after.is_empty() { "truncated" } else { "missing" });
         // Cut right behind an earlier stop, a log is whole in itself.
         finds(
             &[before],
             if at == 5 { "--checkpoints kept" } else { "" },
-            if at == 0 { "no genuine line" } else { "cut" },
+            if at == 0 { "no line could be verified" } else { "truncated" },
         );
     }
     // Who has broken in has the key of now, cuts the tail, and goes on.

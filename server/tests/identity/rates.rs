@@ -70,7 +70,9 @@ fn a_reload_lets_go_who_waits_and_changes_of_subscriptions_wait_whatever_the_pol
     let began = Instant::now();
     assert_eq!(client.ask(&"SUB b 1\r\nUNSUB 1\r\n".repeat(20)), "");
     assert!(began.elapsed() > Duration::from_millis(250));
-    assert!(place.run("check-config --messages-per-second-max users=1").1.contains("'users=1' is no rate"));
+    assert!(
+        place.run("check-config --messages-per-second-max users=1").1.contains("'users=1' is not a rate")
+    );
 }
 
 #[test]

@@ -378,8 +378,8 @@ fn what_is_wrong_is_named_with_its_line() {
         ("tls { verfy: true }", "a.conf:1: unknown field \"verfy\""),
         ("max_payload: lots", "a.conf:1: max_payload takes a number"),
         ("ping_interval: soon", "a.conf:1: ping_interval takes a time"),
-        ("no_auth_user: eve", "a.conf:1: no_auth_user: there is no user 'eve'"),
-        ("authorization { users: [{user: a, permissions: {publish: \"a..b\"}}] }", "'a..b' is not a subject"),
+        ("no_auth_user: eve", "a.conf:1: no_auth_user: user 'eve' is not defined"),
+        ("authorization { users: [{user: a, permissions: {publish: \"a..b\"}}] }", "'a..b' is not valid"),
         ("authorization { users: [{nkey: UABC}] }", "nkey is not the public key of a user"),
         ("host: {", "a.conf:1: a '}' is missing"),
         ("pid_file: 1.50", "pid_file takes text, not a number or a date: put it in quotes"),
@@ -388,7 +388,7 @@ fn what_is_wrong_is_named_with_its_line() {
         ("authorization { user: a, password: 1.50 }", "put it in quotes"),
         ("authorization { token: 7.10 }", "put it in quotes"),
         ("ping_interval: 10", "write a time with its unit"),
-        ("# nothing", "there are no entries in it"),
+        ("# nothing", "has no settings"),
     ] {
         std::fs::write(&file, text).expect("writes");
         let (code, _, stderr) = finished(&["-t", "-c", path]);
@@ -398,7 +398,7 @@ fn what_is_wrong_is_named_with_its_line() {
     std::fs::write(&file, "jetstream: true\ncluster { port: 1 }").expect("writes");
     let (code, stdout, _) = finished(&["-t", "-c", path, "--ignore", "jetstream,cluster"]);
     assert_eq!((code, stdout.contains("is valid")), (Some(0), true));
-    for (arguments, told) in [(&["--jetstrem"][..], "is not a flag"), (&["-p", "many"], "wants a number")] {
+    for (arguments, told) in [(&["--jetstrem"][..], "is neither"), (&["-p", "many"], "needs a number")] {
         let (code, _, stderr) = finished(arguments);
         assert!(code == Some(2) && stderr.contains(told), "{stderr}");
     }
@@ -542,12 +542,12 @@ fn what_is_imported_must_be_exported() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("a.conf");
     for (imports, told) in [
-        ("{stream: {account: A, subject: \"other\"}}", "account 'A' does not export 'other' to this one"),
-        ("{stream: {account: A, subject: \"s\"}}", "account 'A' does not export 's' to this one"),
-        ("{service: {account: A, subject: \"a.b\"}}", "account 'A' does not export 'a.b' to this one"),
-        ("{stream: {account: X, subject: \"a.b\"}}", "there is no account 'X'"),
+        ("{stream: {account: A, subject: \"other\"}}", "account 'A' does not export 'other' to this account"),
+        ("{stream: {account: A, subject: \"s\"}}", "account 'A' does not export 's' to this account"),
+        ("{service: {account: A, subject: \"a.b\"}}", "account 'A' does not export 'a.b' to this account"),
+        ("{stream: {account: X, subject: \"a.b\"}}", "account 'X' is not defined"),
         ("{stream: \"a.b\"}", "takes a block"),
-        ("{}", "an import is a stream or a service of an account and a subject"),
+        ("{}", "an import needs a stream or service"),
     ] {
         let exports = "exports: [{stream: \"a.>\"}, {stream: s, accounts: [C]}]";
         let text = format!("accounts {{ A {{ {exports} }}\nB {{ imports: [{imports}] }} }}");

@@ -62,8 +62,8 @@ fn what_is_wrong_is_said_in_the_words_that_were_written() {
         ("port: 4222\nhost: \"a b\"", &[], "nats.conf:2)"),
         ("port: 70000", &[], "ringbolt-server: port: '0.0.0.0:70000' is not an address"),
         ("http: 70000", &[], "ringbolt-server: http: '0.0.0.0:70000' is not an address"),
-        ("port: 1", &["--user", "", "--pass", "a"], "everyone is let in"),
-        ("", &[], "says nothing"),
+        ("port: 1", &["--user", "", "--pass", "a"], "without authentication"),
+        ("", &[], "has no settings"),
         ("", &["-p", "70000"], "ringbolt-server: -p: '0.0.0.0:70000' is not an address"),
     ] {
         let (_, words) = verdict(text, flags);
@@ -109,13 +109,13 @@ fn the_section_of_websocket_is_read_as_nats_server_does() {
     for (keys, wrong) in [
         (all, ""),
         ("port: 80, no_tls: true, jwt_cookie: a", "jwt_cookie needs an operator"),
-        ("port: 80, no_tls: true, no_auth_user: a", "there is no user 'a'"),
+        ("port: 80, no_tls: true, no_auth_user: a", "user 'a' is not defined"),
         ("port: 80, tls { cert_file: nowhere, key_file: nowhere }", "nowhere: No such file"),
         ("port: 80", "websocket requires TLS configuration"),
         ("port: 80, no_tls: true, some_day: 1", "unknown field \"some_day\""),
-        ("port: 80, no_tls: true, headers { Upgrade: \"a\" }", "Upgrade is no header to be added"),
+        ("port: 80, no_tls: true, headers { Upgrade: \"a\" }", "Upgrade is a reserved"),
         ("port: 80, no_tls: true, headers { A: \"b\\nc\" }", "A takes text on one line"),
-        ("port: 80, no_tls: true, allowed_origins: [\"a\"]", "'a' is no site"),
+        ("port: 80, no_tls: true, allowed_origins: [\"a\"]", "'a' is not an origin"),
         ("port: 4222, no_tls: true", "is also the nats address"),
         // Without a port nothing of it counts.
         ("compression: true", ""),

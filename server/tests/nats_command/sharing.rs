@@ -99,7 +99,10 @@ fn imports_in_a_circle_and_imports_that_are_there_twice_are_refused() {
         ([stream("C", "a", ""), stream("A", "a", ""), stream("B", "a", "")], Some("forms a cycle")),
         ([stream("B", "a", ", to: \"b c\""), String::new(), String::new()], Some("is not a subject")),
         ([stream("B", "a.*", ", to: b"), String::new(), String::new()], Some("each wildcard")),
-        ([stream("B", "a", ", to: b, prefix: c"), String::new(), String::new()], Some("either prefix or to")),
+        (
+            [stream("B", "a", ", to: b, prefix: c"), String::new(), String::new()],
+            Some("both 'prefix' and 'to'"),
+        ),
         ([stream("B", "a", ", to: b.*"), String::new(), String::new()], Some("each wildcard")),
         ([stream("B", "b.>", ""), stream("A", "a.>", ""), String::new()], None),
         ([service("B", "r", ", to: x"), service("A", "q", ", to: y"), String::new()], None),
@@ -112,7 +115,7 @@ fn imports_in_a_circle_and_imports_that_are_there_twice_are_refused() {
                     .to_owned(),
                 String::new(),
             ],
-            Some("imported already"),
+            Some("imported twice"),
         ),
         (
             [
@@ -122,7 +125,7 @@ fn imports_in_a_circle_and_imports_that_are_there_twice_are_refused() {
                     .to_owned(),
                 String::new(),
             ],
-            Some("imported already"),
+            Some("imported twice"),
         ),
     ] {
         let parts = imports.map(|imports| format!("{all}{imports}"));

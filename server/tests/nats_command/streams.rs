@@ -217,15 +217,15 @@ fn what_streams_cannot_be_started_with_is_named() {
     for (text, told) in [
         ("jetstream { max_memory: 1G }", "unknown field \"max_memory\""),
         ("jetstream { key: abc }", "key is not supported yet"),
-        ("jetstream { domain: \"a.b\" }", "'a.b' is no domain"),
+        ("jetstream { domain: \"a.b\" }", "'a.b' is not a valid domain"),
         ("jetstream { sync: often }", "sync takes a time"),
         ("jetstream { max_file: much }", "max_file: 'much' is not a size"),
         ("jetstream: perhaps", "jetstream takes enabled, disabled or a block"),
-        ("store_dir: a, jetstream { store_dir: b }", "store_dir is said twice"),
-        ("accounts { $SYS { jetstream: true } }", "the system account has no streams"),
+        ("store_dir: a, jetstream { store_dir: b }", "store_dir is set twice"),
+        ("accounts { $SYS { jetstream: true } }", "cannot be enabled for the system account"),
     ] {
         let (is_valid, words) = verdict(text, &[]);
         assert!(!is_valid && words.contains(told), "{text}: {words}");
     }
-    assert!(verdict("jetstream {}", &["--capture_directory=a"]).1.contains("a capture cannot replay"));
+    assert!(verdict("jetstream {}", &["--capture_directory=a"]).1.contains("captures do not work"));
 }

@@ -66,26 +66,23 @@ fn of_two_blocks_the_later_counts() {
 fn users_that_contradict_each_other_are_refused() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("a.conf");
-    let twice = "user 'a' is there twice";
-    let list = "there is either one user or token, or a list of users";
-    let accounts = "there is either one user or token, or users of accounts";
+    let twice = "user 'a' is defined twice";
+    let list = "a single user or token conflicts with a list of users";
+    let accounts = "a single user or token conflicts with account users";
     for (text, told) in [
         (format!("authorization {{ users: [{A}\n{A}] }}"), twice),
         (format!("accounts {{ X {{ users: [{A}] }}\nY {{ users: [{A}] }} }}"), twice),
         (format!("accounts {{ X {{ users: [{A}] }} }}\nauthorization {{ users: [{A}] }}"), twice),
         (format!("authorization {{ token: t, users: [{A}] }}"), list),
         (format!("authorization {{ user: z, password: z, users: [{A}] }}"), list),
-        (
-            "authorization { user: z, password: z, token: t }".to_owned(),
-            "either a user with a password or a token",
-        ),
+        ("authorization { user: z, password: z, token: t }".to_owned(), "both a user and a token"),
         (format!("authorization {{ token: t }}\naccounts {{ X {{ users: [{A}] }} }}"), accounts),
         (format!("accounts {{ X {{ users: [{A}] }} }}\nauthorization {{ user: z, password: z }}"), accounts),
-        ("authorization { users: [{user: \"\", password: a}] }".to_owned(), "a user has a name"),
-        (format!("authorization {A}\nno_auth_user: a"), "there is no user 'a' in a list"),
-        ("authorization { default_permissions: {publish: \"a q\"} }".to_owned(), "and no queue"),
-        (format!("accounts {{ $G {{ users: [{A}] }} }}"), "$G is the account of all others"),
-        (format!("accounts {{ X {{ users: [{A}] }} }}\nsystem_account: SYS"), "there is no account 'SYS'"),
+        ("authorization { users: [{user: \"\", password: a}] }".to_owned(), "must not be empty"),
+        (format!("authorization {A}\nno_auth_user: a"), "user 'a' is not defined"),
+        ("authorization { default_permissions: {publish: \"a q\"} }".to_owned(), "cannot have a queue"),
+        (format!("accounts {{ $G {{ users: [{A}] }} }}"), "$G is reserved"),
+        (format!("accounts {{ X {{ users: [{A}] }} }}\nsystem_account: SYS"), "account 'SYS' is not defined"),
     ] {
         std::fs::write(&file, &text).expect("writes");
         let (code, _, stderr) = finished(&["-t", "-c", file.to_str().expect("UTF-8")]);

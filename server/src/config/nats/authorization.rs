@@ -39,7 +39,7 @@ pub(super) fn authorization(node: &Node, access: &mut Access, context: &mut Cont
         }
     }
     if (single.0.is_some() || single.1.is_some()) && token.is_some() {
-        context.wrong(&node.place, "there is either a user with a password or a token".to_owned());
+        context.wrong(&node.place, "authorization has both a user and a token: remove one".to_owned());
     }
     give_default(&mut users, default_permissions.clone());
     access.add_users(users);
@@ -63,7 +63,7 @@ pub(super) fn single(access: &mut Access, context: &mut Context<'_>) {
             if access.users().is_empty()
                 && [&flags.user, &flags.password, &flags.token].iter().any(|flag| flag.is_some())
             {
-                let message = "name neither a user nor a token: everyone is let in".to_owned();
+                let message = "no user or token is set, so clients connect without authentication".to_owned();
                 context.warnings.push(ConfigError { key: "-user, -pass, -auth".to_owned(), message });
             }
             return;
@@ -75,15 +75,19 @@ pub(super) fn single(access: &mut Access, context: &mut Context<'_>) {
         let others = if access.users().iter().all(|user| user.account == 0) {
             "a list of users"
         } else {
-            "users of accounts"
+            "account users"
         };
-        context.wrong(&file.place.clone(), format!("there is either one user or token, or {others}"));
+        context.wrong(
+            &file.place.clone(),
+            format!("a single user or token conflicts with {others}: remove one"),
+        );
     } else {
         let (flag, list) = match user.credential {
             Credential::Token(_) => ("-auth", &mut context.errors),
             _ => ("-user", &mut context.warnings),
         };
-        let message = "does not count beside the users of the file: remove it, or them".to_owned();
+        let message =
+            "has no effect when the configuration file lists users: remove one or the other".to_owned();
         list.push(ConfigError { key: flag.to_owned(), message });
     }
 }
@@ -96,7 +100,7 @@ pub(super) fn unnamed(
 ) -> Option<u32> {
     let user = access.users().iter().find(|user| user.name == *name && context.names.contains(name));
     if user.is_none() {
-        context.wrong(place, format!("no_auth_user: there is no user '{name}' in a list of users"));
+        context.wrong(place, format!("no_auth_user: user '{name}' is not defined: add it to a users list"));
     }
     user.map(|user| user.number)
 }
@@ -107,7 +111,10 @@ pub(super) fn accounts(node: &Node, access: &mut Access, context: &mut Context<'
     // A variable that is used is no account.
     for account in context.block(node).iter().filter(|account| !account.is_named) {
         if account.key == GLOBAL_ACCOUNT {
-            context.wrong(&account.place, format!("{GLOBAL_ACCOUNT} is the account of all others"));
+            context.wrong(
+                &account.place,
+                format!("{GLOBAL_ACCOUNT} is reserved for the global account: rename it"),
+            );
             continue;
         }
         let Some(number) = access.add_account(&account.key) else {
@@ -150,7 +157,7 @@ fn give_default(users: &mut [User], default: Option<Permissions>) {
 
 fn users(node: &Node, account: u16, context: &mut Context<'_>) -> Vec<User> {
     let Value::List(nodes) = &node.value else {
-        context.wrong(&node.place, "users is a list of blocks".to_owned());
+        context.wrong(&node.place, "users must be a list: [{ user: …, password: … }]".to_owned());
         return Vec::new();
     };
     nodes.iter().filter_map(|node| user(node, account, context)).collect()
@@ -181,15 +188,15 @@ fn user(node: &Node, account: u16, context: &mut Context<'_>) -> Option<User> {
             return None;
         }
         _ => {
-            context.wrong(&node.place, "a user has either a name or an nkey".to_owned());
+            context.wrong(&node.place, "a user entry needs exactly one of user and nkey".to_owned());
             return None;
         }
     };
     if name.is_empty() || !context.names.insert(name.clone()) {
         let message = if name.is_empty() {
-            "a user has a name".to_owned()
+            "a user name must not be empty".to_owned()
         } else {
-            format!("user '{name}' is there twice")
+            format!("user '{name}' is defined twice: remove or rename one")
         };
         context.wrong(&node.place, message);
         return None;
@@ -217,7 +224,8 @@ fn ways_of(node: &Node, context: &mut Context<'_>) -> Ways {
             Some(_) => {}
             None => {
                 let known = WAYS.join(", ");
-                context.wrong(&node.place, format!("'{name}' is no way to connect: write one of {known}"));
+                context
+                    .wrong(&node.place, format!("'{name}' is not a connection type: write one of {known}"));
             }
         }
     }
@@ -242,7 +250,7 @@ pub(super) fn permissions(node: &Node, context: &mut Context<'_>) -> Permissions
     }
     let Rules { allow, deny } = &permissions.publish;
     if allow.iter().flatten().chain(deny).any(|rule| rule.group.is_some()) {
-        context.wrong(&node.place, "a rule about publishing names a subject, and no queue".to_owned());
+        context.wrong(&node.place, "a publish permission cannot have a queue group: remove it".to_owned());
     }
     if permissions.responses.is_some() && permissions.publish.allow.is_none() {
         // Answers are an exception from nothing else, then.
@@ -278,7 +286,8 @@ fn patterns(node: &Node, context: &mut Context<'_>) -> Vec<Rule> {
         match Rule::parse(&text) {
             Some(rule) => rules.push(rule),
             None => {
-                context.wrong(&node.place, format!("'{text}' is not a subject, nor a subject and a queue"));
+                context
+                    .wrong(&node.place, format!("'{text}' is not valid: write SUBJECT or 'SUBJECT QUEUE'"));
             }
         }
     }

@@ -101,7 +101,7 @@ impl Context<'_> {
         if let Some((_, other)) = self.delegation.replace((delegation, entry.place.clone())) {
             self.wrong(
                 &entry.place,
-                format!("there is only one of operator, auth_callout and oidc: see {other}"),
+                format!("conflicts with {other}: use only one of operator, auth_callout and oidc"),
             );
         }
     }
@@ -120,7 +120,7 @@ impl Context<'_> {
     pub(super) fn time(&mut self, node: &Node) -> u64 {
         match node.value {
             Value::Number(number) => {
-                self.doubt(node, "is taken for seconds: write a time with its unit, like \"10s\"");
+                self.doubt(node, "is read as seconds: write a time with its unit, like \"10s\"");
                 if number > 0 { self.seconds(node) } else { 0 }
             }
             Value::Text(_) => self.seconds(node),

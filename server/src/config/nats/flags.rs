@@ -51,41 +51,41 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
     (&["a", "addr", "net"], "HOST", "Bind to this host (default 0.0.0.0)"),
     (&["p", "port"], "PORT", "Port for clients (default 4222); -1 for any free one"),
     (&["n", "name", "server_name"], "NAME", "Name of the server"),
-    (&["client_advertise"], "ADDR", "Address told to clients instead of the bound one"),
+    (&["client_advertise"], "ADDR", "Address advertised to clients instead of the bound one"),
     (&["m", "http_port", "monitor_port"], "PORT", "Port for monitoring; off by default"),
-    (&["ms", "https_port"], "PORT", "Likewise, over TLS with the certificate of the server"),
-    (&["c", "config"], "FILE", "Configuration file in the language of nats.conf"),
-    (&["ignore"], "LIST", "Sections of the file to start without, like cluster,leafnodes"),
-    (&["js", "jetstream"], "", "Serve streams"),
+    (&["ms", "https_port"], "PORT", "Port for monitoring over TLS, with the server's certificate"),
+    (&["c", "config"], "FILE", "Configuration file (nats.conf)"),
+    (&["ignore"], "LIST", "Configuration sections to ignore, like cluster,leafnodes"),
+    (&["js", "jetstream"], "", "Enable JetStream"),
     (&["sd", "store_dir"], "DIR", "Streams are kept in DIR/jetstream"),
     (&["t"], "", "Test the configuration and exit"),
     (&["P", "pid"], "FILE", "File to write the process id to"),
     (&["ports_file_dir"], "DIR", "Directory for nats-server_<pid>.ports, the bound addresses as JSON"),
     (&["l", "log"], "FILE", "File to log to, instead of standard error"),
-    (&["T", "logtime"], "", "Accepted: log lines always have a time"),
-    (&["D", "debug"], "", "Log more"),
-    (&["V", "trace"], "", "Log what clients say and are told"),
-    (&["VV"], "", "Likewise"),
-    (&["DV"], "", "Log more, and what clients say and are told"),
-    (&["DVV"], "", "Likewise"),
-    (&["s", "syslog"], "", "Accepted: log lines go to standard error or the log file"),
-    (&["r", "remote_syslog"], "ADDR", "Accepted, likewise"),
-    (&["logtime_utc"], "", "Accepted: log lines have the time in UTC"),
-    (&["log_size_limit"], "N", "Accepted: a log file is rotated from outside, with SIGUSR1"),
+    (&["T", "logtime"], "", "No effect: log lines always have a time"),
+    (&["D", "debug"], "", "Enable debug logging"),
+    (&["V", "trace"], "", "Trace the client protocol"),
+    (&["VV"], "", "Same as -V"),
+    (&["DV"], "", "Enable debug logging and protocol tracing"),
+    (&["DVV"], "", "Same as -DV"),
+    (&["s", "syslog"], "", "No effect: log lines go to standard error or the log file"),
+    (&["r", "remote_syslog"], "ADDR", "No effect: log lines go to standard error or the log file"),
+    (&["logtime_utc"], "", "No effect: log lines have the time in UTC"),
+    (&["log_size_limit"], "N", "No effect: rotate the log file externally and send SIGUSR1"),
     (&["max_traced_msg_len"], "N", "Bytes of a payload that are traced"),
-    (&["profile"], "PORT", "Accepted: perf(1) shows where time goes"),
-    (&["user"], "USER", "User name clients must give"),
-    (&["pass"], "PASSWORD", "Password clients must give"),
-    (&["auth"], "TOKEN", "Token clients must give"),
+    (&["profile"], "PORT", "No effect: profile with perf(1)"),
+    (&["user"], "USER", "User name required from clients"),
+    (&["pass"], "PASSWORD", "Password required from clients"),
+    (&["auth"], "TOKEN", "Token required from clients"),
     (&["tls"], "", "Clients must use TLS; the certificate is named by a flag or in the file"),
     (&["tlscert"], "FILE", "Certificate of the server, as PEM"),
-    (&["tlskey"], "FILE", "Its private key"),
-    (&["tlscacert"], "FILE", "Who signs clients' certificates"),
-    (&["tlsverify"], "", "Clients must show a certificate"),
+    (&["tlskey"], "FILE", "Private key of the server, as PEM"),
+    (&["tlscacert"], "FILE", "CA certificates used to verify client certificates"),
+    (&["tlsverify"], "", "Require a client certificate"),
     (
         &["sl", "signal"],
         "CMD[=PID]",
-        "Tell a server: stop, quit, term, reopen, reload or ldm; PID is a number or a pid file",
+        "Signal a server: stop, quit, term, reopen, reload or ldm; PID is a number or a pid file",
     ),
     (&["log_filter"], "FILTER", "The ringbolt setting `log`: a level or a tracing filter"),
     (&["v", "version"], "", "Print the version"),
@@ -133,7 +133,7 @@ pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Flags, String> {
             (true, Some(value)) if value == "false" => continue,
             (true, _) => String::new(),
             (false, Some(value)) => value,
-            (false, None) => arguments.next().ok_or_else(|| format!("-{name} wants {shape}"))?,
+            (false, None) => arguments.next().ok_or_else(|| format!("-{name} needs a value: {shape}"))?,
         };
         if value.is_empty() && !["", "N", "PORT"].contains(&shape) {
             // As if it were not there.
@@ -160,7 +160,7 @@ fn find(name: &str) -> Option<(&'static str, &'static str)> {
 pub fn help() -> String {
     let mut text = "Runs the server in place of nats-server: the same flags, the same configuration file\n\n\
                     Usage: ringbolt-server nats [flags]\n\n\
-                    Flags have one dash or two, and `=` or a blank before their value.\n\n"
+                    Flags have one dash or two, and `=` or a space before their value.\n\n"
         .to_owned();
     for (names, shape, help) in FLAGS {
         let names: Vec<String> = names.iter().map(|name| format!("-{name}")).collect();
@@ -179,7 +179,7 @@ pub fn help() -> String {
 impl Flags {
     fn set(&mut self, canonical: &str, name: &str, value: String) -> Result<(), String> {
         let number =
-            |value: &str| value.parse::<i64>().map_err(|_| format!("-{name} wants a number, not '{value}'"));
+            |value: &str| value.parse::<i64>().map_err(|_| format!("-{name} needs a number, not '{value}'"));
         let mut setting =
             |key: &'static str, value: String| self.settings.push((key, value, name.to_owned()));
         match canonical {
@@ -264,8 +264,8 @@ mod tests {
             ("run", "'run' is not a flag"),
             ("--jetstrem", "-jetstrem is neither a nats-server flag nor a ringbolt setting"),
             ("--routes a", "-routes is not supported yet: remove it, or start with --ignore cluster"),
-            ("-p", "-p wants PORT"),
-            ("-p x", "-p wants a number, not 'x'"),
+            ("-p", "-p needs a value: PORT"),
+            ("-p x", "-p needs a number, not 'x'"),
         ] {
             let error = parsed(line).expect_err(line);
             assert!(error.contains(told), "{error}");

@@ -66,7 +66,7 @@ pub(super) fn server(section: &Entry, context: &mut Context<'_>) {
 pub(super) fn store_directory(entry: &Entry, context: &mut Context<'_>) {
     let Some(text) = context.text(&entry.node).filter(|text| !text.is_empty()) else { return };
     if context.store_directory.replace(text.into()).is_some() {
-        context.refuse(&entry.node, "is said twice: remove one");
+        context.refuse(&entry.node, "is set twice: remove one");
     }
 }
 

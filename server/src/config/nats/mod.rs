@@ -91,11 +91,11 @@ pub fn read_access_file(config: &mut Config) -> Result<(), Vec<ConfigError>> {
         errors.push(ConfigError { key: "access_file".to_owned(), message: message.to_owned() });
     };
     if options.settings.iter().any(|(key, ..)| *key == "hello_timeout") {
-        wrong("its timeout is the setting hello_timeout");
+        wrong("authorization.timeout is not allowed in this file: use the hello_timeout setting");
     }
     // It may be about to be written.
     if flags.config.is_some() && !options.access.required(Transport::Tcp) {
-        wrong("names nobody who may connect");
+        wrong("the file defines no users: add authorization, accounts, operator or oidc");
     }
     config.admit(options.access, options.trust);
     if errors.is_empty() { Ok(()) } else { Err(errors) }

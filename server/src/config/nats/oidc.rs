@@ -28,14 +28,14 @@ pub(super) fn oidc(section: &Entry, surroundings: &dyn Surroundings, context: &m
     }
     if [&oidc.issuer, &oidc.audience, &oidc.jwks].iter().any(|text| text.is_empty()) || oidc.roles.is_empty()
     {
-        context.refuse(&section.node, "takes issuer, audience, jwks and roles");
+        context.refuse(&section.node, "requires issuer, audience, jwks and roles");
     } else if !oidc.is_remote() {
         let text = surroundings.file(oidc.jwks.as_ref()).map_err(|error| error.to_string());
         let keys = text.and_then(|text| Ok(Keys::read(&text)?));
         if let Some(why) =
-            keys.map_or_else(Some, |keys| keys.is_empty().then(|| "none is for signatures".to_owned()))
+            keys.map_or_else(Some, |keys| keys.is_empty().then(|| "it has no signing key".to_owned()))
         {
-            context.wrong(&section.place, format!("jwks is a file of keys or an https:// URL: {why}"));
+            context.wrong(&section.place, format!("jwks must be a JWKS file or an https:// URL: {why}"));
         }
     }
     context.trust.oidc = Some(oidc);

@@ -37,7 +37,7 @@ pub(super) fn entry(
             context.trust.sentinel = context.text(node).unwrap_or_default();
             let user = Token::<User>::decode(&context.trust.sentinel).map(|user| user.nats.terms);
             if !user.is_ok_and(|terms| terms.bearer_token || terms.are_empty()) {
-                context.refuse(node, "takes the JWT of a user that is a bearer token");
+                context.refuse(node, "must be a user JWT with bearer_token set");
             }
         }
         "server_tags" => {
@@ -75,7 +75,10 @@ fn preload(entry: &Entry, context: &mut Context<'_>) {
         }
         read => context.refuse(
             &entry.node,
-            &format!("takes the JWT of that account: {}", read.err().unwrap_or("this is of another")),
+            &format!(
+                "takes the JWT of that account: {}",
+                read.err().unwrap_or("the JWT is for another account")
+            ),
         ),
     }
 }
@@ -152,7 +155,7 @@ pub(super) fn callout(section: &Entry, context: &mut Context<'_>) {
         }
     }
     if !is_key(&callout.issuer, "A") || auth_users.is_empty() {
-        context.refuse(&section.node, "takes an issuer, a public key that begins with A, and auth_users");
+        context.refuse(&section.node, "requires issuer (a public account key, A…) and auth_users");
     }
     context.trust.callout = Some(callout);
     context.delegate(Delegation::Callout { auth_users, accounts }, section);
@@ -182,7 +185,7 @@ pub(super) fn settle(access: &mut Access, system_account: Option<&str>, context:
     if let Some(name) =
         named.find(|name| access.accounts().iter().all(|account| account.name != **name)).cloned()
     {
-        context.wrong(&place, format!("there is no account '{name}'"));
+        context.wrong(&place, format!("account '{name}' is not defined: add it to accounts"));
     }
 }
 
@@ -202,10 +205,10 @@ fn settle_operator(
     let resolver = context.resolver.take().map(|(resolver, _)| resolver).or(of_operator);
     let system = system_account.map(str::to_owned).or(systems.first().cloned());
     let rules = [
-        (!trust.operators.is_empty(), "no operator is named"),
+        (!trust.operators.is_empty(), "operator needs at least one valid JWT or trusted key"),
         (
             access.users().is_empty() && access.accounts().len() == 1,
-            "with an operator, users and accounts are JWTs: remove those of the file",
+            "with an operator, users and accounts come from JWTs: remove them from this file",
         ),
         (resolver.is_some(), "operators require an account resolver to be configured"),
         (
@@ -214,11 +217,11 @@ fn settle_operator(
         ),
         (
             system.as_ref().is_none_or(|key| is_key(key, "A")),
-            "system_account is the public key of an account",
+            "system_account must be a public account key (A…)",
         ),
         (
             system.as_ref().is_none_or(|key| systems.is_empty() || systems.contains(key)),
-            "system_account is not that of the operator",
+            "system_account differs from the one in the operator JWT: remove it, or make them match",
         ),
     ];
     trust.resolver = resolver.unwrap_or_default();

@@ -149,7 +149,7 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
                 digest = language::digest(&entries);
                 says_nothing = entries.is_empty();
                 if says_nothing {
-                    let message = "says nothing: there are no entries in it".to_owned();
+                    let message = "the file has no settings".to_owned();
                     context.warnings.push(ConfigError { key: path.display().to_string(), message });
                 }
                 for entry in &entries {
@@ -202,14 +202,14 @@ impl Context<'_> {
             && *name != SYSTEM_ACCOUNT
             && known(name).is_none()
         {
-            self.wrong(place, format!("system_account: there is no account '{name}'"));
+            self.wrong(place, format!("system_account: account '{name}' is not defined: add it to accounts"));
         }
         let system = system_account.as_ref().map_or(SYSTEM_ACCOUNT, |(name, _)| name);
         let system = known(system).map(|account| account.number);
         access.system_account = system;
         if access.accounts().iter().any(|account| Some(account.number) == system && account.streams.is_some())
         {
-            let message = "the system account has no streams: remove it there".to_owned();
+            let message = "cannot be enabled for the system account: remove it from that account".to_owned();
             self.errors.push(ConfigError { key: "jetstream".to_owned(), message });
         }
         // Where there are accounts, each says whether it has streams.
@@ -236,7 +236,7 @@ impl Context<'_> {
             key if self.address_entry(key, entry, listening) => {}
             "http_base_path" => self.text_to("admin_base_path", entry),
             "server_name" if matches!(&node.value, Value::Text(name) if name.contains(' ')) => {
-                self.refuse(node, "takes a name without blanks");
+                self.refuse(node, "must not contain spaces");
             }
             "server_name" => self.text_to("name", entry),
             "client_advertise" => self.text_to("nats_advertise", entry),
@@ -247,7 +247,7 @@ impl Context<'_> {
             "trace" => listening.trace = self.flag(node),
             "max_traced_msg_len" => self.limit_to("traced_payload_bytes_max", (1, 1 << 30), entry),
             "max_payload" | "max_control_line" if matches!(node.value, Value::Number(TOO_BIG..)) => {
-                self.refuse(node, "takes less than 2GB");
+                self.refuse(node, "must be less than 2GB");
             }
             "max_payload" => self.limit_to("payload_bytes_max", (16, 64 << 20), entry),
             "max_control_line" => self.limit_to("control_line_bytes_max", (64, 32 << 10), entry),
@@ -325,7 +325,7 @@ impl Context<'_> {
             "ping_interval" => self.time_to("ping_interval", entry),
             "lame_duck_duration" => self.lame_duck_time(entry),
             "lame_duck_grace_period" => match &node.value {
-                Value::Text(text) if text.starts_with('-') => self.refuse(node, "takes no time below 0"),
+                Value::Text(text) if text.starts_with('-') => self.refuse(node, "must not be negative"),
                 _ => self.time_to("lame_duck_grace", entry),
             },
             _ => return false,
@@ -383,7 +383,7 @@ impl Context<'_> {
         let plain = said(flags.monitor_port, listening.monitor_port);
         let secure = said(flags.secure_monitor_port, listening.secure_monitor_port);
         if plain.is_some() && secure.is_some() {
-            let message = "monitoring has one port: remove http_port, or this".to_owned();
+            let message = "conflicts with http_port: remove one of them".to_owned();
             self.errors.push(ConfigError { key: "https_port".to_owned(), message });
         }
         if let Some(port) = plain.or(secure) {

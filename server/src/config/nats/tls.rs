@@ -67,7 +67,7 @@ fn tls(entry: &Entry, has_certificate: bool, context: &mut Context<'_>) {
     match (certificate, key) {
         (Some(certificate), Some(key)) if pairs.is_empty() => pairs.push((certificate, key)),
         (None, None) => {}
-        (Some(_), Some(_)) => context.refuse(&entry.node, "has either cert_file and key_file, or certs"),
+        (Some(_), Some(_)) => context.refuse(&entry.node, "has both cert_file and certs: remove one"),
         (Some(_), None) => context.refuse(&entry.node, "has a cert_file and no key_file"),
         (None, Some(_)) => context.refuse(&entry.node, "has a key_file and no cert_file"),
     }
@@ -126,7 +126,7 @@ fn certificates(node: &Node, context: &mut Context<'_>) -> Vec<(String, String)>
         }
         match certificate.zip(key) {
             Some(pair) => pairs.push(pair),
-            None => context.refuse(node, "has a cert_file and a key_file in each of its blocks"),
+            None => context.refuse(node, "needs a cert_file and a key_file in each entry"),
         }
     }
     pairs

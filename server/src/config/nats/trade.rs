@@ -63,7 +63,7 @@ impl Trade {
                 }
                 _ => {
                     context
-                        .wrong(&node.place, "an export is a stream or a service with a subject".to_owned());
+                        .wrong(&node.place, "an export needs stream: SUBJECT or service: SUBJECT".to_owned());
                 }
             }
         }
@@ -83,7 +83,7 @@ impl Trade {
                 }
             }
             let Some((kind, (from, subject))) = found else {
-                let message = "an import is a stream or a service of an account and a subject".to_owned();
+                let message = "an import needs a stream or service with account and subject".to_owned();
                 context.wrong(&node.place, message);
                 continue;
             };
@@ -92,10 +92,10 @@ impl Trade {
                 (None, None) => Ok(Mapping::Same),
                 (Some(prefix), None) => renaming::prefix(&prefix),
                 (None, Some(to)) if kind == LinkKind::Service && to.contains(' ') => {
-                    Err(format!("to: '{to}' is not a subject: leave its blanks out"))
+                    Err(format!("to: '{to}' is not a subject: remove the spaces"))
                 }
                 (None, Some(to)) => renaming::numbered(kind, &subject, &to).map(Mapping::To),
-                (Some(_), Some(_)) => Err("an import has either prefix or to".to_owned()),
+                (Some(_), Some(_)) => Err("an import has both 'prefix' and 'to': remove one".to_owned()),
             };
             let place = node.place.clone();
             match mapping {
@@ -128,20 +128,23 @@ impl Trade {
         for import in &self.imports {
             let named = |account: &&Account| account.name == import.from;
             let Some(exporter) = access.accounts().iter().find(named).map(|account| account.number) else {
-                context.wrong(&import.place, format!("there is no account '{}'", import.from));
+                context.wrong(
+                    &import.place,
+                    format!("account '{}' is not defined: add it to accounts", import.from),
+                );
                 continue;
             };
             let importer = access.account(import.account);
             if !importer.is_some_and(|importer| self.is_exported(import, exporter, &importer.name)) {
                 let message =
-                    format!("account '{}' does not export '{}' to this one", import.from, import.subject);
+                    format!("account '{}' does not export '{}' to this account", import.from, import.subject);
                 context.wrong(&import.place, message);
                 continue;
             }
             let link =
                 renaming::link(import.kind, exporter, &import.subject, import.account, &import.mapping);
             if links.iter().any(|(_, known)| known.repeats(&link)) {
-                let message = format!("account '{}': '{}' is imported already", import.from, link.pattern);
+                let message = format!("account '{}': '{}' is imported twice", import.from, link.pattern);
                 context.wrong(&import.place, message);
                 continue;
             }

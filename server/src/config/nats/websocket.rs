@@ -30,7 +30,7 @@ impl WebSocketExtras {
             Some((_, place)) if !context.names.is_empty() || access.delegation == Delegation::Operator => {
                 context.wrong(
                     &place,
-                    "websocket has either one user or token, or the users of lists".to_owned(),
+                    "a websocket user or token conflicts with a users list: remove one".to_owned(),
                 );
             }
             Some((user, _)) => access.reserve_websocket_for(user),
@@ -91,8 +91,10 @@ pub(super) fn websocket(section: &Entry, context: &mut Context<'_>) -> WebSocket
     // Without a port nothing of it counts.
     let Some(port) = port.filter(|&port| port != 0) else { return WebSocketExtras::default() };
     if !no_tls && !has_tls {
-        context
-            .wrong(&section.place, "websocket requires TLS configuration: or write no_tls: true".to_owned());
+        context.wrong(
+            &section.place,
+            "websocket requires TLS configuration: add tls, or no_tls: true".to_owned(),
+        );
     }
     context.set("websocket", join(&host.unwrap_or_default(), port), section);
     if !origins.is_empty() {
@@ -141,7 +143,9 @@ fn sites(node: &Node, context: &mut Context<'_>) -> Vec<String> {
         let Some(text) = context.text(node) else { continue };
         match Origin::parse(&text) {
             Some(site) => sites.push(site.to_string()),
-            None => context.wrong(&node.place, format!("'{text}' is no site: write https://example.org")),
+            None => {
+                context.wrong(&node.place, format!("'{text}' is not an origin: write https://example.org"))
+            }
         }
     }
     sites
@@ -155,7 +159,10 @@ fn headers(node: &Node, context: &mut Context<'_>) -> String {
         let is_taken = HEADERS_TAKEN.contains(&&*name) || name.starts_with("sec-websocket-");
         let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
         if is_taken || name.is_empty() || !name.bytes().all(is_token) {
-            context.wrong(&entry.place, format!("{} is no header to be added", entry.key));
+            context.wrong(
+                &entry.place,
+                format!("{} is a reserved or invalid header name: remove it", entry.key),
+            );
         } else if value.chars().any(char::is_control) {
             context.wrong(&entry.place, format!("{} takes text on one line", entry.key));
         } else {

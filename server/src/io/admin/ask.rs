@@ -15,7 +15,7 @@ const ANSWER_POLL: Duration = Duration::from_millis(1);
 
 /// What is said when a shard says nothing.
 pub(super) fn silent(shard: ShardId) -> Answer {
-    (503, TEXT, format!("shard {shard} does not answer\n"))
+    (503, TEXT, format!("shard {shard} did not respond in time: try again\n"))
 }
 
 /// Asks one shard and waits for the answer.

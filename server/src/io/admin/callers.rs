@@ -96,11 +96,11 @@ impl Guard {
         }
         match credentials.role(bearer, names) {
             Some(Role::Reader) if is_for_operators(path) => {
-                self.report(state, address, "a reader has asked for more");
+                self.report(state, address, "the credentials are read-only");
                 return Some((
                     403,
                     TEXT,
-                    "for operators: these credentials only read monitoring\n".to_owned(),
+                    "these credentials are read-only: use the token in admin_token_file\n".to_owned(),
                 ));
             }
             Some(_) => return None,
@@ -108,8 +108,7 @@ impl Guard {
         }
         gate.count(address, Deed::AdminFailure, self.now());
         self.report(state, address, "no valid token");
-        let words =
-            "for operators: show the token of admin_token_file, or be root or the server's user on its host";
+        let words = "authentication required: send the token in admin_token_file as 'Authorization: Bearer TOKEN', or run the CLI on the server's host as root or as the server's user";
         Some((401, TEXT, format!("{words}\n")))
     }
 

@@ -25,7 +25,7 @@ fn parse_id(text: &str, shards: usize) -> Option<(ShardId, u64)> {
 }
 
 fn no_such(id: &str) -> Answer {
-    (404, TEXT, format!("there is no dead letter {id}\n"))
+    (404, TEXT, format!("dead letter {id} not found\n"))
 }
 
 /// `?id=NAME`: that letter and what is in it; else the oldest of every shard, and of every stream of letters.
@@ -61,7 +61,7 @@ async fn one(state: &AdminState, id: &str) -> Result<Value, Answer> {
 
 async fn oldest(state: &AdminState, query: &Query<'_>) -> Result<Value, Answer> {
     let most = query.get("limit").map_or(Some(LIST_MAX), |text| text.parse().ok());
-    let most = most.ok_or((400, TEXT, "limit: a number\n".to_owned()))?.min(LIST_MAX);
+    let most = most.ok_or((400, TEXT, "limit must be a whole number\n".to_owned()))?.min(LIST_MAX);
     let mut letters = Vec::new();
     for shard in 0..state.counters.len() as ShardId {
         let inquiry = |answer| Inquiry::Letters { from: 0, most, contents: false, answer };
@@ -85,7 +85,7 @@ async fn each(state: &AdminState, query: &Query<'_>, action: Action) -> Result<V
         (None, Some("1")) => {
             ((0..shards as ShardId).map(|shard| (shard, 0..=u64::MAX)).collect(), Shelf::all(state).await?)
         }
-        _ => return Err((400, TEXT, "either ?id=SHARD-NUMBER or ?all=1\n".to_owned())),
+        _ => return Err((400, TEXT, "select dead letters with ?id=SHARD-NUMBER or ?all=1\n".to_owned())),
     };
     let mut count = 0;
     for (shard, numbers) in wanted {

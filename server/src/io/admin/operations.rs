@@ -19,8 +19,11 @@ pub(super) async fn reload(state: &AdminState) -> Result<(), Answer> {
     let (sender, outcome) = std::sync::mpsc::channel();
     state.reloaders().push(sender);
     kill_process(getpid(), Signal::HUP).expect("a process may signal itself");
-    let outcome =
-        answer_of(&outcome).await.ok_or((503, TEXT, "the reload has not ended: see the log".to_owned()))?;
+    let outcome = answer_of(&outcome).await.ok_or((
+        503,
+        TEXT,
+        "the reload timed out: see the server log".to_owned(),
+    ))?;
     outcome.map_err(|why| (500, TEXT, why))
 }
 

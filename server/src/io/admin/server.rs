@@ -73,9 +73,7 @@ pub fn spawn(address: SocketAddr, state: Arc<AdminState>) -> io::Result<AdminHan
             match listen(address) {
                 Ok((address, listener)) => {
                     let local = listen_locally(address).inspect_err(|error| {
-                        tracing::warn!(
-                            "the local socket of the admin address is tried again and again: {error}"
-                        );
+                        tracing::warn!("cannot bind the local admin socket, retrying: {error}");
                     });
                     let _ = bound.send(Ok(address));
                     serve(listener, address, local.ok(), served).await;
@@ -159,7 +157,7 @@ async fn accept(listener: TcpListener, desk: Rc<Desk>) {
             Ok((stream, _)) => stream,
             Err(error) => {
                 if let Some(times) = failures.happened(started.elapsed()) {
-                    tracing::warn!(%error, times, "the admin address accepts no connection");
+                    tracing::warn!(%error, times, "the admin listener failed to accept a connection");
                 }
                 // Out of descriptors, most likely: it would fail again at once.
                 sleep(HEARTBEAT).await;
@@ -225,7 +223,7 @@ async fn converse(mut wire: Wire, caller: Caller, desk: &Desk, phase: &Cell<Phas
                 (http::response(&answer, Method::Get, false, None), false)
             }
             Parsed::Request(Request { method: Method::Other, .. }) => {
-                let answer = (405, "text/plain", "only GET, HEAD and POST\n".to_owned());
+                let answer = (405, "text/plain", "method not allowed: use GET, HEAD or POST\n".to_owned());
                 (http::response(&answer, Method::Get, false, None), false)
             }
             Parsed::Request(request) => {
@@ -256,7 +254,11 @@ async fn answer(request: &Request, caller: Caller, names: &[String], desk: &Desk
         return (421, TEXT, format!("host '{}' is not allowed: {fix}\n", host.escape_ascii()));
     }
     if is_for_operators(path) && request.from_a_page {
-        return (403, TEXT, "not from a page: send the header Ringbolt-Admin\n".to_owned());
+        return (
+            403,
+            TEXT,
+            "browser requests are refused: send 'Ringbolt-Admin: 1' and no Origin\n".to_owned(),
+        );
     }
     if let Some(refusal) =
         desk.guard.borrow_mut().refusal(state, caller, path, request.bearer.as_deref(), names)
@@ -299,7 +301,7 @@ async fn carry_out(method: Method, path: &str, query: &Query<'_>, desk: &Desk) -
         (Method::Get, letters::PATH) => letters::list(state, query).await,
         (Method::Post, letters::REPLAY) => letters::replay(state, query).await,
         (Method::Post, letters::PURGE) => letters::purge(state, query).await,
-        (Method::Post, _) => (405, TEXT, "only GET and HEAD\n".to_owned()),
+        (Method::Post, _) => (405, TEXT, "method not allowed: use GET or HEAD\n".to_owned()),
         _ => nats::page(state, path, query).await.unwrap_or_else(|| state.answer(path, &desk.pulse.borrow())),
     }
 }

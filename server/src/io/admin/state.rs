@@ -27,9 +27,9 @@ pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 pub(super) const JSON: &str = "application/json";
 
 const STREAM_TROUBLES: [(Counter, &str); 3] = [
-    (Counter::StreamVolumesFailed, "volumes of streams that are damaged, or whose disk has failed"),
-    (Counter::StreamVolumesFull, "volumes of streams whose disk is full"),
-    (Counter::StreamMessagesLost, "messages of streams that are lost"),
+    (Counter::StreamVolumesFailed, "stream volumes that are damaged or on a failed disk"),
+    (Counter::StreamVolumesFull, "stream volumes whose disk is full"),
+    (Counter::StreamMessagesLost, "lost stream messages"),
 ];
 
 /// Status, content type and body.
@@ -189,7 +189,7 @@ impl AdminState {
     pub(super) fn health(&self, pulse: &Pulse) -> (u16, &'static str, String) {
         match pulse.silent(Instant::now()) {
             Some(shard) if !self.draining.load(Ordering::Relaxed) => {
-                let error = format!("shard {shard} does not turn");
+                let error = format!("shard {shard} is not responding");
                 (503, JSON, json!({"status": "unavailable", "error": error}).to_string())
             }
             _ => (200, JSON, json!({"status": "ok"}).to_string()),
@@ -228,7 +228,7 @@ impl AdminState {
                     Err(error) => (500, TEXT, format!("{error}\n")),
                 }
             }
-            _ => (404, TEXT, "there is no such page: / lists them\n".to_owned()),
+            _ => (404, TEXT, "not found: GET / lists the endpoints\n".to_owned()),
         }
     }
 }

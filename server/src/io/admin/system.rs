@@ -67,7 +67,7 @@ pub fn serve_requests(requests: &Tray<Box<Request>>, beats: bool, server: &Serve
 /// Pages wait for the shards by its timers.
 fn start() -> Option<Runtime> {
     let executor = Builder::new_current_thread().enable_time().build();
-    executor.inspect_err(|error| tracing::error!("a request under $SYS is not answered: {error}")).ok()
+    executor.inspect_err(|error| tracing::error!("cannot answer a $SYS request: {error}")).ok()
 }
 
 /// Nothing, if it is for other servers, or asks for what nobody knows.
@@ -79,7 +79,7 @@ async fn answer(request: &Request, server: &Server, state: &AdminState) -> Optio
         _ if request.message.payload.is_empty() => json!({}),
         Ok(Value::Null) => json!({}),
         Ok(options @ Value::Object(_)) => options,
-        _ => return Some(error(400, "the options are no JSON object")),
+        _ => return Some(error(400, "the request payload must be a JSON object")),
     };
     let asking = Asking { state, options: is_meant(&options, server).then_some(options)? };
     let own = request.client.account.as_str();
@@ -106,7 +106,7 @@ async fn answer(request: &Request, server: &Server, state: &AdminState) -> Optio
     Some(if fits {
         payload
     } else {
-        error(500, "the answer exceeds max_payload: ask for less by limit and offset")
+        error(500, "the response exceeds max_payload: page it with limit and offset")
     })
 }
 

@@ -45,7 +45,7 @@ impl AuditFile {
         }
         let before = self.file.metadata().map_err(named(path))?;
         if before.nlink() == 0 {
-            return Err(named(path)("it was deleted: send SIGUSR1"));
+            return Err(named(path)("the file was deleted: send SIGUSR1 to recreate it"));
         }
         if let Err(error) = self.file.write_all(format!("{line}\n").as_bytes()) {
             let _verify_will_tell = self.file.set_len(before.len());
@@ -69,7 +69,7 @@ impl AuditFile {
 
 fn append_to(path: &Path) -> io::Result<File> {
     let file = File::options().read(true).append(true).create(true).mode(0o600).open(path)?;
-    file.try_lock().map_err(|_| io::Error::other("another server writes to it"))?;
+    file.try_lock().map_err(|_| io::Error::other("locked by another server: use a separate audit_file"))?;
     Ok(file)
 }
 

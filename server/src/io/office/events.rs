@@ -55,9 +55,7 @@ pub(super) fn run(file: Option<AuditFile>, tray: &Tray<Told>, server: &Server, s
             Some(Told::Event(event)) => log.record(&event),
             Some(Told::Reopen) => {
                 log.checkpoint("reopen");
-                log.file
-                    .reopen()
-                    .unwrap_or_else(|why| tracing::error!("audit_file cannot be opened again: {why}"));
+                log.file.reopen().unwrap_or_else(|why| tracing::error!("cannot reopen audit_file: {why}"));
             }
             Some(Told::Stop(_done)) => {
                 log.look();
@@ -100,7 +98,7 @@ impl Log<'_> {
         let (written, post) = (self.file.write(make), self.state.post());
         match (&written, post.is_unwritable.swap(written.is_err(), Ordering::Relaxed)) {
             (Err(why), false) => tracing::error!("audit events are being lost: {why}"),
-            (Ok(_), true) => tracing::warn!("audit events are written again"),
+            (Ok(_), true) => tracing::warn!("the audit log is writable again"),
             _ => {}
         }
         let Ok(line) = written else { return false };

@@ -99,7 +99,7 @@ fn fetch_keys(provider: &Oidc, doubts: &Receiver<()>, post: &Post) {
                 patience
             }
             Err(why) => {
-                tracing::warn!("oidc: the keys of the provider cannot be read: {why}");
+                tracing::warn!("oidc: cannot load jwks, keeping the previous keys: {why}");
                 Duration::ZERO
             }
         };
@@ -113,7 +113,7 @@ fn fetch_keys(provider: &Oidc, doubts: &Receiver<()>, post: &Post) {
 fn get(client: &ureq::Agent, url: &str) -> Result<Option<String>, String> {
     let answer = client.get(url).call();
     if answer.as_ref().is_ok_and(|answer| answer.status().is_redirection()) {
-        return Err("redirects are not followed".to_owned());
+        return Err("redirects are not followed: configure the final URL".to_owned());
     }
     match answer
         .and_then(|mut answer| answer.body_mut().with_config().limit(TOKEN_BYTES_MAX as u64).read_to_vec())

@@ -56,7 +56,7 @@ pub fn open(
                 std::process::abort();
             }
         });
-        thread.map(drop).map_err(|error| failed(&format!("the thread {name}"), &error))
+        thread.map(drop).map_err(|error| failed(&format!("cannot start the {name} thread"), &error))
     };
     let (Trays { authority, monitors: [system, own], events }, shards) = (trays, post.shards());
     spawn(

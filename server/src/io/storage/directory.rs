@@ -51,7 +51,7 @@ impl Directory {
         let file = File::open(path)?;
         if let Some(theirs) = [path, &path.join("jetstream")].into_iter().find_map(streams_of_nats_server) {
             return Err(io::Error::other(format!(
-                "{} holds streams of nats-server, whose files ringbolt does not read: name another directory",
+                "{} holds streams of nats-server, whose format ringbolt cannot read: use another directory",
                 theirs.display()
             )));
         }
@@ -140,7 +140,7 @@ pub(super) fn await_lock(file: &File, patience: Duration) -> io::Result<()> {
             Err(TryLockError::WouldBlock) if Instant::now() < limit => std::thread::sleep(LOCK_POLL),
             Err(TryLockError::WouldBlock) => {
                 return Err(io::Error::other(
-                    "another process uses it: stop that, or name another directory",
+                    "the store is locked by another process: stop it, or use another directory",
                 ));
             }
             locked => return Ok(locked?),

@@ -78,7 +78,7 @@ fn the_directory_is_locked_as_long_as_a_ring_could_write_to_it() {
     drop(Disk::new(&mut ring, Directory::create(folder.path()).expect("it is free"), Manner::USUAL));
     let other = File::open(folder.path()).expect("it opens");
     let refusal = await_lock(&other, Duration::ZERO).expect_err("the ring alone holds it");
-    assert!(refusal.to_string().contains("another process uses it"));
+    assert!(refusal.to_string().contains("locked by another process"));
     drop(ring);
     await_lock(&other, Duration::from_secs(10)).expect("it is free");
 }

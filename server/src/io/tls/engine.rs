@@ -255,7 +255,7 @@ impl Engine {
             self.reread_bytes += self.kept.len();
         }
         if self.reread_bytes > REREADS_MAX * self.kept_bytes_max {
-            return Err(Error::General("too many records that complete nothing".to_owned()));
+            return Err(Error::General("too many TLS records without a complete message".to_owned()));
         }
         Ok(progress)
     }
@@ -339,7 +339,7 @@ fn open(
             Ok(ConnectionState::PeerClosed | ConnectionState::Closed) => {
                 return Ok((received.len(), Progress::Ended));
             }
-            Ok(_) => return Err(Error::General("data came before the handshake".to_owned())),
+            Ok(_) => return Err(Error::General("application data arrived before the handshake".to_owned())),
             Err(error) => {
                 say_why(connection, &mut received[opened + discard..], answer);
                 return Err(error);

@@ -106,7 +106,7 @@ impl TlsLayer {
             self.stage = Stage::Greeting;
         }
         if now >= self.secured_by() && !self.may_be_plain() {
-            return self.fail("nothing came in time", into);
+            return self.fail("the client sent nothing within tls_timeout", into);
         }
         Next::Peer
     }
@@ -130,7 +130,7 @@ impl TlsLayer {
 
     fn handshake(&mut self, now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
         if now >= self.secured_by() {
-            return self.fail("it took too long", into);
+            return self.fail("the handshake did not finish within tls_timeout", into);
         }
         let asks = self.asks();
         let Stage::Handshaking(engine) = &mut self.stage else { return Next::Peer };
@@ -147,7 +147,9 @@ impl TlsLayer {
         match fed {
             Err(error) => self.fail(handshake_error(&error, &self.terms.settings), into),
             Ok(Progress::Handshaking) => Next::Peer,
-            Ok(Progress::Ended) if engine.is_handshaking() => self.fail("the peer gave up", into),
+            Ok(Progress::Ended) if engine.is_handshaking() => {
+                self.fail("the client closed the connection", into)
+            }
             Ok(progress) => self.finish(progress, into),
         }
     }

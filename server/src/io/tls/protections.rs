@@ -113,11 +113,11 @@ impl Protections {
         match Renewal::load(&all().map(|(listener, terms)| (listener, terms.settings.clone())).collect()) {
             Ok(renewal) => {
                 self.put_in_force(renewal);
-                tracing::info!("Reloaded: the files of TLS");
+                tracing::info!("Reloaded: TLS files");
             }
             Err((_, error)) => {
                 self.0.failures.fetch_add(1, Ordering::Relaxed);
-                tracing::error!("Failed to reload the files of TLS, the old ones stay: {error}");
+                tracing::error!("Failed to reload TLS files, keeping the previous ones: {error}");
             }
         }
     }

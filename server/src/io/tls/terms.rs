@@ -100,7 +100,7 @@ impl Terms {
         if cfg!(feature = "fips") && !config.fips() {
             return Err(wrong(
                 "tls_cert_file",
-                "this build is for FIPS 140-3, and its module is not ready".to_owned(),
+                "the FIPS 140-3 module of this build is not in approved mode".to_owned(),
             ));
         }
         let (config, settings) = (Arc::new(config), settings.clone());
@@ -146,7 +146,7 @@ fn advise(certified: &CertifiedKey, certificate: &Path, key: &Path, advice: &mut
         say(key, "handshakes with an RSA key take three times as long as with ECDSA P-256");
     }
     if key.metadata().is_ok_and(|file| file.mode() & 0o004 != 0) {
-        say(key, "every user of this host may read this key: chmod o-r");
+        say(key, "the key is world-readable: run chmod o-r");
     }
 }
 
@@ -215,12 +215,15 @@ fn chosen<T>(
         match find(name) {
             Some(one) => found.push(one),
             None => {
-                advice.push(format!("{key}: {name} is left out: it is old and unsafe, or not known here"));
+                advice.push(format!("{key}: {name} is ignored: it is insecure or not supported"));
             }
         }
     }
     if found.is_empty() {
-        return Err(wrong(key, format!("none of {} can be used", names.join(", "))));
+        return Err(wrong(
+            key,
+            format!("none of {} is supported: unset it for the defaults", names.join(", ")),
+        ));
     }
     Ok(found)
 }
@@ -253,7 +256,7 @@ fn verifier(
     revoked: &mut BTreeSet<[u8; 32]>,
 ) -> Result<Arc<dyn ClientCertVerifier>, ConfigError> {
     let Some(path) = &settings.ca_file else {
-        return Err(wrong("tls_ca_file", "clients' certificates are verified by it: name a file".to_owned()));
+        return Err(wrong("tls_ca_file", "is required to verify client certificates".to_owned()));
     };
     let mut roots = RootCertStore::empty();
     let trusted = certificates("tls_ca_file", path)?;

@@ -72,7 +72,7 @@ impl Scopes for Blocks<'_> {
 
     fn include(&mut self, name: &str, place: &Place) -> Result<(), Fault> {
         if self.depth == DEPTH_MAX {
-            let message = format!("more than {DEPTH_MAX} files include one another");
+            let message = format!("more than {DEPTH_MAX} nested includes: check for a cycle");
             return Err(Fault { place: place.clone(), message });
         }
         let path = place.file.parent().unwrap_or(Path::new("")).join(name);
@@ -98,7 +98,7 @@ impl Scopes for Blocks<'_> {
             ));
         };
         if self.depth == DEPTH_MAX {
-            return fault(format!("${name}: more than {DEPTH_MAX} variables name one another"));
+            return fault(format!("${name}: more than {DEPTH_MAX} nested variables: check for a cycle"));
         }
         let mut scopes =
             Blocks { surroundings: self.surroundings, depth: self.depth + 1, open: vec![Vec::new()] };

@@ -127,7 +127,7 @@ impl<'t> Reader<'t> {
             if within == Within::Block {
                 self.skip_while(char::is_whitespace);
             } else if self.rest.starts_with(is_end_of_line) {
-                return Err(self.fault(format!("the value of '{key}' must stand on the same line")));
+                return Err(self.fault(format!("the value of '{key}' must be on the same line")));
             }
         } else if self.rest.is_empty() {
             // One '}' too many at the end is let be.
@@ -177,7 +177,7 @@ impl<'t> Reader<'t> {
             name
         };
         if name.is_empty() {
-            return Err(self.fault("include wants the path of a file, on the same line"));
+            return Err(self.fault("include needs a file path on the same line"));
         }
         scopes.include(&name, &place)?;
         self.end_of_value(within)
@@ -201,7 +201,7 @@ impl<'t> Reader<'t> {
                 return Err(self.fault(format!("a '{closing}' is missing")));
             }
             Some(letter) => {
-                let message = format!("expected the end of the line or ',' behind a value, not '{letter}'");
+                let message = format!("expected the end of the line or ',' after a value, not '{letter}'");
                 return Err(self.fault(message));
             }
         }

@@ -82,11 +82,11 @@ fn escaped(text: &str, ends: impl Fn(char) -> bool) -> Result<(String, usize), S
             Some('x') => {
                 let digits = text.get(at + 2..at + 4).and_then(|digits| u8::from_str_radix(digits, 16).ok());
                 letters.nth(1);
-                digits.ok_or("two hexadecimal digits are missing behind \\x")?
+                digits.ok_or("two hexadecimal digits are missing after \\x")?
             }
             other => {
                 let other = other.map(String::from).unwrap_or_default();
-                return Err(format!("\\{other} is no escape: write \\\\, or text in single quotes"));
+                return Err(format!("\\{other} is not a valid escape: write \\\\, or text in single quotes"));
             }
         });
     }
@@ -100,7 +100,7 @@ fn number(text: &str) -> Result<(Word, usize), String> {
     let start = usize::from(is_negative);
     let end = start + digits(&text[start..]);
     if end == start {
-        return Err("a number begins with a digit: write 0.5, and other text in quotes".to_owned());
+        return Err("a number must begin with a digit: write 0.5, and other text in quotes".to_owned());
     }
     let next = text[end..].chars().next();
     match next {
@@ -160,7 +160,7 @@ fn size(digits: &str, unit: &str) -> Result<(Word, usize), String> {
 fn fraction(text: &str, dot: usize, is_negative: bool) -> Result<(Word, usize), String> {
     let end = dot + 1 + digits(&text[dot + 1..]);
     if end == dot + 1 {
-        return Err("a digit is missing behind the dot: write other text in quotes".to_owned());
+        return Err("a digit is missing after the dot: write other text in quotes".to_owned());
     }
     if text[end..].starts_with('.') && !is_negative {
         let is_address = |letter: char| letter.is_ascii_digit() || ".:-".contains(letter);
@@ -181,6 +181,6 @@ fn date(text: &str, year: usize) -> Result<(Word, usize), String> {
     };
     match text.get(..SHAPE.len()) {
         Some(date) if year == 4 && is_shaped(date) => Ok((Word::Value(Value::Date), SHAPE.len())),
-        _ => Err("a number with '-' behind it is taken for a date: write text in quotes".to_owned()),
+        _ => Err("a number followed by '-' is read as a date: write text in quotes".to_owned()),
     }
 }
