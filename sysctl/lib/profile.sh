@@ -87,6 +87,8 @@ add_row() {
     local key rule value name missing='' joined=''
     local -a words
     IFS=$' \t' read -r key rule value <<<"$3"
+    [[ $value != \"*\" && $value != \'*\' ]] || value=${value:1:-1}
+    [[ $key$value != *[\"\']* ]] || die "$EXIT_BROKEN" "$1: unexpected quote: write KEY RULE VALUE"
     if [[ $key == not-shipped ]]; then
         key=$rule
         rule=not-shipped

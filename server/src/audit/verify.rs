@@ -58,9 +58,10 @@ impl Verifier {
     /// Takes the next line. An error says what is wrong with it, or before it; later ones can be checked all
     /// the same.
     pub fn line(&mut self, text: &str) -> Result<(), String> {
+        let text = text.trim_start_matches('\u{feff}').trim_end_matches('\r');
         let line: Line = serde_json::from_str(text).map_err(|_| "the line is not an audit record")?;
         if self.last.as_ref().is_some_and(|last| line.seq <= last.seq && line.epoch <= last.epoch) {
-            return Err("the line is out of sequence: it was inserted or moved".to_owned());
+            return Err("the line was inserted or moved: its seq is out of order".to_owned());
         }
         self.key = self
             .key_of(&line, text)

@@ -4,7 +4,7 @@ use super::words::say;
 use crate::audit::{Expected, State, Verifier};
 use crate::io::files::named;
 use clap::{ArgMatches, Command, arg, value_parser};
-use std::fs::{File, read_to_string};
+use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 
@@ -27,7 +27,7 @@ pub fn command() -> Command {
 
 pub fn main(matches: &ArgMatches) -> Result<String, String> {
     let (_, matches) = matches.subcommand().expect("clap requires it");
-    let read = |path: &PathBuf| read_to_string(path).map_err(named(path));
+    let read = |path: &PathBuf| crate::config::text::read(path).map_err(named(path));
     let key_file = matches.get_one::<PathBuf>("key").expect("clap requires it");
     let key = State::read(&read(key_file)?).map_err(named(key_file))?.key;
     let kept = matches.get_one("checkpoints").map(read).transpose()?.unwrap_or_default();

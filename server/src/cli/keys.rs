@@ -108,7 +108,7 @@ fn show(path: &Path) -> Result<String, String> {
             "expected a file name, got a seed: other users may have seen it, so replace it".to_owned()
         );
     }
-    let text = Zeroizing::new(std::fs::read_to_string(path).map_err(named(path))?);
+    let text = Zeroizing::new(crate::config::text::read(path).map_err(named(path))?);
     let shown = match token::in_file(&text) {
         "" => text.split_whitespace().find_map(public).ok_or("the file contains no seed or JWT"),
         jwt => token::verified(jwt).map(|claims| format!("{claims:#}")),

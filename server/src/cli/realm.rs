@@ -98,7 +98,7 @@ impl Realm<'_> {
 
     fn read(&self, name: &str) -> Result<Zeroizing<String>, String> {
         let path = self.0.join(name);
-        std::fs::read_to_string(&path).map(Zeroizing::new).map_err(named(&path))
+        crate::config::text::read(&path).map(Zeroizing::new).map_err(named(&path))
     }
 
     fn create(&self, name: &str, text: &str) -> Result<(), String> {

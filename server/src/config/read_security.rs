@@ -29,7 +29,9 @@ impl Reader<'_> {
         if file.is_some() != key_file.is_some() {
             self.fail(
                 "audit_key_file",
-                "must be set together with audit_file: create a key with `ringbolt-server keys new audit FILE`".to_owned(),
+                "must be set together with audit_file: create a key with \
+                 `ringbolt-server keys new audit FILE`"
+                    .to_owned(),
             );
         }
         Some(Audit { file: file?, key_file: key_file?, refuses_when_full })
@@ -39,7 +41,8 @@ impl Reader<'_> {
         let (trusted, proxies) = (self.networks("trusted_addresses"), self.networks("proxy_trusted"));
         let proxy_protocol = self.listeners("proxy_protocol");
         if !proxy_protocol.is_empty() && proxies.is_empty() {
-            let message = "would let any client forge its address: list the proxies in proxy_trusted, for example --proxy-trusted 10.0.0.0/8";
+            let message = "would let any client forge its address: list the proxies in proxy_trusted, \
+                           for example --proxy-trusted 10.0.0.0/8";
             self.fail("proxy_protocol", message.to_owned());
         }
         let mut limit = |key| self.count(key, 0, 10_000_000);

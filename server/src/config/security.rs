@@ -133,7 +133,8 @@ impl AdminToken {
         let token = Zeroizing::new(Zeroizing::new(text).trim().to_owned());
         if token.len() < TOKEN_BYTES_MIN || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(format!(
-                "{}: the token must be {TOKEN_BYTES_MIN} or more ASCII characters without spaces: create one with `ringbolt-server keys new token FILE`",
+                "{}: the token must be {TOKEN_BYTES_MIN} or more ASCII characters without spaces: create \
+                 one with `ringbolt-server keys new token FILE`",
                 file.display()
             ));
         }

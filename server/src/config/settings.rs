@@ -343,8 +343,9 @@ settings! {
             "Client certificate names (DNS, email or URI) with read-only access to the admin API. Requires \
              `tls_admin` and `tls_ca_file`.";
         admin_hosts: "LIST" = "",
-            "Host header values accepted in addition to localhost, IP addresses and this host's name. `*` \
-             accepts any.";
+            "Host header values accepted in addition to localhost, IP addresses and this host's name. \
+             `*.example.org` accepts subdomains and `*` any name. Unless the admin address is on loopback, \
+             names without a dot, `*.svc` and `*.svc.cluster.local` are also accepted.";
         admin_origins: "LIST" = "",
             "Browser origins allowed to read the monitoring pages (CORS), as `https://HOST[:PORT]`. `*` \
              allows any.";

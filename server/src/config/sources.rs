@@ -102,7 +102,14 @@ impl Sources {
     pub fn add_toml(&mut self, text: &str, path: &Path) -> Result<(), Vec<ConfigError>> {
         let table: toml::Table = text.parse().map_err(|cause: toml::de::Error| {
             let line = cause.span().map_or(1, |span| 1 + text[..span.start].matches('\n').count());
-            let what = cause.message();
+            let is_invisible =
+                |found: &char| !found.is_ascii() && found.is_whitespace() || *found == '\u{200b}';
+            let what = match text.lines().nth(line - 1).unwrap_or_default().chars().find(is_invisible) {
+                Some(found) => {
+                    format!("{}; found the invisible character U+{:04X}", cause.message(), found as u32)
+                }
+                None => cause.message().to_owned(),
+            };
             let message = format!("is not valid TOML ({what}): correct line {line}");
             vec![ConfigError { key: path.display().to_string(), message }]
         })?;

@@ -110,10 +110,10 @@ fn check_config_names_everything_that_is_wrong_in_one_run() {
         "payload_bytes_max: '1XiB' is not a size: write bytes, or 64KiB, 1MiB, 2GiB \
          (from --payload-bytes-max)"
             .into(),
-        "slow_consumer_by_subject: 'a..b' is no pattern: the subject has an empty token \
+        "slow_consumer_by_subject: 'a..b' is not a subject pattern: the subject has an empty token \
          (from --slow-consumer-by-subject)"
             .into(),
-        "slow_consumer_by_subject: 'd=wait' has no policy behind its '=': hold, disconnect, \
+        "slow_consumer_by_subject: 'd=wait' needs a policy after '=': one of hold, disconnect, \
          drop-oldest, drop-newest, pause-publisher (from --slow-consumer-by-subject)"
             .into(),
         "hello_timeout: '10' is not a time up to 24h: write 500ms, 10s or 2m (from RINGBOLT_HELLO_TIMEOUT)"
@@ -130,7 +130,7 @@ fn a_file_that_is_missing_or_no_toml_is_told_apart() {
     let (code, _, stderr) = output(server().args(["check-config", "--config", "/nonexistent/ringbolt.toml"]));
     assert_eq!(code, Some(EXIT_CONFIG));
     assert!(stderr.contains("/nonexistent/ringbolt.toml: cannot be read: "), "{stderr}");
-    assert!(stderr.contains("name an existing TOML file"), "{stderr}");
+    assert!(stderr.contains("No such file"), "{stderr}");
     let directory = directory();
     let path = file(directory.path(), "name = \"x\"\nwait = \n");
     let (code, _, stderr) = output(server().args(["check-config", "--config", &path]));

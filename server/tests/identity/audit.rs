@@ -118,7 +118,7 @@ fn verify_finds_every_changed_removed_and_inserted_line_and_every_cut() {
     for (at, line) in lines.iter().enumerate() {
         let (before, after, changed) = (&lines[..at], &lines[at + 1..], line.replacen('2', "1", 1));
         finds(&[before, &[&changed], after], "", &format!("edited:{}: the line was changed", at + 1));
-        finds(&[before, &[line, line], after], "", &format!("edited:{}: it was inserted", at + 2));
+        finds(&[before, &[line, line], after], "", &format!("edited:{}: the line was inserted", at + 2));
         finds(&[before, &[&changed, line], after], "", "inserted");
         finds(&[before, after], "", if after.is_empty() { "truncated" } else { "missing" });
         // Cut right behind an earlier stop, a log is whole in itself.

@@ -75,13 +75,18 @@ fn byte_order_marks_and_crlf_read_like_clean_files() {
     assert_eq!(digests[0], digests[1]);
     place.must("keys new audit key");
     place.write("key", &as_windows_saves(&place.read("key")));
-    let server = place.start("--audit-file audit --audit-key-file key");
+    place.write("first", &place.read("key"));
+    let mut server = place.start("--audit-file audit --audit-key-file key");
     Nats::named(&server, "a");
     place.write("token", &as_windows_saves(&format!("{TOKEN}\n")));
     reload(&server);
     place.write("users", &format!("\0{USERS}"));
     assert!(admin(&server, "POST /reload", TOKEN).contains("NUL byte"));
     assert_eq!(Nats::knock(1, &server, |_| json!({})).ask(""), REFUSED);
+    server.signal("TERM");
+    server.await_exit();
+    place.write("audit", &as_windows_saves(&place.read("audit")));
+    place.must("audit verify --key first audit");
 }
 
 #[test]
@@ -94,9 +99,12 @@ fn toml_accepts_booleans_floats_and_kubernetes_sizes() {
     for (key, value) in [("open", "yes"), ("streams_strict", "no"), ("admin", "off"), ("name", "on")] {
         assert!(settings.contains(&format!("\n{key} = \"{value}\"")), "{key}: {settings}");
     }
-    for (line, message) in
-        [("log_file = true", "boolean"), ("admin = true", "boolean"), ("name = 1.10", "float")]
-    {
+    for (line, message) in [
+        ("log_file = true", "boolean"),
+        ("admin = true", "boolean"),
+        ("name = 1.10", "float"),
+        ("open\u{a0}= true", "U+00A0"),
+    ] {
         assert_refused(&Place::with(line), "check-config --config conf", message);
     }
 }
@@ -169,7 +177,7 @@ fn a_self_signed_client_certificate_in_the_ca_file_is_admitted_while_valid() {
         self_signed("good", |_| {}),
         self_signed("expired", |params| params.not_after = date_time_ymd(2001, 1, 1)),
         self_signed("server", |params| {
-            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]
+            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         }),
     ];
     self_signed("unlisted", |_| {});

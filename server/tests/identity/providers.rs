@@ -35,7 +35,9 @@ fn start(place: &Place, variable: &str, value: &str) -> Server {
 
 /// A signing key and the JWKS that publishes it.
 fn provider_key() -> (EncodingKey, String) {
-    let key = EncodingKey::from_ec_der(&rcgen::KeyPair::generate().expect("a key").serialize_der());
+    let key = EncodingKey::from_ec_der(
+        &rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_der(),
+    );
     let jwk = Jwk::from_encoding_key(&key, Algorithm::ES256).expect("a JWK");
     (key, json!({ "keys": [jwk] }).to_string())
 }

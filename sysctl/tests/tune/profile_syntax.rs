@@ -18,6 +18,7 @@ fn line_endings_marks_and_comments_do_not_change_a_profile() {
         clean.replace('\n', "\r"),
         clean.replace('\n', " \n\t"),
         clean.replace("set 10", "set 10  # was 60"),
+        clean.replace("set 10", "set \"10\""),
         format!("\u{feff}{}", clean.trim_end()),
     ] {
         fs::write(&path, &variant).expect("writes");

@@ -167,8 +167,8 @@ pub fn help() -> String {
         let left = format!("{} {shape}", names.join(", "));
         text += &format!("  {left:<36} {help}\n");
     }
-    text += "\nEvery ringbolt setting is a flag too; `ringbolt-server --help` describes them. Settings are also\n\
-             read from a `ringbolt { KEY: VALUE }` block in the file, and from RINGBOLT_KEY variables.\n\
+    text += "\nEvery ringbolt setting is a flag too; `ringbolt-server --help` describes them. Settings\n\
+             also come from a `ringbolt { KEY: VALUE }` block in the file, and from RINGBOLT_KEY variables.\n\
              Flags override the file, and the file overrides the environment.\n\n";
     for setting in SETTINGS.iter().filter(|setting| find(setting.key) == Some((setting.key, setting.value))) {
         text += &format!("  -{} {}\n", setting.key, setting.value);

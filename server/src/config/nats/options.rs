@@ -276,7 +276,7 @@ impl Context<'_> {
             "tls" | "allow_non_tls" => tls::entry(entry, self),
             "authorization" => authorization::authorization(node, access, self),
             "no_system_account" | "no_system" | "no_sys_acc" => {
-                access.has_default_system_account = !self.flag(node)
+                access.has_default_system_account = !self.flag(node);
             }
             "ringbolt" if !entry.is_named && !self.is_let_be(&key) => own_settings::block(entry, self),
             "jetstream" => jetstream::server(entry, self),

@@ -144,7 +144,7 @@ fn sites(node: &Node, context: &mut Context<'_>) -> Vec<String> {
         match Origin::parse(&text) {
             Some(site) => sites.push(site.to_string()),
             None => {
-                context.wrong(&node.place, format!("'{text}' is not an origin: write https://example.org"))
+                context.wrong(&node.place, format!("'{text}' is not an origin: write https://example.org"));
             }
         }
     }

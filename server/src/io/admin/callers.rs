@@ -108,7 +108,9 @@ impl Guard {
         }
         gate.count(address, Deed::AdminFailure, self.now());
         self.report(state, address, "no valid token");
-        let words = "authentication required: send the token in admin_token_file as 'Authorization: Bearer TOKEN', or run the CLI on the server's host as root or as the server's user";
+        let words = "authentication required: send the token in admin_token_file as \
+                     'Authorization: Bearer TOKEN', or run the CLI on the server's host as root or \
+                     as the server's user";
         Some((401, TEXT, format!("{words}\n")))
     }
 

@@ -128,7 +128,8 @@ fn check_access(path: &Path, access: Access) -> io::Result<()> {
     let fix = if file.uid() == user { "chmod -R u+rwX".to_owned() } else { format!("chown -R {user}") };
     let (path, owner, mode) = (path.display(), file.uid(), file.mode() & 0o777);
     let message = format!(
-        "permission denied for uid {user} on {path} (owner {owner}, mode {mode:03o}): run `{fix}` on the store"
+        "permission denied for uid {user} on {path} (owner {owner}, mode {mode:03o}): \
+         run `{fix}` on the store"
     );
     Err(io::Error::new(io::ErrorKind::PermissionDenied, message))
 }
