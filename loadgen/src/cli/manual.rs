@@ -46,6 +46,7 @@ fn render(command: &Command, sections: &[Section]) -> String {
 pub(super) fn completions(mut command: Command, shell: Shell) -> String {
     // clap_complete panics on write errors, so it does not get standard output.
     let (name, mut script) = (command.get_name().to_owned(), Vec::new());
-    clap_complete::generate(shell, &mut command, name, &mut script);
-    String::from_utf8_lossy(&script).into_owned()
+    clap_complete::generate(shell, &mut command, &name, &mut script);
+    // Its bash script spells a hyphen in the program name in two ways, which breaks all subcommands.
+    String::from_utf8_lossy(&script).replace(&name.replace('-', "__subcmd__"), &name.replace('-', "__"))
 }

@@ -93,13 +93,16 @@ enum Sub {
 /// The definition of the command line.
 pub fn command() -> Command {
     // The options of a run are those with a heading.
-    let shorten = |command: Command| {
-        command.after_help(COMMON_OPTIONS).after_long_help(EXIT_STATUS).mut_args(|flag| {
+    let shorten = |command: Command, summary: &'static str| {
+        command.after_help(summary).after_long_help(EXIT_STATUS).mut_args(|flag| {
             let has_heading = flag.get_help_heading().is_some();
             flag.hide_short_help(has_heading)
         })
     };
-    shorten(Cli::command()).mut_subcommands(|sub| if sub.get_name() == "ab" { shorten(sub) } else { sub })
+    shorten(Cli::command(), COMMON_OPTIONS).mut_subcommands(|sub| match sub.get_name() {
+        "ab" => shorten(sub, "Also accepts the options of a run, such as --rate; --help lists them."),
+        _ => sub,
+    })
 }
 
 pub fn main() -> ExitCode {

@@ -56,3 +56,13 @@ fn every_option_is_in_the_long_help_the_man_page_and_the_completions() {
         }
     }
 }
+
+#[test]
+fn bash_completes_the_options_of_a_subcommand() {
+    let script = r#"source <("$0" completions bash)
+        COMP_WORDS=(ringbolt-loadgen streams-scale --del) COMP_CWORD=2
+        _ringbolt__loadgen ringbolt-loadgen --del streams-scale; echo "${COMPREPLY[@]}""#;
+    let arguments = ["-c", script, env!("CARGO_BIN_EXE_ringbolt-loadgen")];
+    let output = std::process::Command::new("bash").args(arguments).output().expect("bash runs");
+    assert_eq!(output.stdout, b"--deletes\n", "{output:?}");
+}

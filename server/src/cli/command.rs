@@ -59,7 +59,8 @@ pub(super) fn documented() -> Command {
             check("print-config", "Print the effective settings and their sources as TOML"),
             check("check-host", "Check that this host can run the server"),
             with_settings(dlq::command(), &["config", "admin", "admin_token_file"])
-                .mut_arg("admin", |flag| flag.help(annotated("Admin address of the server", find("admin")))),
+                .mut_arg("admin", |flag| flag.help(annotated("Admin address of the server", find("admin"))))
+                .mut_arg("admin_token_file", |flag| flag.help("File with the administrator's bearer token")),
             streams::command(),
             keys::command(),
             dev_certs::command(),

@@ -10,6 +10,7 @@ mod conservation;
 mod cross_shard;
 mod dead_letters;
 mod durable_groups;
+mod help;
 mod hostile;
 mod idle;
 mod isolation;
