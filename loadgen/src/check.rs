@@ -68,6 +68,8 @@ fn check_delivery(workload: &Workload) -> Result<(), String> {
         "--lanes requires --dialect native or nats, and no batches",
     )?;
     fail(members.keys > 0 && !headers, "--keys requires --dialect native or nats")?;
+    let is_word = !members.group.is_empty() && members.group.bytes().all(|byte| byte > b' ');
+    fail(workload.dialect == Dialect::Nats && !is_word, "--group must not be empty or contain spaces")?;
     let answers = members.takes_time() || members.fails();
     let grouped = members.group != GROUP || answers || members.keys > 0;
     let words = "--group, --work, --nak, --silent and --keys require --workload queue";

@@ -5,6 +5,7 @@ mod document;
 mod encoding;
 mod golden;
 mod nats;
+mod nats_client;
 mod properties;
 mod proxy;
 mod schema;

@@ -1,13 +1,12 @@
-//! The NATS client protocol, the client's side.
+//! Adapts the NATS client codec to the generator.
 
 use super::messages::{Incoming, Message, Outgoing, Parsed, number};
 use ringbolt_protocol::command::Priority;
-use ringbolt_protocol::decimal;
+use ringbolt_protocol::nats::Connect;
+use ringbolt_protocol::nats::client::{self, Limits, ServerOp, encode};
+use std::sync::LazyLock;
 
-/// A control line longer than this is not the protocol.
-const LINE_BYTES_MAX: usize = 1 << 20;
-
-/// A MSG or HMSG with all its parts.
+/// A message for one of the generator's numbered subscriptions.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery<'a> {
     pub subject: &'a [u8],
@@ -17,27 +16,34 @@ pub struct Delivery<'a> {
     pub payload: &'a [u8],
 }
 
-/// One and its length, if it is whole.
-type Delivered<'a> = Result<Option<(Delivery<'a>, usize)>, String>;
+impl<'a> TryFrom<client::Message<'a>> for Delivery<'a> {
+    type Error = &'static str;
+
+    #[inline]
+    fn try_from(message: client::Message<'a>) -> Result<Delivery<'a>, &'static str> {
+        let client::Message { subject, sid, reply, headers, payload } = message;
+        let subscription = number(sid).ok_or("received a message for an unknown subscription")? as u32;
+        Ok(Delivery { subject, subscription, reply, headers, payload })
+    }
+}
 
 pub(super) fn greet(out: &mut Vec<u8>) {
-    out.extend_from_slice(
-        b"CONNECT {\"verbose\":false,\"pedantic\":false,\"tls_required\":false,\"name\":\"ringbolt-loadgen\",\
-          \"lang\":\"rust\",\"version\":\"0.1.0\",\"protocol\":0,\"echo\":true,\"headers\":true,\
-          \"no_responders\":true}\r\n",
-    );
+    // Encoded once, because the churn workload connects in a loop.
+    static CONNECT: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let (mut options, mut line) = (Connect::default(), Vec::new());
+        (options.verbose, options.pedantic) = (false, false);
+        (options.headers, options.no_responders) = (true, true);
+        [options.name, options.lang, options.version] =
+            ["ringbolt-loadgen", "rust", env!("CARGO_PKG_VERSION")].map(str::to_owned);
+        encode::connect(&mut line, &options);
+        line
+    });
+    out.extend_from_slice(&CONNECT);
 }
 
 pub(super) fn subscribe(subscription: u32, pattern: &str, group: Option<&str>, out: &mut Vec<u8>) {
-    out.extend_from_slice(b"SUB ");
-    out.extend_from_slice(pattern.as_bytes());
-    if let Some(group) = group {
-        out.push(b' ');
-        out.extend_from_slice(group.as_bytes());
-    }
-    out.push(b' ');
-    decimal::put(out, u64::from(subscription));
-    out.extend_from_slice(b"\r\n");
+    encode::subscribe(out, pattern.as_bytes(), group.map(str::as_bytes), subscription.to_string().as_bytes())
+        .expect("--prefix and --group have been validated");
 }
 
 #[inline]
@@ -48,20 +54,8 @@ pub(super) fn publish_head(message: &Outgoing<'_>, out: &mut Vec<u8>) {
         [lines, format!("Key: {key}\r\n\r\n").as_bytes()].concat()
     });
     let block = keyed.as_deref().unwrap_or(lane);
-    out.extend_from_slice(if block.is_empty() { b"PUB " } else { b"HPUB " });
-    out.extend_from_slice(message.subject.as_bytes());
-    out.push(b' ');
-    if let Some(reply) = message.reply {
-        out.extend_from_slice(reply.as_bytes());
-        out.push(b' ');
-    }
-    if !block.is_empty() {
-        decimal::put(out, block.len() as u64);
-        out.push(b' ');
-    }
-    decimal::put(out, (block.len() + message.payload_bytes) as u64);
-    out.extend_from_slice(b"\r\n");
-    out.extend_from_slice(block);
+    let reply = message.reply.map(str::as_bytes);
+    encode::publish_head_unchecked(out, message.subject.as_bytes(), reply, block, message.payload_bytes);
 }
 
 /// The headers that put a message into its lane.
@@ -77,73 +71,29 @@ fn header_of(priority: Priority) -> &'static [u8] {
 
 #[inline]
 pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
-    // A line ends in its first few dozen bytes: a plain scan beats a general search.
-    let Some(end) = input.iter().take(LINE_BYTES_MAX).position(|&byte| byte == b'\n') else {
-        return if input.len() < LINE_BYTES_MAX { Ok(None) } else { Err("a line without end".to_owned()) };
-    };
-    let line = input[..end].strip_suffix(b"\r").unwrap_or(&input[..end]);
-    let behind = end + 1;
-    if let Some(arguments) = line.strip_prefix(b"MSG ") {
-        return message(arguments, input, behind, false);
-    }
-    if let Some(arguments) = line.strip_prefix(b"HMSG ") {
-        return message(arguments, input, behind, true);
-    }
-    let incoming = match line {
-        b"PING" => Incoming::Ping,
-        b"PONG" => Incoming::InForce,
-        b"+OK" => Incoming::Other,
-        _ if line.starts_with(b"INFO ") => Incoming::Other,
-        _ if line.starts_with(b"-ERR") => Incoming::Closing(std::str::from_utf8(line).unwrap_or("-ERR")),
-        _ => {
-            return Err(format!(
-                "not a NATS line: {:?}",
-                String::from_utf8_lossy(&line[..line.len().min(40)])
-            ));
+    let Some((op, consumed)) = operation(input)? else { return Ok(None) };
+    let incoming = match op {
+        ServerOp::Message(message) if message.status() == Some(503) => Incoming::Refused("503 no responders"),
+        ServerOp::Message(message) => {
+            let Delivery { subscription, reply, payload, .. } = message.try_into()?;
+            Incoming::Message(Message { subscription, reply, correlation_id: 0, payload })
+        }
+        ServerOp::Ping => Incoming::Ping,
+        ServerOp::Pong => Incoming::InForce,
+        ServerOp::Ok | ServerOp::Info(_) => Incoming::Other,
+        ServerOp::Error(_) => {
+            Incoming::Closing(str::from_utf8(&input[..consumed]).map_or("-ERR", str::trim_end))
         }
     };
-    Ok(Some((incoming, behind)))
+    Ok(Some((incoming, consumed)))
 }
 
+/// The first operation in `input` and its length, if it is complete.
 #[inline]
-fn message<'a>(arguments: &'a [u8], input: &'a [u8], behind: usize, headers: bool) -> Parsed<'a> {
-    let Some((whole, consumed)) = parts(arguments, input, behind, headers)? else { return Ok(None) };
-    if whole.headers.starts_with(b"NATS/1.0 503") {
-        return Ok(Some((Incoming::Refused("503 no responders"), consumed)));
+pub(crate) fn operation(input: &[u8]) -> Result<Option<(ServerOp<'_>, usize)>, String> {
+    match client::parse(input, &Limits::DEFAULT) {
+        Ok(client::Parsed::Op { op, consumed }) => Ok(Some((op, consumed))),
+        Ok(_) => Ok(None),
+        Err(error) => Err(format!("{error}: \"{}\"", input[..input.len().min(40)].escape_ascii())),
     }
-    let Delivery { subscription, reply, payload, .. } = whole;
-    Ok(Some((Incoming::Message(Message { subscription, reply, correlation_id: 0, payload }), consumed)))
-}
-
-/// The message that `input` begins with; none if it begins with something else. For lines that are long.
-#[inline]
-pub fn delivery(input: &[u8]) -> Delivered<'_> {
-    let Some(end) = memchr::memchr(b'\n', input) else { return Ok(None) };
-    let headers = input[0] == b'H';
-    let arguments = input[usize::from(headers)..end].trim_ascii_end().strip_prefix(b"MSG ");
-    arguments.map_or(Ok(None), |arguments| parts(arguments, input, end + 1, headers))
-}
-
-#[inline(always)]
-fn parts<'a>(arguments: &'a [u8], input: &'a [u8], behind: usize, headers: bool) -> Delivered<'a> {
-    let wrong = || format!("not a NATS message: {:?}", String::from_utf8_lossy(arguments));
-    let mut words = [&arguments[..0]; 5];
-    let mut count = 0;
-    for word in arguments.split(|&byte| byte == b' ').filter(|word| !word.is_empty()) {
-        *words.get_mut(count).ok_or_else(wrong)? = word;
-        count += 1;
-    }
-    let fixed = if headers { 4 } else { 3 };
-    let reply = match count {
-        _ if count == fixed => None,
-        _ if count == fixed + 1 => Some(words[2]),
-        _ => return Err(wrong()),
-    };
-    let subscription = number(words[1]).ok_or_else(wrong)? as u32;
-    let total = number(words[count - 1]).ok_or_else(wrong)?;
-    let Some(body) = input.get(behind..behind + total + 2) else { return Ok(None) };
-    let head = if headers { number(words[count - 2]).ok_or_else(wrong)? } else { 0 };
-    let payload = body.get(head..total).ok_or_else(wrong)?;
-    let whole = Delivery { subject: words[0], subscription, reply, headers: &body[..head], payload };
-    Ok(Some((whole, behind + total + 2)))
 }

@@ -1,12 +1,12 @@
 //! One NATS connection on a ring: requests to the API, and loads that are driven through it.
 
-use crate::dialect::nats::{Delivery, delivery};
-use crate::dialect::{Dialect, Incoming, Outgoing};
+use crate::dialect::Dialect;
+use crate::dialect::nats::{Delivery, operation};
 use crate::histogram::new_histogram;
 use crate::interrupts;
 use hdrhistogram::Histogram;
-use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::decimal;
+use ringbolt_protocol::nats::client::{ServerOp, encode};
 use ringbolt_ring::{BufferRingConfig, Chunk, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait};
 use serde_json::Value;
 use std::io;
@@ -71,21 +71,11 @@ impl Session {
                 self.reply.push(b'.');
                 decimal::put(&mut self.reply, number);
             }
-            str::from_utf8(&self.reply).expect("text and digits")
+            &self.reply[..]
         });
-        let head = Outgoing {
-            number: 0,
-            subject: str::from_utf8(subject).unwrap_or_default(),
-            reply,
-            correlation_id: 0,
-            timestamp_nanos: 0,
-            payload_bytes: payload.len(),
-            priority: Priority::Normal,
-            key: None,
-        };
-        Dialect::Nats.publish_head(&head, &mut self.out);
+        encode::publish_head_unchecked(&mut self.out, subject, reply, b"", payload.len());
         self.out.extend_from_slice(payload);
-        Dialect::Nats.finish(&mut self.out);
+        self.out.extend_from_slice(encode::CRLF);
     }
 
     /// A new subscription for the answers with this token.
@@ -236,23 +226,19 @@ impl Client {
 
     fn parse(&mut self, load: &mut impl Load) -> Result<(), String> {
         let mut rest = &self.input[..];
-        loop {
-            if let Some((message, length)) = delivery(rest)? {
-                if message.headers.starts_with(b"NATS/1.0 100") {
-                    // Flow control, or a heartbeat.
+        while let Some((op, length)) = operation(rest)? {
+            match op {
+                // Flow control, or a heartbeat.
+                ServerOp::Message(message) if message.status() == Some(100) => {
                     message.reply.iter().for_each(|reply| self.session.send(reply, None, b""));
-                } else {
-                    self.heard_at = self.session.now;
-                    load.hear(&message, &mut self.session)?;
                 }
-                rest = &rest[length..];
-                continue;
-            }
-            let Some((incoming, length)) = Dialect::Nats.parse(rest)? else { break };
-            match incoming {
-                Incoming::Ping => Dialect::Nats.pong(&mut self.session.out),
-                Incoming::Closing(reason) => return Err(reason.to_owned()),
-                _ => {}
+                ServerOp::Message(message) => {
+                    self.heard_at = self.session.now;
+                    load.hear(&message.try_into()?, &mut self.session)?;
+                }
+                ServerOp::Ping => self.session.out.extend_from_slice(encode::PONG),
+                ServerOp::Error(text) => return Err(format!("-ERR '{}'", String::from_utf8_lossy(text))),
+                ServerOp::Info(_) | ServerOp::Pong | ServerOp::Ok => {}
             }
             rest = &rest[length..];
         }

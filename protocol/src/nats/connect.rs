@@ -126,6 +126,10 @@ impl Connect {
         self.credentials.as_deref().unwrap_or(NONE)
     }
 
+    pub fn set_credentials(&mut self, credentials: Credentials) {
+        self.credentials = (credentials != Credentials::default()).then(|| Box::new(credentials));
+    }
+
     /// Takes over the options a client sends. Those it does not name stay, unknown ones are let be,
     /// names are matched whatever their case, and of two the later holds, as nats-server's decoder has it.
     /// After an error some may have been taken over.

@@ -3,6 +3,7 @@
 //! The rules are those of nats-server, down to what it does with input that no document allows:
 //! `docs/reference/nats-compatibility.md` names the few differences.
 
+pub mod client;
 pub mod connect;
 pub mod encode;
 pub mod error;

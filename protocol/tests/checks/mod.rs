@@ -1,6 +1,7 @@
 //! Properties shared by the tests and the fuzz targets.
 
 pub mod native_decode;
+pub mod nats_client;
 pub mod nats_parse;
 pub mod proxy_header;
 pub mod subject_pattern;

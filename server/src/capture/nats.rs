@@ -4,7 +4,7 @@ use super::payloads::is_understood;
 use super::secrets::Secrets;
 use super::span::{Body, Span, empty, push};
 use ringbolt_protocol::decimal;
-use ringbolt_protocol::nats::{Command, ParseError, ParseLimits, Parsed, fast_publish, parse};
+use ringbolt_protocol::nats::{Command, ParseError, ParseLimits, Parsed, client, fast_publish, parse};
 
 /// The most that a server takes, whatever its settings are.
 const LIMITS: ParseLimits =
@@ -191,11 +191,10 @@ impl AnswerFilter {
 
 /// What follows a line of the server. The end of a payload is not kept: it is the same for all.
 fn body_of(line: &[u8]) -> Body {
-    let has_headers = line.starts_with(b"HMSG ");
-    if !has_headers && !line.starts_with(b"MSG ") {
-        return Body::default();
+    match client::parse(line, &client::Limits::NONE) {
+        Ok(client::Parsed::IncompletePayload { bytes_needed, header_bytes }) => {
+            Body { kept: header_bytes, omitted: bytes_needed - line.len() - header_bytes }
+        }
+        _ => Body::default(),
     }
-    let size = words(line).next_back().and_then(|word| decimal::parse(word, SIZE_DIGITS_MAX)).unwrap_or(0);
-    let kept = if has_headers { header_bytes(line) } else { 0 };
-    Body { kept, omitted: size as usize - kept.min(size as usize) + CRLF.len() }
 }

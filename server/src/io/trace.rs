@@ -2,6 +2,7 @@
 
 use crate::capture::SECRETS;
 use ringbolt_protocol::nats::encode::quoted;
+use ringbolt_protocol::nats::{ParseLimits, Parsed, client, parse};
 use ringbolt_shard::ConnectionId;
 use ringbolt_shard::reserved::{CALLOUT, SERVER_INBOX};
 use serde_json::{Value, json};
@@ -95,13 +96,13 @@ impl Speech {
             bytes = rest;
             if more.ends_with(b"\n") {
                 let line = std::mem::take(&mut self.line);
+                self.left = body_bytes(&line);
                 let line = line.trim_ascii();
                 if !line.is_empty() {
                     tell_of(&|| line_words(line));
                     self.is_secret = [CALLOUT, SERVER_INBOX]
                         .iter()
                         .any(|subject| line.windows(subject.len()).any(|part| part == subject.as_bytes()));
-                    self.left = payload_bytes(line).map_or(0, |bytes| bytes + END_BYTES);
                 }
             }
         }
@@ -114,12 +115,14 @@ impl Speech {
 /// What ends a payload.
 const END_BYTES: usize = 2;
 
-/// The length of the payload behind a line, if one follows.
-fn payload_bytes(line: &[u8]) -> Option<usize> {
-    let mut words = line.split(u8::is_ascii_whitespace);
-    let verb = words.next()?.to_ascii_uppercase();
-    let carries = [&b"PUB"[..], b"HPUB", b"MSG", b"HMSG"].contains(&&*verb);
-    std::str::from_utf8(words.next_back().filter(|_| carries)?).ok()?.parse().ok()
+/// The length of the payload and its CRLF after a control line from either side. 0 if none follows.
+fn body_bytes(line: &[u8]) -> usize {
+    let limits = ParseLimits { line_bytes_max: usize::MAX, payload_bytes_max: usize::MAX, headers: true };
+    match (parse(line, &limits), client::parse(line, &client::Limits::NONE)) {
+        (Ok(Parsed::IncompletePayload { bytes_needed }), _)
+        | (_, Ok(client::Parsed::IncompletePayload { bytes_needed, .. })) => bytes_needed - line.len(),
+        _ => 0,
+    }
 }
 
 fn line_words(line: &[u8]) -> String {
@@ -200,6 +203,12 @@ mod tests {
         }
         let single: Vec<&[u8]> = said.chunks(1).collect();
         assert_eq!(heard(&single, 8), told);
+    }
+
+    #[test]
+    fn only_a_valid_message_line_is_followed_by_a_payload() {
+        let lines = heard(&[b"PUB a 18446744073709551615\r\nMSG a 1 2\r\nhi\r\n"], 8);
+        assert_eq!(lines[1..], ["[MSG a 1 2]", r#"MSG_PAYLOAD: ["hi"]"#]);
     }
 
     #[test]

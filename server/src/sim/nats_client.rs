@@ -1,5 +1,7 @@
 //! A NATS client of the simulated server: remembers what it heard.
 
+use ringbolt_protocol::nats::client::{Limits, Parsed, ServerOp, encode, parse};
+
 /// What a client heard, in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Heard {
@@ -25,7 +27,7 @@ impl NatsClient {
     }
 
     pub fn publish(&mut self, subject: &str, payload: &[u8]) {
-        self.line(&format!("PUB {subject} {}", payload.len()));
+        encode::publish_head_unchecked(&mut self.written, subject.as_bytes(), None, b"", payload.len());
         self.written.extend_from_slice(payload);
         self.written.extend_from_slice(b"\r\n");
     }
@@ -52,28 +54,23 @@ impl NatsClient {
 
 /// The first whole operation of the server and its length.
 fn operation(bytes: &[u8]) -> Option<(Heard, usize)> {
-    let end = bytes.windows(2).position(|two| two == b"\r\n")?;
-    // A hostile client's id of a subscription need not be text.
-    let line = String::from_utf8_lossy(&bytes[..end]);
-    let words: Vec<&str> = line.split(' ').collect();
-    let line_bytes = end + 2;
-    let heard = match words[0] {
-        "INFO" => Heard::Info,
-        "PING" => Heard::Ping,
-        "PONG" => Heard::Pong,
-        "+OK" => Heard::Ok,
-        "-ERR" => Heard::Error(words[1..].join(" ").trim_matches('\'').to_owned()),
-        "MSG" | "HMSG" => {
-            let sizes = if words[0] == "MSG" { 1 } else { 2 };
-            let payload_bytes: usize = words[words.len() - 1].parse().expect("a size");
-            let payload = bytes.get(line_bytes..line_bytes + payload_bytes)?;
-            bytes.get(line_bytes + payload_bytes..line_bytes + payload_bytes + 2)?;
-            let reply = (words.len() > 3 + sizes).then(|| words[3].to_owned());
-            let (subject, sid) = (words[1].to_owned(), words[2].to_owned());
-            let message = Heard::Message { sid, subject, reply, payload: payload.to_vec() };
-            return Some((message, line_bytes + payload_bytes + 2));
-        }
-        other => panic!("a server does not say {other}"),
+    let parsed =
+        parse(bytes, &Limits::NONE).unwrap_or_else(|error| panic!("{error}: {}", bytes.escape_ascii()));
+    let Parsed::Op { op, consumed } = parsed else { return None };
+    // A hostile client's subscription ID need not be UTF-8.
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    let heard = match op {
+        ServerOp::Info(_) => Heard::Info,
+        ServerOp::Ping => Heard::Ping,
+        ServerOp::Pong => Heard::Pong,
+        ServerOp::Ok => Heard::Ok,
+        ServerOp::Error(error) => Heard::Error(text(error)),
+        ServerOp::Message(message) => Heard::Message {
+            sid: text(message.sid),
+            subject: text(message.subject),
+            reply: message.reply.map(text),
+            payload: [message.headers, message.payload].concat(),
+        },
     };
-    Some((heard, line_bytes))
+    Some((heard, consumed))
 }
