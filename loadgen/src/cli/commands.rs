@@ -5,6 +5,7 @@ use crate::ab::Variant;
 use crate::dialect::Dialect;
 use crate::parse::{parse_cores, parse_time};
 use crate::peers::Programs;
+use crate::words::tell;
 use crate::{ab, compare, demo, limit, peers, validate};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -189,6 +190,16 @@ impl AbArgs {
         }
         if variants[0] == variants[1] {
             return Err("both variants are the same: set --a, --b or --profile".to_owned());
+        }
+        let overridden = [
+            ("--address", self.run.address.is_some()),
+            ("--server-pid", self.run.server_pid.is_some()),
+            ("--server-flags", !self.run.server_flags.is_empty()),
+            ("--dialect", self.run.transport.is_other_plain_dialect()),
+            ("--name", self.run.name.is_some()),
+        ];
+        for (flag, _) in overridden.into_iter().filter(|(_, is_given)| *is_given) {
+            tell(format_args!("ringbolt-loadgen: warning: {flag} has no effect on `ab`: use --a and --b"));
         }
         Ok(ab::Plan {
             variants,

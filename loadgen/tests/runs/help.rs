@@ -66,3 +66,14 @@ fn bash_completes_the_options_of_a_subcommand() {
     let output = std::process::Command::new("bash").args(arguments).output().expect("bash runs");
     assert_eq!(output.stdout, b"--deletes\n", "{output:?}");
 }
+
+#[test]
+fn ab_warns_about_options_that_its_variants_override() {
+    // The invalid publisher count ends the run early.
+    let stderr = loadgen(&["ab", "--b=--wait efficient", "--dialect=nats", "--name=x", "-p0"]).stderr;
+    assert!(
+        stderr.contains("--dialect has no effect") && stderr.contains("--name has no effect"),
+        "{stderr}"
+    );
+    assert!(!stderr.contains("--address"), "{stderr}");
+}
