@@ -6,7 +6,7 @@
 read_item() {
     ITEM_STATUS[$1]=skip
     ITEM_NOTE[$1]='not on this host'
-    ! cpu_is_off "${ITEM_LOCATOR[$1]}" || ITEM_NOTE[$1]='its CPU is off'
+    ! cpu_is_off "${ITEM_LOCATOR[$1]}" || ITEM_NOTE[$1]='its CPU is offline'
     read_value "${ITEM_LOCATOR[$1]}" || return 1
     ITEM_NOW[$1]=$REPLY
     if ! value_offered "${ITEM_LOCATOR[$1]}" "${ITEM_VALUE[$1]}"; then
@@ -60,7 +60,7 @@ explain_difference() {
     journal_has profile "$locator" || return 0
     case ${JOURNAL_STATE["$locator"]} in
         refused) ITEM_NOTE[$1]='the kernel refused it at apply' ;;
-        partial) ITEM_NOTE[$1]='the kernel granted only a part at apply' ;;
+        partial) ITEM_NOTE[$1]='the kernel applied it only in part' ;;
     esac
     if drifted "$locator" "$2"; then
         ITEM_NOTE[$1]="changed by someone else since apply, which left ${JOURNAL_LEFT["$locator"]}"
@@ -211,7 +211,7 @@ explain_refusal() {
             fi
             ;;
         */nr_hugepages)
-            ITEM_NOTE[$1]="only $3 pages could be had: memory is short or fragmented; reserve them at boot \
+            ITEM_NOTE[$1]="only $3 pages were granted: memory is short or fragmented; reserve them at boot \
 with hugepages=${ITEM_AFTER[$1]}"
             return
             ;;
@@ -219,7 +219,7 @@ with hugepages=${ITEM_AFTER[$1]}"
     if [[ -n $2 ]]; then
         ITEM_NOTE[$1]="the kernel refused it: $2"
     else
-        ITEM_NOTE[$1]="the kernel took the write without an error, but reads $3"
+        ITEM_NOTE[$1]="the kernel accepted the write, but the value is $3"
     fi
 }
 
@@ -275,12 +275,12 @@ restore_one() {
     drop_owner "$1" "$locator"
     if [[ -n $REPLY ]]; then
         JOURNAL_OWNERS["$locator"]=$REPLY
-        note_restore kept "$locator" "$REPLY still wants it; it goes back with that"
+        note_restore kept "$locator" "$REPLY still uses it; revert that to restore it"
         return 0
     fi
     if ! read_value "$locator"; then
         if cpu_is_off "$locator"; then
-            STUCK_ERROR["$locator"]='its CPU is off: run revert again when it is back'
+            STUCK_ERROR["$locator"]='its CPU is offline: run revert again when it is back'
             return 1
         fi
         if ! locator_gone "$locator"; then
@@ -348,7 +348,7 @@ note_drift() {
     [[ -z ${DRIFT_SAID["$1"]:-} ]] || return 0
     DRIFT_SAID["$1"]=1
     show_name "$1"
-    say_item drift "$REPLY" "changed by someone else since apply to $2: restored all the same"
+    say_item drift "$REPLY" "changed by someone else since apply to $2: restored anyway"
 }
 
 report_stuck() {
@@ -356,7 +356,7 @@ report_stuck() {
     RESULT[stuck]=$((RESULT[stuck] + 1))
     ! read_value "$1" || now="still $REPLY"
     why=${why:-the kernel took the write without effect}
-    [[ $1 != */nr_hugepages ]] || why='pages are in use and go when that process ends'
+    [[ $1 != */nr_hugepages ]] || why='the pages stay until the process using them exits'
     show_name "$1"
     say_item stuck "$REPLY" "$now, was ${JOURNAL_ORIGINAL["$1"]} before ($why); it stays in the journal"
 }

@@ -21,7 +21,7 @@ explain_key() {
         done
     fi
     ((found)) && return 0
-    printf 'ringbolt-tune: nothing is known of "%s". Known keys:\n' "$1" >&2
+    printf 'ringbolt-tune: unknown key "%s". Known keys:\n' "$1" >&2
     while IFS= read -r row; do
         [[ $row == "$previous" ]] || printf '  %s\n' "$row" >&2
         previous=$row

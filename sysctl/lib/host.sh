@@ -90,7 +90,7 @@ expand_process() {
 not \"$3\""
     fi
     if [[ -n $ROOT ]]; then
-        add_item "$key" "$key" "$2" "$3" skip 'processes of another root are left alone'
+        add_item "$key" "$key" "$2" "$3" skip 'processes are not changed with --root'
         return
     fi
     for path in /proc/[0-9]*/comm; do
@@ -146,7 +146,7 @@ check_cores() {
     [[ -n $CORES ]] || return 0
     read_cpus online
     online=" ${CPU_LIST[*]} "
-    parse_cpu_list "$CORES" || die "$EXIT_USAGE" "--cores $CORES is no list of cores: write one such as 0-3,8"
+    parse_cpu_list "$CORES" || die "$EXIT_USAGE" "--cores $CORES is not a list of cores such as 0-3,8"
     asked=("${CPU_LIST[@]}")
     for cpu in "${asked[@]}"; do
         [[ $online == *" $cpu "* ]] ||
@@ -175,14 +175,14 @@ find_daemon_conflicts() {
     { IFS= read -r profile <"$ROOT/etc/tuned/active_profile"; } 2>/dev/null
     if [[ $running == *' tuned '* ]]; then
         add_conflict tuned "TuneD is running with the profile \"${profile:-unknown}\" and sets many of the \
-same values: run \"tuned-adm off\", or keep to one of the two"
+same values: run \"tuned-adm off\", or use only one of the two tools"
     elif [[ -n $profile ]]; then
         add_conflict tuned "TuneD is not running but would apply the profile \"$profile\" when it starts: \
-run \"tuned-adm off\", or keep to one of the two"
+run \"tuned-adm off\", or use only one of the two tools"
     fi
     if [[ $running == *' irqbalance '* ]]; then
         add_conflict irqbalance "irqbalance is running and moves interrupts back within about 10 seconds: \
-ban the card's interrupts ($(irqbalance_cure)), or stop it where the card's maker does not ask for it \
+ban the card's interrupts ($(irqbalance_cure)), or stop it unless the card's vendor recommends it \
 (AWS does, for ENA)"
     fi
     if [[ $running == *' power-profiles- '* ]]; then

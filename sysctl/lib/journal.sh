@@ -105,7 +105,7 @@ save_journal() {
     local next=$JOURNAL.next
     if ((${#JOURNAL_ORDER[@]} == 0)); then
         if ! { rm -f "$JOURNAL" && sync "$STATE"; }; then
-            die "$EXIT_BROKEN" "cannot remove the journal $JOURNAL: see that $STATE can be written"
+            die "$EXIT_BROKEN" "cannot remove the journal $JOURNAL: make $STATE writable"
         fi
         count_write
         return
@@ -172,5 +172,5 @@ take_lock() {
         die "$EXIT_BROKEN" "cannot write to the state directory $STATE: give another with --state"
     fi
     flock --wait "${RINGBOLT_TUNE_LOCK_SECONDS:-10}" "$LOCK" ||
-        die "$EXIT_BUSY" "another ringbolt-tune is at work in $STATE: wait until it has finished"
+        die "$EXIT_BUSY" "another ringbolt-tune is running in $STATE: wait until it has finished"
 }

@@ -57,7 +57,7 @@ print_released() {
     local locator
     for locator in "${RELEASED[@]}"; do
         show_name "$locator"
-        say_item restore "$REPLY" "back to ${JOURNAL_ORIGINAL["$locator"]}: the profile does not speak of it"
+        say_item restore "$REPLY" "back to ${JOURNAL_ORIGINAL["$locator"]}: not in this profile"
     done
 }
 

@@ -128,21 +128,21 @@ fn wrong_usage_is_answered_with_one_sentence() {
     let host = FakeHost::plain();
     let before = host.snapshot();
     for (arguments, said) in [
-        (&["aply", "latency"][..], "there is no command aply"),
+        (&["aply", "latency"][..], "unknown command aply"),
         (&["apply"], "write: ringbolt-tune apply PROFILE"),
         (&["apply", "fast"], "choose one of development latency throughput"),
-        (&["apply", "latency", "--whith", "thp"], "there is no option --whith"),
+        (&["apply", "latency", "--whith", "thp"], "unknown option --whith"),
         (&["apply", "latency", "--with"], "--with needs a value"),
         (&["apply", "latency", "--with", "nothing"], "has no row nothing"),
         (&["apply", "latency", "--with", "somaxconn=many"], "takes whole numbers"),
-        (&["apply", "latency", "--cores", "3-1"], "no list of cores"),
+        (&["apply", "latency", "--cores", "3-1"], "not a list of cores"),
         (&["apply", "latency", "--cores", "0,9"], "core 9, which is not online"),
         (&["apply", "latency", "--with", "priority=high"], "other:NICE"),
         (&["irq", "plan", "--cores", "0"], "needs --nic"),
         (&["irq", "apply", "--nic", "eth0"], "needs --cores"),
         (&["irq", "apply", "--nic", "../x", "--cores", "0"], "no network card"),
         (&["irq", "look", "--nic", "eth0"], "plan, apply or revert"),
-        (&["explain", "no-such-key"], "nothing is known of"),
+        (&["explain", "no-such-key"], "unknown key"),
         (&["apply", "latency", "--state", "/proc/none"], "cannot write to the state directory"),
     ] {
         let answer = host.run(arguments);

@@ -45,7 +45,7 @@ fn killed_after_any_write_of_apply_the_way_back_is_known() {
         if host.run_and_crash(writes, &["apply", "latency"]).code.is_some() {
             break;
         }
-        assert!(host.run(&["show"]).expect(0).text.contains("did not come to its end"));
+        assert!(host.run(&["show"]).expect(0).text.contains("did not finish"));
         host.run(&["revert"]).expect(0);
         host.is_as(&before);
         writes += 1;
@@ -187,7 +187,7 @@ fn values_of_a_cpu_that_is_off_go_back_when_it_is_on_again() {
     let revert = host.run(&["revert"]).expect(1);
     for value in ["power/pm_qos_resume_latency_us", "cpufreq/scaling_governor"] {
         let line = revert.line(&format!("cpu/cpu3/{value}"));
-        assert!(line.contains("its CPU is off") && line.contains("stays in the journal"), "{line}");
+        assert!(line.contains("its CPU is offline") && line.contains("stays in the journal"), "{line}");
     }
     assert_eq!(host.value("proc/sys/vm/swappiness"), "60", "the others went back");
     let show = host.run(&["show"]).expect(0);
@@ -207,7 +207,9 @@ fn a_profile_holds_though_a_cpu_is_off() {
         host.run(&["apply", "latency", "--cores", "2-3"]).expect(0);
         host.switch_off(cpu, if cpu == 1 { "0,2-3" } else { "0-2" });
         let verify = host.run(&["verify", "latency"]).expect(0);
-        assert!(verify.line(&format!("cpu/cpu{cpu}/cpufreq/scaling_governor")).contains("its CPU is off"));
+        assert!(
+            verify.line(&format!("cpu/cpu{cpu}/cpufreq/scaling_governor")).contains("its CPU is offline")
+        );
         let plan = host.run(&["plan", "latency"]).expect(0);
         assert!(!plan.text.contains(&format!("restore   cpu/cpu{cpu}")), "{}", plan.text);
         host.run(&["apply", "latency", "--cores", "2"]).expect(0);

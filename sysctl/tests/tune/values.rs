@@ -34,7 +34,7 @@ fn apply_does_what_plan_showed() {
 fn a_host_that_has_nothing_is_left_alone_and_told_so() {
     let host = FakeHost::empty();
     let answer = host.run(&["apply", "latency"]).expect(0);
-    assert!(answer.text.contains("0 written, 0 were as wanted, 0 refused"));
+    assert!(answer.text.contains("0 written, 0 already set, 0 refused"));
     assert!(answer.line("vm.swappiness").contains("not on this host"));
     assert!(!host.exists("proc"), "nothing is created");
     host.run(&["verify", "latency"]).expect(0);
@@ -124,7 +124,7 @@ fn huge_pages_that_could_not_be_had_are_counted() {
     host.link(&huge_pages(1), READ_ONLY_NUMBER);
     let answer = host.run(&["apply", "latency", "--with", "hugepages=100000"]).expect(1);
     let line = answer.line("node/node1/hugepages/hugepages-2048kB/nr_hugepages");
-    assert!(line.contains("only 65536 pages could be had"), "{line}");
+    assert!(line.contains("only 65536 pages were granted"), "{line}");
     host.run(&["verify", "latency"]).expect(1);
 }
 
@@ -151,7 +151,7 @@ fn a_write_the_kernel_takes_without_effect_is_noticed() {
     let profile = host.profile("sysctl:kernel.taken set a-name-that-is-too-long");
     let answer = host.run(&["apply", &profile]).expect(1);
     let line = answer.line("kernel.taken");
-    assert!(line.contains("took the write without an error, but reads a-name-that-is-"), "{line}");
+    assert!(line.contains("accepted the write, but the value is a-name-that-is-"), "{line}");
 }
 
 #[test]
