@@ -48,7 +48,7 @@ fn examine(path: &Path, mode: Mode) -> Result<String, String> {
     }
     if let Some(damaged) = volumes.iter().find(|volume| volume.is_damaged()) {
         return Err(format!(
-            "volume {} is damaged: back up the directory, then run `streams repair` to discard unreadable data",
+            "volume {} is damaged: make a backup, then run `streams repair` to discard unreadable data",
             damaged.volume()
         ));
     }

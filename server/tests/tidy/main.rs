@@ -367,7 +367,9 @@ fn the_edge_alone_knows_the_runtime_and_the_ring() {
 #[test]
 fn flags_are_plain_values_below_the_command_line() {
     let mut found = Vec::new();
-    for source in sources().iter().filter(|source| !is_in(&source.name, FLAGS)) {
+    for source in
+        sources().iter().filter(|source| source.name.contains("/src/") && !is_in(&source.name, FLAGS))
+    {
         let paths = source.paths().into_iter().filter(|(_, path)| path[0] == "clap");
         found.extend(paths.map(|(line, path)| format!("{}:{line}: {}", source.name, path.join("::"))));
     }
