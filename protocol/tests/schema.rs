@@ -142,7 +142,7 @@ fn the_codes_of_the_crate_are_those_of_the_schema() {
 #[test]
 fn generating_again_changes_nothing() {
     let Some(flatc) = flatc() else {
-        eprintln!("not run: no {FLATC_VERSION} in PATH, and RINGBOLT_FLATC is not set");
+        ringbolt_testkit::skip(format!("needs {FLATC_VERSION} in PATH or RINGBOLT_FLATC"));
         return;
     };
     let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("schema-{}", std::process::id()));

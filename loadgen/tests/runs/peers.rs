@@ -1,19 +1,10 @@
 //! Other servers, where they are installed.
 
 use crate::support::{WHATEVER_RATE, command, loadgen};
+use ringbolt_testkit::{nats_server, tool};
 use std::net::TcpListener;
-use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::time::Duration;
-
-fn find(program: &str) -> Option<PathBuf> {
-    let folders = std::env::var_os("PATH")?;
-    let found = std::env::split_paths(&folders).map(|folder| folder.join(program)).find(|path| path.exists());
-    if found.is_none() {
-        println!("skipped: there is no {program} in PATH");
-    }
-    found
-}
 
 /// Runs the same load against `line` and against ringbolt.
 fn compare(dialect: &str, line: impl Fn(u16) -> String) {
@@ -31,21 +22,22 @@ fn compare(dialect: &str, line: impl Fn(u16) -> String) {
 
 #[test]
 fn nats_server_is_driven_by_the_same_load() {
-    if let Some(program) = find("nats-server") {
+    if let Some(command) = nats_server() {
+        let program = command.get_program();
         compare("nats", |port| format!("{} -a 127.0.0.1 -p {port}", program.display()));
     }
 }
 
 #[test]
 fn redis_is_driven_by_the_same_load() {
-    if let Some(program) = find("redis-server") {
+    if let Some(program) = tool("redis-server") {
         compare("redis", |port| format!("{} --bind 127.0.0.1 --port {port} --save", program.display()));
     }
 }
 
 #[test]
 fn mosquitto_is_driven_by_the_same_load() {
-    if let Some(program) = find("mosquitto") {
+    if let Some(program) = tool("mosquitto") {
         let config = tempfile::NamedTempFile::new().expect("a temporary file");
         compare("mqtt", |port| {
             let text = format!("listener {port} 127.0.0.1\nallow_anonymous true\n");

@@ -2,7 +2,6 @@
 
 use crate::support::{WHATEVER_RATE, loadgen};
 use ringbolt_loadgen::result::RunResult;
-use std::process::Command;
 
 /// Prints the count and percentiles of the log's response lines, then what each tag has in each second, read
 /// by time; then how many samples are no greater than the value of each line of the percentile file, beside
@@ -39,10 +38,7 @@ for line in open(sys.argv[2]):
 
 #[test]
 fn python_reads_the_same_percentiles_from_our_files() {
-    let Some(python) = std::env::var_os("RINGBOLT_PYTHON") else {
-        println!("skipped: RINGBOLT_PYTHON names no Python with hdrhistogram");
-        return;
-    };
+    let Some(mut python) = ringbolt_testkit::python() else { return };
     let folder = tempfile::tempdir().expect("a temporary directory");
     let out = folder.path().to_str().expect("UTF-8");
     let arguments = ["-d", "2s", "--warm-up", "200ms", "-r", "20k", "--quiet", "-o", out];
@@ -53,7 +49,7 @@ fn python_reads_the_same_percentiles_from_our_files() {
     // Every percentile below is a whole rank of it: implementations differ in how they round ranks.
     assert_eq!(response.len(), 40_000);
 
-    let output = Command::new(python)
+    let output = python
         .args(["-c", SCRIPT])
         .args([folder.path().join("run.hlog"), folder.path().join("run.hgrm")])
         .output()

@@ -22,7 +22,7 @@ fn may_open(descriptors: u64) -> bool {
     let limit = ringbolt_ring::descriptor_limit();
     let enough = ringbolt_ring::raise_descriptor_limit().is_ok() && u64::from(limit) >= descriptors;
     if !enough {
-        eprintln!("skipped: {descriptors} open files are needed, and the hard limit is {limit}");
+        ringbolt_testkit::skip(format!("{descriptors} open files are needed, and the hard limit is {limit}"));
     }
     enough
 }

@@ -1,49 +1,9 @@
 //! Native clients and NATS clients on one bus: messages, headers, priorities and requests cross.
 
-use crate::harness::server::{PATIENCE, Server};
+pub use crate::harness::raw_nats::RawNats;
+use crate::harness::server::Server;
 use ringbolt_protocol::command::{Compression, Flags, Priority, Publish, SubjectRef};
 use ringbolt_protocol::native::encode;
-use std::io::{Read, Write};
-use std::net::TcpStream;
-
-/// A NATS client that sees every byte.
-pub struct RawNats(TcpStream);
-
-impl RawNats {
-    /// Connected, and past INFO.
-    pub fn connect(address: &str, options: &str) -> RawNats {
-        let stream = TcpStream::connect(address).expect("the server accepts");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-        let mut client = RawNats(stream);
-        client.read_past("\r\n");
-        client.say(&format!("CONNECT {options}\r\n"));
-        client
-    }
-
-    pub fn say(&mut self, text: &str) {
-        self.0.write_all(text.as_bytes()).expect("the server takes bytes");
-    }
-
-    /// Everything up to and with `end`.
-    pub fn read_past(&mut self, end: &str) -> String {
-        let mut read = Vec::new();
-        while !read.ends_with(end.as_bytes()) {
-            let mut byte = [0];
-            self.0.read_exact(&mut byte).unwrap_or_else(|error| {
-                panic!("{error} behind {:?}", String::from_utf8_lossy(&read));
-            });
-            read.push(byte[0]);
-        }
-        String::from_utf8(read).expect("UTF-8")
-    }
-
-    /// What came before the answer to a `PING`.
-    pub fn settle(&mut self) -> String {
-        self.say("PING\r\n");
-        let read = self.read_past("PONG\r\n");
-        read.strip_suffix("PONG\r\n").expect("just read").to_owned()
-    }
-}
 
 const WITH_HEADERS: &str = "{\"verbose\":false,\"headers\":true,\"no_responders\":true}";
 const PLAIN: &str = "{\"verbose\":false}";

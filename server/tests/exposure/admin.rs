@@ -30,7 +30,7 @@ fn loopback_is_no_authority_and_the_servers_user_is() {
         program().args(["dlq", "--admin", &server.admin, "purge", "--all"]).output().expect("it runs");
     assert_eq!(purged.stdout, b"0 purged\n");
     if !geteuid().is_root() {
-        return eprintln!("only root can be another user: nothing more is tested");
+        return ringbolt_testkit::skip("connecting as another user needs root");
     }
     let name = local_socket(server.admin.parse().expect("an address")).expect("a name");
     let as_nobody = std::thread::spawn(move || {

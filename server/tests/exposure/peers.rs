@@ -1,5 +1,6 @@
 //! Clients by address and by certificate, and servers for them.
 
+pub use crate::harness::server::program;
 use crate::harness::server::{PATIENCE, Server};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa,
@@ -12,15 +13,10 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use socket2::{Domain, Socket, Type};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
 
 pub const HELLO: &str = "CONNECT {\"verbose\":false}\r\nPING\r\n";
 pub const UPGRADE: &str = "GET / HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
                            Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n";
-
-pub fn program() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_ringbolt-server"))
-}
 
 /// It trusts 127.0.0.1 alone.
 pub fn server(flags: &str) -> Server {

@@ -25,7 +25,7 @@ fn new_files_are_noticed_and_wrong_ones_change_nothing() {
     let group = first.conn.negotiated_key_exchange_group().map(|group| group.name());
     assert_eq!(group, Some(NamedGroup::X25519MLKEM768));
     authority.write("localhost", "half a file");
-    let metrics = || ask(&mut from(1, &server.admin), "GET /metrics HTTP/1.0\r\n\r\n", "");
+    let metrics = || crate::harness::http::get(&server.admin, "/metrics").body;
     await_some("a failure", || (!metrics().contains("tls_watch_failures_total 0")).then_some(()));
     assert!(is_served(&mut connect("localhost")) && !is_served(&mut connect("renamed")));
     authority.issue("localhost", "renamed");

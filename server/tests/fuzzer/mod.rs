@@ -13,16 +13,14 @@ mod round;
 mod settings;
 mod words;
 
+use ringbolt_testkit::seeds;
 use std::time::{Duration, Instant};
-
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
-}
 
 #[test]
 fn whatever_clients_say_the_server_lives_answers_others_and_forgets_them() {
-    let time = Duration::from_secs(number("RINGBOLT_FUZZ_SECONDS").unwrap_or(60));
-    let first = number("RINGBOLT_SEED").unwrap_or(0);
+    let time = Duration::from_secs(seeds::number("RINGBOLT_FUZZ_SECONDS").unwrap_or(10));
+    let first = seeds::first();
+    let _alone = crate::lock_machine();
     let started = Instant::now();
     let mut seed = first;
     while started.elapsed() < time {

@@ -6,5 +6,6 @@ pub mod dice;
 pub mod http;
 pub mod native;
 pub mod nats;
+pub mod raw_nats;
 pub mod server;
 pub mod websocket;

@@ -1,46 +1,33 @@
-//! A blocking NATS client that shares no code with the server.
+//! A NATS client for subscriptions, requests and the JetStream API. Any `-ERR` fails the test.
 
-use super::server::{PATIENCE, Server};
+pub use super::raw_nats::Message;
+use super::raw_nats::{RawNats, Received};
+use super::server::Server;
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
 
 /// The reply subject of requests.
 pub const INBOX: &str = "_INBOX.a";
 
-#[derive(Debug)]
-pub struct Message {
-    pub subject: String,
-    /// What was subscribed to.
-    pub sid: String,
-    pub reply: String,
-    pub headers: String,
-    pub payload: Vec<u8>,
-}
-
 pub struct Nats {
-    stream: BufReader<TcpStream>,
+    raw: RawNats,
     heard: Vec<Message>,
 }
 
 impl Nats {
     /// Its password is its name; a server without users takes any.
     pub fn connect(server: &Server, user: &str) -> Nats {
-        let stream = TcpStream::connect(&server.nats).expect("it accepts");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
-        stream.set_nodelay(true).expect("a socket");
-        let mut client = Nats { stream: BufReader::new(stream), heard: Vec::new() };
         let options = json!({
             "user": user, "pass": user, "verbose": false, "pedantic": false,
             "headers": true, "no_responders": true,
         });
-        client.say(&format!("CONNECT {options}\r\n"));
+        let mut client =
+            Nats { raw: RawNats::connect(&server.nats, &options.to_string()), heard: Vec::new() };
         client.subscribe(INBOX);
         client
     }
 
     pub fn say(&mut self, words: &str) {
-        self.stream.get_mut().write_all(words.as_bytes()).expect("the server listens");
+        self.raw.say(words);
     }
 
     /// A subject, which is also the sid, and perhaps a group behind it.
@@ -64,14 +51,14 @@ impl Nats {
             if let Some(place) = self.heard.iter().position(|message| message.sid == sid) {
                 return self.heard.remove(place);
             }
-            self.line();
+            self.receive();
         }
     }
 
     /// All that has come by the time a `PING` is answered.
     pub fn drain(&mut self) -> Vec<Message> {
         self.say("PING\r\n");
-        while self.line() != "PONG\r\n" {}
+        while !self.receive() {}
         std::mem::take(&mut self.heard)
     }
 
@@ -86,29 +73,15 @@ impl Nats {
         serde_json::from_slice(&answer.payload).unwrap_or_else(|_| panic!("{call}: {answer:?}"))
     }
 
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.stream.read_line(&mut line).expect("something comes");
-        match line.split_whitespace().collect::<Vec<_>>()[..] {
-            ["MSG", ref names @ .., bytes] => self.keep(names, ["0", bytes]),
-            ["HMSG", ref names @ .., header_bytes, bytes] => self.keep(names, [header_bytes, bytes]),
-            ["PING"] => self.say("PONG\r\n"),
-            ["INFO" | "PONG", ..] => {}
-            _ => panic!("the server ends with {line:?}"),
+    /// Handles one operation. Returns whether it was a `PONG`.
+    fn receive(&mut self) -> bool {
+        match self.raw.receive() {
+            Received::Message(message) => self.heard.push(message),
+            Received::Line(line) if line == "PONG" => return true,
+            Received::Line(line) if line == "PING" => self.say("PONG\r\n"),
+            Received::Line(line) if line.starts_with("INFO") => {}
+            other => panic!("unexpected {other:?}"),
         }
-        line
-    }
-
-    fn keep(&mut self, names: &[&str], sizes: [&str; 2]) {
-        let [header_bytes, bytes] = sizes.map(|size| size.parse::<usize>().expect("a size"));
-        let mut whole = vec![0; bytes + 2];
-        self.stream.read_exact(&mut whole).expect("a whole message");
-        self.heard.push(Message {
-            subject: names[0].to_owned(),
-            sid: names[1].to_owned(),
-            reply: names[2..].concat(),
-            headers: String::from_utf8_lossy(&whole[..header_bytes]).into_owned(),
-            payload: whole[header_bytes..bytes].to_vec(),
-        });
+        false
     }
 }

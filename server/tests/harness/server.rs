@@ -1,9 +1,9 @@
 //! A server process for one test, stopped with it.
 
+use super::http;
 use super::native::Client;
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::path::PathBuf;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
@@ -13,22 +13,40 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 /// The server binary, without the settings in the environment of the test run.
 pub fn program() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    remove_inherited_settings(&mut command);
+    command
+}
+
+fn remove_inherited_settings(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| name.starts_with("RINGBOLT_")) {
             command.env_remove(name);
         }
     }
+}
+
+/// `ringbolt-server nats`, which takes the flags of nats-server.
+pub fn nats_mode(shards: u16) -> Command {
+    let mut command = program();
+    command.args(["nats", "-wait", "efficient", "-shards", &shards.to_string()]);
     command
 }
 
+pub fn scratch() -> tempfile::TempDir {
+    tempfile::tempdir().expect("a temporary directory")
+}
+
+/// A child process that is killed when the test ends or fails.
+pub struct Running(pub Child);
+
 pub struct Server {
-    child: Child,
+    process: Running,
     pub native: String,
     pub nats: String,
     /// Empty if it is off.
     pub websocket: String,
     pub admin: String,
-    _folder: tempfile::TempDir,
+    pub folder: tempfile::TempDir,
 }
 
 impl Server {
@@ -54,13 +72,10 @@ impl Server {
             }
         }
         command.arg("--ports-file").arg(&ports).args(flags);
-        let (child, text) = spawned(command, |_| Some(ports.clone()));
-        let field = |name: &str| {
-            let value = text.split(&format!("\"{name}\": ")).nth(1).expect("the field");
-            value.strip_prefix('"').and_then(|value| value.split('"').next()).unwrap_or_default().to_owned()
-        };
+        let (process, ports) = spawn(command, || Some(ports.clone())).expect("the server starts");
+        let field = |name: &str| ports[name].as_str().unwrap_or_default().to_owned();
         let [native, nats, websocket, admin] = ["native", "nats", "websocket", "admin"].map(field);
-        Server { native, nats, websocket, admin, _folder: folder, child }
+        Server { process, native, nats, websocket, admin, folder }
     }
 
     /// In the place of nats-server, on free ports, without a native address.
@@ -69,26 +84,37 @@ impl Server {
         Server::start_with_urls(folder, command)
     }
 
-    /// One that writes where it listens as nats-server does.
+    /// Starts nats-server or [`nats_mode`], and discards its standard error.
     pub fn start_with_urls(folder: tempfile::TempDir, mut command: Command) -> Server {
-        command.arg("-ports_file_dir").arg(folder.path()).stderr(Stdio::null());
-        let name = |pid: u32| {
-            folder
-                .path()
-                .read_dir()
-                .expect("a directory")
-                .flatten()
-                .map(|entry| entry.path())
-                .find(|path| path.to_string_lossy().ends_with(&format!("_{pid}.ports")))
+        command.stderr(Stdio::null());
+        Server::try_start_with_urls(folder, command).expect("the server starts")
+    }
+
+    /// Returns the exit status if the server exits before it listens.
+    pub fn try_start_with_urls(
+        folder: tempfile::TempDir,
+        mut command: Command,
+    ) -> Result<Server, ExitStatus> {
+        command.arg("-ports_file_dir").arg(folder.path());
+        let (process, ports) = spawn(command, || {
+            let mut paths = folder.path().read_dir().ok()?.flatten().map(|entry| entry.path());
+            paths.find(|path| path.extension().is_some_and(|extension| extension == "ports"))
+        })?;
+        let address = |name: &str| Some(ports[name][0].as_str()?.split_once("://")?.1.to_owned());
+        let [nats, websocket, admin] =
+            ["nats", "websocket", "monitoring"].map(|name| address(name).unwrap_or_default());
+        Ok(Server { process, native: String::new(), nats, websocket, admin, folder })
+    }
+
+    /// Sends SIGHUP and waits for the outcome in a nats-server style log. Returns whether it succeeded.
+    pub fn reload_logged_to(&self, log: &Path) -> bool {
+        let counts = || {
+            let text = std::fs::read_to_string(log).expect("a log").to_lowercase();
+            ["reloaded server configuration", "failed to reload"].map(|line| text.matches(line).count())
         };
-        let (child, text) = spawned(command, name);
-        let url = |scheme: &str| {
-            let from = text.find(scheme).or(text.find("tls://")).expect("the URL");
-            let from = from + text[from..].find("//").expect("a scheme") + 2;
-            text[from..].split('"').next().expect("an address").to_owned()
-        };
-        let (native, websocket) = Default::default();
-        Server { native, nats: url("nats://"), websocket, admin: url("http://"), _folder: folder, child }
+        let before = counts();
+        self.signal("HUP");
+        await_some("the reload", || Some(counts()).filter(|now| *now != before))[0] > before[0]
     }
 
     pub fn connect(&self) -> Client {
@@ -109,11 +135,9 @@ impl Server {
     /// The sum of a metric over all shards; `name` may end in labels.
     pub fn metric(&self, name: &str) -> f64 {
         let (name, label) = name.split_once('{').unwrap_or((name, ""));
-        let mut stream = TcpStream::connect(&self.admin).expect("the admin address answers");
-        write!(stream, "GET /metrics HTTP/1.1\r\nConnection: close\r\n\r\n").expect("writes");
-        let mut text = String::new();
-        stream.read_to_string(&mut text).expect("an answer");
-        let of_metric = |line: &&str| line.strip_prefix(name).is_some_and(|rest| rest.starts_with('{'));
+        let text = http::get(&self.admin, "/metrics").body;
+        let of_metric =
+            |line: &&str| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' ']));
         let lines = text.lines().filter(of_metric).filter(|line| line.contains(label.trim_end_matches('}')));
         let values: Vec<f64> =
             lines.map(|line| line.rsplit(' ').next().expect("a value").parse().expect("a number")).collect();
@@ -126,7 +150,7 @@ impl Server {
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.0.id()
     }
 
     pub fn resident_bytes(&self) -> u64 {
@@ -158,33 +182,28 @@ impl Server {
     }
 
     pub fn await_exit(&mut self) -> ExitStatus {
-        let child = &mut self.child;
+        let child = &mut self.process.0;
         await_some("the server's end", || child.try_wait().expect("a child"))
     }
 }
 
-impl Drop for Server {
+impl Drop for Running {
     fn drop(&mut self) {
         // Already gone is as good.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 
-/// The process, and the file in which it says where it listens.
-fn spawned(mut command: Command, ports: impl Fn(u32) -> Option<PathBuf>) -> (Child, String) {
-    for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(|name| name.starts_with("RINGBOLT_")) {
-            command.env_remove(name);
-        }
-    }
-    let mut child = command.stdin(Stdio::null()).spawn().expect("the server binary runs");
-    let text = await_some("the server's ports file", || {
-        let ended = child.try_wait().expect("a child");
-        assert!(ended.is_none(), "the server ended: {ended:?}");
-        std::fs::read_to_string(ports(child.id())?).ok().filter(|text| text.trim_end().ends_with('}'))
-    });
-    (child, text)
+/// Starts a server and waits for the JSON file that lists its addresses.
+fn spawn(mut command: Command, ports: impl Fn() -> Option<PathBuf>) -> Result<(Running, Value), ExitStatus> {
+    remove_inherited_settings(&mut command);
+    let mut process = Running(command.stdin(Stdio::null()).spawn().expect("the server binary runs"));
+    let ports = await_some("the server's ports file", || match process.0.try_wait().expect("a child") {
+        Some(status) => Some(Err(status)),
+        None => serde_json::from_slice(&std::fs::read(ports()?).ok()?).ok().map(Ok),
+    })?;
+    Ok((process, ports))
 }
 
 /// Waits for the thing itself.

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 const FEW_BUFFERS: &[&str] = &["--receive-buffers", "16", "--receive-buffer-bytes", "4KiB"];
 
 #[test]
+#[ignore = "long tier"]
 fn connections_are_opened_and_reset_while_buffers_run_out() {
     during("B13 10 000 connections opened and reset", FEW_BUFFERS, |server| {
         let begun = [b"PUB b13 8000\r\n".as_slice(), &[b'x'; 8000]].concat();
@@ -51,11 +52,13 @@ fn send_all_the_time(name: &str, flags: &[&str]) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn many_send_all_the_time() {
     send_all_the_time("B14 300 that send all the time", &[]);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn many_send_all_the_time_and_buffers_are_few() {
     send_all_the_time("B14 300 that send all the time, and 16 buffers of 4 KiB", FEW_BUFFERS);
 }
@@ -100,12 +103,14 @@ fn flood(name: &str, pattern: &str, line: &str) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_flood_goes_to_readers_of_both_shards() {
     let line = format!("PUB flood 16\r\n{}\r\n", "x".repeat(16));
     flood("four floods for four that read all they get", "flood", &line);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_flood_of_what_nobody_takes_goes_to_readers_of_dead_letters() {
     let block = "NATS/1.0\r\nRingbolt-Unroutable: dead-letter\r\n\r\n";
     let all = block.len() + 1000;

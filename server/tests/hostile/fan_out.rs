@@ -10,6 +10,7 @@ fn publish(nats: &mut Nats, lines: impl Iterator<Item = String>) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn every_subject_has_many_receivers() {
     during("B2 20 000 wildcards for 20 000 subjects", &[], |server| {
         let mut nats = Nats::connect(&server.nats);
@@ -20,6 +21,7 @@ fn every_subject_has_many_receivers() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn one_message_after_the_other_goes_to_very_many() {
     during("B10 a megabyte of publishes to 60 000 subscriptions", &[], |server| {
         let mut nats = Nats::connect(&server.nats);
@@ -30,6 +32,7 @@ fn one_message_after_the_other_goes_to_very_many() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_message_goes_to_half_a_million_subscriptions() {
     during("B10 publishes to 500 000 subscriptions of ten clients", &[], |server| {
         let mut listeners: Vec<Nats> = (0..10).map(|_| Nats::connect(&server.nats)).collect();
@@ -42,6 +45,7 @@ fn a_message_goes_to_half_a_million_subscriptions() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn patterns_multiply_paths() {
     during("B10 subjects that 262 144 patterns match by many paths", &[], |server| {
         let pattern = |bits: u32| {
@@ -64,6 +68,7 @@ fn patterns_multiply_paths() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_subject_has_very_many_groups() {
     during("B10 subjects with 260 000 groups", &[], |server| {
         let mut all: Vec<Nats> = (0..4).map(|_| Nats::connect(&server.nats)).collect();
@@ -90,6 +95,7 @@ fn large_headers_go_to_many_receivers() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn no_member_of_a_large_group_takes_a_message() {
     during("a group of 50 000 of whom nobody takes a message", &[], |server| {
         let mut nats = Nats::connect(&server.nats);
@@ -101,6 +107,7 @@ fn no_member_of_a_large_group_takes_a_message() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_route_of_a_large_group_is_made_anew_all_the_time() {
     during("a group of 50 000 and interest that changes", &[], |server| {
         let mut nats = Nats::connect(&server.nats);

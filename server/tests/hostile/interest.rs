@@ -7,6 +7,7 @@ use super::victim::during;
 const SUBSCRIPTIONS: usize = 65_000;
 
 #[test]
+#[ignore = "long tier"]
 fn many_subscriptions_of_one_subject_end_at_once() {
     during("B1 many subscriptions of one subject end", &[], |server| {
         for _ in 0..3 {
@@ -17,6 +18,7 @@ fn many_subscriptions_of_one_subject_end_at_once() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn ids_are_many_and_look_alike() {
     during("B3 many ids", &[], |server| {
         let mut nats = Nats::connect(&server.nats);
@@ -27,6 +29,7 @@ fn ids_are_many_and_look_alike() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_subject_has_many_groups() {
     during("B10 a subject has 20 000 groups", &[], |server| {
         let mut nats = Nats::connect(&server.nats);

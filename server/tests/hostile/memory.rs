@@ -22,26 +22,31 @@ fn keeping_within_memory<T>(name: &str, attack: impl Fn(&Server) -> T + Sync) ->
 }
 
 #[test]
+#[ignore = "long tier"]
 fn every_subject_has_a_long_route() {
     within_memory("C1 2000 wildcards for 10 000 subjects", hoarding::long_routes);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn subscriptions_have_very_many_tokens() {
     within_memory("C2 patterns of 2000 tokens", hoarding::long_patterns);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn subscriptions_are_many_and_long() {
     within_memory("C9 subscriptions of eight connections", hoarding::many_patterns);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn subjects_are_many_and_long() {
     within_memory("100 000 subjects of 4000 bytes", hoarding::long_subjects);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn subjects_are_many_and_come_to_many_accounts() {
     let importer =
         |number| format!("B{number} {{imports: [{{stream: {{account: A, subject: \"e.>\"}}}}]}}\n");
@@ -61,36 +66,43 @@ fn subjects_are_many_and_come_to_many_accounts() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn messages_are_begun_and_not_ended() {
     within_memory("C3 600 unfinished messages", hoarding::unfinished_messages);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn kept_messages_name_long_reply_subjects() {
     keeping_within_memory("C5 reply subjects of kept messages", hoarding::kept_messages);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn dead_letters_name_long_reply_subjects() {
     keeping_within_memory("C5 reply subjects of dead letters", hoarding::dead_letters);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn watched_requests_name_long_reply_subjects() {
     within_memory("C6 reply subjects of watched requests", hoarding::watched_requests);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn messages_with_deadlines_are_not_read() {
     within_memory("C7 messages with deadlines", hoarding::deadlines);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn answers_stand_between_messages_of_lanes() {
     within_memory("C7 answers between messages of a lane", hoarding::answers_between_lanes);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn answers_are_not_read() {
     within_memory("C8 unread PONGs of twelve connections", hoarding::unread_answers);
 }
@@ -101,21 +113,25 @@ fn what_is_sent_is_not_read() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_group_comes_and_goes_for_the_other_shard() {
     within_memory("C4 a group comes and goes", hoarding::restless_groups);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn little_waits_in_buffers_that_were_large() {
     within_memory("short runs between 1 MB that fills the pool", hoarding::little_in_large_buffers);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn receivers_of_a_run_have_long_ids() {
     within_memory("3000 empty messages for 400 ids of 3900 bytes", hoarding::long_ids);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn many_batches_are_for_many_receivers() {
     within_memory("500 batches of 1024 empty messages for 300 receivers", |server| {
         let (subject, mut batch) = ("s".repeat(250), Vec::new());

@@ -1,10 +1,8 @@
 //! What one client does to harm the others, by name, against the real server: while it goes on another
 //! client's requests are answered, and when it is over nothing is left of it.
 //!
-//! Each attack prints how long requests took, and the memory the server took; with
-//! `cargo test --release --package ringbolt-server --test stress hostile:: -- --nocapture --test-threads 1`
-//! they can be compared (docs/benchmarks/results.md). Only an answer within a second is asserted, more on a
-//! busy machine.
+//! Each test prints request latencies and memory use, which `benches/attacks` turns into a table. The
+//! quick tier runs a sample of the tests; the ignored ones run in the long tier.
 
 mod connections;
 mod fan_out;

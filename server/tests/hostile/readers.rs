@@ -56,6 +56,7 @@ fn answers_stand_before_what_is_dropped() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn answers_stand_before_what_each_of_several_drops() {
     who_drops("B6 unread answers of eight that drop", 8, |client| {
         let pings = pings(10_000);
@@ -64,6 +65,7 @@ fn answers_stand_before_what_each_of_several_drops() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn answers_stand_between_what_is_dropped() {
     who_drops("B6 unread answers between what is dropped", 1, |client| {
         let message = publish_frame("b6", None, 0, &[0; 1000]);
@@ -93,12 +95,14 @@ fn nats_who_drops(name: &str, headers: &str, then: impl Fn(&mut Nats) + Sync) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn messages_with_deadlines_are_dropped_for_large_ones() {
     let headers = "Ringbolt-Deadline: 2500-01-01T00:00:00Z\r\n";
     nats_who_drops("B6 small messages with deadlines dropped for large ones", headers, |_| {});
 }
 
 #[test]
+#[ignore = "long tier"]
 fn very_much_that_waits_is_past_at_once() {
     during("200 000 messages in an outbox are past at once", &[], |server| {
         let mut nats = Nats::connect(&server.nats);
@@ -114,6 +118,7 @@ fn very_much_that_waits_is_past_at_once() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn messages_of_lanes_are_dropped_for_large_ones() {
     nats_who_drops("B6 a lane and answers dropped for large ones", "Ringbolt-Priority: low\r\n", |nats| {
         let _ = (0..100).all(|_| nats.say_deaf(&"PING\r\n".repeat(10_000)));
@@ -121,6 +126,7 @@ fn messages_of_lanes_are_dropped_for_large_ones() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_publisher_waits_for_who_reads_nothing_no_longer_than_that_may_last() {
     let flags = [OUTBOX, &["--slow-consumer-by-subject", "b7.>=pause-publisher"]].concat();
     let flags = [&flags[..], &["--send-stall-time-max", "1s"]].concat();
@@ -149,6 +155,7 @@ fn a_publisher_waits_for_who_reads_nothing_no_longer_than_that_may_last() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn large_messages_are_shared_by_many_who_read_nothing() {
     const MESSAGES: usize = 2000;
     within_memory("B8 64 that read nothing, and one that reads", |server| {

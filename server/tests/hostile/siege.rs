@@ -37,9 +37,10 @@ fn killed(cgroup: &Path) -> u64 {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn memory_does_not_grow_however_often_it_is_attacked() {
-    let seconds = std::env::var("RINGBOLT_SIEGE_SECONDS").ok().and_then(|text| text.parse().ok());
-    let Some(seconds) = seconds else { return println!("not run: RINGBOLT_SIEGE_SECONDS is not set") };
+    let seconds = ringbolt_testkit::seeds::number("RINGBOLT_SIEGE_SECONDS").unwrap_or(900);
+    let _alone = crate::lock_machine();
     let cgroup = std::env::var_os("RINGBOLT_CGROUP").map(PathBuf::from);
     let killed = || cgroup.as_deref().map_or(0, killed);
     let (server, killed_before) = (start(cgroup.as_deref()), killed());
@@ -71,5 +72,7 @@ fn memory_does_not_grow_however_often_it_is_attacked() {
         let (early, late) = taken[1..].split_at(taken.len() / 2);
         let (early, late) = (early.iter().max(), late.iter().max());
         assert!(late <= early.map(|most| most + most / 10 + 2).as_ref(), "{taken:?} MiB");
+    } else {
+        ringbolt_testkit::skip("too few rounds to judge growth; raise RINGBOLT_SIEGE_SECONDS");
     }
 }

@@ -97,6 +97,7 @@ fn each_record_has_one_byte() {
 
 /// What came of a handshake is kept until it is whole.
 #[test]
+#[ignore = "long tier"]
 fn very_many_handshakes_stay_unfinished() {
     attack("4000 that send 12 KB of a handshake message and no more", |address, _| {
         let begun = [&[0x16, 3, 1, 0x40, 0, 1, 0, 0x3f, 0xfc], vec![0; 12_000].as_slice()].concat();
@@ -111,6 +112,7 @@ fn very_many_handshakes_stay_unfinished() {
 
 /// Keys are agreed on in time that others do not need.
 #[test]
+#[ignore = "long tier"]
 fn handshakes_come_all_the_time() {
     attack("handshakes by eight at a time", |address, config| {
         let since = Instant::now();

@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Barrier, Mutex, PoisonError};
+use std::sync::{Barrier};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -22,9 +22,6 @@ const CALM: Duration = Duration::from_millis(500);
 const NICE: i32 = 19;
 /// Whatever others do, a request is answered within this, on a machine that does nothing else.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
-/// One attack at a time: another one's victims are not to notice. Its server may come to rest meanwhile, so
-/// figures count only with one thread of tests.
-static ATTACKING: Mutex<()> = Mutex::new(());
 
 /// A server has the first cores.
 const SERVER_CORES: usize = 2;
@@ -235,7 +232,7 @@ pub fn during_within<T>(
 
 /// Likewise, on a server that was started for it.
 pub fn during_on<T>(server: Server, name: &str, attack: impl Fn(&Server) -> T + Sync) -> Taken {
-    let alone = ATTACKING.lock().unwrap_or_else(PoisonError::into_inner);
+    let alone = crate::lock_machine();
     let mut victims = Victims::of(&server);
     let worked = server.cpu_time();
     let calm = victims.calm();
@@ -320,7 +317,7 @@ fn crowd() -> f64 {
 /// What the same does to a nats-server, where one is named.
 fn beside<T>(attack: &(impl Fn(&Server) -> T + Sync)) {
     let Some(program) = std::env::var_os("RINGBOLT_HOSTILE_BESIDE") else { return };
-    let _alone = ATTACKING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _alone = crate::lock_machine();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new(program);
     command.args(["-a", "127.0.0.1", "-p", "-1", "-m", "-1"]);

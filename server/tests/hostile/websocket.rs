@@ -40,6 +40,7 @@ fn bombs_come_all_the_time() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn blocks_say_nothing() {
     let mut empty = frame(Opcode::Binary, true, &b"\x03\x00".repeat(50_000));
     empty[0] |= 0x40;
@@ -47,6 +48,7 @@ fn blocks_say_nothing() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn very_many_compressed_messages_stay_unfinished() {
     let begun = compressed(&[&b"PUB a 40000\r\n"[..], &[0; 40_000], b"\r\n"].concat());
     attack("4000 that leave a compressed message unfinished", 4000, |all| {
@@ -57,6 +59,7 @@ fn very_many_compressed_messages_stay_unfinished() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn what_does_not_compress_goes_to_many_who_compress() {
     let noise = (0..60_000u64).map(|number| (number.pow(3).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 58) as u8);
     let publish = [b"PUB a 60000\r\n".to_vec(), noise.collect(), b"\r\n".to_vec()].concat();

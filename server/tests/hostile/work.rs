@@ -21,6 +21,7 @@ pub fn publish_for(subject: &str, time: Duration) -> String {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn requests_are_watched_until_the_year_2500() {
     during("C6 watched requests", &[], |server| {
         let mut responder = Nats::connect(&server.nats);
@@ -39,6 +40,7 @@ fn requests_are_watched_until_the_year_2500() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_group_with_a_key_has_many_members() {
     during("B4 1000 members of a group with a key", &[], |server| {
         let mut nats = Nats::connect(&server.nats);
@@ -52,6 +54,7 @@ fn a_group_with_a_key_has_many_members() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn what_is_acknowledged_is_nothing_and_long() {
     during("B18 a megabyte of JSON for no message", &[], |server| {
         let mut nats = Nats::connect(&server.nats);
@@ -65,11 +68,13 @@ fn what_is_acknowledged_is_nothing_and_long() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn nobody_who_is_free_in_a_large_group_wants_what_waits() {
     unwanted("4000 free members, and 300 messages that none of them wants", "w;ack;inflight=1");
 }
 
 #[test]
+#[ignore = "long tier"]
 fn nobody_who_is_free_in_a_large_group_with_a_key_wants_what_waits() {
     unwanted("4000 free members of a key, and 300 messages that none wants", "w;ack;inflight=1;key=K");
 }
@@ -106,6 +111,7 @@ fn members_leave_what_was_kept_for_them() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn very_many_groups_that_acknowledge_are_idle() {
     during("B15 4 x 15 000 groups that acknowledge", &[], |server| {
         let mut all: Vec<Nats> = (0..4).map(|_| Nats::connect(&server.nats)).collect();
@@ -120,6 +126,7 @@ fn very_many_groups_that_acknowledge_are_idle() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_service_has_very_many_answers_open() {
     const USERS: &str = "no_auth_user: other
         authorization { users: [{user: other, password: other}, {user: service, password: service,
@@ -145,6 +152,7 @@ fn a_service_has_very_many_answers_open() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn very_much_that_was_kept_is_past_at_once() {
     during("60 000 kept messages are past at once", &[], |server| {
         let mut nats = Nats::connect(&server.nats);
@@ -156,6 +164,7 @@ fn very_much_that_was_kept_is_past_at_once() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn what_there_is_no_room_for_is_offered_to_very_many_groups() {
     during("15 000 groups, and no room for what one gets", &["--work-bytes-max", "1MiB"], |server| {
         let mut nats = Nats::connect(&server.nats);
@@ -166,6 +175,7 @@ fn what_there_is_no_room_for_is_offered_to_very_many_groups() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn who_comes_takes_very_much_and_settles_nothing_in_time() {
     during("60 000 messages are given to one, and taken back, at once", &[], |server| {
         let mut nats = Nats::connect(&server.nats);
@@ -181,6 +191,7 @@ fn who_comes_takes_very_much_and_settles_nothing_in_time() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn many_groups_look_for_their_key_in_large_headers() {
     during("500 groups with a key, and 879 KiB of headers without it", &[], |server| {
         let mut nats = Nats::connect(&server.nats);
@@ -193,6 +204,7 @@ fn many_groups_look_for_their_key_in_large_headers() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_large_request_is_written_anew_for_many_groups() {
     during("500 groups that acknowledge, and requests of 1 MB", &[], |server| {
         let mut nats = Nats::connect(&server.nats);

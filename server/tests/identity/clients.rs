@@ -50,25 +50,23 @@ fn stage(flows: impl FnOnce(&str, &Place)) {
     answering.join().expect("it was asked twice");
 }
 
-fn run(program: Option<std::ffi::OsString>, script: &str) {
-    let Some(program) = program else {
-        return eprintln!("nothing to run {script} with: see docs/TESTING.md");
-    };
+fn run(program: Option<Command>, script: &str) {
+    let Some(program) = program else { return };
     stage(|address, place| {
         let script = format!("{}/tests/identity/{script}", env!("CARGO_MANIFEST_DIR"));
-        let output = place.within(Command::new(program)).args([&script, address]).output().expect("it runs");
+        let output = place.within(program).args([&script, address]).output().expect("it runs");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     });
 }
 
 #[test]
 fn nats_py() {
-    run(std::env::var_os("RINGBOLT_PYTHON"), "flows.py");
+    run(ringbolt_testkit::python(), "flows.py");
 }
 
 #[test]
 fn nats_js() {
-    run(std::env::var_os("RINGBOLT_NODE_MODULES").map(|_| "node".into()), "flows.cjs");
+    run(ringbolt_testkit::node(), "flows.cjs");
 }
 
 #[test]

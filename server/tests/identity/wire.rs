@@ -2,10 +2,12 @@
 
 use super::mint::{Creds, Operator, with};
 use crate::exposure::peers::{from, program};
+pub use crate::harness::raw_nats::Message;
+use crate::harness::raw_nats::{RawNats, Received};
 use crate::harness::server::Server;
+use crate::harness::server::nats_mode;
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::io::{Read, Write};
 use std::process::Command;
 
 pub const REFUSED: &str = "-ERR 'Authorization Violation'\nEND\n";
@@ -83,35 +85,16 @@ pub fn reload(server: &Server) {
 
 /// ringbolt in the place of nats-server on one shard, and nats-server if `RINGBOLT_NATS_SERVER` names it.
 pub fn both(conf: &str) -> Vec<(Server, Place)> {
-    let mut ours = program();
-    ours.args(["nats", "-shards", "1", "-wait", "efficient"]);
-    let theirs = std::env::var_os("RINGBOLT_NATS_SERVER").map(Command::new);
-    if theirs.is_none() {
-        eprintln!("RINGBOLT_NATS_SERVER is not set: nothing is compared");
-    }
     let start = |mut command: Command| {
         let place = Place::with(conf);
         command.args("-a 127.0.0.1 -p -1 -m -1 -c conf -l log".split(' '));
         (Server::start_with_urls(Place::with("").0, place.within(command)), place)
     };
-    [ours].into_iter().chain(theirs).map(start).collect()
-}
-
-pub struct Message {
-    pub subject: String,
-    pub reply: String,
-    pub headers: String,
-    pub payload: Vec<u8>,
-}
-
-impl Message {
-    pub fn json(&self) -> Value {
-        serde_json::from_slice(&self.payload).expect("JSON")
-    }
+    [nats_mode(1)].into_iter().chain(ringbolt_testkit::nats_server()).map(start).collect()
 }
 
 pub struct Nats {
-    stream: BufReader<TcpStream>,
+    raw: RawNats,
     pub info: Value,
     pub last: Option<Message>,
 }
@@ -119,8 +102,7 @@ pub struct Nats {
 impl Nats {
     /// It has sent its `CONNECT` from 127.0.0.`host`, with the options that it makes of the nonce.
     pub fn knock(host: u8, server: &Server, options: impl FnOnce(&str) -> Value) -> Nats {
-        let mut client =
-            Nats { stream: BufReader::new(from(host, &server.nats)), info: Value::Null, last: None };
+        let mut client = Nats { raw: RawNats::over(from(host, &server.nats)), info: Value::Null, last: None };
         client.line();
         let options = options(client.info["nonce"].as_str().unwrap_or_default());
         client.say(format!("CONNECT {}\r\n", with(json!({ "verbose": false, "pedantic": false }), &options)));
@@ -152,7 +134,7 @@ impl Nats {
     }
 
     pub fn say(&mut self, words: impl AsRef<[u8]>) {
-        let _reading_will_tell = self.stream.get_mut().write_all(words.as_ref());
+        self.raw.try_send(words);
     }
 
     pub fn publish(&mut self, subjects: &str, payload: impl AsRef<[u8]>) {
@@ -201,34 +183,18 @@ impl Nats {
     }
 
     fn line(&mut self) -> String {
-        let mut line = String::new();
-        let read = self.stream.read_line(&mut line);
-        assert!(!read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "nothing comes");
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let (subject, sid, reply, header_bytes, bytes) = match words[..] {
-            _ if !line.ends_with('\n') => return "END".to_owned(),
-            ["PING"] => return String::new(),
-            ["INFO", ..] => {
+        match self.raw.receive() {
+            Received::Closed => "END".to_owned(),
+            Received::Line(line) if line == "PING" => String::new(),
+            Received::Line(line) if line.starts_with("INFO") => {
                 self.info = line[4..].parse().expect("JSON");
-                return String::new();
+                String::new()
             }
-            ["MSG", subject, sid, ref reply @ .., bytes] => (subject, sid, reply.concat(), "0", bytes),
-            ["HMSG", subject, sid, ref reply @ .., header_bytes, bytes] => {
-                (subject, sid, reply.concat(), header_bytes, bytes)
+            Received::Line(line) => line,
+            Received::Message(message) => {
+                let Message { subject, sid, payload, .. } = self.last.insert(message);
+                format!("MSG {subject} {sid} {}", payload[..payload.len().min(16)].escape_ascii())
             }
-            _ => return line.trim().to_owned(),
-        };
-        let [header_bytes, bytes] = [header_bytes, bytes].map(|size| size.parse::<usize>().expect("a size"));
-        let mut whole = vec![0; bytes + 2];
-        if self.stream.read_exact(&mut whole).is_err() {
-            return "END".to_owned();
         }
-        let (headers, payload) = (
-            String::from_utf8_lossy(&whole[..header_bytes]).into_owned(),
-            whole[header_bytes..bytes].to_vec(),
-        );
-        let shown = format!("MSG {subject} {sid} {}", payload[..payload.len().min(16)].escape_ascii());
-        self.last = Some(Message { subject: subject.to_owned(), reply, headers, payload });
-        shown
     }
 }

@@ -1,10 +1,11 @@
 //! The log says who did what: as nats-server words it, and in the same order.
 
 use super::{Server, await_some, read_past};
+use crate::harness::server::{self, nats_mode, scratch};
 use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 const CONFIGURATION: &str = r#"
 max_payload: 1000
@@ -85,29 +86,14 @@ fn conversations() -> Vec<(String, Vec<String>, Option<Vec<String>>)> {
     ]
 }
 
-/// Ends with the test.
-pub(super) struct Running(pub(super) Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// The lines about clients that a server writes about these conversations.
 fn lines_of(mut server: Command) -> Vec<String> {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let (file, log) = (folder.path().join("nats.conf"), folder.path().join("log"));
     fs::write(&file, CONFIGURATION).expect("writes");
     server.args(["-a", "127.0.0.1", "-p", "-1", "-c"]).arg(&file).arg("-l").arg(&log);
-    let server = Running(server.stdin(Stdio::null()).spawn().expect("it starts"));
-    let address = await_some("the address", || {
-        let text = fs::read_to_string(&log).ok().filter(|text| text.contains("Server is ready"))?;
-        let (_, behind) = text.split_once("Listening for client connections on ")?;
-        Some(behind.lines().next()?.to_owned())
-    });
-    let connect = || TcpStream::connect(&address).expect("it accepts");
+    let server = server::Server::start_with_urls(scratch(), server);
+    let connect = || TcpStream::connect(&server.nats).expect("it accepts");
     for (words, ..) in conversations() {
         let mut stream = connect();
         stream.write_all(format!("{words}\r\nPING\r\n").as_bytes()).expect("it takes bytes");
@@ -144,12 +130,10 @@ fn the_log_says_who_did_what() {
     let last = "[ERR] cid - maximum connections exceeded".to_owned();
     let all = conversations();
     let ours = all.iter().flat_map(|(_, ours, _)| ours.clone()).chain([last.clone()]);
-    let mut server = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
-    server.args(["nats", "--wait=efficient", "--shards", "1"]);
-    assert_eq!(lines_of(server), ours.collect::<Vec<_>>());
-    if let Some(peer) = std::env::var_os("RINGBOLT_NATS_SERVER") {
+    assert_eq!(lines_of(nats_mode(1)), ours.collect::<Vec<_>>());
+    if let Some(peer) = ringbolt_testkit::nats_server() {
         let theirs = all.into_iter().flat_map(|(_, ours, theirs)| theirs.unwrap_or(ours)).chain([last]);
-        assert_eq!(lines_of(Command::new(peer)), theirs.collect::<Vec<_>>());
+        assert_eq!(lines_of(peer), theirs.collect::<Vec<_>>());
     }
 }
 

@@ -25,13 +25,13 @@ fn in_a_network_of_its_own(script: &str) -> Option<(String, String)> {
     command.args(["--user", "--map-root-user", "--net", "bash", "-c", script]);
     command.arg(env!("CARGO_BIN_EXE_ringbolt-server")).current_dir(folder.path()).stdin(Stdio::null());
     let Ok(output) = command.output() else {
-        eprintln!("no unshare here: not tested");
+        ringbolt_testkit::skip("needs unshare");
         return None;
     };
     let [told, wrong] =
         [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
     if wrong.contains("unshare") || output.status.code() == Some(9) {
-        eprintln!("no network of its own: not tested: {wrong}");
+        ringbolt_testkit::skip(format!("needs a network namespace: {wrong}"));
         return None;
     }
     Some((told, wrong))

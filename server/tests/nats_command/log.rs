@@ -1,60 +1,41 @@
 //! A log that cannot be written is not worth a server.
 
 use super::{PING, await_some, command, finished, read_past};
+use crate::harness::server::{self, scratch};
 use std::fs::OpenOptions;
 use std::io::{PipeWriter, Read, Write, pipe};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 /// What a pipe of Linux holds (pipe(7)).
 const PIPE_BYTES: usize = 65_536;
 
 /// A running server, found by its ports file: its log may not be readable.
-struct Server {
-    child: Child,
-    nats: String,
-    monitoring: String,
-    folder: tempfile::TempDir,
-}
+struct Server(server::Server);
 
 impl Server {
     fn start(stderr: impl Into<Stdio>, flags: &[&str]) -> Server {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let (file, ports) = (folder.path().join("nats.conf"), folder.path().to_str().expect("UTF-8"));
+        let folder = scratch();
+        let file = folder.path().join("nats.conf");
         std::fs::write(&file, "").expect("writes");
-        let own = ["-a", "127.0.0.1", "-p", "-1", "-m", "-1", "--shards", "1", "--ports_file_dir", ports];
-        let mut command = command(&own);
-        let child = command.arg("-c").arg(&file).args(flags).stderr(stderr).spawn().expect("it starts");
-        let ports_file = folder.path().join(format!("nats-server_{}.ports", child.id()));
-        let ports = await_some("the ports file", || std::fs::read_to_string(&ports_file).ok());
-        let ports: serde_json::Value = serde_json::from_str(&ports).expect("JSON");
-        let address = |name: &str| {
-            let url = ports[name][0].as_str().expect("a URL");
-            url.rsplit('/').next().expect("an address").to_owned()
-        };
-        Server { nats: address("nats"), monitoring: address("monitoring"), child, folder }
+        let mut command = command(&["-a", "127.0.0.1", "-p", "-1", "-m", "-1", "--shards", "1"]);
+        command.arg("-c").arg(&file).args(flags).stderr(stderr);
+        Server(server::Server::try_start_with_urls(folder, command).expect("it starts"))
     }
 
     fn tell(&self, signal: &str) {
-        let (code, _, stderr) = finished(&["--signal", &format!("{signal}={}", self.child.id())]);
+        let (code, _, stderr) = finished(&["--signal", &format!("{signal}={}", self.0.pid())]);
         assert_eq!(code, Some(0), "{stderr}");
     }
 
     fn lines_dropped(&self) -> u64 {
-        let mut stream = TcpStream::connect(&self.monitoring).expect("it accepts");
-        stream
-            .write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-            .expect("it takes bytes");
-        let mut text = String::new();
-        stream.read_to_string(&mut text).expect("an answer");
-        let line = text.lines().find_map(|line| line.strip_prefix("ringbolt_log_lines_dropped_total "));
-        line.expect("the metric").parse().expect("a number")
+        self.0.metric("ringbolt_log_lines_dropped_total") as u64
     }
 
     /// Limits change with every reload, so that a client can see that it happened.
     fn reload(&self, payload: usize) {
-        std::fs::write(self.folder.path().join("nats.conf"), format!("max_payload: {payload}"))
+        std::fs::write(self.0.folder.path().join("nats.conf"), format!("max_payload: {payload}"))
             .expect("writes");
         self.tell("reload");
         await_some("the new limit", || {
@@ -64,7 +45,7 @@ impl Server {
 
     /// What it says to a client, which it answers.
     fn serves(&self) -> String {
-        let mut stream = TcpStream::connect(&self.nats).expect("it accepts");
+        let mut stream = TcpStream::connect(&self.0.nats).expect("it accepts");
         stream.write_all(PING.as_bytes()).expect("it takes bytes");
         let heard = read_past(&mut stream, "PONG\r\n");
         assert!(heard.ends_with("PONG\r\n"), "{heard}");
@@ -73,15 +54,8 @@ impl Server {
 
     fn ends(&mut self) {
         self.tell("term");
-        let status = await_some("the end of the server", || self.child.try_wait().expect("a child"));
+        let status = self.0.await_exit();
         assert!(status.success(), "{status}");
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -140,7 +114,7 @@ fn what_clients_say_is_logged_where_that_is_wanted() {
     for (flags, is_traced) in [(&["-V", "--max_traced_msg_len", "3"][..], true), (&["-D"], false)] {
         let (mut reader, writer) = pipe().expect("a pipe");
         let mut server = Server::start(writer, flags);
-        let mut stream = TcpStream::connect(&server.nats).expect("it accepts");
+        let mut stream = TcpStream::connect(&server.0.nats).expect("it accepts");
         let words =
             "CONNECT {\"verbose\":false,\"pass\":\"s3cret\"}\r\nSUB a 1\r\nPUB a 5\r\nhello\r\nPING\r\n";
         stream.write_all(words.as_bytes()).expect("it takes bytes");

@@ -13,14 +13,15 @@ mod streams;
 mod succession;
 mod users;
 
-use std::io::{BufRead, BufReader, Read, Write};
+use crate::harness::http;
+use crate::harness::raw_nats::read_until;
+use crate::harness::server::{PATIENCE, Running, await_some};
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::process::{Command, ExitStatus, Output, Stdio};
 use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
-
-const PATIENCE: Duration = Duration::from_secs(20);
 
 fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
@@ -36,7 +37,7 @@ fn finished(arguments: &[&str]) -> (Option<i32>, String, String) {
 
 /// A running server, awaited as programs await nats-server: by its log.
 struct Server {
-    child: Child,
+    child: Running,
     address: String,
     folder: tempfile::TempDir,
     /// What it logs once it is ready.
@@ -62,7 +63,12 @@ impl Server {
         assert!(ready, "it says when it is ready");
         let (logged, log) = mpsc::channel();
         std::thread::spawn(move || lines.try_for_each(|line| logged.send(line)));
-        Server { child, address: address.expect("it says where it listens"), folder, log: Mutex::new(log) }
+        Server {
+            child: Running(child),
+            address: address.expect("it says where it listens"),
+            folder,
+            log: Mutex::new(log),
+        }
     }
 
     /// The next line of its log that has these words.
@@ -76,7 +82,7 @@ impl Server {
     }
 
     fn tell(&self, signal: &str) {
-        let target = format!("{signal}={}", self.child.id());
+        let target = format!("{signal}={}", self.child.0.id());
         let (code, _, stderr) = finished(&["--signal", &target]);
         assert_eq!(code, Some(0), "{stderr}");
     }
@@ -89,39 +95,13 @@ impl Server {
     }
 
     fn await_exit(&mut self) -> ExitStatus {
-        await_some("the end of the server", || self.child.try_wait().expect("a child"))
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        await_some("the end of the server", || self.child.0.try_wait().expect("a child"))
     }
 }
 
 fn read_past(stream: &mut TcpStream, end: &str) -> String {
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    let mut text = String::new();
-    let mut byte = [0];
-    while end.is_empty() || !text.ends_with(end) {
-        match stream.read(&mut byte) {
-            Ok(1) => text.push(char::from(byte[0])),
-            _ => break,
-        }
-    }
-    text
-}
-
-fn await_some<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let limit = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < limit, "waited in vain for {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    read_until(stream, end)
 }
 
 const PING: &str = "CONNECT {\"verbose\":false}\r\nPING\r\n";
@@ -265,7 +245,7 @@ fn files_say_where_the_server_is_and_go_with_it() {
     let (pid_file, ports) = (folder.path().join("pid"), folder.path().to_str().expect("UTF-8"));
     let flags = ["-P", pid_file.to_str().expect("UTF-8"), "--ports_file_dir", ports, "-m", "-1"];
     let mut server = Server::start("", &flags);
-    let pid = server.child.id();
+    let pid = server.child.0.id();
     assert_eq!(std::fs::read_to_string(&pid_file).expect("a pid file"), pid.to_string());
     let ports_file = folder.path().join(format!("nats-server_{pid}.ports"));
     let ports: serde_json::Value =
@@ -410,12 +390,7 @@ fn what_is_wrong_is_named_with_its_line() {
 
 /// The body of a page.
 fn page(address: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).expect("the monitoring address accepts");
-    let head = format!("GET {path} HTTP/1.1\r\nRingbolt-Admin: test\r\nConnection: close\r\n\r\n");
-    stream.write_all(head.as_bytes()).expect("it takes bytes");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).expect("an answer");
-    text.split_once("\r\n\r\n").expect("a head and a body").1.to_owned()
+    http::request(address, &format!("GET {path}"), &["Ringbolt-Admin: test"]).body
 }
 
 fn json(address: &str, path: &str) -> serde_json::Value {
@@ -432,7 +407,7 @@ fn monitored_with(configuration: &str, flags: &[&str]) -> (Server, String) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().to_str().expect("UTF-8");
     let server = Server::start(configuration, &[&["-m", "-1", "--ports_file_dir", path], flags].concat());
-    let ports = folder.path().join(format!("nats-server_{}.ports", server.child.id()));
+    let ports = folder.path().join(format!("nats-server_{}.ports", server.child.0.id()));
     let ports = std::fs::read_to_string(ports).expect("a ports file");
     let address = ports.split("http://").nth(1).and_then(|rest| rest.split('"').next());
     (server, address.expect("an address").to_owned())

@@ -230,9 +230,7 @@ fn pages_of_other_sites_may_read_monitoring_as_configured() {
         (&["--admin_origins", "*"], "https://c.example", Some("*")),
     ] {
         let (_server, address) = monitored_with("", flags);
-        let mut stream = TcpStream::connect(address).expect("it accepts");
-        write!(stream, "GET /varz HTTP/1.1\r\nOrigin: {origin}\r\n\r\n").expect("it takes bytes");
-        let head = read_past(&mut stream, "\r\n\r\n");
+        let head = super::http::request(address, "GET /varz", &[&format!("Origin: {origin}")]).head;
         assert!(head.starts_with("HTTP/1.1 200"), "{head}");
         let told = head.lines().find_map(|line| line.strip_prefix("Access-Control-Allow-Origin: "));
         assert_eq!(told, allowed, "{flags:?} {origin}");

@@ -21,9 +21,7 @@ fn a_lame_duck_fails_the_probe_that_sends_it_clients() {
     assert_eq!(json(&address, "/healthz")["status"], "ok");
     server.tell("ldm");
     await_some("a probe that fails", || {
-        let mut probe = TcpStream::connect(&address).expect("it accepts");
-        probe.write_all(b"GET /healthz?js-server-only=true HTTP/1.0\r\n\r\n").expect("it takes bytes");
-        read_past(&mut probe, "").starts_with("HTTP/1.1 500 ").then_some(())
+        (super::http::get(&address, "/healthz?js-server-only=true").status == 500).then_some(())
     });
 }
 
@@ -71,8 +69,7 @@ fn no_client_is_answered_before_the_pid_file_is_written() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = taken.local_addr().expect("an address").port();
     let mut server = command(&["-a", "127.0.0.24", "-p", &port.to_string(), "--shards", "1", "-P"]);
-    let server =
-        super::client_log::Running(server.arg(&pipe).stderr(Stdio::null()).spawn().expect("it starts"));
+    let server = super::Running(server.arg(&pipe).stderr(Stdio::null()).spawn().expect("it starts"));
     let mut stream = await_some("the listener", || TcpStream::connect(("127.0.0.24", port)).ok());
     stream.set_read_timeout(Some(Duration::from_millis(500))).expect("a time");
     assert_eq!(stream.read(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));

@@ -60,10 +60,8 @@ fn messages(server: &Server) -> Value {
 
 fn await_trouble(address: &str, words: &str) {
     await_some(words, || {
-        let mut probe = TcpStream::connect(address).expect("it accepts");
-        probe.write_all(b"GET /healthz HTTP/1.0\r\n\r\n").expect("it takes bytes");
-        Some(read_past(&mut probe, ""))
-            .filter(|page| page.starts_with("HTTP/1.1 503 ") && page.contains(words))
+        Some(super::http::get(address, "/healthz"))
+            .filter(|page| page.status == 503 && page.body.contains(words))
     });
 }
 
@@ -88,7 +86,7 @@ fn a_second_server_waits_for_the_directory_until_the_first_has_gone() {
     let store = Store::new();
     let first = store.start("");
     let mut second = command(&["-a", "127.0.0.1", "-p", "-1", "--shards", "1", "-js", "-sd", store.path()]);
-    let mut second = super::client_log::Running(second.stderr(Stdio::piped()).spawn().expect("it starts"));
+    let mut second = super::Running(second.stderr(Stdio::piped()).spawn().expect("it starts"));
     let mut lines = BufReader::new(second.0.stderr.take().expect("piped")).lines().map_while(Result::ok);
     assert!(lines.next().is_some_and(|line| line.contains("is in use: waiting")));
     drop(first);

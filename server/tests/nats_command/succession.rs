@@ -27,5 +27,5 @@ fn a_server_that_ends_says_so_and_leaves_the_pid_file_of_its_successor() {
     old.await_line("[INF] Initiating Shutdown...");
     old.await_line("[INF] Server Exiting..");
     assert!(old.await_exit().success());
-    assert_eq!(std::fs::read_to_string(file).ok(), Some(new.child.id().to_string()));
+    assert_eq!(std::fs::read_to_string(file).ok(), Some(new.child.0.id().to_string()));
 }

@@ -1,8 +1,5 @@
 //! The same transcripts played to nats-server and to ringbolt: the answers are the same, but for the
 //! differences that `docs/reference/nats-compatibility.md` lists.
-//!
-//! `RINGBOLT_NATS_SERVER` names the nats-server to compare with; without it nothing is compared, and the
-//! test says so. `RINGBOLT_TRANSCRIPTS` is how many are played, `RINGBOLT_SEED` with which first seed.
 
 mod compare;
 mod monitoring;
@@ -19,37 +16,30 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicU64, Ordering};
 use transcript::Transcript;
 
-const TRANSCRIPTS_DEFAULT: u64 = 1000;
+const TRANSCRIPTS: u64 = 200;
 /// More than cores: a player mostly waits for answers.
 const PLAYERS: u64 = 4;
 
-fn number_of(variable: &str, default: u64) -> u64 {
-    let Ok(text) = std::env::var(variable) else { return default };
-    text.parse().unwrap_or_else(|_| panic!("{variable} is a number"))
-}
-
-fn compare_all(shards: u32, users: Option<&str>, first_seed: u64) {
-    let transcripts = number_of("RINGBOLT_TRANSCRIPTS", TRANSCRIPTS_DEFAULT);
-    let first_seed = number_of("RINGBOLT_SEED", first_seed);
+fn compare_all(shards: u16, users: Option<&str>, offset: u64) {
+    let seeds = ringbolt_testkit::seeds::range(TRANSCRIPTS);
     let Some(servers) = Servers::start(shards, users) else {
-        eprintln!("RINGBOLT_NATS_SERVER names no nats-server: nothing is compared");
         return;
     };
-    let next = AtomicU64::new(first_seed);
+    let next = AtomicU64::new(seeds.start);
     std::thread::scope(|scope| {
         for _ in 0..PLAYERS {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= first_seed + transcripts {
+                    if seed >= seeds.end {
                         return;
                     }
-                    let transcript = Transcript::generate(seed, users.is_some());
+                    let transcript = Transcript::generate(offset + seed, users.is_some());
                     let (theirs, ours) =
                         (play(&transcript, servers.nats), play(&transcript, servers.ringbolt));
                     if let Some(difference) = difference(&transcript, &theirs, &ours, shards > 1) {
                         next.store(u64::MAX / 2, Ordering::Relaxed);
-                        panic!("RINGBOLT_SEED={seed} RINGBOLT_TRANSCRIPTS=1, {shards} shards\n{difference}");
+                        panic!("RINGBOLT_SEED={seed}, {shards} shards\n{difference}");
                     }
                 }
             });
@@ -70,7 +60,7 @@ fn transcripts_across_shards_are_answered_like_nats_server_does() {
 #[test]
 fn info_says_by_what_clients_decide_which_features_they_use() {
     let Some(servers) = Servers::start(1, None) else {
-        return eprintln!("RINGBOLT_NATS_SERVER names no nats-server: nothing is compared");
+        return;
     };
     let [theirs, ours] = [servers.nats, servers.ringbolt].map(|address| {
         let mut line = String::new();

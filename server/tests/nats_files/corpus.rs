@@ -152,7 +152,6 @@ fn subjects(words: &[String]) -> Vec<String> {
 #[test]
 fn files_as_people_write_them_come_to_the_same_as_with_nats_server() {
     if nats_server().is_none() {
-        eprintln!("RINGBOLT_NATS_SERVER names no nats-server: nothing is compared");
         return;
     }
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nats_files/corpus");

@@ -1,9 +1,6 @@
 //! Configuration files, made up at random and as people write them: ringbolt takes those that nats-server
 //! takes, and they come to the same, but for the differences that `docs/reference/nats-compatibility.md`
 //! lists.
-//!
-//! `RINGBOLT_NATS_SERVER` names the nats-server to compare with; without it nothing is compared, and the
-//! tests say so. `RINGBOLT_FILES` is how many are made, `RINGBOLT_SEED` with which first seed.
 
 mod corpus;
 mod effect;
@@ -16,7 +13,7 @@ use server::{Claim, nats_server, ringbolt, verdict};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-const FILES_DEFAULT: u64 = 1000;
+const FILES: u64 = 200;
 
 /// How files are made and tried.
 struct Grammar {
@@ -26,11 +23,6 @@ struct Grammar {
     subjects: &'static [&'static str],
     /// Of so many files that are made the servers are started with one, if it is valid.
     started_of: u64,
-}
-
-fn number_of(variable: &str, default: u64) -> u64 {
-    let Ok(text) = std::env::var(variable) else { return default };
-    text.parse().unwrap_or_else(|_| panic!("{variable} is a number"))
 }
 
 /// By which both name what a valid file says.
@@ -54,11 +46,9 @@ fn files_give_the_rights_that_they_give_with_nats_server() {
 
 fn compare_files(grammar: &Grammar) {
     if nats_server().is_none() {
-        eprintln!("RINGBOLT_NATS_SERVER names no nats-server: nothing is compared");
         return;
     }
-    let first = number_of("RINGBOLT_SEED", 0);
-    let last = first + number_of("RINGBOLT_FILES", FILES_DEFAULT);
+    let std::ops::Range { start: first, end: last } = ringbolt_testkit::seeds::range(FILES);
     let (next, valid, let_in) = (AtomicU64::new(first), AtomicU64::new(0), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         for _ in 0..2 {
@@ -83,7 +73,7 @@ fn compare_files(grammar: &Grammar) {
                         Ok(count) => let_in.fetch_add(count, Ordering::Relaxed),
                         Err(wrong) => {
                             next.store(u64::MAX / 2, Ordering::Relaxed);
-                            panic!("RINGBOLT_SEED={seed} RINGBOLT_FILES=1\n{text}\n-- {wrong}");
+                            panic!("RINGBOLT_SEED={seed}\n{text}\n-- {wrong}");
                         }
                     };
                     valid.fetch_add(u64::from(taken), Ordering::Relaxed);

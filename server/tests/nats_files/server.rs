@@ -1,14 +1,14 @@
 //! Servers that run with a file, and clients of theirs.
 
-use rustix::process::{Pid, Signal, kill_process};
+use crate::harness::raw_nats::RawNats;
+use crate::harness::server::{self, PATIENCE, nats_mode, scratch};
+pub use ringbolt_testkit::nats_server;
 use serde_json::{Value, json};
-use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(20);
 const FULL: &str = "maximum connections exceeded";
 const POLL: Duration = Duration::from_millis(5);
 
@@ -23,14 +23,8 @@ pub const ENVIRONMENT: &[(&str, &str)] = &[
     ("NATS_TOKEN", "t0ken-from-outside"),
 ];
 
-pub fn nats_server() -> Option<Command> {
-    Some(Command::new(std::env::var_os("RINGBOLT_NATS_SERVER")?))
-}
-
 pub fn ringbolt() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
-    command.args(["nats", "--shards=1", "--wait=efficient"]);
-    command
+    nats_mode(1)
 }
 
 /// Whether a server takes the file for valid, and what it says of it.
@@ -42,8 +36,7 @@ pub fn verdict(mut command: Command, file: &Path) -> (bool, String) {
 }
 
 pub struct Server {
-    child: Child,
-    address: String,
+    running: server::Server,
     log: PathBuf,
 }
 
@@ -52,40 +45,22 @@ impl Server {
     /// ends, what it said.
     pub fn start(mut command: Command, file: &Path, folder: &Path) -> Result<Server, String> {
         command.args(["-a", "127.0.0.1", "-p", "-1", "-m", "-1", "-c"]).arg(file);
-        for (flag, name) in [("-P", "pid"), ("-l", "log"), ("--ports_file_dir", "")] {
+        for (flag, name) in [("-P", "pid"), ("-l", "log")] {
             command.arg(flag).arg(folder.join(name));
         }
         command.envs(ENVIRONMENT.iter().copied()).stdin(Stdio::null()).stdout(Stdio::null());
-        let child = command.stderr(Stdio::piped()).spawn().expect("the server starts");
-        let ports = folder.join(format!("nats-server_{}.ports", child.id()));
-        let mut server = Server { child, address: String::new(), log: folder.join("log") };
-        let limit = Instant::now() + PATIENCE;
-        while server.address.is_empty() {
-            if server.child.try_wait().expect("a child").is_some() {
-                let mut words = std::fs::read_to_string(&server.log).unwrap_or_default();
-                let errors = server.child.stderr.as_mut().expect("piped").read_to_string(&mut words);
-                return Err(errors.map_or_else(|error| error.to_string(), |_| words));
+        let (log, stderr) = (folder.join("log"), folder.join("stderr"));
+        command.stderr(std::fs::File::create(&stderr).expect("a writable directory"));
+        match server::Server::try_start_with_urls(scratch(), command) {
+            Ok(running) => Ok(Server { running, log }),
+            Err(_) => {
+                Err([log, stderr].map(|path| std::fs::read_to_string(path).unwrap_or_default()).concat())
             }
-            assert!(Instant::now() < limit, "no {}", ports.display());
-            std::thread::sleep(POLL);
-            let text = std::fs::read_to_string(&ports).unwrap_or_default();
-            let address = text.split("nats://").nth(1).and_then(|rest| rest.split_once('"'));
-            server.address = address.map(|(address, _)| address.to_owned()).unwrap_or_default();
         }
-        Ok(server)
     }
 
-    /// Has it read its file again, and waits until it has.
     pub fn reload(&self) {
-        let log = || std::fs::read_to_string(&self.log).expect("a log");
-        let count = |text: &str| text.matches("eloaded server configuration").count();
-        let before = count(&log());
-        kill_process(Pid::from_child(&self.child), Signal::HUP).expect("it runs");
-        let limit = Instant::now() + PATIENCE;
-        while count(&log()) == before {
-            assert!(Instant::now() < limit, "{}", log());
-            std::thread::sleep(POLL);
-        }
+        assert!(self.running.reload_logged_to(&self.log), "{:?}", self.said("reload"));
     }
 
     /// The lines of its log that have these words, without the time.
@@ -118,10 +93,8 @@ impl Server {
     }
 
     fn hello(&self, claim: &Claim) -> (Option<Client>, String) {
-        let stream = TcpStream::connect(&self.address).expect("it accepts");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
-        stream.set_nodelay(true).expect("a socket");
-        let mut client = Client { stream, info: Value::Null };
+        let raw = RawNats::over(TcpStream::connect(&self.running.nats).expect("it accepts"));
+        let mut client = Client { raw, info: Value::Null };
         let first = client.hear("\r\n");
         let info = first.strip_prefix("INFO ").and_then(|info| serde_json::from_str(info).ok());
         client.info = info.unwrap_or_default();
@@ -131,38 +104,20 @@ impl Server {
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 pub struct Client {
-    stream: TcpStream,
+    raw: RawNats,
     pub info: Value,
 }
 
 impl Client {
     /// What is answered to these words, up to the `PONG` behind them, or to the end.
     pub fn ask(&mut self, words: &str) -> String {
-        // The server may have closed; reading will tell.
-        let _ = self.stream.write_all(format!("{words}PING\r\n").as_bytes());
+        self.raw.try_send(format!("{words}PING\r\n"));
         self.hear("PONG\r\n")
     }
 
     pub fn hear(&mut self, end: &str) -> String {
-        let (mut heard, mut chunk) = (Vec::new(), [0; 4096]);
-        while !heard.ends_with(end.as_bytes()) {
-            match self.stream.read(&mut chunk) {
-                Ok(bytes) if bytes > 0 => heard.extend_from_slice(&chunk[..bytes]),
-                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                    panic!("no answer behind {:?}", String::from_utf8_lossy(&heard));
-                }
-                _ => break,
-            }
-        }
-        String::from_utf8_lossy(&heard).into_owned()
+        self.raw.read_until(end)
     }
 }
 

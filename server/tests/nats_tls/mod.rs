@@ -8,8 +8,9 @@ mod reload;
 mod rust;
 mod servers;
 
+use crate::harness::server::{Server, nats_mode};
 use certificates::Certificates;
-use servers::{Server, nats_server, python, ringbolt};
+use ringbolt_testkit::{nats_server, node, python};
 use std::path::Path;
 use std::process::Command;
 use std::thread;
@@ -25,20 +26,20 @@ fn seen(server: &Server, folder: &Path, greets: &str) -> String {
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).expect("text")
     };
-    let [port, monitoring, websocket] = ["nats", "monitoring", "websocket"].map(|key| server.port_of(key));
-    let python = Command::new(python().expect("it was there"));
-    let mut lines = run(python, "clients.py", &[&port, &monitoring, &websocket, greets]);
-    match std::env::var_os("RINGBOLT_NODE_MODULES") {
-        Some(_) => lines += &run(Command::new("node"), "clients.cjs", &[&port, &websocket, greets]),
-        None => eprintln!("RINGBOLT_NODE_MODULES names no modules: the client of npm is not compared"),
+    let [port, monitoring, websocket] =
+        [&server.nats, &server.admin, &server.websocket].map(|address| servers::port_of(address));
+    let python = python().expect("it was there");
+    let mut lines = run(python, "clients.py", &[port, monitoring, websocket, greets]);
+    if let Some(node) = node() {
+        lines += &run(node, "clients.cjs", &[port, websocket, greets]);
     }
-    lines + &rust::seen(&port, folder, greets == "later")
+    lines + &rust::seen(port, folder, greets == "later")
 }
 
 /// Both servers run with this configuration, and with its first line for WebSocket too. Clients see the same.
 fn compare(name: &str, configuration: &str) {
     if nats_server().is_none() || python().is_none() {
-        return eprintln!("RINGBOLT_NATS_SERVER or RINGBOLT_PYTHON is not set: nothing is compared");
+        return;
     }
     let folder = tempfile::tempdir().expect("a temporary directory");
     let pins = Certificates::write(folder.path()).client_pin;
@@ -48,13 +49,13 @@ fn compare(name: &str, configuration: &str) {
     std::fs::write(folder.path().join("nats.conf"), &configuration).expect("writes");
     let greets = if configuration.contains("handshake_first") { "later" } else { "at once" };
     let seen_on = |command: Command| {
-        let server = Server::start(command, folder.path());
+        let server = servers::start(command, folder.path());
         seen(&server, folder.path(), greets)
     };
     // Clients mostly wait: for what does not come.
     let (theirs, ours) = thread::scope(|scope| {
         let theirs = scope.spawn(|| seen_on(nats_server().expect("it was there")));
-        let ours = seen_on(ringbolt());
+        let ours = seen_on(nats_mode(1));
         (theirs.join().expect("nats-server serves"), ours)
     });
     // The one alert that may differ, of TLS 1.2: docs/reference/nats-compatibility.md.

@@ -1,24 +1,22 @@
 //! New certificates are for new clients; the others stay.
 
 use super::certificates::Certificates;
-use super::servers::{Server, python, ringbolt};
+use super::servers::{port_of, start};
+use crate::harness::server::nats_mode;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 #[test]
 fn certificates_are_read_again_and_nobody_is_dropped() {
-    let Some(python) = python() else {
-        return eprintln!("RINGBOLT_PYTHON is not set: nothing is tested");
-    };
+    let Some(mut client) = ringbolt_testkit::python() else { return };
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = |name: &str| folder.path().join(name);
     Certificates::write(folder.path());
     std::fs::write(path("nats.conf"), "tls { cert_file: server.pem, key_file: server.key }").expect("writes");
-    let server = Server::start(ringbolt(), folder.path());
+    let server = start(nats_mode(1), folder.path());
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nats_tls/reload.py");
-    let mut client = Command::new(python);
-    client.arg(script).arg(server.port_of("nats")).current_dir(folder.path());
+    client.arg(script).arg(port_of(&server.nats)).current_dir(folder.path());
     let mut client = client.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("Python runs");
     let mut lines = BufReader::new(client.stdout.take().expect("piped")).lines();
     let mut input = client.stdin.take().expect("piped");
@@ -26,11 +24,11 @@ fn certificates_are_read_again_and_nobody_is_dropped() {
     assert_eq!(heard(), "server");
     // One that is no certificate changes nothing.
     std::fs::copy(path("next.pem"), path("server.pem")).expect("copies");
-    server.reload();
+    server.reload_logged_to(&path("log"));
     input.write_all(b"\n").expect("writes");
     assert_eq!(heard(), "server", "the key is of another certificate: what was there stays");
     std::fs::copy(path("next.key"), path("server.key")).expect("copies");
-    server.reload();
+    server.reload_logged_to(&path("log"));
     input.write_all(b"\n").expect("writes");
     assert_eq!(heard(), "next");
     assert!(client.wait().expect("a child").success(), "the first client was served all the time");

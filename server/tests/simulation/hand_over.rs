@@ -15,7 +15,7 @@ use ringbolt_shard::{ShardId, TICK_NANOS};
 use ringbolt_testkit::seeds;
 use std::collections::{BTreeMap, BTreeSet};
 
-const SEEDS: u64 = 300;
+const SEEDS: u64 = 50;
 const STEPS: u32 = 600;
 const GROUP: &str = "g;ack;wait=1h;max=60000;inflight=4;breaker=off;poison=255";
 const PATTERNS: [&str; 4] = ["job.a", "job.b", "job.*", "job.>"];

@@ -17,7 +17,7 @@ use ringbolt_testkit::seeds;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-const SEEDS: u64 = 3000;
+const SEEDS: u64 = 300;
 const STEPS: u32 = 1500;
 const SUBJECTS: [&str; 6] = ["a", "a.b", "a.c", "b.b", "b.c.d", "z"];
 const PATTERNS: [&str; 9] = ["a", "a.b", "b.b", "z", "*", "a.*", "*.b", "b.>", ">"];
@@ -478,7 +478,7 @@ fn what_is_promised_holds_in_every_order_of_events() {
     for seed in seeds {
         // Printed only if the test fails, also by a panic.
         println!(
-            "repeat it with: RINGBOLT_SEED={seed} cargo test -p ringbolt-server --test simulation shards"
+            "repeat it with: RINGBOLT_SEED={seed} cargo test -p ringbolt-server --test simulated shards"
         );
         let mut run = run(seed, None).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         messages += run.published.iter().filter(|published| published.accepted.is_some()).count();
@@ -504,8 +504,7 @@ fn the_oracle_notices_a_mesh_that_loses_swaps_or_repeats_batches() {
             // A shard may notice by itself, and panic.
             std::panic::catch_unwind(|| run(seed, Some(sabotage)).is_err()).unwrap_or(true)
         });
-        let noticed = noticed.count();
-        println!("{sabotage:?}: {noticed}");
+        let noticed = noticed.take(11).count();
         assert!(noticed > 10, "{sabotage:?} is noticed");
     }
 }

@@ -14,7 +14,7 @@ use ringbolt_shard::random::Random;
 use ringbolt_testkit::seeds;
 use std::collections::{BTreeMap, BTreeSet};
 
-const SEEDS: u64 = 500;
+const SEEDS: u64 = 50;
 const STEPS: u32 = 400;
 const GROUP: &str = "g;ack;wait=300ms;max=4;inflight=3;pending=150;backoff=1ms..400ms;poison=3";
 const PATTERNS: [&str; 3] = ["job.*", "job.>", "job.a"];

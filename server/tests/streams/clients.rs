@@ -23,25 +23,23 @@ fn against_both(flows: impl Fn(&str) + Sync) {
     });
 }
 
-fn run(program: Option<std::ffi::OsString>, script: &str) {
-    let Some(program) = program else {
-        return eprintln!("nothing to run {script} with: see docs/TESTING.md");
-    };
+fn run(program: Option<Command>, script: &str) {
+    let Some(program) = program else { return };
     let script = format!("{}/tests/streams/{script}", env!("CARGO_MANIFEST_DIR"));
     against_both(|address| {
-        let output = Command::new(&program).args([&script, address]).output().expect("it runs");
+        let output = Command::new(program.get_program()).args([&script, address]).output().expect("it runs");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     });
 }
 
 #[test]
 fn nats_py_works_unchanged() {
-    run(std::env::var_os("RINGBOLT_PYTHON"), "flows.py");
+    run(ringbolt_testkit::python(), "flows.py");
 }
 
 #[test]
 fn nats_js_works_unchanged() {
-    run(std::env::var_os("RINGBOLT_NODE_MODULES").map(|_| "node".into()), "flows.cjs");
+    run(ringbolt_testkit::node(), "flows.cjs");
 }
 
 #[test]

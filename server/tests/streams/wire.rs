@@ -2,23 +2,9 @@
 
 pub use crate::harness::nats::*;
 use crate::harness::server::Server;
+pub use crate::harness::server::nats_mode as ours;
+pub use ringbolt_testkit::nats_server as theirs;
 use std::process::Command;
-
-/// ringbolt in the place of nats-server.
-pub fn ours(shards: u16) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
-    command.args(["nats", "-wait", "efficient", "-shards", &shards.to_string()]);
-    command
-}
-
-/// nats-server, if `RINGBOLT_NATS_SERVER` names it.
-pub fn theirs() -> Option<Command> {
-    let program = std::env::var_os("RINGBOLT_NATS_SERVER");
-    if program.is_none() {
-        eprintln!("RINGBOLT_NATS_SERVER is not set: nothing is compared");
-    }
-    program.map(Command::new)
-}
 
 /// A folder with `conf`, `log` and `store`. It may serve one server after another.
 pub struct Store(pub tempfile::TempDir);

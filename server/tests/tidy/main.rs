@@ -57,7 +57,7 @@ const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
     ("benches", &[]),
     ("benches/instructions", &[]),
     ("sysctl", &[]),
-    ("testkit", &[]),
+    ("server/testkit", &[]),
 ];
 
 /// Where a path may be named at all: folders, then what only they may name.
@@ -142,7 +142,7 @@ fn is_in(name: &str, folders: &[&str]) -> bool {
 }
 
 fn is_test(name: &str) -> bool {
-    name.contains("/tests/") || name.ends_with("/tests.rs")
+    name.contains("/tests/") || name.starts_with("server/testkit/") || name.ends_with("/tests.rs")
 }
 
 #[track_caller]

@@ -23,7 +23,7 @@ impl Host {
     /// None, and a word about it, where the tests may not change the host.
     fn take() -> Option<Host> {
         if !is_root() {
-            println!("skipped: changing this host's settings needs root");
+            ringbolt_testkit::skip("changing this host's settings needs root");
             return None;
         }
         let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);

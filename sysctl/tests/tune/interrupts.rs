@@ -109,7 +109,7 @@ fn a_virtio_card_finds_its_interrupts_at_the_pci_function_above() {
 #[test]
 fn managed_interrupts_are_named_and_left() {
     if !is_root() {
-        println!("skipped: only root may open the file that answers EIO");
+        ringbolt_testkit::skip("only root may open the file that answers EIO");
         return;
     }
     let host = multi_queue_host(8, 4);

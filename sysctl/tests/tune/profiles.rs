@@ -149,8 +149,9 @@ fn the_scripts_are_sound() {
         assert!(text.lines().count() <= 600, "{}", script.display());
         assert!(!text.contains("shellcheck disable"), "{} hides a warning", script.display());
     }
-    match Command::new("shellcheck").args(["-x", "-a", "ringbolt-tune"]).current_dir(&directory).output() {
-        Ok(checked) => assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stdout)),
-        Err(_) => println!("skipped: shellcheck is not installed"),
-    }
+    let Some(shellcheck) = ringbolt_testkit::tool("shellcheck") else { return };
+    let checked =
+        Command::new(shellcheck).args(["-x", "-a", "ringbolt-tune"]).current_dir(&directory).output();
+    let checked = checked.expect("shellcheck runs");
+    assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stdout));
 }

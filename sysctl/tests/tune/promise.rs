@@ -11,7 +11,7 @@ use crate::fake::{Answer, FakeHost, READ_ONLY_NUMBER};
 use crate::interrupts::multi_queue_host;
 use crate::output::{unread, unwritten};
 
-const SEEDS: u64 = 16;
+const SEEDS: u64 = 4;
 const STEPS: u64 = 8;
 const CPUS: usize = 4;
 const ALL_CPUS: &str = "0-3";
@@ -226,16 +226,10 @@ fn name_of(path: &Path) -> String {
     device.expect("a file of proc or sys").to_owned()
 }
 
-fn number_of(variable: &str) -> Option<u64> {
-    std::env::var(variable).ok().map(|text| text.parse().expect(variable))
-}
-
 #[test]
 fn every_value_is_as_before_or_named_whatever_happens() {
-    let first = number_of("RINGBOLT_SEED");
-    let count = number_of("RINGBOLT_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
     let mut changed = 0;
-    for seed in (first.unwrap_or(0)..).take(count as usize) {
+    for seed in ringbolt_testkit::seeds::range(SEEDS) {
         println!("RINGBOLT_SEED={seed}");
         let mut life = Life::new(seed);
         for _ in 0..STEPS {

@@ -110,7 +110,7 @@ fn a_read_only_sys_is_not_taken_for_fragmented_memory() {
     container.args(["--user", "--map-root-user", "--mount", "sh", "-c", script]).arg(host.path());
     let output = container.arg(tune.get_program()).args(tune.get_args()).output().ok();
     let Some(output) = output.filter(|output| output.stdout.starts_with(b"mounted")) else {
-        return println!("skipped: nothing can be mounted here");
+        return ringbolt_testkit::skip("nothing can be mounted here");
     };
     let answer = Answer::of(&output).expect(1);
     let line = answer.line("node/node0/hugepages/hugepages-2048kB/nr_hugepages");

@@ -77,7 +77,7 @@ fn a_receive_with_a_limit_leaves_the_rest_in_its_socket() {
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("Linux");
         let version: Vec<u32> = release.split(['.', '-']).map_while(|number| number.parse().ok()).collect();
         assert!(version < vec![6, 17], "{release} has the limit");
-        return println!("skipped: this kernel has no limit for receives");
+        return ringbolt_testkit::skip("this kernel has no limit for receives");
     }
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
     let (slot, mut client) = accept(&mut ring, &listener);
@@ -107,7 +107,7 @@ fn a_receive_that_ends_with_32_buffers_misses_no_reset() {
     for buffers in [31, 32, 33, 64] {
         let mut ring = ring(64, 256);
         if !ring.limit_receives(32 * 256).expect("a probe") {
-            return println!("skipped: this kernel has no limit for receives");
+            return ringbolt_testkit::skip("this kernel has no limit for receives");
         }
         let slot = reset_behind(&mut ring, buffers * 256);
         while let Completion::Received { outcome: ReceiveOutcome::Data { buffer, armed }, .. } =

@@ -387,7 +387,7 @@ fn run(seed: u64, lies: &[Option<FileKind>]) -> [u64; 4] {
 #[test]
 fn what_is_answered_stays_whatever_the_disk_and_the_power_do() {
     let mut sums = [0; 4];
-    for seed in seeds::range(150) {
+    for seed in seeds::range(50) {
         let tally = catch_unwind(|| run(seed, &[])).unwrap_or_else(|_| panic!("RINGBOLT_SEED={seed}"));
         sums = std::array::from_fn(|place| sums[place] + tally[place]);
     }

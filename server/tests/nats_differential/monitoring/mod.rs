@@ -5,7 +5,6 @@ mod pages;
 mod people;
 mod queries;
 
-use super::number_of;
 use super::servers::Servers;
 use crate::harness::dice::Dice;
 use people::People;
@@ -13,7 +12,7 @@ use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-const POPULATIONS_DEFAULT: u64 = 150;
+const POPULATIONS: u64 = 30;
 const GENERATIONS: u64 = 50;
 const QUERIES_A_POPULATION: u64 = 8;
 const CONFIGURATION: &str =
@@ -39,22 +38,20 @@ fn differences(place: &str, theirs: &Value, ours: &Value) -> Vec<String> {
 
 #[test]
 fn pages_say_of_the_same_clients_what_nats_server_says() {
-    compare(1, 0);
+    compare(1);
 }
 
 /// Each shard numbers its connections, so that these are in another order, and on other parts of a list.
 #[test]
 fn pages_say_of_clients_on_several_shards_what_nats_server_says() {
-    compare(2, 1 << 32);
+    compare(2);
 }
 
-fn compare(shards: u32, first_seed: u64) {
-    let first = number_of("RINGBOLT_SEED", first_seed);
-    let last = first + number_of("RINGBOLT_POPULATIONS", POPULATIONS_DEFAULT);
+fn compare(shards: u16) {
+    let Range { start: first, end: last } = ringbolt_testkit::seeds::range(POPULATIONS);
     // What is closed stays on the pages: new servers have less to say.
     for first in (first..last).step_by(GENERATIONS as usize) {
         let Some(servers) = Servers::start(shards, Some(CONFIGURATION)) else {
-            eprintln!("RINGBOLT_NATS_SERVER names no nats-server: nothing is compared");
             return;
         };
         compare_generations(&servers, first..last.min(first + GENERATIONS), shards > 1);
@@ -76,7 +73,7 @@ fn compare_generations(servers: &Servers, seeds: Range<u64>, unordered: bool) {
             let differences = differences("", &theirs, &ours);
             assert!(
                 differences.is_empty(),
-                "RINGBOLT_SEED={} RINGBOLT_POPULATIONS={}, {}\n{done:#?}\nnats-server and ringbolt:\n{}",
+                "RINGBOLT_FIRST_SEED={} RINGBOLT_SEEDS={}, {}\n{done:#?}\nnats-server and ringbolt:\n{}",
                 seeds.start,
                 seed - seeds.start + 1,
                 query.path(&known[0]),

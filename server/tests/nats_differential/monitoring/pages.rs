@@ -1,10 +1,10 @@
 //! Asking for a page, and knowing who is who on each server.
 
 use super::people::People;
+use crate::harness::http;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(20);
@@ -14,15 +14,8 @@ pub type Known = BTreeMap<String, u64>;
 
 /// Status and body.
 pub fn ask(address: SocketAddr, path: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(address).expect("monitoring listens");
-    // Of this version answers come in one piece.
-    let request = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n");
-    stream.write_all(request.as_bytes()).expect("writes");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer, then the end");
-    let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
-    let (_, body) = answer.split_once("\r\n\r\n").expect("a head");
-    (status, body.to_owned())
+    let response = http::get(address, path);
+    (response.status, response.body)
 }
 
 /// Waits until both servers know of everyone what there is to know.

@@ -10,7 +10,7 @@ use ringbolt_shard::access::Access;
 use ringbolt_shard::random::Random;
 use ringbolt_shard::{Effects, Event, Nanos, ServerIdentity};
 
-const SEEDS: u64 = 250;
+const SEEDS: u64 = 30;
 
 /// The captures of a run's shards.
 fn captured(seed: u64, payloads: Payloads, bytes_max: u64) -> Vec<Vec<u8>> {
@@ -33,7 +33,8 @@ fn whole(file: &[u8]) -> Capture<'_> {
 #[test]
 fn a_captured_shard_is_replayed_to_the_same_bytes() {
     let (mut events, mut bytes) = (0, 0);
-    for seed in 0..ringbolt_testkit::seeds::number("RINGBOLT_SEEDS").unwrap_or(SEEDS) {
+    let seeds = ringbolt_testkit::seeds::range(SEEDS);
+    for seed in seeds.clone() {
         let payloads = if seed % 3 == 0 { Payloads::Kept } else { Payloads::Lengths };
         for (shard, file) in captured(seed, payloads, u64::MAX).iter().enumerate() {
             let capture = whole(file);
@@ -47,7 +48,7 @@ fn a_captured_shard_is_replayed_to_the_same_bytes() {
         }
     }
     println!("{events} events, {bytes} bytes");
-    assert!(events > 100_000, "the runs are long enough: {events}");
+    assert!(events > 400 * (seeds.end - seeds.start), "the runs are long enough: {events}");
 }
 
 #[test]

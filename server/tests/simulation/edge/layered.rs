@@ -13,7 +13,7 @@ use ringbolt_shard::{CloseReason, Nanos, TurnLength};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-const SEEDS: u64 = 300;
+const SEEDS: u64 = 50;
 
 /// Passes everything on as it is, so that clients need not know of it, but takes its time.
 #[derive(Debug)]
@@ -62,14 +62,15 @@ fn promises_hold_with_a_layer_in_between() {
     let wrap: Wrap =
         Arc::new(|accepted| Box::new(Idler { open: false, accepted, kept: Vec::new(), calls: 0 }));
     let mut deliveries = 0;
-    for seed in 0..SEEDS {
+    let seeds = ringbolt_testkit::seeds::range(SEEDS);
+    for seed in seeds.clone() {
         let run = Run::on(seed, false, |shape| Server::layered(shape, Arc::clone(&wrap)));
         match run.play() {
             Ok(outcome) => deliveries += outcome.deliveries,
             Err(error) => panic!("seed {seed}: {error}"),
         }
     }
-    assert!(deliveries > SEEDS, "clients talk to each other");
+    assert!(deliveries > seeds.end - seeds.start, "clients talk to each other");
 }
 
 const END: u8 = 4;

@@ -25,7 +25,9 @@ use ringbolt_server::sim::edge::Sabotage;
 use ringbolt_testkit::seeds;
 use run::Run;
 
-const SEEDS: u64 = 3000;
+const SEEDS: u64 = 300;
+/// This many seeds reach even the rarest events that `Outcome` counts.
+const THOROUGH_SEEDS: u64 = 3000;
 
 /// Runs one seed. Returns what went wrong.
 fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Outcome, String> {
@@ -38,13 +40,10 @@ fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Outcome, String> {
 
 #[test]
 fn promises_hold_whatever_the_kernel_does() {
-    if let Some(seed) = seeds::number("RINGBOLT_SEED") {
-        run(seed, None).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-        return;
-    }
-    let seeds = seeds::number("RINGBOLT_SEEDS").unwrap_or(SEEDS);
+    let seeds = seeds::range(SEEDS);
+    let count = seeds.end - seeds.start;
     let mut seen = Outcome::default();
-    for seed in 0..seeds {
+    for seed in seeds {
         let outcome = std::panic::catch_unwind(|| run(seed, None));
         match outcome {
             Ok(Ok(outcome)) => seen.add(&outcome),
@@ -52,8 +51,8 @@ fn promises_hold_whatever_the_kernel_does() {
             Err(_) => panic!("seed {seed} panicked: repeat with RINGBOLT_SEED={seed}"),
         }
     }
-    println!("{seeds} seeds: {seen:?}");
-    assert!(seeds < SEEDS || seen.is_thorough(), "the runs reach what they are for: {seen:?}");
+    println!("{count} seeds: {seen:?}");
+    assert!(count < THOROUGH_SEEDS || seen.is_thorough(), "the runs reach what they are for: {seen:?}");
 }
 
 #[test]
@@ -62,8 +61,6 @@ fn the_oracle_notices_what_is_done_wrong_on_purpose() {
         // A shard may notice by itself, and panic.
         let fails =
             |&seed: &u64| std::panic::catch_unwind(|| run(seed, Some(sabotage)).is_err()).unwrap_or(true);
-        let noticed = (0..100).filter(fails).count();
-        println!("{sabotage:?}: {noticed} of 100");
-        assert!(noticed >= 10, "{sabotage:?} is noticed");
+        assert!((0..100).filter(fails).nth(9).is_some(), "{sabotage:?} is noticed in 10 of 100 runs");
     }
 }

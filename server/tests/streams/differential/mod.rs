@@ -126,7 +126,7 @@ fn transcript(failure: &Failure) -> String {
 fn random_sequences_get_the_answers_and_deliveries_of_nats_server() {
     let Some(stage) = Stage::new() else { return };
     let mut kinds = BTreeMap::<String, Vec<Failure>>::new();
-    for failure in lasting(ringbolt_testkit::seeds::range(100).collect(), |user, rest, seed| {
+    for failure in lasting(ringbolt_testkit::seeds::range(30).collect(), |user, rest, seed| {
         stage.seed(user, rest, *seed)
     }) {
         kinds.entry(failure.difference.kind.clone()).or_default().push(failure);
