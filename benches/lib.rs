@@ -1,5 +1,5 @@
-//! Microbenchmarks of ringbolt's structures: `cargo bench --package ringbolt-benches`. `cargo test` runs each
-//! of them once, with little to do.
+//! Microbenchmarks of ringbolt's structures: `cargo bench --package ringbolt-benches`.
+//! `cargo test --bench '*'` runs each of them once with a small input.
 
 use std::process::{Command, exit};
 

@@ -65,5 +65,6 @@ fn run(options: &[&str], arguments: &[&str]) -> (String, String) {
         .output()
         .expect("valgrind is installed: apt-get install valgrind");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    assert!(output.status.success(), "{}", text(&output.stderr));
     (text(&output.stdout), text(&output.stderr))
 }

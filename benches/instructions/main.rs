@@ -17,15 +17,14 @@ mod callgrind;
 mod cases;
 #[path = "../benches/core/mod.rs"]
 mod core;
+mod gate;
 
 use baseline::{Baseline, Counts};
 use cases::{CASES, Case};
+use gate::Verdict;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-/// More than this above the baseline is a regression. As much below it, the baseline is to be written anew:
-/// what was gained could be lost again unnoticed.
-const TOLERANCE: f64 = 0.01;
 /// Deliveries between the two runs of a case, at least, and the rounds it is warmed up.
 const DELIVERIES: u64 = 10_000;
 const WARM_UP_ROUNDS: u64 = 3;
@@ -38,8 +37,9 @@ fn main() -> ExitCode {
         Case::named(name).run(rounds.parse().expect("a count"));
         return ExitCode::SUCCESS;
     }
+    // A case that stops delivering would otherwise look like a gain.
+    try_each();
     if !ringbolt_benches::measures() {
-        try_each();
         return ExitCode::SUCCESS;
     }
     let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
@@ -55,10 +55,16 @@ fn main() -> ExitCode {
     }
     let known = Baseline::read();
     let differences = known.differences(&conditions);
-    let (_, apart) = count_all(differences.is_empty().then_some(&known));
-    differences.iter().for_each(|difference| println!("not compared with the baseline: {difference}"));
-    if has("--check") && apart > 0 {
-        println!("{apart} cases are not within {:.0} % of the baseline", 100.0 * TOLERANCE);
+    let (_, failures) = count_all(differences.is_empty().then_some(&known));
+    for difference in &differences {
+        println!("cannot compare with the baseline: {difference}");
+    }
+    if has("--check") && !differences.is_empty() {
+        println!("run --bless on the unchanged code to record a baseline for this toolchain");
+        return ExitCode::FAILURE;
+    }
+    if has("--check") && failures > 0 {
+        println!("{failures} cases have no baseline or exceed it by {} % or more", gate::LIMIT_PERCENT);
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
@@ -74,29 +80,24 @@ fn try_each() {
     }
 }
 
-/// Counts and prints every case; returns how many are not as the baseline has them, too.
+/// Counts and prints every case; also returns how many fail the gate.
 fn count_all(baseline: Option<&Baseline>) -> (Counts, u32) {
-    let (mut counts, mut apart) = (Counts::new(), 0);
+    let (mut counts, mut failures) = (Counts::new(), 0);
     println!("{:<48} {:>14} {:>10} {:>8}", "instructions a delivery", "now", "baseline", "");
     for &(name, make) in CASES {
         let each = count(name, make().messages);
         let before = baseline.and_then(|baseline| baseline.counts.get(name)).copied();
         let change = before.map(|before| each / before - 1.0);
-        let verdict = match change {
-            Some(change) if change > TOLERANCE => "worse",
-            Some(change) if change < -TOLERANCE => "better",
-            None if baseline.is_some() => "new",
-            _ => "",
-        };
-        apart += u32::from(!verdict.is_empty());
+        let verdict = Verdict::of(each, before);
+        failures += u32::from(verdict.fails());
         println!(
-            "{name:<48} {each:>14.1} {:>10} {:>8} {verdict}",
+            "{name:<48} {each:>14.1} {:>10} {:>8} {verdict:?}",
             before.map_or("-".to_owned(), |before| format!("{before:.1}")),
             change.map_or("-".to_owned(), |change| format!("{:+.1} %", 100.0 * change)),
         );
         counts.insert(name.to_owned(), (each * 10.0).round() / 10.0);
     }
-    (counts, apart)
+    (counts, failures)
 }
 
 /// Prints which of our source files the instructions of a case come from, the most first.
