@@ -1,4 +1,4 @@
-//! What has gone wrong with identity in other servers, each by its name. docs/TESTING.md has the whole table.
+//! What has gone wrong with identity in other servers, each by its name.
 
 use super::mint::{Creds, ISSUED, Operator, jwt, now, with};
 use super::wire::{FULL, Nats, Place, REFUSED};

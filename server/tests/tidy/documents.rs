@@ -85,7 +85,7 @@ fn headings(text: &str) -> impl Iterator<Item = String> {
 fn broken_paths_and_links_are_found() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a workspace");
     let good = "See `server/src/lib.rs`, [here](../README.md), docs/concepts.md, [a](#b-c).\n# B c\n";
-    assert_eq!(broken(root, "docs/TESTING.md", good), [""; 0]);
+    assert_eq!(broken(root, "docs/page.md", good), [""; 0]);
     let bad = "`server/src/nothing.rs`, [gone](gone.md) and [a](#b-d)\n# B c\n";
-    assert_eq!(broken(root, "docs/TESTING.md", bad).len(), 3);
+    assert_eq!(broken(root, "docs/page.md", bad).len(), 3);
 }

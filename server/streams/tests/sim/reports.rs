@@ -1,5 +1,4 @@
-//! Faults that were reported of nats-server, by their numbers there. `docs/TESTING.md` says where the others
-//! are.
+//! Bugs reported against nats-server, named by their issue numbers there.
 
 use crate::client::{consumer_config, stream_config};
 use crate::disk::Fault;

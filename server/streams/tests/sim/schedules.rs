@@ -1,4 +1,4 @@
-//! The shortest known ways to break a log, by their numbers in `docs/TESTING.md`.
+//! The shortest known sequences of events that break a write-ahead log.
 
 use crate::client::stream_config;
 use crate::disk::{Fault, SECTOR};
