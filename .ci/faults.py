@@ -8,10 +8,9 @@ import os
 import signal
 import subprocess
 import sys
+import tomllib
 from dataclasses import dataclass
 from pathlib import Path
-
-import tomllib
 
 ROOT = Path(__file__).resolve().parent.parent
 SOURCES = ("protocol/src", "server/src", "server/shard/src", "server/streams/src")

@@ -8,6 +8,7 @@ mod nats;
 mod nats_client;
 mod properties;
 mod proxy;
+mod released_api;
 mod schema;
 mod split;
 mod subjects;

@@ -9,6 +9,7 @@ mod liar;
 mod peers;
 mod printing;
 mod released_data;
+mod released_interface;
 mod streams;
 mod support;
 mod third_party;

@@ -1,5 +1,6 @@
 //! Support for the tests of all packages: test tiers, seeds, visible skips and third-party tools.
 
+pub mod released;
 pub mod seeds;
 
 use std::ffi::OsString;

@@ -18,6 +18,7 @@ mod nats_async;
 mod nats_foreign;
 mod nats_interoperation;
 mod printing;
+mod released_interface;
 mod reload;
 mod slow_consumers;
 mod stopping;

@@ -115,7 +115,7 @@ fn files() -> Vec<String> {
             let entry = entry.expect("a readable entry");
             let name = entry.file_name().into_string().expect("names are UTF-8");
             let path = if folder.is_empty() { name.clone() } else { format!("{folder}/{name}") };
-            let foreign = matches!(name.as_str(), "target" | "report" | "corpus" | "artifacts")
+            let foreign = matches!(name.as_str(), "target" | "report" | "corpus" | "artifacts" | "fixtures")
                 || (name.starts_with('.') && !documents::OUR_DOT_FOLDERS.contains(&name.as_str()));
             match entry.file_type().expect("a kind") {
                 kind if kind.is_dir() && !foreign => walk(root, &path, found),

@@ -11,4 +11,5 @@ mod profile_syntax;
 mod profiles;
 mod promise;
 mod released_data;
+mod released_interface;
 mod values;

@@ -1,6 +1,8 @@
 //! Runs the same cases on both backends.
 #![allow(clippy::duplicate_mod, reason = "the cases are compiled once per backend")]
 
+mod released_api;
+
 #[path = "."]
 mod uring {
     use ringbolt_ring::{Backend, uring_unavailable};

@@ -1,0 +1,110 @@
+//! The flags, settings, metrics, HTTP routes and library entry points of version 0.1.0 still exist.
+
+use crate::harness::http;
+use crate::harness::server::{Server, program, scratch};
+use ringbolt_server::config::{Config, ConfigError, Sources};
+use ringbolt_server::io::{Reload, runtime};
+use ringbolt_shard::access::Access;
+use ringbolt_shard::limits::Limits;
+use ringbolt_shard::{Effects, Event, Nanos, ServerIdentity, Shard, ShardId};
+use std::collections::BTreeSet;
+use std::process::{Command, ExitCode};
+
+const SETTINGS: &str = include_str!("../fixtures/0.1.0/settings.toml");
+const TOKEN: &str = "a-token-for-the-admin-api-test";
+
+#[allow(unused_imports, deprecated, reason = "the imports are the check")]
+mod root_exports {
+    use ringbolt_server::{audit, authority, capture, cli, config, io, io::Allocator, sim};
+    use ringbolt_shard::{
+        AccountId, Close, CloseReason, ConnectionId, Departure, Dialect, Effects, Event, HashSeed,
+        LETTERS_STREAM, LettersDone, Nanos, Opening, PublisherId, REPLAY_LETTER, Receive, Room, Secured,
+        ServerIdentity, Shard, ShardId, Shown, StreamsEvent, TICK_NANOS, Tls, Transport, TurnLength,
+    };
+    use ringbolt_streams::{
+        ADVISED, AccountLimits, Action, Address, Asker, BLOCK_BYTES, Clock, Done, Failure, FileKind,
+        FileName, Files, GROUPS, Gauges, Host, Incident, Incoming, Listing, Mode, Operation, Outgoing, Reach,
+        Recovered, Root, Settings, Sizes, StreamId, Streams, SyncPolicy, Tag, Time, covers, is_name,
+        is_request, open, parse_duration, recover, without_headers,
+    };
+}
+
+const _: fn() -> ExitCode = ringbolt_server::cli::main;
+const _: fn() -> Sources = Sources::defaults;
+const _: fn(&Sources) -> Result<Config, Vec<ConfigError>> = Config::from_sources;
+const _: fn(&Config) -> Result<Limits, ConfigError> = Config::limits;
+const _: fn(&Config, &Limits, &Reload<'_>) -> bool =
+    |config, limits, reload| runtime::run(config, limits, reload).is_ok();
+const _: fn(ShardId, &Limits, &Access, ServerIdentity, u64, u64) -> Shard = Shard::new;
+const _: fn(&mut Shard, Nanos, Event<'_>, &mut Effects) = Shard::handle;
+
+#[test]
+fn released_flags_are_accepted() {
+    ringbolt_testkit::released::assert_flags_accepted(program, include_str!("../fixtures/0.1.0/flags.txt"));
+}
+
+#[test]
+fn released_settings_are_read_from_files_and_the_environment() {
+    let directory = scratch();
+    let file = directory.path().join("settings.toml");
+    let print_config = |command: &mut Command| command.arg("print-config").output().expect("the server runs");
+    std::fs::write(&file, SETTINGS).expect("a writable directory");
+    let output = program().args(["check-config", "--config"]).arg(&file).output().expect("the server runs");
+    assert!(output.status.success(), "{output:?}");
+
+    let is_key = |key: &str| Sources::defaults().add_toml(&format!("{key} = \"1\""), &file).is_ok();
+    let is_variable = |key: &str| {
+        // The value is either printed or named in an error.
+        let output = print_config(program().env(format!("RINGBOLT_{}", key.to_uppercase()), "marker"));
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).contains("marker")
+    };
+    assert!(!is_key("no_such_setting") && !is_variable("no_such_setting"));
+    let keys = SETTINGS.lines().filter_map(|line| line.trim_start_matches("# ").split(' ').next());
+    let missing: Vec<&str> = keys.filter(|key| !is_key(key) || !is_variable(key)).collect();
+    assert!(missing.is_empty(), "{missing:?}");
+}
+
+/// A server with streams, TLS and the demo page, which all add metrics or routes.
+fn start() -> Server {
+    let directory = scratch();
+    let certificates = program().arg("dev-certs").arg(directory.path()).output();
+    assert!(certificates.expect("the server runs").status.success());
+    std::fs::write(directory.path().join("token"), TOKEN).expect("a writable directory");
+    let mut command = program();
+    command.current_dir(&directory);
+    let flags = "--shards 1 --log off --streams-directory store --admin-token-file token \
+                 --tls-cert-file server.pem --tls-key-file server-key.pem \
+                 --websocket 127.0.0.1:0 --tls-websocket off --websocket-demo yes";
+    Server::start_in(directory, command, &flags.split(' ').collect::<Vec<_>>())
+}
+
+fn admin(server: &Server, request: &str) -> http::Response {
+    http::request(&server.admin, request, &["Ringbolt-Admin: 1", &format!("Authorization: Bearer {TOKEN}")])
+}
+
+#[test]
+fn released_metrics_keep_their_names_types_and_labels() {
+    let page = admin(&start(), "GET /metrics").body;
+    let series = page.lines().filter_map(|line| Some(line.rsplit_once(' ')?.0));
+    let present: BTreeSet<&str> = series.chain(page.lines()).collect();
+    let released = include_str!("../fixtures/0.1.0/metrics.txt").lines();
+    let missing: Vec<&str> = released.filter(|line| !present.contains(line)).collect();
+    assert!(missing.is_empty(), "{missing:#?}");
+}
+
+#[test]
+fn released_http_routes_respond() {
+    let server = start();
+    let pages = "/ /healthz /readyz /metrics /varz /connz /subsz /subscriptionsz /accountz /accstatz \
+                 /routez /gatewayz /leafz /jsz /dead-letters";
+    for path in pages.split(' ') {
+        assert_eq!(admin(&server, &format!("GET {path}")).status, 200, "{path}");
+    }
+    for path in ["/reload", "/dead-letters/replay?all=1", "/dead-letters/purge?all=1"] {
+        assert_eq!(admin(&server, &format!("POST {path}")).status, 200, "{path}");
+    }
+    assert!(admin(&server, "POST /kick?cid=999").body.contains("no such client"));
+    for path in ["/demo", "/demo.css", "/demo.js", "/ringbolt.js"] {
+        assert_eq!(http::get(&server.websocket, path).status, 200, "{path}");
+    }
+}
