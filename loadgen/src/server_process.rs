@@ -4,7 +4,7 @@ use crate::dialect::Dialect;
 use crate::interrupts::{self, Guard};
 use crate::parse::parse_cores;
 use crate::transport::Transport;
-use ringbolt_ring::Address;
+use ringbolt_ring::{Address, Backend};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -51,6 +51,14 @@ impl Door {
     }
 }
 
+/// ringbolt-server and the baseline relay inherit an explicit `--io`.
+fn server_command(program: impl AsRef<std::ffi::OsStr>) -> Command {
+    let forced = Backend::CHOICES.into_iter().find(|(_, io)| io.is_some() && *io == Backend::forced());
+    let mut command = Command::new(program);
+    command.envs(forced.map(|(name, _)| ("RINGBOLT_IO", name)));
+    command
+}
+
 impl ServerProcess {
     fn new(child: Child, address: Address, ports_file: Option<PathBuf>) -> ServerProcess {
         let (pid, file) = (Pid::from_child(&child), ports_file.clone());
@@ -79,7 +87,7 @@ impl ServerProcess {
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let ports_file = std::env::temp_dir().join(format!("ringbolt-{}-{number}.ports", std::process::id()));
         let _ = std::fs::remove_file(&ports_file);
-        let mut command = Command::new(program);
+        let mut command = server_command(program);
         command.args(["--cores", cores, "--native", "127.0.0.1:0", "--nats", "127.0.0.1:0"]);
         for default in [["--admin", "off"], ["--log", "warn"]] {
             if !flags.iter().any(|flag| flag == default[0]) {
@@ -127,7 +135,7 @@ impl ServerProcess {
             return Err(format!("another process is listening on {address}: stop it first"));
         }
         let cores = parse_cores(cores)?;
-        let mut command = Command::new(program);
+        let mut command = server_command(program);
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let child = start(command, &cores).map_err(|error| format!("cannot start {program}: {error}"))?;
         let mut server = ServerProcess::new(child, address.into(), None);

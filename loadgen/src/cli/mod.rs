@@ -3,6 +3,7 @@
 mod commands;
 mod crowd;
 mod delivery;
+mod io;
 mod manual;
 mod run;
 mod streams;
@@ -44,6 +45,8 @@ and reports the results so far. A second signal exits immediately.";
 struct Cli {
     #[command(subcommand)]
     command: Option<Sub>,
+    #[command(flatten)]
+    io: io::IoArgs,
     #[command(flatten)]
     run: RunArgs,
 }
@@ -116,7 +119,9 @@ pub fn main() -> ExitCode {
     };
     // Thousands of sockets are opened before they become direct descriptors; a refusal shows later.
     let _ = ringbolt_ring::raise_descriptor_limit();
-    let result = interrupts::catch().and_then(|()| match &cli.command {
+    let does_io = !matches!(cli.command, Some(Sub::Compare(_) | Sub::Completions { .. } | Sub::Man));
+    let prepared = interrupts::catch().and_then(|()| if does_io { cli.io.apply() } else { Ok(()) });
+    let result = prepared.and_then(|()| match &cli.command {
         Some(Sub::Compare(args)) => Ok(compare::run(&args.plan())),
         Some(Sub::Ab(args)) => ab::run(&args.plan()?),
         Some(Sub::Demo(args)) => demo::run(&args.plan(), read),

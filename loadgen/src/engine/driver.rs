@@ -143,7 +143,7 @@ impl Driver {
                 self.next_connect += 1;
             }
             let wait = Wait::Block(Some(Duration::from_millis(10)));
-            self.ring.turn(wait).map_err(|error| format!("io_uring: {error}"))?;
+            self.ring.turn(wait).map_err(|error| format!("I/O error: {error}"))?;
             self.collect(0)?;
             self.flush()?;
             self.progress().ready.store(self.state.ready as u64, Ordering::Relaxed);
@@ -166,7 +166,7 @@ impl Driver {
         let mut stop = self.state.recorder.window().stop;
         let (mut drain, mut wait) = (Drain::default(), Wait::Poll);
         loop {
-            self.ring.turn(wait).map_err(|error| format!("io_uring: {error}"))?;
+            self.ring.turn(wait).map_err(|error| format!("I/O error: {error}"))?;
             let now = self.now();
             let ends_at = self.shared.ends_at.load(Ordering::Relaxed);
             if ends_at < stop {
@@ -228,19 +228,19 @@ impl Driver {
         let mut worked = false;
         while let Some(completion) = self.ring.next() {
             worked = true;
-            self.complete(completion, now).map_err(|error| format!("io_uring: {error}"))?;
+            self.complete(completion, now).map_err(|error| format!("I/O error: {error}"))?;
         }
         while let Some(index) = self.starved.pop() {
-            self.ring.receive(Slot(index)).map_err(|error| format!("io_uring: {error}"))?;
+            self.ring.receive(Slot(index)).map_err(|error| format!("I/O error: {error}"))?;
         }
         while let Some(index) = self.state.stalling.pop() {
-            self.ring.cancel_receive(Slot(index)).map_err(|error| format!("io_uring: {error}"))?;
+            self.ring.cancel_receive(Slot(index)).map_err(|error| format!("I/O error: {error}"))?;
         }
         while let Some(index) = self.state.finished.pop() {
             let connection = &mut self.state.connections[index as usize];
             if connection.stage == Stage::Preparing {
                 connection.stage = Stage::Gone;
-                self.ring.shut_down(Slot(index)).map_err(|error| format!("io_uring: {error}"))?;
+                self.ring.shut_down(Slot(index)).map_err(|error| format!("I/O error: {error}"))?;
             }
         }
         Ok(worked)
@@ -496,7 +496,7 @@ impl Driver {
             connection.sending = true;
             let mut chunks = self.idle_chunks.pop().unwrap_or_default();
             chunks.push(Chunk::Owned(bytes));
-            self.ring.send(Slot(index), chunks).map_err(|error| format!("io_uring: {error}"))?;
+            self.ring.send(Slot(index), chunks).map_err(|error| format!("I/O error: {error}"))?;
         }
         self.state.dirty.clear();
         Ok(())

@@ -109,7 +109,7 @@ fn drive(
     let budget = workload.count.map_or(u64::MAX, |count| (count as f64 * share).round() as u64);
     let state = State::new(workload, names, pattern, Arc::clone(&shared), roles, window);
     let driver = if pinned {
-        Driver::new(number, address, state, pacer, budget).map_err(|error| format!("io_uring: {error}"))
+        Driver::new(number, address, state, pacer, budget).map_err(|error| format!("I/O error: {error}"))
     } else {
         Err(format!("cannot run on core {core}: choose an available core with --driver-cores"))
     };

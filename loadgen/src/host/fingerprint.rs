@@ -107,6 +107,7 @@ impl Fingerprint {
         for (name, path) in FILES {
             add(name, read(path));
         }
+        add("loadgen.io", Some(ringbolt_ring::Backend::current().to_string()));
         add("kernel.boot_parameters", read("/proc/cmdline").map(|line| boot_parameters(&line)));
         for name in SYSCTLS {
             let path = format!("/proc/sys/{}", name.replace('.', "/"));

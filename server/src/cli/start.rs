@@ -8,9 +8,8 @@ use crate::config::{Config, ConfigError, Listener, Sources};
 use crate::io::tls::Renewal;
 use crate::io::{Changed, Reload, Reloaded, host_check, log, runtime};
 use ringbolt_shard::access::Delegation;
-use ringbolt_shard::limits::{Limits, RELOADABLE};
+use ringbolt_shard::limits::Limits;
 use std::cell::RefCell;
-use std::path::Path;
 use std::process::ExitCode;
 
 /// The meaning of what was read; adds to `errors`, so that one run names everything that is wrong.
@@ -43,13 +42,13 @@ pub(super) fn secured(
     };
     // Users may rely on it: one who is known by certificate has no password.
     if !config.tls.keys().eq(listening.tls.keys()) {
-        return wrong("tls", "a listener gains or loses it only by a restart");
+        return wrong("tls", "enabling or disabling TLS on a listener requires a restart");
     }
     if listening.websocket.is_some() && config.websocket.is_none() {
-        return wrong("websocket", "ends only by a restart: it would go on without its users");
+        return wrong("websocket", "removing the WebSocket listener requires a restart");
     }
     if config.access.by_certificate != listening.access.by_certificate {
-        return wrong("verify_and_map", "changes only by a restart: clients were admitted the other way");
+        return wrong("verify_and_map", "changing how clients are identified requires a restart");
     }
     let operated = |config: &Config| {
         (config.access.delegation == Delegation::Operator)
@@ -58,12 +57,12 @@ pub(super) fn secured(
     if operated(config) != operated(listening) {
         return wrong(
             "operator",
-            "it comes or goes, and its resolver and system account change, only by a restart",
+            "adding or removing the operator, or changing its resolver or system account, requires a restart",
         );
     }
     let has_nkeys = matches!(config.access.delegation, Delegation::Operator | Delegation::Callout { .. });
     if has_nkeys && listening.capture.as_ref().is_some_and(|capture| capture.payloads == Payloads::Kept) {
-        return wrong("capture_payloads", "kept would record the credentials that an auth callout is sent");
+        return wrong("capture_payloads", "'kept' would record auth callout credentials: use 'lengths'");
     }
     if cfg!(feature = "fips")
         && (has_nkeys || !config.access.users().iter().all(|user| user.credential.is_plain()))
@@ -91,21 +90,6 @@ pub(super) fn config_errors(errors: &[ConfigError]) -> ExitCode {
 /// Settings whose values are not those that stand in a file of nats-server, and that go by their own names.
 const IN_OTHER_WORDS: [&str; 2] = ["log", "slow_consumer"];
 
-/// Settings beside limits and TLS that change while the server runs.
-const READ_AGAIN: [&str; 8] = [
-    "log",
-    "open",
-    "access_file",
-    "auth_plaintext",
-    "admin_token_file",
-    "admin_reader_token_file",
-    "admin_operators",
-    "admin_readers",
-];
-
-/// Settings `tls_…` that only a start reads.
-const TLS_AT_START: [&str; 2] = ["tls_watch", "tls_handshake_threads"];
-
 /// What a server was started with, and what was read since.
 pub(super) struct Read {
     listening: Config,
@@ -121,12 +105,8 @@ impl Read {
     /// What changed, in the words of who changed it.
     pub(super) fn again(&self, now: Sources, config: Config, limits: Limits) -> Result<Reloaded, String> {
         let renewal = secured(&now, &config, &self.listening).map_err(|errors| sentence(&errors))?;
-        let is_reloadable = |setting: &&Setting| {
-            READ_AGAIN.contains(&setting.key)
-                || RELOADABLE.contains(&setting.key)
-                || setting.key.starts_with("tls_") && !TLS_AT_START.contains(&setting.key)
-        };
-        let (soon, later): (Vec<&Setting>, Vec<&Setting>) = SETTINGS.iter().partition(is_reloadable);
+        let (soon, later): (Vec<&Setting>, Vec<&Setting>) =
+            SETTINGS.iter().partition(|setting| setting.is_reloadable());
         let name = |before: &Sources, key: &str| {
             if IN_OTHER_WORDS.contains(&key) {
                 return key.to_owned();
@@ -162,8 +142,10 @@ pub(super) fn sentence(errors: &[ConfigError]) -> String {
 
 pub(super) fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> ExitCode {
     if let Err(error) = log::set_up(config) {
-        let path = config.log_file.as_deref().unwrap_or(Path::new("the log"));
-        complain(format_args!("log_file {}: {error}", path.display()));
+        match &config.log_file {
+            Some(path) => complain(format_args!("log_file {}: {error}", path.display())),
+            None => complain(format_args!("cannot start the log thread ({error}): check `ulimit -u`")),
+        }
         return ExitCode::from(EXIT_HOST);
     }
     let checked = check_host(config, false);
@@ -188,5 +170,9 @@ pub(super) fn check_host(config: &Config, say_good: bool) -> ExitCode {
     if !obstacles.is_empty() {
         return ExitCode::from(EXIT_HOST);
     }
-    if say_good { say("this host can run the server\n") } else { ExitCode::SUCCESS }
+    if say_good {
+        say(&format!("this host can run the server\n{}", host_check::describe(config)))
+    } else {
+        ExitCode::SUCCESS
+    }
 }

@@ -36,10 +36,13 @@ pub(super) fn printed(result: io::Result<()>, status: ExitCode) -> ExitCode {
 pub(super) fn complain(message: impl Display) {
     let line = format!("ringbolt-server: {message}\n");
     let (written, end) = mpsc::channel();
-    std::thread::spawn(move || {
+    let write = move || {
         let _ = stderr().write_all(line.as_bytes());
         let _ = written.send(());
-    });
+    };
+    if std::thread::Builder::new().spawn(write.clone()).is_err() {
+        write();
+    }
     let _ = end.recv_timeout(COMPLAINT_TIME_MAX);
 }
 

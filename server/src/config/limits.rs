@@ -1,12 +1,10 @@
 //! Bounds derived from the settings: what no single setting can know is checked here.
 
-use super::{Config, ConfigError};
+use super::{Config, ConfigError, Resources};
 use ringbolt_protocol::limits::{FRAME_BODY_BYTES_CEILING, SUBJECT_BYTES_MAX};
 use ringbolt_shard::limits::{Limits, SHARDS_MAX};
 use ringbolt_shard::reports::closed::CLOSED_BYTES_MAX;
 
-/// Entries of a shard's submission queue: a turn that needs more submits in several calls.
-const RING_ENTRIES: u32 = 1024;
 const BUFFER_POOL_MAX: usize = 1024;
 /// A message that takes less is begun whatever others do; for a larger one there must be room.
 const GATHERED_BYTES_MIN: usize = 64 << 10;
@@ -17,7 +15,6 @@ const SUBJECT_BYTES: usize = 512;
 /// Receive buffers of one shard, prefaulted: more is a typing error and would only fail to be mapped.
 const RECEIVE_BYTES_MAX: usize = 4 << 30;
 
-const _: () = assert!(RING_ENTRIES.is_power_of_two());
 const _: () = assert!((64 << 20) + 4 * SUBJECT_BYTES_MAX < FRAME_BODY_BYTES_CEILING as usize);
 
 /// Work of all clients in a turn: about half a millisecond. One client leaves something of it to the others.
@@ -98,7 +95,7 @@ impl Config {
             turn_steps: TURN_STEPS,
             client_steps: CLIENT_STEPS,
             piece_steps: PIECE_STEPS,
-            ring_entries: RING_ENTRIES,
+            ring_entries: Resources::of_host().ring_entries(self.cores.len()),
             hello_timeout_nanos: self.hello_timeout_nanos,
             ping_interval_nanos: self.ping_interval_nanos,
             websocket_hello_timeout_nanos: self.websocket.as_ref().and_then(|own| own.hello_timeout_nanos),

@@ -1,10 +1,12 @@
 //! Values: text to sizes, times, addresses and choices, collecting every error.
 
 use super::cores::parse_cores;
-use super::memory::default_bytes;
+use super::placement::Placement;
+use super::resources::Resources;
 use super::{Capture, Config, ConfigError, Sources};
 use crate::capture::Payloads;
 use ringbolt_protocol::subject::Pattern;
+use ringbolt_ring::{Backend, uring_unavailable};
 use ringbolt_shard::limits::{LANES, Shares, SlowConsumerPolicy};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -186,7 +188,7 @@ impl<'s> Reader<'s> {
     /// A size, or by what there is.
     pub(super) fn memory(&mut self, key: &str, least: usize, most: usize) -> usize {
         match self.value(key) {
-            Some("auto") => default_bytes().clamp(least, most),
+            Some("auto") => Resources::of_host().default_memory_bytes().clamp(least, most),
             _ => self.size(key, least, most),
         }
     }
@@ -280,8 +282,21 @@ impl<'s> Reader<'s> {
         if path.is_empty() { String::new() } else { format!("/{path}") }
     }
 
+    /// The shards' cores and their placement.
+    pub(super) fn placement(&mut self) -> (Vec<usize>, Placement) {
+        let (io, is_fixed) = (self.choice("io", &Backend::CHOICES), self.value("cores").is_some());
+        let (mut cores, mut limited_by) = (self.cores(), None);
+        if !is_fixed && self.value("shards").is_none() {
+            let uses_uring = || io != Some(Backend::Epoll) && uring_unavailable().is_none();
+            let shards;
+            (shards, limited_by) = Resources::of_host().default_shards(uses_uring);
+            cores.truncate(shards);
+        }
+        (cores, Placement { io, is_fixed, limited_by })
+    }
+
     /// Cores from `cores` and `shards`, which must agree.
-    pub(super) fn cores(&mut self) -> Vec<usize> {
+    fn cores(&mut self) -> Vec<usize> {
         let count = self.value("shards").is_some().then(|| self.count("shards", 1, 128));
         let named = match self.value("cores").map(parse_cores) {
             None => None,
@@ -291,7 +306,7 @@ impl<'s> Reader<'s> {
                 return vec![0];
             }
         };
-        let allowed = allowed_cores();
+        let allowed = Resources::of_host().cores.clone();
         match (named, count) {
             (Some(cores), Some(count)) if cores.len() != count => {
                 let message =
@@ -322,17 +337,6 @@ impl<'s> Reader<'s> {
         let origin = self.sources.get(key).map(|(_, origin)| format!(" (from {origin})")).unwrap_or_default();
         self.errors.push(ConfigError { key: key.to_owned(), message: message + &origin });
     }
-}
-
-/// The cores this process may run on (`Cpus_allowed_list`, proc(5)).
-pub fn allowed_cores() -> Vec<usize> {
-    std::fs::read_to_string("/proc/self/status")
-        .ok()
-        .and_then(|status| {
-            let line = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?;
-            parse_cores(line.trim()).ok()
-        })
-        .unwrap_or_else(|| vec![0])
 }
 
 /// The largest unit that is exact.

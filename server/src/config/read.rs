@@ -24,10 +24,11 @@ impl Config {
     /// Reads every setting; reports all that are wrong, not only the first.
     pub fn from_sources(sources: &Sources) -> Result<Config, Vec<ConfigError>> {
         let mut read = Reader::new(sources);
-        let (cores, tls) = (read.cores(), read.tls());
+        let ((cores, placement), tls) = (read.placement(), read.tls());
         let ([native, nats, admin], native_unix, websocket) = listeners(&mut read, &tls);
         let config = Config {
             cores,
+            placement,
             wait: read.choice("wait", WAIT_MODES),
             turns: read.choice("turns", TURNS),
             native,

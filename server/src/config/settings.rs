@@ -79,6 +79,9 @@ settings! {
             "Number of shards (event-loop threads). It must match `cores` if both are set. If neither is \
              set, the server uses as many as the CPU affinity mask, the cgroup CPU quota, memory and \
              RLIMIT_MEMLOCK allow.";
+        io: "BACKEND" = "auto",
+            "Kernel interface for network and disk I/O: `uring`, `epoll` or `auto`. `auto` uses io_uring if \
+             it is available, and otherwise uses epoll and logs why.";
         wait: "MODE" = "balanced",
             "How an idle shard waits for work. `latency` never sleeps and uses a whole core, `balanced` \
              spins briefly and then sleeps, `efficient` sleeps immediately.";

@@ -41,6 +41,7 @@ pub struct ConfigFile {
 pub struct Config {
     /// Cores to pin shards to, one a shard.
     pub cores: Vec<usize>,
+    pub placement: super::placement::Placement,
     pub wait: WaitMode,
     /// None: short while some client converses.
     pub turns: Option<TurnLength>,

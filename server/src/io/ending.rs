@@ -5,14 +5,12 @@ use super::connection::{FLUSH_TIME_MAX, LINGER_TIME_MAX};
 use super::log;
 use super::office;
 use super::post::Told;
-use super::run_error::{RunError, failed};
 use super::secrets;
 use super::shard_loop::{Changed, Orders};
 use super::tls::Renewal;
 use super::verifier::Proven;
 use crate::audit::Event;
 use crate::config::{Config, Exposure};
-use glommio::ExecutorJoinHandle;
 use ringbolt_shard::access::Access;
 use ringbolt_shard::limits::Limits;
 use serde_json::json;
@@ -20,7 +18,6 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -71,10 +68,10 @@ pub(super) struct Ending<'e> {
 }
 
 impl Ending<'_> {
-    /// Serves until told to stop. Returns the connections that were cut.
-    pub fn serve(&self, shards: Vec<ShardThread>, signals: &mut Signals) -> Result<usize, RunError> {
-        let count = shards.len();
-        let ends = join_all(shards);
+    /// Serves until told to stop. Each shard reports on `ends` how many connections it had to
+    /// disconnect; returns their sum.
+    pub fn serve(&self, ends: &mpsc::Receiver<usize>, signals: &mut Signals) -> usize {
+        let count = self.config.cores.len();
         let mut stage = Stage::Serving;
         let mut limit = Instant::now();
         let (mut left_open, mut done) = (0, 0);
@@ -90,11 +87,7 @@ impl Ending<'_> {
                 continue;
             }
             match ends.recv_timeout(POLL) {
-                Ok(Ok(result)) => {
-                    left_open += result.map_err(|error| failed("a shard failed", &error))?;
-                    done += 1;
-                }
-                Ok(Err(error)) => return Err(failed("a shard's executor failed", &error)),
+                Ok(open) => (left_open, done) = (left_open + open, done + 1),
                 Err(_) => {
                     for signal in heard.drain(..).chain(signals.pending()) {
                         (stage, limit) = self.hear(signal, stage, limit);
@@ -110,7 +103,7 @@ impl Ending<'_> {
                 }
             }
         }
-        Ok(left_open)
+        left_open
     }
 
     /// Does what a signal asks for. Returns the stage and the time it may take.
@@ -243,17 +236,4 @@ pub(super) fn secure(config: &Config, listening: &Config, admin: &AdminState) {
         open.extend((exposure == Exposure::Open).then_some(listener));
     }
     admin.secure(config.security.admin.clone(), &open);
-}
-
-pub(super) type ShardThread = ExecutorJoinHandle<io::Result<usize>>;
-type ShardEnd = Result<io::Result<usize>, glommio::GlommioError<()>>;
-
-/// Reports each shard's end.
-fn join_all(shards: Vec<ShardThread>) -> mpsc::Receiver<ShardEnd> {
-    let (ended, ends) = mpsc::channel();
-    for shard in shards {
-        let ended = ended.clone();
-        std::thread::spawn(move || ended.send(shard.join()));
-    }
-    ends
 }

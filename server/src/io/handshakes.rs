@@ -48,10 +48,8 @@ pub fn start(
     beds: &Beds<Doorbell>,
     protections: &Protections,
 ) -> io::Result<Vec<Handshakes>> {
-    // It knows the quota of the cgroup too.
-    let spare = thread::available_parallelism().map_or(1, NonZero::get).saturating_sub(beds.len());
-    let threads = config.security.handshake_threads.unwrap_or(spare.min(THREADS_AUTO_MAX));
-    if threads == 0 || !Listener::OF_CLIENTS.iter().any(|listener| config.tls.contains_key(listener)) {
+    let threads = thread_count(config);
+    if threads == 0 {
         return Ok(Vec::new());
     }
     let mut free = CpuSet::new();
@@ -109,4 +107,14 @@ impl Handshakes {
         self.room += steps.len();
         steps
     }
+}
+
+/// The number of handshake threads that [`start`] creates.
+pub(super) fn thread_count(config: &Config) -> usize {
+    if !Listener::OF_CLIENTS.iter().any(|listener| config.tls.contains_key(listener)) {
+        return 0;
+    }
+    // `available_parallelism` honours the cgroup's quota.
+    let spare = thread::available_parallelism().map_or(1, NonZero::get).saturating_sub(config.cores.len());
+    config.security.handshake_threads.unwrap_or(spare.min(THREADS_AUTO_MAX))
 }

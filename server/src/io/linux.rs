@@ -1,9 +1,10 @@
-//! The platform that serves: io_uring, lock-free rings between threads, the system's clock.
+//! The platform that serves: io_uring or epoll, lock-free rings between threads, the system's clock.
 
 use super::platform::{Platform, Ring};
 use crate::io::clock::{Clock, unix_nanos};
 use crate::io::mesh::MeshEnds;
 use crate::io::offload::OffloadEnd;
+use crate::io::pinning::Pin;
 use crate::io::storage::Disk;
 use ringbolt_ring::{Chunk, Completion, Doorbell, FileOutcome, ReceivedBuffer, Slot, Wait};
 use ringbolt_shard::Nanos;
@@ -54,11 +55,17 @@ pub struct LinuxRing {
     /// By number; closed ones are none.
     listeners: Vec<Option<OwnedFd>>,
     disk: Option<Disk>,
+    pin: Pin,
 }
 
 impl LinuxRing {
-    pub fn new(ring: ringbolt_ring::Ring, listeners: Vec<OwnedFd>, disk: Option<Disk>) -> LinuxRing {
-        LinuxRing { ring, listeners: listeners.into_iter().map(Some).collect(), disk }
+    pub fn new(
+        ring: ringbolt_ring::Ring,
+        listeners: Vec<OwnedFd>,
+        disk: Option<Disk>,
+        pin: Pin,
+    ) -> LinuxRing {
+        LinuxRing { ring, listeners: listeners.into_iter().map(Some).collect(), disk, pin }
     }
 }
 
@@ -88,6 +95,10 @@ impl Ring for LinuxRing {
     #[inline]
     fn recycle(&mut self, buffer: ReceivedBuffer) {
         self.ring.recycle(buffer);
+    }
+
+    fn tick(&mut self) {
+        self.pin.follow_monitor(&mut self.ring);
     }
 
     fn limit_buffers(&mut self, most: u16) {

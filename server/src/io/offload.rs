@@ -140,7 +140,8 @@ fn name(kind: WorkKind) -> &'static str {
     }
 }
 
-fn count(kind: WorkKind, shards: usize) -> usize {
+/// Threads for this kind of work.
+pub(super) fn count(kind: WorkKind, shards: usize) -> usize {
     match kind {
         WorkKind::PasswordHash => {
             let cores = thread::available_parallelism().map_or(1, NonZero::get);

@@ -32,6 +32,8 @@ pub trait Ring {
     /// Submits what was asked for, waits as told, and reports whether completions are there.
     fn turn(&mut self, wait: Wait) -> io::Result<bool>;
     fn next(&mut self) -> Option<Completion<Self::Buffer>>;
+    /// Periodic work of the platform, called at every tick.
+    fn tick(&mut self) {}
 
     fn bytes<'b>(&'b self, buffer: &'b Self::Buffer) -> &'b [u8];
     /// Likewise, to be decoded in place.

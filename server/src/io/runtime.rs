@@ -1,4 +1,4 @@
-//! Threads and their life: one pinned glommio executor a shard, the admin thread, signals, and the
+//! Threads and their life: one pinned thread per shard, the admin thread, signals, and the
 //! orderly stop.
 
 pub use super::run_error::RunError;
@@ -6,61 +6,42 @@ pub use super::run_error::RunError;
 use super::admin::{self, AdminState, Hosts, Inquire, ServerFacts};
 use super::announce::{self, Bound};
 use super::capture_file::CaptureFile;
-use super::clock::{Clock, unix_nanos};
-use super::ending::{Ending, Reload, SIGNALS, ShardThread, secure};
-use super::entrances::{self, Entrances};
+use super::clock::unix_nanos;
+use super::ending::{Ending, Reload, SIGNALS, secure};
+use super::entrances;
 use super::files::named;
 use super::gate::Gate;
 use super::handshakes::{self, Handshakes};
-use super::linux::{Linux, LinuxRing};
-use super::log;
-use super::mesh::{self, Beds, MeshEnds};
+use super::mesh::{self, Beds};
 use super::metrics::SharedCounters;
 use super::office;
 use super::offload::{self, OffloadEnd};
-use super::post::{self, Post, PostEnd};
+use super::pinning::{self, Pin};
+use super::post::{self, Post};
+use super::purge;
 use super::run_error::failed;
-use super::shard_loop::{Inquiry, Orders, Parts, ShardLoop};
+use super::shard_loop::{Inquiry, Orders};
+use super::shard_thread::{ShardSetup, await_shards, spawn_shard};
 use super::storage::{Share, Store};
 use super::tls::{Protections, Renewal};
 use super::verifier::Proven;
-use super::{pages, purge};
 use crate::authority::Server;
-use crate::capture::{Header, Payloads, Recorder};
-use crate::config::{Config, Listener, WaitMode};
-use glommio::{LocalExecutorBuilder, Placement};
-use ringbolt_ring::{BufferRingConfig, Doorbell, RegionBacking, Ring, RingConfig};
-use ringbolt_shard::access::{Access, Verification};
+use crate::config::{Config, Listener, Resources};
+use ringbolt_ring::Doorbell;
+use ringbolt_shard::access::Verification;
 use ringbolt_shard::limits::Limits;
-use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{ServerIdentity, ShardId, TurnLength};
+use ringbolt_shard::{ServerIdentity, ShardId};
 use signal_hook::iterator::Signals;
 use std::cell::RefCell;
 use std::hash::{BuildHasher, RandomState};
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 
-/// A data shard keeps nothing in its executor's own rings.
-const EXECUTOR_IO_MEMORY_BYTES: usize = 64 << 10;
-/// Slots beyond `connections_max`, so that one too many can be told so.
-const SLOTS_SPARE: u32 = 64;
-/// What is taken from a socket before the shard is asked whether it wants more: it may hold many megabytes.
-const RECEIVE_BYTES_MAX: usize = 1 << 20;
-/// Likewise. Behind more than 32 buffers the kernel does not notice a reset.
-const RECEIVE_BUFFERS_MAX: usize = 32;
-/// Receive buffers that go round while no more are needed: those of a receive, and some for others.
-const FAVOURED_BUFFERS: u16 = RECEIVE_BUFFERS_MAX as u16 + 8;
-/// Proofs of identity of one kind that may wait on a shard.
-const PROOFS_WAITING_MAX: usize = 1024;
-
-/// What a shard's thread says once it serves, or cannot.
-type Report = (ShardId, Result<(RegionBacking, bool), String>);
-
 /// Runs the server until it is told to stop. `reload` reads the settings again.
 pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), RunError> {
+    super::host_check::apply(config);
     let store = lock_store(config, limits)?;
     // Before any thread: they inherit the handlers, and this thread reads them.
     let mut signals = Signals::new(SIGNALS).map_err(|error| failed("signals", &error))?;
@@ -84,10 +65,12 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let proven = &Arc::new(Proven::default());
     let (offloads, handshakes) = start_threads(config, &beds, proven, &protections, post)?;
     let (mut handshakes, captures) = (handshakes.into_iter(), captures(config, limits.shards)?);
-    let ((report, reports), mut shards) = (mpsc::channel(), Vec::new());
+    let ((report, reports), (ended, stopped), pins) = (mpsc::channel(), mpsc::channel(), pins(config)?);
     let parts = ends.into_iter().zip(listeners).zip(offloads).zip(captures).zip(posts);
     for (id, ((((end, listeners), offload), capture), post)) in parts.enumerate() {
-        let seat = Seat {
+        let setup = ShardSetup {
+            pin: pins[id].clone(),
+            may_fall_back: config.placement.io.is_none(),
             id: id as ShardId,
             mesh: end,
             listeners,
@@ -111,12 +94,12 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
             hash_seed: seeds.hash,
             random_seed: seeds.random(id),
         };
-        shards.push(spawn_shard(config.cores[id], seat)?);
+        spawn_shard(setup, ended.clone())?;
     }
-    drop(report);
+    drop((report, ended));
     let wake_all = &|| beds.iter().for_each(|bed| bed.doorbell.ring());
     if let Err(error) = await_shards(&reports, limits.shards, config.huge_pages) {
-        give_up(config, shards, orders, wake_all);
+        give_up(config, &stopped, orders, wake_all);
         return Err(error);
     }
     admin_state.ready.store(true, Ordering::Relaxed);
@@ -124,18 +107,27 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     announce::announce(config, &bound, &identity).map_err(RunError)?;
     let (access, limits) = (RefCell::new(config.access.clone()), RefCell::new(limits.clone()));
     let ending = Ending { config, limits, orders, admin: &admin_state, proven, wake_all, reload, access };
-    let left_open = ending.serve(shards, &mut signals)?;
+    let left_open = ending.serve(&stopped, &mut signals);
     admin.into_iter().for_each(|admin| admin.stop());
     drop(office);
     announce::take_leave(config, left_open);
     Ok(())
 }
 
+/// Returns each shard's pin, and starts their monitor if shards may move.
+fn pins(config: &Config) -> Result<Vec<Pin>, RunError> {
+    let pins: Vec<Pin> = config.cores.iter().copied().map(Pin::new).collect();
+    if !config.placement.is_fixed && Resources::of_host().cores.len() > 1 {
+        pinning::start_monitor(pins.clone()).map_err(|error| failed("the pinning thread", &error))?;
+    }
+    Ok(pins)
+}
+
 /// Ends a start that has failed.
-fn give_up(config: &Config, shards: Vec<ShardThread>, orders: &Orders, wake_all: &dyn Fn()) {
+fn give_up(config: &Config, stopped: &mpsc::Receiver<usize>, orders: &Orders, wake_all: &dyn Fn()) {
     orders.stop.store(true, Ordering::Relaxed);
     wake_all();
-    shards.into_iter().for_each(|shard| drop(shard.join()));
+    stopped.iter().for_each(drop);
     announce::withdraw(config);
 }
 
@@ -192,154 +184,6 @@ fn captures(config: &Config, shards: usize) -> Result<Vec<Option<CaptureFile>>, 
         CaptureFile::create(settings, shard).map(Some).map_err(|error| failed(&what(), &error))
     };
     (0..shards as ShardId).map(create).collect()
-}
-
-/// Everything one shard's thread is given.
-struct Seat {
-    id: ShardId,
-    mesh: MeshEnds<Doorbell>,
-    listeners: Entrances,
-    offload: OffloadEnd,
-    post: PostEnd,
-    capture: Option<CaptureFile>,
-    gate: Arc<Gate>,
-    protections: Protections,
-    handshakes: Option<Handshakes>,
-    streams: Option<Share>,
-    shared: Arc<SharedCounters>,
-    orders: Arc<Orders>,
-    report: mpsc::Sender<Report>,
-    wait: WaitMode,
-    turns: Option<TurnLength>,
-    traced_payload_bytes_max: usize,
-    huge_pages: bool,
-    limits: Limits,
-    access: Access,
-    identity: ServerIdentity,
-    hash_seed: u64,
-    random_seed: u64,
-}
-
-fn spawn_shard(core: usize, seat: Seat) -> Result<ShardThread, RunError> {
-    let name = format!("shard-{}", seat.id);
-    LocalExecutorBuilder::new(Placement::Fixed(core))
-        .name(&name)
-        .io_memory(EXECUTOR_IO_MEMORY_BYTES)
-        .ring_depth(16)
-        .spawn(move || async move {
-            // The loop waits on its own ring and never on the executor's: the executor gives the
-            // shard its thread, pinned to its core (docs/decisions/0002).
-            let guard = AbortOnPanic(seat.id);
-            let id = seat.id;
-            let result = serve(seat);
-            std::mem::forget(guard);
-            if let Err(error) = &result {
-                // Its clients hang and the other shards count on it: better to be started anew.
-                tracing::error!("shard {id} failed ({error}): the server ends");
-                log::flush();
-                std::process::exit(1);
-            }
-            result
-        })
-        .map_err(|error| failed(&format!("starting {name} on core {core}"), &error))
-}
-
-fn serve(seat: Seat) -> io::Result<usize> {
-    let Seat { id, limits, report, .. } = seat;
-    let clock = Clock::new();
-    let header = Header {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        shard: id,
-        payloads: seat.capture.as_ref().map_or(Payloads::Lengths, |file| file.settings.payloads),
-        limits: limits.clone(),
-        access: seat.access,
-        identity: ServerIdentity { unix_epoch_nanos: unix_nanos(), ..seat.identity },
-        hash_seed: seat.hash_seed,
-        random_seed: seat.random_seed,
-    };
-    let mut shard = header.shard();
-    let capture = seat
-        .capture
-        .map(|file| Box::new(Recorder::new(header, file.settings.bytes_max as u64, Box::new(file))));
-    ringbolt_ring::ask_for_short_slices();
-    // Made here, on the pinned thread: its memory is touched first, and so placed, by this core.
-    let built = pages::allow_huge(|| build_ring(&limits, seat.huge_pages)).and_then(|mut ring| {
-        let memory = (ring.buffers_backing(), ring.buffers_locked());
-        let huge = memory.0 == RegionBacking::HugePages;
-        shard.counters_mut().set(Counter::MemoryHugePages, u64::from(huge));
-        ring.listen_to(&seat.mesh.beds[usize::from(id)].doorbell)?;
-        let (entrances, listeners) = seat.listeners.into_iter().unzip();
-        let disk = seat.streams.map(|share| share.start(&mut shard, &mut ring)).transpose()?;
-        seat.protections.warm_up();
-        let parts = Parts::<Linux> {
-            platform: Linux::new(clock),
-            shard,
-            ring: LinuxRing::new(ring, listeners, disk),
-            mesh: seat.mesh,
-            offload: seat.offload,
-            post: seat.post,
-            entrances,
-            gate: seat.gate,
-            protections: seat.protections,
-            handshakes: seat.handshakes,
-            connections_max: limits.connections_max.min(ringbolt_ring::descriptor_limit() as usize),
-            orders: seat.orders,
-            shared: seat.shared,
-            wait: seat.wait,
-            turns: seat.turns,
-            nats_connections_max: limits.nats_connections_max,
-            hello_timeout_nanos: limits.hello_timeout_nanos,
-            proofs_waiting_max: PROOFS_WAITING_MAX,
-            send_steps: limits.turn_steps as usize,
-            receive_buffer_bytes: limits.receive_buffer_bytes as usize,
-            capture,
-            traced_payload_bytes_max: seat.traced_payload_bytes_max,
-        };
-        Ok((ShardLoop::new(parts)?, memory))
-    });
-    match built {
-        Ok((shard_loop, memory)) => {
-            let _ = report.send((id, Ok(memory)));
-            drop(report);
-            shard_loop.run()
-        }
-        Err(error) => {
-            let _ = report.send((id, Err(error.to_string())));
-            Ok(0)
-        }
-    }
-}
-
-fn build_ring(limits: &Limits, huge_pages: bool) -> io::Result<Ring> {
-    let wanted = limits.connections_max as u32 + SLOTS_SPARE;
-    let slots = wanted.min(ringbolt_ring::descriptor_limit());
-    let (buffer_bytes, buffers) = (limits.receive_buffer_bytes, limits.receive_buffers);
-    let mut ring = Ring::new(RingConfig {
-        entries: limits.ring_entries,
-        completion_entries: limits.ring_entries * 8,
-        slots,
-        buffers: BufferRingConfig { buffer_bytes, buffers, favoured: Some(FAVOURED_BUFFERS), huge_pages },
-    })?;
-    ring.limit_receives(RECEIVE_BYTES_MAX.min(RECEIVE_BUFFERS_MAX * buffer_bytes as usize) as u32)?;
-    Ok(ring)
-}
-
-fn await_shards(reports: &mpsc::Receiver<Report>, count: usize, huge_pages: bool) -> Result<(), RunError> {
-    for _ in 0..count {
-        let gone = |_| RunError("a shard's thread ended before it served".to_owned());
-        let (id, result) = reports.recv().map_err(gone)?;
-        let (backing, locked) = result.map_err(|error| failed(&format!("shard {id}"), &error))?;
-        if huge_pages && backing == RegionBacking::Pages {
-            tracing::info!(
-                shard = id,
-                "no reserved huge pages: receive buffers lie in ordinary ones (sysctl vm.nr_hugepages)"
-            );
-        }
-        if !locked {
-            tracing::info!(shard = id, "receive buffers are not locked: raise the locked-memory limit");
-        }
-    }
-    Ok(())
 }
 
 fn identity(config: &Config, seeds: &Seeds, bound: &Bound) -> (Arc<Server>, ServerIdentity) {
@@ -441,16 +285,5 @@ impl Seeds {
 
     fn random(&self, number: usize) -> u64 {
         self.state.hash_one(number)
-    }
-}
-
-/// A shard that panics has a bug; the other shards must not go on without it.
-struct AbortOnPanic(ShardId);
-
-impl Drop for AbortOnPanic {
-    fn drop(&mut self) {
-        tracing::error!("shard {} panicked: the server ends", self.0);
-        log::flush();
-        std::process::abort();
     }
 }

@@ -1,7 +1,10 @@
 //! Support for the tests of all packages: test tiers, seeds, visible skips and third-party tools.
 
 pub mod released;
+mod seccomp;
 pub mod seeds;
+
+pub use seccomp::block_io_uring;
 
 use std::ffi::OsString;
 use std::fmt::Display;

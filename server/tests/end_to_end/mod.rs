@@ -12,6 +12,7 @@ mod dead_letters;
 mod durable_groups;
 mod help;
 mod hostile;
+mod hosts;
 mod idle;
 mod isolation;
 mod nats_async;

@@ -106,7 +106,7 @@ fn what_only_a_restart_could_make_safe_is_not_reloaded() {
     ] {
         let files = Authority::new();
         let (server, reload) = changing(&files, first);
-        reload(&server, next, "only by a restart");
+        reload(&server, next, "requires a restart");
     }
 }
 

@@ -52,7 +52,7 @@ impl Uring {
                 Err(error)
                     if error.kind() == io::ErrorKind::OutOfMemory && entries >> shift > ENTRIES_MIN =>
                 {
-                    shift += 1
+                    shift += 1;
                 }
                 built => break built?,
             }

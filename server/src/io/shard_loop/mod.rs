@@ -383,6 +383,7 @@ impl<P: Platform> ShardLoop<P> {
     #[inline(never)]
     fn tick(&mut self, now: Nanos) -> io::Result<()> {
         self.ticked_at = now;
+        self.ring.tick();
         self.read_wall_clock(now)?;
         self.handle(now, Event::Tick)?;
         self.overdue_openings(now)?;

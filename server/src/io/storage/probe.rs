@@ -3,10 +3,10 @@
 use super::blocking::{await_call, small_ring};
 use super::disk::Manner;
 use crate::config::allowed_cores;
+use crate::io::pinning::set_affinity;
 use ringbolt_ring::{FileCall, FileOutcome, FlushForm, Ring};
 use ringbolt_streams::BLOCK_BYTES;
 use rustix::fs::{OFlags, fcntl_setfl, major, minor};
-use rustix::thread::{CpuSet, sched_setaffinity};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -92,7 +92,7 @@ pub(super) fn choose(directory: &Path) -> io::Result<Manner> {
 /// A table of both forms as a shard on the first core has them, while no core, all others, or all are busy.
 pub fn measure(directory: &Path) -> io::Result<String> {
     let cores = allowed_cores();
-    pin(cores[0])?;
+    set_affinity(&cores[..1])?;
     let mut probe = Probe::new(directory, THOROUGH)?;
     probe.ring.pin_workers(cores[0])?;
     let mut table = format!("{:<34}{:<12}{:>8}{:>8}\n", "flush of 4 KiB", "busy cores", "p50 µs", "p99 µs");
@@ -108,22 +108,17 @@ pub fn measure(directory: &Path) -> io::Result<String> {
 fn while_busy<T>(cores: &[usize], work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     let is_done = AtomicBool::new(false);
     let spin = &|core| {
-        pin(core).map(|()| {
+        set_affinity(&[core]).map(|()| {
             while !is_done.load(Ordering::Relaxed) {
                 std::hint::spin_loop();
             }
         })
     };
     std::thread::scope(|scope| {
-        let spinners: Vec<_> = cores.iter().map(|&core| scope.spawn(move || spin(core))).collect();
+        let spawn = |&core| std::thread::Builder::new().spawn_scoped(scope, move || spin(core));
+        let spinners: Vec<_> = cores.iter().map(spawn).collect();
         let result = work();
         is_done.store(true, Ordering::Relaxed);
-        spinners.into_iter().try_for_each(|spinner| spinner.join().expect("it only spins")).and(result)
+        spinners.into_iter().try_for_each(|spinner| spinner?.join().expect("it only spins")).and(result)
     })
-}
-
-fn pin(core: usize) -> io::Result<()> {
-    let mut cores = CpuSet::new();
-    cores.set(core);
-    Ok(sched_setaffinity(None, &cores)?)
 }

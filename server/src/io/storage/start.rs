@@ -89,7 +89,7 @@ impl Share {
     /// To be called on the thread of the shard.
     pub fn start(self, shard: &mut Shard, ring: &mut Ring) -> io::Result<Disk> {
         if let Err(error) = ring.pin_workers(self.core) {
-            tracing::warn!("Streams: the kernel's workers cannot be kept on core {}: {error}", self.core);
+            tracing::warn!("Streams: cannot pin the disk workers to core {}: {error}", self.core);
         }
         shard.start_streams(Streams::new(
             self.settings,
@@ -104,7 +104,7 @@ impl Share {
 
 /// All volumes in order, at least one for each of so many shards; as many at a time.
 pub fn recover_all(directory: &Directory, shards: u16, mode: Mode) -> Result<Vec<Recovered>, String> {
-    let files = || Blocking::new(directory).map_err(|error| format!("io_uring: {error}"));
+    let files = || Blocking::new(directory).map_err(|error| format!("cannot set up disk I/O: {error}"));
     let mut own = files()?;
     let roots = Mutex::new(ringbolt_streams::open(&mut own, shards, secret())?);
     let work = |mut files: Blocking| -> Result<Vec<Recovered>, String> {
@@ -112,9 +112,10 @@ pub fn recover_all(directory: &Directory, shards: u16, mode: Mode) -> Result<Vec
         roots.map(|root| ringbolt_streams::recover(&mut files, root, Sizes::default(), mode)).collect()
     };
     std::thread::scope(|scope| {
-        // Without room for one more ring, the others do the work.
+        // If a thread or a ring cannot be created, the others do its work.
+        let help = move || files().map_or(Ok(Vec::new()), work);
         let others: Vec<_> =
-            (1..shards).map(|_| scope.spawn(|| files().map_or(Ok(Vec::new()), work))).collect();
+            (1..shards).flat_map(|_| std::thread::Builder::new().spawn_scoped(scope, help)).collect();
         let mut volumes = work(own)?;
         for other in others {
             volumes.extend(other.join().map_err(|_| "the recovery panicked")??);

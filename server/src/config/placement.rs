@@ -1,0 +1,113 @@
+//! How many shards run, on which cores, and with which I/O backend.
+
+use super::resources::Resources;
+use ringbolt_ring::Backend;
+use ringbolt_shard::limits::SHARDS_MAX;
+
+/// By default a shard is added only if the host has this much memory for it.
+const MEMORY_BYTES_PER_SHARD: usize = 64 << 20;
+/// Submission entries of a shard's ring, and the locked memory that the shard then needs. Of that memory,
+/// 216 KiB belong to the executor. A turn that needs more entries submits in several calls.
+const FULL_RING: (u32, u64) = (1024, 432 << 10);
+const SMALL_RING: (u32, u64) = (256, 280 << 10);
+/// glommio refuses to start below this limit.
+const MEMLOCK_BYTES_MIN: u64 = 512 << 10;
+
+/// What the settings and the host decide about the shards' threads, apart from their cores.
+#[derive(Clone, Debug, Default)]
+pub struct Placement {
+    /// `None`: io_uring if it is available.
+    pub io: Option<Backend>,
+    /// The `cores` setting was given, so shards never release their pins.
+    pub is_fixed: bool,
+    /// The host limit that made the default shard count lower than the number of allowed cores.
+    pub limited_by: Option<String>,
+}
+
+impl Resources {
+    /// The default shard count and the limit that lowered it, if any.
+    pub(super) fn default_shards(&self, uses_uring: impl FnOnce() -> bool) -> (usize, Option<String>) {
+        let mut least = (self.cores.len().min(SHARDS_MAX), None);
+        let mut lower = |shards: usize, limit: String| {
+            if shards.max(1) < least.0 {
+                least = (shards.max(1), Some(limit));
+            }
+        };
+        if let Some(cpus) = self.cpu_quota {
+            lower(cpus.ceil() as usize, format!("the cgroup's quota of {cpus} CPUs"));
+        }
+        let memory = self.memory_limit.unwrap_or(usize::MAX).min(self.machine_memory);
+        lower(memory / MEMORY_BYTES_PER_SHARD, format!("{} MiB of memory", memory >> 20));
+        let rings = self.rings_that_fit(SMALL_RING);
+        if rings < self.cores.len() && self.memlock_bytes >= MEMLOCK_BYTES_MIN && uses_uring() {
+            let limit = self.memlock_bytes >> 10;
+            lower(rings, format!("RLIMIT_MEMLOCK of {limit} KiB (`ulimit -l`, LimitMEMLOCK=)"));
+        }
+        least
+    }
+
+    pub(super) fn ring_entries(&self, shards: usize) -> u32 {
+        if shards <= self.rings_that_fit(FULL_RING) { FULL_RING.0 } else { SMALL_RING.0 }
+    }
+
+    /// The lowest RLIMIT_MEMLOCK with which this many shards can use io_uring.
+    pub fn memlock_bytes_needed(&self, shards: usize) -> u64 {
+        MEMLOCK_BYTES_MIN.max(if self.rings_are_charged { shards as u64 * SMALL_RING.1 } else { 0 })
+    }
+
+    /// The limit is per user, so a quarter is left for other processes such as the load generator.
+    fn rings_that_fit(&self, (_, bytes): (u32, u64)) -> usize {
+        if self.rings_are_charged { (self.memlock_bytes / 4 * 3 / bytes) as usize } else { usize::MAX }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn host(cores: usize) -> Resources {
+        Resources {
+            cores: (0..cores).collect(),
+            cpu_quota: None,
+            memory_limit: None,
+            machine_memory: 64 << 30,
+            memlock_bytes: 8 << 20,
+            rings_are_charged: false,
+        }
+    }
+
+    #[test]
+    fn the_default_shard_count_follows_the_tightest_limit() {
+        for (host, shards, limit) in [
+            (host(64), 64, None),
+            (host(256), 128, None),
+            (
+                Resources { cpu_quota: Some(2.0), memory_limit: Some(256 << 20), ..host(64) },
+                2,
+                Some("2 CPUs"),
+            ),
+            (Resources { cpu_quota: Some(0.1), ..host(64) }, 1, Some("0.1 CPUs")),
+            (Resources { cpu_quota: Some(8.0), ..host(4) }, 4, None),
+            (Resources { memory_limit: Some(256 << 20), ..host(64) }, 4, Some("256 MiB")),
+            (Resources { memory_limit: Some(48 << 20), ..host(64) }, 1, Some("48 MiB")),
+            (Resources { rings_are_charged: true, ..host(64) }, 21, Some("RLIMIT_MEMLOCK")),
+            (Resources { rings_are_charged: true, memlock_bytes: 64 << 10, ..host(64) }, 64, None),
+        ] {
+            let (count, named) = host.default_shards(|| true);
+            assert_eq!((count, named.is_some()), (shards, limit.is_some()), "{host:?}");
+            assert!(named.unwrap_or_default().contains(limit.unwrap_or_default()), "{host:?}");
+        }
+        assert_eq!(Resources { rings_are_charged: true, ..host(64) }.default_shards(|| false), (64, None));
+    }
+
+    #[test]
+    fn twenty_shards_fit_the_default_memlock_limit_with_smaller_rings() {
+        let charged = Resources { rings_are_charged: true, ..host(20) };
+        assert_eq!(charged.default_shards(|| true), (20, None));
+        assert_eq!(
+            [charged.ring_entries(20), charged.ring_entries(8), host(20).ring_entries(20)],
+            [256, 1024, 1024]
+        );
+        assert!(charged.memlock_bytes_needed(20) < charged.memlock_bytes);
+    }
+}
