@@ -2,6 +2,7 @@
 
 mod circles;
 mod documents;
+mod layers;
 mod modules;
 mod reference_pages;
 mod seeds;
