@@ -225,6 +225,14 @@ pub struct Message<'a> {
     pub publication: &'a Publication<'a>,
 }
 
+impl Message<'_> {
+    /// See [`Marks::permission_subject`].
+    #[inline]
+    pub fn permission_subject(&self) -> &str {
+        self.publication.marks.permission_subject.unwrap_or(self.subject)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -501,9 +501,7 @@ impl Delivery {
         if receiver.watch.is_some() && declines(receiver, subscription, message, self.own) {
             return false;
         }
-        if subscription.is_dear()
-            && !subscription.passes(publication.marks.permission_subject.unwrap_or(message.subject), turn)
-        {
+        if subscription.is_dear() && !subscription.passes(message.permission_subject(), turn) {
             return false;
         }
         let payload_bytes = publication.payload.bytes().len();
@@ -556,6 +554,5 @@ impl Delivery {
 /// Out of line: what it takes of a message would be fetched for every delivery.
 #[inline(never)]
 fn declines(receiver: &Receiver, subscription: &Subscription, message: &Message<'_>, own: ShardId) -> bool {
-    let subject = message.publication.marks.permission_subject.unwrap_or(message.subject);
-    receiver.declines(subscription, subject, (message.publication.publisher, own))
+    receiver.declines(subscription, message.permission_subject(), (message.publication.publisher, own))
 }
