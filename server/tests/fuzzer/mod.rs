@@ -11,6 +11,7 @@ mod native_words;
 mod nats_words;
 mod round;
 mod settings;
+mod streams;
 mod words;
 
 use ringbolt_testkit::seeds;

@@ -5,7 +5,7 @@ use ringbolt_protocol::command::{Compression, Flags, Priority, Publish, SubjectR
 use ringbolt_protocol::limits::FRAME_BODY_BYTES_CEILING;
 use ringbolt_protocol::native::batch::{BatchWriter, Messages};
 use ringbolt_protocol::native::control::{
-    Close, CloseCode, Control, Hello, Intern, Ping, Pong, SlowConsumer, Subscribe, Unsubscribe,
+    Close, CloseCode, Control, Hello, Intern, Ping, Pong, SlowConsumer, Stream, Subscribe, Unsubscribe,
     encode_control,
 };
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
@@ -52,6 +52,16 @@ impl NativeWords {
         let (correlation_id, id) = (u64::from(random.below(5)), random.below(40));
         let pattern = pattern(random, self.manner);
         let said = match random.below(40) {
+            _ if self.manner.streams && once_in(random, 4) => {
+                let body = &super::streams::native_request(random, self.manner, id, self.replies.last());
+                let (pattern, slow_consumer) = (&subject(random, self.manner), pick(random, POLICIES));
+                let inbox = Subscribe { correlation_id, id, pattern, queue_group: None, slow_consumer };
+                [
+                    control(&Control::Subscribe(inbox)),
+                    control(&Control::Stream(Stream { correlation_id, body })),
+                ]
+                .concat()
+            }
             0..8 => control(&Control::Subscribe(Subscribe {
                 correlation_id,
                 id,

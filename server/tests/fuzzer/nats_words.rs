@@ -54,6 +54,9 @@ impl NatsWords {
 
     pub fn next(&mut self, random: &mut Random) -> Vec<u8> {
         let said = match random.below(40) {
+            _ if self.manner.streams && once_in(random, 4) => {
+                super::streams::nats_request(random, self.manner)
+            }
             0..8 => self.subscribe(random),
             8..13 => unsubscribe(random),
             13..22 => self.publish(random, false),

@@ -36,6 +36,7 @@ struct Kind {
     users: bool,
     /// Whether clients may subscribe to everything, what the honest say included.
     reach: bool,
+    streams: bool,
     memory_bytes_max: u64,
 }
 
@@ -49,11 +50,17 @@ impl Drop for Over<'_> {
 }
 
 fn write_settings(kind: Kind, path: &Path, random: &mut Random) -> u64 {
-    let (text, memory) = if kind.users {
-        (settings::nats(random), kind.memory_bytes_max)
+    let (mut text, memory) = if kind.users {
+        (settings::nats(random, kind.streams), kind.memory_bytes_max)
     } else {
         settings::ringbolt(&mut Random::new(kind.seed), random)
     };
+    let store = path.with_file_name("store").display().to_string();
+    match (kind.streams, kind.users) {
+        (true, true) => text += &format!("jetstream {{ store_dir: {store:?} }}\n"),
+        (true, false) => text += &format!("streams_directory = {store:?}\n"),
+        (false, _) => {}
+    }
     // Whole: it may be read at this moment.
     let new = path.with_extension("new");
     std::fs::write(&new, text).expect("writes");
@@ -69,9 +76,10 @@ pub fn play(seed: u64) {
         (false, true) => "some hear all",
         (false, false) => "without accounts",
     };
-    println!("RINGBOLT_SEED={seed}: {mode}");
+    let streams = seed.is_multiple_of(2);
+    println!("RINGBOLT_SEED={seed}: {mode}, streams: {streams}");
     // The file of nats-server has no key for it: the default is more than clients make it keep here.
-    let mut kind = Kind { seed, users, reach: reach && !users, memory_bytes_max: 1 << 30 };
+    let mut kind = Kind { seed, users, reach: reach && !users, streams, memory_bytes_max: 1 << 30 };
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("settings");
     kind.memory_bytes_max = write_settings(kind, &file, &mut random);
@@ -108,10 +116,16 @@ pub fn play(seed: u64) {
         server.metric("ringbolt_dead_letters_total"),
         server.status_bytes("VmHWM") >> 20,
     );
+    if streams {
+        super::streams::assert_used(&server);
+    }
     let most = kind.memory_bytes_max + OTHER_BYTES;
     assert!(taken < most, "keeps {} MiB of {}", taken >> 20, most >> 20);
     server.signal("TERM");
     assert_eq!(server.await_exit().code(), Some(0), "it stops in order");
+    if streams {
+        super::streams::check_store(&file.with_file_name(if users { "store/jetstream" } else { "store" }));
+    }
 }
 
 /// The honest talk while others say what they like. Returns the longest that an exchange took.
@@ -127,7 +141,8 @@ fn converse(kind: Kind, server: &Server, honest: &mut Honest, file: &Path) -> Du
                 let native = !kind.users && once_in(&mut random, 2);
                 let address = if native { &server.native } else { &server.nats };
                 let begin = |random: &mut Random| {
-                    let manner = Manner { reach: kind.reach, rude: once_in(random, 2) };
+                    let manner =
+                        Manner { reach: kind.reach, rude: once_in(random, 2), streams: kind.streams };
                     if native {
                         Words::Native(NativeWords::new(manner))
                     } else {

@@ -46,7 +46,7 @@ pub fn ringbolt(fixed: &mut Random, random: &mut Random) -> (String, u64) {
 }
 
 /// A file for `nats -c`, with an account for the honest and others, of which one or two are there.
-pub fn nats(random: &mut Random) -> String {
+pub fn nats(random: &mut Random, streams: bool) -> String {
     let deny = pick(
         random,
         &["", "permissions: {publish: {deny: \"a.>\"}}", "permissions: {subscribe: [\"a.>\", \"b w\"]}"],
@@ -60,11 +60,12 @@ pub fn nats(random: &mut Random) -> String {
                        {service: {account: A, subject: \"b.a\"}}] }"
     };
     let payload = pick(random, &[300, 5000, 70_000]);
+    let streams = if streams { "jetstream: enabled" } else { "" };
     format!(
         "max_payload: {payload}\nmax_subscriptions: {}\nping_interval: \"{}\"\nwrite_deadline: \"1s\"\n\
          accounts {{\n\
          HONEST {{ users: [{{user: honest, password: honest}}] }}\n\
-         A {{ users: [{{user: a, password: a, {deny}}}, {{user: c, password: c, {reply}}}]\n\
+         A {{ users: [{{user: a, password: a, {deny}}}, {{user: c, password: c, {reply}}}]\n{streams}\n\
          exports: [{{stream: \"a.>\"}}, {{service: \"b.a\"}}] }}\n{second}\n}}\n",
         pick(random, &[5, 60_000]),
         pick(random, &["2s", "30s"]),

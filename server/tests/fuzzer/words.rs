@@ -51,6 +51,8 @@ pub struct Manner {
     pub reach: bool,
     /// Whether it says what ends its connection or is refused.
     pub rude: bool,
+    /// Whether the client also uses streams.
+    pub streams: bool,
 }
 
 pub fn pick<T: Copy>(random: &mut Random, from: &[T]) -> T {

@@ -13,6 +13,7 @@ mod memory;
 pub mod nats;
 mod readers;
 mod siege;
+mod streams;
 mod tls;
 mod victim;
 mod websocket;
