@@ -4,9 +4,10 @@ use crate::core::Core;
 use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_protocol::native::encode;
-use ringbolt_shard::ConnectionId;
 use ringbolt_shard::access::{Access, Credential, Permissions, Rule, Rules, User};
 use ringbolt_shard::metrics::Counter;
+use ringbolt_shard::{ConnectionId, Event, Nanos, StreamsEvent};
+use ringbolt_streams::{AccountLimits, Settings, sim};
 
 /// One round of a case is what is said again and again.
 pub struct Case {
@@ -33,6 +34,7 @@ pub const CASES: &[(&str, Make)] = &[
     ("nats request, 64 B", || request(Core::new())),
     ("nats queue group of 8, one subject, 16 B", queue_group),
     ("nats acknowledging group of 4, 64 B", acknowledging_group),
+    ("nats publish to a memory stream, 128 B", stream_publish),
     ("nats to another shard, 128 B", || sending(nats_pair())),
     ("nats from another shard, 128 B", || receiving(nats_pair())),
     ("native 1 to 1, one subject, 16 B", || native(Core::new(), 1, 64, 16)),
@@ -207,6 +209,40 @@ fn acknowledge(mut heard: &[u8], payload_bytes: usize, answer: &mut Vec<u8>) {
         answer.extend_from_slice(b" 4\r\n+ACK\r\n");
         heard = &heard[end + payload_bytes..];
     }
+}
+
+/// Each message is routed, stored and acknowledged, and displaces the oldest message of the stream.
+fn stream_publish() -> Case {
+    const MESSAGES: u64 = 64;
+    const CONFIG: &str = r#"{"name":"S","subjects":["orders.*"],"storage":"memory","max_msgs":128}"#;
+    fn exchange(
+        core: &mut Core,
+        client: ConnectionId,
+        input: &[u8],
+        mut hear: impl FnMut(ConnectionId, &[u8]),
+    ) {
+        core.say(client, input);
+        while core.shard.streams_due().is_some_and(|due| due <= Nanos(1)) {
+            core.handle(Event::Streams(StreamsEvent::Turn));
+            // A memory stream does not wait for the upkeep of its volume.
+            core.effects.disk.clear();
+            core.send(&mut hear);
+        }
+    }
+    let mut access = Access::default();
+    access.allow_streams(0, Some(AccountLimits::NONE));
+    let mut core = Core::of(0, 1, &access);
+    let settings = Settings { memory_bytes_max: 1 << 28, ..Settings::default() };
+    core.shard
+        .start_streams(sim::start(&mut sim::Disk::default(), &settings, 1, 1).expect("a store").remove(0));
+    let client = core.connect_nats(0, "SUB _INBOX.a.* 1\r\n");
+    let create = format!("PUB $JS.API.STREAM.CREATE.S _INBOX.a.0 {}\r\n{CONFIG}\r\n", CONFIG.len());
+    exchange(&mut core, client, create.as_bytes(), |_, _| {});
+    let (input, mut acks) = (publishes(MESSAGES, |n| format!("orders.eu _INBOX.a.{n}"), 128), Vec::new());
+    exchange(&mut core, client, &input, |_, bytes| acks.extend_from_slice(bytes));
+    assert!(acks.ends_with(format!("\"seq\":{MESSAGES}}}\r\n").as_bytes()), "the stream stores the messages");
+    let round = Box::new(move |core: &mut Core| exchange(core, client, &input, |_, _| {}));
+    Case { core, round, messages: MESSAGES, counter: Counter::MessagesOut }
 }
 
 /// Two shards, the first with a publisher and what it says, the second with a subscriber.

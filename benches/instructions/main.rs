@@ -108,7 +108,9 @@ fn print_files(name: &str) {
     let (few, many) = (run(WARM_UP_ROUNDS), run(WARM_UP_ROUNDS + rounds));
     let mut by_file: BTreeMap<&str, u64> = BTreeMap::new();
     for (path, &count) in &many {
-        let ours = ["server/shard/src/", "protocol/src/"].iter().find_map(|folder| path.find(folder));
+        let ours = ["server/shard/src/", "server/streams/src/", "protocol/src/"]
+            .iter()
+            .find_map(|folder| path.find(folder));
         let file = ours.map_or("others", |start| &path[start..]);
         let before = few.get(path).copied().unwrap_or(0);
         *by_file.entry(file).or_default() += count - before.min(count);

@@ -10,7 +10,7 @@ use ringbolt_shard::{ConnectionId, Dialect, Effects, Event, Nanos, Opening, Serv
 /// A shard and what its caller keeps from event to event.
 pub struct Core {
     pub shard: Shard,
-    effects: Effects,
+    pub effects: Effects,
     segments: Vec<Segment>,
     /// There are batches for another shard.
     has_batches: bool,
@@ -133,7 +133,7 @@ impl Core {
     }
 
     /// Takes what outboxes have, until none has more.
-    fn send(&mut self, mut hear: impl FnMut(ConnectionId, &[u8])) {
+    pub fn send(&mut self, mut hear: impl FnMut(ConnectionId, &[u8])) {
         let mut ready = std::mem::take(&mut self.effects.send);
         for id in ready.drain(..) {
             self.shard.take_segments(Nanos(1), id, &mut self.segments);
@@ -146,7 +146,7 @@ impl Core {
         self.effects.send = ready;
     }
 
-    fn handle(&mut self, event: Event<'_>) {
+    pub fn handle(&mut self, event: Event<'_>) {
         self.shard.handle(Nanos(1), event, &mut self.effects);
         self.has_batches |= !self.effects.mesh.is_empty();
         self.effects.mesh.clear();

@@ -4,6 +4,9 @@
 //! operations, and acts through a [`Host`]. Every change of a stream is ordered, made durable, applied, and
 //! only then acknowledged. See `docs/guides/streams.md` and `docs/reference/storage-format.md`.
 
+#[doc(hidden)]
+pub mod sim;
+
 mod agenda;
 mod api;
 mod budget;

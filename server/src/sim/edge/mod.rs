@@ -17,10 +17,13 @@ use crate::io::platform::WorkKind;
 use crate::io::post;
 use crate::io::tls::Protections;
 use crate::io::{Changed, Entrance, Listening, Orders, Parts, ShardLoop, Step, Wrap};
+use ringbolt_ring::{Completion, FileOutcome};
 use ringbolt_shard::access::{Access, Verdict, Verification};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{Dialect, Nanos, ServerIdentity, ShardId, Transport, TurnLength};
+use ringbolt_streams::sim::Disk;
+use ringbolt_streams::{Done, Files, Operation, Settings};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -77,13 +80,13 @@ pub struct Server {
     sabotage: Rc<Cell<Option<Sabotage>>>,
 }
 
-fn identity(seed: u64) -> ServerIdentity {
+fn identity(seed: u64, unix_epoch_nanos: u64) -> ServerIdentity {
     ServerIdentity {
         server_id: "0".to_owned(),
         server_name: "simulated".to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         reply_key: [seed ^ 1, seed ^ 2, 3, 4],
-        unix_epoch_nanos: 0,
+        unix_epoch_nanos,
         nats: None,
         websocket: None,
     }
@@ -91,26 +94,44 @@ fn identity(seed: u64) -> ServerIdentity {
 
 impl Server {
     pub fn new(shape: &Shape) -> Server {
-        Server::with_captures(shape, None, |_| None)
+        Server::build(shape, 0, None, |_| None)
+    }
+
+    /// Starts a server with streams on the store in `disk`, at the given wall-clock time. The caller keeps
+    /// the disk and passes it to [`Server::complete_disk_operation`] and [`Server::kill`].
+    pub fn with_streams(
+        shape: &Shape,
+        settings: &Settings,
+        disk: &mut Disk,
+        unix_nanos: u64,
+    ) -> Result<Server, String> {
+        let engines = ringbolt_streams::sim::start(disk, settings, shape.limits.shards as u16, shape.seed)?;
+        let mut server = Server::build(shape, unix_nanos, None, |_| None);
+        for (shard_loop, engine) in server.seats.iter_mut().flat_map(|seat| &mut seat.shard_loop).zip(engines)
+        {
+            shard_loop.shard_mut().start_streams(engine);
+        }
+        Ok(server)
     }
 
     /// Connections have layers between them and the shards.
     pub fn layered(shape: &Shape, wrap: Wrap) -> Server {
-        Server::with_captures(shape, Some(wrap), |_| None)
+        Server::build(shape, 0, Some(wrap), |_| None)
     }
 
     /// Shards that record themselves to files in memory.
     pub fn captured(shape: &Shape, payloads: Payloads, bytes_max: u64) -> (Server, Vec<File>) {
         let files: Vec<File> = (0..shape.limits.shards).map(|_| File::default()).collect();
-        let server = Server::with_captures(shape, None, |header| {
+        let server = Server::build(shape, 0, None, |header| {
             let file = files[usize::from(header.shard)].clone();
             Some(Box::new(Recorder::new(Header { payloads, ..header }, bytes_max, Box::new(file))))
         });
         (server, files)
     }
 
-    fn with_captures(
+    fn build(
         shape: &Shape,
+        unix_epoch_nanos: u64,
         wrap: Option<Wrap>,
         capture: impl Fn(Header) -> Option<Box<Recorder>>,
     ) -> Server {
@@ -126,11 +147,11 @@ impl Server {
         let buffer_bytes = limits.receive_buffer_bytes as usize;
         let kernel = || Kernel::new(*slots, LISTENERS.len(), limits.receive_buffers, buffer_bytes);
         let kernels = (0..limits.shards).map(|_| kernel()).collect();
-        let network = Network { now: Nanos(1), kernels, ..Network::default() };
+        let network = Network { now: Nanos(1), unix_epoch_nanos, kernels, ..Network::default() };
         let network = Rc::new(RefCell::new(network));
         let sabotage = Rc::new(Cell::new(None));
         let orders = Arc::new(Orders::default());
-        let identity = identity(*seed);
+        let identity = identity(*seed, unix_epoch_nanos);
         let seats = ends.into_iter().enumerate().map(|(id, ends)| {
             let offload = SimOffload::default();
             let header = Header {
@@ -223,7 +244,7 @@ impl Server {
         if rung {
             bell.silence();
             let kernel = &mut self.network.borrow_mut().kernels[shard];
-            kernel.completions.push_back(ringbolt_ring::Completion::Doorbell);
+            kernel.completions.push_back(Completion::Doorbell);
         }
         rung
     }
@@ -235,6 +256,29 @@ impl Server {
 
     pub fn take(&mut self, shard: usize, taken: Move, whim: Whim) {
         self.network.borrow_mut().take(shard, taken, whim);
+    }
+
+    /// The number of disk operations that a shard has in flight.
+    pub fn disk_operations(&self, shard: usize) -> usize {
+        self.network.borrow().kernels[shard].disk_operations.len()
+    }
+
+    /// Performs one of a shard's disk operations and queues its completion.
+    pub fn complete_disk_operation(&mut self, shard: usize, index: usize, disk: &mut Disk) {
+        let kernel = &mut self.network.borrow_mut().kernels[shard];
+        let Operation { tag, file, action } = kernel.disk_operations.remove(index);
+        kernel.disk_results.push_back(Done { tag, result: disk.run(file, action) });
+        kernel.completions.push_back(Completion::File { ticket: 0, outcome: FileOutcome::Done(Vec::new()) });
+    }
+
+    /// Ends the process. Writes in flight reach the disk unsynced, where [`Disk::lose_power`] can lose them.
+    pub fn kill(self, disk: &mut Disk) {
+        for kernel in &mut self.network.borrow_mut().kernels {
+            kernel
+                .disk_operations
+                .drain(..)
+                .for_each(|operation| disk.cut_off(operation.file, operation.action));
+        }
     }
 
     /// One proof of a shard's and of that kind is decided. Returns whether there was one.

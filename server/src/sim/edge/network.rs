@@ -106,6 +106,9 @@ pub struct Kernel {
     /// As many had been asked for when the last send was.
     receives_before_send: u64,
     pub(super) completions: VecDeque<Completion<Buffer>>,
+    /// Disk operations in flight, and the results for the file completions in `completions`, in order.
+    pub(super) disk_operations: Vec<ringbolt_streams::Operation>,
+    pub(super) disk_results: VecDeque<ringbolt_streams::Done>,
     pub(super) buffers: u16,
     pub(super) buffers_free: u16,
     pub(super) buffers_usable: u16,
@@ -128,6 +131,8 @@ impl Kernel {
             receives: 0,
             receives_before_send: 0,
             completions: VecDeque::new(),
+            disk_operations: Vec::new(),
+            disk_results: VecDeque::new(),
             buffers,
             buffers_free: buffers,
             buffers_usable: buffers,

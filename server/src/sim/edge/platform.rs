@@ -72,12 +72,13 @@ impl Ring for SimRing {
         self.kernel().completions.pop_front()
     }
 
-    fn begin_disk(&mut self, _: Operation) -> io::Result<()> {
-        unreachable!("shards behind this edge have no streams")
+    fn begin_disk(&mut self, operation: Operation) -> io::Result<()> {
+        self.kernel().disk_operations.push(operation);
+        Ok(())
     }
 
     fn advance_disk(&mut self, _: u32, _: FileOutcome) -> io::Result<Option<Done>> {
-        unreachable!("no call was made")
+        Ok(self.kernel().disk_results.pop_front())
     }
 
     fn bytes<'b>(&'b self, buffer: &'b Buffer) -> &'b [u8] {

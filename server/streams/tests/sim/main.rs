@@ -4,8 +4,6 @@
 
 mod bounds;
 mod client;
-mod dice;
-mod disk;
 mod model;
 mod random;
 mod reports;

@@ -3,9 +3,9 @@
 //! same from a crash at rest.
 
 use crate::client::{consumer_config, stream_config};
-use crate::disk::Fault;
 use crate::model::{Command, Kind, Model};
 use crate::world::{MILLISECOND, SECOND, World};
+use ringbolt_streams::sim::Fault;
 use ringbolt_streams::{FileKind, Mode, SyncPolicy};
 use ringbolt_testkit::seeds;
 use serde_json::{Value, json};

@@ -1,9 +1,9 @@
 //! Bugs reported against nats-server, named by their issue numbers there.
 
 use crate::client::{consumer_config, stream_config};
-use crate::disk::Fault;
 use crate::schedules::at_every_step;
 use crate::world::{MILLISECOND, SECOND, World};
+use ringbolt_streams::sim::Fault;
 use ringbolt_streams::{FileKind, FileName, Mode, Reach, Sizes};
 use serde_json::json;
 

@@ -1,8 +1,8 @@
 //! The shortest known sequences of events that break a write-ahead log.
 
 use crate::client::stream_config;
-use crate::disk::{Fault, SECTOR};
 use crate::world::{MILLISECOND, SECOND, World};
+use ringbolt_streams::sim::{Fault, SECTOR};
 use ringbolt_streams::{AccountLimits, FileKind, Incident, Mode, Sizes, SyncPolicy};
 use serde_json::{Value, json};
 

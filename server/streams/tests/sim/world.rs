@@ -1,8 +1,8 @@
 //! Shards that are started, take steps in any order, and end in any way.
 
-use crate::dice::Dice;
-use crate::disk::Disk;
 use ringbolt_protocol::subject::{Pattern, Subject};
+use ringbolt_streams::sim::Dice;
+use ringbolt_streams::sim::Disk;
 use ringbolt_streams::{
     AccountLimits, Address, Asker, Clock, Done, Files, Gauges, Host, Incident, Incoming, Mode, Operation,
     Outgoing, Reach, Recovered, Settings, Sizes, StreamId, Streams,

@@ -17,6 +17,7 @@ mod offload;
 mod opening;
 mod oracle;
 mod run;
+mod streams;
 mod tempo;
 mod turns;
 

@@ -1,12 +1,12 @@
-//! A disk that keeps what was synced, and of the rest any sectors and directory entries.
+//! An in-memory disk. A power loss keeps synced data and a random part of the other sectors and file names.
 
-use crate::dice::Dice;
-use ringbolt_streams::{Action, BLOCK_BYTES, Failure, FileKind, FileName, Files};
+use super::dice::Dice;
+use crate::store::disk::{Action, BLOCK_BYTES, Failure, FileKind, FileName, Files};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const SECTOR: usize = 512;
 
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct File {
     pub seen: Vec<u8>,
     durable: Vec<u8>,
@@ -31,7 +31,7 @@ pub enum Fault {
     Busy,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Disk {
     pub files: BTreeMap<FileName, File>,
     /// Since the directory was synced: what each name that has changed stood for before.

@@ -1,8 +1,8 @@
-//! Chance from a seed.
+//! Seeded random choices.
 
 use twox_hash::XxHash3_64;
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Dice(pub u64);
 
 impl Dice {

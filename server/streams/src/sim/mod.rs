@@ -1,0 +1,25 @@
+//! Storage for simulators and benchmarks. This module is not part of the supported API.
+
+mod dice;
+mod disk;
+
+pub use dice::Dice;
+pub use disk::{Disk, Fault, File, SECTOR};
+
+use crate::engine::Streams;
+use crate::settings::Settings;
+use crate::store::recovery::{Mode, Recovered, recover};
+use crate::store::root::open;
+
+/// Recovers or creates the store on `disk`, and returns the engine of each shard.
+pub fn start(disk: &mut Disk, settings: &Settings, shards: u16, seed: u64) -> Result<Vec<Streams>, String> {
+    let roots = open(disk, shards, seed)?.into_iter();
+    let mut volumes: Vec<Recovered> =
+        roots.map(|root| recover(disk, root, settings.sizes, Mode::Serve)).collect::<Result<_, _>>()?;
+    let listings: Vec<_> = volumes.iter().flat_map(Recovered::listings).collect();
+    let engine = |shard: u16| {
+        let own = volumes.extract_if(.., |volume| volume.volume() % shards == shard).collect();
+        Streams::new(settings.clone(), (shard, shards), seed ^ u64::from(shard), own, listings.clone())
+    };
+    Ok((0..shards).map(engine).collect())
+}
