@@ -14,6 +14,19 @@ help_for() {
     esac
 }
 
+# The man page is generated from the help texts.
+print_man_page() {
+    local name
+    printf '%s\n' '.TH RINGBOLT-TUNE 1' '.SH NAME' 'ringbolt\-tune \- reversible host tuning for ringbolt'
+    for name in description show plan apply revert verify explain irq; do
+        printf '.SH %s\n' "${name^^}"
+        # An indented line with two columns becomes a tagged paragraph.
+        help_for "$name" | sed -E 's/-/\\-/g; s/→/\\(->/g; s/…/.../g; s/ +\(root\)$/ (needs root)/
+            s/^$/.PP/; s/^(ringbolt|KEY )/.PP\n&/; s/^  (([^ ]+ )+) +/.TP\n.B \1\n/'
+    done
+    printf '%s\n' '.SH SEE ALSO' '.BR ringbolt\-server (1),' '.BR ringbolt\-loadgen (1)'
+}
+
 help_all() {
     cat <<'END'
 ringbolt-tune: host settings for a ringbolt server, every one of them explained and reversible.
@@ -25,6 +38,8 @@ ringbolt-tune: host settings for a ringbolt server, every one of them explained 
   ringbolt-tune verify PROFILE              whether the host has what the profile wants
   ringbolt-tune explain KEY                 why, risk and source of a value, also of those not shipped
   ringbolt-tune irq plan|apply|revert       a network card's interrupts and queues               (root)
+  ringbolt-tune completions bash|zsh|fish   print a shell completion script
+  ringbolt-tune man                         print the man page
 
 PROFILE is latency, throughput or development, or the path of a file of your own.
 Every command answers --help.

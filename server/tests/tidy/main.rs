@@ -4,6 +4,7 @@ mod circles;
 mod documents;
 mod layers;
 mod modules;
+mod packages;
 mod reference_pages;
 mod seeds;
 mod source;

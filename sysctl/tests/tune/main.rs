@@ -4,6 +4,7 @@
 mod choices;
 mod fake;
 mod host;
+mod installed;
 mod interrupts;
 mod journal;
 mod output;

@@ -1,0 +1,57 @@
+//! The crates can be packaged. `deploy/check-install` also installs and runs them.
+
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+fn cargo(arguments: &[&str]) -> String {
+    let mut cargo = Command::new(env!("CARGO"));
+    let output = cargo.args(arguments).current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("cargo runs");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("UTF-8")
+}
+
+fn published_packages() -> Vec<Value> {
+    let metadata = cargo(&["metadata", "--no-deps", "--format-version=1"]);
+    let metadata: Value = serde_json::from_str(&metadata).expect("JSON");
+    let mut packages = metadata["packages"].as_array().expect("packages").clone();
+    packages.retain(|package| package["publish"].is_null());
+    for program in ["ringbolt-server", "ringbolt-loadgen", "ringbolt-tune"] {
+        assert!(packages.iter().any(|package| package["name"] == program), "{program} is not publishable");
+    }
+    packages
+}
+
+#[test]
+fn path_dependencies_have_versions_and_are_published() {
+    let packages = published_packages();
+    for dependency in packages.iter().flat_map(|package| package["dependencies"].as_array()).flatten() {
+        if dependency["path"].is_string() && dependency["kind"] != "dev" {
+            assert_eq!(dependency["req"], concat!("^", env!("CARGO_PKG_VERSION")), "{dependency}");
+            assert!(packages.iter().any(|package| package["name"] == dependency["name"]), "{dependency}");
+        }
+    }
+}
+
+#[test]
+fn packages_contain_the_licences_and_every_embedded_file() {
+    for package in published_packages() {
+        let manifest = package["manifest_path"].as_str().expect("a path");
+        let list = cargo(&["package", "--list", "--frozen", "--allow-dirty", "--manifest-path", manifest]);
+        for name in ["LICENSE-APACHE", "LICENSE-MIT", "README.md"] {
+            assert!(list.lines().any(|line| line == name), "{manifest} lacks {name}");
+        }
+        let resolve = |name| Path::new(manifest).with_file_name(name).canonicalize().ok();
+        let files: Vec<PathBuf> = list.lines().filter_map(resolve).collect();
+        for source in files.iter().filter(|file| file.extension().is_some_and(|end| end == "rs")) {
+            let text = std::fs::read_to_string(source).expect("a source file");
+            // Doctests of the manual come last in a file, and may read the rest of the repository.
+            let text = text.split("#[cfg(doctest)]").next().unwrap_or_default();
+            let macros = ["include!(\"", "include_str!(\"", "include_bytes!(\""];
+            for rest in macros.iter().flat_map(|start| text.split(start).skip(1)) {
+                let embedded = source.with_file_name(rest.split_once('"').expect("a literal").0);
+                assert!(files.contains(&embedded.canonicalize().expect("it exists")), "{embedded:?}");
+            }
+        }
+    }
+}
