@@ -20,6 +20,7 @@ mod linux;
 mod listener;
 pub mod log;
 pub mod mesh;
+mod notify;
 mod office;
 mod offload;
 pub mod pages;

@@ -14,6 +14,7 @@ use super::gate::Gate;
 use super::handshakes::{self, Handshakes};
 use super::mesh::{self, Beds};
 use super::metrics::SharedCounters;
+use super::notify::Notifier;
 use super::office;
 use super::offload::{self, OffloadEnd};
 use super::pinning::{self, Pin};
@@ -41,6 +42,7 @@ use std::sync::mpsc;
 
 /// Runs the server until it is told to stop. `reload` reads the settings again.
 pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), RunError> {
+    let notifier = Notifier::start();
     super::host_check::apply(config);
     let store = lock_store(config, limits)?;
     // Before any thread: they inherit the handlers, and this thread reads them.
@@ -105,6 +107,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     admin_state.ready.store(true, Ordering::Relaxed);
     bound.admin = admin.as_ref().map(|admin| admin.address);
     announce::announce(config, &bound, &identity).map_err(RunError)?;
+    notifier.ready(&admin_state, &counters);
     let (access, limits) = (RefCell::new(config.access.clone()), RefCell::new(limits.clone()));
     let ending = Ending { config, limits, orders, admin: &admin_state, proven, wake_all, reload, access };
     let left_open = ending.serve(&stopped, &mut signals);

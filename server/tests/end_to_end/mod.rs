@@ -24,4 +24,5 @@ mod reload;
 mod slow_consumers;
 mod stopping;
 mod store;
+mod systemd;
 mod typed_streams;
