@@ -99,7 +99,7 @@ pub fn rounds(
     Ok(groups.into())
 }
 
-fn once(trial: &Trial, variant: &Variant, reporter: &mut Reporter) -> Result<RunResult, String> {
+pub(crate) fn once(trial: &Trial, variant: &Variant, reporter: &mut Reporter) -> Result<RunResult, String> {
     let _applied = match &variant.profile {
         Some(profile) => Some(Applied::new(&tuning::find()?, profile)?),
         None => None,
@@ -145,7 +145,7 @@ pub fn finish(groups: &[Group], out: Option<&Path>) -> Result<Vec<Comparison>, S
     Ok(comparisons)
 }
 
-fn write(groups: &[Group], comparisons: &[Comparison], folder: &Path) -> std::io::Result<()> {
+pub(crate) fn write(groups: &[Group], comparisons: &[Comparison], folder: &Path) -> std::io::Result<()> {
     for (side, group) in groups.iter().enumerate() {
         for (round, run) in group.runs.iter().enumerate() {
             let letter = char::from(b'a' + side as u8);

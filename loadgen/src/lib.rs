@@ -18,6 +18,7 @@ pub mod output;
 pub mod parse;
 pub mod payload;
 pub mod peers;
+mod programs;
 pub mod progress;
 pub mod result;
 pub mod sequence;

@@ -229,21 +229,16 @@ fn read_port(path: &Path, key: &str) -> Option<SocketAddr> {
     ports[key].as_str()?.parse().ok()
 }
 
-/// ringbolt-server: RINGBOLT_SERVER, or beside this program.
+/// ringbolt-server: `RINGBOLT_SERVER`, else beside this program, else on the `PATH`.
 pub fn find_ringbolt() -> Result<PathBuf, String> {
     if let Some(path) = std::env::var_os("RINGBOLT_SERVER") {
         return Ok(path.into());
     }
-    let own =
-        std::env::current_exe().map_err(|error| format!("cannot find this program's folder: {error}"))?;
-    let beside = own.with_file_name("ringbolt-server");
-    if beside.exists() {
-        return Ok(beside);
-    }
-    Err(format!(
-        "there is no {}: build it with `cargo build --release`, or name a running server with --address",
-        beside.display()
-    ))
+    crate::programs::installed("ringbolt-server").ok_or_else(|| {
+        "ringbolt-server is neither beside this program nor on the PATH: install it, build it with \
+         `cargo build --release`, or set RINGBOLT_SERVER"
+            .to_owned()
+    })
 }
 
 /// The command line of a program with this configuration file, which is written.

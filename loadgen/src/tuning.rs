@@ -6,16 +6,20 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The script: RINGBOLT_TUNE, or `sysctl/ringbolt-tune` in this folder or one above it.
+/// The tuner: `RINGBOLT_TUNE` (empty for none), else beside this program, else on the `PATH`, else in the
+/// checkout that contains the current directory.
 pub fn find() -> Result<PathBuf, String> {
-    if let Some(path) = std::env::var_os("RINGBOLT_TUNE") {
-        return Ok(path.into());
+    let in_checkout = || {
+        let here = std::env::current_dir().ok()?;
+        here.ancestors().map(|folder| folder.join("sysctl/ringbolt-tune")).find(|path| path.exists())
+    };
+    match std::env::var_os("RINGBOLT_TUNE") {
+        Some(path) if path.is_empty() => Err("an empty RINGBOLT_TUNE disables tuning".to_owned()),
+        Some(path) => Ok(path.into()),
+        None => crate::programs::installed("ringbolt-tune")
+            .or_else(in_checkout)
+            .ok_or_else(|| "ringbolt-tune is not on the PATH: install it, or set RINGBOLT_TUNE".to_owned()),
     }
-    let here = std::env::current_dir().map_err(|error| format!("no current folder: {error}"))?;
-    here.ancestors()
-        .map(|folder| folder.join("sysctl/ringbolt-tune"))
-        .find(|path| path.exists())
-        .ok_or_else(|| "sysctl/ringbolt-tune is not here: name it in RINGBOLT_TUNE".to_owned())
 }
 
 /// Whether this process may change kernel settings.

@@ -54,16 +54,15 @@ pub struct AbArgs {
     run: RunArgs,
 }
 
-/// Builds the server and compares it before and after tuning the host; writes an HTML report
 #[derive(clap::Args, Debug)]
 pub struct DemoArgs {
-    /// Pairs of runs
+    /// Pairs of runs in the tuning comparison
     #[arg(long, value_name = "N", default_value_t = 3)]
     rounds: u32,
-    /// Of each run, measured
+    /// Measured time per run (at most 5s for the histograms)
     #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "10s")]
     duration: Duration,
-    /// Where the report goes
+    /// Directory for the report
     #[arg(short, long, value_name = "DIR", default_value = "report")]
     out: PathBuf,
 }

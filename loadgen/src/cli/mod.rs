@@ -66,7 +66,7 @@ enum Sub {
     /// ("nats@127.0.0.1:4333 nats-server -a 127.0.0.1 -p 4333"). With --profile, the second variant runs on a
     /// tuned host, and the tuning is reverted after every round.
     Ab(AbArgs),
-    /// Builds the server and compares it before and after tuning the host; writes an HTML report.
+    /// Show latency and throughput histograms, then compare host tuning
     Demo(DemoArgs),
     /// Benchmark ringbolt against other servers
     ///

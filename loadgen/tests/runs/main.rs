@@ -1,6 +1,7 @@
 //! The real generator: against the real server, against servers that lie or stall, and what it writes.
 
 mod comparing;
+mod demo;
 mod fallback;
 mod files;
 mod help;

@@ -15,11 +15,11 @@ fn closed() -> Stdio {
 
 /// Runs it with each output gone in each way. `codes`: how it may end when nothing is wrong with printing.
 fn print(arguments: &[&str], codes: &[i32]) {
-    // Outside the repository and without cargo, the demonstration neither builds anything nor tunes the host.
+    // An empty RINGBOLT_TUNE keeps the demo from tuning the host.
     let folder = tempfile::tempdir().expect("a temporary directory");
     let run = |redirect: &dyn Fn(&mut Command) -> &mut Command| {
         let mut command = command();
-        command.args(arguments).current_dir(folder.path()).env_remove("CARGO").env_remove("RINGBOLT_TUNE");
+        command.args(arguments).current_dir(folder.path()).env("RINGBOLT_TUNE", "");
         let output = redirect(&mut command).output().expect("it runs");
         let stderr = String::from_utf8(output.stderr).expect("UTF-8");
         (output.status.code().expect("no signal ends it"), output.stdout, stderr)

@@ -1,0 +1,73 @@
+//! `cargo demo`: latency and throughput histograms, then a comparison before and after tuning the host.
+
+mod build;
+mod chart;
+mod overview;
+mod report;
+
+use crate::ab::{self, Variant};
+use crate::compare::{Group, compare};
+use crate::progress::Reporter;
+use crate::trial::Read;
+use crate::words::say;
+use crate::{interrupts, tuning};
+use report::Report;
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+pub struct Plan {
+    /// Pairs of runs in the tuning comparison. The histograms use at most two rounds.
+    pub rounds: u32,
+    /// The measured part of each run. Runs for the histograms have a shorter maximum.
+    pub duration: Duration,
+    /// The directory of the report.
+    pub out: PathBuf,
+}
+
+pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
+    if plan.rounds == 0 {
+        return Err("--rounds must be at least 1".to_owned());
+    }
+    let unwritable = |error: io::Error| format!("cannot write to {}: {error}", plan.out.display());
+    let mut report = Report::create(&plan.out).map_err(unwritable)?;
+    build::other_programs()?;
+    let mut reporter = Reporter::new(!io::stderr().is_terminal());
+    let (mut servers, mut passed) = (overview::servers()?, true);
+    for topic in [overview::LATENCY, overview::THROUGHPUT] {
+        let groups = topic.measure(read, &mut servers, plan.rounds, plan.duration, &mut reporter)?;
+        let chart = topic.chart(&groups).map_err(|error| error.to_string())?;
+        say(format_args!("{}{}", chart.text(), report::problems(&groups)));
+        // The first group is ringbolt's. A failure of nats-server is shown but does not fail the demo.
+        passed &= groups.iter().take(1).all(has_passed);
+        report.add_chart(topic.name, chart, &groups).map_err(unwritable)?;
+        interrupts::check()?;
+    }
+    let mut trial = read("")?;
+    trial.workload.duration = plan.duration;
+    trial.workload.warm_up = trial.workload.warm_up.min(plan.duration);
+    let groups = ab::rounds(&trial, &tuning_variants()?, plan.rounds, &mut reporter)?;
+    let comparisons = compare(&groups);
+    comparisons.iter().for_each(|comparison| say(comparison.table()));
+    say(report::problems(&groups));
+    report.add_tuning(&groups, &comparisons).map_err(unwritable)?;
+    say(format_args!("\nOpen {} in a browser.\n", plan.out.join("index.html").display()));
+    Ok(if passed && groups.iter().all(has_passed) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn has_passed(group: &Group) -> bool {
+    group.runs.iter().all(|run| run.verdict.pass)
+}
+
+fn tuning_variants() -> Result<[Variant; 2], String> {
+    let tuner = if tuning::is_root() { tuning::find() } else { Err("that needs root".to_owned()) };
+    if let Err(reason) = tuner {
+        say(format_args!("\nTuning: comparing two wait modes. The host is not tuned: {reason}.\n"));
+        return Ok([Variant::parse("--wait balanced")?, Variant::parse("--wait latency")?]);
+    }
+    say("\nTuning: comparing this host with and without the latency profile, reverted after each run.\n");
+    let untuned = Variant { label: "untuned".to_owned(), ..Variant::parse("")? };
+    let profile = Some("latency".to_owned());
+    Ok([untuned.clone(), Variant { label: "profile latency".to_owned(), profile, ..untuned }])
+}

@@ -1,0 +1,125 @@
+//! The first part of the demo: the same two workloads against ringbolt and, if installed, nats-server.
+
+use super::chart::{Chart, Series};
+use crate::ab::{self, Variant};
+use crate::compare::{Group, median};
+use crate::histogram::{new_histogram, quantile};
+use crate::output::{grouped, micros};
+use crate::progress::Reporter;
+use crate::result::decode;
+use crate::server_process::free_address;
+use crate::trial::Read;
+use crate::words::say;
+use crate::{interrupts, programs};
+use std::io;
+use std::time::Duration;
+
+/// Two rounds in opposite order cancel a steady drift of the machine.
+const ROUNDS_MAX: u32 = 2;
+const WARM_UP_MAX: Duration = Duration::from_millis(500);
+
+pub(super) struct Topic {
+    pub name: &'static str,
+    title: &'static str,
+    flags: &'static str,
+    duration_max: Duration,
+    /// The unit of the chart: a thousand of the samples' units.
+    unit: &'static str,
+    samples: &'static str,
+    series: fn(&Group) -> io::Result<Series>,
+}
+
+pub(super) const LATENCY: Topic = Topic {
+    name: "latency",
+    title: "Latency: request and reply, 64 B, one at a time",
+    flags: "--workload request -p 1 -s 1 --payload 64 --closed",
+    duration_max: Duration::from_secs(2),
+    unit: "µs",
+    samples: "requests",
+    series: latencies,
+};
+
+pub(super) const THROUGHPUT: Topic = Topic {
+    name: "throughput",
+    title: "Throughput: 4 publishers, 4 subscribers, 128 B",
+    flags: "-p 4 -s 4 --payload 128 --closed --window 2048",
+    duration_max: Duration::from_secs(5),
+    unit: "thousand msg/s",
+    samples: "seconds",
+    series: rates,
+};
+
+/// The servers to measure, ringbolt first.
+pub(super) fn servers() -> Result<Vec<Variant>, String> {
+    let mut servers = vec![Variant { label: "ringbolt".to_owned(), ..Variant::parse("nats")? }];
+    if programs::on_path("nats-server").is_some() {
+        say("Measuring ringbolt and nats-server over the NATS protocol, each on one core.\n");
+        let address = free_address()?;
+        let (host, port) = (address.ip(), address.port());
+        servers.push(Variant::parse(&format!("nats@{address} nats-server -a {host} -p {port}"))?);
+    } else {
+        say("Measuring ringbolt on one core. Put nats-server on the PATH to compare the two.\n");
+    }
+    Ok(servers)
+}
+
+impl Topic {
+    /// Removes nats-server from `servers` if it cannot be run.
+    pub fn measure(
+        &self,
+        read: Read,
+        servers: &mut Vec<Variant>,
+        rounds: u32,
+        duration: Duration,
+        reporter: &mut Reporter,
+    ) -> Result<Vec<Group>, String> {
+        let mut trial = read(self.flags)?;
+        trial.workload.duration = duration.min(self.duration_max);
+        trial.workload.warm_up = duration.min(WARM_UP_MAX);
+        let mut groups: Vec<Group> =
+            servers.iter().map(|server| Group { label: server.label.clone(), runs: Vec::new() }).collect();
+        for side in [0, 1, 1, 0].into_iter().take(2 * rounds.min(ROUNDS_MAX) as usize) {
+            let Some(server) = servers.get(side) else { continue };
+            match ab::once(&trial, server, reporter) {
+                Ok(run) => groups[side].runs.push(run),
+                Err(_) if interrupts::caught() && !groups[0].runs.is_empty() => {}
+                Err(error) if side == 0 => return Err(error),
+                Err(error) => say(format_args!("Skipping {}: {error}\n", servers.remove(side).label)),
+            }
+            if interrupts::caught() {
+                break;
+            }
+        }
+        groups.retain(|group| !group.runs.is_empty());
+        Ok(groups)
+    }
+
+    pub fn chart(&self, groups: &[Group]) -> io::Result<Chart> {
+        let series = groups.iter().map(self.series).collect::<io::Result<_>>()?;
+        Ok(Chart { title: self.title, unit: self.unit, samples: self.samples, series })
+    }
+}
+
+fn latencies(group: &Group) -> io::Result<Series> {
+    let mut histogram = new_histogram();
+    for run in &group.runs {
+        histogram.add(decode(&run.latency.response)?).map_err(io::Error::other)?;
+    }
+    let [p50, p99] = [0.5, 0.99].map(|share| quantile(&histogram, share).map_or("-".to_owned(), micros));
+    Ok(Series { label: group.label.clone(), summary: format!("p50 {p50} µs, p99 {p99} µs"), histogram })
+}
+
+/// One sample per interval of a run: the messages delivered per second.
+fn rates(group: &Group) -> io::Result<Series> {
+    let mut histogram = new_histogram();
+    for interval in group.runs.iter().flat_map(|run| &run.intervals) {
+        let delivered = decode(&interval.latency.response)?.len();
+        histogram.saturating_record((delivered as f64 / interval.seconds) as u64);
+    }
+    let rates: Vec<f64> = group.runs.iter().map(|run| run.rates.delivered_per_second).collect();
+    let costs: Vec<f64> =
+        group.runs.iter().filter_map(|run| Some(run.usage.server?.cpu_nanos_per_message)).collect();
+    let [rate, cost] = [rates, costs].map(|values| median(&values).map_or("-".to_owned(), grouped));
+    let summary = format!("{rate} msg/s, {cost} ns CPU per message");
+    Ok(Series { label: group.label.clone(), summary, histogram })
+}

@@ -1,0 +1,132 @@
+//! `cargo demo`, and how an installed load generator finds the other programs. The tuner is always a mock.
+
+use crate::support::{command, server_program};
+use ringbolt_loadgen::output::grouped;
+use ringbolt_loadgen::result::RunResult;
+use ringbolt_loadgen::tuning::is_root;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use tempfile::TempDir;
+
+fn script(path: &Path, body: &str) {
+    std::fs::write(path, format!("#!/bin/sh\n{body}\n")).expect("a script");
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).expect("its mode");
+}
+
+fn read(path: PathBuf) -> String {
+    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// Standard output of a command that ran to its end. The verdict depends on the speed of the machine.
+fn finished(command: &mut Command) -> String {
+    let output = command.output().expect("it runs");
+    assert!(matches!(output.status.code(), Some(0 | 1)), "{output:?}");
+    String::from_utf8(output.stdout).expect("UTF-8")
+}
+
+/// A short demo in `directory`, which is also its `PATH`.
+fn demo(directory: &Path) -> Command {
+    let mut demo = command();
+    demo.args(["demo", "--rounds", "1", "-d", "300ms"]).current_dir(directory);
+    demo.env("PATH", directory).env("RINGBOLT_TUNE", "");
+    demo
+}
+
+#[test]
+fn demo_shows_histograms_beside_nats_server_before_the_tuning_comparison() {
+    let Some(nats_server) = ringbolt_testkit::nats_server() else { return };
+    let directory = TempDir::with_prefix("with space").expect("a directory");
+    symlink(nats_server.get_program(), directory.path().join("nats-server")).expect("a link");
+    let text = finished(&mut demo(directory.path()));
+    let parts = ["Latency:", "nats-server, % of requests", "█", "Throughput:", "Tuning:", "finding"];
+    assert!(parts.map(|part| text.find(part).expect(part)).is_sorted(), "{text}");
+    let report = directory.path().join("report");
+    let (page, plot) = (read(report.join("index.html")), read(report.join("histograms.svg")));
+    for (side, name) in [("a1", "ringbolt"), ("b1", "nats-server")] {
+        let run = RunResult::load(&report.join("throughput").join(side).join("run.json")).expect("a run");
+        let rate = grouped(run.rates.delivered_per_second);
+        assert!(text.contains(&rate) && plot.contains(&format!("{name}: {rate} msg/s")), "{rate}: {text}");
+        assert!(report.join(side).join("run.json").exists(), "the tuning runs are saved");
+    }
+    assert!(page.contains(&plot) && !plot.contains("var(--"), "the plot needs no style sheet");
+    for link in ["latency/index.html", "throughput/index.html", "tuning.html"] {
+        assert!(page.contains(link) && read(report.join(link)).contains("<svg"), "{link}");
+    }
+}
+
+#[test]
+fn demo_skips_a_broken_nats_server_and_tunes_only_as_root() {
+    let directory = TempDir::new().expect("a directory");
+    let tuner = directory.path().join("tuner");
+    script(&directory.path().join("nats-server"), "exit 1");
+    script(&tuner, r#"echo "$@" >>calls"#);
+    let text = finished(demo(directory.path()).env("RINGBOLT_TUNE", tuner));
+    assert_eq!(text.matches("Skipping nats-server").count(), 1, "{text}");
+    assert!(text.contains("ringbolt, % of seconds") && !text.contains("nats-server, %"), "{text}");
+    let calls = std::fs::read_to_string(directory.path().join("calls")).ok();
+    assert_eq!(calls.as_deref(), is_root().then_some("apply latency\nrevert\n"));
+}
+
+#[test]
+fn demo_refuses_bad_flags_before_measuring() {
+    for (flag, error) in [("--rounds=0", "--rounds"), ("--out=/dev/null/report", "cannot write")] {
+        let output = command().args(["demo", flag]).env("RINGBOLT_TUNE", "").output().expect("it runs");
+        assert_eq!((output.status.code(), output.stdout.len()), (Some(2), 0));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(error), "{output:?}");
+    }
+}
+
+#[test]
+fn installed_generator_finds_server_and_tuner_beside_itself_or_on_the_path() {
+    for is_beside in [true, false] {
+        let bin = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+        let home = TempDir::new().expect("a directory");
+        let generator = bin.path().join("ringbolt-loadgen");
+        std::fs::hard_link(env!("CARGO_BIN_EXE_ringbolt-loadgen"), &generator).expect("a link");
+        let others = if is_beside { bin.path() } else { home.path() };
+        symlink(server_program(), others.join("ringbolt-server")).expect("a link");
+        script(&others.join("ringbolt-tune"), r#"echo "$@" >>calls"#);
+        let flags = "ab --profile development --rounds 1 -r 1k -d 100ms --warm-up 100ms".split(' ');
+        finished(Command::new(generator).args(flags).env_clear().env("PATH", home.path()).current_dir(&home));
+        assert_eq!(read(home.path().join("calls")), "apply development\nrevert\n");
+    }
+}
+
+/// What `cargo build` would compile with these flags: each target with its features and profile.
+fn units<'f>(flags: impl IntoIterator<Item = &'f str>) -> BTreeSet<String> {
+    let output = Command::new(env!("CARGO"))
+        .args(["build", "--release", "--frozen", "--unit-graph", "-Zunstable-options"])
+        .args(flags.into_iter().filter(|flag| !["run", "build", "--release"].contains(flag)))
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
+        .envs([("RUSTC_BOOTSTRAP", "1"), ("CARGO_RESOLVER_FEATURE_UNIFICATION", "selected")])
+        .output()
+        .expect("cargo runs");
+    assert!(output.status.success(), "{output:?}");
+    let graph: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let key = |unit: &Value| json!([unit["target"]["src_path"], unit["features"], unit["profile"]]);
+    graph["units"].as_array().expect("units").iter().map(|unit| key(unit).to_string()).collect()
+}
+
+#[test]
+fn cargo_demo_compiles_nothing_after_a_release_build() {
+    let directory = TempDir::new().expect("a directory");
+    let cargo = directory.path().join("cargo");
+    script(&cargo, r#"printf '%s\n' "$@" >arguments; export -p >environment; exit 1"#);
+    let mut demo = demo(directory.path());
+    demo.env_remove("RINGBOLT_SERVER").env("CARGO", cargo).env("CARGO_TARGET_DIR", "chosen");
+    demo.env("CARGO_PKG_NAME", env!("CARGO_PKG_NAME"));
+    demo.env("CARGO_MANIFEST_PATH", env!("CARGO_MANIFEST_PATH"));
+    assert_eq!(demo.output().expect("it runs").status.code(), Some(2));
+    let environment = read(directory.path().join("environment"));
+    assert!(!environment.contains("CARGO_PKG_") && !environment.contains("CARGO_MANIFEST_"));
+    assert!(environment.contains("CARGO_TARGET_DIR"), "the user's settings are kept");
+
+    let alias = include_str!("../../../.cargo/config.toml").split_once("demo = \"").expect("the alias").1;
+    let mut needed = units(alias.split(' ').take_while(|&word| word != "--"));
+    needed.extend(units(read(directory.path().join("arguments")).lines()));
+    assert!(needed.iter().any(|unit| unit.contains("server/src/main.rs")));
+    assert_eq!(needed.difference(&units([])).next(), None);
+}
