@@ -46,8 +46,13 @@ fn launcher_reverts_an_apply_that_was_killed() {
     std::fs::write(&profile, row).expect("a profile");
     let [root, profile] = [root.path(), &profile].map(|path| path.to_str().expect("UTF-8"));
     let read = || std::fs::read_to_string(&value).expect("the value");
-    let killed = launch(&["apply", profile, "--root", root], &[("RINGBOLT_TUNE_CRASH_AFTER", "1")]);
-    assert_eq!((killed.code, read().trim()), (None, "10"), "{}", killed.errors);
+    // The first writes go to the journal.
+    let killed = (1..10).find_map(|writes| {
+        let crash = [("RINGBOLT_TUNE_CRASH_AFTER", &*writes.to_string())];
+        let answer = launch(&["apply", profile, "--root", root], &crash);
+        (read().trim() == "10").then_some(answer)
+    });
+    assert_eq!(killed.expect("the value is written").code, None);
     launch(&["revert", "--root", root], &[]).expect(0);
     assert_eq!(read().trim(), "60");
 }
