@@ -3,14 +3,14 @@
 //! `RINGBOLT_CAPTURE_SECONDS=60` loads it for a minute, and says what that came to.
 
 use crate::harness::native::Client;
-use crate::harness::server::{Server, await_some};
+use crate::harness::server::{Server, await_some, program};
 use ringbolt_protocol::command::{Compression, Flags, Priority, SubjectRef};
 use ringbolt_protocol::native::batch::{Messages, PublishBatch, publish_batch};
 use ringbolt_protocol::varint;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -212,7 +212,7 @@ fn load(captured: &Captured, time: Duration) {
 
 /// Runs the program on a file. Returns its status, and all it said.
 fn replay(file: &Path, flags: &[&str]) -> (i32, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    let mut command = program();
     let Output { status, stdout, stderr } =
         command.arg("replay").arg(file).args(flags).output().expect("it runs");
     let text = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();

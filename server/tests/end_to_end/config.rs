@@ -1,21 +1,11 @@
 //! Settings through the real process: what `check-config` and `print-config` say, and the exit codes.
 
+use crate::harness::server::program;
 use std::path::Path;
 use std::process::{Command, Output};
 
 const EXIT_HOST: i32 = 1;
 const EXIT_CONFIG: i32 = 2;
-
-fn server() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
-    // Settings of whoever runs the tests are not the tests'.
-    for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(|name| name.starts_with("RINGBOLT_")) {
-            command.env_remove(name);
-        }
-    }
-    command
-}
 
 fn output(command: &mut Command) -> (Option<i32>, String, String) {
     let Output { status, stdout, stderr } = command.output().expect("the server binary runs");
@@ -35,14 +25,14 @@ fn directory() -> tempfile::TempDir {
 
 #[test]
 fn the_defaults_are_valid() {
-    let (code, stdout, stderr) = output(server().arg("check-config"));
+    let (code, stdout, stderr) = output(program().arg("check-config"));
     assert_eq!((code, stdout.as_str(), stderr.as_str()), (Some(0), "the configuration is valid\n", ""));
 }
 
 #[test]
 fn a_variable_that_is_no_setting_is_told_and_keeps_nothing_from_starting() {
     let (code, stdout, stderr) = output(
-        server()
+        program()
             .arg("check-config")
             .env("RINGBOLT_NAEM", "a")
             // A Service of Kubernetes that is called ringbolt sets these in every pod.
@@ -58,7 +48,7 @@ fn a_flag_wins_over_the_environment_and_the_environment_over_the_file() {
     let directory = directory();
     let path = file(directory.path(), "wait = \"latency\"\nname = \"file\"\nping_interval = \"9s\"\n");
     let (code, stdout, stderr) = output(
-        server()
+        program()
             .args(["print-config", "--config", &path, "--name", "flag"])
             .env("RINGBOLT_NAME", "environment")
             .env("RINGBOLT_WAIT", "efficient"),
@@ -78,11 +68,11 @@ fn a_flag_wins_over_the_environment_and_the_environment_over_the_file() {
 #[test]
 fn what_print_config_prints_is_a_file_that_means_the_same() {
     let flags = ["--cores", "0", "--outbox-bytes-max", "3MiB", "--admin", "off", "--name", "a \"b\" # \\"];
-    let (code, printed, _) = output(server().arg("print-config").args(flags));
+    let (code, printed, _) = output(program().arg("print-config").args(flags));
     assert_eq!(code, Some(0));
     let directory = directory();
     let path = file(directory.path(), &printed);
-    let (code, again, stderr) = output(server().args(["print-config", "--config", &path]));
+    let (code, again, stderr) = output(program().args(["print-config", "--config", &path]));
     assert_eq!((code, stderr.as_str()), (Some(0), ""));
     let values = |text: &str| -> toml::Table { text.parse().expect("TOML") };
     assert_eq!(values(&printed), values(&again));
@@ -94,7 +84,7 @@ fn check_config_names_everything_that_is_wrong_in_one_run() {
     let directory = directory();
     let path = file(directory.path(), "outbox_byte_max = 1\nwait = \"fast\"\nnative = true\n");
     let (code, stdout, stderr) = output(
-        server()
+        program()
             .args(["check-config", "--config", &path, "--payload-bytes-max", "1XiB"])
             .args(["--slow-consumer-by-subject", "a..b=drop-oldest,c.>=drop-oldest,d=wait"])
             .env("RINGBOLT_PING_INTERVALL", "10s")
@@ -127,13 +117,14 @@ fn check_config_names_everything_that_is_wrong_in_one_run() {
 
 #[test]
 fn a_file_that_is_missing_or_no_toml_is_told_apart() {
-    let (code, _, stderr) = output(server().args(["check-config", "--config", "/nonexistent/ringbolt.toml"]));
+    let (code, _, stderr) =
+        output(program().args(["check-config", "--config", "/nonexistent/ringbolt.toml"]));
     assert_eq!(code, Some(EXIT_CONFIG));
     assert!(stderr.contains("/nonexistent/ringbolt.toml: cannot be read: "), "{stderr}");
     assert!(stderr.contains("No such file"), "{stderr}");
     let directory = directory();
     let path = file(directory.path(), "name = \"x\"\nwait = \n");
-    let (code, _, stderr) = output(server().args(["check-config", "--config", &path]));
+    let (code, _, stderr) = output(program().args(["check-config", "--config", &path]));
     assert_eq!(code, Some(EXIT_CONFIG));
     assert!(stderr.contains(&format!("{path}: is not valid TOML (")), "{stderr}");
     assert!(stderr.trim_end().ends_with("correct line 2"), "{stderr}");
@@ -151,7 +142,7 @@ fn settings_that_contradict_each_other_are_refused() {
             "receive_buffers: a shard's receive buffers may take 4GiB in all: set it to 4096 or less",
         ),
     ] {
-        let (code, _, stderr) = output(server().arg("check-config").args(flags));
+        let (code, _, stderr) = output(program().arg("check-config").args(flags));
         assert_eq!(code, Some(EXIT_CONFIG), "{flags:?}");
         assert!(stderr.contains(told), "{told} in {stderr}");
     }
@@ -159,14 +150,14 @@ fn settings_that_contradict_each_other_are_refused() {
 
 #[test]
 fn an_unknown_flag_exits_like_a_wrong_setting() {
-    let (code, _, stderr) = output(server().arg("--outbox-byte-max=1"));
+    let (code, _, stderr) = output(program().arg("--outbox-byte-max=1"));
     assert_eq!(code, Some(EXIT_CONFIG));
     assert!(stderr.contains("--outbox-bytes-max"), "names the closest: {stderr}");
 }
 
 #[test]
 fn help_shows_every_setting_with_its_environment_variable() {
-    let (code, stdout, _) = output(server().arg("--help"));
+    let (code, stdout, _) = output(program().arg("--help"));
     assert_eq!(code, Some(0));
     for setting in ringbolt_server::config::settings::SETTINGS {
         assert!(stdout.contains(&format!("--{} <", setting.flag())), "{}", setting.key);
@@ -178,7 +169,7 @@ fn help_shows_every_setting_with_its_environment_variable() {
 fn an_obstacle_of_the_host_has_an_exit_code_of_its_own() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = taken.local_addr().expect("bound").to_string();
-    let (code, _, stderr) = output(server().args([
+    let (code, _, stderr) = output(program().args([
         "--cores",
         "0",
         "--native",
@@ -192,7 +183,7 @@ fn an_obstacle_of_the_host_has_an_exit_code_of_its_own() {
     assert!(stderr.contains(&format!("{address} cannot be listened on (")), "{stderr}");
     assert!(stderr.contains("stop what listens there, or choose another with --admin"), "{stderr}");
     let (code, _, stderr) =
-        output(server().args(["check-host", "--cores", "1023", "--nats", "off", "--admin", "off"]));
+        output(program().args(["check-host", "--cores", "1023", "--nats", "off", "--admin", "off"]));
     assert_eq!(code, Some(EXIT_HOST), "{stderr}");
     assert!(stderr.contains("core 1023 does not exist or is not allowed to this process"), "{stderr}");
 }

@@ -1,11 +1,11 @@
 //! Dead letters of a running server, by the command a reader has for them.
 
 use crate::harness::native::{Client, publish_frame, publish_frame_with};
-use crate::harness::server::Server;
-use std::process::{Command, Output};
+use crate::harness::server::{Server, program};
+use std::process::Output;
 
 pub fn dlq(server: &Server, arguments: &[&str]) -> (Option<i32>, String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    let mut command = program();
     command.args(["dlq", "--admin", &server.admin]).args(arguments);
     let Output { status, stdout, stderr } = command.output().expect("it runs");
     let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
@@ -96,7 +96,7 @@ fn what_is_wrong_is_said() {
         assert!(error.contains("dead letter") || error.contains("SHARD-NUMBER"), "{id}: {error}");
     }
     assert_eq!(dlq(&server, &["purge"]).0, Some(2), "neither an id nor --all");
-    let mut nobody = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    let mut nobody = program();
     let output = nobody.args(["dlq", "list", "--admin", "127.0.0.1:1"]).output().expect("it runs");
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("is the server running there?"));

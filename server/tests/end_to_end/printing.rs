@@ -1,13 +1,13 @@
 //! Every command that prints: into a full disk, and to a reader that has seen enough.
 
 use crate::harness::native::publish_frame_with;
-use crate::harness::server::Server;
-use std::process::{Command, Stdio};
+use crate::harness::server::{Server, program};
+use std::process::Stdio;
 
 /// Runs it both ways. Returns its name.
 fn print<'a>(arguments: &[&'a str]) -> &'a str {
     let told = |stdout: Stdio| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+        let mut command = program();
         let folder = tempfile::tempdir().expect("a temporary directory");
         command.env_clear().current_dir(folder.path());
         let output = command.args(arguments).stdout(stdout).output().expect("it runs");

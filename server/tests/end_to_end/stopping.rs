@@ -1,11 +1,11 @@
 //! The end of a server: in order, by force, and the start after it.
 
 use crate::harness::native::{Client, Got, publish_frame};
-use crate::harness::server::Server;
+use crate::harness::server::{Server, program};
 use ringbolt_protocol::native::control::CloseCode;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::thread;
 
 #[test]
@@ -135,7 +135,7 @@ fn an_address_in_use_is_said_with_its_cure() {
 
 /// Starts a server that must not start; returns what it says.
 fn start_refused(flags: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    let mut command = program();
     command.args(["--cores", "0", "--nats", "off", "--admin", "off"]).args(flags);
     if !flags.contains(&"--native") {
         command.args(["--native", "127.0.0.1:0"]);

@@ -1,11 +1,10 @@
 //! Attacks by who one claims to be.
 
 use super::nats::Nats;
-use crate::harness::server::{Server, await_some};
+use crate::harness::server::{Server, await_some, program};
 use socket2::{Domain, Socket, Type};
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 const GUESSES: usize = 300;
@@ -33,7 +32,7 @@ fn passwords_are_guessed() {
     let hash = bcrypt::hash("ann", 10).expect("a hash");
     let users = format!("authorization {{ timeout: 60, users: [{{user: ann, password: \"{hash}\"}}] }}");
     std::fs::write(&file, users).expect("a writable file");
-    let program = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    let program = program();
     let flags = ["-c", file.to_str().expect("UTF-8"), "-cores", "0,1"];
     let server = Server::start_as_nats(tempfile::tempdir().expect("a temporary directory"), program, &flags);
     let calm = login(&server);

@@ -1,6 +1,7 @@
 //! Attacks by who speaks TLS, or begins to, beside clients that speak without.
 
 use super::victim::during_within;
+use crate::harness::server::program;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -8,7 +9,6 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, Stream};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ const BYTES_MAX: u64 = 32 << 20;
 /// Attacks a server that takes clients with TLS and without.
 fn attack<T>(name: &str, attack: impl Fn(&str, &Arc<ClientConfig>) -> T + Sync) {
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    let mut command = program();
     let made = command.arg("dev-certs").arg(folder.path()).output().expect("it runs");
     assert!(made.status.success(), "{made:?}");
     let path = |name: &str| folder.path().join(name).display().to_string();

@@ -2,9 +2,8 @@
 
 use super::nats::Nats;
 use super::victim::{during, during_on};
-use crate::harness::server::Server;
+use crate::harness::server::{Server, program};
 use ringbolt_shard::moment;
-use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// A request that the server looks after for a long time.
@@ -134,7 +133,7 @@ fn a_service_has_very_many_answers_open() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("nats.conf");
     std::fs::write(&file, USERS).expect("a file");
-    let command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    let command = program();
     let server = Server::start_as_nats(folder, command, &["-c", file.to_str().expect("text")]);
     during_on(server, "B16 a service with 4096 answers open", |server| {
         let mut service = Nats::connect_as(&server.nats, Some("service"));

@@ -1,9 +1,9 @@
 //! Captures of a server that knows who may connect: without secrets, and with the same decisions.
 
 use super::{Server, await_some, read_past};
+use crate::harness::server::program;
 use std::io::Write;
 use std::net::TcpStream;
-use std::process::Command;
 
 const SECRETS: [&str; 4] = ["p4ss-of-ann", "t0ken-of-all", "p4ss-of-bob", "wr0ng-guess"];
 
@@ -48,7 +48,7 @@ fn who_was_let_in_is_let_in_again_and_no_secret_is_in_the_file() {
     server.tell("quit");
     assert!(server.await_exit().success());
     let file = directory.path().join("shard-0.ringbolt-capture");
-    let replay = Command::new(env!("CARGO_BIN_EXE_ringbolt-server")).arg("replay").arg(&file).output();
+    let replay = program().arg("replay").arg(&file).output();
     let replay = replay.expect("it runs");
     let text = String::from_utf8_lossy(&[replay.stdout, replay.stderr].concat()).into_owned();
     assert!(replay.status.success() && text.contains("with identical output"), "{text}");

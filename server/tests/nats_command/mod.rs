@@ -15,7 +15,7 @@ mod users;
 
 use crate::harness::http;
 use crate::harness::raw_nats::read_until;
-use crate::harness::server::{PATIENCE, Running, await_some};
+use crate::harness::server::{PATIENCE, Running, await_some, program};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 fn command(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    let mut command = program();
     command.arg("nats").args(arguments).stdin(Stdio::null());
     command
 }

@@ -1,6 +1,7 @@
 //! What stays whose when the accounts and users of a running server change.
 
 use super::{Server, await_some, json, monitored, read_past};
+use crate::harness::server::program;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -107,7 +108,7 @@ fn monitoring_shows_what_is_in_force_and_names_accounts() {
     await_some("the account on its shard", joined);
     server.converse(&format!("{hello}{publish}PING\r\n"), "PONG\r\n");
     let show = |id| {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+        let mut command = program();
         command.args(["dlq", "--admin", &address, "show", id]).output().expect("it runs").stdout
     };
     assert!(String::from_utf8_lossy(&["0-1", "1-1"].map(show).concat()).contains("account     B\n"));

@@ -2,12 +2,13 @@
 
 use super::options::verdict;
 use super::{PING, Server, await_some, command, finished, json, monitored_with, read_past};
+use crate::harness::server::program;
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 struct Store(tempfile::TempDir);
 
@@ -31,7 +32,7 @@ impl Store {
 
     /// Whether `streams ACTION` succeeds.
     fn passes(&self, action: &str) -> bool {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+        let mut command = program();
         command.args(["streams", action, self.path()]).output().expect("it runs").status.success()
     }
 }

@@ -1,7 +1,7 @@
 //! Stores and audit logs written by version 0.1.0 open with all their contents.
 
 use super::wire::{INBOX, Nats};
-use crate::harness::server::{Server, await_some};
+use crate::harness::server::{Server, await_some, program};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
@@ -16,7 +16,7 @@ fn unpack(name: &str) -> TempDir {
 }
 
 fn command_in(directory: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    let mut command = program();
     command.current_dir(directory);
     command
 }

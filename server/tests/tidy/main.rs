@@ -68,7 +68,7 @@ const CONFINED: &[(&[&str], &[&str])] = &[
     (&["server/src/io/", "server/ring/src/peer.rs"], &["socket2"]),
     // The settings ask it how long a path to a socket may be; the simulator speaks in its completions.
     (&["server/src/io/", "server/src/config/", "server/src/sim/edge/"], &["ringbolt_ring"]),
-    (&["server/ring/"], &["io_uring"]),
+    (&["server/ring/", "server/testkit/"], &["io_uring"]),
     (&["server/src/io/tls/"], &["rustls", "webpki", "x509_parser"]),
 ];
 
@@ -144,7 +144,7 @@ fn is_in(name: &str, folders: &[&str]) -> bool {
 }
 
 fn is_test(name: &str) -> bool {
-    name.contains("/tests/") || name.starts_with("server/testkit/") || name.ends_with("/tests.rs")
+    name.contains("/tests/") || name.ends_with("/tests.rs")
 }
 
 #[track_caller]
