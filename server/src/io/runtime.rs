@@ -35,7 +35,7 @@ use ringbolt_shard::{ServerIdentity, ShardId};
 use signal_hook::iterator::Signals;
 use std::cell::RefCell;
 use std::hash::{BuildHasher, RandomState};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
@@ -48,6 +48,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     // Before any thread: they inherit the handlers, and this thread reads them.
     let mut signals = Signals::new(SIGNALS).map_err(|error| failed("signals", &error))?;
     let protections = protections(config)?;
+    let admin = config.admin.map(bind_admin).transpose()?;
     let (listeners, mut bound) = entrances::bind(config, &protections)?;
     announce::write_pid(config).map_err(RunError)?;
     let orders = &Arc::new(Orders::default());
@@ -62,7 +63,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let gate = Arc::clone(&facts.gate);
     let admin_state = admin_state(config, limits, facts, &counters, inquirer);
     let office = office::open(config, &server, &admin_state, trays)?;
-    let admin = config.admin.map(|address| spawn_admin(address, &admin_state)).transpose()?;
+    let admin = admin.map(|listener| spawn_admin(listener, &admin_state)).transpose()?;
     let mut shares = recover(config, store, &identity)?.into_iter();
     let proven = &Arc::new(Proven::default());
     let (offloads, handshakes) = start_threads(config, &beds, proven, &protections, post)?;
@@ -173,9 +174,18 @@ fn start_threads(
     Ok((offloads, handshakes))
 }
 
-fn spawn_admin(address: SocketAddr, state: &Arc<AdminState>) -> Result<admin::AdminHandle, RunError> {
+/// Called before the client ports open, so that a probe sent right after that is not refused.
+fn bind_admin(address: SocketAddr) -> Result<(TcpListener, SocketAddr), RunError> {
     let failed = |error| failed(&format!("admin address {address}"), &error);
-    admin::spawn(address, Arc::clone(state)).map_err(failed)
+    Ok((super::listener::bind(address).map_err(failed)?, address))
+}
+
+fn spawn_admin(
+    (listener, address): (TcpListener, SocketAddr),
+    state: &Arc<AdminState>,
+) -> Result<admin::AdminHandle, RunError> {
+    let failed = |error| failed(&format!("admin address {address}"), &error);
+    admin::spawn_on(listener, address, Arc::clone(state)).map_err(failed)
 }
 
 /// The files that shards are recorded to, if that is wanted. They are made, and their writers started, here:

@@ -76,3 +76,21 @@ fn no_client_is_answered_before_the_pid_file_is_written() {
     assert_eq!(std::fs::read_to_string(pipe).ok(), Some(server.0.id().to_string()));
     assert!(read_past(&mut stream, "\r\n").starts_with("INFO "));
 }
+
+/// The pid file is a named pipe, which holds the start just after the client port has opened.
+#[test]
+fn healthz_succeeds_as_soon_as_the_client_port_is_open() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let pipe = folder.path().join("pid");
+    assert!(Command::new("mkfifo").arg(&pipe).status().expect("it runs").success());
+    let reserved = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
+    let [port, admin] = reserved.each_ref().map(|one| one.local_addr().expect("an address").port());
+    let mut server = command(&["-a", "127.0.0.24", "-p", &port.to_string(), "-m", &admin.to_string()]);
+    server.args(["--shards", "1", "-P"]).arg(&pipe).stderr(Stdio::null());
+    let _server = super::Running(server.spawn().expect("it starts"));
+    await_some("the client port", || TcpStream::connect(("127.0.0.24", port)).ok());
+    let mut probe = TcpStream::connect(("127.0.0.24", admin)).expect("the admin port is open too");
+    probe.write_all(b"GET /healthz HTTP/1.0\r\n\r\n").expect("writes");
+    std::fs::read(pipe).expect("the pid");
+    assert!(read_past(&mut probe, "").starts_with("HTTP/1.1 200 "));
+}

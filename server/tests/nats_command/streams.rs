@@ -130,7 +130,7 @@ fn a_damaged_log_is_reported_and_left_as_it_is_until_it_is_repaired() {
     assert!(store.files() == before);
     assert!(store.passes("repair") && store.passes("check"));
     let (server, address) = store.start("");
-    await_trouble(&address, "lost: 1");
+    await_trouble(&address, "lost stream messages: 1");
     assert_eq!((messages(&server), request(&server, "S", "fifth")["seq"].take()), (json!(3), json!(5)));
     drop(server);
     let (segment, _) = store

@@ -29,6 +29,6 @@ pub use facts::ServerFacts;
 pub use hosts::Hosts;
 pub use nats::websocket;
 pub use safety::Safety;
-pub use server::{AdminHandle, spawn};
+pub use server::{AdminHandle, spawn, spawn_on};
 pub use state::{AdminState, Inquire};
 pub use system::serve_requests;

@@ -62,6 +62,15 @@ impl AdminHandle {
 
 /// Starts answering on `address`. Returns once it is bound.
 pub fn spawn(address: SocketAddr, state: Arc<AdminState>) -> io::Result<AdminHandle> {
+    spawn_on(crate::io::listener::bind(address)?, address, state)
+}
+
+/// Starts answering on a listener that is already bound to `address`.
+pub fn spawn_on(
+    listener: std::net::TcpListener,
+    address: SocketAddr,
+    state: Arc<AdminState>,
+) -> io::Result<AdminHandle> {
     let (bound, answer) = mpsc::channel();
     let served = Arc::clone(&state);
     let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(move || {
@@ -70,7 +79,7 @@ pub fn spawn(address: SocketAddr, state: Arc<AdminState>) -> io::Result<AdminHan
             Err(error) => return drop(bound.send(Err(error))),
         };
         LocalSet::new().block_on(&runtime, async move {
-            match listen(address) {
+            match register(listener, address) {
                 Ok((address, listener)) => {
                     let local = listen_locally(address).inspect_err(|error| {
                         tracing::warn!("cannot bind the local admin socket, retrying: {error}");
@@ -111,9 +120,8 @@ struct Desk {
     conversations: RefCell<Vec<Conversation>>,
 }
 
-/// As clients are listened for: IPv6 too, and though connections of a server before this one linger.
-fn listen(address: SocketAddr) -> io::Result<(SocketAddr, TcpListener)> {
-    let listener = crate::io::listener::bind(address)?;
+/// Hands the listener to tokio. Returns the configured address with the actual port.
+fn register(listener: std::net::TcpListener, address: SocketAddr) -> io::Result<(SocketAddr, TcpListener)> {
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
     let port = listener.local_addr()?.port();

@@ -37,6 +37,7 @@ pub struct Share {
 impl Store {
     pub fn lock(settings: &StreamSettings, limits: &Limits) -> io::Result<Store> {
         let (directory, mut settings) = (Directory::create(&settings.directory)?, settings.clone());
+        settings.directory.clone_from(&directory.path);
         if settings.directory.starts_with(temporary_store()) {
             tracing::warn!("Temporary storage directory used, data could be lost on system reboot");
         }
