@@ -96,7 +96,11 @@ pub struct Connection {
     /// That has enough to do for now.
     pub held: bool,
     pub sending: bool,
+    /// The peer has closed its sending side. It may still be reading.
+    pub input_ended: bool,
     pub ending: Ending,
+    /// The client, not the server, began the close.
+    pub closed_by_client: bool,
     /// When flushing or lingering is over. While it is open: until when what it has said is handled though a
     /// send has failed; 0 while none has.
     pub ends_at: Nanos,
@@ -132,8 +136,10 @@ impl Connection {
             layered: false,
             held: false,
             sending: false,
+            input_ended: false,
             ends_at: Nanos(0),
             ending: Ending::No,
+            closed_by_client: false,
             departure: Departure::Ordinary,
             fed_in: 0,
             filled_buffer: false,
@@ -172,7 +178,7 @@ impl Connection {
 
     /// Whether more is to be received, be it to be discarded.
     pub fn wants_more(&self) -> bool {
-        let discarding = matches!(self.ending, Ending::Flushing | Ending::Lingering);
+        let discarding = !self.input_ended && matches!(self.ending, Ending::Flushing | Ending::Lingering);
         (self.is_open() && self.wanted && !self.held) || discarding
     }
 

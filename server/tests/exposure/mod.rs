@@ -4,6 +4,7 @@
 mod admin;
 mod bursts;
 mod gate;
+mod lifecycle;
 pub mod peers;
 mod proxies;
 mod records;

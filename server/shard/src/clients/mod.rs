@@ -84,6 +84,7 @@ impl Client {
     pub fn ping(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         debug_assert!(self.sender().pings_outstanding < u8::MAX, "pings are bounded");
         self.sender_mut().pings_outstanding += 1;
+        self.sender_mut().pinged_at = turn.now;
         match self {
             Client::Native(client) => client.ping(bus, turn),
             Client::Nats(client) => client.ping(bus, turn),

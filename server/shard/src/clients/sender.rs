@@ -69,6 +69,7 @@ pub struct Sender {
     pub admitting_since: Nanos,
     pub received_at: Nanos,
     pub pings_outstanding: u8,
+    pub pinged_at: Nanos,
     /// Something it said was not heard, so nothing after it can be read either.
     pub missed: bool,
     pub messages_in: u64,
@@ -112,6 +113,7 @@ impl Sender {
             admitting_since: now,
             received_at: now,
             pings_outstanding: 0,
+            pinged_at: now,
             missed: false,
             messages_in: 0,
             bytes_in: 0,

@@ -91,6 +91,10 @@ impl Members {
         if silent < ping_due || receiver.pauses > 0 || sender.waits() {
             return None;
         }
+        // After a stall, backpressure or a reload, several pings are overdue. Each needs time for its reply.
+        if sender.pings_outstanding > 0 && turn.now.since(sender.pinged_at) < ping_interval / 2 {
+            return None;
+        }
         let unanswered = sender.pings_outstanding >= limits.ping_outstanding_max;
         Some(if unanswered { Finding::Over(CloseReason::Stale) } else { Finding::Silent })
     }

@@ -10,7 +10,7 @@ use crate::io::trace::Speaker;
 use ringbolt_ring::{Chunk, Completion, ReceiveOutcome, Slot};
 use ringbolt_shard::delivery::Segment;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{ConnectionId, Departure, Dialect, Event, Nanos, StreamsEvent};
+use ringbolt_shard::{CloseReason, ConnectionId, Departure, Dialect, Event, Nanos, StreamsEvent};
 use std::io;
 
 /// Vectors of chunks kept for the next sends.
@@ -28,6 +28,7 @@ impl<P: Platform> ShardLoop<P> {
                 Completion::Sent { slot, error, chunks, .. } => self.sent(now, slot, error, chunks)?,
                 Completion::SentPart { slot } => {
                     self.sends.continued += 1;
+                    self.extend_flush(now, slot);
                     if let Some(&mut Connection { id, layered, .. }) = self.connections.at(slot)
                         && (!layered || self.layers.owe(id))
                     {
@@ -193,8 +194,13 @@ impl<P: Platform> ShardLoop<P> {
                 return Ok(());
             }
         }
+        connection.input_ended = true;
+        // A half-closed peer still reads, so it is sent everything that is queued for it.
+        let may_read = departure != Departure::Failed && connection.departure != Departure::Failed;
+        let id = connection.id;
         match connection.ending {
-            // Both ways are over: a peer that has shut its side reads no answer we would queue.
+            Ending::No if may_read && connection.announced => self.leave(now, id, CloseReason::Client),
+            Ending::Flushing if may_read => self.advance_ending(now, slot),
             Ending::No | Ending::Flushing | Ending::Lingering => self.shut_down(now, slot),
             Ending::ShutDown | Ending::Forgetting | Ending::Closing => self.advance_ending(now, slot),
         }
@@ -224,6 +230,9 @@ impl<P: Platform> ShardLoop<P> {
         let Some(connection) = self.connections.at(slot) else { return Ok(()) };
         connection.sending = false;
         let id = connection.id;
+        if connection.ending == Ending::Flushing {
+            self.extend_flush(now, slot);
+        }
         if error.is_some() && !self.is_heard_out(now, id) {
             return self.shut_down(now, slot);
         }
@@ -259,9 +268,6 @@ impl<P: Platform> ShardLoop<P> {
         self.strangers.forget(connection.id, connection.accepted);
         if connection.layered {
             self.layers.remove(slot);
-        }
-        if let Some(place) = connection.place {
-            self.orders.nats_clients.leave(place);
         }
     }
 }

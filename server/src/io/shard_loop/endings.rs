@@ -10,6 +10,8 @@ use std::io;
 
 /// Each takes the kernel microseconds.
 const CLOSES_A_TURN: usize = 32;
+/// After [`FLUSH_TIME_MAX`], a half-closed client must read something this often to stay connected.
+const FLUSH_IDLE_NANOS_MAX: u64 = 1_000_000_000;
 
 impl<P: Platform> ShardLoop<P> {
     pub(super) fn flush_then_close(
@@ -26,11 +28,23 @@ impl<P: Platform> ShardLoop<P> {
             self.layers.end(id, reason);
         }
         connection.ending = Ending::Flushing;
+        if let Some(place) = connection.place.take() {
+            self.orders.nats_clients.leave(place);
+        }
         connection.ends_at = Nanos(now.0 + FLUSH_TIME_MAX.as_nanos() as u64);
+        connection.closed_by_client = reason == CloseReason::Client;
         self.ending.push(id);
         let slot = Slot(id.slot);
         self.arm(slot)?;
         self.advance_ending(now, slot)
+    }
+
+    /// Gives a client that ended its own input more time, because a send to it has made progress.
+    pub(super) fn extend_flush(&mut self, now: Nanos, slot: Slot) {
+        let Some(connection) = self.connections.at(slot) else { return };
+        if connection.ending == Ending::Flushing && connection.closed_by_client {
+            connection.ends_at = connection.ends_at.max(Nanos(now.0 + FLUSH_IDLE_NANOS_MAX));
+        }
     }
 
     pub(super) fn cut(&mut self, now: Nanos, id: ConnectionId) -> io::Result<()> {
@@ -58,6 +72,9 @@ impl<P: Platform> ShardLoop<P> {
             return self.advance_ending(now, slot);
         }
         connection.ending = Ending::ShutDown;
+        if let Some(place) = connection.place.take() {
+            self.orders.nats_clients.leave(place);
+        }
         if !connection.is_quiet() {
             self.ring.shut_down(slot)?;
         }
@@ -78,6 +95,9 @@ impl<P: Platform> ShardLoop<P> {
                 let (id, layered) = (connection.id, connection.layered);
                 let flushed = if layered { self.is_layer_flushed(id) } else { self.shard.is_flushed(id) };
                 let Some(connection) = self.connections.at(slot).filter(|_| flushed) else { return Ok(()) };
+                if connection.input_ended {
+                    return self.shut_down(now, slot);
+                }
                 connection.ending = Ending::Lingering;
                 connection.ends_at = Nanos(now.0 + LINGER_TIME_MAX.as_nanos() as u64);
                 self.ring.shut_down_writes(slot)

@@ -176,7 +176,7 @@ impl<P: Platform> ShardLoop<P> {
     }
 
     /// Ends a connection with its layer's last words. The shard sends it nothing new from here on.
-    fn leave(&mut self, now: Nanos, id: ConnectionId, reason: CloseReason) -> io::Result<()> {
+    pub(super) fn leave(&mut self, now: Nanos, id: ConnectionId, reason: CloseReason) -> io::Result<()> {
         // What it said before it failed is handled until its socket ends.
         if self.shard.is_open(id) && !self.shard.has_more_of(id) {
             self.handle(now, Event::Left(id, reason))?;
@@ -257,7 +257,7 @@ impl<P: Platform> ShardLoop<P> {
         let Some(layered) = self.layers.for_packing(id) else { return };
         let mut parts = SmallVec::<[&[u8]; 16]>::new();
         let (mut left, mut skip, mut whole) =
-            (pack_bytes.min(turns.of(layered.layer.pack_bytes_max())), layered.begun_bytes, 0);
+            (pack_bytes.min(turns.of(layered.layer.pack_bytes_max())), layered.begun_bytes as usize, 0);
         for segment in &layered.taken {
             let rest = &segment.bytes()[skip..];
             let part = &rest[..rest.len().min(left)];
@@ -274,7 +274,7 @@ impl<P: Platform> ShardLoop<P> {
         }
         layered.layer.pack(&parts, &mut layered.packed);
         drop(parts);
-        layered.begun_bytes = skip;
+        layered.begun_bytes = skip as u32;
         for segment in layered.taken.drain(..whole) {
             self.shard.recycle(segment);
         }

@@ -51,11 +51,13 @@ pub(super) struct Layered {
     pub packed: Vec<u8>,
     /// Taken from the outbox and not packed, or only so many bytes of the first.
     pub taken: VecDeque<Segment>,
-    pub begun_bytes: usize,
+    pub begun_bytes: u32,
     /// The shard waits to hear that what was taken has left.
     pub owes: bool,
     /// When a send under way is given up that has no bytes of the shard's, which looks after its own.
     pub stuck_at: Option<Nanos>,
+    /// How long the shard has stalled since the connection opened. The layer's clock excludes this time.
+    stalled_millis: u32,
     /// Why it ends, if it does.
     pub reason: CloseReason,
     /// What the shard still has to say is not waited for: it could not be packed, or nobody hears it.
@@ -91,14 +93,24 @@ impl Layered {
         self.behind || self.backlog.is_some()
     }
 
+    fn stalled_nanos(&self) -> u64 {
+        u64::from(self.stalled_millis) * 1_000_000
+    }
+
+    fn layer_time(&self, now: Nanos) -> Nanos {
+        Nanos(now.0 - self.stalled_nanos())
+    }
+
     fn unpack(&mut self, now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
+        let now = self.layer_time(now);
         // What comes after its end is nobody's concern.
         if self.ended { Next::End } else { self.layer.unpack(now, received, into) }
     }
 
     /// When something is to be done although nothing comes.
     pub fn deadline(&self) -> Option<Nanos> {
-        self.layer.deadline().into_iter().chain(self.stuck_at).min()
+        let deadline = self.layer.deadline().map(|at| Nanos(at.0.saturating_add(self.stalled_nanos())));
+        deadline.into_iter().chain(self.stuck_at).min()
     }
 }
 
@@ -196,6 +208,7 @@ impl Layers {
             begun_bytes: 0,
             owes: false,
             stuck_at: None,
+            stalled_millis: 0,
             reason: CloseReason::Client,
             alone: false,
             closed: false,
@@ -372,6 +385,15 @@ impl Layers {
         self.due.map(|due| due.max(Nanos(self.looked_at.0 + LOOK_NANOS)))
     }
 
+    /// Extends every deadline by the time for which the shard was not running.
+    pub fn extend_deadlines(&mut self, nanos: u64) {
+        let millis = u32::try_from(nanos / 1_000_000).unwrap_or(u32::MAX);
+        for layered in self.slots.iter_mut().flatten() {
+            layered.stalled_millis = layered.stalled_millis.saturating_add(millis);
+            layered.stuck_at = layered.stuck_at.map(|at| Nanos(at.0 + nanos));
+        }
+    }
+
     /// A connection may have a deadline that it had not.
     pub fn note_deadline(&mut self, id: ConnectionId) {
         let Some(layered) = self.get(id) else { return };
@@ -445,7 +467,9 @@ impl Layers {
 
     /// Has another thread take the heavy step of a layer.
     pub fn hand_over(&mut self, now: Nanos, id: ConnectionId) {
-        let layer = std::mem::replace(&mut self.get(id).expect("it was in line").layer, Box::new(Absent));
+        let layered = self.get(id).expect("it was in line");
+        let now = layered.layer_time(now);
+        let layer = std::mem::replace(&mut layered.layer, Box::new(Absent));
         self.handshakes.as_mut().expect("there are threads").hand_over(now, id, layer);
     }
 

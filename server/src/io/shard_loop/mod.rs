@@ -19,6 +19,7 @@ mod rations;
 mod receiving;
 mod recorded;
 mod sends;
+mod stalls;
 mod strangers;
 mod tempo;
 mod window;
@@ -136,7 +137,9 @@ pub struct ShardLoop<P: Platform> {
     traces: Traces,
     /// The most memory that was kept for clients, since some was given back.
     kept_most: usize,
+    /// In the future while a tick is postponed after a stall.
     ticked_at: Nanos,
+    may_postpone_tick: bool,
     published_at: Nanos,
     obeyed: Obeyed,
     drained: bool,
@@ -245,6 +248,7 @@ impl<P: Platform> ShardLoop<P> {
             traces: Traces::new(parts.traced_payload_bytes_max),
             kept_most: 0,
             ticked_at: Nanos(0),
+            may_postpone_tick: false,
             published_at: Nanos(0),
             obeyed: Obeyed::default(),
             drained: false,
@@ -317,6 +321,9 @@ impl<P: Platform> ShardLoop<P> {
     /// One turn over everything that is there. Returns whether there was anything.
     fn turn(&mut self, now: Nanos) -> io::Result<bool> {
         self.turns += 1;
+        if now.since(self.ticked_at) >= stalls::STALL_NANOS {
+            self.recover_from_stall(now)?;
+        }
         if self.tempo.changes(now, &self.orders.conversations) {
             self.change_turns(now)?;
         }
@@ -384,6 +391,7 @@ impl<P: Platform> ShardLoop<P> {
     fn tick(&mut self, now: Nanos) -> io::Result<()> {
         self.ticked_at = now;
         self.ring.tick();
+        self.may_postpone_tick = true;
         self.read_wall_clock(now)?;
         self.handle(now, Event::Tick)?;
         self.overdue_openings(now)?;

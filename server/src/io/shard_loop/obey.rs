@@ -33,6 +33,7 @@ impl<P: Platform> ShardLoop<P> {
                 self.layers.bytes_max = self.shard.layers_bytes_max();
                 self.fit_window();
                 self.set_portions();
+                self.close_excess(now)?;
             }
         }
         let asked = self.orders.inquiries_asked.load(Ordering::Acquire);

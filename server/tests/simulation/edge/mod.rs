@@ -12,6 +12,7 @@ mod ending;
 mod fairness;
 mod hostile;
 mod layered;
+mod lifecycle;
 mod log;
 mod offload;
 mod opening;

@@ -116,6 +116,9 @@ impl NativeClient {
         bus.outlets.delivery.pool.give_partial(partial);
         self.sender.forget_deferred(&mut bus.outlets.ledger);
         self.unpin_subjects(bus);
+        if reason == CloseReason::Client {
+            bus.release_answers_of(id, turn);
+        }
         let frame = Control::Close(Close { correlation_id: 0, code: reason.native().0, message });
         bus.outlets.delivery.send_control(id, &frame, turn);
         bus.end(id, reason, turn);
