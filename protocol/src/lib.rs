@@ -5,12 +5,15 @@
 //! - [`headers`]: the block of headers in front of a payload, the same in both dialects.
 //! - [`native`]: the native dialect; `docs/reference/protocol.md` describes it byte by byte.
 //! - [`nats`]: the NATS client protocol.
+//! - [`ack`], [`duration`]: JetStream acknowledgements and Go-style durations.
 //! - [`websocket`]: what carries both dialects to browsers.
 //! - [`proxy`]: what a proxy says of its client before all else.
 //! - [`swar`]: short texts looked at a word at a time.
 
+pub mod ack;
 pub mod command;
 pub mod decimal;
+pub mod duration;
 pub mod error;
 pub mod headers;
 pub mod limits;

@@ -4,6 +4,8 @@ use jiff::Timestamp;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
+pub use ringbolt_protocol::duration::parse_duration;
+
 pub const MILLISECOND: u64 = 1_000_000;
 pub const SECOND: u64 = 1000 * MILLISECOND;
 
@@ -38,28 +40,6 @@ impl<'de> Deserialize<'de> for Time {
         let time: Timestamp = String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)?;
         Ok(Time(time.as_nanosecond().clamp(0, i64::MAX.into()) as u64))
     }
-}
-
-/// Nanoseconds of a text like `1h30m` or `1.5s` (Go's `time.ParseDuration`, without a sign).
-pub fn parse_duration(text: &str) -> Option<u64> {
-    let is_number = |letter: char| letter.is_ascii_digit() || letter == '.';
-    let (mut rest, mut nanos) = (text, 0.0);
-    while !rest.is_empty() {
-        let (number, more) = rest.split_at(rest.find(|letter| !is_number(letter))?);
-        let (unit, more) = more.split_at(more.find(is_number).unwrap_or(more.len()));
-        let factor = match unit {
-            "ns" => 1.0,
-            "us" | "µs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 6e10,
-            "h" => 3.6e12,
-            _ => return None,
-        };
-        nanos += number.parse::<f64>().ok()? * factor;
-        rest = more;
-    }
-    (!text.is_empty() && nanos < i64::MAX as f64).then_some(nanos as u64)
 }
 
 /// Like `1m0s` or `100ms`.

@@ -8,14 +8,13 @@ use super::options::own_name;
 use super::task::TaskId;
 use crate::metrics::Counter;
 use crate::reserved;
+use ringbolt_protocol::ack::{ACK_BYTES_MAX, AckKind, parse_ack};
 use ringbolt_protocol::decimal;
 
 /// How the reply subject of a delivery begins.
 pub const PREFIX: &str = "$JS.ACK.ringbolt.";
 /// Tokens behind the prefix: group, deliveries, message, deliveries to the member, time, messages waiting.
 const TOKENS: usize = 6;
-/// Bytes that are read of a payload, whose length its sender chooses.
-const READ_BYTES_MAX: usize = 1024;
 /// Letters kept of what a member says.
 const WORDS_MAX: usize = 200;
 /// Digits of a message's number.
@@ -51,21 +50,21 @@ pub fn read(payload: &[u8]) -> Option<(Verb, &str)> {
         return Some((Verb::Ack, ""));
     }
     let text = beginning(payload)?.trim();
-    let (word, rest) = text.split_once(' ').unwrap_or((text, ""));
-    let verb = match word {
-        "" | "+ACK" | "+NXT" => Verb::Ack,
-        "-NAK" => Verb::Nak(delay(rest)),
-        "+WPI" => Verb::Progress,
-        "+TERM" => Verb::Term,
-        _ => return None,
+    let (kind, argument) = parse_ack(text.as_bytes())?;
+    let verb = match kind {
+        AckKind::Ack | AckKind::Next => Verb::Ack,
+        AckKind::Nak(delay) => Verb::Nak(delay),
+        AckKind::Progress => Verb::Progress,
+        AckKind::Term => Verb::Term,
     };
+    let rest = text[text.len() - argument.len()..].trim_start();
     let line = rest.lines().next().unwrap_or_default();
     Some((verb, line.char_indices().nth(WORDS_MAX).map_or(line, |(end, _)| &line[..end])))
 }
 
 /// The text that is read of a payload.
 fn beginning(payload: &[u8]) -> Option<&str> {
-    let read = &payload[..payload.len().min(READ_BYTES_MAX)];
+    let read = &payload[..payload.len().min(ACK_BYTES_MAX)];
     match std::str::from_utf8(read) {
         Ok(text) => Some(text),
         // The last letter may be cut in two.
@@ -83,12 +82,6 @@ pub fn load_in(words: &str) -> Option<u8> {
     }
     let value: serde_json::Value = serde_json::from_str(words).ok()?;
     value.get("load")?.as_u64().map(|percent| percent.min(100) as u8)
-}
-
-/// `{"delay": nanoseconds}`.
-fn delay(text: &str) -> Option<u64> {
-    let value: serde_json::Value = serde_json::from_str(text).ok()?;
-    value.get("delay")?.as_u64()
 }
 
 /// The reply subject of a delivery.
@@ -182,12 +175,12 @@ mod tests {
         let delayed = |blanks: usize| format!("-NAK {{{}\"delay\": 5}}", " ".repeat(blanks));
         let read_of = |text: &str| read(text.as_bytes()).map(|(verb, _)| verb);
         assert_eq!(read_of(&delayed(1000)), Some(Verb::Nak(Some(5))));
-        assert_eq!(read_of(&delayed(READ_BYTES_MAX)), Some(Verb::Nak(None)), "what is cut says nothing");
-        for letters in READ_BYTES_MAX - 4..READ_BYTES_MAX + 4 {
+        assert_eq!(read_of(&delayed(ACK_BYTES_MAX)), Some(Verb::Nak(None)), "what is cut says nothing");
+        for letters in ACK_BYTES_MAX - 4..ACK_BYTES_MAX + 4 {
             let text = format!("+TERM {}\u{20ac}\u{20ac}", "x".repeat(letters - 6));
             assert_eq!(read(text.as_bytes()), Some((Verb::Term, &text[6..6 + WORDS_MAX])), "{letters}");
             let odd = [text.as_bytes(), b"\xff"].concat();
-            assert_eq!(read(&odd).is_some(), odd.len() > READ_BYTES_MAX, "{letters}");
+            assert_eq!(read(&odd).is_some(), odd.len() > ACK_BYTES_MAX, "{letters}");
         }
     }
 }

@@ -7,11 +7,10 @@ use super::state::Consumer;
 use crate::config::consumer::AckPolicy;
 use crate::content::Status;
 use crate::host::Reply;
-use crate::time::parse_duration;
 use crate::turn::Turn;
-use serde_json::{Value, json};
+use ringbolt_protocol::ack::{AckKind, parse_ack};
+use serde_json::json;
 
-const WORDS_BYTES_MAX: usize = 1024;
 /// Requests that are looked at for one that is no longer wanted, when there is no room for another.
 const LOOKED_AT_MAX: usize = 512;
 
@@ -21,13 +20,6 @@ pub struct Delivery {
     pub deliveries: u64,
     pub sequence: u64,
     pub consumer_seq: u64,
-}
-
-fn delay(words: &[u8]) -> Option<u64> {
-    match words.trim_ascii() {
-        words @ [b'{', ..] => serde_json::from_slice::<Value>(words).ok()?["delay"].as_u64(),
-        words => parse_duration(str::from_utf8(words).ok()?),
-    }
 }
 
 impl Consumer {
@@ -47,22 +39,26 @@ impl Consumer {
         self.times.active = Some(now);
         let about =
             || json!({ "consumer_seq": consumer_seq, "stream_seq": sequence, "deliveries": deliveries });
-        let words = &words[..words.len().min(WORDS_BYTES_MAX)];
+        // nats-server ignores `+ACK` and `+WPI` with an argument. Members of a group may add their load.
+        let is_group = self.is_of_group();
+        let ack = parse_ack(if is_group { words.trim_ascii() } else { words }).filter(|(kind, argument)| {
+            is_group || argument.is_empty() || !matches!(kind, AckKind::Ack | AckKind::Progress)
+        });
         let pending = self.progress.pending.get(&sequence).copied();
-        match (words, pending) {
-            (b"" | b"+ACK" | b"+OK", _) => self.settle(delivery, origin, turn),
-            ([b'+', b'N', b'X', b'T', request @ ..], _) => {
+        match (ack, pending) {
+            (Some((AckKind::Ack, _)), _) => self.settle(delivery, origin, turn),
+            (Some((AckKind::Next, request)), _) => {
                 self.settle(delivery, origin, turn);
                 self.pull(request, reply.clone(), origin, turn);
                 return false;
             }
             (_, Some(pending)) if pending.death.is_some() => {}
-            (b"+WPI", Some(pending)) if !matches!(pending.next, Next::Line(_)) => {
+            (Some((AckKind::Progress, _)), Some(pending)) if !matches!(pending.next, Next::Line(_)) => {
                 self.progress.reschedule(sequence, Next::Timer(now + self.config.wait(pending.deliveries)));
             }
-            ([b'-', b'N', b'A', b'K', rest @ ..], Some(pending)) => {
+            (Some((AckKind::Nak(delay), _)), Some(pending)) => {
                 self.advise(("MSG_NAKED", "nak"), about(), origin, turn);
-                match (delay(rest), pending.next) {
+                match (delay, pending.next) {
                     (Some(nanos), _) => {
                         self.progress.reschedule(sequence, Next::Timer(now.saturating_add(nanos)));
                     }
@@ -71,7 +67,7 @@ impl Consumer {
                     (None, _) => self.progress.line_up(sequence),
                 }
             }
-            ([b'+', b'T', b'E', b'R', b'M', reason @ ..], _) => {
+            (Some((AckKind::Term, reason)), _) => {
                 if !self.condemn(sequence, Death::Rejected) {
                     self.settle(delivery, origin, turn);
                 }
@@ -79,8 +75,6 @@ impl Consumer {
                 about["reason"] = String::from_utf8_lossy(reason.trim_ascii()).into();
                 self.advise(("MSG_TERMINATED", "terminated"), about, origin, turn);
             }
-            // A member of a group may add how busy it is.
-            _ if words.starts_with(b"+ACK ") && self.is_of_group() => self.settle(delivery, origin, turn),
             _ => {}
         }
         true
