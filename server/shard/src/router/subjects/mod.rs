@@ -1,10 +1,10 @@
 //! The shard's table of subjects: text to a small number, with the route cached beside it.
 //!
 //! The table is bounded. A subject that a connection interned is pinned; the others are evicted by a
-//! clock hand when the table is full. When everything is pinned, a subject is routed through a
-//! scratch entry that is overwritten by the next one. Routes take a bounded amount of memory beside: those
-//! found first are forgotten first, and found anew when they are asked for. What nobody uses any more is
-//! forgotten in rounds.
+//! clock hand when the table is full. Unpinned subjects have a reserve that pins cannot take.
+//! When nothing can be evicted, a subject is routed through a scratch entry that the next one overwrites.
+//! Routes take a bounded amount of memory beside: those found first are forgotten first, and found anew when
+//! they are asked for. What nobody uses any more is forgotten in rounds.
 
 mod quota;
 
@@ -373,7 +373,7 @@ impl Subjects {
         if subject.as_str().len() > TEXT_BYTES_MAX {
             return SCRATCH.0;
         }
-        if !self.quota.has_place(self.len(), is_pinned) {
+        if !self.quota.has_place(self.len(), self.pinned, is_pinned) {
             return self.evict();
         }
         let number = self.free.pop().unwrap_or_else(|| {
@@ -399,7 +399,7 @@ impl Subjects {
             entry.recent = true;
             self.index.of_mut(hash).insert_unique(hash, index, |&own| self.entries[own].hash);
         }
-        debug_assert!(self.len() <= self.quota.subjects_max, "the table is bounded");
+        debug_assert!(self.len() <= self.quota.subjects_max + self.quota.unpinned_reserve());
         SubjectId(index)
     }
 

@@ -32,19 +32,31 @@ impl Quota {
 
     /// Whether an account that has so many subjects may have another. Those that are to be pinned cannot do
     /// without a place, and have as many again, which they take from no others.
-    pub(super) fn has_place(&self, own: usize, is_pinned: bool) -> bool {
+    pub(super) fn has_place(&self, own: usize, own_pinned: usize, is_pinned: bool) -> bool {
         let (all, max) = (self.subjects.get(), self.subjects_max);
         let left = if is_pinned {
             (4 * max).saturating_sub(all)
         } else {
             (2 * max).saturating_sub(all - self.pinned.get())
         };
-        own < left.max(OWN_SUBJECTS_MIN).min(max)
+        let left = left.max(OWN_SUBJECTS_MIN);
+        if is_pinned {
+            return own < left.min(max + self.unpinned_reserve());
+        }
+        own < left.min(max) || own - own_pinned < left.min(self.unpinned_reserve())
+    }
+
+    /// Entries that stay available to an account's unpinned subjects, however many subjects it pins.
+    pub(super) fn unpinned_reserve(&self) -> usize {
+        self.subjects_max / 4
     }
 
     /// Whether an account that has pinned so many subjects may pin another.
     pub(super) fn may_pin(&self, own: usize) -> bool {
-        own < (2 * self.subjects_max).saturating_sub(self.pinned.get()).max(OWN_SUBJECTS_MIN)
+        own < (2 * self.subjects_max)
+            .saturating_sub(self.pinned.get())
+            .max(OWN_SUBJECTS_MIN)
+            .min(self.subjects_max)
     }
 
     /// Whether an account's routes may take so much.

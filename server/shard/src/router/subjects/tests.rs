@@ -220,3 +220,23 @@ fn a_new_route_makes_few_others_be_forgotten_whatever_other_accounts_took_meanwh
     route(&mut all[0], 2000);
     assert_eq!(all[0].heavy.len(), before - 1);
 }
+
+#[test]
+fn pinned_subjects_leave_a_share_of_the_cache_to_other_publishers() {
+    let mut subjects = Subjects::new(HashSeed::new(1), Quota::new(1000, 1 << 20));
+    let router = Router::new(HashSeed::new(1));
+    for round in 0..3 {
+        let pinned = (0..2000).filter_map(|number| subjects.pin(subject_of(&format!("pin.{number}"))));
+        assert_eq!(pinned.count(), 1000);
+        for number in 0..250 {
+            let id = subjects.resolve(subject_of(&format!("other.{number}")));
+            subjects.route(id, &router);
+        }
+        assert_eq!((subjects.misses, subjects.hits), (250, 250 * round));
+    }
+    for number in 0..5000 {
+        subjects.resolve(subject_of(&format!("flood.{number}")));
+    }
+    assert_eq!(subjects.len(), 1250);
+    subjects.check();
+}
