@@ -78,7 +78,7 @@ impl<'a> Marks<'a> {
             flags: said.flags,
             correlation_id: said.correlation_id,
             deadline: deadline.map(|unix_nanos| Nanos(unix_nanos.saturating_sub(unix_epoch_nanos))),
-            message_id: said.message_id,
+            message_id: said.message_id.filter(|id| !id.is_empty()),
             gather: gather.unwrap_or(0),
             confirm: said.expected_stream.and_then(confirming_group),
             unroutable_dies: said.unroutable == Some(DEAD_LETTER),

@@ -246,7 +246,8 @@ impl FanOut<'_> {
             home = self.home(group, message.publication, turn);
         }
         let (choice, shard) = match home {
-            Some(home) => (0, (home != self.outlets.own).then_some(home)),
+            Some(home) if home != self.outlets.own => (0, Some(home)),
+            Some(_) => (turn.random.below(group.local.len().max(1) as u32), None),
             None => {
                 let choice = turn.random.below(group.members());
                 (choice, group.remote_shard(choice))
