@@ -29,6 +29,7 @@ enum Item<'a> {
     Offer(u64),
     OfferAnswered(u64, OfferAnswer),
     MembersChanged(AccountId, &'a str),
+    Relocation(#[serde(borrow)] &'a Bytes),
 }
 
 /// What a message has of fixed length.
@@ -79,6 +80,7 @@ pub fn write(batch: &MeshBatch, payloads: Payloads, into: &mut Vec<u8>) {
             }
             Record::Streams { .. } => unreachable!("a server with streams is not captured"),
             Record::Fence => Item::Fence,
+            Record::Relocation { bytes } => Item::Relocation(Bytes::new(bytes)),
             Record::Offer { number } => Item::Offer(number),
             Record::OfferAnswered { number, answer } => Item::OfferAnswered(number, answer),
             Record::MembersChanged { account, group } => Item::MembersChanged(account, group),
@@ -175,6 +177,7 @@ fn push(item: &Item<'_>, batch: &mut MeshBatch) {
         Item::Outruns(publisher) => Record::Outruns { publisher },
         Item::Answer(client, account, reply, words) => Record::Answer { client, account, reply, words },
         Item::Fence => Record::Fence,
+        Item::Relocation(bytes) => Record::Relocation { bytes },
         Item::Offer(number) => Record::Offer { number },
         Item::OfferAnswered(number, answer) => Record::OfferAnswered { number, answer },
         Item::MembersChanged(account, group) => Record::MembersChanged { account, group },

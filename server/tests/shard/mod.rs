@@ -12,6 +12,7 @@ mod offers;
 mod operators;
 mod overload;
 mod prices;
+mod queue_groups;
 mod requests;
 mod runs;
 mod shares;

@@ -109,6 +109,10 @@ pub enum Record<'a> {
         number: u64,
         answer: OfferAnswer,
     },
+    /// An encoded request of `work::relocation`. An offer is followed by its message.
+    Relocation {
+        bytes: &'a [u8],
+    },
     /// Members of a queue group of the sender may have other messages than before.
     MembersChanged {
         account: AccountId,
@@ -136,7 +140,11 @@ impl Record<'_> {
             | Record::Outruns { .. }
             | Record::OfferAnswered { .. }
             | Record::MembersChanged { .. } => true,
-            Record::Answer { .. } | Record::Offer { .. } | Record::Streams { .. } | Record::Fence => false,
+            Record::Answer { .. }
+            | Record::Offer { .. }
+            | Record::Relocation { .. }
+            | Record::Streams { .. }
+            | Record::Fence => false,
         }
     }
 }
@@ -171,6 +179,7 @@ const OFFER: u8 = 8;
 const OFFER_ANSWERED: u8 = 9;
 const MEMBERS_CHANGED: u8 = 10;
 const STREAMS: u8 = 12;
+const RELOCATION: u8 = 13;
 
 const PLAIN: u8 = 1;
 const REPLY: u8 = 2;
@@ -233,6 +242,10 @@ impl MeshBatch {
                 self.push_number(STREAMS, bytes.len() as u64);
                 self.bytes.extend_from_slice(bytes);
                 self.bytes.push(droppable.into());
+            }
+            Record::Relocation { bytes } => {
+                self.bytes.push(RELOCATION);
+                self.put(bytes);
             }
             Record::Fence => self.bytes.push(FENCE),
         }
@@ -439,6 +452,10 @@ impl<'a> Reader<'a> {
                 self.take(1);
                 let length = self.u64() as usize;
                 Record::Streams { bytes: self.take(length), droppable: self.take(1)[0] != 0 }
+            }
+            RELOCATION => {
+                self.take(1);
+                Record::Relocation { bytes: self.short() }
             }
             FENCE => {
                 self.take(1);

@@ -40,6 +40,7 @@ impl Bus {
                     turn.charge(KEEP_STEPS);
                     self.offered(from, number, &mut reader, turn);
                 }
+                Record::Relocation { bytes } => self.receive_relocation(from, bytes, &mut reader, turn),
                 record => self.control_record(from, &record, &mut interest, turn),
             }
         }
@@ -60,7 +61,9 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) {
         match *record {
-            Record::Fence | Record::Offer { .. } => unreachable!("the caller handles them"),
+            Record::Fence | Record::Offer { .. } | Record::Relocation { .. } => {
+                unreachable!("the caller handles them")
+            }
             Record::Interest { sequence, account, count, pattern, group } => {
                 self.interest_of_shard(from, account, (pattern, group), count, turn);
                 debug_assert!(interest.is_none_or(|before| before < sequence), "they are counted up");

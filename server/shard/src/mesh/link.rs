@@ -176,13 +176,19 @@ impl Mesh {
     }
 
     /// Offers a message that is kept here. Returns whether the link has room for it.
-    pub fn offer(&mut self, shard: ShardId, number: u64, offer: &Forward<'_>, turn: &mut Turn<'_>) -> bool {
+    pub fn offer(
+        &mut self,
+        shard: ShardId,
+        head: &Record<'_>,
+        offer: &Forward<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
         debug_assert_ne!(shard, self.own, "what is kept here is not offered here");
         let link = &mut self.links[usize::from(shard)];
         let room = link.pending_bytes() <= self.limits.mesh_pending_bytes_max;
         if room {
             turn.counters.add(Counter::MeshMessagesOut, 1);
-            if link.push_offer(number, offer, self.batch_bytes) {
+            if link.push_offer(head, offer, self.batch_bytes) {
                 turn.effects.mesh.push(shard);
             }
         }
@@ -382,9 +388,9 @@ impl Link {
     #[cold]
     #[inline(never)]
     #[must_use = "the edge takes only what it is told of"]
-    pub fn push_offer(&mut self, number: u64, offer: &Forward<'_>, batch_bytes: usize) -> bool {
+    pub fn push_offer(&mut self, head: &Record<'_>, offer: &Forward<'_>, batch_bytes: usize) -> bool {
         self.append(Queue::Lane(Lane::Normal), batch_bytes, |batch| {
-            batch.push(&Record::Offer { number });
+            batch.push(head);
             batch.push_message(offer);
         })
     }

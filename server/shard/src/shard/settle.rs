@@ -32,6 +32,9 @@ impl Members {
         loop {
             // Who is heard in between begins to count anew.
             let before = turn.taken();
+            if self.bus.outlets.work.has_relocations() {
+                self.bus.relocate(turn);
+            }
             self.bus.outlets.serve_ready(turn);
             self.bus.remove_expired(turn);
             let goes_on = if let Some(outcome) = turn.outcomes.pop() {

@@ -108,7 +108,10 @@ impl Book {
     /// Whether whoever waits is asked again, and nobody waits who could have something.
     fn check_waits(&self, delivery: &Delivery) {
         let settled = self.ready.is_empty() && self.rooms.is_settled() && self.stranded.is_settled();
-        assert!(settled && !self.unsettled, "what an event brought is done when it is handled");
+        assert!(
+            settled && !self.unsettled && !self.has_relocations(),
+            "what an event brought is done when it is handled"
+        );
         let mut waits = 0;
         for (connection, wait, group) in self.rooms.iter() {
             let refused = self.groups.get(group).and_then(|group| group.members.refused_by(connection));

@@ -199,6 +199,11 @@ impl Group {
         self.waiting.iter().rev().find_map(last)
     }
 
+    /// The next message of the most important lane.
+    pub fn first_waiting(&self) -> Option<TaskId> {
+        self.waiting.iter().find_map(BTreeSet::first).map(|&(_, id)| id)
+    }
+
     /// Waiting messages that no member wants, of the next ones to be looked at.
     pub fn stranded(&mut self, tasks: &Tasks, delivery: &Delivery, turn: &mut Turn<'_>) -> Vec<TaskId> {
         let Some((first_lane, place)) = self.search.place() else { return Vec::new() };
@@ -233,7 +238,18 @@ impl Group {
 
     /// Whether a message is one for a member. Whose event it is pays for the members that were looked at.
     pub fn is_wanted_for(&self, envelope: Envelope<'_>, delivery: &Delivery, turn: &mut Turn<'_>) -> bool {
-        let place = self.members.iter().position(|member| member.wants(envelope, delivery));
+        self.has_member(envelope, |_| true, delivery, turn)
+    }
+
+    /// Whether a member that passes `filter` may receive a message.
+    pub fn has_member(
+        &self,
+        envelope: Envelope<'_>,
+        filter: impl Fn(&Member) -> bool,
+        delivery: &Delivery,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let place = self.members.iter().position(|member| filter(member) && member.wants(envelope, delivery));
         turn.charge(1 + place.unwrap_or(self.members.count()));
         place.is_some()
     }

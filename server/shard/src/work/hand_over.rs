@@ -17,14 +17,14 @@ use crate::turn::Turn;
 use ringbolt_protocol::subject::Subject;
 
 /// Steps after which no further group or message is looked at in one go.
-const STEPS_AT_ONCE: usize = 1 << 13;
+pub(super) const STEPS_AT_ONCE: usize = 1 << 13;
 
 /// Groups that are looked at in one go when accounts went.
 pub const PLACES_AT_ONCE: usize = 64;
 
 /// Whom a message that nobody here may have is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Taker {
+pub(super) enum Taker {
     /// A member that does not acknowledge has it.
     Here,
     Shard(ShardId),
@@ -142,7 +142,7 @@ impl Bus {
             return Taker::Here;
         }
         let home = fan_out.home(group, &publication, turn);
-        let taker = self.outlets.work.taker(group, (task, changes), home, turn);
+        let taker = self.outlets.work.taker(group, (task, changes), |shard| Some(shard) == home, turn);
         let shard = match taker {
             Taker::Shard(shard) => shard,
             Taker::Nobody if plain == PlainMember::Later => return Taker::Later,
@@ -150,7 +150,11 @@ impl Bus {
         };
         let way = Way { subject_hash, plain: false, recipient: Some(Recipient::Group(&name)), hops: 0 };
         let offer = Forward { message: &message, way };
-        if self.outlets.mesh.offer(shard, id, &offer, turn) { taker } else { Taker::Later }
+        if self.outlets.mesh.offer(shard, &Record::Offer { number: id }, &offer, turn) {
+            taker
+        } else {
+            Taker::Later
+        }
     }
 
     /// Another shard offers a message, which is next. It is told what becomes of it.
@@ -183,7 +187,7 @@ impl Bus {
             && let Some(own) = outlets.work.groups.get(work)
             && own.is_wanted_for(Envelope::of(&message, foreign), &outlets.delivery, turn)
         {
-            let kept = outlets.take_over(work, &message, turn);
+            let kept = outlets.take_over(Task::of(&message, work, turn.now), turn).is_some();
             return if kept { OfferAnswer::Taken } else { OfferAnswer::Full };
         }
         let mut fan_out = FanOut { outlets, subject_hash, hops: 0, foreign };
@@ -246,11 +250,11 @@ impl Book {
     }
 
     /// The shard that a message is to be offered to.
-    fn taker(
+    pub(super) fn taker(
         &self,
         group: &GroupRoute,
         (task, changes): (&Task, u64),
-        home: Option<ShardId>,
+        is_preferred: impl Fn(ShardId) -> bool,
         turn: &mut Turn<'_>,
     ) -> Taker {
         let declined = |shard| task.declined_at == changes && task.declined.contains(&shard);
@@ -259,9 +263,8 @@ impl Book {
         if able.is_empty() {
             return Taker::Nobody;
         }
-        // What has a key goes where its key is at home, if that may have it.
-        if home.is_some_and(|home| able.iter().any(|&(shard, _)| shard == home)) {
-            able.retain(|&(shard, _)| Some(shard) == home);
+        if able.iter().any(|&(shard, _)| is_preferred(shard)) {
+            able.retain(|&(shard, _)| is_preferred(shard));
         }
         able.retain(|&(shard, _)| self.offers.admits(shard, task.group));
         let members: u32 = able.iter().map(|&(_, count)| count).sum();
@@ -285,7 +288,7 @@ impl Book {
     }
 
     /// A message that waited is offered: it is kept, and nobody has it, until that is answered.
-    fn offered(&mut self, id: TaskId, shard: ShardId) {
+    pub(super) fn offered(&mut self, id: TaskId, shard: ShardId) {
         self.take_back(id);
         let Some(task) = self.tasks.get_mut(&id) else { return };
         self.offers.opened(shard, task.group);

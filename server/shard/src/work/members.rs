@@ -1,7 +1,7 @@
 //! The members of one queue group: who they are, whose turn it is, and what each has in hand.
 
 use super::balance::{Balance, Load};
-use super::breaker::Breaker;
+use super::breaker::{Breaker, FAILURES_TO_OPEN, State};
 use super::ring::Ring;
 use super::room::WaitId;
 use super::task::{Envelope, Task, TaskId};
@@ -37,6 +37,8 @@ pub struct Member {
     /// How fast it is and says it is; what it has is in `held`.
     pub load: Load,
     pub breaker: Breaker,
+    /// Consecutive failures, counted with or without a breaker. One timeout counts as enough to be failing.
+    pub failures: u8,
 }
 
 impl Member {
@@ -52,6 +54,10 @@ impl Member {
     /// Whether it is subscribed to a subject.
     pub fn matches(&self, subject: &str) -> bool {
         Pattern::trusted(&self.pattern, self.has_wildcard).matches(&Subject::trusted(subject))
+    }
+
+    pub fn is_failing(&self) -> bool {
+        self.failures >= FAILURES_TO_OPEN || matches!(self.breaker.state(), State::Open(_))
     }
 
     pub fn is_choosy(&self, delivery: &Delivery) -> bool {
@@ -251,6 +257,7 @@ impl Members {
             held: BTreeSet::new(),
             load: Load::default(),
             breaker: Breaker::default(),
+            failures: 0,
         });
         own.highest = own.highest.max(key.index());
         self.end = self.end.max(key.index() + 1);

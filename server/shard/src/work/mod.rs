@@ -17,6 +17,8 @@ mod members;
 mod membership;
 mod offers;
 pub mod options;
+mod relocation;
+mod relocation_state;
 mod rewritten;
 pub mod ring;
 mod room;
@@ -43,13 +45,14 @@ use letters::{Letters, Unpublished};
 use members::{Kept, Refused};
 use offers::Offers;
 use options::{WorkOptions, backoff};
+use relocation_state::Relocations;
 use rewritten::Rewritten;
 use room::Rooms;
 use seen::Seen;
 use shares::Shares;
 use std::collections::{BTreeMap, BTreeSet};
 use stranded::Stranded;
-use task::{State, Task, TaskId};
+use task::{Cause, State, Task, TaskId};
 use timers::Timers;
 
 /// A member that asks for a longer delay waits this long.
@@ -106,6 +109,7 @@ pub struct Book {
     rooms: Rooms,
     stranded: Stranded,
     offers: Offers,
+    relocations: Relocations,
     /// Connections that may have other messages than before, and subscriptions for which that is seen to.
     changed: BTreeSet<ConnectionId>,
     changing: Vec<Key>,
@@ -153,6 +157,7 @@ impl Book {
             rooms: Rooms::default(),
             stranded: Stranded::default(),
             offers: Offers::default(),
+            relocations: Relocations::default(),
             changed: BTreeSet::new(),
             changing: Vec::new(),
             seen: Seen::new(hash_seed),
@@ -362,16 +367,20 @@ impl Book {
             (task.state, failure)
         {
             let group = &mut self.groups[task.group];
-            let member = group.members.get_mut(key).filter(|_| group.options.breaker);
-            if member.is_some_and(|member| member.breaker.failed(turn.now)) {
-                let group = task.group;
-                self.breaker_changed(group, key, turn);
+            if let Some(member) = group.members.get_mut(key) {
+                let weight = if failure == Failure::TimedOut { breaker::FAILURES_TO_OPEN } else { 1 };
+                member.failures = member.failures.saturating_add(weight);
+                self.relocations.failing.insert(task.group);
+                if group.options.breaker && member.breaker.failed(turn.now) {
+                    self.breaker_changed(task.group, key, turn);
+                }
             }
         }
         let Some(task) = self.tasks.get_mut(&id) else { return };
+        task.set_relocation((failure != Failure::MemberGone).then_some(Cause::Retry));
         task.overload = matches!(failure, Failure::Nak(Some(_)) | Failure::TimedOut);
         let options = &self.groups[task.group].options;
-        if task.tried.len() >= usize::from(options.poison_members) {
+        if task.tried.len() + task.tried_elsewhere.len() >= usize::from(options.poison_members) {
             return self.die(id, Death::Poison, turn);
         }
         if task.attempts >= options.deliveries_max {
@@ -385,15 +394,20 @@ impl Book {
             }
         };
         self.take_back(id);
-        let Some(task) = self.tasks.get_mut(&id) else { return };
-        let key = task.group;
         if rest == 0 {
             self.wait(id);
         } else {
-            task.state = State::Resting(self.timers.start(Nanos(turn.now.0.saturating_add(rest)), id));
-            self.resting.insert((key, id));
-            self.wake(key);
+            self.rest(id, Nanos(turn.now.0.saturating_add(rest)));
         }
+    }
+
+    /// Starts the backoff of a message that was taken back.
+    fn rest(&mut self, id: TaskId, until: Nanos) {
+        let Some(task) = self.tasks.get_mut(&id) else { return };
+        let key = task.group;
+        task.state = State::Resting(self.timers.start(until, id));
+        self.resting.insert((key, id));
+        self.wake(key);
     }
 
     /// A message waits for a member again.
@@ -403,6 +417,7 @@ impl Book {
         let key = task.group;
         self.groups[key].put(id, task);
         self.deadlines.extend(task.deadline.map(|deadline| (deadline, id)));
+        self.relocations.due.extend(task.relocation.map(|_| id));
         // Who wanted it may have left meanwhile.
         self.stranded.look_at(id);
         self.wake(key);
@@ -516,6 +531,7 @@ impl Book {
             let named = self.names.remove(&(group.account, group.name));
             debug_assert_eq!(named, Some(key), "a group has its name");
             self.offers.forget(key);
+            self.relocations.failing.remove(&key);
         }
     }
 
@@ -534,8 +550,8 @@ impl Book {
         self.bytes() + self.shares.bounded_overhead_bytes()
     }
 
-    /// Memory of dead letters, and of the ids of messages.
+    /// Memory of dead letters, message ids and records of moved messages.
     pub fn other_bytes(&self) -> usize {
-        self.letters.bytes() + self.seen.bytes()
+        self.letters.bytes() + self.seen.bytes() + self.relocations.bytes()
     }
 }

@@ -99,11 +99,11 @@ impl Outlets {
     }
 
     /// Keeps a message that another shard has kept before: it was confirmed, and is known by its id. No group
-    /// that has members gives one up for it: it has a place where it is. Returns whether it is kept.
+    /// that has members gives one up for it: it has a place where it is. Returns its id if it is kept.
     #[cold]
-    pub(super) fn take_over(&mut self, group: Key, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+    pub(super) fn take_over(&mut self, task: Task, turn: &mut Turn<'_>) -> Option<TaskId> {
+        let group = task.group;
         debug_assert!(self.work.groups.get(group).is_some(), "a group is there as long as its members");
-        let task = Task::of(message, group, turn.now);
         turn.charge(KEEP_STEPS);
         let (bytes_max, groups) = (self.limits.work_bytes_max, self.work.groups.len());
         if self.work.unpublished.leave_room(bytes_max) {
@@ -111,9 +111,14 @@ impl Outlets {
             self.count_shed(shed, groups, turn);
         }
         let before = self.work.tasks.len();
-        let kept = self.work.has_room_for(&task, bytes_max) && self.work.add(task, bytes_max).0.is_some();
-        debug_assert_eq!(self.work.tasks.len(), before + usize::from(kept), "there was room for it");
-        if kept {
+        let kept =
+            if self.work.has_room_for(&task, bytes_max) { self.work.add(task, bytes_max).0 } else { None };
+        debug_assert_eq!(
+            self.work.tasks.len(),
+            before + usize::from(kept.is_some()),
+            "there was room for it"
+        );
+        if kept.is_some() {
             self.serve(group, &mut { SERVED_AT_ONCE }, turn);
         }
         kept

@@ -28,35 +28,46 @@ impl Outlets {
         reply: Option<&[u8]>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let before = self.work.unpublished.bytes();
-        let is = self.work.acknowledge(client, (subject, payload), reply, self.limits.work_bytes_max, turn);
-        if self.work.unpublished.bytes() > before {
-            self.hold_back_for_letters(client.0, turn);
-        }
-        is
-    }
-}
-
-impl Book {
-    fn acknowledge(
-        &mut self,
-        (client, account, rights): Settler<'_>,
-        (subject, payload): (&[u8], &[u8]),
-        reply: Option<&[u8]>,
-        bytes_max: usize,
-        turn: &mut Turn<'_>,
-    ) -> bool {
         let Some(task) = acknowledgement::task_of(subject) else { return false };
-        let known = self.settle(task, (client, account, rights), payload, bytes_max, turn);
+        let before = self.work.unpublished.bytes();
+        let known = self.work.settle(task, client, payload, self.limits.work_bytes_max, turn);
+        let known = known.or_else(|| self.settle_moved(task, client, payload, turn));
+        let (client, account, _) = client;
         turn.counters.add(known.map_or(Counter::AcknowledgementsStray, Verb::counter), 1);
         // Who has nothing to acknowledge is not answered.
         if let Some(reply) = reply.filter(|reply| known.is_some() && !reserved::refuses_reply(reply)) {
             let (reply, words) = (reply.into(), Box::default());
             turn.outcomes.push(Outcome::Answer(Answer { client, account, reply, words }));
         }
+        if self.work.unpublished.bytes() > before {
+            self.hold_back_for_letters(client, turn);
+        }
         true
     }
 
+    /// Handles a late reply for a message that has moved to another shard. Only an ack has any effect.
+    #[cold]
+    fn settle_moved(
+        &mut self,
+        id: TaskId,
+        (connection, account, rights): Settler<'_>,
+        payload: &[u8],
+        turn: &mut Turn<'_>,
+    ) -> Option<Verb> {
+        let moved = self.work.relocations.find_move(id).filter(|moved| moved.tried.contains(&connection))?;
+        if !self.work.groups.get(moved.group)?.is_for(account, rights, &moved.subject) {
+            return None;
+        }
+        let (verb, _) = acknowledgement::read(payload)?;
+        if verb == Verb::Ack {
+            let to = self.work.relocations.take_move(id)?;
+            self.forward_ack(to, turn);
+        }
+        Some(verb)
+    }
+}
+
+impl Book {
     /// A member says something of a message. Returns what, if it had it to settle.
     fn settle(
         &mut self,
@@ -82,6 +93,7 @@ impl Book {
                 member.load.acknowledged_after(turn.now.since(task.delivered));
                 let reported = acknowledgement::load_in(words);
                 member.load.reported_percent = reported.unwrap_or(member.load.reported_percent);
+                member.failures = 0;
                 if member.breaker.succeeded() {
                     let group = task.group;
                     self.breaker_changed(group, key, turn);

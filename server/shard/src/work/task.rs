@@ -11,6 +11,7 @@ use crate::table::Key;
 use bytes::Bytes;
 use ringbolt_protocol::command::Flags;
 use ringbolt_protocol::subject::Subject;
+use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 /// What a message takes in the tables that it stands in, beside its texts.
@@ -29,6 +30,15 @@ pub enum State {
     Offered(ShardId),
     /// A member has it, for a time; without a timer that is over.
     InFlight { member: Key, connection: ConnectionId, timer: Option<Timer> },
+}
+
+/// Why a message is offered to other shards although a local member may receive it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Cause {
+    /// A member rejected it or let it time out.
+    Retry,
+    /// It waits for members that are all failing.
+    Backlog,
 }
 
 /// What decides who may have a message.
@@ -58,6 +68,12 @@ pub struct Task {
     pub attempts: u16,
     /// Connections that were given it.
     pub tried: SmallVec<[ConnectionId; 2]>,
+    /// Connections of other shards that were given it.
+    pub tried_elsewhere: Box<[(ShardId, ConnectionId)]>,
+    /// Set while other shards are to be asked to take it. Meaningless while it is in flight.
+    pub relocation: Option<Cause>,
+    /// How often the relocation was postponed because those shards were busy.
+    pub postponements: u8,
     /// When this shard accepted it, and when it was last given to someone.
     pub accepted: Nanos,
     pub delivered: Nanos,
@@ -97,6 +113,9 @@ impl Task {
             state: State::Waiting,
             attempts: publication.deliveries,
             tried: SmallVec::new(),
+            tried_elsewhere: Box::default(),
+            relocation: None,
+            postponements: 0,
             accepted: now,
             delivered: now,
             deadline: publication.marks.deadline,
@@ -118,6 +137,12 @@ impl Task {
         }
     }
 
+    /// Starts or ends a relocation. Shards that declined the message for another reason are asked again.
+    pub fn set_relocation(&mut self, cause: Option<Cause>) {
+        (self.relocation, self.postponements) = (cause, 0);
+        self.declined.clear();
+    }
+
     pub fn is_held_by(&self, client: ConnectionId) -> bool {
         matches!(self.state, State::InFlight { connection, .. } if connection == client)
     }
@@ -130,7 +155,8 @@ impl Task {
     pub fn weight(&self) -> usize {
         let reply_bytes = self.reply.as_ref().map_or(0, |reply| reply.len());
         let error_bytes = self.error.as_ref().map_or(0, |error| error.len());
-        TASK_BYTES + self.payload.len() + self.subject.len() + reply_bytes + error_bytes
+        let tried_bytes = size_of_val(&*self.tried_elsewhere);
+        TASK_BYTES + tried_bytes + self.payload.len() + self.subject.len() + reply_bytes + error_bytes
     }
 
     /// Steps that it takes to write it anew, with other headers, to memory that is mostly new.

@@ -27,6 +27,9 @@ impl Outlets {
             turn.charge(self.work.changing.len());
         }
         self.work.pass_time();
+        if self.limits.shards > 1 {
+            self.work.schedule_probes();
+        }
         self.do_what_is_due(turn);
     }
 

@@ -50,6 +50,7 @@ fn records_are_read_as_they_were_written() {
         Read::Control(Record::Offer { number: 15 }),
         Read::Publish(publish(Payload::Copied(b"kept"), None, Some("workers"))),
         Read::Control(Record::MembersChanged { account: AccountId(3), group: "workers" }),
+        Read::Control(Record::Relocation { bytes: b"request" }),
         Read::Control(Record::Fence),
     ];
     let mut batch = MeshBatch::default();
