@@ -286,6 +286,7 @@ impl Bus {
         counters.set(Counter::RequestsWatched, self.requests.count() as u64);
         let ledger = &self.outlets.ledger;
         for (gauge, bytes) in [
+            (Counter::OutboxQueuedBytes, delivery.outbox_bytes()),
             (Counter::OutboxBytes, delivery.memory_bytes()),
             (
                 Counter::MemoryWork,

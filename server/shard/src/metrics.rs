@@ -264,6 +264,7 @@ counters! {
             "Current limit on the bytes read into one receive buffer." => ReceiveFillBytes;
         Counter "receive_buffer_exhausted",
             "Receives retried because no buffer was free." => ReceiveBufferExhausted;
+        Gauge "outbox_bytes", "Bytes queued in outboxes." => OutboxQueuedBytes;
         Counter "buffer_pool_hits", "Outbox buffers reused from the pool." => BufferPoolHits;
         Counter "buffer_pool_misses", "Outbox buffers newly allocated." => BufferPoolMisses;
         Gauge "buffer_pool_free", "Unused outbox buffers in the pool." => BufferPoolFree;
