@@ -126,6 +126,12 @@ pub trait Host {
         self.send(to, message);
     }
 
+    /// Whether the host calls [`crate::Streams::confirm_dead_letter`]. Otherwise it must route the publish
+    /// acknowledgement of a dead letter to that letter's reply subject, like any other message.
+    fn confirms_dead_letters(&self) -> bool {
+        false
+    }
+
     fn reach(&mut self, to: Address<'_>) -> Reach;
 
     /// Steps that the host has taken since it was last asked.

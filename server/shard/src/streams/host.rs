@@ -305,6 +305,10 @@ impl Host for ShardHost<'_, '_> {
         }
     }
 
+    fn confirms_dead_letters(&self) -> bool {
+        true
+    }
+
     fn reach(&mut self, to: Address<'_>) -> Reach {
         match to.asker {
             Some(asker) if publisher_of(asker).connection == ADMINISTRATOR => return Reach::Ready,

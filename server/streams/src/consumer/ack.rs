@@ -52,6 +52,9 @@ impl Consumer {
                 self.pull(request, reply.clone(), origin, turn);
                 return false;
             }
+            (None, _) if !turn.host.confirms_dead_letters() && words.starts_with(br#"{"stream""#) => {
+                self.confirm_dead_letter(delivery, origin, turn);
+            }
             (_, Some(pending)) if pending.death.is_some() => {}
             (Some((AckKind::Progress, _)), Some(pending)) if !matches!(pending.next, Next::Line(_)) => {
                 self.progress.reschedule(sequence, Next::Timer(now + self.config.wait(pending.deliveries)));

@@ -199,3 +199,14 @@ fn dead_letters_that_are_not_stored_stay_and_do_not_stop_their_group() {
     world.pass(200 * SECOND);
     assert_eq!((world.take("$GROUP.g").len(), world.sequences("S").len()), (10, 10));
 }
+
+#[test]
+fn a_host_without_typed_results_confirms_dead_letters_by_routing_their_acks() {
+    let mut world = large(json!({ "retention": "workqueue" }), 1, 1);
+    world.consume("S", json!({ "deliver_subject": "$GROUP.g", "max_deliver": 1 }));
+    world.pass(200 * SECOND);
+    let reply = world.take("$GROUP.g").remove(0).reply;
+    world.ask(&reply, "", r#"{"stream":"LETTERS","seq":1}"#);
+    world.pass(SECOND);
+    assert_eq!(world.sequences("S").len(), 0);
+}
