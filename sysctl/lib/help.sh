@@ -29,41 +29,41 @@ print_man_page() {
 
 help_all() {
     cat <<'END'
-ringbolt-tune: host settings for a ringbolt server, every one of them explained and reversible.
+ringbolt-tune: reversible host tuning for a ringbolt server.
 
-  ringbolt-tune show                        what the host has now, what was applied, what is in conflict
-  ringbolt-tune plan PROFILE                before → after of every value; changes nothing
-  ringbolt-tune apply PROFILE               saves every old value, writes, reads back            (root)
-  ringbolt-tune revert                      every value exactly as before the first apply        (root)
-  ringbolt-tune verify PROFILE              whether the host has what the profile wants
-  ringbolt-tune explain KEY                 why, risk and source of a value, also of those not shipped
-  ringbolt-tune irq plan|apply|revert       a network card's interrupts and queues               (root)
+  ringbolt-tune show                        show current values, applied changes and conflicts
+  ringbolt-tune plan PROFILE                show the changes that apply would make
+  ringbolt-tune apply PROFILE               save the current values, then apply a profile        (root)
+  ringbolt-tune revert                      restore the values saved by the first apply          (root)
+  ringbolt-tune verify PROFILE              check that the host matches a profile
+  ringbolt-tune explain KEY                 show the purpose, risk and source of a setting
+  ringbolt-tune irq plan|apply|revert       assign a network card's interrupts and queues        (root)
   ringbolt-tune completions bash|zsh|fish   print a shell completion script
   ringbolt-tune man                         print the man page
 
-PROFILE is latency, throughput or development, or the path of a file of your own.
-Every command answers --help.
+PROFILE is latency, throughput or development, or the path of a profile file.
+Every command accepts --help.
 
-Options of every command:
+Common options:
   --root DIR     work on the /proc, /sys, /etc and /var below DIR (for tests)
-  --state DIR    where the journal lies (default /var/lib/ringbolt-tune)
-  --json         show, plan and verify: answer in JSON
+  --state DIR    directory of the journal of saved values (default /var/lib/ringbolt-tune)
+  --json         print JSON (show, plan and verify)
 
 Exit codes:
-  0   done
-  1   done, but not for every value: verify found a difference, apply a refusal, revert one it cannot restore
-  2   wrong usage; nothing was changed
-  75  another ringbolt-tune is at work; nothing was changed
-  77  this needs root; nothing was changed
+  0   success
+  1   verify found a difference, or some values could not be applied or restored
+  2   invalid command line; nothing was changed
+  75  another ringbolt-tune is running; nothing was changed
+  77  the command needs root; nothing was changed
   78  a profile or the journal cannot be used; the message says what was changed, if anything
 END
 }
 
 help_choices() {
     cat <<'END'
-  --cores LIST        the server's cores, such as 2-7: rows about the other cores need it
-  --with KEY[=VALUE]  use a row that is opt-in, or another value for a row
-  --without KEY       leave a row out
+  --cores LIST        the server's cores, such as 2-7; needed to move kernel work to the other cores
+  --with KEY[=VALUE]  enable an opt-in setting, or override a setting's value
+  --without KEY       skip a setting
 KEY is a full key such as sysctl:vm.swappiness, or its short name (see `explain`).
 END
 }
@@ -72,9 +72,9 @@ help_show() {
     cat <<'END'
 ringbolt-tune show [--json]
 
-Prints every value the profiles speak of as it is now, with the value it had before where this tool changed
-it; then the limits of open files and locked memory, and what else on this host sets the same values. Needs
-no root.
+Prints the current value of every setting in the profiles, and the original value of those that this tool
+changed. Also prints the open-file and locked-memory limits, and other software that changes the same
+settings. Does not need root.
 END
 }
 
@@ -82,7 +82,7 @@ help_plan() {
     cat <<'END'
 ringbolt-tune plan PROFILE [--cores LIST] [--with KEY[=VALUE]] [--without KEY] [--json]
 
-Prints exactly what `apply` would do, before → after, and changes nothing. Needs no root.
+Prints the changes that `apply` would make, without making them. Does not need root.
 
 END
     help_choices
@@ -92,9 +92,11 @@ help_apply() {
     cat <<'END'
 ringbolt-tune apply PROFILE [--cores LIST] [--with KEY[=VALUE]] [--without KEY]
 
-Saves every old value on disk, then writes, and reads every write back. Applying again writes what has
-drifted and keeps the first old values. Applying another profile is as if the first had been reverted
-before. Nothing outlives a reboot. Exit 1: applied, but the kernel refused some values, which are named.
+Saves the current values to the journal, writes the new values and reads each one back. Applying a profile
+again rewrites values that have drifted and keeps the saved originals. Applying a different profile has the
+same result as reverting first. Changes do not survive a reboot.
+
+Exits with 1 if the kernel rejected some values, and lists them.
 
 END
     help_choices
@@ -104,14 +106,14 @@ help_revert() {
     cat <<'END'
 ringbolt-tune revert [--keep-drift] [--all]
 
-Takes every value of the applied profile back to what it was before the first `apply`, last change first,
-and reads each back; also after apply or revert was killed half-way. A value someone else changed since is
-named and restored too, because "before" is what revert promises.
+Restores the values saved by the first `apply`, in reverse order, and reads each one back. It also works
+after an interrupted apply or revert. Values that another program has changed since are reported and
+restored too.
 
-  --keep-drift   leave values that someone else changed since as they are
-  --all          what `irq apply` changed as well
+  --keep-drift   keep values that another program has changed since apply
+  --all          also revert the changes made by `irq apply`
 
-Exit 1: some values could not be restored; they are named and stay in the journal for the next revert.
+Exits with 1 if some values could not be restored. They stay in the journal for the next revert.
 END
 }
 
@@ -119,12 +121,12 @@ help_verify() {
     cat <<'END'
 ringbolt-tune verify PROFILE [--strict] [--cores LIST] [--with KEY[=VALUE]] [--without KEY] [--json]
 
-Exit 0: every value the host has is as the profile wants it. Exit 1: some differ; each is named, with
-whether it was never applied, refused, or changed by someone else since. Given no choices, those of the last
-apply of that profile hold. Conflicts with TuneD, irqbalance, power-profiles-daemon and sysctl files are
-named. Needs no root.
+Exits with 0 if the host matches the profile. Otherwise exits with 1 and lists each difference with its
+cause: never applied, rejected by the kernel, or changed since. Without --cores, --with or --without, it
+uses the options of the profile's last apply. Also reports conflicts with TuneD, irqbalance,
+power-profiles-daemon and sysctl files. Does not need root.
 
-  --strict            conflicts count as differences
+  --strict            treat conflicts as differences
 END
     help_choices
 }
@@ -133,9 +135,9 @@ help_explain() {
     cat <<'END'
 ringbolt-tune explain KEY
 
-Prints why a value is shipped, its risk and its source, and its value on this host; or why it is not
-shipped. KEY is a key, a path below /proc/sys or /sys, a short name (thp, governor, c-states, bbr, limits …)
-or a part of one.
+Prints a setting's purpose, risk, source and current value, or the reason why no profile includes it.
+The argument is a full key, a path below /proc/sys or /sys, a short name (such as thp, governor, c-states,
+bbr or limits), or part of any of these.
 END
 }
 
@@ -145,12 +147,12 @@ ringbolt-tune irq plan   --nic NAME --cores LIST [--rps auto|on|off] [--busy-pol
 ringbolt-tune irq apply  --nic NAME --cores LIST [same options]
 ringbolt-tune irq revert --nic NAME [--keep-drift]
 
-Gives each queue interrupt of the card to one core of LIST, round and round; sets which cores receive (RPS
-and RFS, when there are fewer queues than cores) and send (XPS). Interrupts the driver manages itself are
-named and left.
+Assigns the card's queue interrupts to the cores in LIST round-robin. Also sets the cores that send (XPS)
+and, with fewer queues than cores, those that receive (RPS and RFS). Interrupts managed by the driver are
+reported and left unchanged.
 
-  --rps auto|on|off  spread received packets in software: auto does it with fewer queues than cores
+  --rps auto|on|off  spread received packets in software: auto enables it with fewer queues than cores
   --busy-poll        prepare the card for NAPI busy polling: napi_defer_hard_irqs 2, gro_flush_timeout 200000
-  --rx-usecs N       interrupt delay in microseconds, adaptive delay off (needs ethtool); 0 answers fastest
+  --rx-usecs N       fixed interrupt coalescing delay in microseconds (needs ethtool); 0 is the fastest
 END
 }
