@@ -9,6 +9,7 @@ pub(super) struct IoArgs {
     /// I/O backend of the load generator and of the ringbolt servers it starts. `auto` uses io_uring if it is
     /// available, and epoll otherwise
     #[arg(long, global = true, hide_short_help = true, env = "RINGBOLT_IO", value_name = "BACKEND")]
+    #[arg(hide_env_values = true)]
     #[arg(default_value = "auto", value_parser = Backend::CHOICES.map(|(name, _)| name))]
     io: String,
 }

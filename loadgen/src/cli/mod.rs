@@ -98,8 +98,7 @@ pub fn command() -> Command {
     // The options of a run are those with a heading.
     let shorten = |command: Command, summary: &'static str| {
         command.after_help(summary).after_long_help(EXIT_STATUS).mut_args(|flag| {
-            let has_heading = flag.get_help_heading().is_some();
-            flag.hide_short_help(has_heading)
+            if flag.get_help_heading().is_some() { flag.hide_short_help(true) } else { flag }
         })
     };
     shorten(Cli::command(), COMMON_OPTIONS).mut_subcommands(|sub| match sub.get_name() {

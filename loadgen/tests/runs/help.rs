@@ -9,10 +9,9 @@ fn cli_reference_page_is_current() {
     const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
     const START: &str = "<!-- generated from ringbolt-loadgen -->\n";
     const END: &str = "\n<!-- end of ringbolt-loadgen -->";
-    let root = command().term_width(110).disable_help_subcommand(true).after_help(None);
-    let mut root = root.mut_args(|flag| flag.hide_short_help(false));
+    let mut root = command().term_width(110).disable_help_subcommand(true).after_help(None);
     root.build();
-    let mut expected = section(&root, "##");
+    let mut expected = section(&root.clone().mut_args(|flag| flag.hide_short_help(false)), "##");
     expected.extend(root.get_subcommands().map(|subcommand| section(subcommand, "###")));
     let page = std::fs::read_to_string(PATH).expect("the page exists");
     let (head, rest) = page.split_once(START).expect("a start marker");

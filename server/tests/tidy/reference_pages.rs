@@ -113,7 +113,11 @@ fn cli_reference_page_is_current() {
 }
 
 fn help_sections(command: &mut Command, level: &str) -> String {
-    let help = if command.get_name() == "nats" { flags::help() } else { command.render_help().to_string() };
+    let help = match command.get_name() {
+        // Its last paragraph repeats the names of all settings.
+        "nats" => flags::help().rsplit_once("\n\n").expect("several paragraphs").0.to_owned(),
+        _ => command.render_help().to_string(),
+    };
     let help = help.lines().map(str::trim_end).collect::<Vec<_>>().join("\n");
     let name = command.get_bin_name().unwrap_or(command.get_name());
     let mut text = format!("\n{level} {name}\n\n```text\n{help}\n```\n");
