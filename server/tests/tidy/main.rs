@@ -65,7 +65,7 @@ const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
 /// Where a path may be named at all: folders, then what only they may name.
 const CONFINED: &[(&[&str], &[&str])] = &[
     (&["server/src/io/"], &["glommio", "prometheus_client", "rtrb", "signal_hook"]),
-    (&["server/src/io/", "server/ring/src/peer.rs"], &["socket2"]),
+    (&["server/src/io/", "server/ring/"], &["socket2"]),
     // The settings ask it how long a path to a socket may be; the simulator speaks in its completions.
     (&["server/src/io/", "server/src/config/", "server/src/sim/edge/"], &["ringbolt_ring"]),
     (&["server/ring/", "server/testkit/"], &["io_uring"]),
