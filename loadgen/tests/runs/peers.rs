@@ -130,7 +130,7 @@ fn peers_are_compared_row_by_row_and_written_down() {
     let again = loadgen(&["peers", "--again", out]);
     assert_eq!(again.code, Some(0), "{}", again.stderr);
     assert_eq!(std::fs::read_to_string(folder.path().join("index.html")).expect("written anew"), page);
-    assert!(again.stdout.contains("limit, spinning"));
+    assert!(again.stdout.contains("baseline relay, spinning"));
     let wrong = loadgen(&["peers", "--rows", "nonsense"]);
     assert_eq!(wrong.code, Some(2));
     assert!(
