@@ -5,11 +5,11 @@
 //! ```
 
 use criterion::{BatchSize, BenchmarkId, Criterion, criterion_group};
-use ringbolt_shard::lanes::{LANES, Scheduler};
+use ringbolt_shard::internal::balance::{Balance, Choice, Load};
+use ringbolt_shard::internal::hash_ring::HashRing;
+use ringbolt_shard::internal::lanes::{LANES, Scheduler};
+use ringbolt_shard::internal::random::Random;
 use ringbolt_shard::limits::Shares;
-use ringbolt_shard::random::Random;
-use ringbolt_shard::work::balance::{Balance, Choice, Load};
-use ringbolt_shard::work::ring::Ring;
 use ringbolt_shard::{ConnectionId, HashSeed};
 use std::hint::black_box;
 
@@ -34,8 +34,8 @@ fn lanes(criterion: &mut Criterion) {
 }
 
 /// A ring of connections with a member each, of the same number.
-fn ring(members: u32) -> Ring {
-    let mut ring = Ring::new(HashSeed::new(1));
+fn ring(members: u32) -> HashRing {
+    let mut ring = HashRing::new(HashSeed::new(1));
     (0..members).for_each(|slot| ring.join(ConnectionId { slot, generation: 1 }, slot, slot));
     ring
 }

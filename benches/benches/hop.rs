@@ -14,7 +14,7 @@ use ringbolt_ring::Doorbell;
 use ringbolt_server::io::mesh::{self, MeshEnds};
 use ringbolt_server::io::platform::Mesh;
 use ringbolt_server::sim::small_limits;
-use ringbolt_shard::mesh::MeshBatch;
+use ringbolt_shard::MeshBatch;
 use std::hint::spin_loop;
 use std::ops::Range;
 use std::sync::mpsc;

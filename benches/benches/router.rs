@@ -4,8 +4,8 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group};
 use ringbolt_benches::amount;
 use ringbolt_protocol::subject::{Pattern, Subject};
 use ringbolt_shard::HashSeed;
-use ringbolt_shard::router::subjects::{Quota, Subjects};
-use ringbolt_shard::router::{Route, Router, Target};
+use ringbolt_shard::internal::router::{MatchSet, Router, Target};
+use ringbolt_shard::internal::router::{Quota, Subjects};
 use std::hint::black_box;
 
 const SUBJECTS: u32 = 1000;
@@ -48,7 +48,7 @@ fn routes(criterion: &mut Criterion) {
                 black_box(subjects.route(id, &router).2.is_empty())
             });
         });
-        let mut route = Route::default();
+        let mut route = MatchSet::default();
         group.bench_function(BenchmarkId::new("computed", subscriptions), |bencher| {
             bencher.iter(|| {
                 let subject = Subject::new(next.next().expect("endless").as_bytes()).expect("a subject");

@@ -8,8 +8,8 @@ use hdrhistogram::Histogram;
 use ringbolt_benches::amount;
 use ringbolt_protocol::subject::{Pattern, Subject};
 use ringbolt_shard::HashSeed;
-use ringbolt_shard::router::subjects::{Quota, Subjects};
-use ringbolt_shard::router::{Router, Target};
+use ringbolt_shard::internal::router::{Quota, Subjects};
+use ringbolt_shard::internal::router::{Router, Target};
 use std::hint::black_box;
 use std::time::Instant;
 

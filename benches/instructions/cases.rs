@@ -4,7 +4,7 @@ use crate::core::Core;
 use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_protocol::native::encode;
-use ringbolt_shard::access::{Access, Credential, Permissions, Rule, Rules, User};
+use ringbolt_shard::auth::{Access, Credential, Permissions, Rule, Rules, User};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{ConnectionId, Event, Nanos, StreamsEvent};
 use ringbolt_streams::{AccountLimits, Settings, sim};

@@ -1,10 +1,10 @@
 //! Shards without sockets, which several benchmarks begin with.
 
 use ringbolt_protocol::native::control::{Control, Hello, Intern, SlowConsumer, Subscribe, encode_control};
-use ringbolt_shard::access::Access;
-use ringbolt_shard::delivery::Segment;
+use ringbolt_shard::MeshBatch;
+use ringbolt_shard::Segment;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::{Limits, Shares, SlowConsumerPolicy};
-use ringbolt_shard::mesh::MeshBatch;
 use ringbolt_shard::{ConnectionId, Dialect, Effects, Event, Nanos, Opening, ServerIdentity, Shard, ShardId};
 
 /// A shard and what its caller keeps from event to event.

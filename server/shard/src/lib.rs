@@ -1,60 +1,45 @@
-//! The pure half: everything a shard decides, without a socket, thread or clock.
+//! The deterministic core of a shard. It makes all decisions and has no sockets, threads or clock.
 //!
-//! `Shard::handle(now, event, effects)` is the only way in; `take_segments` and `take_batch` are how
-//! the edge collects what the effects announced. The same code runs in production, in the simulator
-//! and in benchmarks.
+//! [`Shard::handle`] is the only input. The I/O layer applies the resulting [`Effects`] and collects output
+//! with [`Shard::take_segments`] and [`Shard::take_batch`]. The same code runs in production, in simulations
+//! and in benchmarks. `docs/internals/architecture.md` describes the layers.
 
-pub mod access;
-pub mod accounts;
-pub mod bus;
-pub mod clients;
-pub mod closing;
+mod accounts;
+mod ack_groups;
+pub mod auth;
+mod base;
+mod budget;
+mod bus;
+mod clients;
+mod collections;
+mod compat;
+pub mod control;
 pub mod delivery;
 pub mod event;
-pub mod identity;
-pub mod incident_log;
-pub mod incidents;
-pub mod lanes;
-pub mod ledger;
+#[doc(hidden)]
+pub mod internal;
 pub mod limits;
 pub mod mesh;
-pub mod message;
+mod message;
 pub mod metrics;
-pub mod moment;
-pub mod outcome;
-pub mod outlets;
-pub mod post;
-pub mod random;
-pub mod rates;
-pub mod reports;
-pub mod requests;
-pub mod reserved;
-pub mod router;
-pub mod secured;
+pub mod monitoring;
+mod queue_groups;
+mod router;
 pub mod shard;
-pub mod table;
-pub mod turn;
-pub mod work;
-
-mod door;
-mod for_streams;
-mod notices;
-mod parts;
-mod pieces;
-mod steps;
 mod streams;
-mod subscriptions;
-mod system;
-pub mod tally;
-mod wide;
 
+pub use ack_groups::dead_letters::DeadLetterReport;
+pub use auth::tls::{Tls, TlsAuth, TlsInfo};
+pub use base::close_reason::CloseReason;
+pub use base::ids::{AccountId, ConnectionId, HashSeed, Nanos, PublisherId, ShardId, TICK_NANOS};
+pub use budget::steps::TurnLength;
 pub use bus::ServerIdentity;
-pub use closing::CloseReason;
+pub use compat::*;
+pub use delivery::Segment;
 pub use event::{
-    Close, Departure, Dialect, Effects, Event, LettersDone, Opening, Receive, Room, StreamsEvent, Transport,
+    Capacity, Close, DeadLettersDone, Departure, Dialect, Effects, Event, Opening, Receive, StreamsEvent,
+    Transport,
 };
-pub use identity::{AccountId, ConnectionId, HashSeed, Nanos, PublisherId, ShardId, TICK_NANOS};
-pub use secured::{Secured, Shown, Tls};
+pub use mesh::MeshBatch;
 pub use shard::Shard;
-pub use steps::TurnLength;
-pub use streams::letters::{LETTERS_STREAM, REPLAY_LETTER};
+pub use streams::dead_letters::{DEAD_LETTERS_STREAM, REPLAY_DEAD_LETTER};

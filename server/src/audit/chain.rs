@@ -6,7 +6,7 @@ use crate::authority::{Server, token};
 use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use ringbolt_shard::moment;
+use ringbolt_shard::internal::timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use zeroize::Zeroize;
@@ -97,7 +97,7 @@ impl Chain {
             (std::mem::replace(&mut state.key, next), 0)
         });
         (state.sequence, *lines) = (state.sequence + 1, *lines + 1);
-        let (time, Event { kind, data, .. }, sequence) = (moment::text(now), event, state.sequence);
+        let (time, Event { kind, data, .. }, sequence) = (timestamp::text(now), event, state.sequence);
         let vouched = format!(
             "{{\"time\":\"{time}\",\"type\":\"{TYPES}{kind}\",\"data\":{data},\"specversion\":\"1.0\",\
              \"source\":\"{}\",\"id\":\"{sequence}\",\"seq\":{sequence},\"epoch\":{},\"prev\":{}",
@@ -111,7 +111,7 @@ impl Chain {
 
     /// The line that ends the epoch. Who knows the id of the server can check it without a key.
     pub fn checkpoint(&mut self, why: &str, server: &Server, now: u64) -> String {
-        let signed = signed(self.state.sequence + 1, &self.state.mac, &moment::text(now));
+        let signed = signed(self.state.sequence + 1, &self.state.mac, &timestamp::text(now));
         let data = json!({ "why": why, "signature": token::sign(&server.key, signed.as_bytes()) });
         let line = self.line(&Event::new(CHECKPOINT, data), server, now);
         self.open = None;

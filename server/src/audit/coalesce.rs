@@ -2,7 +2,7 @@
 //! at the end. Beyond a bound, all of a kind from one address are alike; beyond another, all of a kind.
 
 use super::event::Event;
-use ringbolt_shard::access::source;
+use ringbolt_shard::auth::source;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,10 +1,11 @@
 //! What a line of the audit log says.
 
 use crate::authority::omit_empty;
-use ringbolt_shard::access::Method;
-use ringbolt_shard::post::Happening;
-use ringbolt_shard::reports::ConnectionReport;
-use ringbolt_shard::{CloseReason, Dialect, moment};
+use ringbolt_shard::auth::Method;
+use ringbolt_shard::control::ConnectionEvent;
+use ringbolt_shard::internal::timestamp;
+use ringbolt_shard::monitoring::connections::ConnectionReport;
+use ringbolt_shard::{CloseReason, Dialect};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 
@@ -33,25 +34,27 @@ impl Event {
     }
 
     /// Nothing, where nothing about identity has happened.
-    pub fn of(client: &ConnectionReport, happening: &Happening) -> Option<Event> {
+    pub fn of(client: &ConnectionReport, happening: &ConnectionEvent) -> Option<Event> {
         use CloseReason::{AccountExpired, Disowned, Expired, Kicked, Revoked};
         let (kind, mut data) = match happening {
-            Happening::Admitted if client.method == Method::Anonymous && client.user.is_empty() => {
+            ConnectionEvent::Admitted if client.method == Method::Anonymous && client.user.is_empty() => {
                 return None;
             }
-            Happening::Admitted => ("auth.ok", json!({})),
-            Happening::Renewed => ("auth.renewed", json!({})),
-            Happening::Refused(denial) => ("auth.failed", json!({ "why": denial.why, "user": denial.user })),
-            Happening::Denied(action, subject) => {
+            ConnectionEvent::Admitted => ("auth.ok", json!({})),
+            ConnectionEvent::Renewed => ("auth.renewed", json!({})),
+            ConnectionEvent::Refused(denial) => {
+                ("auth.failed", json!({ "why": denial.why, "user": denial.user }))
+            }
+            ConnectionEvent::Denied(action, subject) => {
                 ("access.denied", json!({ "action": action, "subject": subject }))
             }
-            Happening::Limited(scope) => {
+            ConnectionEvent::Limited(scope) => {
                 ("limit.reached", json!({ "why": format!("{scope} rate limit exceeded") }))
             }
-            Happening::Closed(Expired | AccountExpired) => ("auth.expired", json!({})),
-            Happening::Closed(Revoked | Disowned) => ("auth.revoked", json!({})),
-            Happening::Closed(Kicked) => ("connection.kicked", json!({})),
-            Happening::Closed(_) => return None,
+            ConnectionEvent::Closed(Expired | AccountExpired) => ("auth.expired", json!({})),
+            ConnectionEvent::Closed(Revoked | Disowned) => ("auth.revoked", json!({})),
+            ConnectionEvent::Closed(Kicked) => ("connection.kicked", json!({})),
+            ConnectionEvent::Closed(_) => return None,
         };
         if data["user"].is_null() {
             data["user"] = json!(client.user);
@@ -63,7 +66,7 @@ impl Event {
             "cid": client.number, "port": client.peer.map(|peer| peer.port()), "name": client.name,
             "dialect": if client.dialect == Dialect::Nats { "nats" } else { "native" },
             "transport": format!("{:?}", client.transport).to_lowercase(),
-            "expires": client.expires.map(moment::text), "tls": tls.map(|tls| &tls.version),
+            "expires": client.expires.map(timestamp::text), "tls": tls.map(|tls| &tls.version),
             "spki_sha256": tls.and_then(|tls| tls.certificates.first()).map(|own| &own.spki_sha256),
         });
         Some(Event::by(client.peer.map(|peer| peer.ip()), kind, data))

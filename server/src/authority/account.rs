@@ -5,8 +5,8 @@ use super::templates;
 use super::token::{Fault, Token, is_key};
 use super::trust::Trust;
 use ringbolt_shard::CloseReason;
-use ringbolt_shard::access::links::contains;
-use ringbolt_shard::access::{Denial, Grant, LinkKind, Mapping, Method, renaming};
+use ringbolt_shard::auth::account_links::contains;
+use ringbolt_shard::auth::{Denial, Grant, LinkKind, Mapping, Method, import_mapping};
 
 /// Imports of an account, and its exports: each is compared with the others.
 const TRADES_MAX: usize = 1024;
@@ -51,7 +51,7 @@ impl Charter {
         let imports =
             imports.iter().map(|import| wish(import, &token.sub)).collect::<Result<Vec<Wish>, Fault>>()?;
         let services = imports.iter().filter(|wish| wish.kind == LinkKind::Service);
-        let local = |wish: &Wish| renaming::link(wish.kind, 0, &wish.subject, 0, &wish.name).pattern;
+        let local = |wish: &Wish| import_mapping::link(wish.kind, 0, &wish.subject, 0, &wish.name).pattern;
         if overlap(&services.map(|wish| (&*wish.exporter, local(wish))).collect::<Vec<_>>()) {
             return Err("the account's service imports overlap");
         }
@@ -174,7 +174,7 @@ fn kind(name: &str) -> Result<LinkKind, Fault> {
 fn check_exports(exports: &[Export], may_be_wild: bool) -> Result<(), Fault> {
     for export in exports {
         kind(&export.kind)?;
-        let pattern = renaming::pattern(&export.subject).ok_or("an export has no subject")?;
+        let pattern = import_mapping::pattern(&export.subject).ok_or("an export has no subject")?;
         if pattern.has_wildcard() && !may_be_wild {
             return Err("the account's limits do not allow wildcard exports");
         }
@@ -201,15 +201,16 @@ fn overlap(patterns: &[(&str, String)]) -> bool {
 
 fn wish(import: &Import, importer: &str) -> Result<Wish, Fault> {
     let kind = kind(&import.kind)?;
-    let renamed = |subject, to| (subject, renaming::numbered(kind, subject, to).map(Mapping::To));
+    let renamed = |subject, to| (subject, import_mapping::numbered(kind, subject, to).map(Mapping::To));
     let (subject, name) = match (import.to.as_str(), import.local_subject.as_str()) {
         ("", "") => (import.subject.as_str(), Ok(Mapping::Same)),
         ("", local) => renamed(&import.subject, local),
-        (prefix, "") if kind == LinkKind::Stream => (import.subject.as_str(), renaming::prefix(prefix)),
+        (prefix, "") if kind == LinkKind::Stream => (import.subject.as_str(), import_mapping::prefix(prefix)),
         (there, "") => renamed(there, &import.subject),
         _ => return Err("an import has both 'to' and 'local_subject'"),
     };
-    let name = name.ok().filter(|_| renaming::pattern(subject).is_some() && is_key(&import.account, "A"));
+    let name =
+        name.ok().filter(|_| import_mapping::pattern(subject).is_some() && is_key(&import.account, "A"));
     let name = name.ok_or("an import has a missing or invalid account, subject or local subject")?;
     let activation =
         (!import.token.is_empty()).then(|| Token::<Activation>::decode(&import.token)).transpose()?;

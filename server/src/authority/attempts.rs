@@ -4,7 +4,7 @@ use super::basis::Basis;
 use super::callout::Question;
 use super::claims::User;
 use super::token::{Fault, Token, is_signed};
-use ringbolt_shard::access::Login;
+use ringbolt_shard::auth::Login;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 

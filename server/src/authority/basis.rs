@@ -6,7 +6,7 @@ use super::oidc;
 use super::registry::Registry;
 use super::token::Token;
 use ringbolt_shard::CloseReason;
-use ringbolt_shard::access::{Denial, Grant, Method};
+use ringbolt_shard::auth::{Denial, Grant, Method};
 
 /// Signatures are checked by now; nothing else is.
 #[derive(Clone, Debug)]

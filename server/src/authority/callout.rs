@@ -9,9 +9,9 @@ use nkeys::XKey;
 use ringbolt_protocol::headers;
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use ringbolt_shard::AccountId;
-use ringbolt_shard::access::{Denial, Login, Transport};
-use ringbolt_shard::post::Bulletin;
-use ringbolt_shard::reserved::{CALLOUT, SERVER_INBOX};
+use ringbolt_shard::auth::{Denial, Login, Transport};
+use ringbolt_shard::control::SystemMessage;
+use ringbolt_shard::internal::reserved::{CALLOUT, SERVER_INBOX};
 use serde_json::{Value, json};
 
 /// Who is asked, and for which key.
@@ -34,7 +34,7 @@ impl Question {
         server: &Server,
         now: u64,
         until: u64,
-    ) -> Bulletin {
+    ) -> SystemMessage {
         let (shown, program) = (&login.credentials, &login.program);
         let own_xkey = if self.xkey.is_empty() { String::new() } else { server.xkey.public_key() };
         let mut nats = json!({
@@ -74,7 +74,7 @@ impl Question {
             headers::with(b"", &[("Nats-Server-Xkey", own_xkey.as_bytes())], &mut headers);
         }
         let reply = Some(format!("{SERVER_INBOX}{}", self.user));
-        Bulletin { account: self.account, subject: CALLOUT.to_owned(), reply, headers, payload }
+        SystemMessage { account: self.account, subject: CALLOUT.to_owned(), reply, headers, payload }
     }
 
     /// The user that an answer names. `may_sign`: whether a key is one of who was asked.

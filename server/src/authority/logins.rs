@@ -7,9 +7,9 @@ use super::callout::Question;
 use super::output::Output;
 use super::sessions::connections_max;
 use super::token::{Token, is_key};
-use ringbolt_shard::access::{Denial, Grant, Login};
-use ringbolt_shard::post::{Bulletin, Decree};
-use ringbolt_shard::reserved::SERVER_INBOX;
+use ringbolt_shard::auth::{Denial, Grant, Login};
+use ringbolt_shard::control::{ControlCommand, SystemMessage};
+use ringbolt_shard::internal::reserved::SERVER_INBOX;
 use ringbolt_shard::{AccountId, CloseReason};
 use std::collections::BTreeSet;
 
@@ -98,7 +98,7 @@ impl Authority {
     }
 
     /// A message to the server's inbox; only the account that was asked may answer.
-    pub(super) fn answered(&mut self, message: &Bulletin, now: u64) {
+    pub(super) fn answered(&mut self, message: &SystemMessage, now: u64) {
         let key = &message.subject[SERVER_INBOX.len()..];
         if Some(message.account) == self.system_account
             && self.fetching.contains_key(key)
@@ -140,7 +140,9 @@ impl Authority {
     }
 
     fn tell(&mut self, login: &Login, verdict: Result<Box<Grant>, Denial>) {
-        self.registry.outputs.push(Output::To(login.at.shard, Decree::Verdict(login.at.connection, verdict)));
+        self.registry
+            .outputs
+            .push(Output::To(login.at.shard, ControlCommand::Verdict(login.at.connection, verdict)));
     }
 
     fn decide(&mut self, attempt: &mut Attempt, now: u64) -> Result<Grant, Hitch> {
@@ -226,7 +228,9 @@ impl Authority {
             (AccountId(registry.entries[account].number), nkeys::KeyPair::new_user().public_key());
         let question = Question { account, issuer: issuer.clone(), xkey: xkey.clone(), user: user.clone() };
         let message = question.ask(&attempt.login, sentinel, &self.server, now, attempt.until.0);
-        self.registry.outputs.push(Output::To(attempt.login.at.shard, Decree::Publish(Box::new(message))));
+        self.registry
+            .outputs
+            .push(Output::To(attempt.login.at.shard, ControlCommand::Publish(Box::new(message))));
         attempt.question = Some(question);
         Hitch::Wait(Awaited::Answer(user))
     }

@@ -29,8 +29,8 @@ pub use store::Store;
 
 use attempts::{Awaited, Source, Waiting};
 use registry::Registry;
-use ringbolt_shard::access::Access;
-use ringbolt_shard::post::{Decree, Request, Service};
+use ringbolt_shard::auth::Access;
+use ringbolt_shard::control::{ControlCommand, Request, Service};
 use ringbolt_shard::{AccountId, PublisherId, ShardId};
 use sessions::Sessions;
 use std::collections::{BTreeMap, VecDeque};
@@ -130,7 +130,7 @@ impl Authority {
 
     fn serve(&mut self, request: &Request, now: u64) {
         let at = request.client.at;
-        let served = Output::To(at.shard, Decree::Served(at.connection));
+        let served = Output::To(at.shard, ControlCommand::Served(at.connection));
         if request.service == Service::Inbox {
             self.registry.outputs.push(served);
             return self.answered(&request.message, now);
@@ -153,7 +153,7 @@ impl Authority {
         for key in std::mem::take(&mut registry.touched) {
             registry.entries.get_mut(&key).expect("accounts keep their entries").barrier = self.barrier;
         }
-        registry.outputs.push(Output::ToAll(Decree::Barrier(self.barrier)));
+        registry.outputs.push(Output::ToAll(ControlCommand::Barrier(self.barrier)));
     }
 
     fn reached_by_all(&self) -> u64 {

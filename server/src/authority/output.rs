@@ -1,12 +1,12 @@
 //! What the authority asks of whoever runs it, in order.
 
 use ringbolt_shard::ShardId;
-use ringbolt_shard::post::Decree;
+use ringbolt_shard::control::ControlCommand;
 
 #[derive(Debug)]
 pub enum Output {
-    To(ShardId, Decree),
-    ToAll(Decree),
+    To(ShardId, ControlCommand),
+    ToAll(ControlCommand),
     /// The JWT of an account is to be got from this URL, and handed in whatever comes of that.
     Fetch {
         account: String,

@@ -6,8 +6,8 @@ use super::output::{Change, Output};
 use super::store::Store;
 use super::token::SECOND;
 use super::trust::Trust;
-use ringbolt_shard::access::{Access, GLOBAL_ACCOUNT, Link, renaming};
-use ringbolt_shard::post::Decree;
+use ringbolt_shard::auth::{Access, AccountLink, GLOBAL_ACCOUNT, import_mapping};
+use ringbolt_shard::control::ControlCommand;
 use ringbolt_streams::AccountLimits;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ pub struct Entry {
     pub charter: Option<Charter>,
     /// Nothing is granted in it before all shards have reached this.
     pub barrier: u64,
-    links: Vec<Link>,
+    links: Vec<AccountLink>,
     streams: Option<AccountLimits>,
 }
 
@@ -127,7 +127,7 @@ impl Registry {
                 return self.warn(&key, "out of account numbers: restart the server");
             };
             self.entries.insert(key.clone(), Entry { number, ..Entry::default() });
-            self.outputs.push(Output::ToAll(Decree::Account(number, key.clone())));
+            self.outputs.push(Output::ToAll(ControlCommand::Account(number, key.clone())));
         }
         if !charter.token.nats.mappings.is_empty() {
             self.warn(&key, "its mappings are not supported yet, and have no effect");
@@ -149,7 +149,7 @@ impl Registry {
         let entry = self.entries.get_mut(&token.sub).expect("it has a number");
         let streams = token.nats.limits.streams().filter(|_| change != Change::Deleted);
         if std::mem::replace(&mut entry.streams, streams) != streams {
-            self.outputs.push(Output::ToAll(Decree::Streams(entry.number, streams)));
+            self.outputs.push(Output::ToAll(ControlCommand::Streams(entry.number, streams)));
         }
         self.outputs.push(Output::Account {
             change,
@@ -184,7 +184,7 @@ impl Registry {
     /// Tells the shards what an account has of others, if that has changed.
     pub fn link(&mut self, key: &str, now: u64) {
         let Some(entry) = self.entries.get(key) else { return };
-        let mut links: Vec<Link> = Vec::new();
+        let mut links: Vec<AccountLink> = Vec::new();
         for wish in entry.charter.iter().flat_map(|charter| &charter.imports) {
             let times = wish.activation.iter().flat_map(|token| [token.nbf, token.exp]);
             let times = times.map(|seconds| (seconds.max(0) as u64).saturating_mul(SECOND));
@@ -193,7 +193,7 @@ impl Registry {
                 .charter(&wish.exporter)
                 .is_some_and(|exporter| exporter.exports(wish, key, &self.trust, now))
             {
-                let link = renaming::link(
+                let link = import_mapping::link(
                     wish.kind,
                     self.entries[&wish.exporter].number,
                     &wish.subject,
@@ -206,7 +206,7 @@ impl Registry {
             }
         }
         if links != entry.links {
-            self.outputs.push(Output::ToAll(Decree::Imports(entry.number, links.clone())));
+            self.outputs.push(Output::ToAll(ControlCommand::Imports(entry.number, links.clone())));
             self.touched.insert(key.to_owned());
             self.entries.get_mut(key).expect("it was found").links = links;
         }

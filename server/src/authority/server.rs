@@ -3,7 +3,7 @@
 use super::token::SECOND;
 use nkeys::{KeyPair, XKey};
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
-use ringbolt_shard::moment;
+use ringbolt_shard::internal::timestamp;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -45,7 +45,7 @@ impl Server {
         members["server"] = json!({
             "name": self.name, "host": self.host, "id": self.id, "ver": COMPATIBLE_VERSION, "tags": self.tags,
             "jetstream": self.streams_domain.is_some(), "flags": 0, "seq": sequence,
-            "time": moment::text(now),
+            "time": timestamp::text(now),
         });
         if let Some(domain) = self.streams_domain.as_ref().filter(|domain| !domain.is_empty()) {
             members["server"]["domain"] = json!(domain);
@@ -53,7 +53,7 @@ impl Server {
         if members.get("type").is_some() {
             // An advisory.
             members["id"] = json!(format!("{}{:X}{sequence:08X}", &self.id[..8], now / SECOND));
-            members["timestamp"] = json!(moment::text(now));
+            members["timestamp"] = json!(timestamp::text(now));
         }
         members.to_string().into_bytes()
     }

@@ -5,8 +5,8 @@ use super::basis::{Basis, account_key};
 use super::claims::{SigningKey, most};
 use super::output::Output;
 use super::registry::Registry;
-use ringbolt_shard::access::Grant;
-use ringbolt_shard::post::Decree;
+use ringbolt_shard::auth::Grant;
+use ringbolt_shard::control::ControlCommand;
 use ringbolt_shard::{CloseReason, PublisherId};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -88,11 +88,11 @@ impl Sessions {
                         continue;
                     }
                     *amended_bytes += grant.own_bytes();
-                    Decree::Amend(at.connection, Box::new(grant))
+                    ControlCommand::Amend(at.connection, Box::new(grant))
                 }
                 Err(reason) => {
                     dismissed.push(at);
-                    Decree::Dismiss(at.connection, reason)
+                    ControlCommand::Dismiss(at.connection, reason)
                 }
             };
             registry.outputs.push(Output::To(at.shard, decree));

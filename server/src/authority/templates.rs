@@ -2,7 +2,7 @@
 
 use super::claims::{Account, Subjects, User};
 use super::token::{Fault, Token};
-use ringbolt_shard::access::Rule;
+use ringbolt_shard::auth::Rule;
 
 /// Of all that is made for one list, on the way too: tags multiply.
 const BYTES_MAX: usize = 64 << 10;

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
-use ringbolt_shard::access::{Login, Permissions, Responses, Rule, Rules, Transport};
+use ringbolt_shard::auth::{Login, Permissions, Responses, Rule, Rules, Transport};
 
 /// A message is held against each of these for each wildcard subscription that may reach one.
 const DENIED_SUBSCRIPTIONS_MAX: usize = 128;

@@ -2,7 +2,7 @@
 
 use super::claims::Operator;
 use super::token::Token;
-use ringbolt_shard::access::Permissions;
+use ringbolt_shard::auth::Permissions;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

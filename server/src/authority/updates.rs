@@ -8,8 +8,8 @@ use super::token::{Token, is_key};
 use super::trust::{Directory, Resolver};
 use super::{Authority, Keys, Settings};
 use ringbolt_shard::AccountId;
-use ringbolt_shard::post::{Bulletin, Decree, Request};
-use ringbolt_shard::reserved::SERVER_INBOX;
+use ringbolt_shard::control::{ControlCommand, Request, SystemMessage};
+use ringbolt_shard::internal::reserved::SERVER_INBOX;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -140,11 +140,11 @@ impl Authority {
             Resolver::Url(url) => Output::Fetch { account: key.to_owned(), url: format!("{url}{key}") },
             _ => Output::To(
                 0,
-                Decree::Publish(Box::new(Bulletin {
+                ControlCommand::Publish(Box::new(SystemMessage {
                     account: self.system_account.expect("a directory needs one"),
                     subject: format!("$SYS.REQ.ACCOUNT.{key}.CLAIMS.LOOKUP"),
                     reply: Some(format!("{SERVER_INBOX}{key}")),
-                    ..Bulletin::default()
+                    ..SystemMessage::default()
                 })),
             ),
         });

@@ -2,9 +2,9 @@
 
 use super::payloads::{LEFT_OUT_BYTES_MAX, Payloads, is_understood};
 use ringbolt_protocol::command::Flags;
-use ringbolt_shard::mesh::MeshBatch;
-use ringbolt_shard::mesh::batch::{Forward, MeshPublish, OfferAnswer, Read, Recipient, Record, Way};
-use ringbolt_shard::message::{self, Message, Publication};
+use ringbolt_shard::MeshBatch;
+use ringbolt_shard::internal::mesh::{Forward, MeshPublish, OfferAnswer, Read, Recipient, Record, Routing};
+use ringbolt_shard::internal::message::{self, Message, Publication};
 use ringbolt_shard::{AccountId, ConnectionId, PublisherId};
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
@@ -164,7 +164,7 @@ fn push(item: &Item<'_>, batch: &mut MeshBatch) {
             };
             let message = Message { subject, publication: &publication };
             let &Head { subject_hash, plain, hops, .. } = head;
-            let way = Way { subject_hash, plain, recipient: group.map(Recipient::Group), hops };
+            let way = Routing { subject_hash, plain, recipient: group.map(Recipient::Group), hops };
             batch.push_message(&Forward { message: &message, way });
             return;
         }

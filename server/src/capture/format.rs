@@ -4,11 +4,11 @@
 use super::batch;
 use super::payloads::LEFT_OUT_BYTES_MAX;
 use super::payloads::Payloads;
-use ringbolt_shard::access::{Access, Verdict};
+use ringbolt_shard::auth::{Access, Verdict};
+use ringbolt_shard::control::ControlCommand;
 use ringbolt_shard::limits::Limits;
-use ringbolt_shard::post::Decree;
 use ringbolt_shard::{
-    CloseReason, ConnectionId, Departure, Nanos, Opening, Secured, ServerIdentity, Shard, ShardId, TurnLength,
+    CloseReason, ConnectionId, Departure, Nanos, Opening, ServerIdentity, Shard, ShardId, TlsInfo, TurnLength,
 };
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
@@ -83,9 +83,9 @@ pub enum Entry<'a> {
     Batch(ShardId, Option<Digest>),
     ClockSet(u64),
     Excess(ConnectionId),
-    Secured(ConnectionId, Box<Secured>),
+    Secured(ConnectionId, Box<TlsInfo>),
     Left(ConnectionId, CloseReason),
-    Decree(Box<Decree>),
+    Decree(Box<ControlCommand>),
     Turns(TurnLength),
     Brief(ConnectionId),
 }

@@ -7,11 +7,11 @@ use super::format::{self, BlockKind, End, Entry, Header, Piece};
 use super::payloads::Payloads;
 use super::secrets::Secrets;
 use super::span::Span;
-use ringbolt_shard::access::Access;
-use ringbolt_shard::delivery::Segment;
+use ringbolt_shard::MeshBatch;
+use ringbolt_shard::Segment;
+use ringbolt_shard::auth::Access;
+use ringbolt_shard::control::ControlCommand;
 use ringbolt_shard::limits::Limits;
-use ringbolt_shard::mesh::MeshBatch;
-use ringbolt_shard::post::Decree;
 use ringbolt_shard::{ConnectionId, Effects, Event, Nanos, Shard, ShardId};
 use serde_bytes::Bytes;
 
@@ -154,8 +154,10 @@ impl Recorder {
             Event::Verified(id, verdict) => self.record(now, &Entry::Verified(id, verdict)),
             Event::Decree(decree) => {
                 let mut decree = decree.clone();
-                if let (Decree::Publish(message) | Decree::Answer(_, message), Payloads::Lengths) =
-                    (&mut decree, self.payloads)
+                if let (
+                    ControlCommand::Publish(message) | ControlCommand::Answer(_, message),
+                    Payloads::Lengths,
+                ) = (&mut decree, self.payloads)
                 {
                     message.payload.fill(0);
                 }

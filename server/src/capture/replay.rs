@@ -3,7 +3,7 @@
 use super::answers::Answers;
 use super::batch;
 use super::format::{Capture, Digest, End, Entry, Place};
-use ringbolt_shard::delivery::Segment;
+use ringbolt_shard::Segment;
 use ringbolt_shard::{Effects, Event, Nanos, Shard};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

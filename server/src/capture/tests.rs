@@ -9,7 +9,7 @@ use ringbolt_protocol::native::control::{Control, Pong, encode_control};
 use ringbolt_protocol::native::encode;
 use ringbolt_protocol::varint;
 use ringbolt_shard::Dialect;
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 
 /// Stands in payloads, and nowhere else.
 const PAYLOAD: u8 = b'#';

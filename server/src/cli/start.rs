@@ -7,7 +7,7 @@ use crate::config::settings::{SETTINGS, Setting};
 use crate::config::{Config, ConfigError, Listener, Sources};
 use crate::io::tls::Renewal;
 use crate::io::{Changed, Reload, Reloaded, host_check, log, runtime};
-use ringbolt_shard::access::Delegation;
+use ringbolt_shard::auth::Delegation;
 use ringbolt_shard::limits::Limits;
 use std::cell::RefCell;
 use std::process::ExitCode;

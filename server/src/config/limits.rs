@@ -3,7 +3,7 @@
 use super::{Config, ConfigError, Resources};
 use ringbolt_protocol::limits::{FRAME_BODY_BYTES_CEILING, SUBJECT_BYTES_MAX};
 use ringbolt_shard::limits::{Limits, SHARDS_MAX};
-use ringbolt_shard::reports::closed::CLOSED_BYTES_MAX;
+use ringbolt_shard::monitoring::closed_connections::CLOSED_BYTES_MAX;
 
 const BUFFER_POOL_MAX: usize = 1024;
 /// A message that takes less is begun whatever others do; for a larger one there must be room.

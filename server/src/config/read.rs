@@ -6,7 +6,7 @@ use super::{
     Config, ConfigError, ConfigFile, Listener, LogFormat, Sources, TlsSettings, WaitMode, WebSocket,
 };
 use ringbolt_shard::TurnLength;
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::SlowConsumerPolicy;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
 //! The settings about rates, from text to values.
 
 use super::parse::{Reader, parse_size};
-use ringbolt_shard::rates::settings::{RatePolicy, Rates, Scoped};
+use ringbolt_shard::limits::rates::{RatePolicy, Rates, Scoped};
 
 /// Less would be leases of microseconds.
 const BURST_NANOS_MIN: u64 = 10_000_000;

@@ -3,7 +3,7 @@
 use super::parse::Reader;
 use super::{ClientCertificates, Config, HandshakeFirst, Listener, TlsSettings, TlsVersion};
 use crate::authority::trust::Trust;
-use ringbolt_shard::access::{Access, Ways};
+use ringbolt_shard::auth::{Access, Transports};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -21,7 +21,7 @@ impl Config {
         (self.access, self.trust) = (access, trust);
         (self.access.is_audited, self.access.auth_plaintext) =
             (self.security.audit.is_some(), self.security.auth_plaintext);
-        self.access.by_certificate = Ways {
+        self.access.by_certificate = Transports {
             websocket: maps(Listener::WebSocket),
             plain: maps(Listener::Nats) || maps(Listener::Native),
         };

@@ -11,7 +11,7 @@ use super::tls::Renewal;
 use super::verifier::Proven;
 use crate::audit::Event;
 use crate::config::{Config, Exposure};
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};

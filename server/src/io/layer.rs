@@ -1,7 +1,7 @@
 //! What may stand between the socket of a connection and the shard, as TLS and WebSocket do. A layer knows
 //! bytes and time, no socket and no shard; the shard knows no layer. `shard_loop/layered.rs` moves the bytes.
 
-use ringbolt_shard::{CloseReason, Dialect, Nanos, Secured, Tls};
+use ringbolt_shard::{CloseReason, Dialect, Nanos, Tls, TlsInfo};
 use std::fmt::Debug;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -90,7 +90,7 @@ pub struct Unpacked {
     /// Whom the peer claims to speak for, the nearest first; likewise.
     pub hops: Vec<IpAddr>,
     /// TLS protects what comes and leaves from here on.
-    pub secured: Option<Box<Secured>>,
+    pub secured: Option<Box<TlsInfo>>,
     /// What whoever runs the server is told, if it failed.
     pub fault: Option<String>,
 }

@@ -4,9 +4,9 @@
 use super::platform::Mesh;
 use super::sleeper::{Request, Sleeper};
 use ringbolt_ring::Doorbell;
+use ringbolt_shard::MeshBatch;
 use ringbolt_shard::ShardId;
 use ringbolt_shard::limits::Limits;
-use ringbolt_shard::mesh::MeshBatch;
 use rtrb::{Consumer, Producer, PushError, RingBuffer};
 use std::io;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use super::mesh::{Beds, Bell};
 use super::platform::{Offload, READY_MAX, WorkKind};
 use super::sleeper::Ready;
 use ringbolt_shard::ConnectionId;
-use ringbolt_shard::access::{Verdict, Verification};
+use ringbolt_shard::auth::{Verdict, Verification};
 use rtrb::{Consumer, Producer, RingBuffer};
 use std::io;
 use std::num::NonZero;

@@ -2,8 +2,8 @@
 //! slow work, a clock. The loop is compiled for each platform: for Linux here, for the simulator in `sim`.
 
 use ringbolt_ring::{Chunk, Completion, FileOutcome, Slot, Wait};
-use ringbolt_shard::access::{Verdict, Verification};
-use ringbolt_shard::mesh::MeshBatch;
+use ringbolt_shard::MeshBatch;
+use ringbolt_shard::auth::{Verdict, Verification};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{ConnectionId, Nanos, ShardId};
 use ringbolt_streams::{Done, Operation};

@@ -3,10 +3,12 @@
 
 use crate::audit::Event;
 use crate::authority::{Checked, Input};
-use ringbolt_shard::access::Login;
-use ringbolt_shard::post::{Bulletin, Decree, Happening, Notice, Request, Service};
-use ringbolt_shard::rates::lessor::{Lessor, Want};
-use ringbolt_shard::reports::ConnectionReport;
+use ringbolt_shard::auth::Login;
+use ringbolt_shard::control::shared_rate_limiter::{LeaseRequest, SharedRateLimiter};
+use ringbolt_shard::control::{
+    ConnectionEvent, ControlCommand, ControlEvent, Request, Service, SystemMessage,
+};
+use ringbolt_shard::monitoring::connections::ConnectionReport;
 use ringbolt_shard::{AccountId, Nanos, PublisherId, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -76,7 +78,7 @@ pub type Errand = (Input, Option<Box<dyn Send>>);
 
 /// Something for the audit log and the system account.
 pub enum Told {
-    Happened(Box<ConnectionReport>, Happening),
+    Happened(Box<ConnectionReport>, ConnectionEvent),
     Event(Event),
     /// The file is to be opened again.
     Reopen,
@@ -85,13 +87,13 @@ pub enum Told {
 }
 
 pub struct Post {
-    shards: Vec<Queue<Decree>>,
+    shards: Vec<Queue<ControlCommand>>,
     wake: Box<dyn Fn(ShardId) + Send + Sync>,
     pub authority: Queue<Errand>,
     /// Requests of the system account, and of all others.
     monitors: [Queue<Box<Request>>; 2],
     pub events: Queue<Told>,
-    lessor: Mutex<Lessor>,
+    lessor: Mutex<SharedRateLimiter>,
     pub is_audited: AtomicBool,
     /// No connection is taken while the audit log is behind, or cannot be written; and whether it cannot.
     pub refuses_unaudited: AtomicBool,
@@ -114,8 +116,8 @@ pub struct Trays {
 pub struct PostEnd {
     own: ShardId,
     pub post: Arc<Post>,
-    decrees: Tray<Decree>,
-    wants: VecDeque<Want>,
+    decrees: Tray<ControlCommand>,
+    wants: VecDeque<LeaseRequest>,
     /// By account: each of its messages that waits for the authority holds one.
     inboxes: BTreeMap<u16, Arc<()>>,
 }
@@ -156,7 +158,7 @@ pub fn connect(
 }
 
 impl Post {
-    pub fn decree(&self, shard: ShardId, decree: Decree) {
+    pub fn decree(&self, shard: ShardId, decree: ControlCommand) {
         if self.shards[usize::from(shard)].put(decree) {
             (self.wake)(shard);
         }
@@ -171,7 +173,12 @@ impl Post {
         if self.shards[usize::from(shard)].has_room(BULLETINS_MAX) {
             self.decree(
                 shard,
-                Decree::Publish(Box::new(Bulletin { account, subject, payload, ..Bulletin::default() })),
+                ControlCommand::Publish(Box::new(SystemMessage {
+                    account,
+                    subject,
+                    payload,
+                    ..SystemMessage::default()
+                })),
             );
         } else {
             self.unpublished.fetch_add(1, Ordering::Relaxed);
@@ -232,31 +239,33 @@ impl PostEnd {
         self.decrees.length.load(Ordering::SeqCst) > 0 || !self.wants.is_empty()
     }
 
-    pub fn decree(&self) -> Option<Decree> {
+    pub fn decree(&self) -> Option<ControlCommand> {
         self.decrees.take(Duration::ZERO)
     }
 
     /// The next that is wanted. If another shard is at the lessor, it waits for the next turn.
-    pub fn lease(&mut self, now: Nanos) -> Option<Decree> {
+    pub fn lease(&mut self, now: Nanos) -> Option<ControlCommand> {
         self.wants.front()?;
         let mut lessor = self.post.lessor.try_lock().ok()?;
-        Some(Decree::Lease(lessor.lease(now, self.wants.pop_front()?)))
+        Some(ControlCommand::Lease(lessor.lease(now, self.wants.pop_front()?)))
     }
 
     /// Returns whether a request was dropped.
-    pub fn send(&mut self, notice: Notice) -> bool {
+    pub fn send(&mut self, notice: ControlEvent) -> bool {
         let post = &self.post;
         match notice {
-            Notice::Left(connection) => {
+            ControlEvent::Left(connection) => {
                 post.authority.put((Input::Left(PublisherId { shard: self.own, connection }), None));
             }
-            Notice::Reached(barrier) => {
+            ControlEvent::Reached(barrier) => {
                 post.authority.put((Input::Reached(self.own, barrier), None));
             }
-            Notice::Want(want) => self.wants.push_back(want),
-            Notice::Happened(client, happening) => post.tell(Told::Happened(client, happening), EVENTS_MAX),
-            Notice::Request(request) => {
-                let served = Decree::Served(request.client.at.connection);
+            ControlEvent::Want(want) => self.wants.push_back(want),
+            ControlEvent::Happened(client, happening) => {
+                post.tell(Told::Happened(client, happening), EVENTS_MAX);
+            }
+            ControlEvent::Request(request) => {
+                let served = ControlCommand::Served(request.client.at.connection);
                 let is_taken = match request.service {
                     // Only the system account can, and a revocation must not be crowded out.
                     Service::Claims => post.authority.offer((Input::Request(request), None), usize::MAX),

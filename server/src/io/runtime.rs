@@ -29,7 +29,7 @@ use super::verifier::Proven;
 use crate::authority::Server;
 use crate::config::{Config, Listener, Resources};
 use ringbolt_ring::Doorbell;
-use ringbolt_shard::access::Verification;
+use ringbolt_shard::auth::Verification;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::{ServerIdentity, ShardId};
 use signal_hook::iterator::Signals;

@@ -20,7 +20,7 @@ use crate::capture::{Header, Payloads, Recorder};
 use crate::config::WaitMode;
 use glommio::{LocalExecutorBuilder, Placement};
 use ringbolt_ring::{Backend, BufferRingConfig, Doorbell, RegionBacking, Ring, RingConfig, descriptor_limit};
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{ServerIdentity, ShardId, TurnLength};

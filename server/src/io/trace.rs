@@ -4,7 +4,7 @@ use crate::capture::SECRETS;
 use ringbolt_protocol::nats::encode::quoted;
 use ringbolt_protocol::nats::{ParseLimits, Parsed, client, parse};
 use ringbolt_shard::ConnectionId;
-use ringbolt_shard::reserved::{CALLOUT, SERVER_INBOX};
+use ringbolt_shard::internal::reserved::{CALLOUT, SERVER_INBOX};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 

@@ -1,7 +1,7 @@
 //! Checks proofs of identity, for as long as that takes: see [`super::offload`] for where.
 
 use crate::authority::token::is_signed;
-use ringbolt_shard::access::{Access, Credential, Secret, User, Verification};
+use ringbolt_shard::auth::{Access, Credential, Secret, User, Verification};
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

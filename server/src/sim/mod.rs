@@ -10,15 +10,16 @@ mod client;
 
 pub use client::{Received, SimClient};
 
-use ringbolt_shard::access::Access;
-use ringbolt_shard::delivery::Segment;
+use ringbolt_shard::MeshBatch;
+use ringbolt_shard::Segment;
+use ringbolt_shard::auth::Access;
+use ringbolt_shard::internal::mesh::Read;
+use ringbolt_shard::internal::step_check;
 use ringbolt_shard::limits::{Limits, Shares, SlowConsumerPolicy};
-use ringbolt_shard::mesh::MeshBatch;
-use ringbolt_shard::mesh::batch::Read;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{
     Close, CloseReason, ConnectionId, Departure, Effects, Event, Nanos, Opening, Receive, ServerIdentity,
-    Shard, ShardId, TurnLength, tally,
+    Shard, ShardId, TurnLength,
 };
 use std::collections::{BTreeSet, VecDeque};
 
@@ -155,7 +156,7 @@ pub struct World {
 
 impl World {
     pub fn new(limits: Limits, seed: u64) -> World {
-        tally::be_strict();
+        step_check::be_strict();
         let count = limits.shards;
         let identity = ServerIdentity {
             server_id: "0".to_owned(),

@@ -11,7 +11,7 @@ use crate::error::{
 use crate::filter::overlap;
 use crate::host::StreamId;
 use crate::json;
-use crate::note::{Listing, Note, Survey};
+use crate::peer_message::{Listing, Note, Survey};
 use crate::settings::AccountLimits;
 use crate::turn::Turn;
 use serde_json::{Value, json};

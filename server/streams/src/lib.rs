@@ -7,7 +7,6 @@
 #[doc(hidden)]
 pub mod sim;
 
-mod agenda;
 mod api;
 mod budget;
 mod catalogue;
@@ -21,7 +20,8 @@ mod host;
 mod index;
 mod json;
 mod machine;
-mod note;
+mod peer_message;
+mod scheduler;
 mod settings;
 mod store;
 mod stream;
@@ -31,12 +31,12 @@ mod turn;
 
 pub use api::subjects::is_request;
 pub use config::shared::is_name;
-pub use consumer::letters::GROUPS;
+pub use consumer::dead_letters::GROUPS;
 pub use content::{Content, DeliveryInfo, Response};
 pub use engine::Streams;
 pub use filter::covers;
 pub use host::{ADVISED, Address, Asker, Gauges, Host, Incident, Incoming, Outgoing, Reach, StreamId};
-pub use note::Listing;
+pub use peer_message::Listing;
 pub use settings::{AccountLimits, Settings, Sizes, SyncPolicy};
 pub use store::disk::{Action, BLOCK_BYTES, Done, Failure, FileKind, FileName, Files, Operation, Tag};
 pub use store::recovery::{Mode, Recovered, recover};

@@ -5,7 +5,7 @@ use super::play::{CONNECT, Play, connect_as, hpub, reply_in, user};
 use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::small_limits;
-use ringbolt_shard::access::{Access, Rule, Rules, User};
+use ringbolt_shard::auth::{Access, Rule, Rules, User};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 

@@ -3,7 +3,7 @@
 use super::play::{CONNECT, Play, connect_as};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{SimClient, small_limits};
-use ringbolt_shard::access::{Access, Credential, Permissions, Rule, Rules, Secret, User, Verdict};
+use ringbolt_shard::auth::{Access, Credential, Permissions, Rule, Rules, Secret, User, Verdict};
 use ringbolt_shard::limits::{Limits, SlowConsumerPolicy, UNADMITTED_BYTES_MAX};
 use ringbolt_shard::{CloseReason, Dialect};
 

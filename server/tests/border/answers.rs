@@ -2,7 +2,7 @@
 
 use super::play::{CONNECT, Play};
 use ringbolt_server::sim::small_limits;
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
 
 /// A PONG waits until another shard knows the subscription before it, and later answers wait with it.

@@ -2,7 +2,7 @@
 
 use super::play::{Play, user};
 use ringbolt_protocol::native::control::{Close, CloseCode, Control, SlowConsumer};
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::{CloseReason, Dialect};
 
 const SECOND: u64 = 1_000_000_000;

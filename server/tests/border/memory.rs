@@ -4,7 +4,7 @@ use super::play::Play;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::CloseReason;
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::{Limits, SlowConsumerPolicy};
 use ringbolt_shard::metrics::Counter;
 

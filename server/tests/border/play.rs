@@ -4,7 +4,7 @@ use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::native::control::Control;
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_server::sim::{SimClient, small_limits};
-use ringbolt_shard::access::{Access, Credential, Permissions, Rule, Rules, Secret, User, Verdict};
+use ringbolt_shard::auth::{Access, Credential, Permissions, Rule, Rules, Secret, User, Verdict};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{

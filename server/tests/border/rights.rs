@@ -2,7 +2,9 @@
 
 use super::play::{Play, connect_as, hpub, reply_in, user};
 use ringbolt_server::sim::small_limits;
-use ringbolt_shard::access::{Access, Link, LinkKind, Mapping, Permissions, Responses, Rule, Rules, User};
+use ringbolt_shard::auth::{
+    Access, AccountLink, LinkKind, Mapping, Permissions, Responses, Rule, Rules, User,
+};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 
@@ -19,7 +21,7 @@ fn access_of(ann: User) -> Access {
     for user in [ann, all("root", 0), all("bob", other)] {
         access.add_user(user);
     }
-    access.links.push(Link {
+    access.links.push(AccountLink {
         kind: LinkKind::Stream,
         from: 0,
         pattern: "job".to_owned(),

@@ -5,7 +5,7 @@ use ringbolt_protocol::command::{Flags, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::small_limits;
-use ringbolt_shard::access::{Access, Link, LinkKind, Mapping, User};
+use ringbolt_shard::auth::{Access, AccountLink, LinkKind, Mapping, User};
 use ringbolt_shard::metrics::Counter;
 
 const KEPT: [&str; 3] = ["$EVENTS.poison", "$EVENTS.breaker.open", "$DLQ.rejected.job"];
@@ -85,7 +85,7 @@ fn no_answer_may_be_asked_to_what_only_the_server_says() {
 /// Subjects are renamed between accounts, but not into the server's own.
 #[test]
 fn another_accounts_message_does_not_become_what_the_server_says() {
-    let link = |from, pattern: &str, to, mapping| Link {
+    let link = |from, pattern: &str, to, mapping| AccountLink {
         kind: LinkKind::Stream,
         from,
         pattern: pattern.to_owned(),

@@ -2,7 +2,7 @@
 
 use super::play::{Play, connect_as, hpub, reply_in, user};
 use ringbolt_server::sim::small_limits;
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 

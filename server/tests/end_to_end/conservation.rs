@@ -4,7 +4,7 @@
 
 use crate::harness::native::{Client, Got, publish_frame, publish_frame_with};
 use crate::harness::server::{PATIENCE, Server, await_some};
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::thread;

@@ -3,7 +3,7 @@
 use super::native_words::NativeWords;
 use super::nats_words::NatsWords;
 use super::words::{once_in, pick};
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 use socket2::SockRef;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};

@@ -10,7 +10,7 @@ use ringbolt_protocol::native::control::{
 };
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::encode;
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 
 const PRIORITIES: &[Priority] =
     &[Priority::Normal, Priority::Critical, Priority::High, Priority::Low, Priority::Background];

@@ -1,7 +1,7 @@
 //! A NATS client: what it says next, and the reply subjects it has heard.
 
 use super::words::{Manner, damaged, group, headers, once_in, pattern, payload, pick, subject, verdict};
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 
 const OTHERS: &[&str] = &[
     "PONG\r\n",

@@ -8,7 +8,7 @@ use super::settings;
 use super::words::{Manner, once_in, pick};
 use crate::harness::server::{PATIENCE, Server, await_some};
 use ringbolt_server::io::admin::local_socket;
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;

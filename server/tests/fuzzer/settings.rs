@@ -1,7 +1,7 @@
 //! Small limits, chosen at random: those of ringbolt's own file, and those of a nats.conf with accounts.
 
 use super::words::{once_in, pick};
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 
 pub const MEMORY_BYTES: &[u64] = &[24 << 20, 64 << 20, 256 << 20];
 

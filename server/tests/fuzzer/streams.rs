@@ -3,7 +3,7 @@
 use super::words::{Manner, headers, once_in, payload, pick, subject};
 use crate::harness::server::Server;
 use ringbolt_protocol::native::streams::{Operation, StreamRequest};
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;

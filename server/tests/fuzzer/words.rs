@@ -1,6 +1,6 @@
 //! What clients of either dialect speak about: few subjects, so that they meet.
 
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 use std::time::{Duration, SystemTime};
 
 const TOKENS: &[&str] = &["a", "b", "c", "d"];

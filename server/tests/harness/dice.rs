@@ -1,6 +1,6 @@
 //! Numbers at random, the same ones for the same seed.
 
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 
 /// See the module.
 pub struct Dice(Random);

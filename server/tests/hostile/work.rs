@@ -3,7 +3,7 @@
 use super::nats::Nats;
 use super::victim::{during, during_on};
 use crate::harness::server::{Server, program};
-use ringbolt_shard::moment;
+use ringbolt_shard::internal::timestamp;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// A request that the server looks after for a long time.
@@ -15,7 +15,8 @@ fn watched(number: usize) -> String {
 /// A message that nobody wants after that time.
 pub fn publish_for(subject: &str, time: Duration) -> String {
     let until = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock that was set") + time;
-    let block = format!("NATS/1.0\r\nRingbolt-Deadline: {}\r\n\r\n", moment::text(until.as_nanos() as u64));
+    let block =
+        format!("NATS/1.0\r\nRingbolt-Deadline: {}\r\n\r\n", timestamp::text(until.as_nanos() as u64));
     format!("HPUB {subject} {0} {0}\r\n{block}\r\n", block.len())
 }
 

@@ -5,7 +5,7 @@ use super::make::{Dice, PATTERNS, SUBJECTS, Tenant};
 use super::mint::{Creds, Operator, claims_of, jwt};
 use super::wire::{FULL, Nats, both};
 use crate::harness::server::Server;
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 use ringbolt_testkit::seeds;
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use super::mint::{Creds, ISSUED, jwt, now, with};
 use nkeys::KeyPair;
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 use serde_json::{Value, json};
 
 pub const SUBJECTS: &[&str] =

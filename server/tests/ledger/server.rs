@@ -4,7 +4,7 @@
 use crate::states::{counted, new_shard};
 use peak_alloc::PeakAlloc;
 use ringbolt_server::config::{Config, Sources};
-use ringbolt_shard::delivery::Segment;
+use ringbolt_shard::Segment;
 use ringbolt_shard::{
     ConnectionId, Departure, Dialect, Effects, Event, Nanos, Opening, Receive, Shard, TICK_NANOS,
 };

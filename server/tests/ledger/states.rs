@@ -2,10 +2,10 @@
 
 use Counted::{ByLength, ForEach, Once};
 use ringbolt_server::sim::{SimClient, small_limits};
-use ringbolt_shard::access::Access;
+use ringbolt_shard::MeshBatch;
+use ringbolt_shard::auth::Access;
+use ringbolt_shard::internal::mesh::{Read, Record};
 use ringbolt_shard::limits::Limits;
-use ringbolt_shard::mesh::MeshBatch;
-use ringbolt_shard::mesh::batch::{Read, Record};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{
     ConnectionId, Departure, Dialect, Effects, Event, Nanos, Opening, Receive, ServerIdentity, Shard, ShardId,

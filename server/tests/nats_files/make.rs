@@ -1,6 +1,6 @@
 //! Files of keys that both servers know, in every spelling, with something wrong here and there.
 
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 

@@ -1,7 +1,7 @@
 //! Files that say who may do what: accounts, what they have from one another, users and their permissions.
 
 use super::make::{once_in, pick};
-use ringbolt_shard::random::Random;
+use ringbolt_shard::internal::random::Random;
 
 /// The password of each is its name.
 pub const USERS: [&str; 4] = ["a", "b", "g", "s"];

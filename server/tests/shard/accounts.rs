@@ -2,8 +2,8 @@
 //! batches arrive in the order a test chooses.
 
 use ringbolt_server::sim::small_limits;
-use ringbolt_shard::access::{Access, Credential, Secret, User, Verdict};
-use ringbolt_shard::mesh::MeshBatch;
+use ringbolt_shard::MeshBatch;
+use ringbolt_shard::auth::{Access, Credential, Secret, User, Verdict};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{ConnectionId, Dialect, Effects, Event, Nanos, Opening, ServerIdentity, Shard, ShardId};
 

@@ -7,8 +7,8 @@ use ringbolt_protocol::command::{Deliver, Flags, SubjectRef};
 use ringbolt_protocol::native::control::{Control, Pong, encode_control};
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::encode;
-use ringbolt_shard::delivery::{BufferPool, Outbox};
-use ringbolt_shard::lanes::{LANES, Lane, Scheduler, Watch};
+use ringbolt_shard::internal::delivery::{BufferPool, Outbox};
+use ringbolt_shard::internal::lanes::{LANES, Lane, Scheduler, ShareCheck};
 use ringbolt_shard::limits::Shares;
 use ringbolt_shard::{ConnectionId, Dialect, Nanos, PublisherId};
 use std::collections::VecDeque;
@@ -34,12 +34,12 @@ struct Queues {
     scheduler: Scheduler,
     queues: [VecDeque<usize>; LANES],
     shares: Shares,
-    watch: Watch,
+    watch: ShareCheck,
 }
 
 impl Queues {
     fn new(shares: Shares) -> Queues {
-        let (queues, watch) = (Default::default(), Watch::default());
+        let (queues, watch) = (Default::default(), ShareCheck::default());
         Queues { scheduler: Scheduler::default(), queues, shares, watch }
     }
 

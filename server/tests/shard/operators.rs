@@ -1,7 +1,7 @@
 //! What settings and operators ask of a shard is done in pieces, and what was taken away is gone at once.
 
 use ringbolt_server::sim::small_limits;
-use ringbolt_shard::access::{Access, Credential, Permissions, Rule, Rules, Secret, User};
+use ringbolt_shard::auth::{Access, Credential, Permissions, Rule, Rules, Secret, User};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{

@@ -6,7 +6,7 @@ use super::turns::{self, Lone};
 use super::wide::{client, publish};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{World, small_limits};
-use ringbolt_shard::access::{Access, Credential, Permissions, Responses, Rule, Rules, Secret, User};
+use ringbolt_shard::auth::{Access, Credential, Permissions, Responses, Rule, Rules, Secret, User};
 use ringbolt_shard::limits::{Limits, SlowConsumerPolicy};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{Departure, Event};

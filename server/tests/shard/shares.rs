@@ -4,7 +4,7 @@ use super::offers::given;
 use super::turns::{Lone, client};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{World, small_limits};
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{Departure, Event};

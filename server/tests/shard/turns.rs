@@ -3,7 +3,7 @@
 use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{Received, SimClient, World, small_limits};
-use ringbolt_shard::access::{Access, Credential, Secret, User};
+use ringbolt_shard::auth::{Access, Credential, Secret, User};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{

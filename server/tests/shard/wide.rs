@@ -5,7 +5,7 @@ use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{Received, World, small_limits};
 use ringbolt_shard::Event;
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use std::collections::BTreeSet;

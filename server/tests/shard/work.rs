@@ -3,7 +3,7 @@
 use ringbolt_protocol::command::{Compression, Flags, Priority, SubjectRef};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{Received, World, small_limits};
-use ringbolt_shard::lanes::SLACK_HEADS;
+use ringbolt_shard::internal::lanes::SLACK_HEADS;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{Nanos, TICK_NANOS};

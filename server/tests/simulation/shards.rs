@@ -9,10 +9,10 @@ use ringbolt_server::sim::{
     Received, Sabotage, World, small_limits, some_pieces, some_policy, some_room, some_steps,
 };
 use ringbolt_shard::TurnLength;
-use ringbolt_shard::delivery::slow_consumer::hard_limit_bytes;
+use ringbolt_shard::internal::delivery::hard_limit_bytes;
+use ringbolt_shard::internal::random::Random;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::random::Random;
 use ringbolt_testkit::seeds;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,10 +7,10 @@ use ringbolt_protocol::command::{Compression, Flags, Priority, SubjectRef};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::{Received, World, small_limits, some_pieces, some_steps};
 use ringbolt_shard::TICK_NANOS;
+use ringbolt_shard::internal::random::Random;
+use ringbolt_shard::internal::timestamp;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::moment;
-use ringbolt_shard::random::Random;
 use ringbolt_testkit::seeds;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -139,7 +139,7 @@ impl Run {
         let bytes_max = [900, 3600][self.random.below(2) as usize];
         let payload = vec![7; self.random.below(bytes_max) as usize];
         let deadline = self.random.below(2_000_000_000);
-        let deadline = moment::text(self.world.now.0 + u64::from(deadline));
+        let deadline = timestamp::text(self.world.now.0 + u64::from(deadline));
         let block = match self.random.below(8) {
             0 => format!("NATS/1.0\r\nRingbolt-Deadline: {deadline}\r\n\r\n"),
             _ => String::new(),

@@ -297,7 +297,7 @@ fn every_dependency_is_used_and_its_reason_is_written_down() {
 
 #[test]
 fn events_are_plain_data() {
-    let source = Source::read(&root(), "server/shard/src/event.rs");
+    let source = Source::read(&root(), "server/shard/src/event/mod.rs");
     let mut found = Vec::new();
     for item in ["pub enum Event<", "pub struct Opening {"] {
         let (_, behind) = source.text.split_once(item).expect("it is there");
@@ -342,7 +342,7 @@ fn what_decides_knows_no_socket_file_thread_or_clock() {
         }
         for word in ["Instant", "SystemTime", "thread_local"] {
             // What a debug build counts decides nothing.
-            let is_tally = word == "thread_local" && source.name == "server/shard/src/tally.rs";
+            let is_tally = word == "thread_local" && source.name == "server/shard/src/budget/step_check.rs";
             let lines = source.lines_with(word).into_iter().filter(|_| !is_tally);
             found.extend(lines.map(|line| format!("{}:{line}: {word}", source.name)));
         }

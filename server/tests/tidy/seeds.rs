@@ -6,7 +6,7 @@ use super::{assert_none, is_test, sources};
 use std::collections::BTreeSet;
 
 /// The file whose type is the seed: hashers are made there and nowhere else.
-const SEED: &str = "server/shard/src/identity.rs";
+const SEED: &str = "server/shard/src/base/ids.rs";
 /// Calls that take a seed, and its place among their arguments.
 const SEEDED: &[(&str, &str, usize)] = &[("HashSeed", "new", 0), ("Random", "new", 0), ("Shard", "new", 4)];
 /// Words of an argument that nobody needs to guess.

@@ -1,15 +1,15 @@
 //! Accounts: who there is, what each may do, the subjects of each, and what they have from one another.
 
-pub mod links;
-pub mod space;
+pub mod imports;
+mod namespace;
 
-use crate::access::{Access, Delegation, Permissions, Transport, User};
-use crate::identity::{AccountId, HashSeed};
+use crate::auth::{Access, Delegation, Permissions, Transport, User};
+use crate::base::ids::{AccountId, HashSeed};
+use crate::budget::steps::TurnLength;
 use crate::limits::Limits;
 use crate::router::subjects::{Quota, Round};
-use crate::steps::TurnLength;
-use links::Links;
-use space::{Removed, Space};
+use imports::Imports;
+use namespace::{Namespace, Removed};
 use std::rc::Rc;
 
 /// What forgetting takes of a long turn.
@@ -20,13 +20,13 @@ const LAST_ROUNDS: u8 = 2;
 #[derive(Debug)]
 pub struct Accounts {
     access: Access,
-    pub links: Links,
+    pub links: Imports,
     /// By place among the users.
     permissions: Vec<Option<Rc<Permissions>>>,
     /// What a client may do that may not be here any more.
     nothing: Rc<Permissions>,
     /// By number of account; empty where an account went.
-    spaces: Vec<Space>,
+    spaces: Vec<Namespace>,
     removed: Removed,
     /// The account whose unused subjects are being forgotten, by number; those before it follow.
     forgetting: Option<(usize, Round)>,
@@ -39,7 +39,7 @@ pub struct Accounts {
 impl Accounts {
     pub fn new(access: &Access, reply_key: [u64; 4], seed: HashSeed, limits: &Limits) -> Accounts {
         let mut accounts = Accounts {
-            links: Links::new(&access.links, reply_key),
+            links: Imports::new(&access.links, reply_key),
             permissions: access.users().iter().map(|user| user.permissions.clone().map(Rc::new)).collect(),
             nothing: Rc::new(Permissions::nothing()),
             spaces: Vec::new(),
@@ -58,19 +58,19 @@ impl Accounts {
         &self.access
     }
 
-    pub fn spaces(&self) -> impl Iterator<Item = &Space> {
+    pub fn spaces(&self) -> impl Iterator<Item = &Namespace> {
         self.spaces.iter()
     }
 
     /// The subjects of an account that somebody is in.
     #[inline]
-    pub fn space(&mut self, account: AccountId) -> &mut Space {
+    pub fn space(&mut self, account: AccountId) -> &mut Namespace {
         &mut self.spaces[usize::from(account.0)]
     }
 
     /// Likewise, unless the settings that name it have not come here: then nobody here can be in it.
     #[inline]
-    pub fn known_space(&mut self, account: AccountId) -> Option<&mut Space> {
+    pub fn known_space(&mut self, account: AccountId) -> Option<&mut Namespace> {
         self.spaces.get_mut(usize::from(account.0))
     }
 
@@ -81,7 +81,7 @@ impl Accounts {
 
     /// The subjects of an account that another shard speaks of, unless it went. Its shard may have newer
     /// settings, which will come here too and name it.
-    pub fn space_of_other(&mut self, account: AccountId) -> Option<&mut Space> {
+    pub fn space_of_other(&mut self, account: AccountId) -> Option<&mut Namespace> {
         let number = usize::from(account.0);
         if number >= self.access.account_numbers() {
             self.make_spaces(number + 1);
@@ -121,7 +121,7 @@ impl Accounts {
         }
         debug_assert!(before.account_numbers() <= access.account_numbers(), "numbers are never given again");
         self.permissions = access.users().iter().map(|user| self.shared(user, &before)).collect();
-        self.links = Links::new(&access.links, self.links.key());
+        self.links = Imports::new(&access.links, self.links.key());
         self.make_spaces(access.account_numbers());
         before
     }
@@ -206,7 +206,7 @@ impl Accounts {
         let subjects = self.spaces().map(|space| space.subjects.len()).sum();
         let routes_bytes = self.spaces().map(|space| space.subjects.routes_bytes()).sum();
         assert_eq!(self.quota.taken(), (subjects, routes_bytes), "subjects and routes of all accounts");
-        self.spaces.iter().map(Space::check).sum()
+        self.spaces.iter().map(Namespace::check).sum()
     }
 
     /// What a user may do. What has not changed is the same as before, and not only equal.
@@ -217,8 +217,8 @@ impl Accounts {
         Some(known.map_or_else(|| Rc::new(permissions.clone()), Rc::clone))
     }
 
-    fn new_space(&self) -> Space {
-        Space::new(self.seed, Rc::clone(&self.quota))
+    fn new_space(&self) -> Namespace {
+        Namespace::new(self.seed, Rc::clone(&self.quota))
     }
 
     /// Accounts are known by numbers below this.

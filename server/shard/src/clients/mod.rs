@@ -1,19 +1,20 @@
 //! The sending halves of a shard's clients: what each has sent that is unfinished, who it is, what it may.
 //! The receiving halves are in `delivery`.
 
-pub mod admission;
-mod judge;
+pub mod authentication;
+mod authorization;
 pub mod native;
 pub mod nats;
-pub mod principal;
-mod rights;
+mod principal;
+mod rate_limit;
+mod reauthorization;
 pub mod sender;
 
+use crate::base::close_reason::CloseReason;
+use crate::base::ids::ConnectionId;
 use crate::bus::Bus;
-use crate::closing::CloseReason;
 use crate::event::Dialect;
-use crate::identity::ConnectionId;
-use crate::turn::Turn;
+use crate::event::turn::Turn;
 use native::NativeClient;
 use nats::NatsClient;
 use sender::Sender;

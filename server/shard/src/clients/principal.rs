@@ -1,11 +1,11 @@
 //! Who a client is and what it may do, whatever it speaks.
 
-use crate::access::{Grant, Method, Permissions};
-use crate::rates::meter::Meter;
+use super::rate_limit::Meter;
+use crate::auth::{Grant, Method, Permissions};
+use crate::budget::steps::steps_of_rules;
+use crate::collections::slot_map::Key;
+use crate::event::turn::Turn;
 use crate::router::subjects::{SubjectId, Subjects};
-use crate::steps::steps_of_rules;
-use crate::table::Key;
-use crate::turn::Turn;
 use std::rc::Rc;
 
 /// Subjects that a client is remembered to be allowed.
@@ -19,10 +19,10 @@ pub struct Principal {
     pub grant: Option<Box<(Grant, usize)>>,
     pub method: Method,
     /// It has shown credentials that are being checked.
-    pub attempt: Option<Box<Attempt>>,
+    pub attempt: Option<Box<PendingAuth>>,
     /// Everything, if there are none.
-    pub rights: Option<Box<Rights>>,
-    pub judged: Judged,
+    pub rights: Option<Box<PermissionCache>>,
+    pub judged: Rechecked,
     pub meter: Option<Box<Meter>>,
     /// Its coming was told, and so is its end.
     pub is_announced: bool,
@@ -33,7 +33,7 @@ pub struct Principal {
 }
 
 #[derive(Default, Debug)]
-pub struct Attempt {
+pub struct PendingAuth {
     pub method: Method,
     /// Whom the credentials name, and its number if it is a user of the list.
     pub name: String,
@@ -42,7 +42,7 @@ pub struct Attempt {
 
 /// Which subscriptions of a client are such as it may have by now.
 #[derive(PartialEq, Eq, Default, Debug)]
-pub enum Judged {
+pub enum Rechecked {
     #[default]
     All,
     /// What it may do changed.
@@ -52,15 +52,15 @@ pub enum Judged {
 }
 
 #[derive(Debug)]
-pub struct Rights {
+pub struct PermissionCache {
     pub permissions: Rc<Permissions>,
     /// Stamps of subjects that it may publish to, each at the place that it says.
     allowed: [u64; REMEMBERED],
 }
 
-impl Rights {
-    pub fn new(permissions: Rc<Permissions>) -> Box<Rights> {
-        Box::new(Rights { permissions, allowed: [u64::MAX; REMEMBERED] })
+impl PermissionCache {
+    pub fn new(permissions: Rc<Permissions>) -> Box<PermissionCache> {
+        Box::new(PermissionCache { permissions, allowed: [u64::MAX; REMEMBERED] })
     }
 
     /// Whether it may publish to a subject of its account.

@@ -1,15 +1,15 @@
 //! What the sending half of a connection is, whatever it speaks.
 
 use super::principal::Principal;
+use crate::auth::tls::{Tls, TlsInfo};
+use crate::base::ids::{AccountId, ConnectionId, Nanos};
+use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind, Ticket};
 use crate::bus::Bus;
+use crate::event::turn::Turn;
 use crate::event::{Dialect, Opening, Transport};
-use crate::identity::{AccountId, ConnectionId, Nanos};
-use crate::incidents::Ration;
-use crate::ledger::{Kind, Ledger, Ticket};
 use crate::limits::UNADMITTED_BYTES_MAX;
 use crate::metrics::Counter;
-use crate::secured::{Secured, Tls};
-use crate::turn::Turn;
+use crate::monitoring::incidents::LogLimiter;
 use bytes::Bytes;
 use core::net::SocketAddr;
 use std::collections::VecDeque;
@@ -57,13 +57,13 @@ pub struct Sender {
     pub is_swift: bool,
     pub principal: Principal,
     /// What is told of it while it goes on.
-    pub lines: Ration,
+    pub lines: LogLimiter,
     pub account: AccountId,
     pub peer: Option<SocketAddr>,
     pub transport: Transport,
     /// What its listener wants of TLS, and what that is by now.
     pub tls: Tls,
-    pub secured: Option<Rc<Secured>>,
+    pub secured: Option<Rc<TlsInfo>>,
     pub opened_at: Nanos,
     /// From when it has time to say who it is.
     pub admitting_since: Nanos,
@@ -103,7 +103,7 @@ impl Sender {
             dialect: opening.dialect,
             is_swift: false,
             principal: Principal::default(),
-            lines: Ration::default(),
+            lines: LogLimiter::default(),
             account: AccountId::GLOBAL,
             peer: opening.peer,
             transport: opening.transport,
@@ -235,27 +235,27 @@ impl Sender {
     }
 
     /// It is heard later, after all that it said before.
-    pub fn defer(&mut self, piece: Bytes, ledger: &mut Ledger) {
+    pub fn defer(&mut self, piece: Bytes, ledger: &mut MemoryAccounting) {
         debug_assert!(!piece.is_empty(), "silence need not wait");
-        ledger.add(Kind::Deferred, piece.len());
+        ledger.add(MemoryKind::Deferred, piece.len());
         self.deferred.get_or_insert_default().pieces.push_back(piece);
     }
 
     /// Likewise, before all that it said later.
-    pub fn defer_again(&mut self, piece: Bytes, ledger: &mut Ledger) {
-        ledger.add(Kind::Deferred, piece.len());
+    pub fn defer_again(&mut self, piece: Bytes, ledger: &mut MemoryAccounting) {
+        ledger.add(MemoryKind::Deferred, piece.len());
         self.deferred.get_or_insert_default().pieces.push_front(piece);
     }
 
     /// The next piece that waits.
-    pub fn deferred(&mut self, ledger: &mut Ledger) -> Option<Bytes> {
+    pub fn deferred(&mut self, ledger: &mut MemoryAccounting) -> Option<Bytes> {
         let piece = self.deferred.as_mut()?.pieces.pop_front()?;
-        ledger.subtract(Kind::Deferred, piece.len());
+        ledger.subtract(MemoryKind::Deferred, piece.len());
         Some(piece)
     }
 
     /// What waits is heard when the client is no longer held back. It gives up its place in any line.
-    pub fn park(&mut self, ledger: &mut Ledger) {
+    pub fn park(&mut self, ledger: &mut MemoryAccounting) {
         ledger.leave_line(&mut self.ticket);
         if let Some(deferred) = &mut self.deferred {
             deferred.parked = true;
@@ -277,7 +277,7 @@ impl Sender {
     }
 
     /// It waits for a turn, and for nothing else any more.
-    pub fn come_back(&mut self, ledger: &mut Ledger) {
+    pub fn come_back(&mut self, ledger: &mut MemoryAccounting) {
         ledger.leave_line(&mut self.ticket);
         self.unpark();
     }
@@ -303,9 +303,9 @@ impl Sender {
         deferred.owed
     }
 
-    pub fn forget_deferred(&mut self, ledger: &mut Ledger) {
+    pub fn forget_deferred(&mut self, ledger: &mut MemoryAccounting) {
         ledger.leave_line(&mut self.ticket);
-        ledger.subtract(Kind::Deferred, self.deferred_bytes());
+        ledger.subtract(MemoryKind::Deferred, self.deferred_bytes());
         self.deferred = None;
     }
 
@@ -320,8 +320,8 @@ impl Sender {
     }
 
     /// What the beginning of something is counted as.
-    pub fn kind(&self) -> Kind {
-        if self.gathering_since.is_some() { Kind::Gathered } else { Kind::Begun }
+    pub fn kind(&self) -> MemoryKind {
+        if self.gathering_since.is_some() { MemoryKind::Gathered } else { MemoryKind::Begun }
     }
 
     /// What was kept so far, to go on with.

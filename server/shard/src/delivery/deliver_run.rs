@@ -3,13 +3,13 @@
 use super::Delivery;
 use super::run::{HEAD_BYTES_MAX, Run, Shape};
 use super::subscription::Subscription;
-use crate::lanes::Lane;
+use crate::base::lanes::Lane;
+use crate::budget::step_check;
+use crate::budget::steps::BYTES_A_STEP;
+use crate::event::turn::Turn;
 use crate::message::Message;
 use crate::metrics::Counter;
 use crate::router::Target;
-use crate::steps::BYTES_A_STEP;
-use crate::tally;
-use crate::turn::Turn;
 
 impl Delivery {
     /// Whether a run is a batch that is written once for all of these, so that it is cheap however large.
@@ -55,7 +55,7 @@ impl Delivery {
         common: &Message<'_>,
         turn: &mut Turn<'_>,
     ) {
-        tally::did(1 + run.bytes() / BYTES_A_STEP);
+        step_check::did(1 + run.bytes() / BYTES_A_STEP);
         let subscription = self.subscriptions.at_mut(target.subscription);
         let Some(receiver) = self.receivers.at(target.slot) else { return };
         debug_assert_eq!(

@@ -1,11 +1,11 @@
 //! What waits for a connection and nobody wants any more. Very much may expire at once, so it is dropped some
 //! at a time.
 
-use super::pool::BufferPool;
+use super::buffer_pool::BufferPool;
 use super::receiver::Receiver;
+use crate::budget::steps::TIMED_STEPS;
+use crate::event::turn::Turn;
 use crate::metrics::Counter;
-use crate::steps::TIMED_STEPS;
-use crate::turn::Turn;
 
 /// Messages of a connection that are dropped at once.
 const EXPIRED_AT_ONCE: usize = 64;

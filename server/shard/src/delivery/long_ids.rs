@@ -4,21 +4,21 @@
 use super::Delivery;
 use super::run::Run;
 use super::subscription::Subscription;
-use crate::router::{Route, Size, Target};
-use crate::steps::MEMBERS_A_STEP;
-use crate::tally;
-use crate::turn::Turn;
+use crate::budget::step_check;
+use crate::budget::steps::MEMBERS_A_STEP;
+use crate::event::turn::Turn;
+use crate::router::{MatchSet, Size, Target};
 
 impl Delivery {
     /// Whether a message of that size to those of a route is more than one piece, their ids included.
     #[cold]
-    pub fn is_wide(&self, route: &Route, size: Size, turn: &mut Turn<'_>) -> bool {
+    pub fn is_wide(&self, route: &MatchSet, size: Size, turn: &mut Turn<'_>) -> bool {
         let is_wide = route.is_wide(size, &self.limits);
         if is_wide || !self.has_long_ids || !route.has_many_plain() {
             return is_wide;
         }
         turn.charge(route.plain.len() / MEMBERS_A_STEP);
-        tally::did(route.plain.len() / MEMBERS_A_STEP);
+        step_check::did(route.plain.len() / MEMBERS_A_STEP);
         self.steps_of_ids(&route.plain) > self.limits.piece_steps as usize
     }
 

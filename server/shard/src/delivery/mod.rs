@@ -1,59 +1,57 @@
 //! The receiving half of a shard: who is connected, what waits for each, and what happens when that is too
 //! much.
 
-mod beside;
-mod common;
+mod backpressure;
+pub(crate) mod buffer_pool;
+mod deadline_queue;
+mod deliver;
 mod deliver_run;
-pub mod emergency;
+mod discarded;
 mod expired;
-pub mod fan_out;
-mod head;
-mod holds;
+mod frame_scan;
 mod long_ids;
-pub mod many;
-pub mod outbox;
-mod pauses;
-pub mod pool;
-pub mod receiver;
-mod remade;
-mod remains;
-pub mod replies;
-pub mod run;
-pub mod segment;
-pub mod slow_consumer;
-pub mod subscription;
-pub mod timed;
+mod memory_pressure;
+pub(crate) mod outbox;
+mod payload_cache;
+mod priority_queues;
+pub(crate) mod receiver;
+pub(crate) mod response_permissions;
+pub(crate) mod run;
+mod segment;
+mod shared_frames;
+pub(crate) mod slow_consumer;
+pub(crate) mod subscription;
+mod throttle;
 mod write_native;
 mod write_nats;
 
-pub use outbox::Outbox;
-pub use pool::BufferPool;
+pub(crate) use buffer_pool::BufferPool;
 pub use segment::Segment;
 
-use crate::identity::{ConnectionId, HashSeed, Nanos, PublisherId, ShardId};
-use crate::incidents::Cut;
+use crate::base::ids::{ConnectionId, HashSeed, Nanos, PublisherId, ShardId};
+use crate::budget::steps::TurnLength;
+use crate::collections::slot_map::Key;
+use crate::event::follow_up::FollowUp;
+use crate::event::turn::Turn;
 use crate::limits::{Limits, Shares, SlowConsumerPolicy};
 use crate::message::Message;
 use crate::metrics::Counter;
-use crate::outcome::Outcome;
+use crate::monitoring::incidents::SlowConsumerCause;
 use crate::router::Target;
-use crate::steps::TurnLength;
-use crate::table::Key;
-use crate::turn::Turn;
-use common::Doubled;
-use emergency::Emergency;
+use discarded::Discarded;
 use expired::drop_expired;
-use holds::Holds;
+use memory_pressure::MemoryPressure;
 use receiver::{Receiver, Receivers};
-use remains::Remains;
 use ringbolt_protocol::native::control::{Control, encode_control};
 use ringbolt_protocol::nats::Span;
 use ringbolt_protocol::subject::Subject;
 use run::Encoded;
+use shared_frames::Overcount;
 use slow_consumer::Admission;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use subscription::SubscriptionTable;
+use throttle::Throttles;
 
 /// Times that some expired messages are dropped for one that comes.
 const EXPIRED_FOR_ROOM_MAX: usize = 64;
@@ -71,7 +69,7 @@ const ANSWERS_SLACK_BYTES: usize = 1 << 20;
 
 /// See the module.
 #[derive(Debug)]
-pub struct Delivery {
+pub(crate) struct Delivery {
     pub turns: TurnLength,
     own: ShardId,
     seed: HashSeed,
@@ -87,14 +85,14 @@ pub struct Delivery {
     pub pool: BufferPool,
     /// What all outboxes hold together, and what of that is held by several.
     outbox_bytes: usize,
-    doubled: Doubled,
+    doubled: Overcount,
     /// What an outbox may hold before it is asked twice: half of what it may at all, where memory is tight
     /// nothing.
     outbox_room: usize,
-    holds: Holds,
-    pub emergency: Emergency,
+    holds: Throttles,
+    pub emergency: MemoryPressure,
     /// What was queued for connections that ended.
-    pub remains: Remains,
+    pub remains: Discarded,
     /// Connections whose next send waits until what nobody wants any more is dropped.
     pub expiring: VecDeque<ConnectionId>,
     /// Publishers of this shard held back at this moment.
@@ -123,11 +121,11 @@ impl Delivery {
             is_late: false,
             pool,
             outbox_bytes: 0,
-            doubled: Doubled::default(),
+            doubled: Overcount::default(),
             outbox_room: slow_consumer::hold_from_bytes(&limits),
-            holds: Holds::default(),
-            emergency: Emergency::new(limits.memory_bytes_max),
-            remains: Remains::default(),
+            holds: Throttles::default(),
+            emergency: MemoryPressure::new(limits.memory_bytes_max),
+            remains: Discarded::default(),
             expiring: VecDeque::new(),
             paused_publishers: 0,
             letters_pauses: 0,
@@ -274,10 +272,14 @@ impl Delivery {
         // Answers nobody reads are bounded like deliveries nobody reads.
         let is_full = receiver.outbox.queued_bytes() > self.limits.outbox_bytes_max + ANSWERS_SLACK_BYTES;
         if is_full {
-            return self.cut(id, Cut::Pending { bytes_max: self.limits.outbox_bytes_max }, turn);
+            return self.cut(
+                id,
+                SlowConsumerCause::Pending { bytes_max: self.limits.outbox_bytes_max },
+                turn,
+            );
         }
         if receiver.outbox.held_bytes() > fair_bytes {
-            return self.cut(id, Cut::Memory, turn);
+            return self.cut(id, SlowConsumerCause::Memory, turn);
         }
         let segment_bytes = self.limits.outbox_segment_bytes;
         let held = receiver.outbox.held_bytes();
@@ -364,9 +366,9 @@ impl Delivery {
     }
 
     /// Takes a connection out at once; what it had is forgotten after the event.
-    pub fn cut(&mut self, id: ConnectionId, why: Cut, turn: &mut Turn<'_>) {
+    pub fn cut(&mut self, id: ConnectionId, why: SlowConsumerCause, turn: &mut Turn<'_>) {
         if self.take_out(id) {
-            turn.outcomes.push(Outcome::Cut(id, why));
+            turn.outcomes.push(FollowUp::Cut(id, why));
         }
     }
 
@@ -441,7 +443,7 @@ impl Delivery {
         let policy = policy.unwrap_or_else(|| self.limits.slow_consumer_for(message.subject));
         match slow_consumer::decide(policy, queued, &self.limits) {
             Admission::Cut => {
-                self.cut(id, Cut::Pending { bytes_max: most }, turn);
+                self.cut(id, SlowConsumerCause::Pending { bytes_max: most }, turn);
                 false
             }
             Admission::DropNewest => self.make_room(slot, false, message, turn),

@@ -4,18 +4,18 @@
 //! next. Frames are copied into segments; a large payload is a segment of its own, shared with the
 //! other receivers. Messages of other lanes than the normal one wait in `beside`, made with the first.
 
-use super::beside::Beside;
-use super::common::Common;
-use super::head::take_first;
-use super::pool::{BufferPool, LONG_QUEUE_SEGMENTS, lent_bytes_of};
+use super::buffer_pool::{BufferPool, LONG_QUEUE_SEGMENTS, lent_bytes_of};
+use super::deadline_queue::Frame;
+use super::frame_scan::take_first;
+use super::priority_queues::PriorityQueues;
 use super::segment::{BYTES_A_SEND_MAX, SEGMENTS_A_SEND_MAX, Segment};
-use super::timed::Frame;
+use super::shared_frames::SharedFrames;
+use crate::base::ids::{Nanos, PublisherId};
+use crate::base::lanes::Lane;
+use crate::budget::steps::BYTES_A_STEP;
+use crate::collections::segmented_map::shrink_queue;
 use crate::event::Dialect;
-use crate::identity::{Nanos, PublisherId};
-use crate::lanes::Lane;
 use crate::limits::Shares;
-use crate::parts::shrink_queue;
-use crate::steps::BYTES_A_STEP;
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::{BTreeSet, VecDeque};
@@ -32,11 +32,11 @@ pub struct Outbox {
     dialect: Dialect,
     queue: VecDeque<Segment>,
     /// The other lanes, while they have something, or a normal message that came after theirs waits.
-    beside: Option<Box<Beside>>,
+    beside: Option<Box<PriorityQueues>>,
     queued_bytes: usize,
     flight_bytes: usize,
     /// Of what is in flight, that which others hold too.
-    common: SmallVec<[Common; 1]>,
+    common: SmallVec<[SharedFrames; 1]>,
     /// When the send in flight was taken, or something of it left last.
     moved_at: Nanos,
     /// When the last send was taken, and whether the one before it took long.
@@ -244,9 +244,9 @@ impl Outbox {
     }
 
     #[cold]
-    fn beside(&mut self) -> &mut Beside {
+    fn beside(&mut self) -> &mut PriorityQueues {
         let queued = self.queued_bytes;
-        self.beside.get_or_insert_with(|| Box::new(Beside::new(queued)))
+        self.beside.get_or_insert_with(|| Box::new(PriorityQueues::new(queued)))
     }
 
     /// Moves the next send out; empty if one is in flight or nothing is queued.
@@ -450,7 +450,7 @@ fn go_on_behind(queue: &mut VecDeque<Segment>, bytes: usize, segment_bytes: usiz
 #[inline]
 fn take_from(
     queue: &mut VecDeque<Segment>,
-    commons: &mut SmallVec<[Common; 1]>,
+    commons: &mut SmallVec<[SharedFrames; 1]>,
     into: &mut Vec<Segment>,
 ) -> usize {
     let mut bytes = 0;

@@ -2,15 +2,15 @@
 //! deliveries. The sending half is in `clients`.
 
 use super::outbox::Outbox;
-use super::replies::Replies;
+use super::response_permissions::ResponsePermissions;
 use super::subscription::Subscription;
-use crate::access::Permissions;
+use crate::auth::Permissions;
+use crate::base::ids::{ConnectionId, HashSeed, Nanos, PublisherId, ShardId};
+use crate::budget::step_check;
+use crate::collections::segmented_map::SpillMap;
+use crate::collections::slot_map::Key;
 use crate::event::Dialect;
-use crate::identity::{ConnectionId, HashSeed, Nanos, PublisherId, ShardId};
-use crate::parts::Spilling;
 use crate::router::subjects::SubjectId;
-use crate::table::Key;
-use crate::tally;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use std::borrow::Cow;
@@ -29,7 +29,7 @@ pub struct Receiver {
     /// It is told when it is not read from.
     pub flow: bool,
     /// Each of its deliveries is looked at.
-    pub watch: Option<Box<Watch>>,
+    pub watch: Option<Box<DeliveryChecks>>,
     pub messages_out: u64,
     pub bytes_out: u64,
     /// Reasons for which the edge was told not to receive: full outboxes and links.
@@ -39,7 +39,7 @@ pub struct Receiver {
     /// When the edge was last told to receive again.
     pub received_since: Nanos,
     /// Answers that wait for other shards; later ones queue after them.
-    pub answers: Answers,
+    pub answers: PendingReplies,
     pub outbox: Outbox,
     pub subscriptions: Subscriptions,
     /// Memory that these take.
@@ -51,23 +51,23 @@ pub struct Receiver {
 /// Answers as they are sent, each with the interest that it waits for. Made with the first.
 #[derive(Debug, Default)]
 #[allow(clippy::box_collection, reason = "most connections have none, and there are many")]
-pub struct Answers(Option<Box<VecDeque<(u64, Answer)>>>);
+pub struct PendingReplies(Option<Box<VecDeque<(u64, Reply)>>>);
 
-type Answer = Cow<'static, [u8]>;
+type Reply = Cow<'static, [u8]>;
 
-impl Answers {
+impl PendingReplies {
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    pub fn push(&mut self, sequence: u64, answer: Answer) {
+    pub fn push(&mut self, sequence: u64, answer: Reply) {
         let queue = self.0.get_or_insert_default();
         debug_assert!(queue.back().is_none_or(|&(last, _)| last <= sequence), "answers keep their order");
         queue.push_back((sequence, answer));
     }
 
     /// The next one if it is the one that waited for that.
-    pub fn pop_of(&mut self, sequence: u64) -> Option<Answer> {
+    pub fn pop_of(&mut self, sequence: u64) -> Option<Reply> {
         let queue = self.0.as_mut()?;
         if queue.front().is_none_or(|&(own, _)| own != sequence) {
             return None;
@@ -79,7 +79,7 @@ impl Answers {
         Some(answer)
     }
 
-    pub fn take(&mut self) -> impl Iterator<Item = Answer> + use<> {
+    pub fn take(&mut self) -> impl Iterator<Item = Reply> + use<> {
         self.0.take().into_iter().flat_map(|queue| *queue).map(|(_, answer)| answer)
     }
 
@@ -90,11 +90,11 @@ impl Answers {
 
 /// Why deliveries of a connection are looked at.
 #[derive(Debug, Default)]
-pub struct Watch {
+pub struct DeliveryChecks {
     /// Own messages do not come back to own subscriptions.
     pub no_echo: bool,
     /// It may answer what it is asked, and nothing else.
-    pub replies: Option<Replies>,
+    pub replies: Option<ResponsePermissions>,
     /// What its client may do, as long as its subscriptions are those of one that might do something else.
     pub rights: Option<Rc<Permissions>>,
 }
@@ -106,7 +106,7 @@ pub enum Subscriptions {
     Nats(Option<Box<Keys<Box<[u8]>>>>),
 }
 
-type Keys<N> = Spilling<N, Key>;
+type Keys<N> = SpillMap<N, Key>;
 
 impl Subscriptions {
     pub fn count(&self) -> usize {
@@ -157,7 +157,7 @@ impl Subscriptions {
     /// So many at most, in no order. Each takes a step.
     pub fn some_keys(&self, most: usize) -> Vec<Key> {
         let mut keys = Vec::with_capacity(self.count().min(most));
-        tally::did(keys.capacity());
+        step_check::did(keys.capacity());
         match self {
             Subscriptions::Native(Some(map)) => keys.extend(map.values().take(most)),
             Subscriptions::Nats(Some(map)) => keys.extend(map.values().take(most)),
@@ -182,7 +182,7 @@ impl Receiver {
             pauses: 0,
             deferred: false,
             received_since: Nanos(0),
-            answers: Answers::default(),
+            answers: PendingReplies::default(),
             outbox: Outbox::new(dialect),
             interest_bytes: 0,
             subscriptions: if native { Subscriptions::Native(None) } else { Subscriptions::Nats(None) },
@@ -220,12 +220,12 @@ impl Receiver {
     }
 
     /// Sets why its deliveries are looked at; not at all if there is no reason.
-    pub fn set_watch(&mut self, watch: Watch) {
+    pub fn set_watch(&mut self, watch: DeliveryChecks) {
         let looks = watch.no_echo || watch.replies.is_some() || watch.rights.is_some();
         self.watch = looks.then(|| Box::new(watch));
     }
 
-    pub fn take_watch(&mut self) -> Watch {
+    pub fn take_watch(&mut self) -> DeliveryChecks {
         self.watch.take().map(|watch| *watch).unwrap_or_default()
     }
 }

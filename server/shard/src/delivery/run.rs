@@ -2,11 +2,11 @@
 //!
 //! A line or head is made once a receiver, and what two receivers would get alike is made once for both.
 
-use super::common::{Common, Doubled};
+use super::buffer_pool::BufferPool;
 use super::outbox::Outbox;
-use super::pool::BufferPool;
 use super::receiver::Receiver;
 use super::segment::Segment;
+use super::shared_frames::{Overcount, SharedFrames};
 use super::subscription::Subscription;
 use crate::message::{Message, Payload, Publication};
 use ringbolt_protocol::command::{Flags, SubjectRef};
@@ -177,7 +177,7 @@ pub struct Encoded {
     line: Vec<u8>,
     bytes: Vec<u8>,
     /// `bytes`, once it was worth sharing them.
-    common: Option<Common>,
+    common: Option<SharedFrames>,
 }
 
 impl Encoded {
@@ -232,7 +232,7 @@ impl Encoded {
         &mut self,
         outbox: &mut Outbox,
         last: bool,
-        doubled: &Doubled,
+        doubled: &Overcount,
         pool: &mut BufferPool,
     ) -> usize {
         let length = self.common.as_ref().map_or(self.bytes.len(), |common| common.bytes().len());
@@ -249,7 +249,7 @@ impl Encoded {
             let bytes = &mut self.bytes;
             let common = self.common.get_or_insert_with(|| {
                 // Of its own size: it may stay long.
-                let common = Common::new(bytes, doubled);
+                let common = SharedFrames::new(bytes, doubled);
                 bytes.clear();
                 common
             });

@@ -1,6 +1,6 @@
 //! A run of bytes that leaves an outbox.
 
-use super::common::{Common, REFERENCE_BYTES};
+use super::shared_frames::{REFERENCE_BYTES, SharedFrames};
 use bytes::Bytes;
 
 /// Segments that leave in one send.
@@ -19,7 +19,7 @@ pub enum Segment {
     /// Whole frames, the last of which may continue in a `Shared` segment behind.
     Copied(Vec<u8>),
     /// Whole frames that other receivers get too.
-    Common(Common),
+    Common(SharedFrames),
     /// A part of the frame that the last `Copied` segment before ends with: its payload, or the end
     /// of its payload.
     Shared(Bytes),

@@ -1,12 +1,12 @@
 //! One subscription of this shard, and what its deliveries begin with.
 
-use crate::access::{GroupName, Permissions};
-use crate::identity::AccountId;
+use crate::auth::{GroupName, Permissions};
+use crate::base::ids::AccountId;
+use crate::budget::steps::{steps_of_filling, steps_of_rules};
+use crate::collections::slot_map::{Key, SlotMap};
+use crate::event::turn::Turn;
 use crate::limits::SlowConsumerPolicy;
-use crate::steps::{steps_of_filling, steps_of_rules};
-use crate::table::{Key, Table};
-use crate::turn::Turn;
-use crate::work::options::{WorkOptions, durable_name, group_name, own_name};
+use crate::queue_groups::options::{AckOptions, durable_name, group_name, own_name};
 use ringbolt_protocol::subject::Pattern;
 use ringbolt_protocol::swar;
 use std::rc::Rc;
@@ -59,7 +59,7 @@ pub struct Details {
 }
 
 /// What a new subscription is made of.
-pub struct Wanted<'a> {
+pub struct NewSubscription<'a> {
     pub account: AccountId,
     /// A native client's number for it, or 0.
     pub client_id: u32,
@@ -70,28 +70,28 @@ pub struct Wanted<'a> {
     pub pattern: Pattern<'a>,
     pub group: Option<&'a str>,
     /// Deliveries are acknowledged.
-    pub work: Option<WorkOptions>,
+    pub work: Option<AckOptions>,
     /// What its client asked for when its outbox is full.
     pub policy: Option<SlowConsumerPolicy>,
 }
 
-impl Wanted<'_> {
+impl NewSubscription<'_> {
     pub fn is_durable(&self) -> bool {
         self.group.and_then(durable_name).is_some()
     }
 }
 
 /// Those of a shard. They lie side by side, for messages that go to thousands of them in turn.
-pub type SubscriptionTable = Table<Subscription, 32>;
+pub type SubscriptionTable = SlotMap<Subscription, 32>;
 
 /// What a subscription takes in the shard's table and among those of its client, beside its texts.
 pub const SUBSCRIPTION_BYTES: usize = SubscriptionTable::BYTES + size_of::<Details>() + 64;
 
 impl Subscription {
     /// Of the connection in `slot`, after `made` others. It is in no group that acknowledges yet.
-    pub fn new(wanted: Wanted<'_>, slot: u32, made: u64) -> Subscription {
+    pub fn new(wanted: NewSubscription<'_>, slot: u32, made: u64) -> Subscription {
         let exact = !wanted.pattern.has_wildcard() && !wanted.is_durable();
-        let Wanted { account, client_id, sid, filter, pattern, group, policy, .. } = wanted;
+        let NewSubscription { account, client_id, sid, filter, pattern, group, policy, .. } = wanted;
         Subscription {
             id: match sid {
                 [] => client_id.to_ne_bytes(),
@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn a_delivery_to_a_wildcard_names_its_id_whatever_its_length() {
         for sid in (1..=8).map(|bytes| &"12345678"[..bytes]) {
-            let wanted = Wanted {
+            let wanted = NewSubscription {
                 account: AccountId::GLOBAL,
                 client_id: 0,
                 sid: sid.as_bytes(),

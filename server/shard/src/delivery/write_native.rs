@@ -1,9 +1,9 @@
 //! A delivery to a native client: a DELIVER frame.
 
-use super::pool::BufferPool;
+use super::buffer_pool::BufferPool;
 use super::receiver::Receiver;
 use super::subscription::Subscription;
-use crate::lanes::Lane;
+use crate::base::lanes::Lane;
 use crate::message::{Message, Payload};
 use ringbolt_protocol::command::{Deliver, SubjectRef};
 use ringbolt_protocol::limits::{HEADER_BYTES, VARINT_BYTES_MAX};

@@ -1,6 +1,6 @@
 //! A delivery to a NATS client: a line, the payload, and its end.
 
-use super::pool::{BufferPool, is_loose};
+use super::buffer_pool::{BufferPool, is_loose};
 use super::receiver::Receiver;
 use super::run::COMMON_BYTES_MIN;
 use super::subscription::Subscription;
@@ -13,7 +13,7 @@ use ringbolt_protocol::nats::encode;
 const LINE_BYTES_MAX: usize = 5 + 4 + 2 * 10 + 2;
 
 /// Where a delivery goes.
-struct Place<'p> {
+struct Destination<'p> {
     receiver: &'p mut Receiver,
     subscription: &'p Subscription,
     segment_bytes: usize,
@@ -33,7 +33,7 @@ pub fn write_line(
     let header_bytes = publication.header_bytes as usize;
     let (headers, payload) = (receiver.headers, publication.payload);
     let needed = headers && headers::needed(publication.flags, publication.correlation_id);
-    let place = Place { receiver, subscription, segment_bytes, pool };
+    let place = Destination { receiver, subscription, segment_bytes, pool };
     if needed {
         let said = (publication.marks.flags, publication.marks.correlation_id);
         if said != (publication.flags.without_layout_bits(), publication.correlation_id) {
@@ -67,7 +67,7 @@ fn without_headers(payload: &Bytes, header_bytes: usize, pool: &mut BufferPool) 
 
 /// What the headers do not say, and a NATS client cannot see otherwise, is said in further ones.
 #[cold]
-fn write_with_headers(place: Place<'_>, message: &Message<'_>) -> usize {
+fn write_with_headers(place: Destination<'_>, message: &Message<'_>) -> usize {
     let publication = message.publication;
     let (block, payload) = publication.parts();
     let with_block = || {
@@ -87,8 +87,13 @@ fn write_with_headers(place: Place<'_>, message: &Message<'_>) -> usize {
 }
 
 #[inline]
-fn write_as(place: Place<'_>, message: &Message<'_>, header_bytes: usize, payload: Payload<'_>) -> usize {
-    let Place { receiver, subscription, segment_bytes, pool } = place;
+fn write_as(
+    place: Destination<'_>,
+    message: &Message<'_>,
+    header_bytes: usize,
+    payload: Payload<'_>,
+) -> usize {
+    let Destination { receiver, subscription, segment_bytes, pool } = place;
     debug_assert!(!subscription.is_native(), "a native client reads no lines");
     debug_assert!(header_bytes <= payload.bytes().len(), "headers are a part of the payload");
     let reply = message.publication.reply;

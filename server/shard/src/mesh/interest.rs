@@ -1,7 +1,7 @@
 //! The barrier of interest: an answer that promises "your subscriptions are in force" waits until
 //! every other shard has said so.
 
-use crate::identity::{ConnectionId, ShardId};
+use crate::base::ids::{ConnectionId, ShardId};
 use std::collections::{BTreeSet, VecDeque};
 
 /// Sequence numbers of the interest this shard announced, and who confirmed how far.

@@ -1,17 +1,17 @@
 //! The sending ends of links to other shards: queues of batches, bounded in bytes.
 
-use super::added::Added;
-use super::batch::{Forward, HEAD_BYTES, MeshBatch, Record};
 use super::interest::Interest;
-use crate::identity::{ConnectionId, Nanos, PublisherId, ShardId, ShardSet};
-use crate::lanes::{LANES, Lane, Scheduler};
-use crate::ledger::OWN_BYTES_MIN;
+use super::publisher_quota::PublisherQuota;
+use crate::base::ids::{ConnectionId, Nanos, PublisherId, ShardId, ShardSet};
+use crate::base::lanes::{LANES, Lane, Scheduler};
+use crate::budget::memory_accounting::OWN_BYTES_MIN;
+use crate::budget::step_check;
+use crate::budget::steps::{LITTLE_BYTES, TurnLength};
+use crate::event::turn::Turn;
 use crate::limits::{Limits, Shares};
 use crate::message::Message;
+use crate::message::mesh_batch::{Forward, HEAD_BYTES, MeshBatch, Record};
 use crate::metrics::Counter;
-use crate::steps::{LITTLE_BYTES, TurnLength};
-use crate::tally;
-use crate::turn::Turn;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
@@ -299,14 +299,14 @@ pub struct Link {
     /// Full batches, and behind them the one being filled.
     pending: VecDeque<MeshBatch>,
     /// Batches of the other lanes, while there are some.
-    beside: Option<Box<Beside>>,
+    beside: Option<Box<PriorityQueues>>,
     pending_bytes: usize,
     /// What the batch last taken had: the next will need as much.
     last_bytes: usize,
     /// The edge was told to take a batch and has not come yet.
     announced: bool,
     /// Made with the first message that is added to much.
-    added: Option<Box<Added>>,
+    added: Option<Box<PublisherQuota>>,
     /// Publishers of this shard held back until less waits.
     paused: BTreeSet<ConnectionId>,
     /// Publishers of this shard that outrun a receiver of the other, and until when that is believed.
@@ -319,7 +319,7 @@ pub struct Link {
 
 /// Messages of other lanes than the normal one; a batch is of one lane.
 #[derive(Debug, Default)]
-struct Beside {
+struct PriorityQueues {
     queues: [VecDeque<MeshBatch>; LANES],
     scheduler: Scheduler,
 }
@@ -342,7 +342,7 @@ impl Link {
     ) -> bool {
         let Message { subject, publication } = forward.message;
         let bytes = HEAD_BYTES + subject.len() + publication.payload.bytes().len();
-        let added = self.added.get_or_insert_with(|| Box::new(Added::since(now)));
+        let added = self.added.get_or_insert_with(|| Box::new(PublisherQuota::since(now)));
         let slot = publication.publisher.connection.slot;
         // Others may have used its count up.
         added.is_used_up(slot, bytes, (batch / 4).max(little))
@@ -397,7 +397,7 @@ impl Link {
 
     #[inline(always)]
     fn append(&mut self, queue: Queue, batch_bytes: usize, write: impl FnOnce(&mut MeshBatch)) -> bool {
-        tally::did(1);
+        step_check::did(1);
         let queue = match queue {
             Queue::Lane(Lane::Normal) => &mut self.pending,
             Queue::Lane(lane) => &mut self.beside.get_or_insert_default().queues[lane as usize],
@@ -509,7 +509,7 @@ impl Link {
     }
 }
 
-impl Beside {
+impl PriorityQueues {
     fn take(&mut self, normal: &mut VecDeque<MeshBatch>, shares: Shares) -> Option<MeshBatch> {
         let lane = self.scheduler.next(&self.heads(normal))?;
         let queue = if lane == Lane::Normal { &mut *normal } else { &mut self.queues[lane as usize] };

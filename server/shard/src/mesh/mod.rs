@@ -5,11 +5,9 @@
 //! there after it subscribed arrives after its interest. Another lane may overtake it: a client that waits
 //! for the answer to its PING, or for SUBSCRIBED, is answered when the interest is in force.
 
-mod added;
-pub mod batch;
-pub mod inbound;
-pub mod interest;
-pub mod link;
+mod interest;
+mod link;
+mod publisher_quota;
 
-pub use batch::MeshBatch;
-pub use link::{Forwarded, Mesh};
+pub use crate::message::mesh_batch::MeshBatch;
+pub(crate) use link::{Forwarded, Mesh};

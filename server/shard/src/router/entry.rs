@@ -1,10 +1,10 @@
 //! The interest in one pattern, and its union over all patterns a subject matches: the route.
 
 use super::subscribers::{Subscribers, Target, spilled_bytes};
-use crate::identity::{ShardId, ShardSet, StreamTarget};
+use crate::base::ids::{ShardId, ShardSet, StreamTarget};
+use crate::budget::step_check;
+use crate::budget::steps::{BYTES_A_STEP, MEMBER_STEPS};
 use crate::limits::Limits;
-use crate::steps::{BYTES_A_STEP, MEMBER_STEPS};
-use crate::tally;
 use foldhash::quality::FixedState;
 use smallvec::SmallVec;
 use std::cell::Cell;
@@ -17,7 +17,7 @@ use std::rc::Rc;
 pub type Targets = SmallVec<[Target; 2]>;
 
 /// Other shards, in order, and how many members of a group each has.
-pub type Shares = SmallVec<[(ShardId, u32); 2]>;
+pub type RemoteMembers = SmallVec<[(ShardId, u32); 2]>;
 
 /// Interest in one pattern. Nearly always it is one subscription, which stands where the pattern does:
 /// among very many patterns, every pointer followed is a wait for memory.
@@ -52,7 +52,7 @@ const GROUP_BYTES: usize = size_of::<Group>() + PLACE_BYTES * 3 / 2 + 16;
 #[derive(Debug, Default)]
 struct Group {
     local: Subscribers,
-    remote: Shares,
+    remote: RemoteMembers,
 }
 
 impl Entry {
@@ -219,13 +219,13 @@ impl Interest {
 
 /// Everyone a message on one subject goes to.
 #[derive(Debug, Default)]
-pub struct Route {
+pub struct MatchSet {
     /// Every one of these gets a copy.
     pub plain: Targets,
     /// Every one of these shards gets a copy for its own plain subscriptions.
     pub remote: ShardSet,
     /// One member of each of these gets a copy. By name.
-    pub groups: Vec<GroupRoute>,
+    pub groups: Vec<GroupMatch>,
     streams: StreamTargets,
     /// Every connection is in it once at most: whether several messages may go to one receiver before any
     /// goes to the next. Never set for a route with groups or streams.
@@ -287,20 +287,20 @@ impl Size {
 
 /// A queue group over all patterns the subject matches: members of one name are one group.
 #[derive(Debug)]
-pub struct GroupRoute {
+pub struct GroupMatch {
     pub name: Rc<str>,
     pub local: Targets,
-    pub remote: Shares,
+    pub remote: RemoteMembers,
 }
 
-impl GroupRoute {
+impl GroupMatch {
     /// Members on all shards.
     pub fn members(&self) -> u32 {
         self.local.len() as u32 + self.remote.iter().map(|&(_, count)| count).sum::<u32>()
     }
 
     /// Takes in the members of the same group by another pattern. Returns whether it is the same.
-    fn takes_in(&mut self, other: &GroupRoute) -> bool {
+    fn takes_in(&mut self, other: &GroupMatch) -> bool {
         let same = self.name == other.name;
         if same {
             self.local.extend_from_slice(&other.local);
@@ -343,7 +343,7 @@ impl GroupRoute {
     }
 }
 
-impl Route {
+impl MatchSet {
     pub fn is_empty(&self) -> bool {
         self.plain.is_empty() && self.remote.is_empty() && self.groups.is_empty() && self.streams.is_none()
     }
@@ -411,7 +411,7 @@ impl Route {
         if self.groups.len() > ASKED_FOR_NOTHING { 3 * self.groups.len().ilog2() as usize } else { 0 }
     }
 
-    pub fn group(&self, name: &str) -> Option<&GroupRoute> {
+    pub fn group(&self, name: &str) -> Option<&GroupMatch> {
         let is_among_many = self.groups.len() > ASKED_FOR_NOTHING;
         let place = if is_among_many { self.place_among_many(name) } else { self.place_of(name) };
         Some(&self.groups[place?])
@@ -433,14 +433,14 @@ impl Route {
 
     /// What it takes beside itself, names of groups aside.
     pub(super) fn heap_bytes(&self) -> usize {
-        let group = |group: &GroupRoute| spilled_bytes(&group.local) + spilled_bytes(&group.remote);
-        let groups = self.groups.capacity() * size_of::<GroupRoute>();
+        let group = |group: &GroupMatch| spilled_bytes(&group.local) + spilled_bytes(&group.remote);
+        let groups = self.groups.capacity() * size_of::<GroupMatch>();
         spilled_bytes(&self.plain) + groups + self.groups.iter().map(group).sum::<usize>()
     }
 
     /// To be called once all entries are merged, for which so many nodes were visited.
     pub(super) fn settle(&mut self, nodes: usize) {
-        let members = |group: &GroupRoute| 1 + group.local.len() + group.remote.len();
+        let members = |group: &GroupMatch| 1 + group.local.len() + group.remote.len();
         // Fewer are sorted as well.
         let plain = self.plain.len() / if self.plain.len() > BY_RECEIVER_MAX { COPIED_A_STEP } else { 1 };
         let merged = plain + self.groups.iter().map(members).sum::<usize>();
@@ -492,7 +492,7 @@ impl Route {
     }
 
     fn merge_many(&mut self, interest: &Interest) {
-        tally::did(interest.plain.len() / COPIED_A_STEP + interest.groups.len());
+        step_check::did(interest.plain.len() / COPIED_A_STEP + interest.groups.len());
         interest.plain.append_to(&mut self.plain);
         self.remote = self.remote.union(interest.remote);
         if let Some(streams) = &interest.streams {
@@ -506,10 +506,10 @@ impl Route {
             std::hint::black_box(Rc::strong_count(name) + group.local.len() + group.remote.len());
         }
         self.mixed |= !self.groups.is_empty();
-        self.groups.extend(interest.groups.iter().map(|(name, group)| GroupRoute {
+        self.groups.extend(interest.groups.iter().map(|(name, group)| GroupMatch {
             name: Rc::clone(name),
             local: group.local.iter().collect(),
-            remote: Shares::from_slice(&group.remote),
+            remote: RemoteMembers::from_slice(&group.remote),
         }));
     }
 }
@@ -518,10 +518,10 @@ impl Route {
 mod tests {
     use super::*;
 
-    fn seen_from(own: ShardId, members: &[(ShardId, u32)]) -> GroupRoute {
+    fn seen_from(own: ShardId, members: &[(ShardId, u32)]) -> GroupMatch {
         let target = |number| Target { subscription: number, slot: number };
         let count = members.iter().find(|&&(shard, _)| shard == own).map_or(0, |&(_, count)| count);
-        GroupRoute {
+        GroupMatch {
             name: "g".into(),
             local: (0..count).map(target).collect(),
             remote: members.iter().copied().filter(|&(shard, _)| shard != own).collect(),
@@ -530,7 +530,7 @@ mod tests {
 
     #[test]
     fn each_of_many_groups_is_found_in_whatever_order_they_are_asked_for() {
-        let (mut route, mut entries) = (Route::default(), [Entry::default(), Entry::default()]);
+        let (mut route, mut entries) = (MatchSet::default(), [Entry::default(), Entry::default()]);
         for number in 0..300 {
             let target = Target { subscription: number, slot: 0 };
             entries[number as usize % 2].add_local(Some(&format!("g{:03}", number % 199)), target);

@@ -4,30 +4,30 @@
 //! trie of tokens. What a subject matches is cached with the subject (`subjects`), so the structures
 //! here are walked once a subject, not once a message.
 
-pub mod entry;
+mod entry;
+mod match_cost;
 pub mod subjects;
 mod subscribers;
-pub mod trie;
-mod width;
+mod trie;
 
-pub use entry::{GroupRoute, Route, Size};
+pub use entry::{GroupMatch, MatchSet, Size};
+pub use match_cost::WIDTH_MAX;
 pub use subscribers::Target;
-pub use width::WIDTH_MAX;
 
-use crate::identity::{HashSeed, ShardId, StreamTarget};
-use crate::parts::Parts;
+use crate::base::ids::{HashSeed, ShardId, StreamTarget};
+use crate::collections::segmented_map::SegmentedMap;
 use compact_str::CompactString;
 use entry::Entry;
 use foldhash::fast::FixedState;
+use match_cost::GROUP_WIDTH;
 use ringbolt_protocol::subject::{Pattern, Subject};
 use std::hash::BuildHasher;
 use trie::{NODE_BYTES, Trie};
-use width::GROUP_WIDTH;
 
 /// All interest known to one shard.
 #[derive(Debug)]
 pub struct Router {
-    exact: Parts<CompactString, Entry>,
+    exact: SegmentedMap<CompactString, Entry>,
     wildcards: Trie,
     /// By kind of subject: bumped by every change of a wildcard that subjects of the kind may match. Cached
     /// routes of older generations are stale.
@@ -63,7 +63,7 @@ impl Router {
     pub fn new(seed: HashSeed) -> Router {
         let state = seed.table();
         Router {
-            exact: Parts::new(state.clone()),
+            exact: SegmentedMap::new(state.clone()),
             wildcards: Trie::new(state.clone()),
             generations: Box::new([1; KINDS]),
             entries_bytes: 0,
@@ -97,7 +97,7 @@ impl Router {
     }
 
     /// Computes the route of a subject into `route`, which is cleared first.
-    pub fn match_into(&self, subject: Subject<'_>, route: &mut Route) {
+    pub fn match_into(&self, subject: Subject<'_>, route: &mut MatchSet) {
         route.clear();
         if let Some(entry) = self.exact.get(subject.as_str()) {
             debug_assert!(!entry.is_empty(), "what nobody wants is not kept");

@@ -1,6 +1,6 @@
 //! The subscriptions of one pattern, or of one group of it, in the order they were made.
 
-use crate::tally;
+use crate::budget::step_check;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
@@ -93,7 +93,7 @@ impl Subscribers {
     }
 
     pub fn push(&mut self, target: Target) {
-        tally::did(1);
+        step_check::did(1);
         debug_assert_ne!(target, NOBODY, "the last place of a table is never given out");
         let place = self.list.len() as u32;
         self.list.push(target);
@@ -106,7 +106,7 @@ impl Subscribers {
     }
 
     pub fn remove(&mut self, target: Target) {
-        tally::did(1);
+        step_check::did(1);
         let Some(places) = &mut self.places else {
             let place = self.list.iter().position(|&other| other == target);
             self.list.remove(place.expect("the subscription was added"));

@@ -1,9 +1,9 @@
 //! Wildcard patterns as a trie of tokens. Knows patterns and entries, nothing above them.
 
 use super::entry::Entry;
-use super::width::{Widths, width_of_node};
-use crate::parts::shrink_map;
-use crate::tally;
+use super::match_cost::{Widths, width_of_node};
+use crate::budget::step_check;
+use crate::collections::segmented_map::shrink_map;
 use compact_str::CompactString;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -106,7 +106,7 @@ impl Trie {
                 rest = true;
                 break;
             }
-            tally::did(1);
+            step_check::did(1);
             path.push((node, token));
             node = self.child_or_new(node, token);
         }
@@ -166,7 +166,7 @@ impl Trie {
             std::hint::black_box(tables().map(HashMap::len).sum::<usize>());
             below.extend(tables().filter_map(|table| table.get(token).copied()));
             for node in level.drain(..) {
-                tally::did(1);
+                step_check::did(1);
                 found(&node.rest);
                 below.extend(node.star.map(NonZero::get));
             }
@@ -175,7 +175,7 @@ impl Trie {
             }
             level.extend(below.drain(..).map(|id| &*self.nodes[id as usize]));
         }
-        tally::did(level.len());
+        step_check::did(level.len());
         level.iter().for_each(|node| found(&node.here));
         nodes + level.len()
     }
@@ -295,9 +295,9 @@ impl fmt::Debug for Trie {
 
 #[cfg(test)]
 mod tests {
-    use super::super::entry::Route;
-    use super::super::subscribers::Target;
     use super::*;
+    use crate::router::entry::MatchSet;
+    use crate::router::subscribers::Target;
 
     fn trie() -> Trie {
         Trie::new(FixedState::with_seed(7))
@@ -308,7 +308,7 @@ mod tests {
     }
 
     fn matched(trie: &Trie, subject: &str) -> Vec<u32> {
-        let mut route = Route::default();
+        let mut route = MatchSet::default();
         let subject = Subject::new(subject.as_bytes()).expect("a subject");
         trie.matches(subject, |entry| route.merge(entry));
         let mut found: Vec<u32> = route.plain.iter().map(|target| target.subscription).collect();

@@ -1,11 +1,11 @@
 //! How far a shard has come in ending.
 
-use crate::identity::{Nanos, ShardId, ShardSet};
+use crate::base::ids::{Nanos, ShardId, ShardSet};
 
 #[derive(Debug)]
 pub struct Drain {
     /// Clients are closed little by little.
-    pub leaving: Option<Leaving>,
+    pub leaving: Option<LameDuck>,
     /// What clients said before the end is handled.
     pub finishing: Option<Finishing>,
     /// Everyone was told to close.
@@ -23,13 +23,13 @@ pub struct Finishing {
 
 /// The time over which so many clients are closed.
 #[derive(Clone, Copy, Debug)]
-pub struct Leaving {
+pub struct LameDuck {
     pub from: Nanos,
     pub nanos: u64,
     pub clients: usize,
 }
 
-impl Leaving {
+impl LameDuck {
     /// Clients that may still be connected.
     pub fn clients_at(&self, now: Nanos) -> usize {
         assert!(self.nanos > 0, "leaving takes time");

@@ -1,13 +1,13 @@
 //! What time alone brings: silent clients are asked, dead ones closed, work that is due is done.
 
-use super::Members;
+use super::ShardState;
+use crate::base::close_reason::CloseReason;
+use crate::base::ids::{ConnectionId, TICK_NANOS};
 use crate::clients::Client;
 use crate::clients::sender::Stage;
-use crate::closing::CloseReason;
 use crate::event::Transport;
-use crate::identity::{ConnectionId, TICK_NANOS};
-use crate::incidents::Cut;
-use crate::turn::Turn;
+use crate::event::turn::Turn;
+use crate::monitoring::incidents::SlowConsumerCause;
 use std::time::Duration;
 
 /// Every connection is looked at this often, a part of them with each tick.
@@ -19,15 +19,15 @@ const SCANNED_FOR_PINGS_MAX: u64 = 1024;
 /// Subjects that were not used for so long, or twice as long, are forgotten.
 const UNUSED_NANOS: u64 = 2_000_000_000;
 
-enum Finding {
+enum Liveness {
     /// It is to be asked whether it is there.
     Silent,
     /// It takes nothing of what is sent.
-    Stalled(Cut),
+    Stalled(SlowConsumerCause),
     Over(CloseReason),
 }
 
-impl Members {
+impl ShardState {
     pub(super) fn tick(&mut self, turn: &mut Turn<'_>) {
         self.bus.outlets.pass_time(turn);
         self.bus.requests.pass_time(turn);
@@ -51,7 +51,7 @@ impl Members {
         let due = self.slots_due(elapsed);
         let clients = self.clients.around(self.scanned, due);
         let found = clients.filter_map(|client| Some((client.id(), self.finding(client, turn)?)));
-        let found: Vec<(ConnectionId, Finding)> = found.collect();
+        let found: Vec<(ConnectionId, Liveness)> = found.collect();
         self.scanned = (self.scanned + due) % self.clients.slots().max(1);
         found.into_iter().for_each(|(id, finding)| self.act_on(id, &finding, turn));
     }
@@ -64,13 +64,13 @@ impl Members {
         all_within(SCAN_NANOS).max(for_pings.min(SCANNED_FOR_PINGS_MAX)) as usize
     }
 
-    fn finding(&self, client: &Client, turn: &Turn<'_>) -> Option<Finding> {
+    fn finding(&self, client: &Client, turn: &Turn<'_>) -> Option<Liveness> {
         let (limits, sender) = (self.bus.limits(), client.sender());
         let receiver = self.bus.outlets.delivery.receivers.get(sender.id).filter(|receiver| receiver.open)?;
         if receiver.outbox.stuck_nanos(turn.now) > limits.send_stall_nanos_max {
             let time_max = Duration::from_nanos(limits.send_stall_nanos_max);
             let pending_bytes = receiver.outbox.held_bytes();
-            return Some(Finding::Stalled(Cut::Stalled { time_max, pending_bytes }));
+            return Some(Liveness::Stalled(SlowConsumerCause::Stalled { time_max, pending_bytes }));
         }
         let own = |nanos: Option<u64>| nanos.filter(|_| sender.transport == Transport::WebSocket);
         let hello_timeout = own(limits.websocket_hello_timeout_nanos).unwrap_or(limits.hello_timeout_nanos);
@@ -82,7 +82,7 @@ impl Members {
         if sender.stage != Stage::Ready {
             let late = turn.now.since(sender.admitting_since) > hello_timeout;
             // What it said may be what admits it.
-            return (late && !sender.waits()).then_some(Finding::Over(CloseReason::AdmissionTimeout));
+            return (late && !sender.waits()).then_some(Liveness::Over(CloseReason::AdmissionTimeout));
         }
         // A further ping is due an interval after the last.
         let ping_due = ping_interval * (u64::from(sender.pings_outstanding) + 1);
@@ -96,14 +96,14 @@ impl Members {
             return None;
         }
         let unanswered = sender.pings_outstanding >= limits.ping_outstanding_max;
-        Some(if unanswered { Finding::Over(CloseReason::Stale) } else { Finding::Silent })
+        Some(if unanswered { Liveness::Over(CloseReason::Stale) } else { Liveness::Silent })
     }
 
-    fn act_on(&mut self, id: ConnectionId, finding: &Finding, turn: &mut Turn<'_>) {
+    fn act_on(&mut self, id: ConnectionId, finding: &Liveness, turn: &mut Turn<'_>) {
         match finding {
-            Finding::Stalled(cut) => self.bus.outlets.delivery.cut(id, *cut, turn),
-            Finding::Over(reason) => self.close_client(id, *reason, turn),
-            Finding::Silent => {
+            Liveness::Stalled(cut) => self.bus.outlets.delivery.cut(id, *cut, turn),
+            Liveness::Over(reason) => self.close_client(id, *reason, turn),
+            Liveness::Silent => {
                 if let Some(client) = self.clients.get_mut(id) {
                     client.ping(&mut self.bus, turn);
                 }

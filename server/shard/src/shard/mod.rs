@@ -1,77 +1,77 @@
 //! One shard: its clients, the bus they share, and the one way in.
 
-mod decrees;
+mod client_status;
+mod client_sweep;
+mod control_commands;
 mod drain;
+mod follow_ups;
 mod housekeeping;
-mod leaving;
-mod news;
-mod pace;
-pub mod report;
-mod settings;
-mod settle;
-mod shedding;
+mod load_shedding;
+mod reload;
+mod report;
+mod scheduler;
+mod shutdown;
 mod teardown;
-mod turns;
-mod who;
+mod turn_budget;
 
-use crate::access::Access;
+use crate::ack_groups::dead_letters::DeadLetterReport;
+use crate::auth::Access;
+use crate::auth::tls::TlsInfo;
+use crate::base::close_reason::CloseReason;
+use crate::base::ids::{ConnectionId, HashSeed, Nanos, ShardId};
+use crate::base::random::Random;
+use crate::budget::memory_accounting::MemoryKind;
+use crate::budget::step_check;
+use crate::bus::stream_hooks::StreamHooks;
 use crate::bus::{Bus, ServerIdentity};
 use crate::clients::native::NativeClient;
 use crate::clients::nats::NatsClient;
 use crate::clients::sender::{Sender, Stage};
 use crate::clients::{Client, Clients};
-use crate::closing::CloseReason;
 use crate::delivery::Segment;
 use crate::delivery::receiver::Receiver;
-use crate::event::{Departure, Dialect, Effects, Event, Opening, Room, StreamsEvent};
-use crate::for_streams::ForStreams;
-use crate::identity::{ConnectionId, HashSeed, Nanos, ShardId};
-use crate::ledger::Kind;
+use crate::event::follow_up::{FollowUp, FollowUps};
+use crate::event::turn::Turn;
+use crate::event::{Capacity, Departure, Dialect, Effects, Event, Opening, StreamsEvent};
 use crate::limits::Limits;
-use crate::mesh::MeshBatch;
+use crate::message::mesh_batch::MeshBatch;
 use crate::metrics::{Counter, Counters};
-use crate::outcome::{Outcome, Outcomes};
-use crate::random::Random;
-use crate::reports::closed::Closed;
-use crate::secured::Secured;
+use crate::monitoring::closed_connections::ClosedConnections;
 use crate::streams::bridge::Bridge;
-use crate::tally;
-use crate::turn::Turn;
-use crate::work::letters::LetterReport;
+use client_sweep::ClientSweep;
 use core::net::SocketAddr;
 use drain::Drain;
-use news::News;
-use pace::Pace;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use teardown::Teardown;
+use turn_budget::TurnBudget;
 
 /// See the module.
 #[derive(Debug)]
 pub struct Shard {
-    members: Members,
+    members: ShardState,
     counters: Counters,
     random: Random,
-    outcomes: Outcomes,
+    outcomes: FollowUps,
 }
 
 /// The clients of a shard, and the bus they share.
 #[derive(Debug)]
-pub(crate) struct Members {
+pub(crate) struct ShardState {
     pub clients: Clients,
     pub bus: Bus,
     streams: Option<Box<Bridge>>,
     /// Connections opened so far.
     opened: u64,
     pub drain: Drain,
-    pace: Pace,
+    pace: TurnBudget,
     teardowns: BTreeMap<ConnectionId, Teardown>,
-    news: Option<News>,
+    news: Option<ClientSweep>,
     /// Clients whose own rights have changed, and whose subscriptions are yet to be looked at.
     unjudged: VecDeque<ConnectionId>,
-    closed: Closed,
+    closed: ClosedConnections,
     /// Most handshakes find the same: their connections share it.
-    last_secured: Rc<Secured>,
+    last_secured: Rc<TlsInfo>,
     /// When connections were looked at last, and the slot that is next.
     pub scanned_at: Nanos,
     scanned: usize,
@@ -91,24 +91,24 @@ impl Shard {
         limits.check();
         let seed = HashSeed::new(hash_seed);
         Shard {
-            members: Members {
+            members: ShardState {
                 clients: Clients::default(),
                 bus: Bus::new(id, Rc::new(limits.clone()), access, identity, seed),
                 opened: 0,
                 streams: None,
                 drain: Drain::new(limits.shards, id),
-                pace: Pace::new(limits),
+                pace: TurnBudget::new(limits),
                 teardowns: BTreeMap::new(),
                 news: None,
                 unjudged: VecDeque::new(),
-                closed: Closed::default(),
+                closed: ClosedConnections::default(),
                 last_secured: Rc::default(),
                 scanned_at: Nanos(0),
                 scanned: 0,
             },
             counters: Counters::default(),
             random: Random::new(random_seed),
-            outcomes: Outcomes::default(),
+            outcomes: FollowUps::default(),
         }
     }
 
@@ -120,7 +120,7 @@ impl Shard {
             "every client is told that there are streams"
         );
         members.bus.for_streams =
-            Some(ForStreams { domain: streams.domain().to_owned(), ..ForStreams::default() });
+            Some(StreamHooks { domain: streams.domain().to_owned(), ..StreamHooks::default() });
         members.streams = Some(Box::new(Bridge::new(streams)));
         members.meet_accounts(&mut Turn::new(Nanos(0), &mut Effects::default(), counters, random, outcomes));
     }
@@ -135,7 +135,7 @@ impl Shard {
     pub fn handle(&mut self, now: Nanos, event: Event<'_>, effects: &mut Effects) {
         debug_assert!(effects.is_empty(), "the effects of the event before were not applied");
         debug_assert!(self.outcomes.is_empty(), "the event before was handled in full");
-        tally::begin();
+        step_check::begin();
         let Shard { members, counters, random, outcomes } = self;
         let turn = &mut Turn::new(now, effects, counters, random, outcomes);
         match event {
@@ -148,10 +148,12 @@ impl Shard {
                 members.finish_further(turn);
                 members.look_at_memory(turn);
             }
-            Event::Verified(id, verdict) => members
-                .carry_on(turn, |clients, bus, turn| decrees::verified(id, verdict, clients, bus, turn)),
+            Event::Verified(id, verdict) => members.carry_on(turn, |clients, bus, turn| {
+                control_commands::verified(id, verdict, clients, bus, turn)
+            }),
             Event::Decree(decree) => {
-                members.carry_on(turn, |clients, bus, turn| decrees::obey(decree, clients, bus, turn));
+                members
+                    .carry_on(turn, |clients, bus, turn| control_commands::obey(decree, clients, bus, turn));
             }
             Event::Sent(id) => members.bus.outlets.sent(id, turn),
             Event::SentPart(id) => members.bus.outlets.delivery.sent_part(id, now),
@@ -191,7 +193,7 @@ impl Shard {
             }
         }
         members.settle(turn);
-        tally::end();
+        step_check::end();
     }
 
     /// The next send of a connection, as segments appended to `into`. Returns its bytes; zero if
@@ -257,7 +259,7 @@ impl Shard {
     /// Bytes of all connections that wait for a later turn.
     #[inline]
     pub fn all_deferred_bytes(&self) -> usize {
-        self.members.bus.outlets.ledger.of(Kind::Deferred)
+        self.members.bus.outlets.ledger.of(MemoryKind::Deferred)
     }
 
     /// What layers of connections may take, in the edge.
@@ -322,7 +324,7 @@ impl Shard {
     }
 
     /// Up to `most` letters from number `from` on; with their contents, if asked.
-    pub fn letters(&self, from: u64, most: usize, contents: bool) -> Vec<LetterReport> {
+    pub fn letters(&self, from: u64, most: usize, contents: bool) -> Vec<DeadLetterReport> {
         self.members.bus.letters(from, most, contents)
     }
 
@@ -336,7 +338,7 @@ impl Shard {
     }
 }
 
-impl Members {
+impl ShardState {
     /// A connection has said something. It is handled as far as the turn goes, unless earlier words wait.
     #[inline]
     fn hear(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
@@ -402,7 +404,7 @@ impl Members {
     fn carry_on(
         &mut self,
         turn: &mut Turn<'_>,
-        decided: impl FnOnce(&mut Clients, &mut Bus, &mut Turn<'_>) -> decrees::Waited,
+        decided: impl FnOnce(&mut Clients, &mut Bus, &mut Turn<'_>) -> control_commands::BufferedInput,
     ) {
         let waited = decided(&mut self.clients, &mut self.bus, turn);
         self.meet_accounts(turn);
@@ -440,7 +442,7 @@ impl Members {
         let limits = Rc::clone(&self.bus.outlets.limits);
         let bus = &mut self.bus;
         let full =
-            opening.room == Room::Full || bus.outlets.delivery.receivers.len() >= limits.connections_max;
+            opening.room == Capacity::Full || bus.outlets.delivery.receivers.len() >= limits.connections_max;
         let receiver = Receiver::new(id, opening.dialect);
         bus.outlets.delivery.receivers.insert(receiver);
         let number = self.opened * limits.shards as u64 + u64::from(bus.outlets.own) + 1;
@@ -466,13 +468,13 @@ impl Members {
             client.close(reason, bus, turn);
         }
         debug_assert_eq!(client.dialect(), opening.dialect, "it is served in its dialect");
-        self.bus.outlets.ledger.add(Kind::Connections, client.own_bytes());
+        self.bus.outlets.ledger.add(MemoryKind::Connections, client.own_bytes());
         client.sender_mut().change_rates(&mut self.bus, turn);
         self.clients.insert(client);
     }
 
     /// The time to say who it is begins with the end of the handshake.
-    fn secured(&mut self, id: ConnectionId, secured: &Secured, turn: &mut Turn<'_>) {
+    fn secured(&mut self, id: ConnectionId, secured: &TlsInfo, turn: &mut Turn<'_>) {
         let Some(client) = self.clients.get_mut(id) else { return };
         let before = client.own_bytes();
         let sender = client.sender_mut();
@@ -481,8 +483,8 @@ impl Members {
             self.last_secured = Rc::new(secured.clone());
         }
         sender.secured = Some(Rc::clone(&self.last_secured));
-        self.bus.outlets.ledger.add(Kind::Connections, client.own_bytes());
-        self.bus.outlets.ledger.subtract(Kind::Connections, before);
+        self.bus.outlets.ledger.add(MemoryKind::Connections, client.own_bytes());
+        self.bus.outlets.ledger.subtract(MemoryKind::Connections, before);
         turn.counters.add(Counter::TlsHandshakes, 1);
         if let Client::Nats(client) = client {
             client.begin_round_trip(turn.now);
@@ -494,11 +496,11 @@ impl Members {
         if let Some(receiver) = self.bus.outlets.delivery.receivers.get_mut(id)
             && std::mem::take(&mut receiver.open)
         {
-            turn.outcomes.push(Outcome::Leave(id, departure.reason()));
+            turn.outcomes.push(FollowUp::Leave(id, departure.reason()));
         }
         client.let_go(&mut self.bus);
         client.sender_mut().forget_deferred(&mut self.bus.outlets.ledger);
-        turn.outcomes.push(Outcome::Gone(id));
+        turn.outcomes.push(FollowUp::Gone(id));
     }
 
     /// Ends a connection in order.
@@ -538,14 +540,14 @@ impl Members {
         let begun = |kind| senders().filter(move |sender| sender.kind() == kind).map(Sender::partial_bytes);
         let waits = senders().map(Sender::deferred_bytes).sum::<usize>();
         self.bus.outlets.ledger.check([
-            begun(Kind::Begun).sum(),
+            begun(MemoryKind::Begun).sum(),
             waits,
-            begun(Kind::Gathered).sum(),
+            begun(MemoryKind::Gathered).sum(),
             self.bus.interest_bytes(),
             self.clients.iter().map(Client::own_bytes).sum(),
             self.bus.wide.check(),
-            self.bus.outlets.ledger.of(Kind::Others),
-            self.bus.outlets.ledger.of(Kind::Streams),
+            self.bus.outlets.ledger.of(MemoryKind::Others),
+            self.bus.outlets.ledger.of(MemoryKind::Streams),
         ]);
         let both = self.clients.ids().filter(|id| self.bus.outlets.delivery.receivers.get(*id).is_some());
         assert_eq!(

@@ -1,21 +1,21 @@
 //! What a shard says when it is asked of its connections: never on a message's way.
 
-use super::{Members, Shard};
+use super::{Shard, ShardState};
+use crate::auth::tls::TlsInfo;
+use crate::base::close_reason::CloseReason;
+use crate::base::ids::{ConnectionId, Nanos, PublisherId};
+use crate::budget::steps::CLOSE_STEPS;
+use crate::bus::system_requests::USER_INFO;
 use crate::clients::Client;
 use crate::clients::nats::NatsClient;
 use crate::clients::sender::Stage;
-use crate::closing::CloseReason;
+use crate::collections::slot_map::Key;
+use crate::control::{ConnectionEvent, ControlEvent, Request, Service, SystemMessage};
 use crate::delivery::subscription::Subscription;
 use crate::event::Dialect;
-use crate::identity::{ConnectionId, Nanos, PublisherId};
-use crate::post::{Bulletin, Happening, Notice, Request, Service};
-use crate::reports::closed::Past;
-use crate::reports::{ConnectionReport, Ended, PatternReport, Traffic};
-use crate::secured::Secured;
-use crate::steps::CLOSE_STEPS;
-use crate::system::USER_INFO;
-use crate::table::Key;
-use crate::turn::Turn;
+use crate::event::turn::Turn;
+use crate::monitoring::closed_connections::ClosedTotals;
+use crate::monitoring::connections::{ConnectionReport, Ended, PatternReport, Traffic};
 
 impl Shard {
     /// Up to `most` connections whose slots begin at `from`, and the slot to go on from, if there is one.
@@ -33,7 +33,7 @@ impl Shard {
     }
 
     /// What closed connections had sent and got, by account.
-    pub fn report_past(&self) -> Vec<(String, Past)> {
+    pub fn report_past(&self) -> Vec<(String, ClosedTotals)> {
         let access = self.members.bus.accounts.access();
         let name = |number: u16| access.account(number).map(|account| account.name.clone());
         self.members.closed.past().filter_map(|(account, past)| Some((name(account.0)?, past))).collect()
@@ -61,7 +61,7 @@ impl Shard {
     }
 }
 
-impl Members {
+impl ShardState {
     fn report_of_pattern(
         &self,
         connection: ConnectionId,
@@ -128,17 +128,17 @@ impl Members {
             issuer: principal.grant().map_or("", |grant| &grant.issuer).into(),
             expires: principal.expires(),
             rate: principal.meter.as_ref().map(|meter| meter.rate(self.scanned_at.max(sender.received_at))),
-            secured: secured.map(|secured| Box::new(Secured { certificate_der: None, ..secured })),
+            secured: secured.map(|secured| Box::new(TlsInfo { certificate_der: None, ..secured })),
             account: account.map_or("", |account| &account.name).into(),
             subscriptions: receiver.subscriptions.count(),
         })
     }
 
-    pub(super) fn tell_of(&self, id: ConnectionId, happening: Happening, turn: &mut Turn<'_>) {
+    pub(super) fn tell_of(&self, id: ConnectionId, happening: ConnectionEvent, turn: &mut Turn<'_>) {
         turn.charge(CLOSE_STEPS);
         let Some(mut report) = self.report_of(id) else { return };
         report.shorten();
-        turn.effects.notices.push(Notice::Happened(Box::new(report), happening));
+        turn.effects.notices.push(ControlEvent::Happened(Box::new(report), happening));
     }
 
     /// Hands a request to the edge, with who asks.
@@ -146,14 +146,14 @@ impl Members {
         &self,
         id: ConnectionId,
         service: Service,
-        message: Bulletin,
+        message: SystemMessage,
         turn: &mut Turn<'_>,
     ) {
         let Some((client, asker)) = self.report_of(id).zip(self.clients.get(id)) else { return };
         let permissions = asker.sender().principal.permissions().filter(|_| message.subject == USER_INFO);
         let permissions = permissions.map(|permissions| (**permissions).clone());
         turn.charge(permissions.as_ref().map_or(0, |own| own.publish.count() + own.subscribe.count()));
-        turn.effects.notices.push(Notice::Request(Box::new(Request {
+        turn.effects.notices.push(ControlEvent::Request(Box::new(Request {
             is_imported: asker.sender().account != message.account,
             service,
             message,

@@ -4,11 +4,11 @@
 //! It is told apart from one that is there by its receiving half, which is not open: nothing is delivered to
 //! it, and no group gives it anything.
 
+use crate::base::ids::ConnectionId;
+use crate::budget::steps::INTEREST_STEPS;
 use crate::bus::Bus;
-use crate::identity::ConnectionId;
-use crate::steps::INTEREST_STEPS;
-use crate::table::Key;
-use crate::turn::Turn;
+use crate::collections::slot_map::Key;
+use crate::event::turn::Turn;
 
 /// Subscriptions that are listed at a time: to list all that a connection may have takes milliseconds.
 const LISTED_AT_ONCE: usize = 64;

@@ -1,20 +1,20 @@
 //! Drives a shard's streams engine: passes it queued messages and disk results, then lets it work.
 
+use super::dead_letters::{DEAD_LETTERS_STREAM, REPLAY_DEAD_LETTER};
 use super::envelope::{ADMINISTRATOR, Envelope, INTERNAL_INBOX, Output, asker_of, publisher_of};
 use super::host::{Destination, HostState, Scope, ShardHost};
 use super::internal_client::{InternalClient, Request};
-use super::letters::{LETTERS_STREAM, REPLAY_LETTER};
+use crate::base::ids::{AccountId, Nanos, PublisherId, ShardId, StreamTarget};
+use crate::budget::memory_accounting::MemoryKind;
+use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::clients::Clients;
 use crate::event::StreamsEvent;
-use crate::identity::{AccountId, Nanos, PublisherId, ShardId, StreamTarget};
-use crate::ledger::Kind;
-use crate::mesh::MeshBatch;
-use crate::mesh::batch::{MeshPublish, Read, Recipient, Record};
+use crate::event::turn::Turn;
 use crate::message::Publication;
+use crate::message::mesh_batch::MeshBatch;
+use crate::message::mesh_batch::{MeshPublish, Read, Recipient, Record};
 use crate::metrics::{Counter, Counters};
-use crate::steps::{steps_of, steps_of_text};
-use crate::turn::Turn;
 use ringbolt_protocol::headers::{self, ServerHeaders};
 use ringbolt_streams::{Address, Asker, Clock, Done, Host, Incoming, Reach, Streams};
 use std::borrow::Cow;
@@ -114,7 +114,7 @@ impl Bridge {
             internal_client: &mut self.internal_client,
             clock,
         });
-        bus.outlets.ledger.set(Kind::Streams, self.streams.memory_bytes());
+        bus.outlets.ledger.set(MemoryKind::Streams, self.streams.memory_bytes());
     }
 
     pub fn handle(
@@ -138,7 +138,7 @@ impl Bridge {
                     dispatcher.call(|streams, host, clock| streams.disk(done, host, clock));
                 }
                 StreamsEvent::Ask { ticket, account, subject, payload }
-                    if subject.strip_prefix("$JS.API.") == Some(REPLAY_LETTER) =>
+                    if subject.strip_prefix("$JS.API.") == Some(REPLAY_DEAD_LETTER) =>
                 {
                     if let Some(&account) = dispatcher.host.state.accounts.get(account) {
                         let which = serde_json::from_slice(payload).unwrap_or_default();
@@ -298,7 +298,7 @@ impl Dispatcher<'_, '_> {
         let (account, reply) = (&self.names[usize::from(publication.account.0)], reply.unwrap_or_default());
         // Dead letters of ack groups stay in memory until the internal client stores them.
         if publication.publisher.is_of_letters()
-            && Some(target) == self.streams.find(account, LETTERS_STREAM).map(StreamTarget::Stream)
+            && Some(target) == self.streams.find(account, DEAD_LETTERS_STREAM).map(StreamTarget::Stream)
         {
             return;
         }

@@ -1,11 +1,11 @@
 //! Stream traffic between shards.
 
-use crate::identity::{AccountId, ConnectionId, PublisherId, ShardId, StreamTarget};
-use crate::mesh::batch::Record;
+use crate::base::ids::{AccountId, ConnectionId, PublisherId, ShardId, StreamTarget};
+use crate::budget::steps::steps_of;
+use crate::bus::sinks::Sinks;
+use crate::event::turn::Turn;
+use crate::message::mesh_batch::Record;
 use crate::metrics::Counter;
-use crate::outlets::Outlets;
-use crate::steps::steps_of;
-use crate::turn::Turn;
 use ringbolt_streams::{Address, Asker, Content, Incoming, Outgoing};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
@@ -53,7 +53,7 @@ impl EnvelopeWriter {
         &self,
         shard: ShardId,
         envelope: &Envelope<'_>,
-        outlets: &mut Outlets,
+        outlets: &mut Sinks,
         turn: &mut Turn<'_>,
     ) -> bool {
         let fits = match envelope {

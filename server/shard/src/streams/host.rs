@@ -2,17 +2,17 @@
 
 use super::envelope::{ADMINISTRATOR, Envelope, EnvelopeWriter, INTERNAL_INBOX, Output, publisher_of};
 use super::output::StreamMessage;
-use crate::accounts::links::Hop;
+use crate::accounts::imports::Hop;
+use crate::base::ids::{AccountId, ConnectionId, Nanos, ShardId, StreamTarget};
+use crate::base::reserved::{self, ACKNOWLEDGEMENTS, SERVICE_REPLIES};
+use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::bus::Bus;
+use crate::bus::fan_out::{Deliverable, FanOut, HOPS_MAX};
 use crate::clients::{Client, Clients};
-use crate::delivery::fan_out::{Deliverable, FanOut, HOPS_MAX};
-use crate::identity::{AccountId, ConnectionId, Nanos, ShardId, StreamTarget};
+use crate::event::turn::Turn;
 use crate::metrics::Counter;
-use crate::reserved::{self, ACKNOWLEDGEMENTS, SERVICE_REPLIES};
-use crate::router::{Route, Target};
-use crate::steps::{MEMBER_STEPS, steps_of_text};
-use crate::turn::Turn;
-use crate::work::options::durable_name;
+use crate::queue_groups::options::durable_name;
+use crate::router::{MatchSet, Target};
 use bytes::Bytes;
 use ringbolt_protocol::subject::Subject;
 use ringbolt_streams::{
@@ -36,7 +36,7 @@ pub struct HostState {
     /// Streams refer to accounts by name, because account numbers change at a restart.
     pub accounts: BTreeMap<String, AccountId>,
     /// The last route looked up, and its key. Reply subjects are used once and would flush the subject cache.
-    pub route: Route,
+    pub route: MatchSet,
     pub routed: (Option<AccountId>, String),
     /// Subjects that other shards have reported as congested.
     pub congested: BTreeSet<(ShardId, AccountId, String)>,

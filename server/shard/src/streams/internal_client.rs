@@ -1,13 +1,13 @@
 //! The shard's own JetStream API client. It sets up durable groups, and stores and replays dead letters.
 
-use super::groups::Stage;
+use super::dead_letters::{self, DEAD_LETTERS_STREAM};
+use super::durable_groups::Stage;
 use super::host::ShardHost;
-use super::letters::{self, LETTERS_STREAM};
+use crate::base::ids::{AccountId, Nanos};
+use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
-use crate::for_streams::Application;
-use crate::identity::{AccountId, Nanos};
+use crate::bus::stream_hooks::DurableJoin;
 use crate::metrics::Counter;
-use crate::steps::steps_of_text;
 use ringbolt_protocol::headers;
 use ringbolt_streams::{StreamId, Streams, without_headers};
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ const FILING_MAX: usize = 64;
 /// The operation that an outstanding request belongs to.
 #[derive(Debug)]
 enum Pending {
-    Join(Application, Stage),
+    Join(DurableJoin, Stage),
     /// For the letter of that number the stream is made, and then it is stored.
     Prepare(u64),
     File(u64),
@@ -54,7 +54,7 @@ pub struct InternalClient {
     filed: u64,
     /// For the bridge to pass on.
     pub request: Option<Request>,
-    pub verdicts: Vec<(Application, Result<(), String>)>,
+    pub verdicts: Vec<(DurableJoin, Result<(), String>)>,
 }
 
 impl InternalClient {
@@ -102,7 +102,7 @@ impl InternalClient {
     }
 
     pub fn replay(&mut self, account: AccountId, replay: Replay, host: &ShardHost<'_, '_>) {
-        let request = (format!("$JS.API.STREAM.MSG.GET.{LETTERS_STREAM}"), replay.1.clone());
+        let request = (format!("$JS.API.STREAM.MSG.GET.{DEAD_LETTERS_STREAM}"), replay.1.clone());
         self.ask(account, request, Pending::Read(replay), host);
     }
 
@@ -141,7 +141,7 @@ impl InternalClient {
             // It stays in memory.
             Pending::File(_) => {}
             Pending::Read(replay) => {
-                match letters::replay(&answer["message"], account, self.tickets + 1, host) {
+                match dead_letters::replay(&answer["message"], account, self.tickets + 1, host) {
                     Some(true) => {
                         self.begin(account, Pending::Publish(replay), host);
                     }
@@ -151,7 +151,7 @@ impl InternalClient {
             }
             Pending::Publish(replay) if is_done => {
                 host.turn.counters.add(Counter::DeadLettersReplayed, 1);
-                let request = (format!("$JS.API.STREAM.MSG.DELETE.{LETTERS_STREAM}"), replay.1.clone());
+                let request = (format!("$JS.API.STREAM.MSG.DELETE.{DEAD_LETTERS_STREAM}"), replay.1.clone());
                 self.ask(account, request, Pending::Delete(replay), host);
             }
             Pending::Publish((ticket, _)) | Pending::Delete((ticket, _)) => {
@@ -165,7 +165,7 @@ impl InternalClient {
 
     fn join(
         &mut self,
-        application: Application,
+        application: DurableJoin,
         answered: Option<(Stage, &Value)>,
         host: &mut ShardHost<'_, '_>,
     ) {
@@ -192,7 +192,7 @@ impl InternalClient {
             .accounts
             .access()
             .account(account.0)
-            .and_then(|own| streams.find(&own.name, LETTERS_STREAM));
+            .and_then(|own| streams.find(&own.name, DEAD_LETTERS_STREAM));
         if stream.is_some() {
             let ((subject, block), mut headers) = (host.bus.head_of_letter(letter), Vec::new());
             // What the message expected of a stream is not meant for this one.
@@ -206,7 +206,7 @@ impl InternalClient {
                 (self.begin(account, Pending::File(number), host), task.parts().1.to_vec());
             self.request = Some(Request { ticket, account, stream, subject, headers, payload });
         } else if prepares {
-            self.ask(account, letters::creation(host.bus.limits()), Pending::Prepare(number), host);
+            self.ask(account, dead_letters::creation(host.bus.limits()), Pending::Prepare(number), host);
         }
     }
 }

@@ -6,9 +6,9 @@
 //! back to the fan-out.
 
 pub mod bridge;
+pub mod dead_letters;
+mod durable_groups;
 mod envelope;
-mod groups;
 mod host;
 mod internal_client;
-pub mod letters;
 mod output;

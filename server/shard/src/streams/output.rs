@@ -1,14 +1,14 @@
 //! Encodes a stream's output for each receiver that the fan-out chooses.
 
 use super::envelope::{Envelope, EnvelopeWriter, Output};
-use crate::delivery::fan_out::{Deliverable, FanOut};
-use crate::identity::{AccountId, ShardId};
-use crate::message::{Marks, Message, Payload, Publication};
+use crate::base::ids::{AccountId, ShardId};
+use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
+use crate::bus::fan_out::{Deliverable, FanOut};
+use crate::bus::sinks::Sinks;
+use crate::event::turn::Turn;
+use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
-use crate::outlets::Outlets;
 use crate::router::Target;
-use crate::steps::{MEMBER_STEPS, steps_of, steps_of_text};
-use crate::turn::Turn;
 use bytes::Bytes;
 use ringbolt_protocol::command::{Flags, Priority};
 use ringbolt_protocol::headers::ServerHeaders;
@@ -35,7 +35,7 @@ impl Deliverable for StreamMessage<'_> {
     }
 
     fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool {
-        let Outlets { delivery, ledger, limits, .. } = &mut *fan_out.outlets;
+        let Sinks { delivery, ledger, limits, .. } = &mut *fan_out.outlets;
         let Output { to, message, .. } = self.output;
         turn.charge(steps_of(self.shared.get().map_or(message.whole.len(), |_| message.header_bytes)));
         let subscription = delivery.subscriptions.at(target.subscription);
@@ -86,15 +86,15 @@ impl Deliverable for StreamMessage<'_> {
 
 impl<'a> Output<'a> {
     /// Output takes the lane and correlation id of its request. The stored lanes would reorder a stream.
-    pub fn marks(&self, with_compression: bool) -> Marks<'a> {
+    pub fn marks(&self, with_compression: bool) -> HeaderOptions<'a> {
         let (asker, block) =
             (self.to.asker.unwrap_or_default(), &self.message.whole[..self.message.header_bytes]);
         let stored = if with_compression { ServerHeaders::read(block).flags } else { Flags::default() };
         let flags = Flags::new(Flags(asker.flags).priority(), stored.compression());
-        Marks { flags, correlation_id: asker.correlation_id, ..Marks::PLAIN }
+        HeaderOptions { flags, correlation_id: asker.correlation_id, ..HeaderOptions::PLAIN }
     }
 
-    pub fn publication(&self, account: AccountId, marks: &'a Marks<'a>) -> Publication<'a> {
+    pub fn publication(&self, account: AccountId, marks: &'a HeaderOptions<'a>) -> Publication<'a> {
         Publication {
             account,
             flags: marks.flags,

@@ -5,8 +5,8 @@ use super::language::{Entry, Node, Place, Value};
 use super::trade::Trade;
 use super::{jetstream, operator};
 use crate::config::ConfigError;
-use ringbolt_shard::access::{
-    Access, Credential, GLOBAL_ACCOUNT, Permissions, Responses, Rule, Rules, Secret, User, Ways,
+use ringbolt_shard::auth::{
+    Access, Credential, GLOBAL_ACCOUNT, Permissions, Responses, Rule, Rules, Secret, Transports, User,
 };
 use ringbolt_streams::parse_duration;
 
@@ -165,7 +165,7 @@ fn users(node: &Node, account: u16, context: &mut Context<'_>) -> Vec<User> {
 
 fn user(node: &Node, account: u16, context: &mut Context<'_>) -> Option<User> {
     let (mut name, mut password, mut nkey, mut own_permissions) = (None, None, None, None);
-    let mut ways = Ways::ALL;
+    let mut ways = Transports::ALL;
     for entry in context.block(node) {
         match entry.key.to_ascii_lowercase().as_str() {
             "user" | "username" => name = context.text(&entry.node),
@@ -205,7 +205,7 @@ fn user(node: &Node, account: u16, context: &mut Context<'_>) -> Option<User> {
 }
 
 /// By which of the ways of nats-server a user may come; there are two here.
-fn ways_of(node: &Node, context: &mut Context<'_>) -> Ways {
+fn ways_of(node: &Node, context: &mut Context<'_>) -> Transports {
     const WAYS: [&str; 7] =
         ["STANDARD", "WEBSOCKET", "LEAFNODE", "LEAFNODE_WS", "MQTT", "MQTT_WS", "IN_PROCESS"];
     let nodes = match &node.value {
@@ -213,9 +213,9 @@ fn ways_of(node: &Node, context: &mut Context<'_>) -> Ways {
         _ => std::slice::from_ref(node),
     };
     if nodes.is_empty() {
-        return Ways::ALL;
+        return Transports::ALL;
     }
-    let mut ways = Ways::NONE;
+    let mut ways = Transports::NONE;
     for node in nodes {
         let Some(name) = context.text(node) else { continue };
         match WAYS.iter().position(|way| way.eq_ignore_ascii_case(&name)) {

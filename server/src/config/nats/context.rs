@@ -4,7 +4,7 @@ use super::flags::Flags;
 use super::language::{Entry, Node, Place, Value};
 use crate::authority::trust::{Resolver, Trust};
 use crate::config::{ConfigError, Origin};
-use ringbolt_shard::access::{Delegation, Permissions};
+use ringbolt_shard::auth::{Delegation, Permissions};
 use ringbolt_streams::parse_duration;
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr};

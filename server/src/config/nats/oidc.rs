@@ -5,7 +5,7 @@ use super::context::Context;
 use super::language::{Entry, Surroundings};
 use crate::authority::Keys;
 use crate::authority::trust::{Oidc, Role};
-use ringbolt_shard::access::{Delegation, GLOBAL_ACCOUNT};
+use ringbolt_shard::auth::{Delegation, GLOBAL_ACCOUNT};
 
 pub(super) fn oidc(section: &Entry, surroundings: &dyn Surroundings, context: &mut Context<'_>) {
     let mut oidc = Oidc { claim: "sub".to_owned(), ..Oidc::default() };

@@ -6,7 +6,7 @@ use crate::authority::Charter;
 use crate::authority::claims::{Operator, User};
 use crate::authority::token::{self, Token, is_key};
 use crate::authority::trust::{CalloutSettings, Directory, Resolver};
-use ringbolt_shard::access::{Access, Delegation, GLOBAL_ACCOUNT};
+use ringbolt_shard::auth::{Access, Delegation, GLOBAL_ACCOUNT};
 
 /// Takes a key about operators. Returns whether it is one.
 pub(super) fn entry(

@@ -9,7 +9,7 @@ use super::websocket::{self, WebSocketExtras};
 use super::{jetstream, oidc, operator, own_settings, tls};
 use crate::authority::trust::Trust;
 use crate::config::{ConfigError, Origin};
-use ringbolt_shard::access::{Access, Credential, Delegation, Secret, User};
+use ringbolt_shard::auth::{Access, Credential, Delegation, Secret, User};
 use ringbolt_streams::{AccountLimits, parse_duration};
 use std::collections::HashSet;
 use std::net::IpAddr;

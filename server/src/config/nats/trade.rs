@@ -3,8 +3,8 @@
 use super::context::Context;
 use super::language::{Entry, Node, Place, Value};
 
-use ringbolt_shard::access::links::{circle, contains};
-use ringbolt_shard::access::{Access, Account, Link, LinkKind, Mapping, renaming};
+use ringbolt_shard::auth::account_links::{circle, contains};
+use ringbolt_shard::auth::{Access, Account, AccountLink, LinkKind, Mapping, import_mapping};
 
 /// All accounts' exports and imports, before they are compared.
 #[derive(Default)]
@@ -52,7 +52,7 @@ impl Trade {
                 }
             }
             match found {
-                Some((kind, pattern)) if renaming::pattern(&pattern).is_some() => {
+                Some((kind, pattern)) if import_mapping::pattern(&pattern).is_some() => {
                     let same = |other: &&mut Export| {
                         (other.kind, other.account, &other.pattern) == (kind, account, &pattern)
                     };
@@ -90,11 +90,11 @@ impl Trade {
             // nats-server gives a service no prefix.
             let mapping = match (prefix.filter(|_| kind == LinkKind::Stream), to) {
                 (None, None) => Ok(Mapping::Same),
-                (Some(prefix), None) => renaming::prefix(&prefix),
+                (Some(prefix), None) => import_mapping::prefix(&prefix),
                 (None, Some(to)) if kind == LinkKind::Service && to.contains(' ') => {
                     Err(format!("to: '{to}' is not a subject: remove the spaces"))
                 }
-                (None, Some(to)) => renaming::numbered(kind, &subject, &to).map(Mapping::To),
+                (None, Some(to)) => import_mapping::numbered(kind, &subject, &to).map(Mapping::To),
                 (Some(_), Some(_)) => Err("an import has both 'prefix' and 'to': remove one".to_owned()),
             };
             let place = node.place.clone();
@@ -124,7 +124,7 @@ impl Trade {
     /// Makes links of the imports that are exported, and names the others, what is imported twice, and what
     /// runs in a circle.
     pub(super) fn settle(self, access: &mut Access, context: &mut Context<'_>) {
-        let mut links: Vec<(&Import, Link)> = Vec::new();
+        let mut links: Vec<(&Import, AccountLink)> = Vec::new();
         for import in &self.imports {
             let named = |account: &&Account| account.name == import.from;
             let Some(exporter) = access.accounts().iter().find(named).map(|account| account.number) else {
@@ -142,7 +142,7 @@ impl Trade {
                 continue;
             }
             let link =
-                renaming::link(import.kind, exporter, &import.subject, import.account, &import.mapping);
+                import_mapping::link(import.kind, exporter, &import.subject, import.account, &import.mapping);
             if links.iter().any(|(_, known)| known.repeats(&link)) {
                 let message = format!("account '{}': '{}' is imported twice", import.from, link.pattern);
                 context.wrong(&import.place, message);
@@ -178,6 +178,6 @@ fn source(entry: &Entry, context: &mut Context<'_>) -> Option<(String, String)> 
             _ => context.unknown(part),
         }
     }
-    let subject = subject.filter(|subject| renaming::pattern(subject).is_some())?;
+    let subject = subject.filter(|subject| import_mapping::pattern(subject).is_some())?;
     Some((account?, subject))
 }

@@ -5,7 +5,7 @@ use super::language::{Entry, Node, Place, Value};
 use super::{authorization, tls};
 use crate::config::{self, Cookies};
 use ringbolt_protocol::websocket::origin::Origin;
-use ringbolt_shard::access::{Access, Credential, Delegation, Secret, User};
+use ringbolt_shard::auth::{Access, Credential, Delegation, Secret, User};
 use std::fmt::Write;
 
 /// What of the section has no setting of its own.

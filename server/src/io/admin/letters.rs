@@ -7,8 +7,8 @@ use super::stored_letters::{Action, Shelf};
 use crate::io::shard_loop::Inquiry;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringbolt_shard::DeadLetterReport;
 use ringbolt_shard::ShardId;
-use ringbolt_shard::work::letters::LetterReport;
 use serde_json::{Value, json};
 
 pub(super) const PATH: &str = "/dead-letters";
@@ -106,7 +106,7 @@ async fn each(state: &AdminState, query: &Query<'_>, action: Action) -> Result<V
     Ok(json!({ "count": count }))
 }
 
-fn told(state: &AdminState, shard: ShardId, letter: &LetterReport) -> Value {
+fn told(state: &AdminState, shard: ShardId, letter: &DeadLetterReport) -> Value {
     let mut value = json!({
         "id": format!("{shard}-{}", letter.number),
         "reason": letter.reason,

@@ -3,7 +3,7 @@
 use super::ask::answer_of;
 use super::nats::open;
 use super::state::{AdminState, Answer, JSON, TEXT};
-use ringbolt_shard::post::Decree;
+use ringbolt_shard::control::ControlCommand;
 use ringbolt_shard::{CloseReason, ConnectionId};
 use rustix::process::{Signal, getpid, kill_process};
 
@@ -28,14 +28,14 @@ pub(super) async fn reload(state: &AdminState) -> Result<(), Answer> {
 }
 
 pub(super) async fn kick(state: &AdminState, number: u64) -> Result<(), Answer> {
-    order(state, number, |id| Decree::Dismiss(id, CloseReason::Kicked)).await
+    order(state, number, |id| ControlCommand::Dismiss(id, CloseReason::Kicked)).await
 }
 
 /// Something about the connection of that number.
 pub(super) async fn order(
     state: &AdminState,
     number: u64,
-    decree: fn(ConnectionId) -> Decree,
+    decree: fn(ConnectionId) -> ControlCommand,
 ) -> Result<(), Answer> {
     let found = open(state).await?.into_iter().find(|client| client.number == number);
     let at = found.ok_or((404, TEXT, "no such client or leafnode id".to_owned()))?.at;

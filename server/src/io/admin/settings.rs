@@ -1,8 +1,8 @@
 //! What the admin address says of settings that are read again while the server runs.
 
-use ringbolt_shard::access::{Access, Delegation, Transport};
+use ringbolt_shard::auth::{Access, Delegation, Transport};
 use ringbolt_shard::limits::Limits;
-use ringbolt_shard::reports::closed::Past;
+use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
@@ -28,7 +28,7 @@ pub(super) struct Settings {
     in_force: BTreeMap<String, String>,
     pub system_account: Option<u16>,
     /// What was said of accounts since these settings hold.
-    said: BTreeMap<String, Past>,
+    said: BTreeMap<String, ClosedTotals>,
 }
 
 impl Settings {
@@ -77,7 +77,7 @@ impl Settings {
 
     /// What an account has had, never less than was said before: who closes while the shards are asked is in
     /// no answer.
-    pub fn account_had(&mut self, name: &str, had: Past) -> Past {
+    pub fn account_had(&mut self, name: &str, had: ClosedTotals) -> ClosedTotals {
         let said = self.said.entry(name.to_owned()).or_default();
         *said = said.most(&had);
         *said

@@ -12,7 +12,7 @@ use crate::io::post::Post;
 use crate::io::shard_loop::Inquiry;
 use crate::io::tls::Protections;
 use prometheus_client::registry::Registry;
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::{Counter, Counters};
 use ringbolt_shard::{AccountId, ShardId};

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use ringbolt_protocol::headers::{
     self, ACCEPTED, CLASS, DELIVERED, DELIVERIES, ERROR, REASON, REPLY, SUBJECT,
 };
-use ringbolt_shard::{LETTERS_STREAM, REPLAY_LETTER};
+use ringbolt_shard::{DEAD_LETTERS_STREAM, REPLAY_DEAD_LETTER};
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
 
@@ -28,7 +28,7 @@ pub(super) enum Action {
 }
 
 fn at(verb: &str) -> String {
-    format!("STREAM.{verb}.{LETTERS_STREAM}")
+    format!("STREAM.{verb}.{DEAD_LETTERS_STREAM}")
 }
 
 impl Shelf {
@@ -104,7 +104,7 @@ impl Shelf {
             let answer = response(request(state, &self.account, &at("PURGE"), below)).await?;
             return Ok(answer["purged"].as_u64().unwrap_or(0));
         }
-        let subject = if action == Action::Purge { at("MSG.DELETE") } else { REPLAY_LETTER.to_owned() };
+        let subject = if action == Action::Purge { at("MSG.DELETE") } else { REPLAY_DEAD_LETTER.to_owned() };
         let mut count = 0;
         while !self.sequences.is_empty() {
             count +=

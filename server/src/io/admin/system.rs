@@ -8,8 +8,8 @@ use crate::audit::Event;
 use crate::authority::{Server, omit_empty};
 use crate::io::clock::unix_nanos;
 use crate::io::post::Tray;
-use ringbolt_shard::access::{Rule, Rules};
-use ringbolt_shard::post::{Decree, Request, Service};
+use ringbolt_shard::auth::{Rule, Rules};
+use ringbolt_shard::control::{ControlCommand, Request, Service};
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -60,7 +60,7 @@ pub fn serve_requests(requests: &Tray<Box<Request>>, beats: bool, server: &Serve
             .and_then(|payload| request.answer(payload))
             .into_iter()
             .for_each(|answer| post.decree(at.shard, answer));
-        post.decree(at.shard, Decree::Served(at.connection));
+        post.decree(at.shard, ControlCommand::Served(at.connection));
     }
 }
 
@@ -217,7 +217,7 @@ impl Asking<'_> {
         let done = match name {
             "RELOAD" => operations::reload(state).await,
             "KICK" => operations::kick(state, number.unwrap_or(0)).await,
-            _ => operations::order(state, number.unwrap_or(0), Decree::AskToLeave).await,
+            _ => operations::order(state, number.unwrap_or(0), ControlCommand::AskToLeave).await,
         };
         let data = json!({
             "path": request.message.subject, "about": number.map(|number| number.to_string()),

@@ -5,10 +5,10 @@ use super::{AdminHandle, AdminState, ServerFacts, spawn};
 use crate::config::AdminCredentials;
 use crate::config::{AdminToken, Config, Listener, Sources};
 use crate::io::metrics::SharedCounters;
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::metrics::{Counter, Counters};
-use ringbolt_shard::reports::Traffic;
-use ringbolt_shard::reports::closed::Past;
+use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
+use ringbolt_shard::monitoring::connections::Traffic;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -225,7 +225,7 @@ fn what_an_account_has_had_never_becomes_less() {
     let config = Config::from_sources(&Sources::defaults()).expect("valid settings");
     let limits = config.limits().expect("settings that agree");
     let mut settings = super::settings::Settings::new(&Access::default(), &limits, String::new());
-    let had = |messages_in, bytes_out| Past {
+    let had = |messages_in, bytes_out| ClosedTotals {
         traffic: Traffic { messages_in, bytes_out, ..Traffic::default() },
         slow_consumers: 1,
     };
@@ -235,7 +235,7 @@ fn what_an_account_has_had_never_becomes_less() {
         ("b", had(1, 1), (1, 1)),
         ("a", had(9, 0), (9, 2)),
     ] {
-        let Past { traffic, .. } = settings.account_had(name, now);
+        let ClosedTotals { traffic, .. } = settings.account_had(name, now);
         assert_eq!((traffic.messages_in, traffic.bytes_out), said);
     }
 }

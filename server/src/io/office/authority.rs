@@ -7,7 +7,7 @@ use crate::io::admin::AdminState;
 use crate::io::clock::unix_nanos;
 use crate::io::log::Seldom;
 use crate::io::post::{Errand, Tray};
-use ringbolt_shard::post::Decree;
+use ringbolt_shard::control::ControlCommand;
 use ringbolt_shard::{CloseReason, ShardId};
 use serde_json::json;
 use std::sync::atomic::Ordering;
@@ -35,7 +35,7 @@ pub(super) fn run(mut authority: Authority, errands: &Tray<Errand>, state: &Admi
         for output in authority.handle(unix_nanos(), input) {
             match output {
                 Output::To(shard, decree) => {
-                    if let Decree::Verdict(_, Err(denial)) = &decree
+                    if let ControlCommand::Verdict(_, Err(denial)) = &decree
                         && denial.reason == CloseReason::Authorization
                     {
                         // The provider may have a new key.

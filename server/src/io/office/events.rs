@@ -6,10 +6,10 @@ use crate::authority::{Server, omit_empty};
 use crate::io::admin::AdminState;
 use crate::io::clock::unix_nanos;
 use crate::io::post::{Told, Tray};
-use ringbolt_shard::access::GLOBAL_ACCOUNT;
-use ringbolt_shard::moment;
-use ringbolt_shard::post::Happening;
-use ringbolt_shard::reports::ConnectionReport;
+use ringbolt_shard::auth::GLOBAL_ACCOUNT;
+use ringbolt_shard::control::ConnectionEvent;
+use ringbolt_shard::internal::timestamp;
+use ringbolt_shard::monitoring::connections::ConnectionReport;
 use serde_json::json;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -137,13 +137,13 @@ impl Log<'_> {
 }
 
 /// Publishes the advisory of nats-server about a client, if there is one, and a system account.
-fn advise(client: &ConnectionReport, happening: &Happening, server: &Server, state: &AdminState) {
+fn advise(client: &ConnectionReport, happening: &ConnectionEvent, server: &Server, state: &AdminState) {
     let (Some(system), now) = (state.system_account(), unix_nanos()) else { return };
     let account = if client.account.is_empty() { GLOBAL_ACCOUNT } else { &client.account };
     let (subject, reason) = match happening {
-        Happening::Admitted => (format!("$SYS.ACCOUNT.{account}.CONNECT"), None),
-        Happening::Closed(reason) => (format!("$SYS.ACCOUNT.{account}.DISCONNECT"), Some(reason)),
-        Happening::Refused(denial) => {
+        ConnectionEvent::Admitted => (format!("$SYS.ACCOUNT.{account}.CONNECT"), None),
+        ConnectionEvent::Closed(reason) => (format!("$SYS.ACCOUNT.{account}.DISCONNECT"), Some(reason)),
+        ConnectionEvent::Refused(denial) => {
             (format!("$SYS.SERVER.{}.CLIENT.AUTH.ERR", server.id), Some(&denial.reason))
         }
         _ => return,
@@ -157,11 +157,11 @@ fn advise(client: &ConnectionReport, happening: &Happening, server: &Server, sta
     let mut members = json!({
         "type": format!("io.nats.server.advisory.v1.client_{kind}"),
         "client": {
-            "start": moment::text(client.opened), "host": client.peer.map(|peer| peer.ip()),
+            "start": timestamp::text(client.opened), "host": client.peer.map(|peer| peer.ip()),
             "id": client.number, "acc": account, "user": client.user, "name": client.name,
             "lang": client.lang, "ver": client.version, "issuer_key": client.issuer,
             "name_tag": state.account_name(account), "kind": "Client", "client_type": client.kind(),
-            "stop": reason.map(|_| moment::text(now)), "rtt": reason.map(|_| client.round_trip_nanos),
+            "stop": reason.map(|_| timestamp::text(now)), "rtt": reason.map(|_| client.round_trip_nanos),
         },
         "sent": sum(client.traffic.messages_in, client.traffic.bytes_in),
         "received": sum(client.traffic.messages_out, client.traffic.bytes_out),

@@ -16,7 +16,7 @@ use crate::authority::{Authority, Input, Server, Settings, Store};
 use crate::config::{Config, Listener};
 use audit_file::AuditFile;
 use directory::Folder;
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -10,7 +10,9 @@ use crate::io::platform::{Platform, Ring};
 use ringbolt_protocol::proxy;
 use ringbolt_ring::{AcceptOutcome, Slot};
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{CloseReason, ConnectionId, Departure, Dialect, Event, Nanos, Opening, Room, Transport};
+use ringbolt_shard::{
+    Capacity, CloseReason, ConnectionId, Departure, Dialect, Event, Nanos, Opening, Transport,
+};
 use serde_json::json;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -230,7 +232,7 @@ impl<P: Platform> ShardLoop<P> {
         // Who is refused takes nobody's place until it has read so.
         let most = self.nats_connections_max;
         let place = (dialect == Dialect::Nats).then(|| self.orders.nats_clients.enter(most)).flatten();
-        let room = if dialect == Dialect::Nats && place.is_none() { Room::Full } else { Room::Free };
+        let room = if dialect == Dialect::Nats && place.is_none() { Capacity::Full } else { Capacity::Free };
         if let Some(connection) = self.connections.at(slot) {
             (connection.announced, connection.place) = (true, place);
         }

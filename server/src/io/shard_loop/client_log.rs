@@ -3,7 +3,7 @@
 use crate::config::TRACED;
 use crate::io::log::Seldom;
 use crate::io::trace::{Speaker, Traces};
-use ringbolt_shard::incidents::{Incident, Severity};
+use ringbolt_shard::monitoring::incidents::{Incident, Severity};
 use ringbolt_shard::{CloseReason, ConnectionId, Departure, Nanos, Shard};
 use std::fmt::Arguments;
 use std::time::Duration;

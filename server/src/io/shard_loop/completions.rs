@@ -8,7 +8,7 @@ use super::tempo::{BRIEF_BYTES_MAX, MEMORY_NANOS};
 use crate::io::platform::{Platform, Ring};
 use crate::io::trace::Speaker;
 use ringbolt_ring::{Chunk, Completion, ReceiveOutcome, Slot};
-use ringbolt_shard::delivery::Segment;
+use ringbolt_shard::Segment;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{CloseReason, ConnectionId, Departure, Dialect, Event, Nanos, StreamsEvent};
 use std::io;

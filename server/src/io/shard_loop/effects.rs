@@ -9,7 +9,7 @@ use crate::io::gate::Deed;
 use crate::io::platform::{Mesh, Offload, Platform, READY_MAX, Ring, WorkKind};
 use crate::io::trace::Speaker;
 use ringbolt_ring::{Chunk, Slot};
-use ringbolt_shard::delivery::Segment;
+use ringbolt_shard::Segment;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{Close, CloseReason, ConnectionId, Dialect, Event, Nanos, Receive};
 use ringbolt_streams::Incident;

@@ -5,8 +5,8 @@ use super::tempo::BRIEF_BYTES_MAX;
 use crate::io::handshakes::Handshakes;
 use crate::io::tls::Protections;
 use ringbolt_ring::{Chunk, Slot};
-use ringbolt_shard::delivery::Segment;
-use ringbolt_shard::{CloseReason, ConnectionId, Nanos, Secured, Tls, TurnLength};
+use ringbolt_shard::Segment;
+use ringbolt_shard::{CloseReason, ConnectionId, Nanos, Tls, TlsInfo, TurnLength};
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
@@ -39,7 +39,7 @@ pub(super) struct Layered {
     pub layer: Box<dyn Layer>,
     /// Kept until the shard is told of them.
     pub peer: Option<Box<SocketAddr>>,
-    pub secured: Option<Box<Secured>>,
+    pub secured: Option<Box<TlsInfo>>,
     backlog: Option<Box<Backlog>>,
     /// Its layer has asked for a turn.
     pub behind: bool,

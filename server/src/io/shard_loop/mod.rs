@@ -133,7 +133,7 @@ pub struct ShardLoop<P: Platform> {
     /// Connections that are flushing or lingering, looked at every tick.
     ending: Vec<ConnectionId>,
     idle_chunks: Vec<Vec<Chunk>>,
-    segments: Vec<ringbolt_shard::delivery::Segment>,
+    segments: Vec<ringbolt_shard::Segment>,
     traces: Traces,
     /// The most memory that was kept for clients, since some was given back.
     kept_most: usize,

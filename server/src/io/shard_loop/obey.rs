@@ -4,8 +4,8 @@ use super::ShardLoop;
 use super::orders::Inquiry;
 use super::recorded::decide;
 use crate::io::platform::{Platform, Ring};
-use ringbolt_shard::post::{Decree, Notice};
-use ringbolt_shard::{Event, LettersDone, Nanos, StreamsEvent};
+use ringbolt_shard::control::{ControlCommand, ControlEvent};
+use ringbolt_shard::{DeadLettersDone, Event, Nanos, StreamsEvent};
 use std::io;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -67,12 +67,12 @@ impl<P: Platform> ShardLoop<P> {
             // It may presume settings that were published before it.
             self.obey(now)?;
             match decree {
-                Decree::Verdict(id, _) if self.close_if_barred(now, id)? => {
-                    self.post.send(Notice::Left(id));
+                ControlCommand::Verdict(id, _) if self.close_if_barred(now, id)? => {
+                    self.post.send(ControlEvent::Left(id));
                 }
                 _ => self.handle(now, Event::Decree(&decree))?,
             }
-            if let Decree::Verdict(id, _) = decree {
+            if let ControlCommand::Verdict(id, _) = decree {
                 self.note_admission(id);
             }
             if self.shard.is_spent(now) {
@@ -124,11 +124,11 @@ impl<P: Platform> ShardLoop<P> {
     }
 
     /// What became of the dead letters that the event is about.
-    fn letters_done(&mut self, now: Nanos, event: Event<'_>) -> io::Result<LettersDone> {
+    fn letters_done(&mut self, now: Nanos, event: Event<'_>) -> io::Result<DeadLettersDone> {
         decide(&mut self.shard, &mut self.capture, now, event, &mut self.effects);
         let done = self.effects.letters.take();
         self.apply(now)?;
-        Ok(done.unwrap_or(LettersDone { count: 0, left: None }))
+        Ok(done.unwrap_or(DeadLettersDone { count: 0, left: None }))
     }
 
     fn stop_accepting(&mut self) -> io::Result<()> {

@@ -1,11 +1,11 @@
 //! What the other threads tell a shard.
 
-use ringbolt_shard::access::Access;
+use ringbolt_shard::DeadLetterReport;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
-use ringbolt_shard::reports::closed::Past;
-use ringbolt_shard::reports::{ConnectionReport, PatternReport};
-use ringbolt_shard::work::letters::LetterReport;
-use ringbolt_shard::{ConnectionId, LettersDone, ShardId};
+use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
+use ringbolt_shard::monitoring::connections::{ConnectionReport, PatternReport};
+use ringbolt_shard::{ConnectionId, DeadLettersDone, ShardId};
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::ops::RangeInclusive;
@@ -64,7 +64,7 @@ pub enum Inquiry {
     /// Those that were closed last, from a number on, and the number to go on from.
     Closed { from: u64, most: usize, answer: Sender<(Vec<ConnectionReport>, Option<u64>)> },
     /// What closed connections had sent and got, by account.
-    Past { answer: Sender<Vec<(String, Past)>> },
+    Past { answer: Sender<Vec<(String, ClosedTotals)>> },
     /// Subscriptions, or those of connections that stand in order, among so many places, and the place to go
     /// on from.
     Patterns {
@@ -76,11 +76,11 @@ pub enum Inquiry {
     /// A request of the JetStream API, within an account.
     Streams { account: String, subject: String, payload: String, answer: Sender<Vec<u8>> },
     /// Dead letters from a number on.
-    Letters { from: u64, most: usize, contents: bool, answer: Sender<Vec<LetterReport>> },
+    Letters { from: u64, most: usize, contents: bool, answer: Sender<Vec<DeadLetterReport>> },
     /// Publish dead letters anew, as many as a turn has time for; how many were taken.
-    Replay { numbers: RangeInclusive<u64>, answer: Sender<LettersDone> },
+    Replay { numbers: RangeInclusive<u64>, answer: Sender<DeadLettersDone> },
     /// Forget dead letters likewise; how many there were.
-    Purge { numbers: RangeInclusive<u64>, answer: Sender<LettersDone> },
+    Purge { numbers: RangeInclusive<u64>, answer: Sender<DeadLettersDone> },
 }
 
 impl Crowd {

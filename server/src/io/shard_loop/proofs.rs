@@ -2,7 +2,7 @@
 //! nobody waits for all that a stranger sends.
 
 use ringbolt_shard::ConnectionId;
-use ringbolt_shard::access::{Verification, source};
+use ringbolt_shard::auth::{Verification, source};
 use std::collections::VecDeque;
 use std::net::IpAddr;
 

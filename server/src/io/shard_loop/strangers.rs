@@ -27,7 +27,7 @@ impl Strangers {
     /// The address of a connection that is yet to prove who it is, if that has guessed too often.
     pub fn barred(&self, now: Nanos, id: ConnectionId, shard: &Shard) -> Option<IpAddr> {
         let address = self.passes.get(&id)?.address;
-        let is_unproven = !shard.is_admitted(id) || shard.is_pleading(id);
+        let is_unproven = !shard.is_admitted(id) || shard.is_authenticating(id);
         (is_unproven && !self.gate.allows(address, Deed::Failure, now)).then_some(address)
     }
 

@@ -7,7 +7,7 @@ use super::protection::Protection;
 use super::terms::Terms;
 use crate::config::{ClientCertificates, HandshakeFirst};
 use crate::io::layer::{Layer, Next, Unpacked};
-use ringbolt_shard::{CloseReason, Nanos, Secured, Tls};
+use ringbolt_shard::{CloseReason, Nanos, Tls, TlsInfo};
 use std::sync::Arc;
 
 /// What every record of TLS begins with while its handshake lasts.
@@ -166,7 +166,7 @@ impl TlsLayer {
         }
         let is_mapped =
             matches!(self.terms.settings.clients, ClientCertificates::Mapped | ClientCertificates::Optional);
-        into.secured = Some(Box::new(Secured {
+        into.secured = Some(Box::new(TlsInfo {
             version: engine.version().to_owned(),
             cipher_suite: engine.cipher_suite(),
             first: self.first,

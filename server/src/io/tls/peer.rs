@@ -1,6 +1,6 @@
 //! What the certificates of a peer say.
 
-use ringbolt_shard::secured::{CertificateNames, PeerCertificate, Subject};
+use ringbolt_shard::auth::tls::{CertificateNames, PeerCertificate, Subject};
 use rustls::SupportedCipherSuite;
 use rustls::crypto::aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use rustls::pki_types::CertificateDer;

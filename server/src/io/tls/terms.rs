@@ -5,7 +5,7 @@ use super::explain::certificate_problem;
 use super::peer::{self, Fingerprint};
 use super::pem::{self, Kind};
 use crate::config::{ClientCertificates, ConfigError, TlsSettings, TlsVersion};
-use ringbolt_shard::{Shown, Tls};
+use ringbolt_shard::{Tls, TlsAuth};
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName};
@@ -109,7 +109,7 @@ impl Terms {
 
     /// What its listener wants of clients.
     pub fn wanted(&self) -> Tls {
-        let shown = if self.settings.clients.are_required() { Shown::Both } else { Shown::Server };
+        let shown = if self.settings.clients.are_required() { TlsAuth::Both } else { TlsAuth::Server };
         if self.settings.is_optional() { Tls::Optional(shown) } else { Tls::Required(shown) }
     }
 

@@ -18,7 +18,7 @@ use crate::io::post;
 use crate::io::tls::Protections;
 use crate::io::{Changed, Entrance, Listening, Orders, Parts, ShardLoop, Step, Wrap};
 use ringbolt_ring::{Completion, FileOutcome};
-use ringbolt_shard::access::{Access, Verdict, Verification};
+use ringbolt_shard::auth::{Access, Verdict, Verification};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{Dialect, Nanos, ServerIdentity, ShardId, Transport, TurnLength};

@@ -1,8 +1,8 @@
 //! What a client says to a consumer: acknowledgements and pull requests.
 
+use super::delivery::Origin;
 use super::progress::{Death, Next, Pair, Standing};
 use super::pull::Pull;
-use super::serve::Origin;
 use super::state::Consumer;
 use crate::config::consumer::AckPolicy;
 use crate::content::Status;

@@ -2,10 +2,10 @@
 //! afterwards, so that no delivery waits for the disk. Applying a command never looks at the latter.
 
 pub mod ack;
-pub mod letters;
+pub mod dead_letters;
+pub mod delivery;
 pub mod progress;
 mod pull;
 mod push;
-pub mod serve;
 pub mod set;
 pub mod state;

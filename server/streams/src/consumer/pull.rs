@@ -1,10 +1,10 @@
 //! Pull requests that wait for messages.
 
-use crate::agenda::earliest;
 use crate::config::consumer::ConsumerConfig;
 use crate::content::Status;
 use crate::host::{Reach, Reply};
 use crate::json;
+use crate::scheduler::earliest;
 use crate::time::duration_text;
 use crate::turn::Turn;
 use serde::Deserialize;

@@ -1,10 +1,10 @@
 //! The consumers of one stream, by name and by the subjects they want.
 
 use super::state::{Consumer, Definition};
-use crate::agenda::Agenda;
 use crate::budget::Budget;
 use crate::index::chunk::Entry;
 use crate::index::messages::Messages;
+use crate::scheduler::Agenda;
 use slab::Slab;
 use std::collections::{BTreeMap, BTreeSet};
 

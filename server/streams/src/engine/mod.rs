@@ -1,11 +1,11 @@
 //! The streams of one shard: the ways in, whose turn it is, and their volumes.
 
 mod cache;
-mod entrance;
-mod flushes;
-mod notes;
+mod entry_points;
+mod group_commit;
+mod maintenance;
+mod peers;
 mod state;
-mod upkeep;
 mod usage;
 
-pub use entrance::Streams;
+pub use entry_points::Streams;

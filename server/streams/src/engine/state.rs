@@ -1,11 +1,11 @@
 //! All that a shard has of streams, and what follows from each change of one.
 
 use super::usage::{Amount, Usage, Weight};
-use crate::agenda::Agenda;
 use crate::catalogue::{Catalogue, Directory};
 use crate::config::stream::Storage;
 use crate::error::{NOT_ENABLED, Result, SERVER_FULL};
 use crate::host::StreamId;
+use crate::scheduler::Agenda;
 use crate::store::frame::Place;
 use crate::store::volume::Volume;
 use crate::stream::state::Stream;

@@ -4,9 +4,9 @@
 //! other stream, and not how many steps a turn has. So a replay of the log arrives at the same state.
 
 mod apply;
-mod chores;
 pub mod command;
 mod publish;
+mod retention;
 pub mod state;
 
 pub use publish::Screened;

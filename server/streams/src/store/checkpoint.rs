@@ -1,10 +1,10 @@
 //! A picture of each stream of a volume, taken between two of its entries, and the files that hold them.
 
+use super::background_io::{Content, Script};
 use super::disk::{FileKind, FileName};
 use super::flush::Mark;
 use super::frame::{self, HEAD_BYTES, Place};
 use super::root::Root;
-use super::script::{Content, Script};
 use crate::budget::Budget;
 use crate::consumer::progress::Update;
 use crate::consumer::state::Definition;

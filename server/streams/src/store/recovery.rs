@@ -10,7 +10,7 @@ use crate::budget::Budget;
 use crate::host::StreamId;
 use crate::machine::command::{self, Command};
 use crate::machine::state::Machine;
-use crate::note::Listing;
+use crate::peer_message::Listing;
 use crate::settings::Sizes;
 use std::collections::BTreeMap;
 

@@ -1,13 +1,13 @@
 //! A volume at work: its log grows, checkpoints are written, roots name them, and old files go. One such
 //! operation is in flight at a time, beside the log's own.
 
+use super::background_io::{Content, Script};
 use super::checkpoint::{Checkpoint, Extent, Layout, SEGMENT_KINDS, STATE_KINDS};
 use super::disk::{Action, Failure, FileKind, FileName, Operation, Tag};
 use super::root::Root;
-use super::script::{Content, Script};
 use super::wal::Wal;
-use crate::agenda::earliest;
 use crate::error::{DISK_FULL, READ_ONLY, Result};
+use crate::scheduler::earliest;
 use crate::settings::{Sizes, SyncPolicy};
 use crate::time::SECOND;
 use std::collections::{BTreeSet, VecDeque};

@@ -1,11 +1,11 @@
 //! One stream at work: what is ordered and not applied yet, who waits for what, and whose turn it is.
 
-mod calls;
+mod api_calls;
 mod consumers;
-mod copies;
 mod details;
-mod intake;
+mod ingest;
 pub mod log;
+mod mirrors;
 mod reads;
 pub mod state;
 mod work;

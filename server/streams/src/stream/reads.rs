@@ -1,9 +1,8 @@
 //! Messages that are asked for without a consumer: one, a batch, or the last of many subjects.
 
-use crate::agenda::earliest;
 use crate::api::requests::Get;
 use crate::budget::Budget;
-use crate::consumer::serve::{Halt, retry_time};
+use crate::consumer::delivery::{Halt, retry_time};
 use crate::content::{Content, Status};
 use crate::error::{Error, LOST, NO_MESSAGE, TOO_MANY};
 use crate::filter::Filter;
@@ -11,6 +10,7 @@ use crate::host::{Address, Reach, Reply};
 use crate::index::messages::{Messages, Stored, Unread};
 use crate::json::without_empty;
 use crate::machine::state::Machine;
+use crate::scheduler::earliest;
 use crate::time::Time;
 use crate::turn::{Turn, put, put_headers};
 use base64::Engine;

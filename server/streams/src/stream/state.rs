@@ -1,12 +1,12 @@
 //! All that a shard has of one stream.
 
-use super::copies::Copies;
 use super::details::Listed;
 use super::log::Log;
+use super::mirrors::Copies;
 use super::reads::Reads;
 use crate::api::requests::{Call, Define, Page};
 use crate::config::stream::{Retention, Storage};
-use crate::consumer::serve::Origin;
+use crate::consumer::delivery::Origin;
 use crate::consumer::state::Consumer;
 use crate::host::{Reply, StreamId};
 use crate::machine::state::Machine;

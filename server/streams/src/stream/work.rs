@@ -4,16 +4,16 @@
 use super::log::Waiter;
 use super::reads::describe;
 use super::state::Stream;
-use crate::agenda::earliest;
 use crate::api::subjects::is_request;
 use crate::config::stream::Retention;
-use crate::consumer::serve::Halt;
+use crate::consumer::delivery::Halt;
 use crate::content::Content;
 use crate::error::Error;
 use crate::host::{Address, Incident, Reply};
 use crate::index::messages::Stored;
 use crate::machine::command::{self, Command, Message, Outcome};
 use crate::machine::state::Marker;
+use crate::scheduler::earliest;
 use crate::time::{MILLISECOND, SECOND};
 use crate::turn::{Turn, put};
 use std::task::Poll;

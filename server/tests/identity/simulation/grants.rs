@@ -10,7 +10,7 @@ use ringbolt_protocol::native::control::Proof;
 use ringbolt_server::authority::Settings;
 use ringbolt_server::authority::token::Token;
 use ringbolt_server::authority::trust::Trust;
-use ringbolt_shard::access::{Access, Delegation};
+use ringbolt_shard::auth::{Access, Delegation};
 use ringbolt_testkit::seeds;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

@@ -4,9 +4,9 @@
 use super::world::{SECOND, SHARDS, Sabotage, World};
 use crate::identity::native::password;
 use ringbolt_server::authority::Settings;
-use ringbolt_shard::access::{Access, Credential, Secret, User};
+use ringbolt_shard::auth::{Access, Credential, Secret, User};
+use ringbolt_shard::limits::rates::{RatePolicy, Rates, Scoped};
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::rates::settings::{RatePolicy, Rates, Scoped};
 use ringbolt_testkit::seeds;
 
 const BURST: u64 = SECOND / 5;

@@ -6,13 +6,13 @@ use ringbolt_protocol::native::control::{Control, Proof, SlowConsumer};
 use ringbolt_server::authority::{Authority, Checked, Input, Output, Server, Settings};
 use ringbolt_server::sim::nats_client::{Heard, NatsClient};
 use ringbolt_server::sim::{Received, SimClient, small_limits, some_steps};
-use ringbolt_shard::access::{Verdict, Verification};
+use ringbolt_shard::MeshBatch;
+use ringbolt_shard::auth::{Verdict, Verification};
+use ringbolt_shard::control::shared_rate_limiter::SharedRateLimiter;
+use ringbolt_shard::control::{ControlCommand, ControlEvent};
+use ringbolt_shard::internal::random::Random;
 use ringbolt_shard::limits::Limits;
-use ringbolt_shard::mesh::MeshBatch;
-use ringbolt_shard::post::{Decree, Notice};
-use ringbolt_shard::random::Random;
-use ringbolt_shard::rates::lessor::Lessor;
-use ringbolt_shard::rates::settings::Rates;
+use ringbolt_shard::limits::rates::Rates;
 use ringbolt_shard::{
     Close, ConnectionId, Departure, Dialect, Effects, Event, Nanos, Opening, PublisherId, Receive,
     ServerIdentity, Shard, ShardId,
@@ -54,10 +54,10 @@ pub struct World {
     pub shards: Vec<Shard>,
     pub clients: Vec<Client>,
     pub authority: Authority,
-    lessor: Lessor,
+    lessor: SharedRateLimiter,
     /// By shard: to it, and from it.
-    decrees: [VecDeque<Decree>; SHARDS],
-    notices: [VecDeque<Notice>; SHARDS],
+    decrees: [VecDeque<ControlCommand>; SHARDS],
+    notices: [VecDeque<ControlEvent>; SHARDS],
     proofs: [VecDeque<(ConnectionId, Verification)>; SHARDS],
     batches: [[VecDeque<MeshBatch>; SHARDS]; SHARDS],
     /// Payloads that clients have been sent, since this was last emptied.
@@ -118,7 +118,7 @@ impl Client {
 
 impl World {
     pub fn new(seed: u64, settings: Settings, rates: Rates, sabotage: Sabotage) -> World {
-        ringbolt_shard::tally::be_strict();
+        ringbolt_shard::internal::step_check::be_strict();
         let (turn_steps, client_steps) = some_steps(seed);
         let limits = Limits {
             rates,
@@ -217,16 +217,16 @@ impl World {
                 self.handle(shard, Event::Decree(&decree));
             }
             4 => match self.notices[shard].pop_front()? {
-                Notice::Left(connection) => {
+                ControlEvent::Left(connection) => {
                     self.consult(Input::Left(PublisherId { shard: shard as ShardId, connection }));
                 }
-                Notice::Reached(barrier) => self.consult(Input::Reached(shard as ShardId, barrier)),
-                Notice::Request(request) => self.consult(Input::Request(request)),
-                Notice::Want(want) => {
+                ControlEvent::Reached(barrier) => self.consult(Input::Reached(shard as ShardId, barrier)),
+                ControlEvent::Request(request) => self.consult(Input::Request(request)),
+                ControlEvent::Want(want) => {
                     let lease = self.lessor.lease(Nanos(self.now), want);
-                    self.decree(shard, Decree::Lease(lease));
+                    self.decree(shard, ControlCommand::Lease(lease));
                 }
-                Notice::Happened(..) => {}
+                ControlEvent::Happened(..) => {}
             },
             5 => match self.proofs[shard].pop_front()? {
                 (_, Verification::Login(login)) => self.consult(Input::Login(Box::new(Checked::new(*login)))),
@@ -282,15 +282,15 @@ impl World {
         }
     }
 
-    fn decree(&mut self, shard: usize, mut decree: Decree) {
+    fn decree(&mut self, shard: usize, mut decree: ControlCommand) {
         match (self.sabotage, &mut decree) {
-            (Sabotage::LoseDismissals, Decree::Dismiss(..)) => return,
-            (Sabotage::OvertakingBarriers, Decree::Barrier(barrier)) => {
-                return self.notices[shard].push_back(Notice::Reached(*barrier));
+            (Sabotage::LoseDismissals, ControlCommand::Dismiss(..)) => return,
+            (Sabotage::OvertakingBarriers, ControlCommand::Barrier(barrier)) => {
+                return self.notices[shard].push_back(ControlEvent::Reached(*barrier));
             }
-            (Sabotage::NoExpiry, Decree::Verdict(_, Ok(grant))) => grant.expiry = None,
-            (Sabotage::NoPermissions, Decree::Amend(_, grant)) => grant.permissions = None,
-            (Sabotage::LeaseAtOnce, Decree::Lease(lease)) => lease.delay_nanos = 0,
+            (Sabotage::NoExpiry, ControlCommand::Verdict(_, Ok(grant))) => grant.expiry = None,
+            (Sabotage::NoPermissions, ControlCommand::Amend(_, grant)) => grant.permissions = None,
+            (Sabotage::LeaseAtOnce, ControlCommand::Lease(lease)) => lease.delay_nanos = 0,
             _ => {}
         }
         self.decrees[shard].push_back(decree);

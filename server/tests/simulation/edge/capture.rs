@@ -6,8 +6,8 @@ use ringbolt_server::capture::{
 };
 use ringbolt_server::sim::edge::{File, Server};
 use ringbolt_server::sim::small_limits;
-use ringbolt_shard::access::Access;
-use ringbolt_shard::random::Random;
+use ringbolt_shard::auth::Access;
+use ringbolt_shard::internal::random::Random;
 use ringbolt_shard::{Effects, Event, Nanos, ServerIdentity};
 
 const SEEDS: u64 = 30;

@@ -6,7 +6,7 @@ use ringbolt_server::config::WaitMode;
 use ringbolt_server::io::{Layer, Next, Unpacked, Wrap};
 use ringbolt_server::sim::edge::{NATS, Server, Shape};
 use ringbolt_server::sim::small_limits;
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{CloseReason, Nanos, TurnLength};

@@ -5,7 +5,7 @@ use ringbolt_server::config::WaitMode;
 use ringbolt_server::sim::edge::{NATS, Server, Shape};
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::TurnLength;
-use ringbolt_shard::access::{Access, Credential, Secret, User};
+use ringbolt_shard::auth::{Access, Credential, Secret, User};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 

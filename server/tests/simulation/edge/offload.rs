@@ -6,7 +6,7 @@ use ringbolt_server::io::platform::WorkKind;
 use ringbolt_server::sim::edge::{NATS, Server, Shape, Whim};
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::TurnLength;
-use ringbolt_shard::access::{Access, Credential, Secret, User};
+use ringbolt_shard::auth::{Access, Credential, Secret, User};
 use ringbolt_shard::metrics::Counter;
 
 const BY_PASSWORD: &str = "\"user\":\"ann\",\"pass\":\"right\"";

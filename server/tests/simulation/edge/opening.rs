@@ -6,7 +6,7 @@ use ringbolt_server::sim::edge::{LISTENERS, NATIVE_UNIX, NATS, Server, Shape, Wh
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::Transport;
 use ringbolt_shard::TurnLength;
-use ringbolt_shard::access::{Access, Credential, Secret, User};
+use ringbolt_shard::auth::{Access, Credential, Secret, User};
 use ringbolt_shard::metrics::Counter;
 
 const SECOND: u64 = 1_000_000_000;

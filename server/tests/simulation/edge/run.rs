@@ -13,9 +13,9 @@ use ringbolt_server::sim::nats_client::NatsClient;
 use ringbolt_server::sim::{SimClient, small_limits, some_pieces, some_policy, some_room, some_steps};
 use ringbolt_shard::Dialect;
 use ringbolt_shard::TurnLength::{Long, Shortest};
-use ringbolt_shard::access::{Access, Credential, Secret, User, Verdict, Verification};
+use ringbolt_shard::auth::{Access, Credential, Secret, User, Verdict, Verification};
+use ringbolt_shard::internal::random::Random;
 use ringbolt_shard::limits::Limits;
-use ringbolt_shard::random::Random;
 
 const STEPS: u32 = 2500;
 const CLIENTS_MAX: usize = 40;
@@ -64,7 +64,7 @@ impl Run {
 
     /// A run on the server that is made of a shape.
     pub fn on(seed: u64, several_shards: bool, server: impl FnOnce(&Shape) -> Server) -> Run {
-        ringbolt_shard::tally::be_strict();
+        ringbolt_shard::internal::step_check::be_strict();
         let mut random = Random::new(seed);
         let shards = usize::from(several_shards) + 1 + random.below(3) as usize;
         // In narrow outboxes nobody can keep up with whatever order the kernel chooses.

@@ -6,7 +6,7 @@ use ringbolt_server::config::WaitMode;
 use ringbolt_server::sim::edge::{Server, Shape};
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::TurnLength::{self, Long, Short, Shortest};
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 

@@ -5,7 +5,7 @@ use ringbolt_server::config::WaitMode;
 use ringbolt_server::sim::edge::{Server, Shape, Whim};
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::TurnLength;
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::{Limits, SlowConsumerPolicy};
 use ringbolt_shard::metrics::Counter;
 

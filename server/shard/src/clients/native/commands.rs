@@ -1,16 +1,16 @@
 //! The control frames of a client: hello, subscriptions, subjects with numbers, pings, close.
 
 use super::{NUMBER_BYTES, NativeClient};
+use crate::base::close_reason::CloseReason;
+use crate::base::reserved;
+use crate::budget::memory_accounting::{MemoryKind, may_have};
 use crate::bus::Bus;
-use crate::closing::CloseReason;
-use crate::delivery::subscription::Wanted;
-use crate::for_streams::Said;
-use crate::ledger::{Kind, may_have};
+use crate::bus::stream_hooks::SubscribeArgs;
+use crate::delivery::subscription::NewSubscription;
+use crate::event::turn::Turn;
 use crate::limits::SlowConsumerPolicy;
-use crate::reserved;
+use crate::queue_groups::options::{AckOptions, parse_group};
 use crate::router::subjects::SubjectId;
-use crate::turn::Turn;
-use crate::work::options::{WorkOptions, parse_group};
 use hashbrown::HashMap;
 use ringbolt_protocol::limits::QUEUE_GROUP_BYTES_MAX;
 use ringbolt_protocol::native::control::{
@@ -124,7 +124,7 @@ impl NativeClient {
     ) -> Result<bool, Refusal> {
         let invalid = |error: &dyn std::fmt::Display| (RefusalCode::InvalidPattern, error.to_string());
         let pattern = Pattern::new(subscribe.pattern.as_bytes()).map_err(|error| invalid(&error))?;
-        let (group, work): (Option<Cow<'_, str>>, Option<WorkOptions>) = match subscribe.queue_group {
+        let (group, work): (Option<Cow<'_, str>>, Option<AckOptions>) = match subscribe.queue_group {
             Some(name) => {
                 let (name, work) = parse_group(name).map_err(|error| invalid(&error))?;
                 check_group_name(&name)?;
@@ -145,7 +145,7 @@ impl NativeClient {
             SlowConsumer::DropNewest => Some(SlowConsumerPolicy::DropNewest),
             SlowConsumer::PausePublisher => Some(SlowConsumerPolicy::PausePublisher),
         };
-        let wanted = Wanted {
+        let wanted = NewSubscription {
             account: self.sender.account,
             client_id: subscribe.id,
             sid: b"",
@@ -161,7 +161,7 @@ impl NativeClient {
         }
         if wanted.is_durable() && !is_kept {
             let Subscribe { correlation_id, id, slow_consumer, .. } = *subscribe;
-            let said = Said::Native { correlation_id, id, slow_consumer };
+            let said = SubscribeArgs::Native { correlation_id, id, slow_consumer };
             return bus
                 .apply(self.sender.id, wanted, said, turn)
                 .map(|()| false)
@@ -244,7 +244,7 @@ impl NativeClient {
         if self.subjects.len() <= place {
             let before = self.own_bytes();
             self.subjects.resize(place + 1, None);
-            bus.outlets.ledger.add(Kind::Connections, self.own_bytes() - before);
+            bus.outlets.ledger.add(MemoryKind::Connections, self.own_bytes() - before);
         }
         let before = self.subjects[place].replace(pinned);
         match before {
@@ -260,7 +260,7 @@ impl NativeClient {
         let more = (place + 1).saturating_sub(self.subjects.len()) * NUMBER_BYTES;
         let own = self.subjects.capacity() * NUMBER_BYTES;
         let most = bus.limits().numbers_bytes_max();
-        more == 0 || may_have(own, more, bus.outlets.ledger.of(Kind::Connections), most)
+        more == 0 || may_have(own, more, bus.outlets.ledger.of(MemoryKind::Connections), most)
     }
 
     /// Deliveries on a subject say its number from now on, and not that of what had it before.

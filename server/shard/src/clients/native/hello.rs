@@ -1,15 +1,15 @@
 //! HELLO, CHALLENGE, PROOF, WELCOME; and the last three again after a RENEW.
 
-use super::greeting::Step;
-use super::{NativeClient, Promise, decode_limits};
-use crate::access::Program;
+use super::handshake::Step;
+use super::{AdvertisedLimits, NativeClient, decode_limits};
+use crate::auth::ClientInfo;
+use crate::budget::memory_accounting::MemoryKind;
+use crate::budget::steps::CONNECT_STEPS;
 use crate::bus::Bus;
-use crate::clients::admission::{Finding, Plea};
+use crate::clients::authentication::{AuthRequest, AuthResult};
 use crate::clients::sender::Stage;
-use crate::ledger::Kind;
+use crate::event::turn::Turn;
 use crate::limits::SHARDS_MAX;
-use crate::steps::CONNECT_STEPS;
-use crate::turn::Turn;
 use ringbolt_protocol::limits::{PROOF_BODY_BYTES_MAX, SUBJECT_BYTES_MAX};
 use ringbolt_protocol::native::control::{Challenge, Control, Hello, Proof, RefusalCode, Welcome};
 use ringbolt_protocol::native::header::{FrameType, VERSION};
@@ -36,7 +36,7 @@ impl NativeClient {
         (greeting.name, greeting.library) = (hello.name.into(), hello.library.into());
         (greeting.batches, greeting.flow, greeting.correlation_id) =
             (hello.batches, hello.flow, hello.correlation_id);
-        bus.outlets.ledger.add(Kind::Connections, hello.name.len() + hello.library.len());
+        bus.outlets.ledger.add(MemoryKind::Connections, hello.name.len() + hello.library.len());
         if hello.authenticate {
             self.challenge(bus, turn);
         } else {
@@ -82,8 +82,9 @@ impl NativeClient {
     fn plead(&mut self, credentials: &Credentials, challenge: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
         self.greeting.step = Step::Checked;
         let (name, library) = (&self.greeting.name, &self.greeting.library);
-        let program = &|| Program { name: name.to_string(), lang: library.to_string(), ..Program::default() };
-        match self.sender.identify(&Plea { credentials, challenge, program }, bus, turn) {
+        let program =
+            &|| ClientInfo { name: name.to_string(), lang: library.to_string(), ..ClientInfo::default() };
+        match self.sender.identify(&AuthRequest { credentials, challenge, program }, bus, turn) {
             Some(finding) => self.conclude(finding, bus, turn),
             None if self.sender.stage == Stage::Ready => {}
             None => self.sender.await_finding(bus, turn),
@@ -91,10 +92,10 @@ impl NativeClient {
     }
 
     /// It is known who it is.
-    pub fn conclude(&mut self, finding: Finding<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+    pub fn conclude(&mut self, finding: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         debug_assert_eq!(self.greeting.step, Step::Checked, "it has pleaded");
         if self.sender.stage != Stage::Ready {
-            (self.promise, self.limits.body_bytes_max) = (Promise::default(), 0);
+            (self.promise, self.limits.body_bytes_max) = (AdvertisedLimits::default(), 0);
         }
         if let Err(reason) = self.sender.conclude(finding, bus, turn) {
             return self.close(reason, reason.native().1, bus, turn);

@@ -1,25 +1,25 @@
 //! Clients that speak the native dialect: what their frames do, and what they are answered.
 
 mod commands;
-mod greeting;
+mod handshake;
 mod hello;
 mod publish;
 mod receive;
 mod stream_requests;
-mod streams;
+pub mod streams;
 
 use super::sender::{Sender, Stage};
+use crate::base::close_reason::CloseReason;
+use crate::base::ids::{ConnectionId, Nanos};
+use crate::budget::memory_accounting::MemoryKind;
 use crate::bus::Bus;
-use crate::closing::CloseReason;
 use crate::delivery::receiver::Receiver;
 use crate::event::Opening;
-use crate::identity::{ConnectionId, Nanos};
-use crate::incidents::Severity;
-use crate::ledger::Kind;
+use crate::event::turn::Turn;
 use crate::limits::Limits;
+use crate::monitoring::incidents::Severity;
 use crate::router::subjects::SubjectId;
-use crate::turn::Turn;
-use greeting::Greeting;
+use handshake::Handshake;
 use ringbolt_protocol::limits::{CONTROL_BODY_BYTES_MAX, FRAME_BODY_BYTES_CEILING, SUBJECT_BYTES_MAX};
 use ringbolt_protocol::native::control::{Close, Control, Ping, Refusal, RefusalCode};
 use ringbolt_protocol::native::decode::DecodeLimits;
@@ -27,7 +27,7 @@ use ringbolt_protocol::native::header::FrameType;
 
 /// Limits that a client was told, and that only a grant lowers while it is connected.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Promise {
+pub struct AdvertisedLimits {
     pub payload_bytes_max: u32,
     pub subscriptions_max: u32,
 }
@@ -35,9 +35,9 @@ pub struct Promise {
 #[derive(Debug)]
 pub struct NativeClient {
     pub sender: Sender,
-    pub greeting: Greeting,
+    pub greeting: Handshake,
     /// What its WELCOME said, or more since.
-    promise: Promise,
+    promise: AdvertisedLimits,
     /// Of one frame: as large as this client was promised, whatever the limit is since.
     limits: DecodeLimits,
     /// Messages that are published of the batch that it is heard from next.
@@ -55,8 +55,8 @@ impl NativeClient {
     pub fn new(id: ConnectionId, number: u64, opening: &Opening, now: Nanos) -> NativeClient {
         NativeClient {
             sender: Sender::new(id, number, Stage::AwaitingHello, opening, now),
-            greeting: Greeting { nonce: opening.nonce, ..Greeting::default() },
-            promise: Promise::default(),
+            greeting: Handshake { nonce: opening.nonce, ..Handshake::default() },
+            promise: AdvertisedLimits::default(),
             // Nothing but a HELLO may come first.
             limits: DecodeLimits { body_bytes_max: CONTROL_BODY_BYTES_MAX },
             batch_done: 0,
@@ -127,7 +127,7 @@ impl NativeClient {
     /// Its numbers stand for nothing any more.
     pub fn unpin_subjects(&mut self, bus: &mut Bus) {
         let space = bus.accounts.space(self.sender.account);
-        bus.outlets.ledger.subtract(Kind::Connections, self.subjects.capacity() * NUMBER_BYTES);
+        bus.outlets.ledger.subtract(MemoryKind::Connections, self.subjects.capacity() * NUMBER_BYTES);
         for subject in std::mem::take(&mut self.subjects).into_iter().flatten() {
             space.subjects.unpin(subject);
             assert!(bus.interned_subjects > 0, "it was counted when it was defined");

@@ -2,16 +2,16 @@
 //! and in batches. A run is checked and routed once.
 
 use super::NativeClient;
+use crate::base::ids::PublisherId;
+use crate::base::reserved;
+use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::clients::sender::Stage;
 use crate::delivery::run::{Form, Run};
-use crate::identity::PublisherId;
-use crate::message::{Headed, Marks, Payload, Publication};
+use crate::event::turn::Turn;
+use crate::message::{HeaderOptions, Payload, Publication, SanitizedMessage};
 use crate::metrics::Counter;
-use crate::reserved;
 use crate::router::subjects::SubjectId;
-use crate::steps::{steps_of, steps_of_text};
-use crate::turn::Turn;
 use bytes::Bytes;
 use ringbolt_protocol::command::{Publish, SubjectRef};
 use ringbolt_protocol::limits::HEADER_BYTES;
@@ -74,7 +74,7 @@ impl NativeClient {
             reply: publish.reply,
             // It was looked at when it came.
             foreign: false,
-            marks: &Marks::PLAIN,
+            marks: &HeaderOptions::PLAIN,
             header_bytes: publish.header_bytes,
             deliveries: 0,
             payload: Payload::Copied(publish.payload),
@@ -347,7 +347,7 @@ fn publish_with_headers(
     bus: &mut Bus,
     turn: &mut Turn<'_>,
 ) -> bool {
-    let headed = Headed::new(payload, publication.header_bytes);
+    let headed = SanitizedMessage::new(payload, publication.header_bytes);
     let marks = headed.marks(bus.identity.unix_epoch_nanos);
     bus.publish(&headed.of(publication, &marks), turn)
 }

@@ -1,12 +1,12 @@
 //! From received bytes to frames: whole ones are read in place, one cut by the end of a buffer is gathered.
 
 use super::NativeClient;
+use crate::base::close_reason::CloseReason;
+use crate::budget::steps::{REFUSAL_STEPS, steps_of};
 use crate::bus::Bus;
+use crate::clients::rate_limit::{Load, Metered};
 use crate::clients::sender::{Screened, Stage};
-use crate::closing::CloseReason;
-use crate::rates::meter::{Load, Metered};
-use crate::steps::{REFUSAL_STEPS, steps_of};
-use crate::turn::Turn;
+use crate::event::turn::Turn;
 use bytes::Bytes;
 use ringbolt_protocol::error::DecodeError;
 use ringbolt_protocol::native::control::{Control, RefusalCode};

@@ -2,9 +2,9 @@
 
 use super::NativeClient;
 use super::stream_requests::{ApiRequest, api_request};
+use crate::budget::steps::{REFUSAL_STEPS, steps_of_text};
 use crate::bus::Bus;
-use crate::steps::{REFUSAL_STEPS, steps_of_text};
-use crate::turn::Turn;
+use crate::event::turn::Turn;
 use ringbolt_protocol::command::{Flags, Priority, Publish, SubjectRef};
 use ringbolt_protocol::native::control::{RefusalCode, Stream};
 use ringbolt_protocol::native::encode;

@@ -1,16 +1,16 @@
 //! What a NATS client asks for: `CONNECT`, `SUB` and `UNSUB`.
 
 use super::NatsClient;
-use crate::access::{Claim, Program};
+use crate::auth::{ClientInfo, UserMatch};
+use crate::base::close_reason::CloseReason;
+use crate::budget::memory_accounting::MemoryKind;
 use crate::bus::Bus;
-use crate::clients::admission::{Finding, Identity, Plea};
-use crate::closing::CloseReason;
-use crate::delivery::subscription::Wanted;
-use crate::for_streams::Said;
-use crate::ledger::Kind;
+use crate::bus::stream_hooks::SubscribeArgs;
+use crate::clients::authentication::{AuthRequest, AuthResult, Identity};
+use crate::delivery::subscription::NewSubscription;
+use crate::event::turn::Turn;
+use crate::queue_groups::options::parse_group;
 use crate::router::subjects::SubjectId;
-use crate::turn::Turn;
-use crate::work::options::parse_group;
 use ringbolt_protocol::headers::one_line;
 use ringbolt_protocol::subject::Pattern;
 
@@ -22,8 +22,8 @@ impl NatsClient {
         self.end_round_trip(turn.now);
         let before = self.own_bytes();
         let merged = self.options.merge(options);
-        bus.outlets.ledger.add(Kind::Connections, self.own_bytes());
-        bus.outlets.ledger.subtract(Kind::Connections, before);
+        bus.outlets.ledger.add(MemoryKind::Connections, self.own_bytes());
+        bus.outlets.ledger.subtract(MemoryKind::Connections, before);
         if merged.is_err() {
             self.report(
                 || "CONNECT with options that are no JSON object, or of a wrong type".to_owned(),
@@ -36,7 +36,7 @@ impl NatsClient {
         if options.new_account || !options.credentials().account.is_empty() {
             return self.finish_connect(Err("clients do not choose their account".into()), bus, turn);
         }
-        let program = &|| Program {
+        let program = &|| ClientInfo {
             name: options.name.clone(),
             lang: options.lang.clone(),
             version: options.version.clone(),
@@ -44,7 +44,7 @@ impl NatsClient {
         };
         let is_checked = bus.accounts.access().required(self.sender.transport);
         let nonce = if is_checked { self.nonce() } else { String::new() };
-        let plea = Plea { credentials: options.credentials(), challenge: nonce.as_bytes(), program };
+        let plea = AuthRequest { credentials: options.credentials(), challenge: nonce.as_bytes(), program };
         match self.sender.identify(&plea, bus, turn) {
             Some(finding) => self.finish_connect(finding, bus, turn),
             None => self.sender.await_finding(bus, turn),
@@ -56,13 +56,13 @@ impl NatsClient {
         debug_assert!(self.options.credentials().name_nobody(), "it has sent no CONNECT");
         let finding =
             match bus.accounts.access().claim(self.options.credentials(), b"", None, self.sender.transport) {
-                Claim::User(user) => Ok(Identity::Listed(user)),
+                UserMatch::User(user) => Ok(Identity::Listed(user)),
                 _ => Err("it did not begin with CONNECT".into()),
             };
         self.conclude(finding, bus, turn)
     }
 
-    fn conclude(&mut self, finding: Finding<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+    fn conclude(&mut self, finding: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         (self.last_subject, self.begun_under) = (SubjectId::NONE, None);
         let had_grant = self.sender.principal.grant.is_some();
         if let Err(reason) = self.sender.conclude(finding, bus, turn) {
@@ -75,7 +75,7 @@ impl NatsClient {
     }
 
     /// What a `CONNECT` does once its sender is known.
-    pub fn finish_connect(&mut self, finding: Finding<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+    pub fn finish_connect(&mut self, finding: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         if !self.conclude(finding, bus, turn) {
             return;
         }
@@ -140,12 +140,13 @@ impl NatsClient {
         };
         let filter = self.sender.filter_of(pattern);
         let (account, group) = (self.sender.account, group.as_deref());
-        let wanted = Wanted { account, client_id: 0, sid, filter, pattern, group, work, policy: None };
+        let wanted =
+            NewSubscription { account, client_id: 0, sid, filter, pattern, group, work, policy: None };
         if !bus.has_room_for(self.sender.id, &wanted, turn) {
             return self.refuse_more_subscriptions(bus, turn);
         }
         if wanted.is_durable() && !is_kept {
-            let applied = bus.apply(self.sender.id, wanted, Said::Nats { sid: sid.to_vec() }, turn);
+            let applied = bus.apply(self.sender.id, wanted, SubscribeArgs::Nats { sid: sid.to_vec() }, turn);
             return applied.unwrap_or_else(|why| self.refuse_group(why, bus, turn));
         }
         bus.subscribe(self.sender.id, wanted, turn);

@@ -2,19 +2,19 @@
 //!
 //! The rules are those of nats-server; `docs/reference/nats-compatibility.md` names the differences.
 
-mod access;
-mod answers;
 mod commands;
 mod publish;
 mod receive;
+mod replies;
+mod violations;
 
 use super::sender::{Sender, Stage};
+use crate::base::ids::{ConnectionId, Nanos};
 use crate::bus::Bus;
 use crate::delivery::receiver::Receiver;
+use crate::event::turn::Turn;
 use crate::event::{Opening, Transport};
-use crate::identity::{ConnectionId, Nanos};
 use crate::router::subjects::SubjectId;
-use crate::turn::Turn;
 use ringbolt_protocol::nats::{Connect, ParseLimits};
 
 #[derive(Debug)]

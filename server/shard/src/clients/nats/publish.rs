@@ -2,16 +2,16 @@
 //! are checked and routed once.
 
 use super::NatsClient;
+use crate::base::ids::PublisherId;
+use crate::base::reserved;
+use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
 use crate::clients::sender::Stage;
 use crate::delivery::run::{Form, Run};
-use crate::identity::PublisherId;
-use crate::message::{Headed, Payload, Publication};
+use crate::event::turn::Turn;
+use crate::message::{Payload, Publication, SanitizedMessage};
 use crate::metrics::Counter;
-use crate::reserved;
 use crate::router::subjects::SubjectId;
-use crate::steps::steps_of_text;
-use crate::turn::Turn;
 use bytes::Bytes;
 use ringbolt_protocol::command::{Publish, SubjectRef};
 use ringbolt_protocol::headers;
@@ -226,7 +226,7 @@ fn publish_with_headers(
     bus: &mut Bus,
     turn: &mut Turn<'_>,
 ) -> bool {
-    let headed = Headed::new(payload, publication.header_bytes);
+    let headed = SanitizedMessage::new(payload, publication.header_bytes);
     let marks = headed.marks(bus.identity.unix_epoch_nanos);
     let (flags, correlation_id) = (marks.flags, marks.correlation_id);
     let publication = Publication { flags, correlation_id, ..headed.of(publication, &marks) };

@@ -3,13 +3,13 @@
 
 use super::NatsClient;
 use super::publish::PUBLISH_BYTES;
+use crate::base::close_reason::CloseReason;
+use crate::budget::steps::{CONNECT_STEPS, steps_of, steps_of_text};
 use crate::bus::Bus;
+use crate::clients::rate_limit::{Load, Metered};
 use crate::clients::sender::{Screened, Stage};
-use crate::closing::CloseReason;
-use crate::incidents::Severity;
-use crate::rates::meter::{Load, Metered};
-use crate::steps::{CONNECT_STEPS, steps_of, steps_of_text};
-use crate::turn::Turn;
+use crate::event::turn::Turn;
+use crate::monitoring::incidents::Severity;
 use bytes::Bytes;
 use ringbolt_protocol::command::{Publish, SubjectRef};
 use ringbolt_protocol::nats::{Command, ParseError, ParseLimits, Parsed, encode, fast_publish, parse};

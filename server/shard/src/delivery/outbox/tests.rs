@@ -1,8 +1,8 @@
 //! What an outbox takes, gives and drops.
 
 use super::*;
-use crate::delivery::common::Doubled;
-use crate::delivery::head::count_deliveries;
+use crate::delivery::frame_scan::count_deliveries;
+use crate::delivery::shared_frames::Overcount;
 use ringbolt_protocol::command::{Deliver, Flags, SubjectRef};
 use ringbolt_protocol::native::control::{Control, Pong};
 use ringbolt_protocol::native::{control::encode_control, encode};
@@ -98,10 +98,10 @@ fn dropping_the_oldest_keeps_control_frames_and_whole_frames() {
 #[test]
 fn frames_that_others_get_too_are_dropped_and_counted_like_its_own() {
     let (mut outbox, mut pool) = (Outbox::new(Dialect::Nats), BufferPool::new(8, SEGMENT));
-    let doubled = Doubled::default();
+    let doubled = Overcount::default();
     let common = Bytes::from_static(b"MSG a 1 1\r\nx\r\nMSG a 1 1\r\ny\r\n");
     for _ in 0..2 {
-        outbox.push(Segment::Common(Common::new(&common, &doubled)), &mut pool);
+        outbox.push(Segment::Common(SharedFrames::new(&common, &doubled)), &mut pool);
         assert!(outbox.wrote(common.len()) || outbox.queued_bytes() > common.len());
     }
     assert_eq!(outbox.drop_oldest(Lane::Normal, true, &mut pool).0, 2);

@@ -1,7 +1,7 @@
 //! Tests of one link.
 
-use super::super::batch::{Read, Way};
 use super::*;
+use crate::message::mesh_batch::{Read, Routing};
 use crate::message::{Message, Payload, Publication};
 use ringbolt_protocol::command::Flags;
 
@@ -29,7 +29,7 @@ fn interest_overtakes_every_message_and_no_other_interest() {
     let mut link = Link::default();
     let publication = Publication { flags: Flags(1), ..Publication::EMPTY };
     let message = Message { subject: "a", publication: &publication };
-    let way = Way { subject_hash: 0, plain: true, recipient: None, hops: 0 };
+    let way = Routing { subject_hash: 0, plain: true, recipient: None, hops: 0 };
     let _told = link.push_message(&Forward { message: &message, way }, 64);
     for sequence in 1..=9 {
         let account = publication.account;
@@ -57,7 +57,7 @@ fn lanes_overtake_each_other_and_a_fence_is_last() {
         let publication =
             Publication { flags: Flags(lane), correlation_id: number, payload, ..Publication::EMPTY };
         let message = Message { subject: "a", publication: &publication };
-        let way = Way { subject_hash: 0, plain: true, recipient: None, hops: 0 };
+        let way = Routing { subject_hash: 0, plain: true, recipient: None, hops: 0 };
         link.push_message(&Forward { message: &message, way }, 1)
     };
     // Lane 4 of the wire is background, 0 normal, 1 critical.
@@ -89,7 +89,7 @@ fn who_has_one_small_message_in_a_link_is_not_held_back_for_what_others_added() 
         let payload = vec![0; bytes];
         let publication = Publication { publisher, payload: Payload::Copied(&payload), ..Publication::EMPTY };
         let message = Message { subject: "a", publication: &publication };
-        let way = Way { subject_hash: 0, plain: true, recipient: None, hops: 0 };
+        let way = Routing { subject_hash: 0, plain: true, recipient: None, hops: 0 };
         let forward = Forward { message: &message, way };
         let is_held_back = link.has_added_enough(&forward, (4096, 1024), Nanos(0));
         let _told = link.push_message(&forward, 4096);

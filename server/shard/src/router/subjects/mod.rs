@@ -10,11 +10,11 @@ mod quota;
 
 pub use quota::Quota;
 
-use super::{Route, Router, Target, kind_of};
+use super::{MatchSet, Router, Target, kind_of};
 use crate::HashSeed;
-use crate::parts::{Tables, shrink};
-use crate::steps::{BYTES_A_STEP, FORGET_STEPS};
-use crate::tally;
+use crate::budget::step_check;
+use crate::budget::steps::{BYTES_A_STEP, FORGET_STEPS};
+use crate::collections::segmented_map::{SegmentedTable, shrink};
 use compact_str::CompactString;
 use foldhash::fast::FixedState;
 use ringbolt_protocol::subject::Subject;
@@ -54,7 +54,7 @@ struct Entry {
     hash: u64,
     /// See [`Subjects::stamp`].
     stamp: u64,
-    route: Route,
+    route: MatchSet,
     /// The router's generation of its kind when `route` was computed.
     generation: u64,
     kind: u8,
@@ -71,7 +71,7 @@ impl Entry {
             text: CompactString::default(),
             hash: 0,
             stamp: 0,
-            route: Route::default(),
+            route: MatchSet::default(),
             generation: NEVER,
             kind: 0,
             heavy: false,
@@ -122,7 +122,7 @@ pub struct Round {
 #[derive(Debug)]
 pub struct Subjects {
     /// Numbers alone, by hash: the smaller it is, the fewer look-ups wait for memory.
-    index: Tables<u32>,
+    index: SegmentedTable<u32>,
     entries: Entries,
     /// Numbers of those that were forgotten.
     free: Vec<u32>,
@@ -156,7 +156,7 @@ impl Subjects {
 
     pub fn new(seed: HashSeed, quota: Rc<Quota>) -> Subjects {
         Subjects {
-            index: Tables::default(),
+            index: SegmentedTable::default(),
             entries: Entries(vec![Some(Entry::empty(1))]),
             free: Vec::new(),
             hand: 0,
@@ -295,7 +295,7 @@ impl Subjects {
 
     /// The route of a subject, computed again if interest changed since.
     #[inline]
-    pub fn route(&mut self, id: SubjectId, router: &Router) -> (&str, u64, &Route) {
+    pub fn route(&mut self, id: SubjectId, router: &Router) -> (&str, u64, &MatchSet) {
         let entry = &self.entries[id.0];
         let entry = if entry.generation == router.generation(entry.kind) {
             self.hits += 1;
@@ -514,7 +514,7 @@ impl Subjects {
 
     /// Looks at the oldest route that takes memory. Returns the steps that took.
     fn forget_unused_route(&mut self) -> usize {
-        tally::did(1);
+        step_check::did(1);
         let Some(oldest) = self.heavy.pop_front() else { return 1 };
         let entry = &self.entries[oldest.0];
         if !entry.is_unused() {
@@ -528,7 +528,7 @@ impl Subjects {
 
     /// Likewise, at the subject of a number.
     fn forget_unused_subject(&mut self, number: u32) -> usize {
-        tally::did(1);
+        step_check::did(1);
         let Some(entry) = &mut self.entries.0[number as usize] else { return 1 };
         if !entry.is_unused() || entry.heavy {
             entry.recent = false;

@@ -7,8 +7,8 @@ use super::connections::open;
 use super::layout::shown;
 use super::{jsz, time};
 use crate::io::shard_loop::Inquiry;
-use ringbolt_shard::reports::Traffic;
-use ringbolt_shard::reports::closed::Past;
+use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
+use ringbolt_shard::monitoring::connections::Traffic;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -83,7 +83,7 @@ impl Sum {
 struct Totals {
     connections: u64,
     subscriptions: u64,
-    past: Past,
+    past: ClosedTotals,
 }
 
 pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer, Answer> {

@@ -4,7 +4,7 @@ use super::super::ask::{ask, silent};
 use super::super::state::{AdminState, Answer};
 use super::time;
 use crate::io::shard_loop::Inquiry;
-use ringbolt_shard::reports::{ConnectionReport, PatternReport};
+use ringbolt_shard::monitoring::connections::{ConnectionReport, PatternReport};
 use ringbolt_shard::{ConnectionId, PublisherId, ShardId};
 use std::collections::BTreeMap;
 use std::sync::Arc;

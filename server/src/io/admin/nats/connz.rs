@@ -5,9 +5,9 @@ use super::super::state::{AdminState, Answer, TEXT};
 use super::connections::{Patterns, closed, open, patterns_of};
 use super::layout::shown;
 use super::time;
-use ringbolt_shard::access::GLOBAL_ACCOUNT;
-use ringbolt_shard::reports::{ConnectionReport, PatternReport};
-use ringbolt_shard::secured::PeerCertificate;
+use ringbolt_shard::auth::GLOBAL_ACCOUNT;
+use ringbolt_shard::auth::tls::PeerCertificate;
+use ringbolt_shard::monitoring::connections::{ConnectionReport, PatternReport};
 use serde::Serialize;
 use std::cmp::{Ordering, Reverse};
 

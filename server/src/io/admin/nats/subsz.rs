@@ -8,7 +8,7 @@ use super::layout::shown;
 use super::time;
 use ringbolt_protocol::subject::{Pattern, Subject};
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::reports::PatternReport;
+use ringbolt_shard::monitoring::connections::PatternReport;
 use serde::Serialize;
 
 #[derive(Serialize)]

@@ -5,7 +5,7 @@ use ringbolt_server::config::WaitMode;
 use ringbolt_server::sim::edge::{NATS, Server, Shape, Whim};
 use ringbolt_server::sim::nats_client::{Heard, NatsClient};
 use ringbolt_server::sim::small_limits;
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_streams::sim::{Dice, Disk};

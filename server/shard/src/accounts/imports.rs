@@ -1,0 +1,264 @@
+//! Messages that are also those of another account.
+//!
+//! A service's answers come back without anything being kept: the reply subject on the other side holds
+//! the account and the subject to answer to, sealed: nobody else can read or make one.
+
+use crate::auth::{AccountLink, LinkKind};
+use crate::base::ids::AccountId;
+use crate::base::reserved::{self, SERVICE_REPLIES};
+use aes_siv::KeyInit;
+use aes_siv::siv::Aes128Siv;
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// Services that follow one another.
+const DEPTH_MAX: usize = 4;
+
+/// A message in an account, so many links away from where it was published.
+#[derive(Clone, Debug)]
+pub struct Hop {
+    pub account: AccountId,
+    pub subject: String,
+    pub reply: Option<Vec<u8>>,
+    pub depth: usize,
+    /// It came by a service, which is told who asks.
+    pub is_request: bool,
+    /// Where it was published; of an answer, the account that chose its subject.
+    pub asker: AccountId,
+}
+
+impl Hop {
+    /// Where a message was published.
+    pub fn first(account: AccountId, subject: &str, reply: Option<&[u8]>) -> Hop {
+        Hop {
+            account,
+            subject: subject.to_owned(),
+            reply: reply.map(<[u8]>::to_vec),
+            depth: 0,
+            is_request: false,
+            asker: account,
+        }
+    }
+}
+
+/// Links by the account they begin in.
+#[derive(Default)]
+pub struct Imports {
+    by_account: Vec<Vec<AccountLink>>,
+    /// Accounts that answer requests of others.
+    serving: Vec<bool>,
+    /// By account: where the links begin that it has asked for.
+    sources: BTreeMap<u16, BTreeSet<u16>>,
+    key: [u64; 4],
+}
+
+impl Imports {
+    pub fn new(links: &[AccountLink], key: [u64; 4]) -> Imports {
+        let mut all = Imports { key, ..Imports::default() };
+        links.iter().for_each(|link| all.add(link));
+        all
+    }
+
+    fn add(&mut self, link: &AccountLink) {
+        let accounts = self.by_account.len().max(usize::from(link.from.max(link.to)) + 1);
+        self.by_account.resize_with(accounts, Vec::new);
+        self.serving.resize(accounts, false);
+        self.by_account[usize::from(link.from)].push(link.clone());
+        self.serving[usize::from(link.to)] |= link.kind == LinkKind::Service;
+        self.sources.entry(link.importer()).or_default().insert(link.from);
+    }
+
+    /// These are all that an account has asked for. Returns how many were looked at.
+    pub fn replace(&mut self, importer: u16, links: &[AccountLink]) -> usize {
+        debug_assert!(links.iter().all(|link| link.importer() == importer), "they are its own");
+        let mut looked_at = links.len();
+        for source in self.sources.remove(&importer).unwrap_or_default() {
+            let there = &mut self.by_account[usize::from(source)];
+            looked_at += there.len();
+            there.retain(|link| link.importer() != importer);
+        }
+        links.iter().for_each(|link| self.add(link));
+        looked_at
+    }
+
+    /// Those that a message is held against next.
+    pub fn after(&self, hop: &Hop) -> &[AccountLink] {
+        if hop.depth < DEPTH_MAX { self.of(hop.account) } else { &[] }
+    }
+
+    pub fn key(&self) -> [u64; 4] {
+        self.key
+    }
+
+    /// Whether a message of an account may concern others.
+    #[inline]
+    pub fn concern(&self, account: AccountId) -> bool {
+        let place = usize::from(account.0);
+        self.by_account.get(place).is_some_and(|links| !links.is_empty())
+            || self.serving.get(place).is_some_and(|&serving| serving)
+    }
+
+    fn of(&self, account: AccountId) -> &[AccountLink] {
+        self.by_account.get(usize::from(account.0)).map_or(&[], Vec::as_slice)
+    }
+
+    /// Where a message goes from an account, in the order of its links.
+    ///
+    /// As with nats-server: what a service is asked goes on to services after it, but to no stream, and
+    /// what a stream carries is for the subscriptions of its account and goes no further. A service is not
+    /// asked where its answer would have a subject of more than `reply_bytes_max`, which it might not say.
+    pub fn next(&self, from: &Hop, reply_bytes_max: usize) -> Vec<Hop> {
+        let mut hops = Vec::new();
+        if from.depth >= DEPTH_MAX || !self.concern(from.account) {
+            return hops;
+        }
+        // Between accounts no subject becomes one of the server's own that was none.
+        let speaks_as_server = |subject: &str| {
+            reserved::is_servers(subject.as_bytes()) && !reserved::is_servers(from.subject.as_bytes())
+        };
+        if let Some((account, subject)) = self.answered(&from.subject, from.account)
+            && !speaks_as_server(&subject)
+        {
+            let reply = from.reply.clone();
+            hops.push(Hop {
+                account,
+                subject,
+                reply,
+                depth: from.depth + 1,
+                is_request: false,
+                asker: account,
+            });
+        }
+        for link in self.of(from.account) {
+            let Some(subject) = link.map(&from.subject).filter(|subject| !speaks_as_server(subject)) else {
+                continue;
+            };
+            let account = AccountId(link.to);
+            // An account may be its own service; once is enough. Nor does a request come back to who asked.
+            let is_circle = account == from.account || from.is_request && account == from.asker;
+            if from.depth > 0 && (link.kind == LinkKind::Stream || is_circle) {
+                continue;
+            }
+            let reply = match (link.kind, &from.reply) {
+                (LinkKind::Service, Some(reply)) => {
+                    let sealed = self.reply_of(from.account, reply, account);
+                    let Some(sealed) = sealed.filter(|text| text.len() <= reply_bytes_max) else { continue };
+                    Some(sealed.into_bytes())
+                }
+                _ => from.reply.clone(),
+            };
+            let depth = if link.kind == LinkKind::Stream { DEPTH_MAX } else { from.depth + 1 };
+            let is_request = link.kind == LinkKind::Service;
+            hops.push(Hop { account, subject, reply, depth, is_request, asker: from.asker });
+        }
+        let leads_on = |hop: &Hop| from.depth < hop.depth && hop.depth <= DEPTH_MAX;
+        debug_assert!(hops.iter().all(leads_on), "every link comes nearer to the last");
+        hops
+    }
+
+    /// Where an answer of a service's account goes: `_R_.`, and the account and the subject, sealed.
+    fn reply_of(&self, account: AccountId, reply: &[u8], service: AccountId) -> Option<String> {
+        let open = [&account.0.to_le_bytes()[..], std::str::from_utf8(reply).ok()?.as_bytes()].concat();
+        let sealed = self.cipher().encrypt([service.0.to_le_bytes()], &open).ok()?;
+        let sealed = format!("{SERVICE_REPLIES}{}", BASE64_URL_SAFE_NO_PAD.encode(sealed));
+        Some(sealed)
+    }
+
+    /// The account and subject that an answer is for which was published in a service's account: that was
+    /// asked, and still is.
+    pub fn answered(&self, subject: &str, service: AccountId) -> Option<(AccountId, String)> {
+        let sealed = BASE64_URL_SAFE_NO_PAD.decode(subject.strip_prefix(SERVICE_REPLIES)?).ok()?;
+        let open = self.cipher().decrypt([service.0.to_le_bytes()], &sealed).ok()?;
+        let (account, reply) = open.split_first_chunk()?;
+        let account = AccountId(u16::from_le_bytes(*account));
+        let asks = |link: &AccountLink| link.kind == LinkKind::Service && link.to == service.0;
+        if !self.of(account).iter().any(asks) {
+            return None;
+        }
+        Some((account, String::from_utf8(reply.to_vec()).ok()?))
+    }
+
+    fn cipher(&self) -> Aes128Siv {
+        let mut key = [0; 32];
+        key.chunks_exact_mut(8)
+            .zip(self.key)
+            .for_each(|(part, word)| part.copy_from_slice(&word.to_le_bytes()));
+        Aes128Siv::new(&key.into())
+    }
+}
+
+impl fmt::Debug for Imports {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Links").field("by_account", &self.by_account).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::auth::Mapping;
+
+    const ASKS: AccountId = AccountId(1);
+    const SERVES: AccountId = AccountId(2);
+    const OTHER: AccountId = AccountId(3);
+
+    /// Both others ask the service.
+    fn links(key: [u64; 4]) -> Imports {
+        let link = |from: AccountId| AccountLink {
+            kind: LinkKind::Service,
+            from: from.0,
+            pattern: "ask".to_owned(),
+            to: SERVES.0,
+            mapping: Mapping::Same,
+        };
+        Imports::new(&[link(ASKS), link(OTHER)], key)
+    }
+
+    #[test]
+    fn an_answer_finds_its_way_back_and_a_forged_one_finds_none() {
+        let links = links([1, 2, 3, 4]);
+        let reply = links.reply_of(ASKS, b"in.box.7", SERVES).expect("text");
+        assert_eq!(links.answered(&reply, SERVES), Some((ASKS, "in.box.7".to_owned())));
+        assert_eq!(links.reply_of(ASKS, b"in.box.7", SERVES), Some(reply.clone()), "the same for the same");
+        let last = if reply.ends_with('A') { "B" } else { "A" };
+        for forged in [
+            &format!("{}{last}", &reply[..reply.len() - 1]),
+            &reply[..reply.len() - 4],
+            &format!("{reply}AAAA"),
+            &format!("{reply}.a"),
+            "_R_.",
+            "in.box.7",
+        ] {
+            assert_eq!(links.answered(forged, SERVES), None, "{forged}");
+        }
+        assert_eq!(self::links([1, 2, 3, 5]).answered(&reply, SERVES), None, "another process");
+    }
+
+    #[test]
+    fn nobody_answers_but_the_service_that_is_still_asked() {
+        let links = links([1, 2, 3, 4]);
+        let reply = links.reply_of(ASKS, b"in.box.7", SERVES).expect("text");
+        assert_eq!([OTHER, ASKS].map(|account| links.answered(&reply, account)), [None, None]);
+        assert_eq!(Imports::new(&[], [1, 2, 3, 4]).answered(&reply, SERVES), None, "it is asked no more");
+    }
+
+    #[test]
+    fn no_service_is_asked_what_it_could_not_answer() {
+        let links = links([1, 2, 3, 4]);
+        let hop = |bytes: usize| {
+            let reply = Some(vec![b'r'; bytes]);
+            links.next(&Hop { reply, ..Hop::first(ASKS, "ask", None) }, 2048)
+        };
+        assert_eq!((hop(1500).len(), hop(1600).len()), (1, 0));
+        assert!(hop(1500)[0].reply.as_ref().is_some_and(|reply| reply.len() <= 2048));
+    }
+
+    #[test]
+    fn a_service_learns_nothing_of_who_asks() {
+        let reply = links([1, 2, 3, 4]).reply_of(ASKS, b"_INBOX.secret.1", SERVES).expect("text");
+        assert_eq!(reply.matches('.').count(), 1, "{reply}");
+        assert!(!reply.contains("secret"), "{reply}");
+    }
+}

@@ -1,0 +1,503 @@
+//! Messages that must be acknowledged: queue groups whose members settle what they are given.
+//!
+//! A message of such a group is kept by the shard that has the member until it is acknowledged or dead.
+//! All of it is in memory and bounded: a group by `pending`, a member by `inflight`, the shard by
+//! `work_bytes_max` (see `shed`).
+
+pub mod ack_format;
+pub mod acks;
+mod breaker;
+mod check;
+pub mod dead_letters;
+mod deduplication;
+pub mod delivery_headers;
+mod eviction;
+pub mod group;
+pub mod hand_over;
+mod member_memory;
+pub mod members;
+mod offers;
+mod outbox_waits;
+pub mod redelivery;
+mod relocation;
+mod stranded;
+mod usage;
+
+use crate::base::ids::{AccountId, ConnectionId, HashSeed, Nanos};
+use crate::base::lanes::Lane;
+use crate::budget::steps::{GROUP_STEPS, KEEP_STEPS, RING_STEPS};
+use crate::collections::segmented_map::SegmentedMap;
+use crate::collections::slot_map::{Key, SlotMap};
+use crate::collections::timers::Timers;
+use crate::event::follow_up::{BreakerChange, FollowUp};
+use crate::event::turn::Turn;
+use crate::message::dead_letter_reason::DeadLetterReason;
+use crate::message::retained::{State, Task, TaskId};
+use crate::queue_groups::options::AckOptions;
+use dead_letters::{DeadLetters, Unpublished};
+use deduplication::DedupWindow;
+use delivery_headers::Rewritten;
+use group::{Assignment, Group, Tasks};
+use members::{Refused, RetainedMemory};
+use offers::Offers;
+use outbox_waits::OutboxWaits;
+use relocation::Relocations;
+use std::collections::{BTreeMap, BTreeSet};
+use stranded::Stranded;
+use usage::Usage;
+
+/// Why a delivery was not acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Failure {
+    Nak(Option<u64>),
+    TimedOut,
+    MemberGone,
+}
+
+/// All groups of a shard and their messages.
+#[derive(Debug)]
+pub struct AckGroups {
+    pub groups: SlotMap<Group>,
+    pub names: SegmentedMap<(AccountId, Box<str>), Key>,
+    pub tasks: Tasks,
+    timers: Timers,
+    next: TaskId,
+    bytes: usize,
+    shares: Usage,
+    /// What groups take beside their messages.
+    groups_bytes: usize,
+    /// See [`Book::interest_bytes`] and [`Book::kept_for`].
+    interest_bytes: usize,
+    kept_for: BTreeMap<ConnectionId, RetainedMemory>,
+    /// Messages that members have.
+    in_flight: usize,
+    /// Messages that rest, by group.
+    resting: BTreeSet<(Key, TaskId)>,
+    /// Waiting messages that have a deadline, by it.
+    deadlines: BTreeSet<(Nanos, TaskId)>,
+    /// Members whose breakers are open, and their groups, by when these let something through.
+    breakers: BTreeSet<(Nanos, Key, Key)>,
+    /// Groups and their members that have left and have still something to settle.
+    leaving: BTreeMap<ConnectionId, BTreeSet<(Key, Key)>>,
+    /// Groups that may have something to deliver.
+    pub ready: Vec<Key>,
+    /// More was due than could be done at once, or members of other shards are changing.
+    is_behind: bool,
+    /// Other shards took something, or a search ran out of steps: it goes on in the next turn.
+    pub hands_over: bool,
+    /// Likewise, in a later turn, and connections whose room is offered then.
+    pub ready_later: Vec<Key>,
+    pub rooms_later: Vec<ConnectionId>,
+    /// The last group that was served before others were left for later: those behind it come first then.
+    pub served_last: Key,
+    /// There is something in `ready`, `rooms` or `stranded` to be looked at when the event is handled.
+    pub unsettled: bool,
+    /// Messages wait for that though members may be free.
+    pub has_put_off: bool,
+    pub rooms: OutboxWaits,
+    pub stranded: Stranded,
+    offers: Offers,
+    pub relocations: Relocations,
+    /// Connections that may have other messages than before, and subscriptions for which that is seen to.
+    pub changed: BTreeSet<ConnectionId>,
+    pub changing: Vec<Key>,
+    pub seen: DedupWindow,
+    /// Until time passes.
+    pub rewritten: Option<Rewritten>,
+    /// Messages that died.
+    pub letters: DeadLetters,
+    pub unpublished: Unpublished,
+    /// Members can say that they have done something.
+    pub hears: bool,
+    hash_seed: HashSeed,
+}
+
+impl AckGroups {
+    pub fn new(hash_seed: HashSeed) -> AckGroups {
+        let state = hash_seed.table();
+        AckGroups {
+            groups: SlotMap::default(),
+            names: SegmentedMap::new(state.clone()),
+            tasks: SegmentedMap::new(state),
+            timers: Timers::default(),
+            letters: DeadLetters::default(),
+            unpublished: Unpublished::default(),
+            hears: true,
+            next: 1,
+            bytes: 0,
+            shares: Usage::default(),
+            groups_bytes: 0,
+            interest_bytes: 0,
+            kept_for: BTreeMap::new(),
+            in_flight: 0,
+            resting: BTreeSet::new(),
+            deadlines: BTreeSet::new(),
+            breakers: BTreeSet::new(),
+            leaving: BTreeMap::new(),
+            ready: Vec::new(),
+            hands_over: false,
+            ready_later: Vec::new(),
+            rooms_later: Vec::new(),
+            served_last: Key::NOTHING,
+            is_behind: false,
+            unsettled: false,
+            has_put_off: false,
+            rooms: OutboxWaits::default(),
+            stranded: Stranded::default(),
+            offers: Offers::default(),
+            relocations: Relocations::default(),
+            changed: BTreeSet::new(),
+            changing: Vec::new(),
+            seen: DedupWindow::new(hash_seed),
+            rewritten: None,
+            hash_seed,
+        }
+    }
+
+    pub fn name_of(&self, group: Key) -> Option<&str> {
+        self.groups.get(group).map(|group| &*group.name)
+    }
+
+    /// Dead letters that are kept, and their bytes.
+    pub fn letters_kept(&self) -> (u64, u64) {
+        (self.letters.count() as u64, self.letters.bytes() as u64)
+    }
+
+    /// A subscription becomes a member; the options of the first are the group's.
+    pub fn join(
+        &mut self,
+        account: AccountId,
+        name: &str,
+        options: AckOptions,
+        pattern: &str,
+        (subscription, connection, native): (Key, ConnectionId, bool),
+    ) -> Key {
+        let name = (account, Box::from(name));
+        let known = self.names.get(&name).copied();
+        let key = known.unwrap_or_else(|| {
+            let group = Group::new(account, &name.1, options.clone(), pattern, self.hash_seed);
+            self.groups_bytes += group.own_bytes();
+            let key = self.groups.insert(group);
+            self.names.insert(name, key);
+            key
+        });
+        debug_assert_eq!(self.groups.len(), self.names.len(), "a name is that of a group");
+        let group = &mut self.groups[key];
+        if group.members.is_empty() {
+            group.options = options;
+        }
+        self.change_members(key, connection, |group| group.join(subscription, connection, pattern, native));
+        self.wake(key);
+        key
+    }
+
+    /// Steps that it took a member to join its group, or takes it to leave, beside those of the subscription.
+    pub fn membership_steps(&self, key: Key) -> usize {
+        let group = &self.groups[key];
+        let of_group =
+            group.members.shrink_steps() + if group.members.count() == 1 { GROUP_STEPS } else { 0 };
+        match group.options.balance {
+            crate::queue_groups::balance::Balance::Key(_) => of_group + RING_STEPS,
+            _ => of_group,
+        }
+    }
+
+    /// A subscription ends. What its member holds it may still settle.
+    pub fn leave(&mut self, key: Key, subscription: Key) {
+        let Some(member) = self.groups[key].members.of(subscription) else { return };
+        let Some(left) = self.groups[key].members.get_mut(member) else { return };
+        let connection = left.connection;
+        if let breaker::State::Open(until) = left.breaker.state() {
+            let known = self.breakers.remove(&(until, key, member));
+            debug_assert!(known, "a breaker that is open is known");
+        }
+        if !left.held.is_empty() {
+            self.leaving.entry(connection).or_default().insert((key, member));
+        }
+        // What it could not be given, another subscription of its connection may be.
+        self.ask_again(key, connection);
+        self.change_members(key, connection, |group| group.leave(member));
+        self.look_for_stranded(key);
+        self.wake(key);
+        self.forget_if_over(key);
+    }
+
+    /// A connection ends, and its subscriptions have: others get what it still holds, at most so many
+    /// messages. Returns how many.
+    pub fn connection_gone(&mut self, connection: ConnectionId, most: usize, turn: &mut Turn<'_>) -> usize {
+        let left = self.leaving.get(&connection).into_iter().flatten();
+        let held = left.flat_map(|&(key, member)| self.groups[key].members.held_by(member));
+        let held: Vec<TaskId> = held.take(most).collect();
+        turn.charge(held.len() * KEEP_STEPS);
+        held.iter().for_each(|&id| self.fail(id, Failure::MemberGone, turn));
+        debug_assert!(
+            held.len() == most || !self.leaving.contains_key(&connection),
+            "with what it held it has left for good"
+        );
+        held.len()
+    }
+
+    /// Whether a connection has something to settle of subscriptions that ended.
+    pub fn has_left_with_something(&self, connection: ConnectionId) -> bool {
+        self.leaving.contains_key(&connection)
+    }
+
+    /// Takes a message in. A full group or shard sheds what is less important, or the message itself. Returns
+    /// its number if it is kept, and how many were shed.
+    pub fn add(&mut self, task: Task, bytes_max: usize) -> (Option<TaskId>, u64) {
+        debug_assert_eq!(task.state, State::Waiting, "a new message waits");
+        let (key, lane, bytes) = (task.group, task.lane(), task.weight());
+        if bytes > bytes_max || !self.unpublished.leave_room(bytes_max) {
+            return (None, 1);
+        }
+        let mut shed = 0;
+        while !self.has_room_for(&task, bytes_max) {
+            let full = self.groups[key].is_full();
+            // What the shard has no room for, the group gives that takes most of it.
+            let most = if full { None } else { self.least_of_who_takes_most(key) };
+            let own = || self.groups[key].least_below(lane);
+            let Some(id) = most.or_else(own) else { return (None, shed + 1) };
+            let gone = self.finish(id);
+            debug_assert!(gone.is_some(), "what is shed was kept");
+            shed += 1;
+        }
+        let id = self.next;
+        self.next += 1;
+        self.bytes += bytes;
+        debug_assert!(self.bytes <= bytes_max, "the shard has room for all it keeps");
+        let group = &mut self.groups[key];
+        group.tasks += 1;
+        group.put(id, &task);
+        let all = group.bytes + bytes;
+        self.shares.resize(key, group, all);
+        self.deadlines.extend(task.deadline.map(|deadline| (deadline, id)));
+        self.wake(key);
+        let other = self.tasks.insert(id, Box::new(task));
+        debug_assert!(other.is_none(), "a number is never used again");
+        (Some(id), shed)
+    }
+
+    /// A member was given a message.
+    pub fn given(&mut self, given: Assignment, now: Nanos) {
+        let Some(task) = self.tasks.get_mut(&given.id) else { return };
+        debug_assert_eq!(task.state, State::Waiting, "a message is given to one member at a time");
+        debug_assert!(task.accepted <= now, "time does not go back");
+        let wait = self.groups[task.group].options.wait_nanos;
+        let timer = self.timers.start(Nanos(now.0 + wait), given.id);
+        let Assignment { member, connection, .. } = given;
+        task.state = State::InFlight { member, connection, timer: Some(timer) };
+        if let Some(deadline) = task.deadline {
+            self.deadlines.remove(&(deadline, given.id));
+        }
+        self.in_flight += 1;
+        task.attempts = task.attempts.saturating_add(1);
+        task.delivered = now;
+        if !task.tried.contains(&given.connection) {
+            task.tried.push(given.connection);
+        }
+    }
+
+    /// A member could not be given a message after all.
+    pub fn not_given(&mut self, given: Assignment) {
+        let Some(task) = self.tasks.get(&given.id) else { return };
+        debug_assert_eq!(task.state, State::Waiting, "it was given to nobody yet");
+        let group = &mut self.groups[task.group];
+        let holds = group.members.holds(given.member, given.connection, given.id);
+        debug_assert!(holds, "it was to have it");
+        group.put(given.id, task);
+        group.members.let_go(given.member, given.id);
+    }
+
+    /// The connection of a member takes no message that is as large and no more important, until something
+    /// has left its outbox; or, if `later`, until time passed.
+    pub fn refused(&mut self, given: Assignment, (lane, bytes): (Lane, usize), later: bool) {
+        let Some(task) = self.tasks.get(&given.id) else { return };
+        let group = &mut self.groups[task.group];
+        let before = group.members.refused_by(given.connection);
+        let wait = match before {
+            Some(refused) => refused.wait,
+            None => self.rooms.wait(given.connection, task.group),
+        };
+        if later {
+            self.rooms.ask_later(given.connection);
+        }
+        group.members.had_no_room(given.member, Refused { wait, lane, bytes });
+        self.not_given(given);
+    }
+
+    /// A connection may have room for what a group has. Returns whether it had none before.
+    pub fn ask_again(&mut self, key: Key, connection: ConnectionId) -> bool {
+        let Some(group) = self.groups.get_mut(key) else { return false };
+        let Some(refused) = group.members.ask_again(connection) else { return false };
+        self.rooms.end(connection, refused.wait);
+        true
+    }
+
+    /// Something of a connection's outbox has left.
+    #[inline]
+    pub fn room_of(&mut self, connection: ConnectionId) {
+        if !self.rooms.is_empty() {
+            self.offer(connection);
+        }
+    }
+
+    #[cold]
+    fn offer(&mut self, connection: ConnectionId) {
+        self.rooms.left(connection);
+        self.unsettled |= !self.rooms.is_settled();
+    }
+
+    /// Starts the backoff of a message that was taken back.
+    pub fn rest(&mut self, id: TaskId, until: Nanos) {
+        let Some(task) = self.tasks.get_mut(&id) else { return };
+        let key = task.group;
+        task.state = State::Resting(self.timers.start(until, id));
+        self.resting.insert((key, id));
+        self.wake(key);
+    }
+
+    /// A message waits for a member again.
+    fn wait(&mut self, id: TaskId) {
+        let Some(task) = self.tasks.get_mut(&id) else { return };
+        task.state = State::Waiting;
+        let key = task.group;
+        self.groups[key].put(id, task);
+        self.deadlines.extend(task.deadline.map(|deadline| (deadline, id)));
+        self.relocations.due.extend(task.relocation.map(|_| id));
+        // Who wanted it may have left meanwhile.
+        self.stranded.look_at(id);
+        self.wake(key);
+    }
+
+    pub fn die(&mut self, id: TaskId, death: DeadLetterReason, turn: &mut Turn<'_>) {
+        if let Some(task) = self.finish(id) {
+            self.unpublished.expect(&task);
+            turn.outcomes.push(FollowUp::Dead(death, task));
+        }
+    }
+
+    /// Lets go of a message, wherever it is.
+    pub fn finish(&mut self, id: TaskId) -> Option<Box<Task>> {
+        self.take_back(id);
+        let task = self.tasks.remove(&id)?;
+        assert!(task.weight() <= self.bytes, "it was counted when it was kept");
+        self.bytes -= task.weight();
+        let group = &mut self.groups[task.group];
+        assert!(group.tasks > 0 && task.weight() <= group.bytes, "its group counted it too");
+        group.tasks -= 1;
+        let left = group.bytes - task.weight();
+        self.shares.resize(task.group, group, left);
+        self.wake(task.group);
+        self.forget_if_over(task.group);
+        Some(task)
+    }
+
+    /// From its queue, its rest or its member; what state it is in then is the caller's to say.
+    pub fn take_back(&mut self, id: TaskId) {
+        let Some(task) = self.tasks.get(&id) else { return };
+        let key = task.group;
+        let group = &mut self.groups[key];
+        match task.state {
+            State::Waiting => {
+                group.remove(id, task);
+                if let Some(deadline) = task.deadline {
+                    self.deadlines.remove(&(deadline, id));
+                }
+            }
+            // The answer will find that it is another's no more.
+            State::Offered(_) => {}
+            State::Resting(timer) => {
+                debug_assert!(self.timers.is_of(timer, id), "a timer belongs to its message");
+                self.timers.stop(timer);
+                self.resting.remove(&(key, id));
+            }
+            State::InFlight { member, connection, timer } => {
+                let holds = group.members.holds(member, connection, id);
+                debug_assert!(holds, "a message is held by whom it says");
+                debug_assert!(
+                    timer.is_none_or(|timer| self.timers.is_of(timer, id)),
+                    "a timer belongs to its message"
+                );
+                timer.into_iter().for_each(|timer| self.timers.stop(timer));
+                debug_assert!(self.in_flight > 0, "it was counted when it was given");
+                self.in_flight -= 1;
+                if group.members.let_go(member, id) {
+                    self.forget_leaving(connection, (key, member));
+                }
+            }
+        }
+    }
+
+    /// Who had left has settled the last of what it held.
+    #[cold]
+    fn forget_leaving(&mut self, connection: ConnectionId, member: (Key, Key)) {
+        self.change_members(member.0, connection, |group| group.members.forget_settled(member.1, connection));
+        let Some(members) = self.leaving.get_mut(&connection) else { return };
+        members.remove(&member);
+        if members.is_empty() {
+            self.leaving.remove(&connection);
+        }
+    }
+
+    /// Whether a group may have something to deliver, or messages that nobody here wants.
+    #[inline]
+    pub fn is_unsettled(&self) -> bool {
+        self.unsettled
+    }
+
+    pub fn group_of(&self, key: Key) -> Option<(AccountId, &str)> {
+        self.groups.get(key).map(|group| (group.account, &*group.name))
+    }
+
+    /// Has it told that a member's breaker changed.
+    fn breaker_changed(&mut self, group: Key, key: Key, turn: &mut Turn<'_>) {
+        let Some(member) = self.groups[group].members.get_mut(key) else { return };
+        if let breaker::State::Open(until) = member.breaker.state() {
+            self.breakers.insert((until, group, key));
+        }
+        let (connection, pattern) = (member.connection, member.pattern.clone());
+        let change = BreakerChange { group, connection, pattern, state: member.breaker.state().name() };
+        turn.outcomes.push(FollowUp::Breaker(change));
+        self.wake(group);
+    }
+
+    /// There may be something to deliver in a group, once the event is handled.
+    fn wake(&mut self, group: Key) {
+        self.ready.push(group);
+        self.unsettled = true;
+    }
+
+    /// A group is forgotten with its last member and its last message.
+    fn forget_if_over(&mut self, key: Key) {
+        let Some(group) = self.groups.get(key) else { return };
+        if group.members.is_empty() && group.tasks == 0 {
+            let Some(group) = self.groups.remove(key) else { return };
+            self.groups_bytes -= group.own_bytes();
+            assert_eq!((group.bytes, group.waiting(), group.in_flight()), (0, 0, 0), "nothing is left in it");
+            let named = self.names.remove(&(group.account, group.name));
+            debug_assert_eq!(named, Some(key), "a group has its name");
+            self.offers.forget(key);
+            self.relocations.failing.remove(&key);
+        }
+    }
+
+    /// Messages kept, and those of them that a member has.
+    pub fn counts(&self) -> (u64, u64) {
+        (self.tasks.len() as u64, self.in_flight as u64)
+    }
+
+    /// Memory of messages that are kept, or died and are yet to be published as letters.
+    pub fn bytes(&self) -> usize {
+        self.bytes + self.unpublished.bytes()
+    }
+
+    /// Likewise, with what of their groups has the same bound.
+    pub fn bounded_bytes(&self) -> usize {
+        self.bytes() + self.shares.bounded_overhead_bytes()
+    }
+
+    /// Memory of dead letters, message ids and records of moved messages.
+    pub fn other_bytes(&self) -> usize {
+        self.letters.bytes() + self.seen.bytes() + self.relocations.bytes()
+    }
+}

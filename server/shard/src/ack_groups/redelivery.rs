@@ -1,0 +1,145 @@
+//! What time brings to groups that acknowledge: only what is due is looked at.
+
+use super::{AckGroups, Failure, breaker};
+use crate::base::ids::Nanos;
+use crate::budget::steps::KEEP_STEPS;
+use crate::event::turn::Turn;
+use crate::message::dead_letter_reason::DeadLetterReason;
+use crate::message::retained::{Cause, State, TaskId};
+use crate::queue_groups::options::backoff;
+
+/// Messages and members that are seen to at once.
+pub const DUE_AT_ONCE: usize = 128;
+
+/// A member that asks for a longer delay waits this long.
+const DELAY_NANOS_MAX: u64 = 24 * 3_600_000_000_000;
+
+impl AckGroups {
+    pub fn fail(&mut self, id: TaskId, failure: Failure, turn: &mut Turn<'_>) {
+        let Some(task) = self.tasks.get(&id) else { return };
+        debug_assert!(matches!(task.state, State::InFlight { .. }), "only who has a message fails it");
+        // Who asks for a delay works, and who is gone is not given any more.
+        if let (State::InFlight { member: key, .. }, Failure::Nak(None) | Failure::TimedOut) =
+            (task.state, failure)
+        {
+            let group = &mut self.groups[task.group];
+            if let Some(member) = group.members.get_mut(key) {
+                let weight = if failure == Failure::TimedOut { breaker::FAILURES_TO_OPEN } else { 1 };
+                member.failures = member.failures.saturating_add(weight);
+                self.relocations.failing.insert(task.group);
+                if group.options.breaker && member.breaker.failed(turn.now) {
+                    self.breaker_changed(task.group, key, turn);
+                }
+            }
+        }
+        let Some(task) = self.tasks.get_mut(&id) else { return };
+        task.set_relocation((failure != Failure::MemberGone).then_some(Cause::Retry));
+        task.overload = matches!(failure, Failure::Nak(Some(_)) | Failure::TimedOut);
+        let options = &self.groups[task.group].options;
+        if task.tried.len() + task.tried_elsewhere.len() >= usize::from(options.poison_members) {
+            return self.die(id, DeadLetterReason::Poison, turn);
+        }
+        if task.attempts >= options.deliveries_max {
+            return self.die(id, DeadLetterReason::Exhausted, turn);
+        }
+        let rest = match failure {
+            Failure::Nak(Some(delay)) => delay.min(DELAY_NANOS_MAX),
+            Failure::MemberGone => 0,
+            Failure::Nak(None) | Failure::TimedOut => {
+                backoff(options.backoff_nanos, task.attempts, turn.random)
+            }
+        };
+        self.take_back(id);
+        if rest == 0 {
+            self.wait(id);
+        } else {
+            self.rest(id, Nanos(turn.now.0.saturating_add(rest)));
+        }
+    }
+
+    /// What was put off until time passed may be asked again.
+    pub fn pass_time(&mut self) {
+        self.rewritten = None;
+        self.rooms.pass_time();
+        self.offers.pass_time();
+        self.stranded.pass_time();
+        self.unsettled |= !self.rooms.is_settled() || !self.stranded.is_settled();
+    }
+
+    /// Whether there was more due than is done at once.
+    #[inline]
+    pub fn is_behind(&self) -> bool {
+        self.is_behind
+            || self.hands_over
+            || !self.changing.is_empty()
+            || !self.ready_later.is_empty()
+            || !self.rooms_later.is_empty()
+    }
+
+    /// Of acknowledgements that did not come, rests that are over, breakers that were open for long enough
+    /// and deadlines that passed. Groups are served that had more than members are given at once.
+    pub fn do_what_is_due(&mut self, turn: &mut Turn<'_>) {
+        self.ready.append(&mut self.ready_later);
+        std::mem::take(&mut self.rooms_later).into_iter().for_each(|connection| self.rooms.left(connection));
+        if std::mem::take(&mut self.hands_over) {
+            self.stranded.pass_time();
+        }
+        let has_changed = self.stranded.begin_turn();
+        self.unsettled |= !self.ready.is_empty() || !self.rooms.is_settled() || !self.stranded.is_settled();
+        let done = (0..DUE_AT_ONCE).take_while(|&number| self.do_next(number, turn)).count();
+        self.is_behind = done == DUE_AT_ONCE || has_changed;
+        turn.charge(done * KEEP_STEPS);
+    }
+
+    /// Does one thing that is due, if there is one. Each kind has its turn: of one there may always be more.
+    fn do_next(&mut self, number: usize, turn: &mut Turn<'_>) -> bool {
+        const KINDS: [fn(&mut AckGroups, &mut Turn<'_>) -> bool; 3] =
+            [AckGroups::next_timer, AckGroups::next_deadline, AckGroups::next_breaker];
+        (number..number + KINDS.len()).any(|kind| KINDS[kind % KINDS.len()](self, turn))
+    }
+
+    fn next_timer(&mut self, turn: &mut Turn<'_>) -> bool {
+        // Once nobody is heard any more, nobody is late.
+        let due = if self.hears { self.timers.fire(turn.now) } else { None };
+        let Some(id) = due else { return false };
+        debug_assert!(self.tasks.contains_key(&id), "a timer ends with its message");
+        self.timer_fired(id, turn);
+        true
+    }
+
+    fn next_deadline(&mut self, turn: &mut Turn<'_>) -> bool {
+        let first = self.deadlines.first().filter(|(deadline, _)| *deadline <= turn.now);
+        let Some(&(_, id)) = first else { return false };
+        self.die(id, DeadLetterReason::Expired, turn);
+        true
+    }
+
+    fn next_breaker(&mut self, turn: &mut Turn<'_>) -> bool {
+        let first = self.breakers.first().filter(|(until, ..)| *until <= turn.now);
+        let Some(&(until, group, key)) = first else { return false };
+        self.breakers.remove(&(until, group, key));
+        let member = self.groups.get_mut(group).and_then(|group| group.members.get_mut(key));
+        debug_assert!(member.is_some(), "a breaker goes with its member");
+        if member.is_some_and(|member| member.breaker.pass_time(turn.now)) {
+            self.breaker_changed(group, key, turn);
+        }
+        true
+    }
+
+    fn timer_fired(&mut self, id: TaskId, turn: &mut Turn<'_>) {
+        let Some(task) = self.tasks.get_mut(&id) else { return };
+        let has_timer = matches!(task.state, State::InFlight { .. } | State::Resting(_));
+        debug_assert!(has_timer, "a message that waits for a member has no timer");
+        match task.state {
+            State::InFlight { member, connection, .. } => {
+                task.state = State::InFlight { member, connection, timer: None };
+                self.fail(id, Failure::TimedOut, turn);
+            }
+            State::Resting(_) => {
+                self.resting.remove(&(task.group, id));
+                self.wait(id);
+            }
+            State::Waiting | State::Offered(_) => {}
+        }
+    }
+}

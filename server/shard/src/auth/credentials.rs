@@ -1,0 +1,84 @@
+//! Whom credentials name.
+
+use super::grant::Delegation;
+use super::tls::CertificateNames;
+use super::verification::{UserMatch, Verification};
+use super::{Access, Credential, Secret, Transport, Transports, User};
+use ringbolt_protocol::nats::connect::Credentials;
+
+impl Access {
+    /// Who a client claims to be that was to sign `challenge`, and whose certificate has these names.
+    pub fn claim(
+        &self,
+        shown: &Credentials,
+        challenge: &[u8],
+        names: Option<&CertificateNames>,
+        transport: Transport,
+    ) -> UserMatch {
+        let is_mapped = self.by_certificate.has(transport);
+        let user = if is_mapped {
+            let user = names.and_then(|names| self.user_of_certificate(names, transport));
+            user.filter(|user| matches!(user.credential, Credential::Password(_)))
+                .ok_or("the certificate names no user")
+        } else if shown.name_nobody() {
+            self.unnamed(transport).and_then(|number| self.user(number)).ok_or("no credentials")
+        } else {
+            self.users.iter().find(|user| self.is_named(user, shown, transport)).ok_or("no such user")
+        };
+        if self.delegates(user.ok(), shown) {
+            return UserMatch::Delegated;
+        }
+        let user = match user {
+            Ok(user) if shown.name_nobody() && !is_mapped => return UserMatch::User(user.number),
+            Ok(user) => user,
+            Err(why) => return UserMatch::Nobody(why),
+        };
+        let verification = match &user.credential {
+            Credential::Password(known) => comparison(known, &shown.pass),
+            Credential::Token(known) => comparison(known, &shown.auth_token),
+            Credential::Nkey => Verification::Signature {
+                public_key: user.name.clone(),
+                message: challenge.to_vec(),
+                signature: shown.sig.clone(),
+            },
+        };
+        UserMatch::Unproven(user.number, verification)
+    }
+
+    fn is_named(&self, user: &User, shown: &Credentials, transport: Transport) -> bool {
+        match user.credential {
+            Credential::Nkey => user.name == shown.nkey,
+            _ if !shown.nkey.is_empty() || !user.ways.has(transport) => false,
+            Credential::Token(_) => !shown.auth_token.is_empty(),
+            // Users who are known by certificate have no password that others would have to know.
+            Credential::Password(_) if shown.pass.is_empty() && self.by_certificate != Transports::NONE => {
+                false
+            }
+            Credential::Password(_) => user.name == shown.user && !user.name.is_empty(),
+        }
+    }
+
+    /// Whether the authority decides on a client that names this user, or none of the list.
+    fn delegates(&self, user: Option<&User>, shown: &Credentials) -> bool {
+        match &self.delegation {
+            Delegation::None => false,
+            Delegation::Operator => true,
+            Delegation::Oidc if shown.auth_token.starts_with("eyJ") => true,
+            Delegation::Oidc => user.is_none() && !(shown.jwt.is_empty() && shown.auth_token.is_empty()),
+            Delegation::Callout { auth_users, accounts } => {
+                let account = self.account(user.map_or(0, |user| user.account));
+                debug_assert!(account.is_some(), "a user's account is there");
+                let is_meant =
+                    accounts.is_empty() || account.is_some_and(|account| accounts.contains(&account.name));
+                is_meant && !user.is_some_and(|user| auth_users.contains(&user.name))
+            }
+        }
+    }
+}
+
+fn comparison(known: &Secret, said: &str) -> Verification {
+    match known {
+        Secret::Plain(known) => Verification::Plain { known: known.clone(), secret: said.to_owned() },
+        Secret::Bcrypt(hash) => Verification::Bcrypt { hash: hash.clone(), secret: said.to_owned() },
+    }
+}

@@ -1,0 +1,72 @@
+//! `prefix` and `to` of an import: what the subjects of the exporter are called in the account that imports.
+
+use super::account_links::{AccountLink, LinkKind, Mapping};
+use ringbolt_protocol::subject::Pattern;
+
+pub fn prefix(text: &str) -> Result<Mapping, String> {
+    let text = text.strip_suffix('.').unwrap_or(text);
+    match pattern(text) {
+        Some(pattern) if !pattern.has_wildcard() => Ok(Mapping::Prefix(text.to_owned())),
+        _ => Err(format!("prefix '{text}' is not a subject without wildcards")),
+    }
+}
+
+/// `to`, with `$n` wherever it stands for the n-th `*` of the subject. It must have each wildcard of that.
+pub fn numbered(kind: LinkKind, subject: &str, to: &str) -> Result<String, String> {
+    let mut stars = 1..;
+    let number = |token| match token {
+        "*" => stars.next(),
+        _ => number_of(token),
+    };
+    let numbers: Vec<Option<usize>> = to.split('.').map(number).collect();
+    let token =
+        |(token, number): (&str, &Option<usize>)| number.map_or(token.to_owned(), |n| format!("${n}"));
+    let numbered = to.split('.').zip(&numbers).map(token).collect::<Vec<_>>().join(".");
+    if pattern(&numbered).is_none() || numbered.contains("{{") {
+        return Err(format!("to: '{to}' is not a subject, with *, $1 or {{{{wildcard(1)}}}} for wildcards"));
+    }
+    let count = |text: &str, wildcard| text.split('.').filter(|token| *token == wildcard).count();
+    let mut numbers: Vec<usize> = numbers.into_iter().flatten().collect();
+    numbers.sort_unstable();
+    let fits = numbers.into_iter().eq(1..=count(subject, "*")) && count(subject, ">") == count(to, ">");
+    // Many subjects may be one service.
+    if fits || kind == LinkKind::Service && count(subject, "*") + count(subject, ">") == 0 {
+        Ok(numbered)
+    } else {
+        Err(format!("to: '{to}' must have each wildcard of '{subject}' once"))
+    }
+}
+
+/// The other way, which requests take: the pattern that they are published to, and what they are called then.
+fn reversed(subject: &str, numbered: &str) -> (String, Mapping) {
+    let local = numbered.split('.').map(|token| number_of(token).map_or(token, |_| "*"));
+    let mut stars = 1..;
+    let there = subject.split('.').map(|token| {
+        let star = if token == "*" { stars.next() } else { None };
+        let place = numbered.split('.').filter_map(number_of).position(|number| Some(number) == star);
+        place.map_or(token.to_owned(), |place| format!("${}", place + 1))
+    });
+    (local.collect::<Vec<_>>().join("."), Mapping::To(there.collect::<Vec<_>>().join(".")))
+}
+
+/// Of `$1` and `{{wildcard(1)}}`.
+fn number_of(token: &str) -> Option<usize> {
+    let call = token.replace(' ', "").to_ascii_lowercase();
+    token.strip_prefix('$').or_else(|| call.strip_prefix("{{wildcard(")?.strip_suffix(")}}"))?.parse().ok()
+}
+
+/// One that can stand in a line of the protocol.
+pub fn pattern(text: &str) -> Option<Pattern<'_>> {
+    Pattern::relaxed(text.as_bytes()).ok().filter(|_| !text.bytes().any(|byte| byte.is_ascii_whitespace()))
+}
+
+/// The link by which `importer` has a subject of `exporter`, under that name.
+pub fn link(kind: LinkKind, exporter: u16, subject: &str, importer: u16, name: &Mapping) -> AccountLink {
+    let (pattern, mapping) = match (kind, name) {
+        (LinkKind::Stream, _) => (subject.to_owned(), name.clone()),
+        (LinkKind::Service, Mapping::To(local)) => reversed(subject, local),
+        (LinkKind::Service, _) => (subject.to_owned(), Mapping::Same),
+    };
+    let (from, to) = if kind == LinkKind::Stream { (exporter, importer) } else { (importer, exporter) };
+    AccountLink { kind, from, pattern, to, mapping }
+}

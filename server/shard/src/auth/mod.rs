@@ -1,0 +1,509 @@
+//! Who may connect, as whom, in which account, and what they may publish and subscribe to. Plain data:
+//! the settings fill it in, and the shards ask it.
+
+pub mod account_links;
+mod certificates;
+mod credentials;
+pub mod grant;
+pub mod import_mapping;
+pub mod permissions;
+pub mod tls;
+mod transport;
+mod verification;
+
+pub use account_links::{AccountLink, LinkKind, Mapping};
+pub use grant::{ClientInfo, Delegation, Denial, Grant, Login, Method};
+pub use permissions::{GroupName, Permissions, Responses, Rule, Rules};
+pub use transport::{Dialect, Transport, Transports, source};
+pub use verification::{UserMatch, Verdict, Verification};
+
+use ringbolt_streams::AccountLimits;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The name of the account of everyone who is given no other.
+pub const GLOBAL_ACCOUNT: &str = "$G";
+
+/// The number of no user: theirs begin at 1.
+pub const NO_USER: u32 = 0;
+
+/// Accounts and users have numbers by which the shards know them. A number stands for the same account or
+/// user as long as the server runs: it is never given to another, nor again to one that was away.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Access {
+    /// By number; the first is [`GLOBAL_ACCOUNT`], whose number is 0.
+    accounts: Vec<Account>,
+    /// By number. Nobody: everyone may do everything.
+    users: Vec<User>,
+    /// Number of the user a NATS client is that names none.
+    pub no_auth_user: Option<u32>,
+    /// Likewise by WebSocket, where that is another one.
+    pub websocket_no_auth_user: Option<u32>,
+    /// Only WebSocket has a user: who comes otherwise need not say who it is.
+    plain_is_open: bool,
+    /// What accounts have from one another.
+    pub links: Vec<AccountLink>,
+    /// Where clients are who their certificates say they are.
+    pub by_certificate: Transports,
+    pub delegation: Delegation,
+    /// Number of the account whose clients watch and steer the server.
+    pub system_account: Option<u16>,
+    /// Clients may ask `$SYS.REQ` about their own user and account even without a `system_account`.
+    pub has_default_system_account: bool,
+    /// There is an audit log.
+    pub is_audited: bool,
+    /// Native clients of other hosts may send secrets without TLS.
+    pub auth_plaintext: bool,
+    given: IssuedIds,
+}
+
+/// Numbers given so far, those that nobody has any more included.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+struct IssuedIds {
+    accounts: u32,
+    users: u32,
+}
+
+/// A space of subjects of its own.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Account {
+    pub name: String,
+    pub number: u16,
+    /// `None`: it may have no streams.
+    pub streams: Option<AccountLimits>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct User {
+    /// Given by [`Access::add_user`].
+    pub number: u32,
+    /// The name, or the public nkey; empty for a token.
+    pub name: String,
+    pub credential: Credential,
+    /// Number of its account.
+    pub account: u16,
+    /// Everything, if there are none.
+    pub permissions: Option<Permissions>,
+    pub ways: Transports,
+}
+
+/// How a user proves who it is.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Credential {
+    Password(Secret),
+    Token(Secret),
+    /// By a signature of the server's nonce.
+    Nkey,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Secret {
+    Plain(String),
+    Bcrypt(String),
+}
+
+impl User {
+    pub fn new(name: &str, credential: Credential, account: u16) -> User {
+        User {
+            number: 0,
+            name: name.to_owned(),
+            credential,
+            account,
+            permissions: None,
+            ways: Transports::ALL,
+        }
+    }
+
+    /// Whether it is proven alike, comes by the same ways, and is in the same account.
+    fn is_same(&self, other: &User) -> bool {
+        let who = |user: &User| (user.account, user.ways);
+        who(self) == who(other) && (&self.name, &self.credential) == (&other.name, &other.credential)
+    }
+
+    fn key(&self) -> (&str, bool, Transports) {
+        (&self.name, self.credential == Credential::Nkey, self.ways)
+    }
+}
+
+impl Credential {
+    /// Whoever reads the file knows it.
+    pub fn is_plain(&self) -> bool {
+        matches!(self, Credential::Password(Secret::Plain(_)) | Credential::Token(Secret::Plain(_)))
+    }
+}
+
+/// Secrets stay out of logs.
+impl std::fmt::Debug for Credential {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(match self {
+            Credential::Password(_) => "Password",
+            Credential::Token(_) => "Token",
+            Credential::Nkey => "Nkey",
+        })
+    }
+}
+
+impl Secret {
+    /// As it stands in a settings file.
+    pub fn new(text: &str) -> Secret {
+        let bcrypt = ["$2a$", "$2b$", "$2x$", "$2y$"].iter().any(|prefix| text.starts_with(prefix));
+        if bcrypt { Secret::Bcrypt(text.to_owned()) } else { Secret::Plain(text.to_owned()) }
+    }
+}
+
+impl Default for Access {
+    fn default() -> Access {
+        Access {
+            accounts: vec![Account { name: GLOBAL_ACCOUNT.to_owned(), number: 0, streams: None }],
+            users: Vec::new(),
+            no_auth_user: None,
+            links: Vec::new(),
+            websocket_no_auth_user: None,
+            plain_is_open: false,
+            by_certificate: Transports::NONE,
+            delegation: Delegation::None,
+            system_account: None,
+            has_default_system_account: false,
+            is_audited: false,
+            auth_plaintext: false,
+            given: IssuedIds { accounts: 1, users: 0 },
+        }
+    }
+}
+
+impl Access {
+    /// The same with every secret replaced: plain ones by what `hide` makes of them, hashes by none. Nothing
+    /// that is decided without a verification changes, if clients' secrets are replaced alike.
+    pub fn with_secrets_hidden(&self, hide: impl Fn(&str) -> String) -> Access {
+        let mut hidden = self.clone();
+        for user in &mut hidden.users {
+            if let Credential::Password(secret) | Credential::Token(secret) = &mut user.credential {
+                match secret {
+                    Secret::Plain(text) => *text = hide(text),
+                    Secret::Bcrypt(hash) => hash.clear(),
+                }
+            }
+        }
+        hidden
+    }
+
+    /// Whether clients that come so must be some user.
+    pub fn required(&self, transport: Transport) -> bool {
+        self.delegation != Delegation::None
+            || !self.users.is_empty() && (transport == Transport::WebSocket || !self.plain_is_open)
+    }
+
+    /// The user that they are if they name none.
+    pub fn unnamed(&self, transport: Transport) -> Option<u32> {
+        self.websocket_no_auth_user.filter(|_| transport == Transport::WebSocket).or(self.no_auth_user)
+    }
+
+    /// Whether each of them must say who it is.
+    pub fn asks_everyone(&self, transport: Transport) -> bool {
+        self.required(transport) && self.unnamed(transport).is_none()
+    }
+
+    /// Whether clients that are here may stay as they are, if that takes the place of this.
+    pub fn has_same_users(&self, other: &Access) -> bool {
+        let unnamed =
+            |access: &Access| (access.no_auth_user, access.websocket_no_auth_user, access.plain_is_open);
+        self.users == other.users
+            && unnamed(self) == unnamed(other)
+            && self.delegation == other.delegation
+            && (self.delegation == Delegation::None || self.accounts == other.accounts)
+    }
+
+    /// Adds the one user who may come by WebSocket, and in no other way.
+    pub fn reserve_websocket_for(&mut self, user: User) {
+        self.plain_is_open = self.users.is_empty();
+        self.users.iter_mut().for_each(|other| other.ways.websocket = false);
+        self.add_user(User { ways: Transports { websocket: true, plain: false }, ..user });
+    }
+
+    /// Whether some prove it by signing a nonce.
+    pub fn wants_nonce(&self) -> bool {
+        self.delegation == Delegation::Operator
+            || self.users.iter().any(|user| user.credential == Credential::Nkey)
+    }
+
+    pub fn allow_streams(&mut self, number: u16, limits: Option<AccountLimits>) {
+        if let Some(account) = self.accounts.iter_mut().rfind(|account| account.number == number) {
+            account.streams = limits;
+        }
+    }
+
+    pub fn accounts(&self) -> &[Account] {
+        &self.accounts
+    }
+
+    pub fn users(&self) -> &[User] {
+        &self.users
+    }
+
+    /// The number of an account of that name, which is made if there is none. `None`: there are too many.
+    pub fn add_account(&mut self, name: &str) -> Option<u16> {
+        if let Some(account) = self.accounts.iter().find(|account| account.name == name) {
+            return Some(account.number);
+        }
+        self.push_account(name)
+    }
+
+    /// Likewise, of one that is known to be new.
+    pub fn push_account(&mut self, name: &str) -> Option<u16> {
+        let number = next_account(&mut self.given)?;
+        assert!(self.accounts.last().is_none_or(|last| last.number < number), "accounts stand by number");
+        self.accounts.push(Account { name: name.to_owned(), number, streams: None });
+        Some(number)
+    }
+
+    /// Has the accounts of `before`: those of an operator are not in the settings.
+    pub fn keep_accounts_of(&mut self, before: &Access) {
+        self.accounts.clone_from(&before.accounts);
+        self.given.accounts = before.given.accounts;
+    }
+
+    /// Returns its number.
+    pub fn add_user(&mut self, user: User) -> u32 {
+        let number = next_user(&mut self.given);
+        assert!(self.users.last().is_none_or(|last| last.number < number), "users stand by number");
+        self.users.push(User { number, ..user });
+        number
+    }
+
+    pub fn add_users(&mut self, users: Vec<User>) {
+        for user in users {
+            self.add_user(user);
+        }
+    }
+
+    pub fn account(&self, number: u16) -> Option<&Account> {
+        let place = self.accounts.binary_search_by_key(&number, |account| account.number).ok()?;
+        Some(&self.accounts[place])
+    }
+
+    /// Where a user stands among the users, if there is one of that number.
+    pub fn place_of_user(&self, number: u32) -> Option<usize> {
+        self.users.binary_search_by_key(&number, |user| user.number).ok()
+    }
+
+    pub fn user(&self, number: u32) -> Option<&User> {
+        Some(&self.users[self.place_of_user(number)?])
+    }
+
+    /// Accounts are numbered below this.
+    pub fn account_numbers(&self) -> usize {
+        self.given.accounts as usize
+    }
+
+    /// Takes over secrets that say the same in other letters than before: who proved the former is proven.
+    pub fn take_over_secrets(&mut self, now: &Access, mut says_same: impl FnMut(&Secret, &Secret) -> bool) {
+        let written: BTreeMap<_, &Credential> =
+            now.users.iter().map(|user| (user.key(), &user.credential)).collect();
+        for user in &mut self.users {
+            let Some(&written) = written.get(&user.key()) else { continue };
+            let same = match (&user.credential, written) {
+                (Credential::Password(before), Credential::Password(now))
+                | (Credential::Token(before), Credential::Token(now)) => {
+                    before != now && says_same(before, now)
+                }
+                _ => false,
+            };
+            if same {
+                user.credential = written.clone();
+            }
+        }
+    }
+
+    /// Takes the place of what was in force: who was known before keeps its number, the others get numbers
+    /// that nobody had.
+    pub fn succeed(&mut self, before: &Access) -> Result<(), String> {
+        let mut given = before.given;
+        let known: BTreeMap<&str, u16> =
+            before.accounts.iter().map(|account| (&*account.name, account.number)).collect();
+        let mut renumbered = BTreeMap::new();
+        for account in &mut self.accounts {
+            let number = known.get(&*account.name).copied().or_else(|| next_account(&mut given));
+            let number = number.ok_or("no account can be added any more: restart the server")?;
+            renumbered.insert(account.number, number);
+            account.number = number;
+        }
+        self.system_account = self.system_account.map(|number| renumbered[&number]);
+        self.links.iter_mut().for_each(|link| {
+            (link.from, link.to) = (renumbered[&link.from], renumbered[&link.to]);
+        });
+        let known: BTreeMap<_, &User> = before.users.iter().map(|user| (user.key(), user)).collect();
+        let mut numbers = BTreeMap::new();
+        for user in &mut self.users {
+            user.account = renumbered[&user.account];
+            let same = known.get(&user.key()).filter(|other| other.is_same(user));
+            let number = same.map_or_else(|| next_user(&mut given), |same| same.number);
+            numbers.insert(user.number, number);
+            user.number = number;
+        }
+        for unnamed in [&mut self.no_auth_user, &mut self.websocket_no_auth_user] {
+            *unnamed = unnamed.and_then(|number| numbers.get(&number).copied());
+        }
+        self.accounts.sort_unstable_by_key(|account| account.number);
+        self.users.sort_unstable_by_key(|user| user.number);
+        assert!(self.accounts.windows(2).all(|pair| pair[0].number < pair[1].number), "each has its number");
+        self.given = given;
+        Ok(())
+    }
+}
+
+fn next_account(given: &mut IssuedIds) -> Option<u16> {
+    let number = u16::try_from(given.accounts).ok()?;
+    given.accounts += 1;
+    Some(number)
+}
+
+fn next_user(given: &mut IssuedIds) -> u32 {
+    given.users += 1;
+    given.users
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringbolt_protocol::nats::Connect;
+
+    fn access() -> Access {
+        let password = |secret| Credential::Password(Secret::new(secret));
+        with_users(&[
+            ("ann", password("secret"), 0),
+            ("bob", password("$2a$04$x"), 0),
+            ("UKEY", Credential::Nkey, 0),
+            ("", Credential::Token(Secret::new("t0ken")), 0),
+            ("guest", password("guest"), 0),
+        ])
+    }
+
+    fn with_users(users: &[(&str, Credential, u16)]) -> Access {
+        let mut access = Access::default();
+        for (name, credential, account) in users {
+            access.add_user(User::new(name, credential.clone(), *account));
+        }
+        access
+    }
+
+    fn claim(json: &str) -> UserMatch {
+        let mut options = Connect::default();
+        options.merge(json.as_bytes()).expect("options");
+        let guest = Some(5);
+        Access { no_auth_user: guest, ..access() }
+            .claim(options.credentials(), b"nonce", None, Transport::Tcp)
+            .compared()
+    }
+
+    #[test]
+    fn a_client_is_who_it_proves_to_be() {
+        assert_eq!(claim(r#"{"user":"ann","pass":"secret"}"#), UserMatch::User(1));
+        assert_eq!(claim(r#"{"auth_token":"t0ken"}"#), UserMatch::User(4));
+        assert_eq!(claim("{}"), UserMatch::User(5));
+        for wrong in [
+            r#"{"user":"ann","pass":"secreT"}"#,
+            r#"{"user":"ann"}"#,
+            r#"{"user":"","pass":"secret"}"#,
+            r#"{"user":"eve","pass":"x"}"#,
+            r#"{"auth_token":"secret"}"#,
+            r#"{"nkey":"ann","sig":"x"}"#,
+            r#"{"jwt":"x"}"#,
+        ] {
+            assert!(matches!(claim(wrong), UserMatch::Nobody(_)), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn slow_proofs_are_left_to_others() {
+        let bcrypt = Verification::Bcrypt { hash: "$2a$04$x".to_owned(), secret: "p".to_owned() };
+        assert_eq!(claim(r#"{"user":"bob","pass":"p"}"#), UserMatch::Unproven(2, bcrypt));
+        let signature = Verification::Signature {
+            public_key: "UKEY".to_owned(),
+            message: b"nonce".to_vec(),
+            signature: "s".to_owned(),
+        };
+        assert_eq!(claim(r#"{"nkey":"UKEY","sig":"s"}"#), UserMatch::Unproven(3, signature));
+    }
+
+    fn with_accounts(names: &[&str]) -> Access {
+        let mut access = Access::default();
+        for name in names {
+            let number = access.add_account(name).expect("few");
+            access.add_user(User::new(name, Credential::Password(Secret::new("p")), number));
+        }
+        access
+    }
+
+    fn numbers(access: &Access) -> Vec<(&str, u16)> {
+        access.accounts().iter().map(|account| (&*account.name, account.number)).collect()
+    }
+
+    #[test]
+    fn a_number_stands_for_the_same_account_for_ever() {
+        let mut access = Access::default();
+        for (names, expected) in [
+            (&["A"][..], &[("$G", 0), ("A", 1)][..]),
+            (&["A", "B"], &[("$G", 0), ("A", 1), ("B", 2)]),
+            (&["A", "C", "B"], &[("$G", 0), ("A", 1), ("B", 2), ("C", 3)]),
+            (&["C"], &[("$G", 0), ("C", 3)]),
+            (&["B", "C", "A"], &[("$G", 0), ("C", 3), ("B", 4), ("A", 5)]),
+        ] {
+            let mut next = with_accounts(names);
+            let link = AccountLink {
+                kind: LinkKind::Stream,
+                from: next.add_account(names[0]).expect("there"),
+                pattern: "x".to_owned(),
+                to: 0,
+                mapping: Mapping::Same,
+            };
+            next.links.push(link);
+            next.succeed(&access).expect("few");
+            assert_eq!(numbers(&next), expected);
+            let from = next.account(next.links[0].from).expect("an account");
+            assert_eq!(from.name, names[0], "links follow");
+            for user in next.users() {
+                let account = next.account(user.account).expect("an account");
+                assert_eq!(account.name, user.name, "users follow");
+            }
+            access = next;
+        }
+        assert_eq!(access.account(2), None, "the first B went");
+    }
+
+    #[test]
+    fn a_user_keeps_its_number_as_long_as_it_is_proven_alike_in_the_same_account() {
+        let password = |secret| Credential::Password(Secret::new(secret));
+        let before = with_users(&[("ann", password("a"), 0), ("bob", password("b"), 0)]);
+        let number = |access: &Access, name: &str| {
+            access.users().iter().find(|user| user.name == name).map(|user| user.number)
+        };
+        for (bob, kept) in [
+            (("bob", password("b"), 0), true),
+            (("bob", password("c"), 0), false),
+            (("bob", Credential::Nkey, 0), false),
+            (("bob", password("b"), 1), false),
+        ] {
+            let mut now = with_users(&[("eve", password("b"), 0), bob, ("ann", password("a"), 0)]);
+            now.add_account("A");
+            now.no_auth_user = number(&now, "ann");
+            now.succeed(&before).expect("few");
+            assert_eq!(number(&now, "ann"), Some(1));
+            assert_eq!(now.no_auth_user, Some(1));
+            assert_eq!(number(&now, "bob") == Some(2), kept, "{now:?}");
+            let fresh = number(&now, "eve").expect("a user");
+            assert!(fresh > 2 && now.place_of_user(fresh).is_some(), "{now:?}");
+        }
+    }
+
+    #[test]
+    fn numbers_of_accounts_are_not_given_again_when_they_run_out() {
+        let mut before = Access::default();
+        before.given.accounts = u32::from(u16::MAX);
+        let mut last = with_accounts(&["A"]);
+        last.succeed(&before).expect("the last number");
+        assert_eq!(last.account(u16::MAX).map(|account| &*account.name), Some("A"));
+        with_accounts(&["A"]).succeed(&last).expect("no number is needed");
+        let error = with_accounts(&["A", "B"]).succeed(&last).expect_err("none is left");
+        assert!(error.contains("restart"), "{error}");
+    }
+}

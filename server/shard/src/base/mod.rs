@@ -1,0 +1,8 @@
+//! Identifiers and small value types that all layers use.
+
+pub mod close_reason;
+pub mod ids;
+pub mod lanes;
+pub mod random;
+pub mod reserved;
+pub mod timestamp;

@@ -1,0 +1,417 @@
+//! Groups that acknowledge give their members what they can take.
+
+use super::sinks::Sinks;
+use crate::ack_groups::ack_format::{self, Verb, reply_subject};
+use crate::ack_groups::acks::AckSender;
+use crate::ack_groups::delivery_headers::{self, Rewritten, Whole};
+use crate::ack_groups::group::Group;
+use crate::ack_groups::redelivery::DUE_AT_ONCE;
+use crate::base::ids::{ConnectionId, PublisherId};
+use crate::base::lanes::Lane;
+use crate::base::reserved;
+use crate::budget::steps::{FORGET_STEPS, GROUP_STEPS, KEEP_STEPS, is_put_off};
+use crate::collections::slot_map::Key;
+use crate::delivery::Delivery;
+use crate::event::follow_up::{FollowUp, ServerReply};
+use crate::event::turn::Turn;
+use crate::limits::Limits;
+use crate::message::dead_letter_reason::DeadLetterReason;
+use crate::message::mesh_batch::Record;
+use crate::message::retained::{Envelope, State, Task, TaskId};
+use crate::message::{HeaderOptions, Message, Payload, Publication};
+use crate::metrics::Counter;
+use crate::queue_groups::options::own_name;
+use crate::router::Target;
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// Connections for which expired messages are dropped in a turn.
+const EXPIRING_AT_ONCE: usize = 16;
+
+/// Messages that members are given at once, and groups that are asked whether they have some.
+const SERVED_AT_ONCE: usize = 128;
+
+/// Where a publisher wants to be told what became of its message, and the group that tells it, if it is this
+/// one.
+type Confirm = Option<(Box<[u8]>, String)>;
+
+impl Sinks {
+    /// Whether a group has a member here that may have a message. `may_be_foreign`: its subject or its reply
+    /// is beyond what native members are promised.
+    pub fn has_member_for(
+        &self,
+        group: Key,
+        message: &Message<'_>,
+        may_be_foreign: bool,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let envelope = Envelope::of(message, may_be_foreign);
+        let known = self.work.groups.get(group);
+        let wanted = known.is_some_and(|group| group.is_wanted_for(envelope, &self.delivery, turn));
+        turn.counters.add(Counter::DropsNativeLimits, u64::from(!wanted && envelope.foreign));
+        wanted
+    }
+
+    /// Keeps a message until a member of the group has acknowledged it. Returns whether it is kept.
+    pub fn work_off(&mut self, group: Key, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        debug_assert!(self.work.groups.get(group).is_some(), "a group is there as long as its members");
+        turn.charge(KEEP_STEPS);
+        let marks = message.publication.marks;
+        let mut task = Task::of(message, group, turn.now);
+        let reply = task.reply.take_if(|_| marks.confirm.is_some());
+        let confirm = reply.zip(self.confirming(group, marks));
+        let known = marks.message_id.and_then(|id| self.work.seen.find(group, id, turn.now));
+        if let Some(first) = known {
+            turn.counters.add(Counter::Duplicates, 1);
+            self.confirm(message.publication, confirm, Some(first), true, turn);
+            return true;
+        }
+        if self.delivery.emergency.sheds(task.lane()) {
+            turn.counters.add(Counter::DropsEmergency, 1);
+            self.confirm(message.publication, confirm, None, false, turn);
+            return false;
+        }
+        // Each of many groups may get it.
+        let waits = delivery_headers::is_needed(&task) && is_put_off(task.rewriting_steps(), turn.taken());
+        if self.work.has_put_off && !self.work.has_room_for(&task, self.limits.work_bytes_max) {
+            // What waits only for the end of the event takes no room from it.
+            self.serve(group, &mut { SERVED_AT_ONCE }, turn);
+        }
+        let groups = self.work.groups.len();
+        let (kept, shed) = self.work.add(task, self.limits.work_bytes_max);
+        if shed > 0 {
+            self.count_shed(shed, groups, turn);
+        }
+        if let (Some(id), Some(task)) = (marks.message_id, kept) {
+            self.work.seen.note(group, id, task, turn.now);
+        }
+        self.confirm(message.publication, confirm, kept, false, turn);
+        if waits {
+            self.work.has_put_off = true;
+        } else {
+            self.serve(group, &mut { SERVED_AT_ONCE }, turn);
+        }
+        kept.is_some()
+    }
+
+    /// So many messages went for want of room, when there were so many groups: one without members goes with
+    /// its last message.
+    #[cold]
+    fn count_shed(&self, shed: u64, groups: usize, turn: &mut Turn<'_>) {
+        turn.counters.add(Counter::DropsWorkFull, shed);
+        turn.charge(shed as usize * FORGET_STEPS + (groups - self.work.groups.len()) * GROUP_STEPS);
+    }
+
+    /// Keeps a message that another shard has kept before: it was confirmed, and is known by its id. No group
+    /// that has members gives one up for it: it has a place where it is. Returns its id if it is kept.
+    #[cold]
+    pub(super) fn take_over(&mut self, task: Task, turn: &mut Turn<'_>) -> Option<TaskId> {
+        let group = task.group;
+        debug_assert!(self.work.groups.get(group).is_some(), "a group is there as long as its members");
+        turn.charge(KEEP_STEPS);
+        let (bytes_max, groups) = (self.limits.work_bytes_max, self.work.groups.len());
+        if self.work.unpublished.leave_room(bytes_max) {
+            let shed = self.work.make_room_for_idle(&task, bytes_max);
+            self.count_shed(shed, groups, turn);
+        }
+        let before = self.work.tasks.len();
+        let kept =
+            if self.work.has_room_for(&task, bytes_max) { self.work.add(task, bytes_max).0 } else { None };
+        debug_assert_eq!(
+            self.work.tasks.len(),
+            before + usize::from(kept.is_some()),
+            "there was room for it"
+        );
+        if kept.is_some() {
+            self.serve(group, &mut { SERVED_AT_ONCE }, turn);
+        }
+        kept
+    }
+
+    /// The name of a group that is to confirm a message.
+    fn confirming(&self, group: Key, marks: &HeaderOptions<'_>) -> Option<String> {
+        let wanted = marks.confirm?;
+        let name = own_name(self.work.group_of(group)?.1);
+        (wanted.is_empty() || wanted == name.as_bytes()).then(|| name.to_owned())
+    }
+
+    /// Tells a publisher who asked for it what became of its message, as JetStream does. Its own shard does,
+    /// which knows what it may.
+    fn confirm(
+        &mut self,
+        publication: &Publication<'_>,
+        confirm: Confirm,
+        kept: Option<TaskId>,
+        duplicate: bool,
+        turn: &mut Turn<'_>,
+    ) {
+        let Some((reply, group)) = confirm else { return };
+        let mut words = json!({ "stream": "ringbolt", "group": group });
+        match kept {
+            Some(number) => words["seq"] = number.into(),
+            None => {
+                let description = format!("there is no room in the group {group}");
+                words = json!({ "error": { "code": 503, "err_code": 10077, "description": description } });
+            }
+        }
+        if duplicate {
+            words["duplicate"] = true.into();
+        }
+        let (words, account) = (words.to_string(), publication.account);
+        let PublisherId { shard, connection: client } = publication.publisher;
+        if shard == self.own {
+            let words = words.into_bytes().into();
+            return turn.outcomes.push(FollowUp::Answer(ServerReply { client, account, reply, words }));
+        }
+        if self.mesh.is_overfull(shard) {
+            // As for a message: nobody can be held back for it.
+            return turn.counters.add(Counter::DropsMeshFull, 1);
+        }
+        let words = words.as_bytes();
+        self.mesh.push(shard, &Record::Answer { client, account, reply: &reply, words }, turn);
+    }
+
+    /// Who makes messages die faster than others can be told of it goes on once they have been.
+    pub fn hold_back_for_letters(&mut self, connection: ConnectionId, turn: &mut Turn<'_>) {
+        if self.work.unpublished.hold_back(connection) {
+            self.delivery.hold_back_and_end(connection, turn);
+        }
+    }
+
+    /// The segments last taken of a connection have left: there may be room in its outbox.
+    #[inline]
+    pub fn sent(&mut self, connection: ConnectionId, turn: &mut Turn<'_>) {
+        self.delivery.sent(connection, turn);
+        self.work.room_of(connection);
+    }
+
+    /// Goes on with dropping what nobody wants any more, for some connections in turn. The edge looks at who
+    /// has nothing left to be sent: it may be about to close it.
+    pub fn expire_further(&mut self, turn: &mut Turn<'_>) {
+        for _ in 0..self.delivery.expiring.len().min(EXPIRING_AT_ONCE) {
+            let Some(id) = self.delivery.expiring.pop_front() else { return };
+            self.sent(id, turn);
+            if self.delivery.receivers.get(id).is_some_and(|receiver| receiver.outbox.is_empty()) {
+                turn.effects.send.push(id);
+            }
+        }
+    }
+
+    /// Serves the groups that may have something to deliver.
+    #[cold]
+    pub fn serve_ready(&mut self, turn: &mut Turn<'_>) {
+        (self.work.unsettled, self.work.has_put_off) = (false, false);
+        let mut left = SERVED_AT_ONCE;
+        for connection in self.work.rooms.take_freed() {
+            self.offer_room(connection, &mut left, turn);
+        }
+        let mut ready = std::mem::take(&mut self.work.ready);
+        ready.sort_unstable();
+        ready.dedup();
+        if ready.len() > 1 {
+            return self.serve_in_turn(ready, left, turn);
+        }
+        for group in ready {
+            self.serve(group, &mut left, turn);
+        }
+    }
+
+    /// Several groups: none keeps the others waiting by having more than is done at once, time after time.
+    #[inline(never)]
+    fn serve_in_turn(&mut self, mut groups: Vec<Key>, mut left: usize, turn: &mut Turn<'_>) {
+        let had_their_turn = groups.partition_point(|&group| group <= self.work.served_last);
+        groups.rotate_left(had_their_turn);
+        for group in groups {
+            let is_served = left > 0;
+            self.serve(group, &mut left, turn);
+            if is_served && left == 0 {
+                self.work.served_last = group;
+            }
+        }
+    }
+
+    /// Serves the groups that wait for room in an outbox, in turn, until one finds that there is none.
+    fn offer_room(&mut self, connection: ConnectionId, left: &mut usize, turn: &mut Turn<'_>) {
+        let last = self.work.rooms.last();
+        while let Some((_, group)) = self.work.rooms.first(connection, last) {
+            if *left == 0 {
+                self.work.rooms_later.push(connection);
+                break;
+            }
+            *left -= 1;
+            let waited = self.work.ask_again(group, connection);
+            assert!(waited, "who waits for room was refused");
+            self.serve(group, left, turn);
+            let members = self.work.groups.get(group).map(|group| &group.members);
+            if members.is_some_and(|members| members.refused_by(connection).is_some()) {
+                break;
+            }
+        }
+    }
+
+    /// Gives members of a group what they can take, so many messages at most: what they can have beyond that
+    /// they are given in a later turn.
+    fn serve(&mut self, group: Key, left: &mut usize, turn: &mut Turn<'_>) {
+        loop {
+            if *left == 0 {
+                return self.work.ready_later.push(group);
+            }
+            let Sinks { work: book, delivery, limits, .. } = self;
+            let Some(waiting) = book.groups.get_mut(group) else { return };
+            let Some(given) = waiting.next(&book.tasks, delivery, turn) else { return };
+            let Some(task) = book.tasks.get(&given.id) else { return };
+            *left -= 1;
+            if task.deadline.is_some_and(|deadline| deadline <= turn.now) {
+                book.not_given(given);
+                book.die(given.id, DeadLetterReason::Expired, turn);
+                continue;
+            }
+            // If it would not fit, it waits, whatever is done about slow consumers otherwise.
+            let (lane, bytes) = (task.lane(), task.weight());
+            let target = Target { subscription: given.subscription.index(), slot: given.connection.slot };
+            let room = delivery.has_room(target, bytes);
+            let mut shared = None;
+            if room && delivery_headers::is_needed(task) {
+                let is_large = task.payload.len() >= limits.shared_payload_bytes_min;
+                if !is_large || !book.rewritten.as_ref().is_some_and(|last| last.is_of(task)) {
+                    // That counts for as many messages as take as long.
+                    let steps = task.rewriting_steps();
+                    *left = left.saturating_sub(steps / KEEP_STEPS);
+                    turn.charge(steps);
+                    if is_large {
+                        book.rewritten = Some(Rewritten::of(task));
+                    }
+                }
+                shared = book.rewritten.as_ref().filter(|_| is_large).map(|last| &last.whole);
+            }
+            let taken =
+                room && deliver_task((given.id, task, shared), waiting, target, limits, delivery, turn);
+            match (room, taken) {
+                (_, true) => self.work.given(given, turn.now),
+                (false, false) => self.work.refused(given, (lane, bytes), false),
+                // Its subscription or its connection is about to end, or it is shed.
+                (true, false) => self.work.refused(given, (Lane::Critical, 0), true),
+            }
+        }
+    }
+
+    /// Whether a message waits that nobody here wants.
+    pub(super) fn is_stranded(&self, id: TaskId, turn: &mut Turn<'_>) -> bool {
+        let task = self.work.tasks.get(&id).filter(|task| task.state == State::Waiting);
+        task.is_some_and(|task| self.work.groups[task.group].is_stranded(task, &self.delivery, turn))
+    }
+
+    /// What a client publishes to the reply subject of an acknowledged delivery. Returns whether the subject
+    /// is one of these.
+    #[cold]
+    pub fn acknowledge(
+        &mut self,
+        client: AckSender<'_>,
+        subject: &[u8],
+        payload: &[u8],
+        reply: Option<&[u8]>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let Some(task) = ack_format::task_of(subject) else { return false };
+        let before = self.work.unpublished.bytes();
+        let known = self.work.settle(task, client, payload, self.limits.work_bytes_max, turn);
+        let known = known.or_else(|| self.settle_moved(task, client, payload, turn));
+        let (client, account, _) = client;
+        turn.counters.add(known.map_or(Counter::AcknowledgementsStray, Verb::counter), 1);
+        // Who has nothing to acknowledge is not answered.
+        if let Some(reply) = reply.filter(|reply| known.is_some() && !reserved::refuses_reply(reply)) {
+            let (reply, words) = (reply.into(), Box::default());
+            turn.outcomes.push(FollowUp::Answer(ServerReply { client, account, reply, words }));
+        }
+        if self.work.unpublished.bytes() > before {
+            self.hold_back_for_letters(client, turn);
+        }
+        true
+    }
+
+    /// Handles a late reply for a message that has moved to another shard. Only an ack has any effect.
+    #[cold]
+    fn settle_moved(
+        &mut self,
+        id: TaskId,
+        (connection, account, rights): AckSender<'_>,
+        payload: &[u8],
+        turn: &mut Turn<'_>,
+    ) -> Option<Verb> {
+        let moved = self.work.relocations.find_move(id).filter(|moved| moved.tried.contains(&connection))?;
+        if !self.work.groups.get(moved.group)?.is_for(account, rights, &moved.subject) {
+            return None;
+        }
+        let (verb, _) = ack_format::read(payload)?;
+        if verb == Verb::Ack {
+            let to = self.work.relocations.take_move(id)?;
+            self.forward_ack(to, turn);
+        }
+        Some(verb)
+    }
+
+    /// What time brings to what is kept.
+    pub fn pass_time(&mut self, turn: &mut Turn<'_>) {
+        // Who changes what it may have again and again has all it had looked at first.
+        if self.work.changing.is_empty() {
+            for connection in std::mem::take(&mut self.work.changed) {
+                let receiver = self.delivery.receivers.get(connection);
+                let keys = receiver.iter().flat_map(|own| own.subscriptions.some_keys(usize::MAX));
+                self.work.changing.extend(keys);
+            }
+            turn.charge(self.work.changing.len());
+        }
+        self.work.pass_time();
+        if self.limits.shards > 1 {
+            self.work.schedule_probes();
+        }
+        self.do_what_is_due(turn);
+    }
+
+    /// Does some of what is due: very much may be due at once.
+    #[cold]
+    pub fn do_what_is_due(&mut self, turn: &mut Turn<'_>) {
+        let first = self.work.changing.len().saturating_sub(DUE_AT_ONCE);
+        let mut groups = BTreeSet::new();
+        for key in self.work.changing.drain(first..).collect::<Vec<Key>>() {
+            let Some(own) = self.delivery.subscriptions.get(key) else { continue };
+            own.work().into_iter().for_each(|group| self.work.rights_changed_in(group));
+            groups.extend(own.details.group.as_deref().map(|name| (own.details.account, name)));
+        }
+        turn.charge(groups.len() * KEEP_STEPS);
+        for (account, group) in groups {
+            self.mesh.broadcast(&Record::MembersChanged { account, group }, turn);
+        }
+        self.work.do_what_is_due(turn);
+    }
+}
+
+/// Gives a message to a member of its group, as `shared` if there is that. Returns whether it was taken.
+fn deliver_task(
+    (id, task, shared): (TaskId, &Task, Option<&Whole>),
+    group: &Group,
+    target: Target,
+    limits: &Limits,
+    delivery: &mut Delivery,
+    turn: &mut Turn<'_>,
+) -> bool {
+    let deliveries = task.attempts.saturating_add(1);
+    let reply = reply_subject(&group.name, deliveries, id, task.timestamp_nanos, group.waiting());
+    let again = deliveries > 1;
+    let mut with_headers = Vec::new();
+    let (payload, header_bytes) = if let Some((whole, header_bytes)) = shared {
+        (Payload::Shared(whole), *header_bytes)
+    } else if delivery_headers::is_needed(task) {
+        let header_bytes = delivery_headers::append_to(task, &mut with_headers);
+        (Payload::Copied(&with_headers), header_bytes)
+    } else {
+        (task.content(limits), task.header_bytes)
+    };
+    let marks = task.marks();
+    let publication = Publication { reply: Some(&reply), ..task.publication(&marks, payload, header_bytes) };
+    let message = Message { subject: &task.subject, publication: &publication };
+    // It takes memory already: delivered, it will take none.
+    let taken = delivery.deliver_within(limits.outbox_bytes_max, target, &message, turn);
+    turn.counters.add(Counter::Redeliveries, u64::from(taken && again));
+    taken
+}

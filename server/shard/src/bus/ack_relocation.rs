@@ -1,0 +1,218 @@
+//! Moves messages of an ack group away from members that fail them, to members on other shards.
+//!
+//! Within a shard, a retry prefers a member that has not had the message, and waiting messages go to any
+//! free member. Relocation gives the same results across shards. It uses the offers of `hand_over`, so one
+//! shard holds the message at all times. A message that no shard accepts is delivered locally.
+
+use super::Bus;
+use super::sinks::Sinks;
+use crate::ack_groups::hand_over::{STEPS_AT_ONCE, Taker};
+use crate::ack_groups::members::Member;
+use crate::base::ids::{ConnectionId, Nanos, ShardId, TICK_NANOS};
+use crate::budget::steps::KEEP_STEPS;
+use crate::event::turn::Turn;
+use crate::message::mesh_batch::{
+    Forward, Kind, MeshPublish, OfferAnswer, Reader, Recipient, Record, Routing,
+};
+use crate::message::retained::{Cause, Envelope, State, Task, TaskId};
+use crate::message::{HeaderOptions, Message, Publication};
+use ringbolt_protocol::subject::Subject;
+use serde::{Deserialize, Serialize};
+
+/// A group accepts another shard's backlog while fewer of its own messages are waiting.
+const BACKLOG_MAX: usize = 256;
+/// Ticks for which a retry waits for a busy shard before it is delivered locally.
+const POSTPONEMENTS_MAX: u8 = 10;
+
+/// The members that have had a message, on all shards.
+type Tried = Vec<(ShardId, ConnectionId)>;
+
+/// The contents of a [`Record::Relocation`].
+#[derive(Serialize, Deserialize)]
+enum Request {
+    /// The message is the next record. The reply is `Taken`, or a [`Record::OfferAnswered`] that declines.
+    Offer {
+        id: TaskId,
+        cause: Cause,
+        tried: Tried,
+    },
+    Taken {
+        id: TaskId,
+        new_id: TaskId,
+    },
+    /// A member acknowledged the message after it had moved.
+    Acknowledged {
+        id: TaskId,
+    },
+}
+
+impl Request {
+    fn encode(&self) -> Vec<u8> {
+        postcard::to_extend(self, Vec::new()).expect("a vector has no size limit")
+    }
+}
+
+impl Bus {
+    /// Offers due retries and backlogs to other shards. Must run before the local members are served.
+    #[cold]
+    pub fn relocate(&mut self, turn: &mut Turn<'_>) {
+        let relocations = &mut self.outlets.work.relocations;
+        let (due, probes) = (std::mem::take(&mut relocations.due), std::mem::take(&mut relocations.probes));
+        let steps = (due.len() + probes.len()) * KEEP_STEPS + self.outlets.delivery.turns.of(STEPS_AT_ONCE);
+        let until = turn.left() - steps as i64;
+        for id in due {
+            self.relocate_task(id, until, turn);
+        }
+        for key in probes {
+            if turn.left() > until
+                && let Some(id) = self.outlets.work.mark_backlog_head(key, turn)
+            {
+                self.relocate_task(id, until, turn);
+            }
+        }
+    }
+
+    fn relocate_task(&mut self, id: TaskId, until: i64, turn: &mut Turn<'_>) {
+        let book = &mut self.outlets.work;
+        let waiting = book.tasks.get(&id).filter(|task| task.state == State::Waiting);
+        let Some(cause) = waiting.and_then(|task| task.relocation) else { return };
+        let mut task = book.tasks.remove(&id).expect("the task was just found");
+        let taker = if !book.hears || self.outlets.limits.shards == 1 || !self.accounts.has(task.account) {
+            Taker::Nobody
+        } else if turn.left() > until {
+            self.offer_relocation(id, &task, cause, turn)
+        } else {
+            Taker::Later
+        };
+        let is_postponed =
+            taker == Taker::Later && cause == Cause::Retry && task.postponements < POSTPONEMENTS_MAX;
+        if is_postponed {
+            task.postponements += 1;
+        } else if !matches!(taker, Taker::Shard(_)) {
+            task.set_relocation(None);
+        }
+        let book = &mut self.outlets.work;
+        book.tasks.insert(id, task);
+        if let Taker::Shard(shard) = taker {
+            book.offered(id, shard);
+        } else if is_postponed {
+            book.take_back(id);
+            book.rest(id, Nanos(turn.now.0 + TICK_NANOS));
+        }
+    }
+
+    fn offer_relocation(&mut self, id: TaskId, task: &Task, cause: Cause, turn: &mut Turn<'_>) -> Taker {
+        turn.charge(KEEP_STEPS);
+        let Sinks { work: book, delivery, mesh, limits, own, .. } = &mut self.outlets;
+        let group = &book.groups[task.group];
+        let is_suitable = |member: &Member| {
+            !member.is_failing() && (cause == Cause::Backlog || !task.tried.contains(&member.connection))
+        };
+        // `hand_over` moves the messages that no local member may receive.
+        if group.has_member(task.envelope(), is_suitable, delivery, turn)
+            || group.is_stranded(task, delivery, turn)
+        {
+            return Taker::Nobody;
+        }
+        let space = self.accounts.space(task.account);
+        let subject = space.subjects.resolve(Subject::trusted(&task.subject));
+        let (_, subject_hash, route) = space.route(subject);
+        turn.charge(route.walk_steps());
+        let Some(members) = route.group(&group.name) else { return Taker::Nobody };
+        let is_untried = |shard| task.tried_elsewhere.iter().all(|&(other, _)| other != shard);
+        let taker = book.taker(members, (task, group.changes_elsewhere), is_untried, turn);
+        let Taker::Shard(shard) = taker else { return taker };
+        let tried_here = task.tried.iter().map(|&connection| (*own, connection));
+        let tried = tried_here.chain(task.tried_elsewhere.iter().copied()).collect();
+        let record = Record::Relocation { bytes: &Request::Offer { id, cause, tried }.encode() };
+        let marks = task.marks();
+        let publication = task.publication(&marks, task.content(limits), task.header_bytes);
+        let publication = &Publication { deliveries: task.attempts, ..publication };
+        let way =
+            Routing { subject_hash, plain: false, recipient: Some(Recipient::Group(&group.name)), hops: 0 };
+        let offer = Forward { message: &Message { subject: &task.subject, publication }, way };
+        if mesh.offer(shard, &record, &offer, turn) { taker } else { Taker::Later }
+    }
+
+    /// Handles a [`Record::Relocation`] from another shard.
+    #[cold]
+    #[inline(never)]
+    pub fn receive_relocation(
+        &mut self,
+        from: ShardId,
+        bytes: &[u8],
+        reader: &mut Reader<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        turn.charge(KEEP_STEPS);
+        match postcard::from_bytes(bytes).expect("another shard encoded the request") {
+            Request::Offer { id, cause, tried } => {
+                debug_assert_eq!(reader.kind(), Some(Kind::Message));
+                match self.adopt(reader.message(), cause, tried, turn) {
+                    Ok(new_id) => self.outlets.send_request(from, &Request::Taken { id, new_id }, turn),
+                    Err(answer) => {
+                        self.outlets.mesh.push(from, &Record::OfferAnswered { number: id, answer }, turn);
+                    }
+                }
+            }
+            Request::Taken { id, new_id } => {
+                let Sinks { work: book, limits, .. } = &mut self.outlets;
+                match book.tasks.get(&id) {
+                    Some(task) => book.relocations.record_move(id, task, (from, new_id), limits),
+                    None => self.outlets.forward_ack((from, new_id), turn),
+                }
+                self.outlets.work.offer_answered(from, id, OfferAnswer::Taken);
+            }
+            Request::Acknowledged { id } => {
+                if self.outlets.work.finish(id).is_none()
+                    && let Some(next) = self.outlets.work.relocations.take_move(id)
+                {
+                    self.outlets.forward_ack(next, turn);
+                }
+            }
+        }
+    }
+
+    /// Takes an offered message if a local member is likely to process it. Returns its new id.
+    fn adopt(
+        &mut self,
+        offer: MeshPublish<'_>,
+        cause: Cause,
+        tried: Tried,
+        turn: &mut Turn<'_>,
+    ) -> Result<TaskId, OfferAnswer> {
+        let Sinks { work: book, delivery, own, .. } = &self.outlets;
+        let account = offer.publication.account;
+        let key = offer.way.group().and_then(|name| book.names.get(&(account, name.into())));
+        let &key = key.filter(|_| book.hears && self.accounts.has(account)).ok_or(OfferAnswer::Unwanted)?;
+        let headers = &offer.publication.payload.bytes()[..offer.publication.header_bytes as usize];
+        let marks = &HeaderOptions::read(headers, self.identity.unix_epoch_nanos);
+        let subject = str::from_utf8(offer.subject).expect("another shard validated the subject");
+        let message = Message { subject, publication: &Publication { marks, ..offer.publication } };
+        let is_suitable = |member: &Member| {
+            !member.is_failing() || cause == Cause::Retry && !tried.contains(&(*own, member.connection))
+        };
+        let group = &book.groups[key];
+        if !group.has_member(Envelope::of(&message, true), is_suitable, delivery, turn)
+            || cause == Cause::Backlog && group.waiting() >= BACKLOG_MAX
+        {
+            return Err(OfferAnswer::Unwanted);
+        }
+        let (here, elsewhere): (Tried, Tried) = tried.into_iter().partition(|(shard, _)| shard == own);
+        let mut task = Task::of(&message, key, turn.now);
+        task.tried = here.into_iter().map(|(_, connection)| connection).collect();
+        task.tried_elsewhere = elsewhere.into();
+        self.outlets.take_over(task, turn).ok_or(OfferAnswer::Full)
+    }
+}
+
+impl Sinks {
+    fn send_request(&mut self, shard: ShardId, request: &Request, turn: &mut Turn<'_>) {
+        self.mesh.push(shard, &Record::Relocation { bytes: &request.encode() }, turn);
+    }
+
+    /// Passes an acknowledgement on to the shard that the message has moved to.
+    pub(super) fn forward_ack(&mut self, (shard, id): (ShardId, TaskId), turn: &mut Turn<'_>) {
+        self.send_request(shard, &Request::Acknowledged { id }, turn);
+    }
+}

@@ -1,0 +1,198 @@
+//! Messages that will not be delivered any more become dead letters: published, and kept for a while.
+
+use super::Bus;
+use crate::ack_groups::dead_letters::{DeadLetter, DeadLetterReport};
+use crate::base::ids::{ConnectionId, PublisherId};
+use crate::base::reserved::DEAD_LETTERS;
+use crate::budget::steps::{FORGET_STEPS, KEEP_STEPS, LETTER_STEPS, is_put_off};
+use crate::collections::slot_map::Key;
+use crate::event::DeadLettersDone;
+use crate::event::turn::Turn;
+use crate::message::dead_letter_reason::DeadLetterReason;
+use crate::message::retained::Task;
+use crate::message::{HeaderOptions, Message, Payload, Publication};
+use crate::metrics::Counter;
+use crate::queue_groups::options::own_name;
+use ringbolt_protocol::headers;
+use serde_json::json;
+use smallvec::SmallVec;
+use std::ops::RangeInclusive;
+
+/// Where it is published that a message fails whoever takes it.
+pub const POISON: &str = "$EVENTS.poison";
+
+impl Bus {
+    /// A message will not be delivered any more. It is published as a dead letter, after those before it.
+    pub fn bury(&mut self, death: DeadLetterReason, task: Box<Task>, turn: &mut Turn<'_>) {
+        turn.counters.add(death.counter(), 1);
+        if death == DeadLetterReason::Poison {
+            self.warn_of_poison(&task, turn);
+        }
+        let unpublished = &mut self.outlets.work.unpublished;
+        // A dead letter that dies is dead.
+        if task.subject.starts_with(DEAD_LETTERS) {
+            unpublished.done(&task);
+        } else {
+            unpublished.push(DeadLetter { death, buried: turn.now, task });
+        }
+        // Many may die at once.
+        if !unpublished.first().is_some_and(|next| is_put_off(next.task.rewriting_steps(), turn.taken())) {
+            self.publish_letters(1, turn);
+        }
+    }
+
+    /// Whether dead letters wait that may be published.
+    #[inline]
+    pub fn has_letters_to_publish(&self) -> bool {
+        !self.outlets.work.unpublished.is_empty() && !self.letters_wait()
+    }
+
+    /// At the end nothing waits for room any more.
+    fn letters_wait(&self) -> bool {
+        self.outlets.delivery.letters_wait() && !self.draining
+    }
+
+    /// Publishes so many dead letters, if those who read them can be told and a piece of a turn allows.
+    #[cold]
+    pub fn publish_letters(&mut self, most: usize, turn: &mut Turn<'_>) {
+        let until = turn.left().saturating_sub(self.piece_steps());
+        for _ in 0..most {
+            if turn.left() < until || self.letters_wait() {
+                break;
+            }
+            let Some(letter) = self.outlets.work.unpublished.pop() else { break };
+            self.publish_letter(letter, turn);
+        }
+        for connection in self.outlets.work.unpublished.let_go() {
+            self.outlets.delivery.let_go(connection, turn);
+        }
+    }
+
+    /// Its subject and its headers.
+    pub fn head_of_letter(&self, DeadLetter { death, task, .. }: &DeadLetter) -> (String, Vec<u8>) {
+        let subject = format!("{DEAD_LETTERS}{}.{}", death.name(), task.subject);
+        let attempts = task.attempts.to_string();
+        let (accepted, delivered) =
+            (self.identity.time_text(task.accepted), self.identity.time_text(task.delivered));
+        let (block, _) = task.parts();
+        let mut lines: SmallVec<[(&str, &[u8]); 8]> = SmallVec::new();
+        // A letter outlives the message's deadline.
+        lines.push((headers::DEADLINE, b""));
+        lines.push((headers::SUBJECT, task.subject.as_bytes()));
+        lines.push((headers::REASON, death.name().as_bytes()));
+        lines.push((headers::CLASS, death.class(task.overload).as_bytes()));
+        lines.push((headers::DELIVERIES, attempts.as_bytes()));
+        lines.push((headers::ACCEPTED, accepted.as_bytes()));
+        lines.push((headers::DELIVERED, delivered.as_bytes()));
+        lines.extend(task.error.as_deref().map(|error| (headers::ERROR, error.as_bytes())));
+        lines.extend(task.reply.as_deref().map(|reply| (headers::REPLY, reply)));
+        let mut payload = Vec::new();
+        headers::with(block, &lines, &mut payload);
+        (subject, payload)
+    }
+
+    /// Publishes one, and keeps it.
+    fn publish_letter(&mut self, letter: DeadLetter, turn: &mut Turn<'_>) {
+        let DeadLetter { death, ref task, .. } = letter;
+        let unroutable = death == DeadLetterReason::Unroutable;
+        debug_assert_eq!(unroutable, task.group == Key::NOTHING, "who died in a group was routed to it");
+        let ((subject, mut payload), (_, rest)) = (self.head_of_letter(&letter), task.parts());
+        let header_bytes = payload.len() as u32;
+        turn.charge(LETTER_STEPS + task.rewriting_steps());
+        payload.extend_from_slice(rest);
+        let marks = HeaderOptions::read(&payload[..header_bytes as usize], self.identity.unix_epoch_nanos);
+        let publication = task.publication(&marks, Payload::Copied(&payload), header_bytes);
+        let publisher = PublisherId { shard: self.outlets.own, connection: ConnectionId::LETTERS };
+        self.say_as(publisher, &subject, &Publication { reply: None, ..publication }, turn);
+        self.outlets.work.unpublished.done(task);
+        let most = self.outlets.limits.dead_letters_bytes_max;
+        let forgotten = self.outlets.work.letters.keep(letter, most);
+        turn.charge(forgotten as usize * FORGET_STEPS);
+        turn.counters.add(Counter::DeadLettersForgotten, forgotten);
+    }
+
+    /// Publishes that a message fails whoever takes it; once, for it is given to nobody any more.
+    fn warn_of_poison(&mut self, task: &Task, turn: &mut Turn<'_>) {
+        let group = self.outlets.work.name_of(task.group).map(own_name);
+        let event = json!({
+            "group": group,
+            "subject": task.subject,
+            "deliveries": task.attempts,
+            "error": task.error,
+            "shard": self.outlets.own,
+        });
+        let payload = event.to_string();
+        let payload = Payload::Copied(payload.as_bytes());
+        self.say(POISON, &Publication { account: task.account, payload, ..Publication::EMPTY }, turn);
+    }
+
+    /// Does something with each letter of these numbers, as far as one piece of a turn goes. What is buried
+    /// meanwhile is none of them.
+    #[cold]
+    #[inline(never)]
+    pub fn each_letter(
+        &mut self,
+        numbers: RangeInclusive<u64>,
+        act: impl Fn(&mut Bus, u64, &mut Turn<'_>) -> bool,
+        turn: &mut Turn<'_>,
+    ) {
+        let (mut next, last) = (*numbers.start(), self.outlets.work.letters.last().min(*numbers.end()));
+        let mut count = 0;
+        turn.allow(self.piece_steps());
+        let left = loop {
+            // A range that is over has no number.
+            let first = if next <= last { self.outlets.work.letters.first_of(next..=last) } else { None };
+            let Some(number) = first else { break None };
+            if !turn.may_go_on() {
+                break Some(number..=last);
+            }
+            count += u64::from(act(self, number, turn));
+            next = number + 1;
+        };
+        turn.effects.letters = Some(DeadLettersDone { count, left });
+    }
+
+    /// Publishes a letter anew as it was; one that nobody takes stays. Returns whether it was taken.
+    pub fn replay_letter(&mut self, number: u64, turn: &mut Turn<'_>) -> bool {
+        let Some(letter) = self.outlets.work.letters.take(number) else { return false };
+        let (block, rest) = letter.task.parts();
+        turn.charge(KEEP_STEPS + letter.task.rewriting_steps());
+        // What made it die, or would have it taken for the first of its kind, is left out.
+        let left_out = [headers::DEADLINE, headers::MESSAGE_ID].map(|name| (name, &b""[..]));
+        let mut payload = Vec::new();
+        if !block.is_empty() {
+            headers::with(block, &left_out, &mut payload);
+        }
+        let header_bytes = payload.len() as u32;
+        payload.extend_from_slice(rest);
+        let marks = HeaderOptions::read(&payload[..header_bytes as usize], self.identity.unix_epoch_nanos);
+        let publication = letter.task.publication(&marks, Payload::Copied(&payload), header_bytes);
+        let taken = self.say(&letter.task.subject, &publication, turn);
+        if taken {
+            turn.counters.add(Counter::DeadLettersReplayed, 1);
+        } else {
+            self.outlets.work.letters.put_back(number, letter);
+        }
+        taken
+    }
+
+    /// Throws a letter away. Returns whether it was there.
+    pub fn purge_letter(&mut self, number: u64, turn: &mut Turn<'_>) -> bool {
+        turn.charge(FORGET_STEPS);
+        self.outlets.work.letters.take(number).is_some()
+    }
+
+    /// Up to `most` letters from number `from` on; with their contents, if asked.
+    pub fn letters(&self, from: u64, most: usize, contents: bool) -> Vec<DeadLetterReport> {
+        self.outlets.work.letters.report(from, most, contents, self.identity.unix_epoch_nanos)
+    }
+
+    /// Makes a dead letter of a message that nobody took.
+    #[cold]
+    pub fn bury_unroutable(&mut self, message: &Message<'_>, turn: &mut Turn<'_>) {
+        let task = Task::of(message, Key::NOTHING, turn.now);
+        self.outlets.work.unpublished.expect(&task);
+        self.bury(DeadLetterReason::Unroutable, Box::new(task), turn);
+        self.outlets.hold_back_for_letters(message.publication.publisher.connection, turn);
+    }
+}

@@ -1,0 +1,440 @@
+//! One message meeting its route: those who want it here, on other shards, and one of each queue group.
+
+use super::sinks::Sinks;
+use crate::base::ids::{ConnectionId, ShardId};
+use crate::budget::steps::{MEMBER_STEPS, MEMBERS_A_STEP};
+use crate::delivery::run::Run;
+use crate::event::turn::Turn;
+use crate::mesh::Forwarded;
+use crate::message::mesh_batch::{Forward, Recipient, Routing};
+use crate::message::{Message, Publication, heeded, steps_of_heeding};
+use crate::metrics::Counter;
+use crate::queue_groups::options::key_header;
+use crate::router::{GroupMatch, MatchSet, Target};
+use ringbolt_protocol::headers;
+use std::hash::BuildHasher;
+
+/// Shards a queue group's message may be passed on to when its member has just left.
+pub const HOPS_MAX: u8 = 4;
+
+/// Members that are asked in one go whether they take a kept message.
+const PLAIN_MEMBERS_MAX: usize = 256;
+
+/// What became of a kept message that members who do not acknowledge were asked to take.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PlainMember {
+    Took,
+    /// One that may have it has no room, or not all were asked.
+    Later,
+    Nobody,
+}
+
+/// See the module.
+pub struct FanOut<'s> {
+    pub outlets: &'s mut Sinks,
+    pub subject_hash: u64,
+    pub hops: u8,
+    /// The message is beyond what native clients are promised of subjects: they do not get it.
+    pub foreign: bool,
+}
+
+/// A message as [`FanOut`] sees it. `FanOut` chooses the receivers; the message encodes itself for each.
+pub trait Deliverable {
+    /// The message, if its deadline, its key and ack groups apply. They do not apply to the output of a
+    /// stream, which tracks acknowledgements itself.
+    fn published(&self) -> Option<&Message<'_>>;
+
+    /// Delivers to a subscription of this shard. Returns whether the message was taken.
+    fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool;
+
+    /// Forwards to another shard, for one member of `group` or else for its plain subscriptions.
+    fn forward(
+        &self,
+        fan_out: &mut FanOut<'_>,
+        shard: ShardId,
+        group: Option<&str>,
+        turn: &mut Turn<'_>,
+    ) -> bool;
+}
+
+impl Deliverable for Message<'_> {
+    #[inline(always)]
+    fn published(&self) -> Option<&Message<'_>> {
+        Some(self)
+    }
+
+    #[inline(always)]
+    fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool {
+        !fan_out.spares(target, turn) && fan_out.outlets.delivery.deliver(target, self, turn)
+    }
+
+    fn forward(
+        &self,
+        fan_out: &mut FanOut<'_>,
+        shard: ShardId,
+        group: Option<&str>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let FanOut { subject_hash, hops, .. } = *fan_out;
+        let way =
+            Routing { subject_hash, plain: group.is_none(), recipient: group.map(Recipient::Group), hops };
+        match fan_out.outlets.mesh.forward(shard, &Forward { message: self, way }, turn) {
+            Forwarded::Taken => true,
+            forwarded => fan_out.heed_forwarded(forwarded, self.publication, turn),
+        }
+    }
+}
+
+impl FanOut<'_> {
+    /// To every plain subscription, every shard that has some, and one member of every queue group.
+    /// Returns whether anyone took it.
+    #[inline]
+    pub fn everyone(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        let taken = self.plain(route, message, turn);
+        taken | self.elsewhere(route, message, turn)
+    }
+
+    /// Likewise, but not to the subscriptions of that connection.
+    #[cold]
+    pub fn everyone_but(
+        &mut self,
+        connection: ConnectionId,
+        route: &MatchSet,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        self.plain_but(connection, route, message, turn);
+        self.elsewhere(route, message, turn);
+    }
+
+    /// To every shard that has plain subscriptions, every stream, and one member of every queue group.
+    #[inline]
+    pub fn elsewhere(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        let mut taken = self.other_shards(route, message, turn);
+        if route.by_receiver {
+            return taken;
+        }
+        if !route.streams().is_empty() {
+            taken |= self.streams(route, message, turn);
+        }
+        for group in &route.groups {
+            taken |= self.member(group, message, turn);
+        }
+        taken
+    }
+
+    /// To every shard that has plain subscriptions.
+    #[inline]
+    pub fn other_shards(
+        &mut self,
+        route: &MatchSet,
+        message: &impl Deliverable,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let mut taken = false;
+        for shard in route.remote.iter() {
+            taken |= message.forward(self, shard, None, turn);
+        }
+        taken
+    }
+
+    /// To those of `targets` that are there yet, of the first so many subscriptions that were made here, but
+    /// not to those of that connection.
+    #[cold]
+    pub fn plain_as_of(
+        &mut self,
+        targets: &[Target],
+        (made, except): (u64, Option<ConnectionId>),
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        for &target in targets {
+            let subscription = self.outlets.delivery.subscriptions.now_at(target.subscription);
+            // One that has taken the place of a target since was made later.
+            let is_there = subscription.is_some_and(|subscription| subscription.made < made);
+            let is_spared = except.is_some_and(|connection| connection.slot == target.slot);
+            if is_there && !is_spared && !self.spares(target, turn) {
+                self.outlets.delivery.deliver(target, message, turn);
+            }
+        }
+    }
+
+    /// To the plain subscriptions of this shard, but not to those of that connection.
+    #[cold]
+    pub fn plain_but(
+        &mut self,
+        connection: ConnectionId,
+        route: &MatchSet,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        for &target in route.plain.iter().filter(|target| target.slot != connection.slot) {
+            if !self.spares(target, turn) {
+                self.outlets.delivery.deliver(target, message, turn);
+            }
+        }
+    }
+
+    /// Whether a subscription does not get the message because it is beyond what its client was promised.
+    #[inline]
+    fn spares(&mut self, target: Target, turn: &mut Turn<'_>) -> bool {
+        self.foreign && self.spares_native(target, turn)
+    }
+
+    #[cold]
+    fn spares_native(&mut self, target: Target, turn: &mut Turn<'_>) -> bool {
+        let spared = self.outlets.delivery.is_native(target);
+        turn.counters.add(Counter::DropsNativeLimits, u64::from(spared));
+        spared
+    }
+
+    /// The messages of a run to every plain subscription and every shard that has some; the route has no
+    /// queue groups.
+    pub fn run(&mut self, route: &MatchSet, run: &Run<'_>, common: &Message<'_>, turn: &mut Turn<'_>) {
+        debug_assert!(route.by_receiver && route.groups.is_empty(), "nobody's order depends on another's");
+        self.outlets.delivery.deliver_run(&route.plain, run, common, turn);
+        for shard in route.remote.iter() {
+            if self.outlets.mesh.is_slowed(shard, common.publication.publisher, turn.now) {
+                self.outlets.delivery.hold_back_briefly(
+                    common.publication.publisher,
+                    run.payload_bytes,
+                    turn,
+                );
+            }
+            run.each(common.publication, |publication| {
+                Message { publication, ..*common }.forward(self, shard, None, turn);
+            });
+        }
+    }
+
+    /// To the plain subscriptions of this shard.
+    #[inline]
+    pub fn plain(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        if message.publication.marks.is_past(turn.now) && !route.plain.is_empty() {
+            turn.counters.add(Counter::DropsExpired, 1);
+            return true;
+        }
+        if self.foreign {
+            return self.plain_foreign(route, message, turn);
+        }
+        let mut taken = false;
+        for &target in &route.plain {
+            taken |= self.outlets.delivery.deliver(target, message, turn);
+        }
+        taken
+    }
+
+    #[cold]
+    fn plain_foreign(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        let mut taken = false;
+        for &target in &route.plain {
+            taken |= message.deliver(self, target, turn);
+        }
+        taken
+    }
+
+    /// To one member of a queue group, wherever it is; every member is as likely.
+    pub fn member(&mut self, group: &GroupMatch, message: &impl Deliverable, turn: &mut Turn<'_>) -> bool {
+        turn.charge(MEMBER_STEPS);
+        let mut home = None;
+        if let Some(message) = message.published()
+            && message.publication.header_bytes > 0
+        {
+            if self.drops_expired_for(group, message.publication, turn) {
+                return true;
+            }
+            home = self.home(group, message.publication, turn);
+        }
+        let (choice, shard) = match home {
+            Some(home) if home != self.outlets.own => (0, Some(home)),
+            Some(_) => (turn.random.below(group.local.len().max(1) as u32), None),
+            None => {
+                let choice = turn.random.below(group.members());
+                (choice, group.remote_shard(choice))
+            }
+        };
+        match shard {
+            Some(shard) => message.forward(self, shard, Some(&group.name), turn),
+            None => self.local_member(group, choice, message, turn),
+        }
+    }
+
+    /// A message that another shard chose a member of this one for.
+    pub fn chosen(&mut self, group: &GroupMatch, message: &impl Deliverable, turn: &mut Turn<'_>) {
+        let late = message.published().is_some_and(|Message { publication, .. }| {
+            publication.header_bytes > 0 && self.drops_expired_for(group, publication, turn)
+        });
+        if !late {
+            let members = group.local.len() as u32;
+            let choice = if members > 0 { turn.random.below(members) } else { 0 };
+            self.local_member(group, choice, message, turn);
+        }
+    }
+
+    /// Whether nobody wants a message any more, unless the group makes a dead letter of it; counts it.
+    #[cold]
+    fn drops_expired_for(
+        &mut self,
+        group: &GroupMatch,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let is_past = publication.marks.is_past(turn.now);
+        turn.charge(if is_past { group.local.len() / MEMBERS_A_STEP } else { 0 });
+        let subscriptions = &self.outlets.delivery.subscriptions;
+        let acknowledges = |target: &Target| subscriptions.at(target.subscription).work().is_some();
+        // What other shards do with it, they decide.
+        let drops = is_past && !group.local.is_empty() && !group.local.iter().any(acknowledges);
+        turn.counters.add(Counter::DropsExpired, u64::from(drops));
+        drops
+    }
+
+    /// The shard a message must go to, wherever it is published: that of its key, or the one that
+    /// remembers whether it was published before.
+    #[cold]
+    pub fn home(
+        &self,
+        group: &GroupMatch,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Option<ShardId> {
+        let key = key_header(&group.name).and_then(|header| {
+            turn.charge(steps_of_heeding(publication.header_bytes));
+            headers::find(heeded(publication.parts().0), header)
+        });
+        let id = key.or(publication.marks.message_id)?;
+        let state = self.outlets.seed.digest();
+        Some(group.home(self.outlets.own, &state, state.hash_one(id)))
+    }
+
+    /// To a member of this shard, beginning with `choice`: one that cannot take it is passed over. If
+    /// none can, another shard with members gets it.
+    pub fn local_member(
+        &mut self,
+        group: &GroupMatch,
+        choice: u32,
+        message: &impl Deliverable,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let (local, members) = (&group.local[..], group.local.len());
+        debug_assert!(members == 0 || (choice as usize) < members, "the choice is one of these");
+        debug_assert!(self.hops <= HOPS_MAX, "it was passed on so often at most");
+        let (mut refused, mut deaf) = (None, u32::MAX);
+        for step in 0..members {
+            let place = choice as usize + step;
+            let target = *local.get(place).unwrap_or_else(|| &local[place - members]);
+            if let Some(message) = message.published()
+                && let Some(work) = self.outlets.delivery.subscriptions.at(target.subscription).work()
+            {
+                if refused != Some(work) && self.outlets.has_member_for(work, message, self.foreign, turn) {
+                    return self.outlets.work_off(work, message, turn);
+                }
+                refused = Some(work);
+                continue;
+            }
+            if target.slot == deaf {
+                continue;
+            }
+            if message.deliver(self, target, turn) {
+                turn.charge(step / MEMBERS_A_STEP);
+                return true;
+            }
+            // One connection may be tens of thousands of members.
+            let publisher =
+                message.published().map_or(Publication::EMPTY.publisher, |own| own.publication.publisher);
+            if self.outlets.delivery.takes_nothing_of(target.slot, publisher) {
+                deaf = target.slot;
+            }
+        }
+        turn.charge(members / MEMBERS_A_STEP);
+        self.pass_on(group, message, turn)
+    }
+
+    /// A kept message to a member of this shard that does not acknowledge, if one has room for it. At most so
+    /// many are looked at.
+    #[cold]
+    pub fn any_plain_member(
+        &mut self,
+        group: &GroupMatch,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> PlainMember {
+        let members = group.local.len();
+        turn.charge(members.min(PLAIN_MEMBERS_MAX) / MEMBERS_A_STEP);
+        let first = if members > 0 { turn.random.below(members as u32) as usize } else { 0 };
+        let mut found = if members > PLAIN_MEMBERS_MAX { PlainMember::Later } else { PlainMember::Nobody };
+        for step in 0..members.min(PLAIN_MEMBERS_MAX) {
+            let target = group.local[(first + step) % members];
+            let delivery = &mut self.outlets.delivery;
+            if delivery.subscriptions.at(target.subscription).work().is_some()
+                || self.foreign && delivery.is_native(target)
+                || !delivery.target_may_have(target, message)
+            {
+                continue;
+            }
+            if delivery.has_room(target, message.publication.payload.bytes().len())
+                && delivery.deliver(target, message, turn)
+            {
+                return PlainMember::Took;
+            }
+            found = PlainMember::Later;
+        }
+        found
+    }
+
+    /// To a member of another shard, if there is one.
+    fn pass_on(&mut self, group: &GroupMatch, message: &impl Deliverable, turn: &mut Turn<'_>) -> bool {
+        let members = group.local.len();
+        let remote: u32 = group.remote.iter().map(|&(_, count)| count).sum();
+        debug_assert_eq!(remote + members as u32, group.members(), "every member is here or there");
+        if remote == 0 || self.hops >= HOPS_MAX {
+            turn.counters.add(Counter::DropsNoQueueMember, 1);
+            return false;
+        }
+        let number = members as u32 + turn.random.below(remote);
+        let shard = group.remote_shard(number).expect("the remote members come after the local ones");
+        let on = &mut FanOut { outlets: self.outlets, hops: self.hops + 1, ..*self };
+        message.forward(on, shard, Some(&group.name), turn)
+    }
+
+    /// To every stream that stores the subject, and to the JetStream API.
+    #[inline(never)]
+    pub fn streams(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        let mut taken = false;
+        for &target in route.streams() {
+            turn.charge(MEMBER_STEPS);
+            let recipient = Some(Recipient::Streams(target));
+            let way = Routing { subject_hash: self.subject_hash, plain: false, recipient, hops: 0 };
+            let forwarded = self.outlets.mesh.forward_to_streams(&Forward { message, way }, turn);
+            taken |= self.heed_forwarded(forwarded, message.publication, turn);
+        }
+        taken
+    }
+
+    /// What a link that is full, or whose shard is outrun, means for the publisher. Returns whether the
+    /// message was taken.
+    #[cold]
+    #[inline(never)]
+    fn heed_forwarded(
+        &mut self,
+        forwarded: Forwarded,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let delivery = &mut self.outlets.delivery;
+        match forwarded {
+            Forwarded::Taken => {}
+            Forwarded::TakenHoldingBack(publisher) => delivery.hold_back_and_end(publisher, turn),
+            Forwarded::TakenOutrunning => {
+                let bytes = publication.payload.bytes().len();
+                delivery.hold_back_briefly(publication.publisher, bytes, turn);
+            }
+            Forwarded::Dropped => return false,
+            Forwarded::DroppedHoldingBack(publisher) => {
+                delivery.hold_back_and_end(publisher, turn);
+                return false;
+            }
+        }
+        true
+    }
+}

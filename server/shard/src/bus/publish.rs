@@ -1,0 +1,519 @@
+//! The one way in for what is published, in whatever dialect, by whatever shard, or by the server itself: the
+//! subject meets its route.
+
+use super::bulk_write::BulkWrite;
+use super::fan_out::FanOut;
+use super::requests::Requests;
+use super::sinks::Sinks;
+use super::{Bus, system_requests};
+use crate::accounts::imports::Hop;
+use crate::base::ids::{AccountId, ConnectionId, PublisherId};
+use crate::budget::memory_accounting::MemoryKind;
+use crate::budget::steps::{
+    BRIEF_STEPS, RUN_STEPS, steps_of, steps_of_filling, steps_of_rules, steps_of_text,
+};
+use crate::delivery::buffer_pool::is_loose;
+use crate::delivery::run::{COMMON_BYTES_MIN, Run};
+use crate::event::turn::Turn;
+use crate::message::mesh_batch::{MeshPublish, TEXT_BYTES_MAX};
+use crate::message::{HeaderOptions, Message, Payload, Publication, steps_of_heeding};
+use crate::metrics::Counter;
+use crate::router::subjects::SubjectId;
+use crate::router::{MatchSet, Size};
+use bytes::Bytes;
+use ringbolt_protocol::headers::{self, REQUEST_INFO};
+use ringbolt_protocol::subject::Subject;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// Receivers of a subject that are looked at for those of one client.
+const TOLD_AMONG_MAX: usize = 1 << 10;
+/// Services that may pass one request on to further ones: each may have many.
+const PASSED_ON_MAX: usize = 16;
+/// Messages are put off while those that wait take less than one part in so many of the memory: far less than
+/// where they are dropped.
+const PUT_OFF_OF_MEMORY: usize = 16;
+
+impl Bus {
+    /// Delivers a publication to all who want it. Returns whether anyone took it, or it is a dead letter.
+    #[inline]
+    pub fn publish(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
+        let account = publication.account;
+        debug_assert!(
+            publication.header_bytes as usize <= publication.payload.bytes().len(),
+            "headers are a part of the payload"
+        );
+        if publication.header_bytes > 0 || self.accounts.links.concern(account) || !self.requests.is_idle() {
+            return self.publish_with_care(publication, turn);
+        }
+        self.publish_within(publication, None, turn)
+    }
+
+    /// Likewise, where there are headers to heed, links between accounts, or requests to look after.
+    #[cold]
+    #[inline(never)]
+    fn publish_with_care(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
+        if publication.marks.is_trace {
+            return true;
+        }
+        let shared = worth_sharing(publication, self.outlets.limits.shared_payload_bytes_min);
+        let publication = &with_payload(publication, shared.as_ref());
+        let late = self.late_for(publication, turn);
+        let mut taken = self.publish_within(publication, late, turn);
+        let goes_on = self.accounts.links.concern(publication.account);
+        if goes_on || publication.marks.unroutable_dies {
+            let (subject, _, _) = self.accounts.space(publication.account).route(publication.subject);
+            // Its number may stand for another subject once further ones are looked up.
+            let subject = subject.to_owned();
+            if goes_on {
+                let hop = Hop::first(publication.account, &subject, publication.reply);
+                taken |= self.publish_beyond(self.next_hops(&hop, turn), publication, turn);
+            }
+            if !taken && publication.marks.unroutable_dies {
+                self.bury_unroutable(&Message { subject: &subject, publication }, turn);
+                return true;
+            }
+        }
+        if taken && publication.header_bytes > 0 {
+            let most = self.outlets.limits.requests_bytes_max();
+            self.requests.watch_asked(publication, most, turn);
+        }
+        taken
+    }
+
+    /// The requester that does not want a reply any more; it counts as one who took it.
+    fn late_for(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> Option<ConnectionId> {
+        if self.requests.is_idle() {
+            return None;
+        }
+        let account = publication.account;
+        let (subject, _, route) = self.accounts.space(account).route(publication.subject);
+        if !self.requests.concern(account, subject) {
+            return None;
+        }
+        // What is delivered in pieces would come after word that it was the last.
+        if self.outlets.delivery.is_wide(route, publication.size(subject), turn) {
+            return None;
+        }
+        self.requests.late(account, subject, publication.correlation_id, turn)
+    }
+
+    /// Delivers within the publisher's account, but not to `except`.
+    #[inline]
+    fn publish_within(
+        &mut self,
+        publication: &Publication<'_>,
+        except: Option<ConnectionId>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let space = self.accounts.space(publication.account);
+        let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
+        if route.is_costly() {
+            turn.charge(route.walk_steps());
+            let size = publication.size(subject);
+            // What one message of an event has taken too much, the next ones wait for, in order.
+            let waits = turn.overdrawn() > self.outlets.limits.piece_steps.into()
+                || !self.wide.is_empty() && self.wide.concerns(publication.publisher)
+                || is_late_for_many(route, size, &self.outlets)
+                    && !self.requests.concern(publication.account, subject);
+            if self.outlets.delivery.is_wide(route, size, turn) || waits && !publication.publisher.is_server()
+            {
+                return self.publish_wide(publication, except, turn);
+            }
+            turn.charge(route.steps(size.sent_bytes()));
+            if except.is_none()
+                && let Some(writing) = writing_for(route, publication, &self.outlets)
+            {
+                return self.publish_to_many(publication, writing, turn);
+            }
+        }
+        if route.is_empty() {
+            return except.is_some();
+        }
+        let (shared, with_shared);
+        let mut publication = publication;
+        let min = self.outlets.limits.shared_payload_bytes_min;
+        if let Some(bytes) = worth_sharing(publication, min) {
+            shared = bytes;
+            with_shared = Publication { payload: Payload::Shared(&shared), ..*publication };
+            publication = &with_shared;
+        }
+        let message = Message { subject, publication };
+        let foreign = route.foreign || publication.foreign;
+        let mut fan_out = FanOut { outlets: &mut self.outlets, subject_hash, hops: 0, foreign };
+        match except {
+            None => fan_out.everyone(route, &message, turn),
+            Some(requester) => {
+                fan_out.everyone_but(requester, route, &message, turn);
+                true
+            }
+        }
+    }
+
+    /// Likewise, to many.
+    #[cold]
+    #[inline(never)]
+    fn publish_to_many(
+        &mut self,
+        publication: &Publication<'_>,
+        writing: BulkWrite,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        // For those who do not get it alike.
+        let shared = worth_sharing(publication, self.outlets.limits.shared_payload_bytes_min);
+        let publication = &with_payload(publication, shared.as_ref());
+        let space = self.accounts.space(publication.account);
+        let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
+        let message = Message { subject, publication };
+        let foreign = route.foreign || publication.foreign;
+        let mut fan_out = FanOut { outlets: &mut self.outlets, subject_hash, hops: 0, foreign };
+        fan_out.plain_many(route, writing, &message, turn) | fan_out.elsewhere(route, &message, turn)
+    }
+
+    /// Whether to look for a run of messages to a subject. Once one was refused, the route is asked first:
+    /// else each message to a queue group would look through all that follow it.
+    #[inline]
+    pub fn may_take_run(&mut self, account: AccountId, subject: SubjectId) -> bool {
+        !self.refuses_runs || self.takes_runs_again(account, subject)
+    }
+
+    #[inline(never)]
+    fn takes_runs_again(&mut self, account: AccountId, subject: SubjectId) -> bool {
+        let is_linked = self.accounts.links.concern(account);
+        let (subject, _, route) = self.accounts.space(account).route(subject);
+        self.refuses_runs =
+            is_linked || refuses_runs(route, (account, subject), &self.requests, &self.outlets);
+        !self.refuses_runs
+    }
+
+    /// Delivers a run, which has the subject of `common`, as far as the turn goes. Returns the beginning
+    /// of it that was delivered; nothing: its messages are to be published one by one.
+    pub fn publish_run<'r>(
+        &mut self,
+        common: &Publication<'_>,
+        mut run: Run<'r>,
+        turn: &mut Turn<'_>,
+    ) -> Run<'r> {
+        debug_assert!(common.header_bytes == 0 && common.reply.is_none(), "the messages of a run are plain");
+        debug_assert!(run.messages() > 0, "a run has messages");
+        let account = common.account;
+        let is_linked = self.accounts.links.concern(account);
+        let space = self.accounts.space(account);
+        let (subject, subject_hash, route) = space.subjects.route(common.subject, &space.router);
+        if is_linked || refuses_runs(route, (account, subject), &self.requests, &self.outlets) {
+            self.refuses_runs = true;
+            return run.first(0);
+        }
+        let mut steps_each = 1;
+        if self.outlets.delivery.has_long_ids {
+            let steps_of_ids;
+            (run, steps_of_ids) = self.outlets.delivery.within_long_ids(&route.plain, run, turn.left());
+            steps_each += steps_of_ids;
+        }
+        if route.is_costly() {
+            // Where memory is short, each receiver is looked at for each message, and what is large is
+            // written once only if it is by itself.
+            let is_large = run.payload_bytes >= COMMON_BYTES_MIN * run.messages() as usize;
+            let alone = is_large && route.has_many_alike() && self.outlets.delivery.emergency.is_tight();
+            let size = Size::default();
+            if alone
+                || is_late_for_many(route, size, &self.outlets)
+                || self.outlets.delivery.is_wide(route, size, turn)
+            {
+                return run.first(0);
+            }
+            let steps = self.outlets.delivery.turns.of(RUN_STEPS) as i64;
+            let bytes_max = route.bytes_within(turn.left().max(steps));
+            if run.bytes_to(subject) > bytes_max
+                && !self.outlets.delivery.share_batch(
+                    &route.plain,
+                    &run,
+                    &Message { subject, publication: common },
+                )
+            {
+                run = run.at_most(run.messages() as usize * bytes_max / run.bytes_to(subject));
+            }
+            turn.charge(route.steps(run.bytes_to(subject)));
+        }
+        turn.charge(run.messages() as usize * steps_each);
+        if run.messages() > 0 {
+            let outlets = &mut self.outlets;
+            let message = Message { subject, publication: common };
+            FanOut { outlets, subject_hash, hops: 0, foreign: false }.run(route, &run, &message, turn);
+        }
+        run
+    }
+
+    /// Publishes on behalf of the server. Returns whether anyone took it.
+    #[cold]
+    pub fn say(&mut self, subject: &str, publication: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
+        let publisher = PublisherId { shard: self.outlets.own, connection: ConnectionId::NOBODY };
+        self.say_as(publisher, subject, publication, turn)
+    }
+
+    /// Likewise, by a name of its own.
+    pub fn say_as(
+        &mut self,
+        publisher: PublisherId,
+        subject: &str,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let said = Publication { publisher, ..*publication };
+        let hop = Hop::first(said.account, subject, said.reply);
+        self.publish_beyond(vec![hop], &said, turn)
+    }
+
+    /// Delivers a message under a subject of its own in each account of `hops`, and in those that have it
+    /// from there. Returns whether anyone took it.
+    #[cold]
+    fn publish_beyond(
+        &mut self,
+        mut hops: Vec<Hop>,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let (mut taken, mut requests, mut passed_on) = (false, BTreeMap::new(), 0);
+        // Depth first, in the order of the links.
+        hops.reverse();
+        while let Some(hop) = hops.pop() {
+            // Between shards a text has two bytes for its length; a mapping may repeat parts of a subject.
+            let longest = hop.subject.len().max(hop.reply.as_ref().map_or(0, Vec::len));
+            if longest > TEXT_BYTES_MAX {
+                continue;
+            }
+            let Ok(subject) = Subject::relaxed(hop.subject.as_bytes()) else { continue };
+            let Some(space) = self.accounts.known_space(hop.account) else { continue };
+            let subject = space.subjects.resolve(subject);
+            let reply = hop.reply.as_deref();
+            let foreign = self.outlets.delivery.is_foreign(reply);
+            let mut there = Publication { account: hop.account, subject, reply, foreign, ..*publication };
+            let marks;
+            if hop.is_request {
+                let asker = (publication.publisher.connection, hop.account);
+                // Who answers does not wait for what the reply subject of another leads to.
+                taken |= hop.asker == publication.account
+                    && system_requests::ask(
+                        self,
+                        asker,
+                        hop.subject.as_bytes(),
+                        reply,
+                        publication.parts().1,
+                        turn,
+                    );
+                let (whole, header_bytes) = requests
+                    .entry(hop.asker.0)
+                    .or_insert_with(|| self.with_asker(hop.asker, publication, turn));
+                // As other shards read them: what is heeded may end sooner now.
+                turn.charge(steps_of_heeding(*header_bytes));
+                marks = HeaderOptions::read(&whole[..*header_bytes as usize], self.identity.unix_epoch_nanos);
+                there = Publication {
+                    marks: &marks,
+                    payload: Payload::Copied(whole),
+                    backing: Some(whole),
+                    header_bytes: *header_bytes,
+                    ..there
+                };
+            }
+            taken |= self.publish_within(&there, None, turn);
+            if passed_on == PASSED_ON_MAX {
+                continue;
+            }
+            let next = self.next_hops(&hop, turn);
+            passed_on += usize::from(!next.is_empty());
+            hops.extend(next.into_iter().rev());
+        }
+        taken
+    }
+
+    /// Headers and payload as a service gets them, and the length of the headers: these name the account that
+    /// asks, whatever its client said.
+    fn with_asker(
+        &self,
+        asker: AccountId,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> (Bytes, u32) {
+        let (block, payload) = publication.parts();
+        turn.charge(steps_of(payload.len()) + steps_of_text(block.len()));
+        let name = self.accounts.access().account(asker.0).map(|account| &account.name);
+        let asker = json!({ "acc": name }).to_string();
+        let mut whole = headers::vouched(block, REQUEST_INFO, asker.as_bytes());
+        let header_bytes = whole.len() as u32;
+        whole.reserve_exact(payload.len());
+        whole.extend_from_slice(payload);
+        (whole.into_boxed_slice().into(), header_bytes)
+    }
+
+    /// Where a message goes from an account.
+    pub fn next_hops(&self, from: &Hop, turn: &mut Turn<'_>) -> Vec<Hop> {
+        turn.charge(steps_of_rules(self.accounts.links.after(from).len(), from.subject.len()));
+        // A service is to say the reply subject, and there is more on its line.
+        let hops = self.accounts.links.next(from, self.limits().control_line_bytes_max / 2);
+        turn.charge(hops.len() * steps_of(from.subject.len()));
+        hops
+    }
+
+    /// Delivers what the server says to the plain subscriptions of one client alone.
+    #[cold]
+    pub fn tell(
+        &mut self,
+        client: ConnectionId,
+        subject: &str,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let Ok(subject) = Subject::relaxed(subject.as_bytes()) else { return };
+        let space = self.accounts.space(publication.account);
+        let subject_id = space.subjects.resolve(subject);
+        let (subject, _, route) = space.route(subject_id);
+        let publication = Publication { subject: subject_id, ..*publication };
+        let message = Message { subject, publication: &publication };
+        // A subject for replies is heard by few.
+        turn.charge(route.plain.len().min(TOLD_AMONG_MAX));
+        for &target in route.plain.iter().take(TOLD_AMONG_MAX).filter(|target| target.slot == client.slot) {
+            self.outlets.delivery.deliver(target, &message, turn);
+        }
+    }
+
+    /// Delivers a message of another shard. `now`: not in pieces, and not later. Returns whether it is to
+    /// wait.
+    #[inline(always)]
+    pub fn publish_from_shard(&mut self, publish: MeshPublish<'_>, now: bool, turn: &mut Turn<'_>) -> bool {
+        let MeshPublish { subject, mut publication, mut way } = publish;
+        let (payload, read);
+        if publication.header_bytes > 0 {
+            payload = publication.payload;
+            let block = &payload.bytes()[..publication.header_bytes as usize];
+            read = HeaderOptions::read(block, self.identity.unix_epoch_nanos);
+            publication.marks = &read;
+            turn.charge(steps_of_text(block.len()));
+        }
+        // Without a space, the settings that name its account have not come: nobody here can be in it.
+        let Some(space) = self.accounts.known_space(publication.account) else { return false };
+        publication.subject = space.subjects.resolve_of_shard(subject, way.subject_hash);
+        let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
+        turn.charge(steps_of(0));
+        if route.is_costly() {
+            if is_too_dear(route, publication.size(subject), !now, &self.outlets, turn) {
+                return true;
+            }
+            if let Some(writing) = writing_for(route, &publication, &self.outlets)
+                && way.plain
+                && !self.requests.concern(publication.account, subject)
+            {
+                let foreign = route.foreign || self.outlets.delivery.is_foreign(publication.reply);
+                let (message, outlets) = (Message { subject, publication: &publication }, &mut self.outlets);
+                let mut fan_out = FanOut { outlets, subject_hash, hops: way.hops, foreign };
+                fan_out.plain_many(route, writing, &message, turn);
+                way.plain = false;
+            }
+        }
+        let late = if way.plain && self.requests.concern(publication.account, subject) {
+            self.requests.late(publication.account, subject, publication.correlation_id, turn)
+        } else {
+            None
+        };
+        let foreign = route.foreign || self.outlets.delivery.is_foreign(publication.reply);
+        let message = Message { subject, publication: &publication };
+        let outlets = &mut self.outlets;
+        let mut fan_out = FanOut { outlets, subject_hash, hops: way.hops, foreign };
+        match late {
+            Some(requester) if way.plain => fan_out.plain_but(requester, route, &message, turn),
+            None if way.plain => {
+                fan_out.plain(route, &message, turn);
+            }
+            _ => {}
+        }
+        let Some(name) = way.group() else { return false };
+        turn.charge(route.search_steps());
+        match route.group(name) {
+            Some(group) => fan_out.chosen(group, &message, turn),
+            None => turn.counters.add(Counter::DropsNoQueueMember, 1),
+        }
+        false
+    }
+}
+
+/// Whether messages to a subject must go one by one, though its account has no links.
+#[inline]
+fn refuses_runs(
+    route: &MatchSet,
+    (account, subject): (AccountId, &str),
+    requests: &Requests,
+    outlets: &Sinks,
+) -> bool {
+    // A run would be added to a link whole, and those of a crowd would overflow it.
+    let is_jammed = !route.remote.is_empty() && outlets.mesh.is_any_half_full(route.remote);
+    is_jammed || !route.by_receiver || requests.concern(account, subject)
+}
+
+/// Whether a message of another shard is to wait: it is for very many, or a turn's work is done. If not, it
+/// is charged.
+#[cold]
+#[inline(never)]
+fn is_too_dear(route: &MatchSet, size: Size, may_wait: bool, outlets: &Sinks, turn: &mut Turn<'_>) -> bool {
+    turn.charge(route.walk_steps());
+    let (delivery, mut steps) = (&outlets.delivery, outlets.limits.turn_steps as usize);
+    // To wait takes time itself: a short turn is worth that only where outboxes fill.
+    if delivery.pool.is_thrifty() {
+        steps = if may_put_off(outlets) { delivery.turns.of_bulk(steps) } else { delivery.turns.of(steps) };
+    }
+    let over = turn.taken() > steps as i64;
+    let waits =
+        may_wait && (over || is_late_for_many(route, size, outlets) || delivery.is_wide(route, size, turn));
+    if !waits {
+        turn.charge(route.steps(size.sent_bytes()));
+    }
+    waits
+}
+
+/// How a message is written to those here, if not as it is for a few.
+#[inline]
+fn writing_for(route: &MatchSet, publication: &Publication<'_>, outlets: &Sinks) -> Option<BulkWrite> {
+    let is_plain = publication.header_bytes == 0 && publication.reply.is_none() && !route.foreign;
+    let (bytes, limits) = (publication.payload.bytes().len(), &outlets.limits);
+    if !route.has_many_plain() {
+        None
+    } else if is_plain && (COMMON_BYTES_MIN..=limits.outbox_segment_bytes).contains(&bytes) {
+        Some(BulkWrite::Once)
+    } else {
+        let is_copied = bytes < limits.shared_payload_bytes_min;
+        (is_copied && outlets.delivery.pool.is_thrifty()).then_some(BulkWrite::Filling)
+    }
+}
+
+/// Whether a message waits with those to very many because it is for many and came when a short turn was
+/// over. Else it would use up what the turn has for the brief ones behind it, in the reserve or in a link.
+#[inline]
+fn is_late_for_many(route: &MatchSet, size: Size, outlets: &Sinks) -> bool {
+    let Sinks { delivery, limits, .. } = outlets;
+    let filling = || if delivery.pool.is_thrifty() { steps_of_filling(size.copied_bytes(limits)) } else { 0 };
+    delivery.is_late
+        && delivery.turns.is_short()
+        && route.has_many_plain()
+        && route.plain.len() * (1 + filling()) > BRIEF_STEPS
+        && may_put_off(outlets)
+}
+
+/// Whether messages that could be delivered at once may wait.
+#[inline]
+fn may_put_off(outlets: &Sinks) -> bool {
+    outlets.ledger.of(MemoryKind::Wide) < outlets.limits.memory_bytes_max / PUT_OFF_OF_MEMORY
+}
+
+/// The publication with the payload that is shared, if there is one.
+fn with_payload<'p>(publication: &Publication<'p>, shared: Option<&'p Bytes>) -> Publication<'p> {
+    Publication { payload: shared.map_or(publication.payload, Payload::Shared), ..*publication }
+}
+
+/// A payload that is to be shared between receivers and is not yet: of the buffer it came in, or copied once.
+#[inline]
+fn worth_sharing(publication: &Publication<'_>, bytes_min: usize) -> Option<Bytes> {
+    let Payload::Copied(payload) = publication.payload else { return None };
+    (payload.len() >= bytes_min).then(|| match publication.backing {
+        // A part would keep all of it.
+        Some(whole) if !is_loose(payload.len(), whole.len()) => whole.slice_ref(payload),
+        _ => Bytes::copy_from_slice(payload),
+    })
+}

@@ -1,0 +1,312 @@
+//! Subscriptions of this shard: made, counted down, removed, and announced to the other shards.
+
+use super::Bus;
+use super::stream_hooks::{DurableJoin, SubscribeArgs};
+use crate::base::ids::{AccountId, ConnectionId, ShardId};
+use crate::budget::memory_accounting::{MemoryKind, OWN_BYTES_MIN, may_have};
+use crate::budget::steps::{INTEREST_STEPS, NODE_STEPS, steps_of_text};
+use crate::collections::slot_map::Key;
+use crate::delivery::subscription::{NewSubscription, SUBSCRIPTION_BYTES, Subscription};
+use crate::event::turn::Turn;
+use crate::message::mesh_batch::Record;
+use crate::queue_groups::options::durable_name;
+use crate::router::{Router, Target, WIDTH_MAX};
+use ringbolt_protocol::subject::Pattern;
+use ringbolt_streams::GROUPS;
+
+/// Subscriptions that may end at once.
+const FEW: usize = 64;
+
+/// Where the members of a durable group are routed to. Their pattern is only what their rights are about.
+pub fn address_of(name: &str) -> String {
+    format!("{GROUPS}{name}")
+}
+
+impl Bus {
+    /// Puts a subscription of a client in force, whose name for it is free. Returns its key.
+    pub fn subscribe(
+        &mut self,
+        id: ConnectionId,
+        mut wanted: NewSubscription<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Option<Key> {
+        let NewSubscription { account, client_id, sid, pattern, group, .. } = wanted;
+        let work = wanted.work.take();
+        let delivery = &mut self.outlets.delivery;
+        let receiver = delivery.receivers.get_mut(id)?;
+        debug_assert!(receiver.open, "a client that was told to close is not heard");
+        debug_assert_eq!(sid.is_empty(), client_id > 0, "it has the name of one dialect");
+        debug_assert!(work.is_none() || group.is_some(), "who acknowledges is a member of a group");
+        let durable = group.and_then(durable_name);
+        let subscription = Subscription::new(wanted, id.slot, delivery.subscriptions_made);
+        delivery.has_long_ids |= subscription.id_steps() > 0;
+        let key = delivery.subscriptions.insert(subscription);
+        delivery.subscriptions_made += 1;
+        receiver.subscriptions.insert((client_id, sid), key, self.outlets.seed);
+        let mut member_bytes = 0;
+        if let (Some(options), Some(name), None) = (work, group, durable) {
+            let member = (key, id, sid.is_empty());
+            let before = self.outlets.work.interest_bytes();
+            let group = self.outlets.work.join(account, name, options, pattern.as_str(), member);
+            member_bytes = self.outlets.work.interest_bytes() - before;
+            turn.charge(self.outlets.work.membership_steps(group));
+            self.outlets.delivery.subscriptions[key].join(group);
+        }
+        if let (Some(streams), Some(name)) = (&mut self.for_streams, durable) {
+            let is_new = streams.members.insert((id.slot, name.to_owned(), key.index()));
+            debug_assert!(is_new, "who had its index before has left");
+        }
+        debug_assert!(durable.is_none() || self.for_streams.is_some(), "streams have let it join");
+        let address = durable.map(address_of);
+        let pattern = address.as_ref().map_or(pattern, |address| Pattern::trusted(address, false));
+        let target = Target { subscription: key.index(), slot: id.slot };
+        let router = &mut self.accounts.space(account).router;
+        let before = router.bytes();
+        let count = router.subscribe(pattern, group, target);
+        let after = router.bytes();
+        debug_assert!(count > 0, "it was added");
+        self.patterns_take(before, after);
+        let subscription = &mut self.outlets.delivery.subscriptions[key];
+        let own_bytes = subscription.own_bytes();
+        subscription.details.bytes = own_bytes + member_bytes + after.saturating_sub(before);
+        let bytes = subscription.details.bytes;
+        self.outlets.ledger.add(MemoryKind::Interest, own_bytes);
+        if let Some(receiver) = self.outlets.delivery.receivers.get_mut(id) {
+            receiver.interest_bytes += bytes;
+        }
+        self.interest_changed(account, pattern, group, (count, count == 1), turn);
+        self.hold_back_who_floods(id, turn);
+        Some(key)
+    }
+
+    /// Has streams look for the durable group that a client wants to join. The error says why not.
+    #[cold]
+    pub fn apply(
+        &mut self,
+        client: ConnectionId,
+        wanted: NewSubscription<'_>,
+        said: SubscribeArgs,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), &'static str> {
+        debug_assert!(wanted.is_durable(), "other groups are joined at once");
+        let streams = self.for_streams.as_mut().ok_or("this server has no streams")?;
+        let (group, options) = wanted.group.zip(wanted.work).expect("a durable group acknowledges");
+        if !durable_name(group).is_some_and(ringbolt_streams::is_name) {
+            return Err("the name of a durable group is one token, without *, > and slashes");
+        }
+        if wanted.filter.is_some() {
+            return Err("a member of a durable group must be allowed all of its subjects");
+        }
+        let (pattern, group) = (wanted.pattern.as_str().to_owned(), group.to_owned());
+        streams.applications.push(DurableJoin { client, pattern, group, options, said });
+        self.outlets.delivery.hold_back_and_end(client, turn);
+        Ok(())
+    }
+
+    /// Ends a connection's subscription after so many deliveries since it began; at once, if it had them.
+    pub fn end_subscription_after(&mut self, key: Key, deliveries_max: u64, turn: &mut Turn<'_>) {
+        let Some(subscription) = self.outlets.delivery.subscriptions.get_mut(key) else { return };
+        if deliveries_max > subscription.delivered() {
+            subscription.end_after(deliveries_max);
+        } else {
+            self.remove_subscription(key, false, turn);
+        }
+    }
+
+    /// `gone`: with its connection, or its rights.
+    pub fn remove_subscription(&mut self, key: Key, gone: bool, turn: &mut Turn<'_>) {
+        let Some(subscription) = self.outlets.delivery.subscriptions.remove(key) else { return };
+        if let Some(group) = subscription.work() {
+            turn.charge(self.outlets.work.membership_steps(group));
+            self.outlets.work.leave(group, key);
+        }
+        debug_assert!(
+            self.outlets.delivery.receivers.has(subscription.details.slot),
+            "it ends before its connection"
+        );
+        if let Some(receiver) = self.outlets.delivery.receivers.at(subscription.details.slot) {
+            receiver.subscriptions.remove((subscription.client_id(), subscription.sid()), key);
+            debug_assert!(receiver.interest_bytes >= subscription.details.bytes, "what it takes was counted");
+            receiver.interest_bytes -= subscription.details.bytes;
+        }
+        self.outlets.ledger.subtract(MemoryKind::Interest, subscription.own_bytes());
+        let durable = subscription.details.group.as_deref().and_then(durable_name);
+        if let Some(streams) = &mut self.for_streams {
+            streams.inboxes.remove(&key.index());
+            streams.members.remove(&(
+                subscription.details.slot,
+                durable.unwrap_or_default().to_owned(),
+                key.index(),
+            ));
+        }
+        let (account, address) = (subscription.details.account, durable.map(address_of));
+        let pattern = address.as_deref().unwrap_or(&subscription.details.pattern).as_bytes();
+        let pattern = Pattern::relaxed(pattern).expect("validated when subscribed");
+        turn.charge(interest_steps(pattern));
+        if !self.accounts.has(account) {
+            // All patterns of an account that went have gone with it, here and in the other shards.
+            return;
+        }
+        let group = subscription.details.group.as_deref();
+        let target = Target { subscription: key.index(), slot: subscription.details.slot };
+        let router = &mut self.accounts.space(account).router;
+        let before = router.bytes();
+        let left = router.unsubscribe(pattern, group, target);
+        let after = router.bytes();
+        self.patterns_take(before, after);
+        self.interest_changed(account, pattern, group, (left, left == 0), turn);
+        if !gone && let Some(receiver) = self.outlets.delivery.receivers.at(subscription.details.slot) {
+            let id = receiver.id;
+            self.hold_back_who_floods(id, turn);
+        }
+    }
+
+    /// Who changes interest faster than other shards take it over goes on once they have.
+    fn hold_back_who_floods(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        let mesh = &mut self.outlets.mesh;
+        if mesh.is_flooded_with_interest() && mesh.interest.hold_back(id) {
+            self.outlets.delivery.hold_back_and_end(id, turn);
+        }
+    }
+
+    /// Ends subscriptions that had their last delivery: their ids are free for the client's next words.
+    #[inline]
+    pub fn remove_expired(&mut self, turn: &mut Turn<'_>) {
+        while let Some(key) = self.outlets.delivery.next_expired() {
+            self.remove_subscription(key, false, turn);
+        }
+    }
+
+    /// Ends all subscriptions of a connection that stays, if they are few and nothing is held. Returns
+    /// whether it has none any more.
+    pub fn remove_few_subscriptions_of(&mut self, id: ConnectionId, turn: &mut Turn<'_>) -> bool {
+        let Some(receiver) = self.outlets.delivery.receivers.get(id) else { return false };
+        if receiver.subscriptions.count() > FEW {
+            return false;
+        }
+        let keys = receiver.subscriptions.keys();
+        let works = |&key: &Key| self.outlets.delivery.subscriptions[key].work().is_some();
+        if keys.iter().any(works) || self.outlets.work.has_left_with_something(id) {
+            return false;
+        }
+        keys.into_iter().for_each(|key| self.remove_subscription(key, true, turn));
+        true
+    }
+
+    /// Another shard's interest, as it announced it.
+    pub fn interest_of_shard(
+        &mut self,
+        shard: ShardId,
+        account: AccountId,
+        (pattern, group): (&str, Option<&str>),
+        count: u32,
+        turn: &mut Turn<'_>,
+    ) {
+        debug_assert_ne!(shard, self.outlets.own, "local subscriptions are added by `subscribe`");
+        self.edit_router(account, pattern, turn, |router, pattern| {
+            router.set_remote(pattern, group, shard, count);
+        });
+        if let Some(group) = group.filter(|_| count > 0) {
+            // What was kept for want of a member may have found one.
+            self.outlets.work.members_elsewhere(account, group);
+        }
+    }
+
+    /// Changes the interest of other shards or of streams in a validated pattern. Nothing is announced.
+    pub fn edit_router(
+        &mut self,
+        account: AccountId,
+        pattern: &str,
+        turn: &mut Turn<'_>,
+        edit: impl FnOnce(&mut Router, Pattern<'_>),
+    ) {
+        self.tell_streams(account, pattern);
+        let pattern = Pattern::relaxed(pattern.as_bytes()).expect("the pattern was validated");
+        turn.charge(interest_steps(pattern));
+        let Some(space) = self.accounts.space_of_other(account) else { return };
+        let before = space.router.bytes();
+        edit(&mut space.router, pattern);
+        let after = space.router.bytes();
+        space.invalidate(pattern);
+        self.patterns_take(before, after);
+    }
+
+    /// Whether a client may subscribe to that: there is memory for it, and the receivers of a subject are
+    /// found soon enough all the same.
+    pub fn has_room_for(
+        &mut self,
+        id: ConnectionId,
+        wanted: &NewSubscription<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let NewSubscription { account, sid, pattern, group, .. } = *wanted;
+        turn.charge(interest_steps(pattern));
+        let receiver = self.outlets.delivery.receivers.get(id);
+        let (own, count) =
+            receiver.map_or((0, 0), |receiver| (receiver.interest_bytes, receiver.subscriptions.count()));
+        let texts = 2 * pattern.as_str().len() + 2 * sid.len();
+        let more = SUBSCRIPTION_BYTES + texts + Router::bytes_of(pattern);
+        let width = self.accounts.space(account).router.widened_by(pattern, group);
+        // Who has many leaves as much to others, or half.
+        let width_max = WIDTH_MAX - count.min(WIDTH_MAX / 2);
+        let kept = self.outlets.work.kept_for(id);
+        let own = own + kept.leaving_bytes;
+        // Who has next to nothing has filled no table.
+        let own = if own + more > OWN_BYTES_MIN { own + kept.places_bytes } else { own };
+        may_have(own, more, self.interest_taken(), self.limits().interest_bytes_max())
+            && width.is_none_or(|width| width <= width_max)
+    }
+
+    /// Memory of all subscriptions, patterns and groups.
+    pub fn interest_taken(&self) -> usize {
+        self.outlets.ledger.of(MemoryKind::Interest) + self.outlets.work.interest_bytes()
+    }
+
+    /// Memory of all subscriptions and patterns, counted anew.
+    pub fn interest_bytes(&self) -> usize {
+        let subscriptions = self.outlets.delivery.subscriptions.iter();
+        let own = subscriptions.map(|(_, subscription)| subscription.own_bytes()).sum::<usize>();
+        own + self.accounts.spaces().map(|space| space.router.bytes()).sum::<usize>()
+    }
+
+    fn tell_streams(&mut self, account: AccountId, pattern: &str) {
+        if let Some(news) = &mut self.for_streams {
+            news.interest.push((account, pattern.into()));
+        }
+    }
+
+    /// The patterns of an account take less memory, or more.
+    fn patterns_take(&mut self, before: usize, after: usize) {
+        let ledger = &mut self.outlets.ledger;
+        ledger.add(MemoryKind::Interest, after);
+        ledger.subtract(MemoryKind::Interest, before);
+    }
+
+    /// Plain interest is announced when it begins and ends, a queue group's whenever its size changes,
+    /// because members are chosen in proportion.
+    fn interest_changed(
+        &mut self,
+        account: AccountId,
+        pattern: Pattern<'_>,
+        group: Option<&str>,
+        (count, turned): (u32, bool),
+        turn: &mut Turn<'_>,
+    ) {
+        debug_assert!(turned || count > 0, "interest without subscriptions has ended");
+        self.accounts.space(account).invalidate(pattern);
+        self.tell_streams(account, pattern.as_str());
+        if self.limits().shards == 1 || (group.is_none() && !turned) {
+            return;
+        }
+        let sequence = self.outlets.mesh.interest.announce();
+        let record = Record::Interest { sequence, account, count, pattern: pattern.as_str(), group };
+        self.outlets.mesh.broadcast(&record, turn);
+    }
+}
+
+/// Steps that it takes to begin or to end interest in a pattern: for each token of one with wildcards there
+/// is a node.
+fn interest_steps(pattern: Pattern<'_>) -> usize {
+    let nodes = if pattern.has_wildcard() { pattern.tokens().count() } else { 0 };
+    INTEREST_STEPS + nodes * NODE_STEPS + steps_of_text(pattern.as_str().len())
+}

@@ -1,0 +1,74 @@
+//! Subjects under `$SYS` at which the server itself listens. Other threads answer; the client waits for that,
+//! so that each has one request under way.
+
+use super::Bus;
+use crate::auth::Delegation;
+use crate::base::ids::{AccountId, ConnectionId};
+use crate::base::reserved::SERVER_INBOX;
+use crate::budget::steps::{INFO_STEPS, steps_of};
+use crate::control::{Service, SystemMessage};
+use crate::event::follow_up::FollowUp;
+use crate::event::turn::Turn;
+use crate::metrics::Counter;
+
+pub const USER_INFO: &str = "$SYS.REQ.USER.INFO";
+
+/// Through imports, one message may be many requests.
+const UNDER_WAY_MAX: u32 = 4;
+
+/// Who answers at a subject of an account.
+#[cold]
+pub fn service(bus: &Bus, account: AccountId, subject: &[u8]) -> Option<Service> {
+    let access = bus.accounts.access();
+    if subject.starts_with(SERVER_INBOX.as_bytes()) {
+        return (access.delegation != Delegation::None).then_some(Service::Inbox);
+    }
+    if access.system_account.is_none() && !access.has_default_system_account {
+        return None;
+    }
+    let is_system = access.system_account == Some(account.0);
+    let asked = std::str::from_utf8(subject.strip_prefix(b"$SYS.REQ.")?).ok()?;
+    match *asked.splitn(4, '.').collect::<Vec<&str>>() {
+        ["USER", "INFO"] | ["ACCOUNT", "PING", "CONNZ"] => Some(Service::Own),
+        ["SERVER", "PING", "CONNZ"] | ["ACCOUNT", "PING", "STATZ"] if !is_system => Some(Service::Own),
+        _ if !is_system => None,
+        ["CLAIMS", _] | ["ACCOUNT", _, "CLAIMS", _] => {
+            (access.delegation == Delegation::Operator).then_some(Service::Claims)
+        }
+        ["SERVER", "PING"] | ["SERVER", "PING", _] | ["ACCOUNT", _, _] => Some(Service::Server),
+        ["SERVER", id, _] if id == bus.identity.server_id => Some(Service::Server),
+        _ => None,
+    }
+}
+
+/// Hands a message of a client to the server, if that listens there. Returns whether it does.
+#[cold]
+pub fn ask(
+    bus: &mut Bus,
+    (client, account): (ConnectionId, AccountId),
+    subject: &[u8],
+    reply: Option<&[u8]>,
+    payload: &[u8],
+    turn: &mut Turn<'_>,
+) -> bool {
+    let service = service(bus, account, subject).filter(|_| bus.outlets.delivery.is_open(client));
+    let Some(service) = service else { return false };
+    turn.counters.add(Counter::SystemRequests, 1);
+    let bytes_max = match service {
+        Service::Claims => 1 << 20,
+        Service::Inbox => 64 << 10,
+        Service::Server | Service::Own => 4 << 10,
+    };
+    let pauses = bus.outlets.delivery.receivers.get(client).map_or(0, |receiver| receiver.pauses);
+    if payload.len() > bytes_max || pauses >= UNDER_WAY_MAX || bus.draining {
+        turn.counters.add(Counter::SystemRequestsDropped, 1);
+        return true;
+    }
+    turn.charge(INFO_STEPS + steps_of(payload.len()));
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    let (subject, reply) = (text(subject), reply.map(text));
+    let message = SystemMessage { account, subject, reply, headers: Vec::new(), payload: payload.to_vec() };
+    turn.outcomes.push(FollowUp::Request(client, service, Box::new(message)));
+    bus.outlets.delivery.hold_back_and_end(client, turn);
+    true
+}

@@ -1,0 +1,261 @@
+//! The one way by which a client of either dialect becomes a user.
+
+use super::principal::PendingAuth;
+use super::sender::{Sender, Stage};
+use crate::auth::{ClientInfo, Denial, Dialect, Grant, Login, Method, Permissions, UserMatch, Verification};
+use crate::base::close_reason::CloseReason;
+use crate::base::ids::{AccountId, Nanos, PublisherId};
+use crate::budget::memory_accounting::{MemoryKind, may_have};
+use crate::budget::steps::steps_of_text;
+use crate::bus::Bus;
+use crate::control::{ConnectionEvent, ControlEvent};
+use crate::event::turn::Turn;
+use crate::metrics::Counter;
+use crate::monitoring::incidents::{Severity, quoted};
+use ringbolt_protocol::nats::connect::Credentials;
+use std::rc::Rc;
+
+/// Of the name that a stranger gives.
+const NAME_BYTES_MAX: usize = 300;
+
+/// Who logs in again and again waits so long.
+const RENEWAL_NANOS: u64 = 1_000_000_000;
+
+/// What a client has said in order to be let in.
+pub struct AuthRequest<'a> {
+    pub credentials: &'a Credentials,
+    /// What it was to sign.
+    pub challenge: &'a [u8],
+    pub program: &'a dyn Fn() -> ClientInfo,
+}
+
+/// Who a client was found to be.
+#[derive(Debug)]
+pub enum Identity<'a> {
+    /// Nobody has to say.
+    Anyone,
+    Listed(u32),
+    Granted(&'a Grant),
+}
+
+pub type AuthResult<'a> = Result<Identity<'a>, Denial>;
+
+impl Sender {
+    /// Who it is by what it shows. `None`: another thread will say.
+    pub fn identify(
+        &mut self,
+        plea: &AuthRequest<'_>,
+        bus: &Bus,
+        turn: &mut Turn<'_>,
+    ) -> Option<AuthResult<'static>> {
+        debug_assert!(self.principal.attempt.is_none(), "one is checked at a time");
+        let (access, shown) = (bus.accounts.access(), plea.credentials);
+        let method =
+            if access.by_certificate.has(self.transport) { Method::Certificate } else { Method::of(shown) };
+        if !access.required(self.transport) {
+            self.principal.method = method;
+            return Some(Ok(Identity::Anyone));
+        }
+        let name = shown.name();
+        let name = name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
+        let attempt = self.principal.attempt.insert(Box::new(PendingAuth { method, name, user: None }));
+        let is_in_clear = self.secured.is_none() && self.peer.is_some_and(|peer| !peer.ip().is_loopback());
+        if self.dialect == Dialect::Native && is_in_clear && shown.are_replayable() && !access.auth_plaintext
+        {
+            return Some(Err("a secret came without TLS: see auth_plaintext".into()));
+        }
+        let names = self.secured.as_ref().and_then(|secured| secured.names.as_ref());
+        let claim = access.claim(shown, plea.challenge, names, self.transport);
+        // A capture blanks the secrets of a PROOF: its replay needs the verdict as an event.
+        let verification = match if self.dialect == Dialect::Nats { claim.compared() } else { claim } {
+            UserMatch::Nobody(why) => return Some(Err(why.into())),
+            UserMatch::User(user) => return Some(Ok(Identity::Listed(user))),
+            UserMatch::Unproven(user, verification) => {
+                attempt.user = Some(user);
+                verification
+            }
+            UserMatch::Delegated => Verification::Login(Box::new(Login {
+                at: PublisherId { shard: bus.outlets.own, connection: self.id },
+                number: self.number,
+                peer: self.peer,
+                transport: self.transport,
+                secured: self.secured.as_deref().cloned(),
+                credentials: shown.clone(),
+                challenge: plea.challenge.to_vec(),
+                program: (plea.program)(),
+            })),
+        };
+        turn.effects.verify.push((self.id, verification));
+        None
+    }
+
+    /// What it says from here on waits until it is known who it is.
+    pub fn await_finding(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        assert!(self.partial().is_empty(), "what is kept is counted by its sender's stage");
+        if self.stage == Stage::Ready {
+            // As somebody it was admitted as already.
+            self.admitting_since = turn.now;
+        }
+        (self.stage, self.is_swift) = (Stage::Verifying, false);
+        bus.outlets.delivery.hold_back(self.id, turn);
+    }
+
+    /// Makes it who it was found to be. An error is why it is to be closed.
+    pub fn conclude(
+        &mut self,
+        finding: AuthResult<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), CloseReason> {
+        let attempt = self.principal.attempt.take();
+        if let Some(attempt) = &attempt {
+            self.principal.method = attempt.method;
+        }
+        if let Err(mut denial) = finding.and_then(|identity| self.become_user(&identity, bus, turn)) {
+            let (name, reason) = (denial.user.get_or_insert(attempt.unwrap_or_default().name), denial.reason);
+            turn.counters.add(Counter::LoginsRefused, 1);
+            if reason == CloseReason::Authorization {
+                self.report_refusal(name, bus, turn);
+            }
+            bus.record(self.id, ConnectionEvent::Refused(denial), turn);
+            return Err(reason);
+        }
+        turn.counters.add(Counter::LoginsAccepted, u64::from(attempt.is_some()));
+        self.admit(bus);
+        self.change_rates(bus, turn);
+        if !std::mem::replace(&mut self.principal.is_announced, true) {
+            bus.record(self.id, ConnectionEvent::Admitted, turn);
+        } else if attempt.is_some() {
+            bus.record(self.id, ConnectionEvent::Renewed, turn);
+            // Each is an event, and the queue of those is everybody's.
+            if bus.is_observed() && !self.lines.take_one(turn.now) {
+                bus.buckets.wait_until(
+                    self.id,
+                    Nanos(turn.now.0 + RENEWAL_NANOS),
+                    &mut bus.outlets.delivery,
+                    turn,
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Says in the log who it claimed to be, without what is secret.
+    pub fn report_refusal(&self, name: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let words = || match self.principal.method {
+            Method::Token if name.is_empty() => "authentication error - Token \"[REDACTED]\"".to_owned(),
+            _ if name.is_empty() => "authentication error".to_owned(),
+            Method::Nkey => format!("authentication error - Nkey {}", quoted(name.as_bytes())),
+            _ => format!("authentication error - User {}", quoted(name.as_bytes())),
+        };
+        bus.incidents.report(self.id, Severity::Error, true, words, turn);
+    }
+
+    /// Whoever comes in comes through here, also who names nobody.
+    fn become_user(
+        &mut self,
+        identity: &Identity<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Denial> {
+        match *identity {
+            Identity::Anyone => {}
+            Identity::Listed(number) => {
+                let (account, permissions) =
+                    bus.accounts.user(number).ok_or("the user has changed meanwhile")?;
+                if !self.comes_as_allowed(number, bus) {
+                    return Err("the user may not connect this way".into());
+                }
+                self.enter(account, self.principal.user == Some(number), bus, turn)?;
+                self.give_grant_back(bus, turn);
+                (self.principal.user, self.principal.grant) = (Some(number), None);
+                self.take_rights(permissions, bus, turn);
+            }
+            Identity::Granted(grant) => {
+                let now = bus.identity.unix_epoch_nanos + turn.now.0;
+                if grant.expiry.is_some_and(|(at, _)| at <= now)
+                    || !bus.accounts.has(AccountId(grant.account))
+                {
+                    return Err("the grant has ended meanwhile".into());
+                }
+                let is_same = self
+                    .principal
+                    .grant()
+                    .is_some_and(|had| (had.account, &had.user) == (grant.account, &grant.user));
+                self.enter(AccountId(grant.account), is_same, bus, turn)?;
+                self.take_grant(grant, bus, turn)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// It is in that account from now on, as the same user or as another.
+    fn enter(
+        &mut self,
+        account: AccountId,
+        is_same: bool,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Denial> {
+        debug_assert!(bus.accounts.has(account), "a user's account is there");
+        debug_assert!(!is_same || account == self.account, "a user has one account");
+        if is_same {
+            return Ok(());
+        }
+        let renews = self.dialect == Dialect::Native && self.stage == Stage::Ready;
+        if renews && account != self.account {
+            return Err("a connection is renewed within its account".into());
+        }
+        // What a NATS client subscribed to as somebody else is not its any more, nor what it might answer.
+        if !renews && !bus.remove_few_subscriptions_of(self.id, turn) {
+            return Err("it has too much as another user".into());
+        }
+        self.watch_by(None, bus);
+        self.account = account;
+        Ok(())
+    }
+
+    /// Has the terms of a grant of its account.
+    pub fn take_grant(&mut self, grant: &Grant, bus: &mut Bus, turn: &mut Turn<'_>) -> Result<(), Denial> {
+        assert_eq!(grant.account, self.account.0, "terms move nobody to another account");
+        let bytes = grant.own_bytes();
+        turn.charge(steps_of_text(bytes));
+        let others = bus.outlets.ledger.of(MemoryKind::Connections) - self.principal.bytes;
+        if !may_have(0, bytes, others, bus.limits().numbers_bytes_max()) {
+            return Err(Denial::new(CloseReason::Memory, "there is no memory for its permissions"));
+        }
+        let receiver = bus.outlets.delivery.receivers.get(self.id);
+        if receiver.is_some_and(|receiver| receiver.subscriptions.count() > grant.subscriptions_max) {
+            return Err(Denial::new(CloseReason::SubscriptionsMax, "it has more subscriptions than it may"));
+        }
+        self.forget_expiry(bus);
+        bus.expiries.extend(grant.expiry.map(|(at, _)| (at, self.id)));
+        let mut grant = grant.clone();
+        let permissions = grant.permissions.take().map(|permissions| self.shared(permissions));
+        (self.principal.user, self.principal.method) = (None, grant.method);
+        self.principal.grant = Some(Box::new((grant, bytes)));
+        self.take_rights(permissions, bus, turn);
+        Ok(())
+    }
+
+    /// What has not changed is the same as before, and not only equal.
+    fn shared(&self, permissions: Permissions) -> Rc<Permissions> {
+        let known = self.principal.permissions().filter(|known| ***known == permissions);
+        known.map_or_else(|| Rc::new(permissions), Rc::clone)
+    }
+
+    /// Its grant is over, if it has one; the log may still name it by that.
+    pub fn give_grant_back(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.forget_expiry(bus);
+        if let Some((grant, _)) = self.principal.grant.as_deref_mut() {
+            grant.expiry = None;
+            turn.effects.notices.push(ControlEvent::Left(self.id));
+        }
+    }
+
+    fn forget_expiry(&self, bus: &mut Bus) {
+        if let Some(at) = self.principal.expires() {
+            bus.expiries.remove(&(at, self.id));
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! What a client of either dialect may do, and how that changes while it is connected.
+
+use super::principal::{PermissionCache, Rechecked};
+use super::rate_limit::{Load, Meter, Metered};
+use super::sender::{Sender, Stage};
+use crate::auth::{GroupName, Method, NO_USER, Permissions, Rules};
+use crate::base::close_reason::CloseReason;
+use crate::base::ids::AccountId;
+use crate::base::reserved;
+use crate::budget::memory_accounting::MemoryKind;
+use crate::budget::steps::steps_of_rules;
+use crate::bus::{Bus, system_requests};
+use crate::control::{Action, ConnectionEvent};
+use crate::delivery::response_permissions::ResponsePermissions;
+use crate::event::follow_up::FollowUp;
+use crate::event::turn::Turn;
+use crate::metrics::Counter;
+use crate::monitoring::incidents::{self, Severity};
+use crate::queue_groups::options::group_name;
+use crate::router::subjects::SubjectId;
+use ringbolt_protocol::command::{Publish, SubjectRef};
+use ringbolt_protocol::subject::Pattern;
+use std::rc::Rc;
+
+impl Sender {
+    #[inline(always)]
+    pub fn may_publish(&mut self, subject: SubjectId, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        let Some(rights) = &mut self.principal.rights else { return true };
+        rights.allow(&bus.accounts.space(self.account).subjects, subject, turn)
+    }
+
+    /// Likewise, by its text, which need not be a subject.
+    #[cold]
+    pub fn may_publish_to(&self, text: &[u8], turn: &mut Turn<'_>) -> bool {
+        let Some(permissions) = self.principal.permissions() else { return true };
+        turn.charge(steps_of_rules(permissions.publish.count(), text.len()));
+        std::str::from_utf8(text).is_ok_and(|text| permissions.may_publish(text))
+    }
+
+    /// Whether it will be refused there, even as an answer: that takes nothing of a rate, which may be
+    /// others' too.
+    pub fn is_denied(&self, text: &[u8], turn: &mut Turn<'_>) -> bool {
+        self.principal.permissions().is_some_and(|own| own.responses.is_none())
+            && !self.may_publish_to(text, turn)
+    }
+
+    /// Whether it may publish an answer there all the same; counts it.
+    #[cold]
+    pub fn may_answer(&self, subject: &[u8], bus: &mut Bus, turn: &Turn<'_>) -> bool {
+        if bus.for_streams.as_ref().is_some_and(|streams| streams.acknowledges_at(self.id.slot, subject)) {
+            return true;
+        }
+        let receiver = bus.outlets.delivery.receivers.get_mut(self.id);
+        let replies = receiver.and_then(|receiver| receiver.watch.as_mut()?.replies.as_mut());
+        replies.is_some_and(|replies| replies.take(turn.now, subject))
+    }
+
+    /// It publishes to a subject with a meaning of its own, where the server may listen. Returns whether
+    /// clients may.
+    #[cold]
+    #[inline(never)]
+    pub fn publish_special(
+        &self,
+        subject: &[u8],
+        publish: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let may = !reserved::is_refused(subject);
+        if may && !publish.reply.is_some_and(reserved::refuses_reply) {
+            let payload = &publish.payload[publish.header_bytes as usize..];
+            system_requests::ask(bus, (self.id, self.account), subject, publish.reply, payload, turn);
+        }
+        may
+    }
+
+    /// Whether the server answers that request.
+    #[cold]
+    pub fn is_served(&self, publish: &Publish<'_>, bus: &Bus) -> bool {
+        let SubjectRef::Literal(text) = publish.subject else { return false };
+        system_requests::service(bus, self.account, text).is_some()
+    }
+
+    pub fn may_subscribe(&self, pattern: &str, group: Option<&str>, turn: &mut Turn<'_>) -> bool {
+        let Some(permissions) = self.principal.permissions() else { return true };
+        turn.charge(2 * steps_of_rules(permissions.subscribe.count(), pattern.len()));
+        let names = group.map(group_name);
+        permissions.may_subscribe(pattern, names.as_ref().map(|(own, whole)| GroupName { own, whole }))
+    }
+
+    /// What each delivery to such a subscription is to be checked by.
+    pub fn filter_of(&self, pattern: Pattern<'_>) -> Option<Rc<Permissions>> {
+        self.principal.permissions().filter(|permissions| permissions.filters(pattern)).cloned()
+    }
+
+    /// Counts and tells that it may not publish there. `what` that subject was: `Subject` or `Reply`.
+    #[cold]
+    pub fn deny_publish(&mut self, what: &str, subject: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
+        let words = || format!("Publish Violation - {what} {}", incidents::quoted(subject));
+        self.deny(Action::Publish, subject, words, bus, turn);
+    }
+
+    /// Likewise, of a subscription.
+    #[cold]
+    pub fn deny_subscription(
+        &mut self,
+        pattern: &[u8],
+        group: Option<&[u8]>,
+        sid: &[u8],
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        let words = || {
+            let group =
+                group.map(|group| format!(", Queue: {}", incidents::quoted(group))).unwrap_or_default();
+            let (pattern, sid) = (incidents::quoted(pattern), incidents::bare(sid));
+            format!("Subscription Violation - Subject {pattern}{group}, SID {sid}")
+        };
+        self.deny(Action::Subscribe, pattern, words, bus, turn);
+    }
+
+    fn deny(
+        &mut self,
+        action: Action,
+        subject: &[u8],
+        words: impl FnOnce() -> String,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        turn.counters.add(Counter::PermissionViolations, 1);
+        let may = self.lines.take_one(turn.now);
+        bus.incidents.report(self.id, Severity::Error, may, words, turn);
+        if may {
+            bus.record(self.id, ConnectionEvent::Denied(action, incidents::bare(subject)), turn);
+        }
+    }
+
+    /// Pays for an operation. A shard that ends hears all that it has received.
+    pub fn meter(&mut self, load: Load, bus: &mut Bus, turn: &mut Turn<'_>) -> Metered {
+        debug_assert_eq!(self.stage, Stage::Ready, "rates are of who was admitted");
+        let meter = self.principal.meter.as_mut().filter(|_| !bus.hurries);
+        meter.map_or(Metered::Pass, |meter| meter.take(self.id, load, bus, turn))
+    }
+
+    /// The name of its user, if it is one.
+    pub fn user_name<'a>(&'a self, bus: &'a Bus) -> Option<&'a str> {
+        let listed = || Some(&*bus.accounts.access().user(self.principal.user?)?.name);
+        self.principal.grant().map(|grant| &*grant.user).or_else(listed)
+    }
+
+    /// Takes over the rates that hold for who it is now.
+    pub fn change_rates(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if self.stage != Stage::Ready {
+            return;
+        }
+        let user = self.user_name(bus).map(str::to_owned);
+        self.principal.meter =
+            Meter::renewed(self.principal.meter.take(), self.account, user.as_deref(), bus);
+        self.is_swift = self.principal.meter.is_none();
+        bus.buckets.let_go(self.id, &mut bus.outlets.delivery, turn);
+        self.weigh(bus);
+    }
+
+    /// Who may connect changed. The access of the accounts is the new one.
+    pub fn change_access(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if self.stage != Stage::Ready && !self.principal.is_announced {
+            return;
+        }
+        let permissions = if self.principal.grant.is_none() {
+            if self.principal.method == Method::Anonymous
+                && !bus.accounts.access().by_certificate.has(self.transport)
+            {
+                self.stay_unnamed(bus);
+            }
+            bus.accounts.rights_of(self.principal.user, self.transport)
+        } else if self.may_stay(bus) {
+            self.principal.permissions()
+        } else {
+            Some(bus.accounts.nothing())
+        };
+        if permissions.map(Rc::as_ptr) != self.principal.permissions().map(Rc::as_ptr) {
+            let permissions = permissions.cloned();
+            // The news come to it.
+            self.principal.judged = Rechecked::Nothing;
+            self.take_rights(permissions, bus, turn);
+        }
+    }
+
+    pub fn may_stay(&self, bus: &Bus) -> bool {
+        match self.principal.grant {
+            Some(_) => bus.accounts.has(self.account),
+            None => bus.accounts.admits(self.principal.user, self.transport),
+        }
+    }
+
+    /// From now on it does, and gets, nothing that these do not allow. What it has is judged later.
+    pub fn take_rights(&mut self, permissions: Option<Rc<Permissions>>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let Some(receiver) = bus.outlets.delivery.receivers.get(self.id) else { return };
+        let before = self.principal.permissions();
+        if permissions.as_ref().map(Rc::as_ptr) != before.map(Rc::as_ptr) {
+            let everything = Rules::default();
+            let narrows = |now: &Rc<Permissions>| {
+                now.subscribe.narrow(before.map_or(&everything, |had| &had.subscribe))
+            };
+            // What is queued is bytes: what it may not read any more cannot be taken out of them.
+            let lags = receiver.outbox.queued_bytes() > 0 && !receiver.outbox.keeps_up(turn.now);
+            let is_cut = lags && receiver.messages_out > 0 && permissions.as_ref().is_some_and(narrows);
+            if receiver.subscriptions.count() > 0
+                && std::mem::replace(&mut self.principal.judged, Rechecked::Nothing) == Rechecked::All
+            {
+                turn.outcomes.push(FollowUp::Judge(self.id));
+            }
+            if is_cut {
+                bus.end_at_once(self.id, CloseReason::Disowned, turn);
+            }
+        }
+        self.watch_by(permissions.as_ref(), bus);
+        self.principal.rights = permissions.map(PermissionCache::new);
+        self.weigh(bus);
+    }
+
+    /// It may answer by the rule of these permissions: what it might by one that is gone it may not any more.
+    pub fn watch_by(&mut self, permissions: Option<&Rc<Permissions>>, bus: &mut Bus) {
+        let seed = bus.outlets.seed;
+        let Some(receiver) = bus.outlets.delivery.receivers.get_mut(self.id) else { return };
+        let mut watch = receiver.take_watch();
+        watch.replies = permissions.and_then(|permissions| permissions.responses).map(|rule| {
+            let replies = watch.replies.take();
+            replies.map_or_else(|| ResponsePermissions::new(rule, seed), |replies| replies.ruled_by(rule))
+        });
+        watch.rights = permissions.filter(|_| self.principal.judged != Rechecked::All).map(Rc::clone);
+        receiver.set_watch(watch);
+    }
+
+    /// Whether that user may come the way that this client came.
+    pub fn comes_as_allowed(&self, number: u32, bus: &Bus) -> bool {
+        let ways = bus.accounts.access().user(number).map(|user| user.ways);
+        ways.is_some_and(|ways| ways.has(self.transport))
+    }
+
+    /// Who names nobody is from now on whom such clients are, if that is in its account and may come its way.
+    fn stay_unnamed(&mut self, bus: &Bus) {
+        let user = bus.accounts.access().unnamed(self.transport);
+        let account = user.map_or(Some(AccountId::GLOBAL), |user| Some(bus.accounts.user(user)?.0));
+        let stays = account == Some(self.account) && user.is_none_or(|user| self.comes_as_allowed(user, bus));
+        self.principal.user = if stays { user } else { Some(NO_USER) };
+    }
+
+    fn weigh(&mut self, bus: &mut Bus) {
+        let bytes = self.principal.weigh();
+        bus.outlets.ledger.add(MemoryKind::Connections, bytes);
+        bus.outlets
+            .ledger
+            .subtract(MemoryKind::Connections, std::mem::replace(&mut self.principal.bytes, bytes));
+    }
+}

@@ -1,0 +1,127 @@
+//! What a NATS client is told: `INFO`, `+OK`, `-ERR`, `PING`, `PONG`, and the last words of a connection.
+
+use super::NatsClient;
+use crate::auth::tls::{Tls, TlsAuth};
+use crate::base::close_reason::CloseReason;
+use crate::budget::steps::{INFO_STEPS, REFUSAL_STEPS, steps_of_text};
+use crate::bus::Bus;
+use crate::event::turn::Turn;
+use crate::monitoring::incidents::Severity;
+use ringbolt_protocol::nats::{COMPATIBLE_API_LEVEL, COMPATIBLE_VERSION};
+use ringbolt_protocol::nats::{Info, encode};
+use std::borrow::Cow;
+
+/// What stands around the words of an error.
+const ERROR_BYTES: usize = b"-ERR ''\r\n".len();
+
+/// Most `INFO` lines are shorter.
+const INFO_BYTES: usize = 512;
+
+/// The first version of the protocol in which `INFO` may come again.
+const PROTOCOL_WITH_INFO: i64 = 1;
+
+impl NatsClient {
+    /// Sends what the server says of itself.
+    pub fn send_info(&self, leaving: bool, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let line = self.info(leaving, bus);
+        bus.outlets.delivery.send_words(self.sender.id, &line, turn);
+    }
+
+    fn info(&self, leaving: bool, bus: &Bus) -> Vec<u8> {
+        let identity = &bus.identity;
+        let access = bus.accounts.access();
+        let address = if self.comes_by_websocket() { &identity.websocket } else { &identity.nats };
+        let (host, port) = address.as_ref().map_or(("", 0), |(host, port)| (host.as_str(), *port));
+        let nonce = if access.wants_nonce() { self.nonce() } else { String::new() };
+        let info = Info {
+            server_id: &identity.server_id,
+            server_name: &identity.server_name,
+            version: COMPATIBLE_VERSION,
+            proto: 1,
+            go: "rust",
+            host,
+            port,
+            headers: true,
+            max_payload: self.sender.principal.payload_bytes_max(bus.limits().payload_bytes_max),
+            client_id: self.sender.number,
+            client_ip: self.sender.peer.map(|peer| peer.ip()),
+            api_lvl: COMPATIBLE_API_LEVEL,
+            jetstream: bus.for_streams.is_some(),
+            domain: bus.for_streams.as_ref().map_or("", |streams| &streams.domain),
+            ldm: leaving,
+            tls_required: matches!(self.sender.tls, Tls::Required(_)),
+            tls_verify: matches!(
+                self.sender.tls,
+                Tls::Required(TlsAuth::Both) | Tls::Optional(TlsAuth::Both)
+            ),
+            tls_available: matches!(self.sender.tls, Tls::Optional(_))
+                || self.comes_by_websocket() && self.sender.tls != Tls::None,
+            auth_required: access.asks_everyone(self.sender.transport),
+            nonce: &nonce,
+            ringbolt: &identity.version,
+            ..Info::default()
+        };
+        let mut line = Vec::with_capacity(INFO_BYTES);
+        encode::info(&mut line, &info);
+        line
+    }
+
+    /// Tells a client that understands it what the server is by now, or to go elsewhere.
+    pub fn send_info_again(&self, leaving: bool, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if self.options.protocol >= PROTOCOL_WITH_INFO {
+            turn.charge(INFO_STEPS);
+            self.send_info(leaving, bus, turn);
+        }
+    }
+
+    pub fn ping(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.round_trip.began = Some(turn.now);
+        bus.outlets.delivery.send_words(self.sender.id, encode::PING, turn);
+    }
+
+    #[inline]
+    pub(super) fn answer_ok(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if self.options.verbose {
+            bus.answer_in_order(self.sender.id, Cow::Borrowed(encode::OK), false, turn);
+        }
+    }
+
+    /// An error that leaves the connection open.
+    pub(super) fn error(&mut self, message: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
+        turn.charge(REFUSAL_STEPS + 4 * steps_of_text(message.len()));
+        let mut line = Vec::with_capacity(message.len() + ERROR_BYTES);
+        encode::error(&mut line, message);
+        bus.answer_in_order(self.sender.id, Cow::Owned(line), false, turn);
+    }
+
+    /// Has whoever runs the server know what it did wrong, of what it may do wrong again and again.
+    pub(super) fn report(&mut self, words: impl FnOnce() -> String, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let may = self.sender.lines.take_one(turn.now);
+        bus.incidents.report(self.sender.id, Severity::Error, may, words, turn);
+    }
+
+    /// Promises that everything before is in force.
+    pub(super) fn pong(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        bus.answer_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
+        if std::mem::take(&mut self.owes_info) && self.options.protocol >= PROTOCOL_WITH_INFO {
+            turn.charge(INFO_STEPS);
+            bus.answer_in_order(self.sender.id, Cow::Owned(self.info(false, bus)), false, turn);
+        }
+    }
+
+    /// Ends the connection in order, with an error as its last words if it gets some.
+    pub fn close(&mut self, reason: CloseReason, error: Option<&str>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let id = self.sender.id;
+        if !bus.outlets.delivery.is_open(id) {
+            return;
+        }
+        bus.release_answers_of(id, turn);
+        let partial = self.sender.take_partial(bus);
+        bus.outlets.delivery.pool.give_partial(partial);
+        self.sender.forget_deferred(&mut bus.outlets.ledger);
+        if let Some(error) = error {
+            bus.outlets.delivery.send_answer(id, |out| encode::error(out, error), turn);
+        }
+        bus.end(id, reason, turn);
+    }
+}

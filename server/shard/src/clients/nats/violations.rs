@@ -1,0 +1,68 @@
+//! What a NATS client is told that it may not do.
+
+use super::NatsClient;
+use crate::bus::Bus;
+use crate::event::turn::Turn;
+use crate::monitoring::incidents;
+use ringbolt_protocol::nats::encode::quoted;
+
+impl NatsClient {
+    #[cold]
+    pub(super) fn refuse_publish_to(&mut self, subject: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.sender.deny_publish("Subject", subject, bus, turn);
+        self.tell_unpublished(subject, bus, turn);
+    }
+
+    /// The only words for that with which clients stay connected.
+    pub(super) fn tell_unpublished(&mut self, subject: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.error(&format!("Permissions Violation for Publish to {}", quoted(subject)), bus, turn);
+    }
+
+    #[cold]
+    pub(super) fn refuse_reply_to(&mut self, reply: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.sender.deny_publish("Reply", reply, bus, turn);
+        let reply = quoted(reply);
+        self.error(&format!("Permissions Violation for Publish with Reply of {reply}"), bus, turn);
+    }
+
+    #[cold]
+    pub(super) fn refuse_long_pattern(
+        &mut self,
+        pattern: &[u8],
+        sid: &[u8],
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        let words = || {
+            let (pattern, sid) = (incidents::quoted(pattern), incidents::bare(sid));
+            format!("Subscription Violation Too Many Tokens - Subject {pattern}, SID {sid}")
+        };
+        self.report(words, bus, turn);
+        let pattern = quoted(pattern);
+        self.error(
+            &format!("Permissions Violation for Subscription to {pattern}, too many tokens"),
+            bus,
+            turn,
+        );
+    }
+
+    /// `is_taken`: it has had it until now.
+    pub fn refuse_subscription_to(
+        &mut self,
+        pattern: &[u8],
+        group: Option<&[u8]>,
+        (sid, is_taken): (&[u8], bool),
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        self.sender.deny_subscription(pattern, group, sid, bus, turn);
+        let mut message = format!("Permissions Violation for Subscription to {}", quoted(pattern));
+        if let Some(group) = group {
+            message += &format!(" using queue {}", quoted(group));
+        }
+        if is_taken {
+            message += &format!(" (sid {})", quoted(sid));
+        }
+        self.error(&message, bus, turn);
+    }
+}

@@ -1,0 +1,192 @@
+//! The rates that hold for one connection.
+
+use crate::base::ids::{AccountId, ConnectionId, Nanos};
+use crate::bus::Bus;
+use crate::bus::rate_limit_buckets::{Bucket, LEASES_A_BURST};
+use crate::control::ConnectionEvent;
+use crate::control::shared_rate_limiter::{Budget, Scope, Unit};
+use crate::event::turn::Turn;
+use crate::limits::rates::RatePolicy;
+use crate::metrics::Counter;
+use crate::monitoring::incidents::{LogLimiter, Severity};
+use std::cell::RefCell;
+use std::rc::Rc;
+
+const SECOND: u64 = 1_000_000_000;
+
+/// What an operation counts for, by [`Unit`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Load([u64; 3]);
+
+impl Load {
+    pub const CHANGE: Load = Load([0, 0, 1]);
+
+    pub fn of(messages: u32, bytes: usize) -> Load {
+        Load([messages.into(), bytes as u64, 0])
+    }
+
+    fn nanos(self, unit: usize, per_second: u64) -> u64 {
+        debug_assert!(self.0[unit] <= u32::MAX.into(), "a frame is bounded");
+        if per_second == 0 { 0 } else { (self.0[unit] * SECOND).div_ceil(per_second) }
+    }
+}
+
+/// What is to become of an operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Metered {
+    Pass,
+    /// Its client is held back, and says it again then.
+    Wait,
+    /// And whether it is the first in this second.
+    Drop(bool),
+    Close,
+}
+
+#[derive(Default, Debug)]
+pub struct Meter {
+    /// By unit: its own rate, and when what it has sent is paid for.
+    own: [(u64, Nanos); 3],
+    shared: Vec<Rc<RefCell<Bucket>>>,
+    /// Messages and bytes of the second before that one, and of that one.
+    sent: [[u64; 2]; 2],
+    second: u64,
+    told: LogLimiter,
+}
+
+impl Meter {
+    /// That of a client by the settings as they are now, if it needs one. Its own debts stay while their
+    /// rates do.
+    pub fn renewed(
+        before: Option<Box<Meter>>,
+        account: AccountId,
+        user: Option<&str>,
+        bus: &mut Bus,
+    ) -> Option<Box<Meter>> {
+        let (limits, access) = (&bus.outlets.limits, bus.accounts.access());
+        // Who watches the server must be able to when it is busy.
+        let name = &access.account(account.0).filter(|_| access.system_account != Some(account.0))?.name;
+        let (rates, mut shared) = (&limits.rates, Vec::new());
+        for (unit, scoped) in [(Unit::Messages, &rates.messages), (Unit::Bytes, &rates.bytes)] {
+            let of_user = user.map(|user| {
+                (Scope::User(account.0, user.to_owned()), *scoped.users.get(user).unwrap_or(&scoped.user))
+            });
+            let of_account =
+                (Scope::Account(account.0), *scoped.accounts.get(name).unwrap_or(&scoped.account));
+            let all = of_user.into_iter().chain([of_account, (Scope::Server, scoped.server)]);
+            for (scope, per_second) in all.filter(|&(_, per_second)| per_second > 0) {
+                let budget = Budget { scope, unit, per_second, burst_nanos: rates.burst_nanos };
+                shared.push(bus.buckets.of(budget, limits.shards));
+            }
+        }
+        let own = [rates.messages.connection, rates.bytes.connection, rates.changes];
+        if shared.is_empty() && own == [0; 3] {
+            return None;
+        }
+        let mut meter = before.unwrap_or_default();
+        meter.shared = shared;
+        for (had, rate) in meter.own.iter_mut().zip(own).filter(|(had, rate)| had.0 != *rate) {
+            *had = (rate, Nanos(0));
+        }
+        Some(meter)
+    }
+
+    /// Pays for an operation to every rate, or to none.
+    pub fn take(&mut self, id: ConnectionId, load: Load, bus: &mut Bus, turn: &mut Turn<'_>) -> Metered {
+        turn.charge(1 + self.shared.len());
+        let (burst_nanos, now) = (bus.limits().rates.burst_nanos, turn.now);
+        let dues = self.own.iter().zip(load.0).filter(|&(_, amount)| amount > 0);
+        let owed = dues.map(|((_, due), _)| due.since(now)).max().unwrap_or(0);
+        if owed >= burst_nanos {
+            let metered = self.exceed(id, (Counter::RateConnection, load), bus, turn);
+            if metered == Metered::Wait {
+                // Long enough to be worth a turn; not so long that its alarm outlives it by much.
+                let until =
+                    Nanos(now.0 + (owed - burst_nanos + burst_nanos / LEASES_A_BURST).clamp(1, SECOND));
+                bus.buckets.wait_until(id, until, &mut bus.outlets.delivery, turn);
+            }
+            return metered;
+        }
+        let cost = |bucket: &Bucket| load.nanos(bucket.budget.unit as usize, bucket.budget.per_second);
+        let concerned = || self.shared.iter().filter(|bucket| cost(&bucket.borrow()) > 0);
+        if let Some(lacking) = concerned().find(|bucket| !bucket.borrow_mut().has_credit(turn)).cloned() {
+            return self.lack(id, &mut lacking.borrow_mut(), load, bus, turn);
+        }
+        for mut bucket in concerned().map(|bucket| bucket.borrow_mut()) {
+            let nanos = cost(&bucket);
+            bucket.pay(nanos, turn);
+        }
+        for (unit, (rate, due)) in self.own.iter_mut().enumerate() {
+            due.0 = due.0.max(now.0) + load.nanos(unit, *rate);
+        }
+        let [before, [messages, bytes]] = self.sent_by(now);
+        (self.sent, self.second) = ([before, [messages + load.0[0], bytes + load.0[1]]], now.0 / SECOND);
+        Metered::Pass
+    }
+
+    /// Messages and bytes of the last second: a sliding window over two fixed ones.
+    pub fn rate(&self, now: Nanos) -> [u64; 2] {
+        let [before, since] = self.sent_by(now);
+        let thousandths = 1000 - now.0 % SECOND / 1_000_000;
+        [0, 1].map(|unit| before[unit] * thousandths / 1000 + since[unit])
+    }
+
+    fn sent_by(&self, now: Nanos) -> [[u64; 2]; 2] {
+        match (now.0 / SECOND).saturating_sub(self.second) {
+            0 => self.sent,
+            1 => [self.sent[1], [0; 2]],
+            _ => [[0; 2]; 2],
+        }
+    }
+
+    fn lack(
+        &mut self,
+        id: ConnectionId,
+        bucket: &mut Bucket,
+        load: Load,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Metered {
+        let counter = match bucket.budget.scope {
+            Scope::User(..) => Counter::RateUser,
+            Scope::Account(_) => Counter::RateAccount,
+            Scope::Server => Counter::RateServer,
+        };
+        let metered =
+            if bucket.has_asked() { Metered::Wait } else { self.exceed(id, (counter, load), bus, turn) };
+        if metered == Metered::Wait {
+            bus.buckets.wait_for(id, bucket, &mut bus.outlets.delivery, turn);
+        }
+        metered
+    }
+
+    fn exceed(
+        &mut self,
+        id: ConnectionId,
+        (counter, load): (Counter, Load),
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Metered {
+        turn.counters.add(counter, 1);
+        let is_first = self.told.take(turn.now, 1);
+        if is_first {
+            let scope = counter.description().reason.expect("they are told apart by scope");
+            bus.incidents.report(
+                id,
+                Severity::Notice,
+                true,
+                || format!("Rate limit of the {scope} reached"),
+                turn,
+            );
+            bus.record(id, ConnectionEvent::Limited(scope), turn);
+        }
+        match bus.limits().rates.policy {
+            _ if load == Load::CHANGE => Metered::Wait,
+            RatePolicy::Pause => Metered::Wait,
+            RatePolicy::Drop => {
+                turn.counters.add(Counter::DropsRate, load.0[0]);
+                Metered::Drop(is_first)
+            }
+            RatePolicy::Close => Metered::Close,
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! What is decided about a client while it is connected, told in its dialect.
+
+use super::Client;
+use super::authentication::AuthResult;
+use super::principal::Rechecked;
+use super::sender::Stage;
+use crate::base::close_reason::CloseReason;
+use crate::budget::steps::{CLOSE_STEPS, JUDGE_STEPS};
+use crate::bus::Bus;
+use crate::bus::stream_hooks::{DurableJoin, SubscribeArgs};
+use crate::collections::slot_map::Key;
+use crate::event::turn::Turn;
+use crate::queue_groups::options::durable_name;
+use ringbolt_protocol::native::control::{RefusalCode, Subscribe};
+use ringbolt_protocol::native::header::FrameType;
+use ringbolt_protocol::subject::Pattern;
+
+impl Client {
+    /// Its credentials were checked. Returns what it said meanwhile, which is to be handled.
+    pub fn found(&mut self, finding: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Vec<u8> {
+        debug_assert!(self.sender().principal.attempt.is_some(), "it has shown some");
+        let has_waited = self.sender().stage == Stage::Verifying;
+        if has_waited {
+            bus.outlets.delivery.let_go(self.id(), turn);
+        }
+        match self {
+            Client::Native(client) => client.conclude(finding, bus, turn),
+            Client::Nats(client) => client.finish_connect(finding, bus, turn),
+        }
+        if has_waited && bus.outlets.delivery.is_open(self.id()) {
+            self.sender_mut().take_partial(bus)
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Streams have the durable group that it wants to join, or say why not. Its rights are judged anew.
+    pub fn join(
+        &mut self,
+        application: &DurableJoin,
+        verdict: Result<(), String>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        debug_assert_eq!(application.client, self.id(), "it has applied");
+        let DurableJoin { pattern, group, said, .. } = application;
+        bus.outlets.delivery.let_go(self.id(), turn);
+        if bus.draining || !bus.outlets.delivery.is_open(self.id()) {
+            return;
+        }
+        match (self, said, verdict) {
+            (Client::Nats(client), SubscribeArgs::Nats { sid }, Ok(())) => {
+                client.subscribe(pattern.as_bytes(), Some(group.as_bytes()), (sid, true), bus, turn);
+            }
+            (Client::Nats(client), _, Err(why)) => client.refuse_group(&why, bus, turn),
+            (
+                Client::Native(client),
+                &SubscribeArgs::Native { correlation_id, id, slow_consumer },
+                Ok(()),
+            ) => {
+                let subscribe =
+                    Subscribe { correlation_id, id, pattern, queue_group: Some(group), slow_consumer };
+                client.subscribe_command(&subscribe, true, bus, turn);
+            }
+            (Client::Native(client), &SubscribeArgs::Native { correlation_id, id, .. }, Err(why)) => {
+                let refusal = (RefusalCode::InvalidPattern, &*why);
+                client.refuse(FrameType::Subscribe, (correlation_id, id), refusal, bus, turn);
+            }
+            _ => unreachable!("a connection keeps its dialect"),
+        }
+    }
+
+    /// Ends the connection of who may not be here any more: it does not get what is queued. Nor is it told
+    /// why then, since a send may end within a message.
+    pub fn dismiss(&mut self, reason: CloseReason, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let id = self.id();
+        let Some(receiver) = bus.outlets.delivery.receivers.get(id) else { return };
+        turn.charge(CLOSE_STEPS + receiver.subscriptions.count());
+        self.sender_mut().principal.is_dismissed = true;
+        if receiver.outbox.queued_bytes() > 0 && receiver.messages_out > 0 {
+            bus.end_at_once(id, reason, turn);
+        } else {
+            self.close(reason, bus, turn);
+        }
+        debug_assert!(!bus.outlets.delivery.is_open(id), "it gets no more, and is not heard");
+    }
+
+    /// Ends what it has and may not have any more, as far as the turn goes; all of it, if it may not be here.
+    /// Returns whether that was all.
+    pub fn judge(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        let sender = self.sender_mut();
+        let receiver = bus.outlets.delivery.receivers.get(sender.id).filter(|receiver| receiver.open);
+        let Some(receiver) = receiver.filter(|_| sender.principal.judged != Rechecked::All) else {
+            return true;
+        };
+        if sender.stage == Stage::Ready && !sender.may_stay(bus) {
+            let name =
+                if let Client::Nats(client) = &*self { client.options.credentials().name() } else { "" };
+            self.sender().report_refusal(name, bus, turn);
+            self.dismiss(CloseReason::Authorization, bus, turn);
+            return true;
+        }
+        let mut left = match std::mem::replace(&mut sender.principal.judged, Rechecked::Nothing) {
+            Rechecked::AllBut(left) => left,
+            Rechecked::All | Rechecked::Nothing => {
+                turn.charge(receiver.subscriptions.count());
+                receiver.subscriptions.keys().into_iter().rev().collect()
+            }
+        };
+        while turn.may_go_on()
+            && !bus.outlets.mesh.is_flooded_with_interest()
+            && let Some(key) = left.pop()
+        {
+            self.judge_subscription(key, bus, turn);
+        }
+        let sender = self.sender_mut();
+        if !left.is_empty() {
+            sender.principal.judged = Rechecked::AllBut(left);
+            return false;
+        }
+        sender.principal.judged = Rechecked::All;
+        sender.watch_by(sender.principal.permissions().cloned().as_ref(), bus);
+        bus.outlets.work.rights_changed_of(sender.id);
+        true
+    }
+
+    /// What a member has that it may not be given any more it may still settle.
+    fn judge_subscription(&mut self, key: Key, bus: &mut Bus, turn: &mut Turn<'_>) {
+        turn.charge(JUDGE_STEPS);
+        let Some(subscription) = bus.outlets.delivery.subscriptions.get_mut(key) else { return };
+        debug_assert_eq!(subscription.details.slot, self.id().slot, "it is its own");
+        let pattern =
+            Pattern::relaxed(subscription.details.pattern.as_bytes()).expect("it was subscribed to");
+        let filter = self.sender().filter_of(pattern);
+        // What a member of a durable group declines would count as delivered.
+        let declines =
+            filter.is_some() && subscription.details.group.as_deref().and_then(durable_name).is_some();
+        if !declines
+            && self.sender().may_subscribe(
+                &subscription.details.pattern,
+                subscription.details.group.as_deref(),
+                turn,
+            )
+        {
+            subscription.replace_filter(filter);
+            return;
+        }
+        let (pattern, group) = (subscription.details.pattern.clone(), subscription.details.group.clone());
+        let (sid, number) = (subscription.sid().to_vec(), subscription.client_id());
+        match self {
+            Client::Native(client) => {
+                client.refuse_subscription_to(&pattern, group.as_deref(), (0, number), bus, turn);
+            }
+            Client::Nats(client) => {
+                let group = group.as_deref().map(str::as_bytes);
+                client.refuse_subscription_to(pattern.as_bytes(), group, (&sid, true), bus, turn);
+            }
+        }
+        bus.remove_subscription(key, true, turn);
+    }
+}

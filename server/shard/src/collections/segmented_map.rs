@@ -1,0 +1,274 @@
+//! A hash table that may come to have very many entries: in parts, because one that grows moves all it has,
+//! which would be everybody's stall.
+
+use foldhash::fast::FixedState;
+use hashbrown::hash_table::{Entry, HashTable};
+use hashbrown::{Equivalent, HashMap};
+use std::collections::VecDeque;
+use std::hash::{BuildHasher, Hash};
+
+/// A power of two.
+const PARTS: usize = 64;
+
+/// The bits of a hash that say which part: a part takes the lowest and the highest for itself.
+const PART_SHIFT: u32 = 40;
+
+/// A part of so many places is not worth making smaller.
+const SMALL_PLACES: usize = 64;
+
+/// The parts alone, each for hashes of its own.
+#[derive(Debug)]
+pub struct SegmentedTable<T>(Box<[HashTable<T>; PARTS]>);
+
+impl<T> Default for SegmentedTable<T> {
+    fn default() -> SegmentedTable<T> {
+        SegmentedTable(Box::new(std::array::from_fn(|_| HashTable::new())))
+    }
+}
+
+impl<T> SegmentedTable<T> {
+    #[inline]
+    pub fn of(&self, hash: u64) -> &HashTable<T> {
+        &self.0[part_of(hash)]
+    }
+
+    #[inline]
+    pub fn of_mut(&mut self, hash: u64) -> &mut HashTable<T> {
+        &mut self.0[part_of(hash)]
+    }
+
+    /// What there is, counted anew.
+    pub fn count(&self) -> usize {
+        self.0.iter().map(HashTable::len).sum()
+    }
+}
+
+/// Makes a part smaller that is nearly empty. That moves a fraction of what was removed since it grew.
+#[inline]
+pub fn shrink<T>(part: &mut HashTable<T>, hasher: impl Fn(&T) -> u64) {
+    if part.num_buckets() > SMALL_PLACES && part.len() < part.num_buckets() / 16 {
+        part.shrink_to(2 * part.len(), hasher);
+    }
+}
+
+/// Likewise a map of which there may be very many, so that each takes about what its entries do.
+pub fn shrink_map<K: Hash + Eq, V>(map: &mut HashMap<K, V, FixedState>) {
+    if map.allocation_size() > (4 * map.len() + 8) * (size_of::<(K, V)>() + 1) {
+        map.shrink_to(map.len() + map.len() / 2);
+    }
+}
+
+/// Likewise, of a queue that is counted by its length and may never be empty.
+#[inline]
+pub fn shrink_queue<T>(queue: &mut VecDeque<T>) {
+    const KEPT_MIN: usize = 8;
+    if queue.capacity() > 3 * queue.len() + 2 * KEPT_MIN {
+        queue.shrink_to(queue.len() + queue.len() / 2 + KEPT_MIN);
+    }
+}
+
+#[inline]
+fn part_of(hash: u64) -> usize {
+    (hash >> PART_SHIFT) as usize % PARTS
+}
+
+/// Those of [`Parts`]; the fullest has as much as one of [`PARTS`] even ones.
+const UNEVEN_PARTS: usize = 96;
+
+/// From the last part to the first, each gets more of the hashes, up to twice as many: even parts would all
+/// grow at about the same time. A number from 1 to 2 is squared, and there are 32 parts to a unit of that.
+#[inline]
+fn uneven_part_of(hash: u64) -> usize {
+    let number = usize::from((hash >> PART_SHIFT) as u16) + (1 << 16);
+    ((number * number) >> 27) - 32
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct SegmentedMap<K, V> {
+    tables: Box<[HashTable<(K, V)>; UNEVEN_PARTS]>,
+    state: FixedState,
+    count: usize,
+}
+
+impl<K: Eq + Hash, V> SegmentedMap<K, V> {
+    pub fn new(state: FixedState) -> SegmentedMap<K, V> {
+        SegmentedMap { tables: Box::new(std::array::from_fn(|_| HashTable::new())), state, count: 0 }
+    }
+
+    #[inline]
+    pub fn get<Q: Hash + Equivalent<K> + ?Sized>(&self, key: &Q) -> Option<&V> {
+        let hash = self.state.hash_one(key);
+        let found = self.tables[uneven_part_of(hash)].find(hash, |(own, _)| key.equivalent(own));
+        found.map(|(_, value)| value)
+    }
+
+    #[inline]
+    pub fn get_mut<Q: Hash + Equivalent<K> + ?Sized>(&mut self, key: &Q) -> Option<&mut V> {
+        let hash = self.state.hash_one(key);
+        let found = self.tables[uneven_part_of(hash)].find_mut(hash, |(own, _)| key.equivalent(own));
+        found.map(|(_, value)| value)
+    }
+
+    pub fn contains_key<Q: Hash + Equivalent<K> + ?Sized>(&self, key: &Q) -> bool {
+        self.get(key).is_some()
+    }
+
+    /// Returns what the key had before.
+    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
+        let SegmentedMap { tables, state, count } = self;
+        let hash = state.hash_one(&key);
+        let is_same = |(own, _): &(K, V)| *own == key;
+        match tables[uneven_part_of(hash)].entry(hash, is_same, |(own, _)| state.hash_one(own)) {
+            Entry::Occupied(mut own) => Some(std::mem::replace(&mut own.get_mut().1, value)),
+            Entry::Vacant(place) => {
+                place.insert((key, value));
+                *count += 1;
+                None
+            }
+        }
+    }
+
+    pub fn remove<Q: Hash + Equivalent<K> + ?Sized>(&mut self, key: &Q) -> Option<V> {
+        let hash = self.state.hash_one(key);
+        let part = &mut self.tables[uneven_part_of(hash)];
+        let ((_, value), _) = part.find_entry(hash, |(own, _)| key.equivalent(own)).ok()?.remove();
+        shrink(part, |(own, _)| self.state.hash_one(own));
+        self.count -= 1;
+        Some(value)
+    }
+
+    pub fn len(&self) -> usize {
+        self.count
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        let tables = if self.is_empty() { &[] } else { &self.tables[..] };
+        tables.iter().filter(|table| !table.is_empty()).flatten().map(|(key, value)| (key, value))
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = &K> {
+        self.iter().map(|(key, _)| key)
+    }
+
+    pub fn values(&self) -> impl Iterator<Item = &V> {
+        self.iter().map(|(_, value)| value)
+    }
+}
+
+/// In no order, and without a look at what is left.
+impl<K, V> IntoIterator for SegmentedMap<K, V> {
+    type Item = (K, V);
+    type IntoIter = std::iter::Flatten<std::array::IntoIter<HashTable<(K, V)>, UNEVEN_PARTS>>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        (*self.tables).into_iter().flatten()
+    }
+}
+
+/// Entries that are moved at once without anybody noticing: what a table of 2048 places holds.
+const FIRST_MAX: usize = 1792;
+
+/// For tables of which there are many, nearly all of them small: only what comes after the first entries is
+/// in parts.
+#[derive(Debug)]
+pub struct SpillMap<K, V> {
+    first: HashMap<K, V, FixedState>,
+    more: Option<Box<SegmentedMap<K, V>>>,
+}
+
+impl<K: Eq + Hash, V> SpillMap<K, V> {
+    pub fn new(state: FixedState) -> SpillMap<K, V> {
+        SpillMap { first: HashMap::with_hasher(state), more: None }
+    }
+
+    pub fn get<Q: Hash + Equivalent<K> + ?Sized>(&self, key: &Q) -> Option<&V> {
+        self.first.get(key).or_else(|| self.more.as_ref()?.get(key))
+    }
+
+    /// Adds a key that it does not have.
+    pub fn add(&mut self, key: K, value: V) {
+        debug_assert!(self.get(&key).is_none(), "a key is there once");
+        if self.first.len() < FIRST_MAX {
+            self.first.insert(key, value);
+        } else {
+            let parts = || Box::new(SegmentedMap::new(self.first.hasher().clone()));
+            self.more.get_or_insert_with(parts).insert(key, value);
+        }
+    }
+
+    pub fn remove<Q: Hash + Equivalent<K> + ?Sized>(&mut self, key: &Q) -> Option<V> {
+        let value = self.first.remove(key).or_else(|| self.more.as_mut()?.remove(key));
+        if self.count() < FIRST_MAX / 4 {
+            self.shrink();
+        }
+        value
+    }
+
+    /// Few take the memory of few, however many there were.
+    fn shrink(&mut self) {
+        if let Some(more) = self.more.take() {
+            self.first.extend(*more);
+        }
+        shrink_map(&mut self.first);
+    }
+
+    pub fn count(&self) -> usize {
+        self.first.len() + self.more.as_ref().map_or(0, |more| more.len())
+    }
+
+    pub fn values(&self) -> impl Iterator<Item = &V> {
+        self.first.values().chain(self.more.iter().flat_map(|more| more.values()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_spilled_is_found_and_the_first_table_grows_no_further() {
+        let mut table = SpillMap::new(FixedState::with_seed(7));
+        (0..10_000u64).for_each(|number| table.add(number, number));
+        assert_eq!((table.count(), table.first.capacity()), (10_000, FIRST_MAX));
+        assert!((0..10_000).step_by(2).all(|number| table.remove(&number) == Some(number)));
+        assert!((0..10_000).all(|number| table.get(&number) == (number % 2 == 1).then_some(&number)));
+        assert_eq!((table.count(), table.values().sum::<u64>()), (5000, 5000 * 5000));
+        assert!((1..10_000).step_by(2).all(|number| table.remove(&number) == Some(number)));
+        assert!(table.more.is_none() && table.first.capacity() < 8, "it is small again");
+    }
+
+    #[test]
+    fn one_that_grows_moves_a_part_of_what_it_has() {
+        let mut parts = SegmentedMap::new(FixedState::with_seed(7));
+        for number in 0..100_000u64 {
+            let before: Vec<usize> = parts.tables.iter().map(HashTable::capacity).collect();
+            assert_eq!(parts.insert(number, number), None);
+            let grown = parts.tables.iter().zip(before).filter(|(part, before)| part.capacity() != *before);
+            let moved: usize = grown.map(|(part, _)| part.len()).sum();
+            assert!(moved <= 2 * (number as usize / PARTS) + 64, "{moved} of {number}");
+        }
+        assert_eq!((parts.len(), parts.keys().count()), (100_000, 100_000));
+        assert!((0..100_000).all(|number| parts.get(&number) == Some(&number)));
+        assert!((0..100_000).all(|number| parts.remove(&number) == Some(number)) && parts.is_empty());
+        assert!(parts.tables.iter().all(|part| part.num_buckets() <= SMALL_PLACES), "it is small again");
+        assert!(parts.remove(&1).is_none() && parts.get(&1).is_none());
+    }
+
+    #[test]
+    fn parts_do_not_all_grow_at_the_same_time() {
+        const AT_ONCE: u64 = 4000;
+        let mut parts = SegmentedMap::new(FixedState::with_seed(7));
+        for first in (0..300_000).step_by(AT_ONCE as usize) {
+            let before: Vec<usize> = parts.tables.iter().map(HashTable::capacity).collect();
+            (first..first + AT_ONCE).for_each(|number| assert_eq!(parts.insert(number, ()), None));
+            let grown = parts.tables.iter().zip(before).filter(|(part, before)| part.capacity() != *before);
+            let moved: usize = grown.map(|(_, before)| before).sum();
+            assert!(moved as u64 <= 6 * AT_ONCE, "{moved} behind the first {first}");
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Things by number, where numbers come back: a key names one use of its place, and no later one.
+
+use crate::budget::step_check;
+use std::ops::{Index, IndexMut};
+
+/// Names one thing of a [`Table`], also after it is gone: then it names nothing.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Key {
+    index: u32,
+    generation: u32,
+}
+
+impl Key {
+    /// Names nothing in any table: the first use of a place is number 1.
+    pub const NOTHING: Key = Key { index: u32::MAX, generation: 0 };
+
+    /// The place alone, for those who look only while the thing is there.
+    #[inline]
+    pub fn index(self) -> u32 {
+        self.index
+    }
+}
+
+/// `N` places whose things lie side by side.
+#[derive(Debug)]
+struct Chunk<T, const N: usize> {
+    /// Uses of each place so far.
+    generations: [u32; N],
+    used: u32,
+    /// Apart from the chunk, since a table that grows moves all its chunks; and only while a place is used.
+    values: Option<Box<[Option<T>; N]>>,
+}
+
+/// Things are allocated `N` at a time. Where many are visited in about the order they were made, the
+/// processor then fetches them ahead; a table of which there are many small ones has 1.
+#[derive(Debug)]
+pub struct SlotMap<T, const N: usize = 1> {
+    chunks: Vec<Chunk<T, N>>,
+    /// Places that are free; the last is used next.
+    free: Vec<u32>,
+    /// No place that was given back had more uses.
+    forgotten_uses: u32,
+}
+
+impl<T, const N: usize> Default for SlotMap<T, N> {
+    fn default() -> SlotMap<T, N> {
+        SlotMap { chunks: Vec::new(), free: Vec::new(), forgotten_uses: 0 }
+    }
+}
+
+impl<T, const N: usize> SlotMap<T, N> {
+    /// What a thing takes in a table that is two thirds full.
+    pub const BYTES: usize = size_of::<Option<T>>() + size_of::<Chunk<T, N>>() * 3 / 2 / N;
+
+    pub fn insert(&mut self, value: T) -> Key {
+        step_check::did(1);
+        let index = self.free.pop().unwrap_or_else(|| {
+            let end = u32::try_from(self.places() + N).expect("the last of 2^32 places is nobody's");
+            let first = end - N as u32;
+            self.chunks.push(Chunk { generations: [self.forgotten_uses; N], used: 0, values: None });
+            self.free.extend((first + 1..end).rev());
+            first
+        });
+        let (chunk, place) = (&mut self.chunks[index as usize / N], index as usize % N);
+        let values = chunk.values.get_or_insert_with(|| Box::new([const { None }; N]));
+        debug_assert!(values[place].is_none(), "a free place is empty");
+        values[place] = Some(value);
+        chunk.used += 1;
+        // Number 0 is nobody's, also after four billion uses.
+        chunk.generations[place] = chunk.generations[place].wrapping_add(1).max(1);
+        Key { index, generation: chunk.generations[place] }
+    }
+
+    pub fn remove(&mut self, key: Key) -> Option<T> {
+        step_check::did(1);
+        let (chunk, place) = (self.chunks.get_mut(key.index as usize / N)?, key.index as usize % N);
+        let value = chunk.values.as_mut()?[place].take_if(|_| chunk.generations[place] == key.generation)?;
+        chunk.used -= 1;
+        if chunk.used == 0 {
+            chunk.values = None;
+        }
+        debug_assert!(self.free.len() < self.places(), "a place in use was not free");
+        self.free.push(key.index);
+        Some(value)
+    }
+
+    #[inline]
+    pub fn get(&self, key: Key) -> Option<&T> {
+        let (chunk, place) = (self.chunks.get(key.index as usize / N)?, key.index as usize % N);
+        chunk.values.as_ref()?[place].as_ref().filter(|_| chunk.generations[place] == key.generation)
+    }
+
+    #[inline]
+    pub fn get_mut(&mut self, key: Key) -> Option<&mut T> {
+        let (chunk, place) = (self.chunks.get_mut(key.index as usize / N)?, key.index as usize % N);
+        chunk.values.as_mut()?[place].as_mut().filter(|_| chunk.generations[place] == key.generation)
+    }
+
+    /// What is at a place now, if anything is: it may be another thing than was there.
+    #[inline]
+    pub fn now_at(&self, index: u32) -> Option<&T> {
+        self.chunks.get(index as usize / N)?.values.as_ref()?[index as usize % N].as_ref()
+    }
+
+    /// By place alone, for those who are told when a thing goes and forget its place then.
+    #[inline]
+    pub fn at(&self, index: u32) -> &T {
+        self.now_at(index).expect("nobody remembers the place of what is gone")
+    }
+
+    #[inline]
+    pub fn at_mut(&mut self, index: u32) -> &mut T {
+        let values = self.chunks.get_mut(index as usize / N).and_then(|chunk| chunk.values.as_mut());
+        let value = values.and_then(|values| values[index as usize % N].as_mut());
+        value.expect("nobody remembers the place of what is gone")
+    }
+
+    /// The key of what is at a place now.
+    pub fn key_at(&self, index: u32) -> Key {
+        debug_assert!(self.now_at(index).is_some(), "what is gone has no key");
+        Key { index, generation: self.chunks[index as usize / N].generations[index as usize % N] }
+    }
+
+    /// Gives back the places behind the last that is used, if they are most. It may look at all.
+    pub fn shrink(&mut self) {
+        let count = self.chunks.iter().rposition(|chunk| chunk.used > 0).map_or(0, |last| last + 1);
+        if count <= self.chunks.len() / 2 {
+            let uses = self.chunks.drain(count..).flat_map(|chunk| chunk.generations);
+            self.forgotten_uses = uses.fold(self.forgotten_uses, u32::max);
+            self.chunks.shrink_to_fit();
+            self.free.retain(|&index| (index as usize) < count * N);
+            self.free.shrink_to_fit();
+        }
+    }
+
+    /// Memory that it takes beside its things.
+    pub fn places_bytes(&self) -> usize {
+        self.chunks.capacity() * (size_of::<Chunk<T, N>>() + N * size_of::<u32>())
+    }
+
+    pub fn places(&self) -> usize {
+        self.chunks.len() * N
+    }
+
+    pub fn len(&self) -> usize {
+        self.places() - self.free.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
+        self.part(0, usize::MAX).0
+    }
+
+    /// What stands in `most` places from that one on, and the next place, if there is one.
+    pub fn part(&self, from: usize, most: usize) -> (impl Iterator<Item = (Key, &T)>, Option<usize>) {
+        let end = from.saturating_add(most).min(self.places());
+        let indices = (from..end).map(|index| index as u32);
+        let things = indices.filter_map(|index| self.now_at(index).map(|value| (self.key_at(index), value)));
+        (things, Some(end).filter(|&end| end < self.places()))
+    }
+
+    /// Recounts what `free` and the chunks say.
+    pub fn check(&self) {
+        let used: usize = self.iter().map(|_| 1).sum();
+        assert_eq!(self.len(), used, "every empty place is free");
+        assert!(self.free.iter().all(|&index| self.now_at(index).is_none()));
+        assert!(self.iter().all(|(key, _)| key.generation != Key::NOTHING.generation), "a use has a number");
+        for Chunk { used, values, .. } in &self.chunks {
+            let there = values.as_ref().map(|values| values.iter().flatten().count() as u32);
+            assert_eq!(there, Some(*used).filter(|&used| used > 0), "an empty chunk takes no memory");
+        }
+    }
+}
+
+/// For keys of what is known to be there.
+impl<T, const N: usize> Index<Key> for SlotMap<T, N> {
+    type Output = T;
+
+    #[inline]
+    fn index(&self, key: Key) -> &T {
+        self.get(key).expect("the key of something that is there")
+    }
+}
+
+impl<T, const N: usize> IndexMut<Key> for SlotMap<T, N> {
+    #[inline]
+    fn index_mut(&mut self, key: Key) -> &mut T {
+        self.get_mut(key).expect("the key of something that is there")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn a_key_names_nothing_once_its_thing_is_gone() {
+        let mut table = SlotMap::<_>::default();
+        let first = table.insert("first");
+        assert_eq!(table.remove(first), Some("first"));
+        let second = table.insert("second");
+        assert_eq!(second.index(), first.index(), "places come back");
+        assert_eq!((table.get(first), table.get(Key::NOTHING)), (None, None));
+        assert_eq!(table.get_mut(first), None);
+        assert_eq!(table.remove(first), None);
+        assert_eq!((table[second], *table.at(second.index()), table.len()), ("second", "second", 1));
+        assert_eq!(table.key_at(second.index()), second);
+    }
+
+    proptest! {
+        #[test]
+        fn it_holds_what_a_list_of_pairs_holds(
+            steps in prop::collection::vec((any::<bool>(), 0usize..8), 0..200),
+        ) {
+            let mut table = SlotMap::<_, 4>::default();
+            let mut known: Vec<(Key, usize)> = Vec::new();
+            let mut gone: Vec<Key> = Vec::new();
+            for (number, (inserts, place)) in steps.into_iter().enumerate() {
+                if inserts || known.is_empty() {
+                    known.push((table.insert(number), number));
+                } else {
+                    let (key, value) = known.swap_remove(place % known.len());
+                    prop_assert_eq!(table.remove(key), Some(value));
+                    gone.push(key);
+                    table.shrink();
+                    prop_assert!(!table.is_empty() || table.places_bytes() == 0);
+                }
+                prop_assert_eq!(table.len(), known.len());
+                prop_assert!(known.iter().all(|&(key, value)| table.get(key) == Some(&value)));
+                prop_assert!(gone.iter().all(|&key| table.get(key).is_none()));
+                prop_assert_eq!(table.iter().count(), known.len());
+                table.check();
+            }
+        }
+    }
+}

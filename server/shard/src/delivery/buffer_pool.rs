@@ -1,0 +1,454 @@
+//! Buffers and queues of one shard, used again instead of freed.
+//!
+//! An outbox is counted by the length of what it holds, and a buffer that was used before may be far larger.
+//! So a large one is lent only as the first of a queue or behind a full one. The pool is **thrifty** while
+//! outboxes hold much: it then lends only small ones, deliveries begin a new one every two pages, and
+//! one that is written no further gives up its room.
+
+use super::payload_cache::PayloadCache;
+use super::segment::Segment;
+use crate::base::ids::Nanos;
+use bytes::Bytes;
+use ringbolt_protocol::command::Flags;
+use std::collections::VecDeque;
+
+/// Capacity of a fresh buffer: one small message should not cost a large buffer.
+const FRESH_BYTES: usize = 2048;
+
+/// What a buffer holds while the pool is thrifty. Those of a fan-out's receivers fill alike: if they grew to
+/// a whole segment, one message would move megabytes to new pages.
+const THRIFTY_SEGMENT_BYTES: usize = 8 << 10;
+
+const LENT_BYTES: usize = FRESH_BYTES + 4 * size_of::<Segment>();
+
+/// Small buffers that are kept for unfinished operations alone. One that has grown is anybody's.
+const PARTIALS_MAX: usize = 16;
+
+/// A queue that once was longer is freed rather than kept.
+const QUEUE_SEGMENTS_MAX: usize = 16;
+
+/// From so many segments on it takes long to move the queues of many receivers.
+pub(super) const LONG_QUEUE_SEGMENTS: usize = 48;
+
+/// 2^32 over the golden ratio: however many of its multiples are taken, they are spread evenly.
+const GOLDEN_STRIDE: u32 = 0x9e37_79b9;
+
+/// A buffer that was not lent for so long, or twice as long, is freed; so many with a tick.
+const UNUSED_NANOS: u64 = 1_000_000_000;
+const FREED_AT_ONCE: usize = 128;
+
+/// The pool is thrifty once outboxes hold one part in so many of the memory: a buffer has had room for up to
+/// four times what it holds, and 2 KiB, until then.
+const QUEUED_OF_MEMORY: usize = 64;
+/// Nor are large buffers lent once the first ones of all queues could take so much: they are not made to fit.
+/// As many may be in flight.
+const FIRST_BUFFERS_OF_MEMORY: usize = 32;
+
+/// Bounded stacks of empty buffers, and one of empty queues; the last returned is the first lent, and still
+/// in the cache.
+#[derive(Debug)]
+pub struct BufferPool {
+    /// As they were made, and those that have grown.
+    small: Vec<Vec<u8>>,
+    large: Vec<Vec<u8>>,
+    /// The bottom of these stacks: buffers that were not lent since `aged_at`.
+    aged: Vec<Vec<u8>>,
+    aged_at: Nanos,
+    /// What these leave of `buffers_max`.
+    free_max: usize,
+    /// Beside all these. An outbox would take one rather than a large one, and make it grow.
+    partials: Vec<Vec<u8>>,
+    queues: Vec<VecDeque<Segment>>,
+    buffers_max: usize,
+    /// A larger buffer is freed rather than kept.
+    capacity_max: usize,
+    pub hits: u64,
+    pub misses: u64,
+    /// Of queues that are lent.
+    lent_bytes: usize,
+    /// The last that a long queue drew.
+    lot: u32,
+    is_thrifty: bool,
+    /// Bytes in outboxes beyond which it is.
+    thrifty_beyond: usize,
+    /// From so many on that is looked at: any, while it is.
+    heeds_from: usize,
+    /// What deliveries make a buffer grow to.
+    pub segment_bytes: usize,
+    lent_bytes_for_large_max: usize,
+    /// The last shared payload without its headers, which were so long; and with those that say these flags
+    /// and this correlation id. Not counted: kept until the next tick, or for one event if thrifty.
+    pub without_headers: PayloadCache<usize>,
+    pub with_headers: PayloadCache<(u32, Flags, u64)>,
+}
+
+impl BufferPool {
+    pub fn new(buffers_max: usize, segment_bytes: usize) -> BufferPool {
+        BufferPool {
+            small: Vec::new(),
+            large: Vec::new(),
+            aged: Vec::new(),
+            aged_at: Nanos(0),
+            free_max: buffers_max,
+            partials: Vec::new(),
+            queues: Vec::new(),
+            buffers_max,
+            capacity_max: 2 * segment_bytes,
+            hits: 0,
+            misses: 0,
+            lent_bytes: 0,
+            lot: 0,
+            is_thrifty: false,
+            segment_bytes,
+            thrifty_beyond: usize::MAX,
+            heeds_from: usize::MAX,
+            lent_bytes_for_large_max: usize::MAX,
+            without_headers: PayloadCache::default(),
+            with_headers: PayloadCache::default(),
+        }
+    }
+
+    /// Its shard has so much memory.
+    pub fn limit(&mut self, memory_bytes_max: usize) {
+        let queues = memory_bytes_max / FIRST_BUFFERS_OF_MEMORY / self.capacity_max;
+        self.thrifty_beyond = memory_bytes_max / QUEUED_OF_MEMORY;
+        self.heeds_from = 0;
+        self.lent_bytes_for_large_max = queues * LENT_BYTES;
+    }
+
+    /// So many bytes are in outboxes.
+    #[inline]
+    pub fn heed(&mut self, queued_bytes: usize) {
+        if queued_bytes >= self.heeds_from {
+            self.be_thrifty(queued_bytes > self.thrifty_beyond);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn be_thrifty(&mut self, is_thrifty: bool) {
+        let whole = self.capacity_max / 2;
+        self.is_thrifty = is_thrifty;
+        self.heeds_from = if is_thrifty { 0 } else { self.thrifty_beyond + 1 };
+        self.segment_bytes = if is_thrifty { whole.min(THRIFTY_SEGMENT_BYTES) } else { whole };
+        if is_thrifty {
+            self.forget_remade();
+        }
+    }
+
+    #[inline]
+    pub fn is_thrifty(&self) -> bool {
+        self.is_thrifty
+    }
+
+    fn forget_remade(&mut self) {
+        (self.without_headers, self.with_headers) = Default::default();
+    }
+
+    /// Something is to follow the last segment of a queue, which is not written to again.
+    #[inline]
+    pub fn seal(&mut self, queue: &mut VecDeque<Segment>) {
+        if self.is_thrifty {
+            self.fit_last(queue);
+        }
+    }
+
+    #[cold]
+    fn fit_last(&mut self, queue: &mut VecDeque<Segment>) {
+        if let Some(Segment::Copied(last)) = queue.back_mut() {
+            self.fit_closer(last);
+        }
+    }
+
+    /// Moves what may stay long to a smaller buffer, if this one has too much room.
+    #[inline]
+    pub fn fit(&mut self, buffer: &mut Vec<u8>) {
+        if self.is_thrifty { self.fit_closer(buffer) } else { self.fit_roughly(buffer) }
+    }
+
+    /// Likewise, of one that may be written to again.
+    #[inline]
+    pub fn fit_roughly(&mut self, buffer: &mut Vec<u8>) {
+        if buffer.capacity() > 4 * buffer.len() + FRESH_BYTES {
+            self.fit_closer(buffer);
+        }
+    }
+
+    #[cold]
+    fn fit_closer(&mut self, buffer: &mut Vec<u8>) {
+        if is_loose(buffer.len(), buffer.capacity()) {
+            // Unless memory counts, one that is worth keeping: the next time it is lent instead.
+            let mut fitting =
+                Vec::with_capacity(buffer.len().max(if self.is_thrifty { 0 } else { FRESH_BYTES }));
+            fitting.extend_from_slice(buffer);
+            self.give(std::mem::replace(buffer, fitting));
+        }
+    }
+
+    /// What was gathered, to be kept by whoever wants to.
+    pub fn share(&mut self, buffer: Vec<u8>) -> Bytes {
+        if !is_loose(buffer.len(), buffer.capacity()) {
+            return Bytes::from(buffer);
+        }
+        let fitting = Bytes::copy_from_slice(&buffer);
+        self.give(buffer);
+        fitting
+    }
+
+    /// For what may remain little: a small one, if there is any.
+    #[inline]
+    pub fn take(&mut self) -> Vec<u8> {
+        let Some(buffer) = self.small.pop() else { return self.take_whole(FRESH_BYTES) };
+        self.hits += 1;
+        buffer
+    }
+
+    /// Whether a buffer from before the pool was thrifty takes so many bytes more. It is filled, since to fit
+    /// those of all receivers of a message would move them at once.
+    #[cold]
+    pub fn has_room_left(&self, buffer: &Vec<u8>, bytes: usize) -> bool {
+        self.is_thrifty && buffer.len() + bytes <= buffer.capacity().min(self.capacity_max / 2)
+    }
+
+    /// The one that follows `last`, which is not written to again, for frames of about so many bytes.
+    #[cold]
+    pub fn take_behind(&mut self, last: &mut Vec<u8>, bytes: usize, segment_bytes: usize) -> Vec<u8> {
+        self.fit(last);
+        // What waits has filled one: the next is not to grow from little again.
+        match (last.len() > segment_bytes / 2, self.is_thrifty) {
+            (true, true) => {
+                self.misses += 1;
+                Vec::with_capacity(bytes.max(self.segment_bytes - self.segment_bytes % bytes.max(1)))
+            }
+            (true, false) => self.take_whole(segment_bytes),
+            (false, _) => self.take_small(),
+        }
+    }
+
+    /// One with room for so many bytes from the beginning, unless one is free that has less, or large ones
+    /// are not lent.
+    #[inline(never)]
+    fn take_whole(&mut self, bytes: usize) -> Vec<u8> {
+        if self.is_thrifty || self.lent_bytes > self.lent_bytes_for_large_max {
+            return self.take_small();
+        }
+        self.take_large(bytes)
+    }
+
+    /// Likewise, for who will [`BufferPool::fit`] it.
+    #[inline]
+    pub fn take_large(&mut self, bytes: usize) -> Vec<u8> {
+        let Some(buffer) = self.large.pop() else { return self.take_aged_or_make(bytes) };
+        self.hits += 1;
+        debug_assert!(buffer.is_empty(), "what is lent is empty");
+        buffer
+    }
+
+    /// Small ones grow and come back large, never the other way: a large one is freed for each that is made.
+    #[inline(never)]
+    pub fn take_small(&mut self) -> Vec<u8> {
+        let Some(buffer) = self.small.pop() else {
+            self.misses += 1;
+            self.large.pop();
+            return Vec::with_capacity(FRESH_BYTES);
+        };
+        self.hits += 1;
+        buffer
+    }
+
+    #[cold]
+    fn take_aged_or_make(&mut self, bytes: usize) -> Vec<u8> {
+        let Some(buffer) = self.aged.pop() else {
+            self.misses += 1;
+            return Vec::with_capacity(bytes);
+        };
+        self.hits += 1;
+        self.free_max += 1;
+        buffer
+    }
+
+    pub fn give(&mut self, mut buffer: Vec<u8>) {
+        if self.small.len() + self.large.len() < self.free_max {
+            buffer.clear();
+            if buffer.capacity() == FRESH_BYTES {
+                self.small.push(buffer);
+            } else if (FRESH_BYTES..=self.capacity_max).contains(&buffer.capacity()) {
+                self.large.push(buffer);
+            }
+            debug_assert!(self.free() <= self.buffers_max, "idle memory is bounded");
+        }
+    }
+
+    /// A small one, for the beginning of an operation whose rest has not arrived.
+    pub fn take_partial(&mut self) -> Vec<u8> {
+        let Some(buffer) = self.partials.pop() else { return self.take_small() };
+        self.hits += 1;
+        buffer
+    }
+
+    /// The operation is whole, or never will be.
+    pub fn give_partial(&mut self, mut buffer: Vec<u8>) {
+        if buffer.capacity() == FRESH_BYTES && self.partials.len() < PARTIALS_MAX.min(self.buffers_max) {
+            buffer.clear();
+            self.partials.push(buffer);
+        } else {
+            self.give(buffer);
+        }
+    }
+
+    /// Takes the buffer of a segment that was sent or dropped back, if it has one of its own.
+    pub fn give_segment(&mut self, segment: Segment) {
+        if let Segment::Copied(buffer) = segment {
+            self.give(buffer);
+        }
+    }
+
+    /// A queue for a connection that has something to send.
+    #[inline]
+    pub fn take_queue(&mut self) -> VecDeque<Segment> {
+        let queue = self.queues.pop().unwrap_or_default();
+        debug_assert!(queue.is_empty(), "what is lent is empty");
+        self.lent_bytes += LENT_BYTES;
+        queue
+    }
+
+    /// A long queue doubles somewhere in its last quarter, the more likely the less room it has: those of a
+    /// fan-out's receivers fill alike, and one message would move them all.
+    #[cold]
+    #[inline(never)]
+    pub fn grow_in_time(&mut self, queue: &mut VecDeque<Segment>) {
+        let (capacity, room) = (queue.capacity(), queue.capacity() - queue.len());
+        if room <= capacity / 4 {
+            self.lot = self.lot.wrapping_add(GOLDEN_STRIDE);
+            // Four in `room`, since a message may add three segments and asks once.
+            if (u64::from(self.lot) * room as u64) >> u32::BITS < 4 {
+                queue.reserve_exact(room + capacity);
+            }
+        }
+    }
+
+    /// An idle connection keeps no memory for its queue.
+    #[inline]
+    pub fn give_queue(&mut self, queue: VecDeque<Segment>) {
+        debug_assert!(queue.is_empty(), "what is queued would be lost");
+        self.is_back(&queue);
+        let worth_keeping = (1..=QUEUE_SEGMENTS_MAX).contains(&queue.capacity());
+        if worth_keeping && self.queues.len() < self.buffers_max {
+            self.queues.push(queue);
+        }
+    }
+
+    /// A queue is given back, or discarded with what is in it. One without room was not lent.
+    #[inline]
+    pub fn is_back(&mut self, queue: &VecDeque<Segment>) {
+        if queue.capacity() > 0 {
+            debug_assert!(self.lent_bytes >= LENT_BYTES, "what comes back was lent");
+            self.lent_bytes -= LENT_BYTES;
+        }
+    }
+
+    /// Memory of queues that are lent, and of the buffer that each has at least.
+    #[inline]
+    pub fn lent_bytes(&self) -> usize {
+        self.lent_bytes
+    }
+
+    /// Buffers that wait to be lent to anyone.
+    pub fn free(&self) -> usize {
+        self.small.len() + self.large.len() + self.aged.len()
+    }
+
+    /// Frees some of those that nobody has needed for a while.
+    pub fn pass_time(&mut self, now: Nanos) {
+        self.forget_remade();
+        if now.since(self.aged_at) < UNUSED_NANOS {
+            return;
+        }
+        self.aged.truncate(self.aged.len().saturating_sub(FREED_AT_ONCE));
+        if self.aged.is_empty() {
+            std::mem::swap(&mut self.aged, &mut self.large);
+            self.aged.append(&mut self.small);
+            self.aged_at = now;
+        }
+        self.free_max = self.buffers_max - self.aged.len();
+    }
+}
+
+/// Whether so many bytes keep over an eighth more than themselves.
+#[inline]
+pub fn is_loose(bytes: usize, kept_bytes: usize) -> bool {
+    kept_bytes - bytes > bytes / 8
+}
+
+/// What the queue of an outbox takes, with the buffer it has at least.
+pub(super) fn lent_bytes_of(queue: &VecDeque<Segment>) -> usize {
+    if queue.capacity() > 0 { LENT_BYTES } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pool_is_bounded_in_count_and_size_and_lends_empty_buffers() {
+        let mut pool = BufferPool::new(2, 4096);
+        for _ in 0..5 {
+            pool.give(vec![1; 4096]);
+        }
+        pool.give(Vec::with_capacity(1 << 20));
+        assert_eq!(pool.free(), 2);
+        assert!(pool.take().is_empty());
+        assert_eq!((pool.hits, pool.misses), (1, 0));
+    }
+
+    #[test]
+    fn small_buffers_that_grow_do_not_fill_the_pool() {
+        let mut pool = BufferPool::new(1000, 4096);
+        for _ in 0..100 {
+            let mut buffer = pool.take_small();
+            buffer.resize(2 * FRESH_BYTES, 0);
+            pool.give(buffer);
+        }
+        assert_eq!(pool.free(), 1);
+    }
+
+    #[test]
+    fn an_outbox_keeps_its_large_buffer_while_operations_arrive_in_pieces() {
+        let mut pool = BufferPool::new(1000, 4096);
+        for _ in 0..100 {
+            let partial = pool.take_partial();
+            pool.give_partial(partial);
+            let mut buffer = pool.take();
+            buffer.resize(2 * FRESH_BYTES, 0);
+            pool.give(buffer);
+        }
+        assert_eq!(pool.misses, 2);
+        (0..100).for_each(|_| pool.give_partial(Vec::with_capacity(FRESH_BYTES)));
+        assert_eq!(pool.partials.len(), PARTIALS_MAX);
+    }
+
+    #[test]
+    fn a_payload_that_is_much_of_the_memory_is_not_remembered() {
+        for (bytes, is_remembered) in [(1 << 10, true), (1 << 16, false)] {
+            let (mut pool, payload) = (BufferPool::new(2, 4096), Bytes::from(vec![0; bytes]));
+            pool.limit(1 << 20);
+            pool.without_headers.of(&payload, 0, Vec::new);
+            pool.heed(bytes);
+            assert_eq!(payload.is_unique(), !is_remembered);
+        }
+    }
+
+    #[test]
+    fn the_pool_keeps_as_many_buffers_as_are_needed_and_no_more() {
+        let mut pool = BufferPool::new(1000, 4096);
+        (0..1000).for_each(|_| pool.give(vec![1; 4096]));
+        for tick in 1..=40 {
+            let before = pool.free();
+            pool.pass_time(Nanos(tick * UNUSED_NANOS / 10));
+            assert!(before - pool.free() <= FREED_AT_ONCE);
+            let needed = [(); 3].map(|()| pool.take());
+            needed.into_iter().for_each(|buffer| pool.give(buffer));
+        }
+        assert_eq!((pool.free(), pool.misses), (3, 0));
+    }
+}

@@ -1,0 +1,134 @@
+//! Writes one message to the outbox of one subscription.
+
+use super::receiver::Receiver;
+use super::subscription::Subscription;
+use super::{Delivery, write_native, write_nats};
+use crate::base::ids::{PublisherId, ShardId};
+use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind};
+use crate::budget::step_check;
+use crate::budget::steps::TIMED_STEPS;
+use crate::event::Dialect;
+use crate::event::turn::Turn;
+use crate::message::Message;
+use crate::metrics::Counter;
+use crate::router::Target;
+use std::hash::BuildHasher;
+
+impl Delivery {
+    /// Whether no subscription of a connection takes what a publisher sends: it ends, or wants no echo.
+    #[cold]
+    pub fn takes_nothing_of(&mut self, slot: u32, publisher: PublisherId) -> bool {
+        let own = self.own;
+        self.receivers
+            .at(slot)
+            .is_none_or(|receiver| !receiver.open || receiver.declines_echo(publisher, own))
+    }
+
+    /// Puts one message into one outbox. Returns whether it was taken.
+    #[inline]
+    pub fn deliver(&mut self, target: Target, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        self.deliver_within(self.outbox_room, target, message, turn)
+    }
+
+    /// Delivers a message of a stream. With `names_subject`, the subject is written out even for an exact
+    /// subscription, whose deliveries otherwise imply its pattern.
+    #[inline(never)]
+    pub fn deliver_from_stream(
+        &mut self,
+        target: Target,
+        message: &Message<'_>,
+        names_subject: bool,
+        ledger: &mut MemoryAccounting,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let subscription = self.subscriptions.at_mut(target.subscription);
+        // A native client tells typed answers from plain messages by the implied subject.
+        let stays_exact = subscription.exact && subscription.is_native();
+        if subscription.exact && names_subject {
+            let line = Subscription::nats_line("", false, subscription.sid());
+            ledger.subtract(MemoryKind::Interest, subscription.line.len() - line.len());
+            (subscription.line, subscription.exact) = (line, false);
+        }
+        let is_taken = self.deliver(target, message, turn);
+        self.subscriptions.at_mut(target.subscription).exact |= stays_exact;
+        is_taken
+    }
+
+    /// Likewise; an outbox that would hold more than `room` is looked at twice.
+    #[inline]
+    pub fn deliver_within(
+        &mut self,
+        room: usize,
+        target: Target,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        step_check::did(1);
+        let publication = message.publication;
+        let subscription = self.subscriptions.at_mut(target.subscription);
+        let Some(receiver) = self.receivers.at(target.slot) else { return false };
+        debug_assert_eq!(
+            subscription.details.slot, target.slot,
+            "a target names the slot of its subscription"
+        );
+        if !receiver.open || subscription.left == 0 {
+            return false;
+        }
+        if receiver.watch.is_some() && declines(receiver, subscription, message, self.own) {
+            return false;
+        }
+        if subscription.is_dear() && !subscription.passes(message.permission_subject(), turn) {
+            return false;
+        }
+        let payload_bytes = publication.payload.bytes().len();
+        if receiver.outbox.queued_bytes() + payload_bytes > room {
+            let (slot, policy) = (target.slot, subscription.policy);
+            return self.admit_over_limit(slot, policy, message, turn)
+                && self.deliver_within(usize::MAX, target, message, turn);
+        }
+        let deadline = publication.marks.deadline.filter(|_| receiver.outbox.begin_timed(publication.lane()));
+        let pool = &mut self.pool;
+        let written = if subscription.is_native() {
+            write_native::write_frame(receiver, subscription, message, pool.segment_bytes, pool)
+        } else {
+            write_nats::write_line(receiver, subscription, message, pool.segment_bytes, pool)
+        };
+        debug_assert!(written > payload_bytes || receiver.outbox.dialect() == Dialect::Nats);
+        self.outbox_bytes += written;
+        let tell = match deadline {
+            None => receiver.outbox.wrote_in(publication.lane(), written),
+            Some(deadline) => {
+                turn.charge(TIMED_STEPS + receiver.outbox.steps_of_moving(publication.lane(), written));
+                let stream = (publication.publisher, self.seed.digest().hash_one(message.subject));
+                let before = receiver.outbox.held_bytes();
+                let tell = receiver.outbox.wrote_timed(publication.lane(), written, deadline, stream, pool);
+                self.outbox_bytes += receiver.outbox.held_bytes() - before - written;
+                tell
+            }
+        };
+        if tell {
+            turn.effects.send.push(receiver.id);
+        }
+        if let Some(watch) = &mut receiver.watch
+            && let Some(replies) = &mut watch.replies
+            && let Some(reply) = publication.reply
+        {
+            replies.expect(turn.now, reply);
+        }
+        receiver.messages_out += 1;
+        receiver.bytes_out += payload_bytes as u64;
+        subscription.left -= 1;
+        if subscription.left == 0 {
+            self.expired.push(self.subscriptions.key_at(target.subscription));
+        }
+        turn.counters.add(Counter::MessagesOut, 1);
+        turn.counters.add(Counter::MessageBytesOut, payload_bytes as u64);
+        true
+    }
+}
+
+/// Out of line: what it takes of a message would be fetched for every delivery.
+#[inline(never)]
+fn declines(receiver: &Receiver, subscription: &Subscription, message: &Message<'_>, own: ShardId) -> bool {
+    receiver.declines(subscription, message.permission_subject(), (message.publication.publisher, own))
+}

@@ -1,0 +1,75 @@
+//! What was queued for connections that ended: counted and given back piece by piece, since it may be much.
+
+use super::buffer_pool::BufferPool;
+use super::frame_scan::count_deliveries;
+use super::outbox::Outbox;
+use super::segment::Segment;
+use crate::event::Dialect;
+use std::collections::VecDeque;
+use std::fmt;
+
+/// Steps that it takes to give a segment back, beside those that it takes to count what it held.
+const SEGMENT_STEPS: usize = 2;
+
+/// Of one connection.
+struct Backlog {
+    dialect: Dialect,
+    segments: Box<dyn Iterator<Item = Segment>>,
+}
+
+/// See the module.
+#[derive(Default)]
+pub struct Discarded {
+    of: VecDeque<Backlog>,
+    bytes: usize,
+}
+
+impl Discarded {
+    /// Takes what is queued in `outbox`.
+    pub fn add(&mut self, outbox: &mut Outbox, pool: &mut BufferPool) {
+        if outbox.queued_bytes() == 0 {
+            // As with most who leave: no later turn is needed.
+            return outbox.discard(pool).for_each(|segment| pool.give_segment(segment));
+        }
+        self.bytes += outbox.queued_bytes();
+        self.of.push_back(Backlog { dialect: outbox.dialect(), segments: Box::new(outbox.discard(pool)) });
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.of.is_empty()
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Gives a part back: it takes so many steps, and a segment more. Returns how many deliveries that were,
+    /// and the steps it took.
+    pub fn give_back(&mut self, steps_max: usize, pool: &mut BufferPool) -> (u64, usize) {
+        let (mut deliveries, mut steps) = (0, 0);
+        while steps < steps_max
+            && let Some(one) = self.of.front_mut()
+        {
+            let Some(segment) = one.segments.next() else {
+                self.of.pop_front();
+                debug_assert!(
+                    self.bytes == 0 || !self.of.is_empty(),
+                    "what was added was as much as was said"
+                );
+                continue;
+            };
+            let (counted, counting_steps) = count_deliveries(one.dialect, segment.frames());
+            deliveries += counted;
+            steps += SEGMENT_STEPS + counting_steps;
+            self.bytes -= segment.bytes().len();
+            pool.give_segment(segment);
+        }
+        (deliveries, steps)
+    }
+}
+
+impl fmt::Debug for Discarded {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Remains of {}", self.of.len())
+    }
+}

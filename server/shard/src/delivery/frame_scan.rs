@@ -1,0 +1,80 @@
+//! What stands at the head of a queue, frame by frame: deliveries, and answers between them.
+
+use super::buffer_pool::BufferPool;
+use super::segment::Segment;
+use crate::budget::step_check;
+use crate::budget::steps::BYTES_A_STEP;
+use crate::event::Dialect;
+use ringbolt_protocol::native;
+use ringbolt_protocol::nats;
+use std::collections::VecDeque;
+
+/// Frames that are looked at in a step, to find deliveries among answers. An answer may be six bytes.
+const FRAMES_A_STEP: usize = 2;
+
+/// What was at the head of a lane.
+pub struct First {
+    pub deliveries: u64,
+    pub answers: Vec<u8>,
+    /// Of both.
+    pub bytes: usize,
+    pub steps: usize,
+}
+
+/// Takes the first segment that frames begin in, and what its last frame goes on in.
+pub fn take_first(queue: &mut VecDeque<Segment>, dialect: Dialect, pool: &mut BufferPool) -> Option<First> {
+    // The last send may have ended within a frame.
+    let place = queue.iter().position(|segment| !matches!(segment, Segment::Shared(_)))?;
+    let segment = queue.remove(place)?;
+    let frames = segment.frames();
+    let mut first = First { deliveries: 0, answers: pool.take(), bytes: frames.len(), steps: 0 };
+    let (mut offset, mut looked_at) = (0, 0);
+    while offset < frames.len() {
+        let (deliveries, frame_bytes) = peek(dialect, &frames[offset..]);
+        let end = (offset + frame_bytes).min(frames.len());
+        if deliveries == 0 {
+            first.answers.extend_from_slice(&frames[offset..end]);
+        }
+        first.deliveries += deliveries;
+        looked_at += 1;
+        offset = end;
+    }
+    first.steps = steps_of_frames(looked_at, frames);
+    while matches!(queue.get(place), Some(Segment::Shared(_))) {
+        debug_assert!(first.deliveries > 0, "only deliveries go on in others");
+        first.bytes += queue.remove(place).map_or(0, |shared| shared.bytes().len());
+    }
+    pool.give_segment(segment);
+    Some(first)
+}
+
+/// How many deliveries the frame in front is, and its length.
+fn peek(dialect: Dialect, frames: &[u8]) -> (u64, usize) {
+    let peeked = match dialect {
+        Dialect::Native => native::peek_frame(frames).map(|(_, bytes)| (native::deliveries(frames), bytes)),
+        Dialect::Nats => nats::peek_frame(frames).map(|(is, bytes)| (u64::from(is), bytes)),
+    };
+    let (deliveries, bytes) = peeked.expect("an outbox holds whole frames");
+    debug_assert!(bytes > 0, "every frame leads on");
+    (deliveries, bytes)
+}
+
+/// How many deliveries `frames` are, and the steps that it takes to count them.
+pub fn count_deliveries(dialect: Dialect, frames: &[u8]) -> (u64, usize) {
+    let (mut deliveries, mut looked_at, mut rest) = (0, 0, frames);
+    while !rest.is_empty() {
+        let (count, frame_bytes) = peek(dialect, rest);
+        deliveries += count;
+        looked_at += 1;
+        // The last one's payload may be a segment of its own.
+        rest = &rest[frame_bytes.min(rest.len())..];
+    }
+    (deliveries, steps_of_frames(looked_at, frames))
+}
+
+/// Steps that it takes to look at so many of them.
+fn steps_of_frames(looked_at: usize, frames: &[u8]) -> usize {
+    let steps = 1 + looked_at / FRAMES_A_STEP + frames.len() / BYTES_A_STEP;
+    step_check::did(steps);
+    steps
+}

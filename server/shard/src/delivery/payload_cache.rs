@@ -1,0 +1,39 @@
+//! A shared payload in another form than it came in, made once for all who get it so.
+
+use bytes::Bytes;
+
+/// The last one that was made; `K` is what the form depends on beside the payload.
+#[derive(Debug)]
+pub struct PayloadCache<K>(Option<(Bytes, K, Bytes)>);
+
+impl<K> Default for PayloadCache<K> {
+    fn default() -> PayloadCache<K> {
+        PayloadCache(None)
+    }
+}
+
+impl<K: PartialEq> PayloadCache<K> {
+    pub fn of(&mut self, payload: &Bytes, key: K, make: impl FnOnce() -> Vec<u8>) -> Bytes {
+        // The payload is kept, so no other one comes to have its place.
+        let is_known = |known: &(Bytes, K, Bytes)| std::ptr::eq(&known.0[..], &payload[..]) && known.1 == key;
+        let known = self.0.take().filter(is_known);
+        self.0
+            .insert(known.unwrap_or_else(|| (payload.clone(), key, make().into_boxed_slice().into())))
+            .2
+            .clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_is_made_anew_for_another_payload_or_form_and_only_then() {
+        let (mut remade, [one, other]) = (PayloadCache::default(), [(); 2].map(|()| Bytes::from(vec![0; 9])));
+        let asked = [(&one, 1), (&one, 1), (&other, 1), (&other, 2), (&other.slice(..4), 2)];
+        let made =
+            (0..).zip(asked).map(|(number, (payload, key))| remade.of(payload, key, || vec![number])[0]);
+        assert_eq!(made.collect::<Vec<u8>>(), [0, 0, 2, 3, 4]);
+    }
+}

@@ -1,0 +1,283 @@
+//! A message on its way: what its publisher says of it, and what its headers ask of the server.
+
+pub mod dead_letter_reason;
+pub mod mesh_batch;
+pub mod retained;
+
+use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId};
+use crate::base::lanes::Lane;
+use crate::base::timestamp;
+use crate::budget::steps::steps_of_text;
+use crate::router::Size;
+use crate::router::subjects::SubjectId;
+use bytes::Bytes;
+use ringbolt_protocol::command::Flags;
+use ringbolt_protocol::headers::{self, CONFIRMING, DEAD_LETTER, ServerHeaders};
+use std::borrow::Cow;
+
+/// Headers, if there are some, and what follows them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Payload<'a> {
+    Copied(&'a [u8]),
+    Shared(&'a Bytes),
+}
+
+impl Payload<'_> {
+    #[inline]
+    pub fn bytes(&self) -> &[u8] {
+        match self {
+            Payload::Copied(bytes) => bytes,
+            Payload::Shared(bytes) => bytes,
+        }
+    }
+}
+
+/// What the headers of a message ask of the server. They are read once, where the message comes in.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HeaderOptions<'a> {
+    /// Lane, compression and correlation id as the headers give them.
+    pub flags: Flags,
+    pub correlation_id: u64,
+    /// Nobody wants the message from then on.
+    pub deadline: Option<Nanos>,
+    /// By which a message that is published twice is known.
+    pub message_id: Option<&'a [u8]>,
+    /// Replies wanted; 0: they are not gathered.
+    pub gather: u32,
+    /// Its publisher wants to be told what became of it: by the group of that name, or by each if empty.
+    pub confirm: Option<&'a [u8]>,
+    /// It becomes a dead letter if nobody wants it.
+    pub unroutable_dies: bool,
+    /// Only its way is asked for (of nats-server): nobody gets it.
+    pub is_trace: bool,
+    /// The subject that subscribe permissions apply to, if receivers see another one. Streams set this: a
+    /// consumer routes by its deliver subject but shows the stored subject.
+    pub permission_subject: Option<&'a str>,
+}
+
+impl HeaderOptions<'static> {
+    /// Of a message without headers.
+    pub const PLAIN: HeaderOptions<'static> = HeaderOptions {
+        flags: Flags(0),
+        correlation_id: 0,
+        deadline: None,
+        message_id: None,
+        gather: 0,
+        confirm: None,
+        unroutable_dies: false,
+        is_trace: false,
+        permission_subject: None,
+    };
+}
+
+impl<'a> HeaderOptions<'a> {
+    /// `unix_epoch_nanos`: Unix time of the beginning of the shards' clock.
+    #[cold]
+    pub fn read(block: &'a [u8], unix_epoch_nanos: u64) -> HeaderOptions<'a> {
+        let said = ServerHeaders::read(heeded(block));
+        let deadline = said.deadline.and_then(timestamp::parse);
+        let only = |word: &[u8]| [&b"true"[..], b"1", b"on"].iter().any(|yes| word.eq_ignore_ascii_case(yes));
+        let gather = said.gather.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
+        HeaderOptions {
+            flags: said.flags,
+            correlation_id: said.correlation_id,
+            deadline: deadline.map(|unix_nanos| Nanos(unix_nanos.saturating_sub(unix_epoch_nanos))),
+            message_id: said.message_id.filter(|id| !id.is_empty()),
+            gather: gather.unwrap_or(0),
+            confirm: said.expected_stream.and_then(confirming_group),
+            unroutable_dies: said.unroutable == Some(DEAD_LETTER),
+            is_trace: said.trace_destination.is_some() && said.trace_only.is_some_and(only),
+            permission_subject: None,
+        }
+    }
+
+    /// Whether nobody wants the message any more.
+    #[inline]
+    pub fn is_past(&self, now: Nanos) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= now)
+    }
+}
+
+/// Which group is to confirm a message, by the stream that its publisher expects: `ringbolt` or
+/// `ringbolt.GROUP`.
+fn confirming_group(stream: &[u8]) -> Option<&[u8]> {
+    match stream.strip_prefix(CONFIRMING)? {
+        b"" => Some(b""),
+        rest => rest.strip_prefix(b"."),
+    }
+}
+
+/// What is published, in whatever dialect.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Publication<'a> {
+    pub publisher: PublisherId,
+    pub account: AccountId,
+    pub flags: Flags,
+    pub timestamp_nanos: u64,
+    pub correlation_id: u64,
+    /// Valid until the next subject is looked up.
+    pub subject: SubjectId,
+    pub reply: Option<&'a [u8]>,
+    /// The reply subject is beyond what native clients are promised.
+    pub foreign: bool,
+    pub marks: &'a HeaderOptions<'a>,
+    pub header_bytes: u32,
+    /// How often a group that acknowledges has delivered it before it came here.
+    pub deliveries: u16,
+    pub payload: Payload<'a>,
+    /// What a copied payload is a part of, if that can be shared.
+    pub backing: Option<&'a Bytes>,
+}
+
+impl Publication<'_> {
+    /// Nothing, from nobody; what the server says begins with it.
+    pub const EMPTY: Publication<'static> = Publication {
+        publisher: PublisherId { shard: 0, connection: ConnectionId::NOBODY },
+        account: AccountId::GLOBAL,
+        flags: Flags(0),
+        timestamp_nanos: 0,
+        correlation_id: 0,
+        subject: SubjectId::NONE,
+        reply: None,
+        foreign: false,
+        marks: &HeaderOptions::PLAIN,
+        header_bytes: 0,
+        deliveries: 0,
+        payload: Payload::Copied(b""),
+        backing: None,
+    };
+
+    #[inline]
+    pub fn lane(&self) -> Lane {
+        Lane::of(self.flags)
+    }
+
+    pub fn size(&self, subject: &str) -> Size {
+        let text_bytes = subject.len() + self.reply.map_or(0, <[u8]>::len);
+        Size {
+            bytes: self.payload.bytes().len(),
+            text_bytes,
+            heeding_steps: steps_of_heeding(self.header_bytes),
+        }
+    }
+
+    /// Headers, and what follows them.
+    pub fn parts(&self) -> (&[u8], &[u8]) {
+        self.payload.bytes().split_at(self.header_bytes as usize)
+    }
+}
+
+/// A message with headers, without those that the server alone writes.
+pub struct SanitizedMessage<'a> {
+    whole: Cow<'a, [u8]>,
+    header_bytes: u32,
+}
+
+impl<'a> SanitizedMessage<'a> {
+    #[cold]
+    pub fn new(whole: &'a [u8], header_bytes: u32) -> SanitizedMessage<'a> {
+        let (block, rest) = whole.split_at(header_bytes as usize);
+        match headers::without_owned(block) {
+            None => SanitizedMessage { whole: Cow::Borrowed(whole), header_bytes },
+            Some(mut cleaned) => {
+                debug_assert!(cleaned.len() < block.len(), "lines were left out, and none added");
+                let header_bytes = cleaned.len() as u32;
+                cleaned.extend_from_slice(rest);
+                SanitizedMessage { whole: Cow::Owned(cleaned), header_bytes }
+            }
+        }
+    }
+
+    pub fn marks(&self, unix_epoch_nanos: u64) -> HeaderOptions<'_> {
+        HeaderOptions::read(&self.whole[..self.header_bytes as usize], unix_epoch_nanos)
+    }
+
+    /// The publication with this in the place of its payload.
+    pub fn of<'p>(&'p self, publication: &Publication<'p>, marks: &'p HeaderOptions<'p>) -> Publication<'p> {
+        let backing = match self.whole {
+            Cow::Borrowed(_) => publication.backing,
+            Cow::Owned(_) => None,
+        };
+        let (header_bytes, payload) = (self.header_bytes, Payload::Copied(&self.whole));
+        Publication { marks, header_bytes, payload, backing, ..*publication }
+    }
+}
+
+const HEEDED_BYTES_MAX: usize = 64 << 10;
+
+/// Steps that it takes to look for what the server heeds in a header block of so many bytes.
+#[inline]
+pub fn steps_of_heeding(header_bytes: u32) -> usize {
+    steps_of_text((header_bytes as usize).min(HEEDED_BYTES_MAX))
+}
+
+/// The lines of a header block that the server heeds. A megabyte of short ones would take 2 ms to read,
+/// in one operation.
+#[inline]
+pub fn heeded(block: &[u8]) -> &[u8] {
+    if block.len() <= HEEDED_BYTES_MAX {
+        return block;
+    }
+    let end = block[..HEEDED_BYTES_MAX].iter().rposition(|&byte| byte == b'\n');
+    &block[..end.map_or(0, |end| end + 1)]
+}
+
+/// A publication and the text of its subject, on the way to those who want it.
+#[derive(Clone, Copy, Debug)]
+pub struct Message<'a> {
+    pub subject: &'a str,
+    pub publication: &'a Publication<'a>,
+}
+
+impl Message<'_> {
+    /// See [`Marks::permission_subject`].
+    #[inline]
+    pub fn permission_subject(&self) -> &str {
+        self.publication.marks.permission_subject.unwrap_or(self.subject)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_lines_of_the_first_64_kib_ask_for_something() {
+        let (first, id) = ("NATS/1.0\r\nA: \r\n", "Nats-Msg-Id: 1234\r\n");
+        for (beyond, expected) in [(0, Some(&b"1234"[..])), (1, None), (4, None)] {
+            let long = "x".repeat((64 << 10) + beyond - first.len() - id.len());
+            let block = format!("NATS/1.0\r\nA: {long}\r\n{id}B: b\r\n\r\n");
+            assert_eq!(HeaderOptions::read(block.as_bytes(), 0).message_id, expected, "{beyond}");
+        }
+    }
+
+    #[test]
+    fn headers_ask_for_what_they_say_and_nonsense_for_nothing() {
+        let block = b"NATS/1.0\r\nRingbolt-Deadline: 2026-11-08T12:00:00Z\r\nNats-Msg-Id: 7\r\n\
+            Ringbolt-Gather: 3\r\nNats-Expected-Stream: ringbolt\r\nRingbolt-Unroutable: dead-letter\r\n\r\n";
+        let marks = HeaderOptions::read(block, 1_794_139_199_000_000_000);
+        let asked = HeaderOptions {
+            deadline: Some(Nanos(1_000_000_000)),
+            message_id: Some(b"7"),
+            gather: 3,
+            confirm: Some(b""),
+            unroutable_dies: true,
+            ..HeaderOptions::PLAIN
+        };
+        assert_eq!(marks, asked);
+        assert!(!marks.is_past(Nanos(999_999_999)) && marks.is_past(Nanos(1_000_000_000)));
+        let nonsense = b"NATS/1.0\r\nRingbolt-Deadline: soon\r\nRingbolt-Gather: all\r\n\
+            Nats-Expected-Stream: other\r\nRingbolt-Unroutable: no\r\n\r\n";
+        assert_eq!(HeaderOptions::read(nonsense, 0), HeaderOptions::PLAIN);
+        assert_eq!(HeaderOptions::read(b"\xff", 0), HeaderOptions::PLAIN);
+        for (stream, group) in [("ringbolt.jobs", Some("jobs")), ("ringbolt.", Some("")), ("ringbolts", None)]
+        {
+            let block = format!("NATS/1.0\r\nNats-Expected-Stream: {stream}\r\n\r\n");
+            assert_eq!(
+                HeaderOptions::read(block.as_bytes(), 0).confirm,
+                group.map(str::as_bytes),
+                "{stream}"
+            );
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! What a shard says of its connections when it is asked, for monitoring.
+
+use crate::auth::tls::TlsInfo;
+use crate::auth::{Dialect, Method, Transport};
+use crate::base::ids::{ConnectionId, PublisherId};
+use compact_str::CompactString;
+use core::net::SocketAddr;
+
+/// One connection at one moment; the last one, if it has ended. Times are Unix time in nanoseconds.
+#[derive(Clone, Debug)]
+pub struct ConnectionReport {
+    pub at: PublisherId,
+    pub number: u64,
+    pub dialect: Dialect,
+    pub transport: Transport,
+    pub peer: Option<SocketAddr>,
+    /// When it was opened, and when it last sent anything.
+    pub opened: u64,
+    pub heard: u64,
+    pub ended: Option<Ended>,
+    /// How long it took to answer last; 0 before it has.
+    pub round_trip_nanos: u64,
+    pub pending_bytes: usize,
+    pub traffic: Traffic,
+    pub name: CompactString,
+    pub lang: CompactString,
+    pub version: CompactString,
+    /// Who it is, or said that it was.
+    pub user: CompactString,
+    pub method: Method,
+    /// Who vouches for it, and until when.
+    pub issuer: CompactString,
+    pub expires: Option<u64>,
+    /// Messages and bytes that it has sent in the last second, if rates hold for it.
+    pub rate: Option<[u64; 2]>,
+    pub secured: Option<Box<TlsInfo>>,
+    /// The name of its account; nothing, if it was not let in.
+    pub account: CompactString,
+    pub subscriptions: usize,
+}
+
+/// Of a text that a client sent, where reports are kept or queued.
+pub const TEXT_BYTES_MAX: usize = 256;
+
+impl ConnectionReport {
+    /// Its `type` in monitoring.
+    pub fn kind(&self) -> &'static str {
+        match (self.dialect, self.transport) {
+            (Dialect::Native, _) => "native",
+            (_, Transport::WebSocket) => "websocket",
+            _ => "nats",
+        }
+    }
+
+    pub fn shorten(&mut self) {
+        for text in [&mut self.name, &mut self.lang, &mut self.version, &mut self.user, &mut self.issuer] {
+            text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+            text.shrink_to_fit();
+        }
+    }
+}
+
+/// When a connection ended, and why.
+#[derive(Clone, Copy, Debug)]
+pub struct Ended {
+    pub unix_nanos: u64,
+    pub reason: &'static str,
+}
+
+/// One subscription of a NATS client.
+#[derive(Clone, Debug)]
+pub struct PatternReport {
+    pub connection: ConnectionId,
+    /// The number clients and tools know the connection by.
+    pub number: u64,
+    pub account: String,
+    pub pattern: String,
+    pub group: Option<String>,
+    pub id: String,
+    pub delivered: u64,
+    pub deliveries_max: Option<u64>,
+}
+
+/// Messages and their payload bytes, as the client sees them.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Traffic {
+    pub messages_in: u64,
+    pub messages_out: u64,
+    pub bytes_in: u64,
+    pub bytes_out: u64,
+}
+
+impl Traffic {
+    pub fn add(&mut self, more: &Traffic) {
+        self.messages_in += more.messages_in;
+        self.messages_out += more.messages_out;
+        self.bytes_in += more.bytes_in;
+        self.bytes_out += more.bytes_out;
+    }
+}

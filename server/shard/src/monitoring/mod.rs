@@ -1,0 +1,5 @@
+//! The data behind monitoring pages and log lines about clients.
+
+pub mod closed_connections;
+pub mod connections;
+pub mod incidents;

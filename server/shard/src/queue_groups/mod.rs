@@ -1,0 +1,4 @@
+//! The options in the name of a queue group, and the strategies that choose a member.
+
+pub mod balance;
+pub mod options;

@@ -1,0 +1,135 @@
+//! What the authority and the services of the server have decided, carried out.
+
+use crate::auth::{Grant, UserMatch, Verdict};
+use crate::base::ids::ConnectionId;
+use crate::budget::steps::{CONNECT_STEPS, steps_of};
+use crate::bus::Bus;
+use crate::clients::authentication::{AuthResult, Identity};
+use crate::clients::{Client, Clients};
+use crate::control::{ControlCommand, ControlEvent, SystemMessage};
+use crate::event::follow_up::{FollowUp, ServerReply};
+use crate::event::turn::Turn;
+use crate::message::{Payload, Publication};
+
+/// A client, and what it said while its credentials were checked: that is to be handled now.
+pub type BufferedInput = Option<(ConnectionId, Vec<u8>)>;
+
+pub fn obey(
+    decree: &ControlCommand,
+    clients: &mut Clients,
+    bus: &mut Bus,
+    turn: &mut Turn<'_>,
+) -> BufferedInput {
+    turn.charge(steps_of(0));
+    match *decree {
+        ControlCommand::Verdict(id, ref verdict) => {
+            let finding = verdict.as_ref().map(|grant| Identity::Granted(grant)).map_err(Clone::clone);
+            let waited = found(id, finding, clients, bus, turn);
+            if verdict.is_ok() && !bus.outlets.delivery.is_open(id) {
+                turn.effects.notices.push(ControlEvent::Left(id));
+            }
+            return waited;
+        }
+        ControlCommand::Amend(id, ref grant) => amend(clients.get_mut(id)?, grant, bus, turn),
+        ControlCommand::Dismiss(id, reason) => clients.get_mut(id)?.dismiss(reason, bus, turn),
+        ControlCommand::AskToLeave(id) => {
+            if let Client::Nats(client) = clients.get(id)? {
+                client.send_info_again(true, bus, turn);
+            }
+        }
+        ControlCommand::Account(number, ref name) => {
+            turn.charge(CONNECT_STEPS);
+            bus.accounts.add(number, name);
+        }
+        ControlCommand::Imports(account, ref links) => {
+            turn.charge(bus.accounts.links.replace(account, links));
+        }
+        ControlCommand::Streams(account, limits) => bus.accounts.allow_streams(account, limits),
+        ControlCommand::Barrier(number) => turn.effects.notices.push(ControlEvent::Reached(number)),
+        // Nothing follows a fence, and nobody is promised more than a payload.
+        ControlCommand::Publish(ref message) | ControlCommand::Answer(_, ref message)
+            if bus.draining
+                || message.headers.len() + message.payload.len() > bus.limits().payload_bytes_max => {}
+        ControlCommand::Publish(ref message) => publish(message, bus, turn),
+        ControlCommand::Answer(client, ref message) => {
+            turn.charge(steps_of(message.payload.len()));
+            let (reply, words) = (message.subject.as_bytes().into(), message.payload.as_slice().into());
+            turn.outcomes.push(FollowUp::Answer(ServerReply {
+                client,
+                account: message.account,
+                reply,
+                words,
+            }));
+        }
+        ControlCommand::Served(id) => bus.outlets.delivery.let_go(id, turn),
+        ControlCommand::Lease(ref lease) => bus.buckets.leased(lease, turn.now),
+    }
+    None
+}
+
+/// The proof of a user of the list was checked.
+pub fn verified(
+    id: ConnectionId,
+    verdict: Verdict,
+    clients: &mut Clients,
+    bus: &mut Bus,
+    turn: &mut Turn<'_>,
+) -> BufferedInput {
+    let user = clients.get(id)?.sender().principal.attempt.as_ref()?.user;
+    let finding = user.filter(|_| verdict == Verdict::Proven).map(Identity::Listed);
+    found(id, finding.ok_or_else(|| UserMatch::WRONG.into()), clients, bus, turn)
+}
+
+fn found(
+    id: ConnectionId,
+    finding: AuthResult<'_>,
+    clients: &mut Clients,
+    bus: &mut Bus,
+    turn: &mut Turn<'_>,
+) -> BufferedInput {
+    turn.charge(CONNECT_STEPS);
+    let client = clients.get_mut(id).filter(|_| bus.outlets.delivery.is_open(id))?;
+    Some((id, client.found(finding, bus, turn)))
+}
+
+fn amend(client: &mut Client, grant: &Grant, bus: &mut Bus, turn: &mut Turn<'_>) {
+    if client.sender().principal.grant.is_none() || !bus.outlets.delivery.is_open(client.id()) {
+        return;
+    }
+    if let Err(denial) = client.sender_mut().take_grant(grant, bus, turn) {
+        return client.dismiss(denial.reason, bus, turn);
+    }
+    match client {
+        Client::Native(client) => {
+            client.take_limits(bus.limits());
+            client.welcome(0, bus, turn);
+        }
+        Client::Nats(client) => client.change_limits(bus, turn),
+    }
+}
+
+fn publish(message: &SystemMessage, bus: &mut Bus, turn: &mut Turn<'_>) {
+    let whole = [&message.headers[..], &message.payload].concat();
+    turn.charge(CONNECT_STEPS + steps_of(whole.len()));
+    let publication = Publication {
+        account: message.account,
+        reply: message.reply.as_deref().map(str::as_bytes),
+        header_bytes: message.headers.len() as u32,
+        payload: Payload::Copied(&whole),
+        ..Publication::EMPTY
+    };
+    bus.say(&message.subject, &publication, turn);
+}
+
+/// Ends connections whose grants have, as far as the turn goes.
+pub fn expire(clients: &mut Clients, bus: &mut Bus, turn: &mut Turn<'_>) {
+    while turn.may_go_on()
+        && let Some((_, id)) = bus.next_expiry().filter(|&(at, _)| at <= turn.now)
+    {
+        bus.expiries.pop_first();
+        let client = clients.get_mut(id).expect("who leaves gives its grant back");
+        let (_, reason) =
+            client.sender().principal.grant().and_then(|grant| grant.expiry).expect("it is listed for that");
+        client.dismiss(reason, bus, turn);
+    }
+}

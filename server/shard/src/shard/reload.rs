@@ -1,0 +1,113 @@
+//! Settings that change while clients are connected. What they take from a client it has no more at once;
+//! what else they mean for each of them is done one by one, in later turns.
+
+use super::client_sweep::ClientSweep;
+use super::{ShardState, control_commands};
+use crate::auth::Access;
+use crate::budget::memory_accounting::MemoryKind;
+use crate::clients::Client;
+use crate::event::turn::{Turn, UNBOUNDED};
+use crate::limits::Limits;
+use std::rc::Rc;
+
+/// Of a turn the news get so much, as one in so many steps.
+const SHARE_OF_TURN: i64 = 4;
+
+impl ShardState {
+    #[cold]
+    #[inline(never)]
+    pub(super) fn change_settings(&mut self, access: &Access, limits: &Limits, turn: &mut Turn<'_>) {
+        self.change_limits(limits);
+        self.change_access(access, turn);
+        self.meet_accounts(turn);
+        self.begin_news(false, turn);
+    }
+
+    /// Limits that may change.
+    fn change_limits(&mut self, limits: &Limits) {
+        let mut changed = (*self.bus.outlets.limits).clone();
+        changed.take_over(limits);
+        debug_assert!(
+            changed.payload_bytes_max <= changed.outbox_bytes_max,
+            "an empty outbox takes any message"
+        );
+        self.closed.forget(changed.closed_connections_max);
+        self.bus.outlets.change_limits(Rc::new(changed));
+    }
+
+    /// Who may connect changed: those who still may go on with what they may from now on.
+    fn change_access(&mut self, access: &Access, turn: &mut Turn<'_>) {
+        let before = self.bus.accounts.change(access);
+        if !before.has_same_users(self.bus.accounts.access()) {
+            for client in self.clients.iter_mut_from(0) {
+                client.sender_mut().change_access(&mut self.bus, turn);
+                if let Client::Native(client) = client
+                    && !self.bus.accounts.has(client.sender.account)
+                {
+                    client.unpin_subjects(&mut self.bus);
+                }
+            }
+        }
+        let bytes = self.bus.accounts.empty_removed(&before);
+        self.bus.outlets.ledger.subtract(MemoryKind::Interest, bytes);
+    }
+
+    /// Everyone hears the news, from the first on. `leaving`: they are to go elsewhere.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn begin_news(&mut self, leaving: bool, turn: &mut Turn<'_>) {
+        let leaving = leaving || self.news.as_ref().is_some_and(|news| news.leaving);
+        self.news = Some(ClientSweep { leaving, ..ClientSweep::default() });
+        self.spread_news(self.bus.piece_steps(), turn);
+    }
+
+    /// The news go on for a part of the turn.
+    pub(super) fn go_on_with_news(&mut self, turn: &mut Turn<'_>) {
+        let (_, in_all) = self.pace.left_of();
+        self.spread_news((in_all / SHARE_OF_TURN).max(1), turn);
+    }
+
+    /// Grants end whose time has come, and clients lose what they may not have any more: for a part of the
+    /// turn.
+    pub(super) fn go_on_with_grants(&mut self, turn: &mut Turn<'_>) {
+        turn.allow((self.pace.left_of().1 / SHARE_OF_TURN).max(1));
+        control_commands::expire(&mut self.clients, &mut self.bus, turn);
+        while turn.may_go_on()
+            && let Some(id) = self.unjudged.pop_front()
+        {
+            turn.charge(1);
+            if self.clients.get_mut(id).is_some_and(|client| !client.judge(&mut self.bus, turn)) {
+                self.unjudged.push_back(id);
+                break;
+            }
+        }
+        self.pace.spend(turn.taken());
+        turn.allow(UNBOUNDED);
+    }
+
+    fn spread_news(&mut self, steps: i64, turn: &mut Turn<'_>) {
+        let Some(mut news) = self.news.take() else { return };
+        turn.allow(steps);
+        if !self.reach_everyone(&mut news, turn) {
+            self.news = Some(news);
+        }
+        self.pace.spend_at(turn.now, turn.taken());
+    }
+
+    /// As far as the turn goes. Returns whether that was all.
+    fn reach_everyone(&mut self, news: &mut ClientSweep, turn: &mut Turn<'_>) -> bool {
+        for client in self.clients.iter_mut_from(news.next_slot) {
+            news.next_slot = client.id().slot;
+            if !turn.may_go_on() || !news.reach(client, &mut self.bus, turn) {
+                return false;
+            }
+        }
+        news.next_slot = u32::MAX;
+        while turn.may_go_on() {
+            if news.reach_groups(&mut self.bus, turn) {
+                return true;
+            }
+        }
+        false
+    }
+}

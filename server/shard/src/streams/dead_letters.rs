@@ -1,0 +1,61 @@
+//! The stream of an account's dead letters.
+
+use super::envelope::{ADMINISTRATOR, INTERNAL_INBOX};
+use super::host::ShardHost;
+use crate::base::ids::{AccountId, PublisherId};
+use crate::base::reserved::{self, DEAD_LETTERS};
+use crate::limits::Limits;
+use crate::message::{HeaderOptions, Payload, Publication};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use ringbolt_protocol::headers::{self, MESSAGE_ID, REPLY, UNROUTABLE};
+use ringbolt_streams::without_headers;
+use serde_json::{Value, json};
+
+pub const DEAD_LETTERS_STREAM: &str = "DEAD_LETTERS";
+/// Where below `$JS.API` the operator alone asks, with `{"seq":N}`, that one be published anew and deleted.
+pub const REPLAY_DEAD_LETTER: &str = "LETTER.REPLAY";
+
+/// The request that makes it. The largest letter fits.
+pub fn creation(limits: &Limits) -> (String, Value) {
+    let config = json!({
+        "name": DEAD_LETTERS_STREAM, "subjects": [format!("{DEAD_LETTERS}>")], "storage": "file",
+        "max_bytes": limits.dead_letters_bytes_max.max(limits.payload_bytes_max + (64 << 10)),
+    });
+    (format!("$JS.API.STREAM.CREATE.{DEAD_LETTERS_STREAM}"), config)
+}
+
+/// Publishes the message of a letter, as the API shows that. Returns whether a stream will answer with the
+/// ticket; `None` if nobody has taken it.
+pub fn replay(letter: &Value, account: AccountId, ticket: u64, host: &mut ShardHost<'_, '_>) -> Option<bool> {
+    let subject = letter["subject"].as_str()?.splitn(3, '.').nth(2)?;
+    let is_for_server = reserved::is_special(subject.as_bytes()) || subject.starts_with("$JS.");
+    if is_for_server || !host.find_route(account, subject) {
+        return None;
+    }
+    let is_stored = !host.state.route.streams().is_empty();
+    let part = |name: &str| BASE64_STANDARD.decode(letter[name].as_str().unwrap_or_default()).ok();
+    let block = part("hdrs")?;
+    let own = headers::without_owned(&block)?;
+    let own = without_headers(&own, &[MESSAGE_ID, UNROUTABLE]);
+    let whole = [&own[..], &part("data")?].concat();
+    let marks = HeaderOptions::read(&own, host.bus.identity.unix_epoch_nanos);
+    let reply = headers::find(&block, REPLY).filter(|reply| !reserved::refuses_reply(reply));
+    let publication = Publication {
+        account,
+        flags: marks.flags,
+        correlation_id: if is_stored { ticket } else { marks.correlation_id },
+        reply: if is_stored { Some(INTERNAL_INBOX.as_bytes()) } else { reply },
+        marks: &marks,
+        header_bytes: own.len() as u32,
+        payload: Payload::Copied(&whole),
+        ..Publication::EMPTY
+    };
+    let operator = PublisherId { shard: host.bus.outlets.own, connection: ADMINISTRATOR };
+    let is_taken = if is_stored {
+        host.bus.say_as(operator, subject, &publication, host.turn)
+    } else {
+        host.bus.say(subject, &publication, host.turn)
+    };
+    is_taken.then_some(is_stored)
+}

@@ -1,0 +1,84 @@
+//! What is asked of the API before a client joins a durable group.
+
+use super::dead_letters;
+use crate::bus::stream_hooks::{DurableJoin, GROUP_CONSUMER, GROUP_STREAM};
+use crate::bus::subscriptions::address_of;
+use crate::limits::Limits;
+use crate::queue_groups::options::own_name;
+use serde_json::{Value, json};
+
+/// Codes of the API's errors.
+const NO_CONSUMER: u64 = 10014;
+const NAME_IN_USE: u64 = 10058;
+const NO_STREAM: u64 = 10059;
+const OVERLAP: u64 = 10065;
+const CONSUMER_EXISTS: u64 = 10148;
+
+/// A group is looked for; if it is not there, its parts are made in this order.
+#[derive(Clone, Copy, Debug)]
+pub enum Stage {
+    Look,
+    Letters,
+    Stream,
+    Consumer,
+}
+
+impl Stage {
+    /// The subject and the words of its request.
+    pub fn request(self, application: &DurableJoin, limits: &Limits) -> (String, Value) {
+        let DurableJoin { pattern, group, options, .. } = application;
+        let stream = format!("{GROUP_STREAM}{}", own_name(group));
+        match self {
+            Stage::Look => (format!("$JS.API.CONSUMER.INFO.{stream}.{GROUP_CONSUMER}"), json!({})),
+            Stage::Letters => dead_letters::creation(limits),
+            Stage::Stream => {
+                let config = json!({
+                    "name": stream, "subjects": [pattern], "retention": "workqueue", "storage": "file",
+                    "max_msgs": options.pending_max, "discard": "new",
+                });
+                (format!("$JS.API.STREAM.CREATE.{stream}"), config)
+            }
+            Stage::Consumer => {
+                let (least, most) = options.backoff_nanos;
+                let wait =
+                    |doublings: u16| options.wait_nanos + least.saturating_mul(1 << doublings).min(most);
+                let config = json!({
+                    "durable_name": GROUP_CONSUMER, "filter_subject": pattern, "ack_policy": "explicit",
+                    "deliver_subject": address_of(own_name(group)), "deliver_group": group,
+                    "max_deliver": options.deliveries_max, "max_ack_pending": options.in_flight_max,
+                    "backoff": Vec::from_iter((0..options.deliveries_max.min(32)).map(wait)),
+                });
+                let words = json!({ "stream_name": stream, "config": config, "action": "create" });
+                (format!("$JS.API.CONSUMER.CREATE.{stream}.{GROUP_CONSUMER}"), words)
+            }
+        }
+    }
+
+    /// What follows its answer; nothing, if the client may join.
+    pub fn next(
+        self,
+        application: &DurableJoin,
+        answer: &Value,
+        may_create: bool,
+    ) -> Result<Option<Stage>, String> {
+        let (config, error) = (&answer["config"], &answer["error"]);
+        let is_same =
+            config["filter_subject"] == application.pattern && config["deliver_group"] == application.group;
+        match (self, error["err_code"].as_u64()) {
+            _ if answer.is_null() => Err("streams do not answer".to_owned()),
+            (Stage::Look | Stage::Consumer, None) if is_same => Ok(None),
+            (Stage::Look | Stage::Consumer, None) => {
+                Err("the group of this name has another pattern".to_owned())
+            }
+            (Stage::Look, Some(NO_STREAM | NO_CONSUMER)) if may_create => Ok(Some(Stage::Letters)),
+            (Stage::Look, Some(NO_STREAM | NO_CONSUMER)) => {
+                Err("there is no such group, and this user may not create its stream".to_owned())
+            }
+            // The account may keep its letters in a way of its own.
+            (Stage::Letters, None | Some(NAME_IN_USE | OVERLAP)) => Ok(Some(Stage::Stream)),
+            (Stage::Stream, None) => Ok(Some(Stage::Consumer)),
+            (Stage::Consumer, Some(CONSUMER_EXISTS)) => Ok(Some(Stage::Look)),
+            _ => Err(error["description"].as_str().unwrap_or_default().to_owned()),
+        }
+    }
+}

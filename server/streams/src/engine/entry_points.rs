@@ -1,0 +1,372 @@
+//! The ways in. Each is followed by [`Streams::work`] when [`Streams::due`] says so.
+
+use super::state::Engine;
+use super::usage::Amount;
+use crate::api::requests::Call;
+use crate::api::subjects::{self, Asks, Target};
+use crate::budget::Budget;
+use crate::content::{Content, Status};
+use crate::error::{Error, NOT_ENABLED};
+use crate::filter::{covers, is_literal};
+use crate::host::{Gauges, Host, Incoming, StreamId};
+use crate::peer_message::Listing;
+use crate::scheduler::earliest;
+use crate::settings::Settings;
+use crate::store::disk::{Done, Tag};
+use crate::store::recovery::Recovered;
+use crate::stream::state::Stream;
+use crate::time::Clock;
+use crate::turn::{Common, Turn, put};
+use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
+use ringbolt_protocol::{decimal, headers};
+
+/// Push consumers that a change of interest wakes. Others find out within a second.
+const WOKEN_MAX: usize = 16;
+/// What taking one thing in may spend on what can be put off.
+const INTAKE_STEPS: i64 = 256;
+const CREDIT_BYTES: usize = 16 << 10;
+/// What a message takes in the log beside its own bytes, at most.
+const MESSAGE_OVERHEAD_BYTES: usize = 80;
+
+/// The streams of one shard.
+#[derive(Debug)]
+pub struct Streams {
+    engine: Engine,
+    common: Common,
+    due: Option<u64>,
+    is_stopping: bool,
+}
+
+impl Streams {
+    /// `own`: the volumes that this shard runs; `all`: the streams of all volumes. `seed` is secret.
+    pub fn new(
+        settings: Settings,
+        (shard, shards): (u16, u16),
+        seed: u64,
+        own: Vec<Recovered>,
+        all: Vec<Listing>,
+    ) -> Streams {
+        let mut engine = Engine::default();
+        engine.catalogue.last_number = all.iter().map(|listing| listing.id.number).max().unwrap_or(0);
+        all.into_iter().for_each(|listing| engine.directory.insert(listing));
+        for Recovered { store, machines, .. } in own {
+            let volume = store.root.volume;
+            assert_eq!(volume % shards, shard, "a volume is run by one shard");
+            engine.volumes.insert(volume, store);
+            for (number, machine) in machines {
+                engine.add(Stream::new(
+                    StreamId { volume, number },
+                    machine,
+                    settings.sizes,
+                    &settings.domain,
+                ));
+            }
+        }
+        assert!(engine.volumes.contains_key(&shard), "each shard has a volume for new streams");
+        Streams {
+            engine,
+            common: Common { settings, shard, shards, seed, ..Common::default() },
+            due: Some(0),
+            is_stopping: false,
+        }
+    }
+
+    pub fn domain(&self) -> &str {
+        &self.common.settings.domain
+    }
+
+    /// What the streams of an account listen to, on any shard. Changes are told by [`Host::listen`].
+    pub fn patterns(&self, account: &str) -> impl Iterator<Item = (&str, StreamId)> {
+        self.engine
+            .directory
+            .of(account)
+            .flat_map(|listing| listing.subjects.iter().map(|subject| (subject.as_str(), listing.id)))
+    }
+
+    pub fn keeps_letters(&self) -> bool {
+        self.common.settings.keeps_letters
+    }
+
+    pub fn find(&self, account: &str, name: &str) -> Option<StreamId> {
+        self.engine.directory.get(account, name).map(|listing| listing.id)
+    }
+
+    /// Where [`Streams::request`] is to be called.
+    pub fn shard_of(&self, account: &str, subject: &str) -> u16 {
+        let Common { shard, shards, .. } = self.common;
+        match (shards > 1).then(|| subjects::read(subject)).flatten() {
+            Some(target) if matches!(target.asks, Asks::Call(..)) => 0,
+            target => target
+                .and_then(|target| self.engine.directory.get(account, target.stream))
+                .map_or(shard, |listing| listing.id.shard(shards)),
+        }
+    }
+
+    /// Returns the steps that it took.
+    fn enter(
+        &mut self,
+        host: &mut dyn Host,
+        clock: Clock,
+        steps: i64,
+        act: impl FnOnce(&mut Engine, &mut Turn<'_>),
+    ) -> usize {
+        if let Some((id, _)) = self.engine.credit.take() {
+            self.engine.change(id, |_| ());
+        }
+        self.common.is_tight = self.engine.held_bytes() > self.common.settings.held_bytes_max();
+        let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(steps) };
+        act(&mut self.engine, &mut turn);
+        self.due = Some(0);
+        (steps - turn.budget.0) as usize
+    }
+
+    /// A message to one of a stream's subjects.
+    pub fn publish(
+        &mut self,
+        id: StreamId,
+        incoming: Incoming<'_>,
+        host: &mut dyn Host,
+        clock: Clock,
+    ) -> usize {
+        // Messages that follow one another are admitted and counted together.
+        let bytes = incoming.bytes() + MESSAGE_OVERHEAD_BYTES;
+        if let Some((_, credit)) =
+            self.engine.credit.as_mut().filter(|(own, credit)| *own == id && *credit >= bytes)
+            && let Some((stream, _)) = self.engine.streams.get_mut(&id)
+        {
+            *credit -= bytes;
+            let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(INTAKE_STEPS) };
+            stream.publish(incoming, Ok(()), &mut turn);
+            return (INTAKE_STEPS - turn.budget.0) as usize;
+        }
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
+            if !engine.is_there(id) {
+                return no_responders(incoming, turn);
+            }
+            let ample = engine
+                .room(id, bytes + CREDIT_BYTES, turn)
+                .inspect(|()| engine.credit = Some((id, CREDIT_BYTES)));
+            let room = ample.or_else(|_| engine.room(id, incoming.bytes() - incoming.reply.len(), turn));
+            if engine.usage.all.here[Amount::Unwritten] as usize > turn.common.settings.held_bytes_max() / 3 {
+                engine.credit = None;
+                turn.host.slow_down(incoming.asker, incoming.bytes());
+            }
+            engine.rouse(id, |stream| stream.publish(incoming, room, turn));
+        })
+    }
+
+    /// A message to a subject of which [`crate::is_request`] holds.
+    pub fn request(&mut self, incoming: Incoming<'_>, host: &mut dyn Host, clock: Clock) -> usize {
+        let Some(target) = subjects::read(incoming.subject) else { return 0 };
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
+            let level = headers::find(incoming.headers, "Nats-Required-Api-Level");
+            let is_too_new = level.is_some_and(|text| {
+                decimal::parse(text, 9).is_none_or(|level| level > COMPATIBLE_API_LEVEL.into())
+            });
+            turn.common.is_tight = engine.memory_for(incoming.account, turn).1;
+            let is_enabled = turn.host.allowance(incoming.account).is_some();
+            if let Asks::Call(verb, kind) = target.asks {
+                let [account, kind, stream, rest] =
+                    [incoming.account, kind, target.stream, target.rest].map(str::to_owned);
+                let call = Call {
+                    account,
+                    reply: incoming.reply(),
+                    verb,
+                    kind,
+                    stream,
+                    rest,
+                    payload: incoming.payload.to_vec(),
+                };
+                return match Error::new(10185, "JetStream minimum api level required")
+                    .when(is_too_new)
+                    .and(NOT_ENABLED.when(!is_enabled))
+                {
+                    Ok(()) => engine.catalogue.take(call, turn),
+                    Err(error) => turn.answer(call.address(), &call.kind, Err(error)),
+                };
+            }
+            let id = engine.directory.get(incoming.account, target.stream).map(|listing| listing.id);
+            match id.filter(|&id| is_enabled && engine.is_there(id)) {
+                Some(_) if is_too_new => turn.status(
+                    incoming.reply().within(incoming.account),
+                    &Status::new(412, "Required Api Level"),
+                ),
+                Some(id)
+                    if engine.rouse(id, |stream| stream.request(target, incoming, turn)) == Some(true) => {}
+                _ => no_responders(incoming, turn),
+            }
+        })
+    }
+
+    /// Reports that a stream has stored the [`Content::DeadLetter`] that had this reply subject. Until then
+    /// its consumer keeps the message and resends it. Call this on the shard given by [`Streams::shard_of`].
+    pub fn confirm_dead_letter(
+        &mut self,
+        account: &str,
+        reply: &str,
+        host: &mut dyn Host,
+        clock: Clock,
+    ) -> usize {
+        let Some(Target { asks: Asks::Acknowledge(delivery), stream, rest }) = subjects::read(reply) else {
+            return 0;
+        };
+        let Some(id) = self.find(account, stream).filter(|&id| self.engine.is_there(id)) else { return 0 };
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
+            engine.rouse(id, |stream| {
+                let Some(key) = stream.machine.consumers.find(subjects::first(rest).0) else { return };
+                stream.with_consumer(key, |consumer, origin| {
+                    consumer.confirm_dead_letter(delivery, origin, turn);
+                });
+                stream.machine.consumers.agenda.wake(key);
+            });
+        })
+    }
+
+    /// What some shard's [`Host::tell`] was given.
+    pub fn note(&mut self, note: &[u8], host: &mut dyn Host, clock: Clock) -> usize {
+        let note = postcard::from_bytes(note).expect("another shard has written it");
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| engine.hear(note, turn))
+    }
+
+    pub fn disk(&mut self, Done { tag, result }: Done, host: &mut dyn Host, clock: Clock) -> usize {
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| match tag {
+            Tag::Flush(volume) => engine.flushed(volume, result.map(drop), turn),
+            Tag::Upkeep(volume) => engine.kept_up(volume, result.map(drop), turn),
+            Tag::Read(read) => engine.fetched(read, result, turn),
+        })
+    }
+
+    /// Somebody has begun or ceased to listen to a pattern, on some shard.
+    pub fn interest(&mut self, account: &str, pattern: &str) {
+        if self.engine.bindings.is_empty() {
+            return;
+        }
+        let prefix =
+            if is_literal(pattern) { pattern } else { pattern.split(['*', '>']).next().unwrap_or_default() };
+        let near = self
+            .engine
+            .bindings
+            .range((account.to_owned(), prefix.to_owned(), StreamId::default(), 0)..)
+            .take(WOKEN_MAX);
+        let woken: Vec<_> = near
+            .filter(|(own, subject, ..)| own == account && covers(pattern, subject))
+            .map(|&(.., id, key)| (id, key))
+            .collect();
+        for (id, key) in woken {
+            self.engine.rouse(id, |stream| stream.machine.consumers.agenda.wake(key));
+            self.due = Some(0);
+        }
+    }
+
+    /// When [`Streams::work`] has something to do.
+    pub fn due(&self) -> Option<u64> {
+        self.due
+    }
+
+    /// Takes about so many steps at most, and returns how many it took.
+    pub fn work(&mut self, steps: i64, host: &mut dyn Host, clock: Clock) -> usize {
+        let (is_stopping, mut due) = (self.is_stopping, None);
+        let taken = self.enter(host, clock, steps, |engine, turn| {
+            turn.share((steps / 2).max(1), |turn| engine.catalogue.work(&engine.directory, turn));
+            turn.share(steps, |turn| {
+                while !turn.budget.is_spent()
+                    && let Some(id) = engine.agenda.next(clock.now)
+                {
+                    engine.work(id, turn);
+                    turn.budget.charge(8);
+                }
+            });
+            let (is_last, mut number) = (is_stopping && engine.agenda.due() != Some(0), turn.common.shard);
+            while engine.volumes.contains_key(&number) {
+                turn.share(steps, |turn| engine.keep_up(number, is_last, turn));
+                due = earliest([due, engine.volume(number).due(turn.common.settings.sync)]);
+                number += turn.common.shards;
+            }
+            engine.fetch(turn);
+            turn.share(steps, |turn| engine.evict(turn));
+            let is_behind =
+                engine.catalogue.has_work() || engine.is_overcached(turn.common.settings.cache_bytes_max());
+            let reads = Some(engine.reads_rest_until).filter(|&until| until > clock.now);
+            due =
+                earliest([due, is_behind.then_some(0), reads, engine.agenda.due(), engine.tell_usage(turn)]);
+        });
+        self.due = due;
+        taken
+    }
+
+    /// The server is about to end: those who wait for messages are told, and no more are delivered.
+    pub fn leave(&mut self, host: &mut dyn Host, clock: Clock) {
+        self.common.is_leaving = true;
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
+            for id in engine.streams.keys().copied().collect::<Vec<StreamId>>() {
+                engine.rouse(id, |stream| {
+                    for key in stream.machine.consumers.names.values().copied().collect::<Vec<usize>>() {
+                        stream.with_consumer(key, |consumer, origin| {
+                            while let Some(pull) = consumer.pulls.pop() {
+                                pull.end(&Status::new(409, "Server Shutdown"), origin.account, turn);
+                            }
+                        });
+                    }
+                });
+            }
+        });
+    }
+
+    /// Whether something is ordered or asked that is not answered yet.
+    pub fn is_busy(&self) -> bool {
+        self.engine.usage.all.here[Amount::Busy] > 0 || self.engine.catalogue.has_work()
+    }
+
+    /// Nothing more comes: all goes into a checkpoint. Returns whether that is done.
+    pub fn stop(&mut self) -> bool {
+        if !std::mem::replace(&mut self.is_stopping, true) {
+            self.due = Some(0);
+        }
+        self.due != Some(0) && self.engine.volumes.values().all(|volume| volume.is_at_rest())
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.engine.held_bytes() + self.engine.usage.all.here[Amount::Cached] as usize
+    }
+
+    pub fn gauges(&self) -> Gauges {
+        let (engine, here) = (&self.engine, self.engine.usage.all.here);
+        let sum = |of: fn(&crate::store::volume::Volume) -> u64| engine.volumes.values().map(of).sum();
+        Gauges {
+            streams: engine.streams.len() as u64,
+            consumers: here[Amount::Consumers],
+            messages: here[Amount::Messages],
+            stored_bytes: [here[Amount::Memory], here[Amount::File]],
+            lost: here[Amount::Lost],
+
+            flushes: sum(|volume| volume.wal.flushes),
+            flush_nanos: sum(|volume| volume.wal.flush_nanos),
+            checkpoints: sum(|volume| volume.checkpoints),
+            checkpointing: sum(|volume| volume.checkpoint.is_some().into()),
+            cold_reads: engine.cold_reads,
+            volumes_full: sum(|volume| volume.is_full.into()),
+            volumes_failed: sum(|volume| volume.has_failed.into()),
+        }
+    }
+
+    /// Recounts every running sum, and panics where one is off.
+    pub fn check(&self) {
+        let streams = || self.engine.streams.values().map(|(stream, _)| stream);
+        streams().filter(|stream| !stream.machine.is_deleted).for_each(|stream| stream.machine.check());
+        let held = streams().map(|stream| super::usage::Weight::of(stream)[Amount::Held]).sum::<u64>();
+        assert!(
+            self.engine.usage.all.here[Amount::Held] == held || self.engine.credit.is_some(),
+            "memory of all streams"
+        );
+    }
+}
+
+fn no_responders(incoming: Incoming<'_>, turn: &mut Turn<'_>) {
+    turn.compose(incoming.reply().within(incoming.account), b"", Content::NoResponders, |out| {
+        put(
+            out,
+            format_args!("NATS/1.0 503\r\nNats-Subject: {}\r\n\r\n", headers::one_line(incoming.subject)),
+        );
+        out.len()
+    });
+}

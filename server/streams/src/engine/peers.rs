@@ -1,0 +1,166 @@
+//! What other shards say, and what they are told.
+
+use super::state::Engine;
+use super::usage::Amount;
+use crate::api::requests::Call;
+use crate::api::subjects::Verb;
+use crate::config::stream::Storage;
+use crate::error::{NO_STREAM, Result, SERVER_FULL};
+use crate::host::StreamId;
+use crate::json;
+use crate::machine::command::Birth;
+use crate::machine::state::Machine;
+use crate::peer_message::{Listing, Note, Survey};
+use crate::stream::state::Stream;
+use crate::time::MILLISECOND;
+use crate::turn::Turn;
+use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
+use serde_json::{Value, json};
+
+/// How old the other shards' news of what is stored here may be.
+const USAGE_NANOS: u64 = 10 * MILLISECOND;
+
+impl Engine {
+    pub fn hear(&mut self, note: Note, turn: &mut Turn<'_>) {
+        match note {
+            Note::Call(id, call, is_new) => self.call(id, call, is_new, turn),
+            Note::Settled(call, listing, result) => self.settle(call, listing, result, turn),
+            Note::Survey(survey) => self.survey(survey, turn),
+            Note::Usage(shard, has_failed, accounts) => {
+                self.catalogue.failed.extend(has_failed.then_some(shard));
+                accounts.into_iter().for_each(|(account, stored)| self.usage.hear(shard, account, stored));
+            }
+            Note::Fetch(fetch) => {
+                match self.directory.get(&fetch.account, &fetch.origin).map(|origin| origin.id) {
+                    Some(id) if id.shard(turn.common.shards) != turn.common.shard => {
+                        Note::Fetch(fetch).send(id.shard(turn.common.shards), turn);
+                    }
+                    Some(id) if self.is_there(id) => {
+                        self.rouse(id, |stream| stream.copies.admit(fetch, &stream.machine, turn));
+                    }
+                    _ => fetch.answer(Err(NO_STREAM), turn),
+                }
+            }
+            Note::Fetched(id, ticket, fetched) => {
+                let room = self.room(
+                    id,
+                    fetched.iter().flat_map(|some| &some.messages).map(|copied| copied.whole.len()).sum(),
+                    turn,
+                );
+                self.rouse(id, |stream| match room.and(fetched) {
+                    Ok(fetched) => stream.copies.take(
+                        ticket,
+                        fetched,
+                        stream.machine.config.mirror.is_some(),
+                        &mut stream.log,
+                        turn,
+                    ),
+                    Err(error) => stream.copies.failed(ticket, error, turn.clock.now),
+                });
+            }
+        }
+    }
+
+    pub fn is_there(&self, id: StreamId) -> bool {
+        self.streams.get(&id).is_some_and(|(stream, _)| !stream.machine.is_deleted)
+    }
+
+    fn call(&mut self, id: StreamId, call: Call, is_new: bool, turn: &mut Turn<'_>) {
+        if is_new && let Err(error) = self.make(id, &call, turn) {
+            let error = turn.refusal(&call.account, &call.stream, error);
+            return Note::Settled(call, None, Err(error)).send_round(turn);
+        }
+        // The catalogue lets one change of a stream through at a time, and waits for its end.
+        let is_change = matches!(call.verb, Verb::Create | Verb::Update | Verb::Delete);
+        let (stream, _) = self.streams.get(&id).expect("nothing is passed on behind a deletion");
+        if stream.calls.len() > crate::catalogue::CALLS_AT_EASE {
+            turn.host.slow_down(call.reply.asker, call.bytes());
+        }
+        match Stream::make_room(stream.calls_bytes, &call.reply, call.bytes(), turn) {
+            Err(error) if !is_change => {
+                let error = turn.refusal(&call.account, &call.stream, error);
+                turn.answer(call.address(), &call.kind, Err(error));
+            }
+            _ => drop(self.rouse(id, |stream| stream.call(call))),
+        }
+    }
+
+    fn make(&mut self, id: StreamId, call: &Call, turn: &mut Turn<'_>) -> Result<()> {
+        SERVER_FULL.when(self.memory_for(&call.account, turn).0 == 0)?;
+        let birth = Birth { account: call.account.clone(), created: turn.clock.unix, seed: turn.random() };
+        let settings = &turn.common.settings;
+        let machine =
+            Machine::new(birth, &String::from_utf8_lossy(&call.payload), settings.sizes.chunk_bytes);
+        if machine.config.storage == Storage::File {
+            self.volume(id.volume).takes_messages()?;
+        }
+        self.add(Stream::new(id, machine, settings.sizes, &settings.domain));
+        Ok(())
+    }
+
+    fn settle(&mut self, call: Call, listing: Option<Listing>, result: Result<String>, turn: &mut Turn<'_>) {
+        let before = self.directory.remove(&call.account, &call.stream);
+        for (listing, listens) in
+            [(&before, false), (&listing, true)].into_iter().filter(|_| before != listing)
+        {
+            if let Some(listing) = listing {
+                listing
+                    .subjects
+                    .iter()
+                    .for_each(|subject| turn.host.listen(&listing.account, subject, listing.id, listens));
+            }
+        }
+        listing.iter().for_each(|listing| self.directory.insert(listing.clone()));
+        if let Some(next) = turn.common.shard.checked_sub(1) {
+            return Note::Settled(call, listing, result).send(next, turn);
+        }
+        self.catalogue.settled(&call);
+        turn.answer(
+            call.address(),
+            &call.kind,
+            result.map(|text| text.parse().expect("it was written from a value")),
+        );
+    }
+
+    fn survey(&mut self, mut survey: Survey, turn: &mut Turn<'_>) {
+        for (id, info) in survey.infos.iter_mut().filter(|(id, _)| self.is_there(*id)) {
+            let text = self.streams[id].0.info(false, turn).to_string();
+            turn.budget.charge(json::steps(info.insert(text).len()));
+        }
+        let here = self.usage.accounts.get(&survey.call.account).map(|share| share.here).unwrap_or_default();
+        let [calls, errors] = turn.common.calls.get(&survey.call.account).copied().unwrap_or_default();
+        let own = [here[Amount::Memory], here[Amount::File], here[Amount::Consumers], calls, errors];
+        survey.sums = std::array::from_fn(|place| survey.sums[place] + own[place]);
+        if let Some(next) = turn.common.shard.checked_sub(1) {
+            return Note::Survey(survey).send(next, turn);
+        }
+        let Survey { call, answer, infos, sums: [memory, storage, consumers, calls, errors] } = survey;
+        let mut answer: Value = answer.parse().expect("it was written from a value");
+        if call.verb == Verb::Account {
+            (answer["memory"], answer["storage"], answer["consumers"]) =
+                (memory.into(), storage.into(), consumers.into());
+            answer["api"] = json!({ "level": COMPATIBLE_API_LEVEL, "total": calls, "errors": errors });
+        } else {
+            answer["streams"] = json!([]);
+        }
+        let infos = infos.into_iter().filter_map(|(_, info)| info).collect::<Vec<String>>().join(",");
+        turn.answer_with(call.address(), &call.kind, Ok(answer), (r#""streams":["#, &infos));
+    }
+
+    /// Returns when there is more to tell.
+    pub fn tell_usage(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        let (own, has_failed) = (turn.common.shard, self.volumes.values().any(|volume| volume.has_failed));
+        if has_failed == self.told.1 {
+            let due = (turn.common.shards > 1 && !self.usage.untold.is_empty())
+                .then_some(self.told.0 + USAGE_NANOS)?;
+            if due > turn.clock.now {
+                return Some(due);
+            }
+        }
+        self.told = (turn.clock.now, has_failed);
+        self.catalogue.failed.extend(has_failed.then_some(own));
+        let note = Note::Usage(own, has_failed, self.usage.news());
+        (0..turn.common.shards).filter(|&shard| shard != own).for_each(|shard| note.send(shard, turn));
+        None
+    }
+}

@@ -1,0 +1,169 @@
+//! Removals that may be many: purges, limits and expiry, over as many turns as they take.
+
+use super::command::Outcome;
+use super::state::{Chore, Machine, Marker};
+use crate::budget::Budget;
+use crate::config::stream::Discard;
+use crate::index::chunk::{Entry, IS_AGELESS, IS_MARKER};
+use crate::index::messages::Fresh;
+use crate::scheduler::earliest;
+use crate::time::{SECOND, duration_text};
+use std::task::{Poll, ready};
+
+/// Ids that are too old to count only take memory: they are forgotten so much later, many at once.
+const IDS_GRACE: u64 = 10 * SECOND;
+
+impl Machine {
+    pub(super) fn do_chores(&mut self, budget: &mut Budget) -> Poll<()> {
+        // The limits of the whole come before a rollup, and before those of subjects.
+        if matches!(self.chore, Some(Chore::Purge(..) | Chore::Thin(_))) {
+            ready!(self.trim(budget));
+        }
+        if let Some(mut chore) = self.chore.take()
+            && self.do_chore(&mut chore, budget).is_pending()
+        {
+            self.chore = Some(chore);
+            return Poll::Pending;
+        }
+        self.trim(budget)
+    }
+
+    fn trim(&mut self, budget: &mut Budget) -> Poll<()> {
+        let (count_max, bytes_max) = (self.config.max_msgs as u64, self.config.max_bytes as u64);
+        while self.config.discard == Discard::Old
+            && (self.messages.count > count_max || self.messages.bytes > bytes_max)
+        {
+            ready!(budget.take(1));
+            self.remove(self.messages.at_least(0).expect("there are too many"), budget);
+        }
+        Poll::Ready(())
+    }
+
+    fn do_chore(&mut self, chore: &mut Chore, budget: &mut Budget) -> Poll<()> {
+        match chore {
+            Chore::Purge(filter, range, keep) => {
+                while *keep > 0 && ready!(self.messages.next_back(filter, range, budget)).is_some() {
+                    *keep -= 1;
+                }
+                while let Some(entry) = ready!(self.messages.next(filter, range, budget)) {
+                    self.remove(entry, budget);
+                    if let Some(Outcome::Purged(count)) = &mut self.outcome {
+                        *count += 1;
+                    }
+                }
+            }
+            Chore::Clear(end, key) => return self.clear(*end, key, budget),
+            Chore::Thin(number) => {
+                while *number < self.messages.subjects.numbers() {
+                    ready!(budget.take(1));
+                    *number += u32::from(!self.thin(*number, budget));
+                }
+            }
+            Chore::Expire(time) => return self.expire(*time, budget),
+        }
+        Poll::Ready(())
+    }
+
+    fn clear(&mut self, end: u64, key: &mut usize, budget: &mut Budget) -> Poll<()> {
+        while *key < self.consumers.all.capacity() {
+            if self.consumers.all.contains(*key) {
+                ready!(self.consumers.change(*key, |consumer| consumer.forget_below(end, budget)));
+                self.consumers.agenda.wake(*key);
+            }
+            *key += 1;
+        }
+        while let Some(entry) = self.messages.at_least(0).filter(|entry| entry.sequence < end) {
+            ready!(budget.take(1));
+            self.messages.remove(entry, budget);
+            self.counters.releasing.remove(entry.sequence);
+            if let Some(Outcome::Purged(count)) = &mut self.outcome {
+                *count += 1;
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// Removes the oldest message of a subject that has too many. Returns whether it had.
+    pub(super) fn thin(&mut self, subject: u32, budget: &mut Budget) -> bool {
+        let sequences = &self.messages.subjects.at(subject).sequences;
+        let is_over = sequences.count() > self.config.max_msgs_per_subject as u64;
+        if is_over && let Some(oldest) = sequences.at_least(0).and_then(|first| self.messages.get(first)) {
+            self.remove(oldest, budget);
+        }
+        is_over
+    }
+
+    /// The message that `max_age` comes to next, and when.
+    fn aging(&self) -> Option<(u64, Entry)> {
+        let entry = (self.config.max_age > 0).then(|| self.messages.at_least(self.aged_to))??;
+        let is_ageless = entry.flags & IS_AGELESS != 0;
+        Some((
+            if is_ageless { 0 } else { self.aged((entry.sequence, entry.time), self.config.max_age) },
+            entry,
+        ))
+    }
+
+    fn oldest_id_ends(&self) -> Option<u64> {
+        self.duplicates.oldest().map(|id| self.aged(id, self.config.duplicate_window))
+    }
+
+    /// When there is something to expire, by the wall clock.
+    pub fn expiry(&self) -> Option<u64> {
+        earliest([
+            self.aging().map(|(due, _)| due),
+            self.messages.deadlines.first().filter(|_| !self.config.sealed).map(|&(due, _)| due),
+            self.oldest_id_ends().map(|end| end.saturating_add(IDS_GRACE)),
+        ])
+    }
+
+    fn expire(&mut self, time: u64, budget: &mut Budget) -> Poll<()> {
+        loop {
+            ready!(budget.take(2));
+            if let Some((_, entry)) = self.aging().filter(|&(due, _)| due <= time) {
+                self.aged_to = entry.sequence + 1;
+                if entry.flags & IS_AGELESS == 0 {
+                    self.expire_one(entry, time, budget);
+                }
+            } else if let Some(&(due, sequence)) = self.messages.deadlines.first()
+                && due <= time
+                && !self.config.sealed
+            {
+                self.expire_one(
+                    self.messages.get(sequence).expect("a deadline goes with its message"),
+                    time,
+                    budget,
+                );
+            } else if self.oldest_id_ends().is_some_and(|end| end <= time) {
+                self.duplicates.forget_oldest();
+            } else {
+                return Poll::Ready(());
+            }
+        }
+    }
+
+    fn expire_one(&mut self, entry: Entry, time: u64, budget: &mut Budget) {
+        let ttl = self.config.subject_delete_marker_ttl as u64;
+        let leaves_marker =
+            ttl > 0 && entry.flags & IS_MARKER == 0 && self.messages.siblings(entry).count() == 1;
+        let subject = leaves_marker.then(|| self.messages.subject(entry).to_owned());
+        self.remove(entry, budget);
+        if let Some(subject) = subject {
+            let text = duration_text(ttl);
+            let headers = format!(
+                "NATS/1.0\r\nNats-Marker-Reason: MaxAge\r\nNats-TTL: {text}\r\nNats-Rollup: sub\r\n\r\n"
+            );
+            let marker = Fresh {
+                subject: &subject,
+                headers: headers.as_bytes(),
+                payload: b"",
+                flags: IS_MARKER,
+                ttl_seconds: ttl / SECOND,
+            };
+            let at = (self.end(), self.stamp(time));
+            if self.store(at.1, marker, budget) && self.config.republish.is_some() {
+                budget.charge(16);
+                self.markers.push(Marker { subject, headers, at, before: entry.sequence });
+            }
+        }
+    }
+}

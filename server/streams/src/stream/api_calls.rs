@@ -1,0 +1,204 @@
+//! Calls of the API to one stream, one after the other, each after all that was ordered before it came.
+
+use super::details::Listed;
+use super::log::Waiter;
+use super::reads::Read;
+use super::state::{Step, Stream};
+use crate::api::requests::{Call, Request};
+use crate::api::subjects::Verb;
+use crate::config::stream::{Retention, StreamConfig};
+use crate::error::{DISK_FULL, NO_CONSUMER, NO_STREAM, READ_ONLY, Result, SEALED, SERVER_FULL, refuse};
+use crate::json;
+use crate::machine::command::{Command, Outcome};
+use crate::peer_message::{Listing, Note};
+use crate::turn::Turn;
+use serde_json::{Value, json};
+use std::task::{Poll, ready};
+
+impl Stream {
+    pub fn call(&mut self, call: Call) {
+        self.calls_bytes += call.bytes();
+        self.calls.push_back((self.log.proposed, call));
+    }
+
+    pub fn first_call(&self) -> &Call {
+        &self.calls.front().expect("one is being carried out").1
+    }
+
+    pub fn has_call_to_do(&self) -> bool {
+        !matches!(self.step, Step::Logged)
+            && self.calls.front().is_some_and(|&(after, _)| self.log.has_applied(after))
+    }
+
+    pub fn do_calls(&mut self, turn: &mut Turn<'_>) {
+        while self.has_call_to_do() && !turn.budget.is_spent() {
+            let mut step = std::mem::take(&mut self.step);
+            match self.advance(&mut step, turn) {
+                Poll::Pending => self.step = step,
+                Poll::Ready(Ok(())) => {}
+                Poll::Ready(Err(error)) => self.answer(Err(error), turn),
+            }
+        }
+    }
+
+    /// Answers the first call, or sets its next step.
+    fn advance(&mut self, step: &mut Step, turn: &mut Turn<'_>) -> Poll<Result<()>> {
+        match step {
+            Step::Logged => unreachable!("it waits for its outcome"),
+            Step::Waiting => self.begin(turn)?,
+            Step::Placing(define, range) => ready!(self.place(&define.config, range, turn))?,
+            Step::Showing(key) => {
+                let info = ready!(self.show(*key, turn));
+                self.answer(Ok(info), turn);
+            }
+            Step::Listing(page) => {
+                let list = ready!(self.list(page, turn));
+                self.answer(Ok(list), turn);
+            }
+            Step::Details(listed) => {
+                ready!(listed.gather(&self.machine, &mut turn.budget))?;
+                let mut info = self.info(true, turn);
+                info["cluster"] = json!({ "leader": turn.common.settings.server_name });
+                let (members, call) = (listed.finish(&mut info), self.take_call());
+                turn.answer_with(call.address(), &call.kind, Ok(info), (r#""state":{"#, &members));
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn begin(&mut self, turn: &mut Turn<'_>) -> Result<()> {
+        let (call, config) = (self.first_call(), &self.machine.config);
+        turn.budget.charge(json::steps(call.payload.len()));
+        let (request, consumer) =
+            (call.read(turn.common.settings.strict)?, self.machine.consumers.find(&call.rest));
+        NO_STREAM.when(self.machine.is_deleted)?;
+        SEALED.when(config.sealed && matches!(request, Request::Purge(_) | Request::Remove(_)))?;
+        match request {
+            Request::Create(_) if self.machine.counters.index == 0 => {
+                let text = self.machine.config_text.clone();
+                self.order(&Command::Create(self.machine.birth.clone(), &text), turn)?;
+            }
+            Request::Create(wanted) => {
+                refuse! {
+                    *wanted != *config => 10058, "stream name already in use with a different configuration";
+                }
+                self.answer(Ok(self.info(true, turn)), turn);
+            }
+            Request::Update(wanted) => self.update(*wanted, turn)?,
+            Request::Delete => self.order(&Command::Delete, turn)?,
+            Request::Info(details) => self.step = Step::Details(Listed::new(details)),
+            Request::Purge(purge) => {
+                refuse! { config.deny_purge => 10110, "stream purge not permitted"; }
+                self.order(&Command::Purge(purge), turn)?;
+            }
+            Request::Remove(sequence) => {
+                refuse! { config.deny_delete => 10057, "message delete not permitted"; }
+                self.order(&Command::Remove(sequence), turn)?;
+            }
+            Request::Get(get) => {
+                self.reads.push(Read::new(&get, call.reply.clone(), false, &self.machine), turn)?;
+                self.take_call();
+            }
+            Request::Define(define) => self.define(define, turn)?,
+            Request::Consumers(page) => self.step = Step::Listing(page),
+            Request::ConsumerInfo => self.step = Step::Showing(consumer.ok_or(NO_CONSUMER)?),
+            Request::Dismiss => self.dismiss(consumer.ok_or(NO_CONSUMER)?, turn)?,
+        }
+        Ok(())
+    }
+
+    pub fn order(&mut self, command: &Command<'_>, turn: &Turn<'_>) -> Result<()> {
+        READ_ONLY.when(self.is_read_only)?;
+        DISK_FULL.when(self.is_cramped && !matches!(command, Command::Purge(_) | Command::Delete))?;
+        self.log.propose(turn.clock.unix, command, Waiter::Caller);
+        self.step = Step::Logged;
+        Ok(())
+    }
+
+    fn update(&mut self, mut config: StreamConfig, turn: &mut Turn<'_>) -> Result<()> {
+        config.succeed(&self.machine.config)?;
+        let (limits, consumers, text) =
+            (config.consumer_limits, &self.machine.consumers, config.to_json().to_string());
+        turn.budget.charge(consumers.all.len());
+        let all = || consumers.names.values().map(|&key| &consumers.all[key]);
+        let exceeds = |amount: i64, most: i64| most > 0 && amount > most;
+        let over = all().map(|consumer| &consumer.config).filter(|own| {
+            exceeds(own.inactive_threshold, limits.inactive_threshold)
+                || exceeds(own.max_ack_pending, limits.max_ack_pending)
+        });
+        let over = over.map(|own| own.name.as_str()).take(16).collect::<Vec<&str>>().join(", ");
+        refuse! { !over.is_empty() => 10069, "change to limits violates consumers: {over}"; }
+        SERVER_FULL.when(turn.common.is_tight && text.len() > self.machine.config_text.len() + 256)?;
+        READ_ONLY.when(self.is_read_only)?;
+        // From now on they decide what is stored, so a replay must know them.
+        for consumer in all().filter(|consumer| !consumer.is_logged && config.retention != Retention::Limits)
+        {
+            self.log.propose(turn.clock.unix, &Command::Define(consumer.definition.clone()), Waiter::Nobody);
+        }
+        self.order(&Command::Configure(&text), turn)
+    }
+
+    /// The command of the first call was applied.
+    pub fn conclude(&mut self, outcome: Outcome, turn: &mut Turn<'_>) {
+        let mut answer = json!({ "success": true });
+        match (outcome, self.first_call().verb) {
+            (Outcome::Refused(error), _) => return self.answer(Err(error), turn),
+            (Outcome::Purged(count), _) => {
+                let (first, consumers) = (self.machine.first(), &mut self.machine.consumers);
+                turn.budget.charge(consumers.all.len());
+                for key in consumers.names.values().copied().collect::<Vec<usize>>() {
+                    consumers.change(key, |consumer| consumer.purged(first));
+                }
+                answer["purged"] = count.into();
+            }
+            (Outcome::Defined(key), _) => return self.defined(key, turn),
+            (Outcome::Dismissed(mut consumer), _) => self.dismissed(&mut consumer, turn),
+            (_, verb @ (Verb::Create | Verb::Update | Verb::Delete)) => {
+                let (event, action) = match verb {
+                    Verb::Create => ("CREATED", "create"),
+                    Verb::Update => ("UPDATED", "modify"),
+                    _ => ("DELETED", "delete"),
+                };
+                self.configured();
+                let name = &self.machine.config.name;
+                turn.advise(
+                    self.account(),
+                    format_args!("STREAM.{event}.{name}"),
+                    "stream_action",
+                    || json!({ "stream": name, "action": action }),
+                );
+                if verb != Verb::Delete {
+                    answer = self.info(true, turn);
+                }
+            }
+            _ => {}
+        }
+        self.answer(Ok(answer), turn);
+    }
+
+    pub fn take_call(&mut self) -> Call {
+        let (_, call) = self.calls.pop_front().expect("one is being carried out");
+        (self.calls_bytes, self.step) = (self.calls_bytes - call.bytes(), Step::Waiting);
+        if self.calls.is_empty() {
+            self.calls.shrink_to(4);
+        }
+        call
+    }
+
+    pub fn answer(&mut self, mut result: Result<Value>, turn: &mut Turn<'_>) {
+        let mut call = self.take_call();
+        match (call.verb, &mut result) {
+            (Verb::Create, Ok(info)) => info["did_create"] = true.into(),
+            (Verb::Create, Err(_)) => self.machine.is_deleted |= self.machine.counters.index == 0,
+            (Verb::Update | Verb::Delete, _) => {}
+            // The stream's own: nobody has asked.
+            _ if call.kind.is_empty() => return,
+            _ => return turn.answer(call.address(), &call.kind, result),
+        }
+        let listing =
+            (!self.machine.is_deleted).then(|| Listing::new(self.id, &call.account, &self.machine.config));
+        turn.budget.charge(4 * json::steps(self.machine.config_text.len()));
+        call.payload.clear();
+        Note::Settled(call, listing, result.map(|answer| answer.to_string())).send_round(turn);
+    }
+}

@@ -1,0 +1,278 @@
+//! Mirrors and sources. A stream asks its origin for some messages, logs them, and asks again once they are
+//! applied. An origin without news answers when it has some.
+
+use super::log::{Log, Waiter};
+use crate::budget::Budget;
+use crate::config::source::Source;
+use crate::config::stream::StreamConfig;
+use crate::error::{Error, Result};
+use crate::filter::Filter;
+use crate::host::StreamId;
+use crate::index::messages::Unread;
+use crate::json::without_empty;
+use crate::machine::command::{Command, Message, Position};
+use crate::machine::state::Machine;
+use crate::peer_message::{Copied, Fetch, Fetched, Note};
+use crate::scheduler::earliest;
+use crate::time::SECOND;
+use crate::transform::Transform;
+use crate::turn::{Turn, put_headers, without_headers};
+use serde_json::{Value, json};
+use std::collections::VecDeque;
+use std::task::{Poll, ready};
+
+const RETRY_NANOS: u64 = SECOND / 2;
+const FETCHED_BYTES_MAX: usize = 64 << 10;
+
+#[derive(Debug)]
+struct Copier {
+    source: Source,
+    key: String,
+    transforms: Vec<Transform>,
+    /// Of its last fetch, and what that was to follow.
+    ticket: u64,
+    position: Position,
+    /// When it asks again, once that command is applied; `None`: it has asked.
+    next: Option<(u64, u64)>,
+    lag: u64,
+    heard: Option<u64>,
+    error: Option<Error>,
+}
+
+/// A fetch of another stream, as far as it has come.
+#[derive(Debug)]
+struct Follower {
+    fetch: Fetch,
+    filter: Filter,
+    fetched: Fetched,
+    bytes: usize,
+    until: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct Copies {
+    copiers: Vec<Copier>,
+    tickets: u64,
+    followers: VecDeque<Follower>,
+    /// Followers that have not been looked at since the stream last changed, and its end then.
+    unserved: usize,
+    end: u64,
+    followers_due: Option<u64>,
+}
+
+impl Copies {
+    pub fn follow(&mut self, config: &StreamConfig) {
+        let copier = |source: &Source| Copier {
+            key: source.key(),
+            transforms: source
+                .mappings()
+                .iter()
+                .filter_map(|own| Transform::new(&own.src, &own.dest).ok())
+                .collect(),
+            source: source.clone(),
+            ticket: 0,
+            position: Position::default(),
+            next: Some((0, 0)),
+            lag: 0,
+            heard: None,
+            error: None,
+        };
+        if !self.copiers.iter().map(|copier| &copier.source).eq(config.origins()) {
+            self.copiers = config.origins().map(copier).collect();
+        }
+    }
+
+    pub fn info(&self, is_mirror: bool, now: u64) -> Vec<Value> {
+        let info = |Copier { source, lag, heard, error, position, .. }: &Copier| {
+            let info = json!({
+                "name": source.name, "lag": lag, "active": heard.map_or(-1, |heard| (now - heard) as i64),
+                "error": error, "filter_subject": source.filter_subject,
+                "subject_transforms": source.subject_transforms,
+                "seq": (!is_mirror).then_some(position.sequence),
+            });
+            without_empty(info, "lag active")
+        };
+        self.copiers.iter().map(info).collect()
+    }
+
+    /// Returns when there is more to do.
+    pub fn ask(
+        &mut self,
+        target: StreamId,
+        machine: &Machine,
+        log: &Log,
+        turn: &mut Turn<'_>,
+    ) -> Option<u64> {
+        let mut due = None;
+        for copier in &mut self.copiers {
+            let Some((at, _)) = copier.next.filter(|&(_, command)| log.has_applied(command)) else {
+                continue;
+            };
+            if at > turn.clock.now {
+                due = earliest([due, Some(at)]);
+                continue;
+            }
+            self.tickets += 1;
+            (copier.ticket, copier.next) = (self.tickets, None);
+            copier.position = machine.counters.positions.get(&copier.key).copied().unwrap_or_default();
+            let source = &copier.source;
+            let fetch = Fetch {
+                account: machine.birth.account.clone(),
+                origin: source.name.clone(),
+                target,
+                ticket: copier.ticket,
+                is_mirror: machine.config.mirror.is_some(),
+                position: copier.position,
+                from: source.opt_start_seq,
+                since: source.opt_start_time.map_or(0, |time| time.0),
+                patterns: source.mappings().into_iter().map(|mapping| mapping.src).collect(),
+            };
+            Note::Fetch(fetch).send(turn.common.shard, turn);
+        }
+        due
+    }
+
+    pub fn failed(&mut self, ticket: u64, error: Error, now: u64) {
+        if let Some(copier) = self.copiers.iter_mut().find(|copier| copier.ticket == ticket) {
+            (copier.error, copier.next) =
+                (Some(error), Some((now + RETRY_NANOS, copier.next.map_or(0, |next| next.1))));
+        }
+    }
+
+    pub fn take(
+        &mut self,
+        ticket: u64,
+        fetched: Fetched,
+        is_mirror: bool,
+        log: &mut Log,
+        turn: &mut Turn<'_>,
+    ) {
+        let Some(copier) = self.copiers.iter_mut().find(|copier| copier.ticket == ticket) else { return };
+        for Copied { at, subject, header_bytes, whole } in fetched.messages {
+            turn.budget.charge(16 + copier.transforms.len() + header_bytes / 32);
+            let (block, payload) = whole.split_at(header_bytes);
+            let mut headers = without_headers(block, &["Nats-Expected-", "Nats-Batch-"]);
+            if !is_mirror {
+                let (name, mappings) = copier.key.split_once(' ').expect("a key begins with a name");
+                let others = without_headers(&std::mem::take(&mut headers), &["Nats-Stream-Source:"]);
+                put_headers(
+                    &mut headers,
+                    &others,
+                    format_args!("Nats-Stream-Source: {name} {} {mappings} {subject}", at.sequence),
+                );
+            }
+            let subject =
+                copier.transforms.iter().find_map(|transform| transform.apply(&subject)).unwrap_or(subject);
+            let (message, after) = (
+                Message { subject: &subject, headers: &headers, payload },
+                std::mem::replace(&mut copier.position, at),
+            );
+            log.propose(
+                turn.clock.unix,
+                &Command::Copy { origin: &copier.key, after, at, message },
+                Waiter::Copier(ticket),
+            );
+        }
+        (copier.lag, copier.heard, copier.error, copier.next) =
+            (fetched.lag, Some(turn.clock.now), None, Some((0, log.proposed)));
+    }
+
+    /// Another stream asks this one.
+    pub fn admit(&mut self, mut fetch: Fetch, machine: &Machine, turn: &mut Turn<'_>) {
+        let Position { created, sequence, time } = fetch.position;
+        let is_same = created == machine.birth.created;
+        // A lazy origin may have lost messages with its power, and given their sequences again.
+        let has_diverged = sequence >= machine.end()
+            || machine.messages.get(sequence).is_some_and(|entry| entry.time != time);
+        if sequence > 0 && if is_same { has_diverged } else { fetch.is_mirror } {
+            return fetch
+                .answer(Err(Error::new(10029, "the origin no longer has what was copied of it")), turn);
+        }
+        fetch.from = if is_same {
+            sequence + 1
+        } else {
+            fetch.from.max(machine.messages.since(fetch.since).unwrap_or(machine.end()))
+        };
+        let filter = Filter::new(fetch.patterns.iter().map(String::as_str));
+        // Both sides learn that the other is still there.
+        let until = turn.clock.now + if fetch.ticket == 1 { 0 } else { 10 * SECOND };
+        self.followers.push_front(Follower { fetch, filter, fetched: Fetched::default(), bytes: 0, until });
+        self.unserved += 1;
+    }
+
+    /// Returns when there is more to do.
+    pub fn serve(&mut self, machine: &mut Machine, turn: &mut Turn<'_>) -> Option<u64> {
+        let now = turn.clock.now;
+        if std::mem::replace(&mut self.end, machine.end()) != self.end
+            || self.followers_due.is_some_and(|due| due <= now)
+            || machine.is_deleted
+        {
+            (self.unserved, self.followers_due) = (self.followers.len(), None);
+        }
+        while self.unserved > 0
+            && let Some(mut follower) = self.followers.pop_front()
+        {
+            let gathered = if machine.is_deleted {
+                Poll::Ready(Err(crate::error::NO_STREAM))
+            } else {
+                follower.gather(machine, &mut turn.budget)
+            };
+            self.unserved -= 1;
+            let due = match gathered {
+                Poll::Ready(Err(error)) => {
+                    follower.fetch.answer(Err(error), turn);
+                    continue;
+                }
+                _ if follower.bytes > 0 || gathered.is_ready() && follower.until <= now => {
+                    follower.fetched.lag = machine.end().saturating_sub(follower.fetch.from);
+                    follower.fetch.answer(Ok(follower.fetched), turn);
+                    continue;
+                }
+                Poll::Ready(Ok(())) => follower.until,
+                Poll::Pending if turn.budget.is_spent() => now,
+                Poll::Pending => now + SECOND / 2000,
+            };
+            self.followers.push_back(follower);
+            self.followers_due = earliest([self.followers_due, Some(due)]);
+            if turn.budget.take(1).is_pending() {
+                return Some(now);
+            }
+        }
+        self.followers_due
+    }
+}
+
+impl Follower {
+    /// Pending also while it waits for the disk.
+    fn gather(&mut self, machine: &mut Machine, budget: &mut Budget) -> Poll<Result<()>> {
+        while self.bytes < FETCHED_BYTES_MAX {
+            let mut range = self.fetch.from..machine.end();
+            let found = machine.messages.next(&self.filter, &mut range, budget);
+            self.fetch.from = range.start;
+            let Some(entry) = ready!(found) else { break };
+            match machine.messages.read(entry.sequence, true) {
+                Ok(message) => {
+                    let at = Position {
+                        created: machine.birth.created,
+                        sequence: entry.sequence,
+                        time: entry.time,
+                    };
+                    self.bytes += size_of::<Copied>() + message.subject.len() + entry.bytes;
+                    budget.charge_bytes(entry.bytes);
+                    self.fetched.messages.push(Copied {
+                        at,
+                        subject: message.subject.to_owned(),
+                        header_bytes: message.header_bytes,
+                        whole: message.whole.to_vec().into(),
+                    });
+                }
+                Err(Unread::Cold) => {
+                    self.fetch.from = entry.sequence;
+                    return Poll::Pending;
+                }
+                Err(Unread::Lost | Unread::Absent) => {}
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
