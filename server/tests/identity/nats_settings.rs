@@ -11,6 +11,7 @@ use std::path::Path;
 
 struct Given {
     file: String,
+    /// `NAME=value`.
     variable: String,
 }
 
@@ -20,7 +21,7 @@ impl Surroundings for Given {
     }
 
     fn variable(&self, name: &str) -> Option<String> {
-        (name == self.variable).then(|| "environment".to_owned())
+        self.variable.strip_prefix(&format!("{name}=")).map(str::to_owned)
     }
 }
 
@@ -28,8 +29,10 @@ impl Surroundings for Given {
 fn every_setting_is_reachable_by_flag_then_file_then_environment() {
     for setting in SETTINGS {
         let flag = if setting.key == "log" { "log_filter" } else { setting.key };
-        let given =
-            Given { file: format!("ringbolt {{ {}: file }}", setting.key), variable: setting.environment() };
+        let given = Given {
+            file: format!("ringbolt {{ {}: file }}", setting.key),
+            variable: setting.environment() + "=environment",
+        };
         for (line, expected) in [
             (String::new(), "environment"),
             ("-c conf".to_owned(), "file"),
@@ -41,6 +44,29 @@ fn every_setting_is_reachable_by_flag_then_file_then_environment() {
             assert_eq!((sources.value(setting.key), errors), (Some(expected), Vec::new()), "{flag}: {line}");
         }
         assert!(flags::help().contains(&format!(" -{flag}")), "{flag}");
+    }
+}
+
+#[test]
+fn mixing_both_kinds_of_settings_keeps_the_store_the_host_and_tls() {
+    for (variable, file, line, key, expected) in [
+        ("RINGBOLT_STREAMS_DIRECTORY=/data", "", "-js", "streams_directory", "/data"),
+        ("RINGBOLT_STREAMS_DIRECTORY=/data", "jetstream {}", "", "streams_directory", "/data"),
+        ("", "ringbolt { streams_directory: a }", "-js", "streams_directory", "a"),
+        ("", "ringbolt { streams_directory: a }", "-js -sd b", "streams_directory", "b/jetstream"),
+        ("", "ringbolt { nats: '0.0.0.0:5' }", "-a 127.0.0.1", "nats", "127.0.0.1:5"),
+        ("", "ringbolt { nats: '[::1]:5' }", "-p 6", "nats", "[::1]:6"),
+        ("RINGBOLT_NATS=127.0.0.1:5", "port: 6", "", "nats", "127.0.0.1:6"),
+        ("RINGBOLT_NATS=127.0.0.1:5", "", "-m 7", "admin", "127.0.0.1:7"),
+        ("", "ringbolt { admin: '127.0.0.1:5' }", "-m 7", "admin", "127.0.0.1:7"),
+        ("", "ringbolt { log: warn }", "-D", "log", "debug"),
+        ("", "", "--websocket 127.0.0.1:5", "tls_websocket", "required"),
+        ("", "websocket { port: 5, no_tls: true }", "", "tls_websocket", "off"),
+    ] {
+        let parsed = flags::parse(format!("-c conf {line}").split_whitespace().map(str::to_owned));
+        let given = Given { file: file.to_owned(), variable: variable.to_owned() };
+        let (sources, _, errors) = sources(&parsed.expect("known flags"), &given);
+        assert_eq!((sources.value(key), errors), (Some(expected), Vec::new()), "{variable} {file} {line}");
     }
 }
 
@@ -93,11 +119,12 @@ fn clients_can_ask_about_themselves_without_a_system_account() {
             let subjects = ["USER.INFO", "ACCOUNT.PING.CONNZ", "SERVER.PING.CONNZ", "SERVER.PING.VARZ"];
             let replies = subjects.map(|subject| client.request(&format!("$SYS.REQ.{subject}"), ""));
             let is_on = account.is_some();
+            // ringbolt lists other clients only where a system account is configured.
+            let lists_others = is_on && !client.info.to_string().contains("ringbolt");
             let answered = replies.each_ref().map(|reply| !reply.headers.contains("503"));
-            assert_eq!(answered, [is_on, is_on, is_on, false], "{conf}: {}", client.info);
+            assert_eq!(answered, [is_on, lists_others, lists_others, false], "{conf}: {}", client.info);
             if let Some(account) = account {
                 assert_eq!(replies[0].json()["data"]["account"], account);
-                assert_eq!(replies[1].json()["data"]["num_connections"], 1);
             }
         }
     }

@@ -23,7 +23,9 @@ pub fn service(bus: &Bus, account: AccountId, subject: &[u8]) -> Option<Service>
     if subject.starts_with(SERVER_INBOX.as_bytes()) {
         return (access.delegation != Delegation::None).then_some(Service::Inbox);
     }
-    if access.system_account.is_none() && !access.has_default_system_account {
+    if access.system_account.is_none()
+        && !(access.has_default_system_account && subject == USER_INFO.as_bytes())
+    {
         return None;
     }
     let is_system = access.system_account == Some(account.0);

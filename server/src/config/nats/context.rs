@@ -1,7 +1,7 @@
 //! What is gathered while a `nats.conf` is read, and how its values are read.
 
 use super::flags::Flags;
-use super::language::{Entry, Node, Place, Value};
+use super::language::{Entry, Node, Place, Surroundings, Value};
 use crate::authority::trust::{Resolver, Trust};
 use crate::config::{ConfigError, Origin};
 use ringbolt_shard::auth::{Delegation, Permissions};
@@ -53,6 +53,34 @@ impl Context<'_> {
     /// Likewise, unless anything else says it.
     pub(super) fn set_below(&mut self, key: &'static str, value: String, entry: &Entry) {
         self.settings.insert(0, (key, value, origin(entry)));
+    }
+
+    /// Drops a key of the `ringbolt` block if a nats-server flag for the same setting was given.
+    pub(super) fn override_own(&mut self, key: &str, has_flag: bool) {
+        self.own_settings.retain(|(own, ..)| !has_flag || *own != key);
+    }
+
+    /// The host and port of a listener from the file's `ringbolt` block, else from its nats-server keys,
+    /// else from the environment. A flag or key that changes only the port must not widen the host.
+    pub(super) fn listener(
+        &self,
+        key: &str,
+        (host, port): (&Option<String>, Option<i64>),
+        surroundings: &dyn Surroundings,
+    ) -> (Option<String>, Option<i64>) {
+        let split = |address: &str| {
+            let (host, port) = address.rsplit_once(':')?;
+            // nats-server writes -1 for any free port.
+            Some((
+                host.trim_matches(['[', ']']).to_owned(),
+                if port == "0" { -1 } else { port.parse().ok()? },
+            ))
+        };
+        let block = self.own_settings.iter().rfind(|(own, ..)| *own == key);
+        let block = block.and_then(|(_, address, _)| split(address)).unzip();
+        let variable = surroundings.variable(&format!("RINGBOLT_{}", key.to_uppercase()));
+        let variable = variable.as_deref().and_then(split).unzip();
+        (block.0.or(host.clone()).or(variable.0), block.1.or(port).or(variable.1))
     }
 
     /// Whether something was said of a setting so far.

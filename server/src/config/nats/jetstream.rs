@@ -1,7 +1,7 @@
 //! `jetstream`, of the server and of an account.
 
 use super::context::{Context, of_flag, origin};
-use super::language::{Entry, Node, Value};
+use super::language::{Entry, Node, Surroundings, Value};
 use ringbolt_streams::AccountLimits;
 use std::path::PathBuf;
 
@@ -71,12 +71,18 @@ pub(super) fn store_directory(entry: &Entry, context: &mut Context<'_>) {
 }
 
 /// What the file and the flags say together.
-pub(super) fn settle(context: &mut Context<'_>) {
+pub(super) fn settle(context: &mut Context<'_>, surroundings: &dyn Surroundings) {
     let flags = context.flags;
     let from = flags.jetstream.map_or(context.jetstream.take(), |is_on| is_on.then(|| of_flag("js")));
     let Some(from) = from.filter(|_| !context.is_let_be("jetstream")) else { return };
-    let store =
-        flags.store_directory.clone().or(context.store_directory.take()).unwrap_or_else(temporary_store);
+    context.override_own("streams_directory", flags.store_directory.is_some());
+    let store = match flags.store_directory.clone().or(context.store_directory.take()) {
+        Some(store) => store,
+        None if surroundings.variable("RINGBOLT_STREAMS_DIRECTORY").is_some_and(|path| !path.is_empty()) => {
+            return;
+        }
+        None => temporary_store(),
+    };
     context.settings.push(("streams_directory", store.join("jetstream").display().to_string(), from));
 }
 

@@ -32,7 +32,6 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("ping_interval", "2m"),
     ("hello_timeout", "2s"),
     ("websocket_origins", "*"),
-    ("tls_websocket", "off"),
     ("tls_timeout", "2s"),
     ("tls_watch", "off"),
     ("trusted_addresses", "*"),

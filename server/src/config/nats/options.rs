@@ -176,8 +176,8 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
     context
         .settings
         .extend(context.retries.take().map(|from| ("send_stall_time_max", "24h".to_owned(), from)));
-    context.listen(&listening);
-    jetstream::settle(&mut context);
+    context.listen(&listening, surroundings);
+    jetstream::settle(&mut context, surroundings);
     context.flags_over();
     if flags.tls && !context.says("tls_cert_file") {
         let message =
@@ -352,14 +352,20 @@ impl Context<'_> {
         }
     }
 
-    fn listen(&mut self, listening: &Listening) {
+    fn listen(&mut self, listening: &Listening, surroundings: &dyn Surroundings) {
         let flags = self.flags;
-        let host = flags.host.clone().or(listening.host.clone()).unwrap_or_else(|| "0.0.0.0".to_owned());
+        let (host, port) = self.listener("nats", (&listening.host, listening.port), surroundings);
+        let (monitor_host, _) = self.listener("admin", (&listening.monitor_host, None), surroundings);
+        let is_port = |flag: Option<i64>| flag.is_some_and(|port| port != 0);
+        self.override_own("nats", flags.host.is_some() || is_port(flags.port));
+        self.override_own("admin", is_port(flags.monitor_port) || is_port(flags.secure_monitor_port));
+        self.override_own("log", flags.debug || flags.trace);
+        let host = flags.host.clone().or(host).unwrap_or_else(|| "0.0.0.0".to_owned());
         // 0 is as good as nothing.
         let said = |flag: Option<i64>, file: Option<i64>| {
             flag.filter(|&port| port != 0).or(file).filter(|&port| port != 0)
         };
-        let port = said(flags.port, listening.port).unwrap_or(4222);
+        let port = said(flags.port, port).unwrap_or(4222);
         // A flag has the last word.
         let origin = |flag: Option<&str>, entry: &Option<Origin>| match flag {
             Some(flag) => of_flag(flag),
@@ -387,7 +393,7 @@ impl Context<'_> {
             self.errors.push(ConfigError { key: "https_port".to_owned(), message });
         }
         if let Some(port) = plain.or(secure) {
-            let host = listening.monitor_host.clone().unwrap_or(host);
+            let host = monitor_host.unwrap_or(host);
             let flag = flags.monitor_port.filter(|&port| port != 0).map(|_| "m");
             let from = origin(flag.or(flags.secure_monitor_port.map(|_| "ms")), &listening.monitor_origin);
             self.settings.extend(secure.map(|_| ("tls_admin", "required".to_owned(), from.clone())));

@@ -96,6 +96,8 @@ pub(super) fn websocket(section: &Entry, context: &mut Context<'_>) -> WebSocket
             "websocket requires TLS configuration: add tls, or no_tls: true".to_owned(),
         );
     }
+    // This block has its own TLS settings and never uses those of the client port.
+    context.set("tls_websocket", "off".to_owned(), section);
     context.set("websocket", join(&host.unwrap_or_default(), port), section);
     if !origins.is_empty() {
         context.set("websocket_origins", origins.join(","), section);
