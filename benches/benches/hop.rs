@@ -11,7 +11,7 @@ use glommio::{LocalExecutorBuilder, Placement};
 use hdrhistogram::Histogram;
 use ringbolt_benches::amount;
 use ringbolt_ring::Doorbell;
-use ringbolt_server::io::mesh::{self, MeshEnds};
+use ringbolt_server::io::mesh::{self, MeshEndpoint};
 use ringbolt_server::io::platform::Mesh;
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::MeshBatch;
@@ -113,8 +113,8 @@ fn rtrb_spinning() -> Histogram<u64> {
 fn mesh_spinning() -> Histogram<u64> {
     let mut ends = mesh::connect(&small_limits(2), Doorbell::new).expect("eventfds");
     let (mut far, mut near) = (ends.pop().expect("two"), ends.pop().expect("two"));
-    let send = |ends: &mut MeshEnds<Doorbell>, shard: u16, batch: MeshBatch| {
-        assert!(ends.has_room(shard), "one is under way");
+    let send = |ends: &mut MeshEndpoint<Doorbell>, shard: u16, batch: MeshBatch| {
+        assert!(ends.has_capacity(shard), "one is under way");
         ends.send(shard, batch);
         ends.wake(shard);
     };

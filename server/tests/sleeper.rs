@@ -1,17 +1,17 @@
 //! A shard that sleeps is woken, in every order in which two threads' stores may be seen: the code of
-//! `server/src/io/sleeper.rs` over a model of the memory instead of the memory.
+//! `server/src/io/channels/wakeup.rs` over a model of the memory instead of the memory.
 
 mod atomic {
     pub use loom::sync::atomic::{AtomicBool, Ordering, fence};
 }
 
-#[path = "../src/io/sleeper.rs"]
+#[path = "../src/io/channels/wakeup.rs"]
 mod sleeper;
 
 use atomic::{AtomicBool, Ordering};
 use loom::sync::Arc;
 use loom::thread;
-use sleeper::{Ready, Request, Sleeper};
+use sleeper::{CapacityRequest, Ready, Sleeper};
 
 /// A flag that one thread stores and the other looks at, as the ends of a ring are.
 #[derive(Default)]
@@ -42,7 +42,7 @@ fn what_is_put_into_a_ring_is_seen_or_wakes_its_owner() {
             }
         });
         let (sleeper, ring, bell) = &*shared;
-        sleeper.lie_down();
+        sleeper.prepare_to_sleep();
         let seen = ring.is_raised();
         producer.join().expect("the producer ends");
         assert!(seen || bell.is_raised(), "the owner sleeps, and nobody wakes it");
@@ -66,18 +66,18 @@ fn one_of_two_who_put_something_into_rings_wakes_their_owner() {
         };
         let producers = [thread::spawn(put(0)), thread::spawn(put(1))];
         let (sleeper, rings, bell) = &*shared;
-        sleeper.lie_down();
+        sleeper.prepare_to_sleep();
         let seen = rings.iter().all(Flag::is_raised);
         producers.into_iter().for_each(|producer| producer.join().expect("the producer ends"));
         assert!(seen || bell.is_raised(), "the owner sleeps, and nobody wakes it");
-        sleeper.get_up();
+        sleeper.finish_sleep();
     });
 }
 
 #[test]
 fn who_sleeps_on_a_full_ring_is_told_of_room() {
     loom::model(|| {
-        let shared = Arc::new((Sleeper::new(), Request::new(), Flag::default(), Flag::default()));
+        let shared = Arc::new((Sleeper::new(), CapacityRequest::new(), Flag::default(), Flag::default()));
         let consumer = thread::spawn({
             let shared = Arc::clone(&shared);
             move || {
@@ -90,7 +90,7 @@ fn who_sleeps_on_a_full_ring_is_told_of_room() {
         });
         let (sleeper, room_wanted, room, bell) = &*shared;
         room_wanted.ask();
-        sleeper.lie_down();
+        sleeper.prepare_to_sleep();
         let seen = room.is_raised();
         consumer.join().expect("the consumer ends");
         assert!(seen || bell.is_raised(), "the owner sleeps, and nobody wakes it");
@@ -153,7 +153,7 @@ fn what_is_announced_wakes_its_owner() {
             }
         });
         let (sleeper, ready, bell) = &*shared;
-        sleeper.lie_down();
+        sleeper.prepare_to_sleep();
         let seen = ready.is_set();
         producer.join().expect("the producer ends");
         assert!(seen || bell.is_raised(), "the owner sleeps, and nobody wakes it");

@@ -2,7 +2,7 @@
 //! included. A checkpoint ends an epoch; the key of the next is made of its key, which is forgotten.
 
 use super::event::Event;
-use crate::authority::{Server, token};
+use crate::auth::{ServerKeys, jwt::token};
 use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -90,7 +90,7 @@ impl Chain {
     }
 
     /// The next line, without its end; attributes are those of CloudEvents 1.0.
-    pub fn line(&mut self, event: &Event, server: &Server, now: u64) -> String {
+    pub fn line(&mut self, event: &Event, server: &ServerKeys, now: u64) -> String {
         let state = &mut self.state;
         let (key, lines) = self.open.get_or_insert_with(|| {
             let next = state.key.next();
@@ -110,7 +110,7 @@ impl Chain {
     }
 
     /// The line that ends the epoch. Who knows the id of the server can check it without a key.
-    pub fn checkpoint(&mut self, why: &str, server: &Server, now: u64) -> String {
+    pub fn checkpoint(&mut self, why: &str, server: &ServerKeys, now: u64) -> String {
         let signed = signed(self.state.sequence + 1, &self.state.mac, &timestamp::text(now));
         let data = json!({ "why": why, "signature": token::sign(&server.key, signed.as_bytes()) });
         let line = self.line(&Event::new(CHECKPOINT, data), server, now);

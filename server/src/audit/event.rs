@@ -1,6 +1,6 @@
 //! What a line of the audit log says.
 
-use crate::authority::omit_empty;
+use crate::auth::omit_empty;
 use ringbolt_shard::auth::Method;
 use ringbolt_shard::control::ConnectionEvent;
 use ringbolt_shard::internal::timestamp;

@@ -1,7 +1,7 @@
 //! Checks lines of an audit log by its first key.
 
 use super::chain::{CHECKPOINT, Key, MAC_BEGINS, TYPES, signed};
-use crate::authority::token::is_signed;
+use crate::auth::jwt::token::is_signed;
 use serde::Deserialize;
 
 /// Keys that are made in all to get to the epochs that lines claim: thirty years of one a minute.

@@ -3,7 +3,7 @@
 
 use super::realm::Realm;
 use crate::audit::{Key, State};
-use crate::authority::token;
+use crate::auth::jwt::token;
 use crate::io::files::{create, named};
 use crate::io::secrets;
 use base64::Engine;

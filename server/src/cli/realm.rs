@@ -1,9 +1,9 @@
 //! A folder with an operator, its accounts and their users. A server needs `access.conf` and `accounts.conf`
 //! of it, and no seed.
 
-use crate::authority::claims::User;
-use crate::authority::omit_empty;
-use crate::authority::token::{self, SECOND, Token};
+use crate::auth::jwt::claims::User;
+use crate::auth::jwt::token::{self, SECOND, Token};
+use crate::auth::omit_empty;
 use crate::io::files::{create, named, replace};
 use crate::io::unix_nanos;
 use nkeys::KeyPair;
@@ -67,7 +67,7 @@ impl Realm<'_> {
         let mut claims = json!({ "sub": key.public_key(), "name": name, "exp": expiry, "nats": terms });
         omit_empty(&mut claims);
         let jwt = token::encode("user", claims, &self.key(account)?, now);
-        Token::<User>::decode(&jwt)?.nats.terms.permissions()?;
+        Token::<User>::decode(&jwt)?.nats.user_limits.permissions()?;
         let block =
             |title: &str, text: &str| format!("-----BEGIN {title}-----\n{text}\n------END {title}------\n\n");
         self.create(&file, &(block("NATS USER JWT", &jwt) + &block("USER NKEY SEED", &seed(&key))))?;

@@ -5,8 +5,8 @@ use crate::capture::Payloads;
 use crate::config::nats::read_access_file;
 use crate::config::settings::{SETTINGS, Setting};
 use crate::config::{Config, ConfigError, Listener, Sources};
-use crate::io::tls::Renewal;
-use crate::io::{Changed, Reload, Reloaded, host_check, log, runtime};
+use crate::io::tls::LoadedTls;
+use crate::io::{Reload, Reloaded, ReloadedSettings, host_check, log, runtime};
 use ringbolt_shard::auth::Delegation;
 use ringbolt_shard::limits::Limits;
 use std::cell::RefCell;
@@ -36,7 +36,7 @@ pub(super) fn secured(
     sources: &Sources,
     config: &Config,
     listening: &Config,
-) -> Result<Renewal, Vec<ConfigError>> {
+) -> Result<LoadedTls, Vec<ConfigError>> {
     let wrong = |key: &str, message: &str| {
         Err(vec![ConfigError { key: key.to_owned(), message: message.to_owned() }])
     };
@@ -75,7 +75,7 @@ pub(super) fn secured(
     if !listening.file.is_of_nats {
         config.check_exposure(listening)?;
     }
-    Renewal::load(&config.tls).map_err(|(listener, error)| {
+    LoadedTls::load(&config.tls).map_err(|(listener, error)| {
         let own =
             sources.websocket_tls.as_deref().filter(|_| listener == Listener::WebSocket).unwrap_or(sources);
         vec![own.blame(own.place(error))]
@@ -126,7 +126,7 @@ impl Read {
                 })
                 .collect(),
             later: later.map(|setting| name(&self.started, setting.key)).collect(),
-            changed: Changed { access: config.access.clone(), limits },
+            changed: ReloadedSettings { access: config.access.clone(), limits },
             config,
             renewal,
         };
@@ -152,7 +152,7 @@ pub(super) fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Exit
     if checked != ExitCode::SUCCESS {
         return checked;
     }
-    crate::io::pages::keep_small();
+    crate::io::huge_pages::disable();
     let ran = runtime::run(config, limits, reload);
     log::flush();
     match ran {

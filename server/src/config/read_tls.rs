@@ -2,7 +2,7 @@
 
 use super::parse::Reader;
 use super::{ClientCertificates, Config, HandshakeFirst, Listener, TlsSettings, TlsVersion};
-use crate::authority::trust::Trust;
+use crate::auth::trust::Trust;
 use ringbolt_shard::auth::{Access, Transports};
 use std::collections::BTreeMap;
 use std::path::PathBuf;

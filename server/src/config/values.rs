@@ -1,7 +1,7 @@
 //! What the settings mean: checked values.
 
 use super::{Listener, Security, TlsSettings};
-use crate::authority::trust::Trust;
+use crate::auth::trust::Trust;
 use crate::capture::Payloads;
 use ringbolt_protocol::websocket::upgrade::Rules;
 use ringbolt_shard::TurnLength;

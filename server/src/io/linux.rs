@@ -1,11 +1,11 @@
-//! The platform that serves: io_uring or epoll, lock-free rings between threads, the system's clock.
+//! The production platform: io_uring or epoll, lock-free queues between threads, and the system clock.
 
-use super::platform::{Platform, Ring};
-use crate::io::clock::{Clock, unix_nanos};
-use crate::io::mesh::MeshEnds;
-use crate::io::offload::OffloadEnd;
-use crate::io::pinning::Pin;
-use crate::io::storage::Disk;
+use super::channels::mesh::MeshEndpoint;
+use super::os::clock::{Clock, unix_nanos};
+use super::os::pinning::Pin;
+use super::platform::{Platform, Ring, Transport};
+use super::storage::Disk;
+use super::workers::verification_pool::PoolEndpoint;
 use ringbolt_ring::{Chunk, Completion, Doorbell, FileOutcome, ReceivedBuffer, Slot, Wait};
 use ringbolt_shard::Nanos;
 use ringbolt_streams::{Done, Operation};
@@ -28,8 +28,8 @@ impl Linux {
 
 impl Platform for Linux {
     type Ring = LinuxRing;
-    type Mesh = MeshEnds<Doorbell>;
-    type Offload = OffloadEnd;
+    type Mesh = MeshEndpoint<Doorbell>;
+    type Offload = PoolEndpoint;
 
     #[inline]
     fn now(&self) -> Nanos {
@@ -52,7 +52,7 @@ impl Platform for Linux {
 #[derive(Debug)]
 pub struct LinuxRing {
     ring: ringbolt_ring::Ring,
-    /// By number; closed ones are none.
+    /// By number; `None` once closed.
     listeners: Vec<Option<OwnedFd>>,
     disk: Option<Disk>,
     pin: Pin,
@@ -69,13 +69,8 @@ impl LinuxRing {
     }
 }
 
-impl Ring for LinuxRing {
+impl Transport for LinuxRing {
     type Buffer = ReceivedBuffer;
-
-    #[inline]
-    fn turn(&mut self, wait: Wait) -> io::Result<bool> {
-        self.ring.turn(wait)
-    }
 
     #[inline]
     fn next(&mut self) -> Option<Completion> {
@@ -97,12 +92,49 @@ impl Ring for LinuxRing {
         self.ring.recycle(buffer);
     }
 
+    #[inline]
+    fn receive(&mut self, slot: Slot) -> io::Result<()> {
+        self.ring.receive(slot)
+    }
+
+    fn receive_quota(&mut self, slot: Slot, buffers: u16) -> io::Result<()> {
+        self.ring.receive_ration(slot, buffers)
+    }
+
+    fn cancel_receive(&mut self, slot: Slot) -> io::Result<()> {
+        self.ring.cancel_receive(slot)
+    }
+
+    #[inline]
+    fn send(&mut self, slot: Slot, chunks: Vec<Chunk>) -> io::Result<()> {
+        self.ring.send(slot, chunks)
+    }
+
+    fn shut_down(&mut self, slot: Slot) -> io::Result<()> {
+        self.ring.shut_down(slot)
+    }
+
+    fn shut_down_writes(&mut self, slot: Slot) -> io::Result<()> {
+        self.ring.shut_down_writes(slot)
+    }
+
+    fn close(&mut self, slot: Slot) -> io::Result<()> {
+        self.ring.close(slot)
+    }
+}
+
+impl Ring for LinuxRing {
+    #[inline]
+    fn turn(&mut self, wait: Wait) -> io::Result<bool> {
+        self.ring.turn(wait)
+    }
+
     fn tick(&mut self) {
         self.pin.follow_monitor(&mut self.ring);
     }
 
-    fn limit_buffers(&mut self, most: u16) {
-        self.ring.limit_buffers(most);
+    fn limit_buffers(&mut self, max: u16) {
+        self.ring.limit_buffers(max);
     }
 
     fn buffers_total(&self) -> u16 {
@@ -129,8 +161,7 @@ impl Ring for LinuxRing {
     }
 
     fn close_listener(&mut self, listener: u32) -> io::Result<()> {
-        // Closing refuses what waits in the backlog; the accept under way holds the socket until it is
-        // cancelled.
+        // Closing refuses the backlog, but an accept in flight keeps the socket open until it is cancelled.
         self.listeners[listener as usize] = None;
         self.ring.cancel_accept(listener)
     }
@@ -143,38 +174,8 @@ impl Ring for LinuxRing {
         self.ring.cancel_look_up(slot)
     }
 
-    #[inline]
-    fn receive(&mut self, slot: Slot) -> io::Result<()> {
-        self.ring.receive(slot)
-    }
-
-    fn receive_ration(&mut self, slot: Slot, buffers: u16) -> io::Result<()> {
-        self.ring.receive_ration(slot, buffers)
-    }
-
-    fn set_portions(&mut self, receive_bytes: u32, send_bytes: u32) {
+    fn set_transfer_sizes(&mut self, receive_bytes: u32, send_bytes: u32) {
         self.ring.set_portions(receive_bytes, send_bytes);
-    }
-
-    fn cancel_receive(&mut self, slot: Slot) -> io::Result<()> {
-        self.ring.cancel_receive(slot)
-    }
-
-    #[inline]
-    fn send(&mut self, slot: Slot, chunks: Vec<Chunk>) -> io::Result<()> {
-        self.ring.send(slot, chunks)
-    }
-
-    fn shut_down(&mut self, slot: Slot) -> io::Result<()> {
-        self.ring.shut_down(slot)
-    }
-
-    fn shut_down_writes(&mut self, slot: Slot) -> io::Result<()> {
-        self.ring.shut_down_writes(slot)
-    }
-
-    fn close(&mut self, slot: Slot) -> io::Result<()> {
-        self.ring.close(slot)
     }
 
     fn begin_disk(&mut self, operation: Operation) -> io::Result<()> {
@@ -182,6 +183,6 @@ impl Ring for LinuxRing {
     }
 
     fn advance_disk(&mut self, ticket: u32, outcome: FileOutcome) -> io::Result<Option<Done>> {
-        self.disk.as_mut().expect("it made the call").advance(&mut self.ring, ticket, outcome)
+        self.disk.as_mut().expect("file completions need a disk").advance(&mut self.ring, ticket, outcome)
     }
 }

@@ -1,49 +1,44 @@
-//! The edge: the only place that knows glommio, io_uring, sockets, files and the clock.
+//! The I/O layer: sockets, files, clocks and all threads.
+//!
+//! Its modules form layers, which `docs/internals/architecture.md` lists and a test checks.
 
 pub mod admin;
-mod ending;
-pub mod host_check;
-pub mod metrics;
-pub mod runtime;
-
-mod announce;
-mod atomic;
-mod capture_file;
-mod clock;
-mod connection;
-mod entrances;
-pub mod files;
-mod gate;
-mod handshakes;
-mod layer;
+mod channels;
+mod control_plane;
+mod error;
 mod linux;
-mod listener;
-pub mod log;
-pub mod mesh;
-mod notify;
-mod office;
-mod offload;
-pub mod pages;
-mod pinning;
+mod os;
 pub mod platform;
-pub mod post;
-mod purge;
-mod run_error;
-pub mod secrets;
+mod process;
 mod shard_loop;
-mod shard_thread;
-mod sleeper;
-mod stacked;
-pub mod storage;
-pub mod tls;
-mod trace;
-mod verifier;
-mod wait;
-mod websocket;
+pub(crate) mod storage;
+mod telemetry;
+mod transport;
+mod workers;
 
-pub use clock::unix_nanos;
-pub use connection::{Entrance, Listening};
-pub use ending::{Reload, Reloaded};
-pub use layer::{Layer, Next, Unpacked, Wrap};
+// Entry points.
+pub use channels::commands::ReloadedSettings;
+pub use os::clock::unix_nanos;
+pub use process::signals::{Reload, Reloaded};
+pub use process::{host_check, runtime};
 pub use ringbolt_ring::Allocator;
-pub use shard_loop::{Changed, Orders, Parts, ShardLoop, Step};
+pub use telemetry::log;
+
+// For the simulator, tests and benchmarks.
+pub use channels::commands::Commands;
+pub use channels::mesh;
+pub use shard_loop::{LoopSetup, ShardLoop, Step};
+pub use telemetry::metrics;
+pub use transport::connection::{ConnectionKind, ListenerSpec};
+pub use transport::layer::{Layer, LayerFactory, Next, Unpacked};
+pub use transport::tls;
+
+pub(crate) use channels::control;
+pub(crate) use os::{files, huge_pages, secrets};
+
+// The names of version 0.1.0.
+#[doc(hidden)]
+pub use self::{
+    Commands as Orders, ConnectionKind as Listening, LayerFactory as Wrap, ListenerSpec as Entrance,
+    LoopSetup as Parts, ReloadedSettings as Changed,
+};

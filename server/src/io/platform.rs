@@ -1,7 +1,8 @@
-//! What a shard's loop stands on: a ring of operations on sockets, the mesh to the other shards, a place for
-//! slow work, a clock. The loop is compiled for each platform: for Linux here, for the simulator in `sim`.
+//! What the event loop needs from its environment: I/O, the mesh, worker threads and a clock. The loop is
+//! generic over these traits, which `linux.rs` and the simulator implement.
 
-use ringbolt_ring::{Chunk, Completion, FileOutcome, Slot, Wait};
+pub use super::transport::Transport;
+use ringbolt_ring::{FileOutcome, Slot, Wait};
 use ringbolt_shard::MeshBatch;
 use ringbolt_shard::auth::{Verdict, Verification};
 use ringbolt_shard::metrics::Counter;
@@ -9,105 +10,90 @@ use ringbolt_shard::{ConnectionId, Nanos, ShardId};
 use ringbolt_streams::{Done, Operation};
 use std::io;
 
+/// A receive buffer of a platform's transport.
+pub type Buffer<P> = <<P as Platform>::Ring as Transport>::Buffer;
+
 pub trait Platform {
     type Ring: Ring;
     type Mesh: Mesh;
     type Offload: Offload;
 
-    /// Monotonic time; it never goes back.
+    /// Monotonic time.
     fn now(&self) -> Nanos;
 
-    /// Unix time of the beginning of that clock, by the wall clock as it is set now.
+    /// The Unix time at which the monotonic clock started, according to the current wall clock.
     fn unix_epoch_nanos(&self) -> u64;
 
-    /// A number nobody can guess.
+    /// An unpredictable number.
     fn nonce(&mut self) -> u128;
 }
 
-/// Operations on sockets, by slot, and on listeners, by number. What they did is told by [`Ring::next`].
-pub trait Ring {
-    /// Bytes that were received; they are given back in the turn they came.
-    type Buffer;
-
-    /// Submits what was asked for, waits as told, and reports whether completions are there.
+/// A shard's I/O driver: a [`Transport`] plus waiting, the receive buffer pool, listeners and the disk.
+pub trait Ring: Transport {
+    /// Submits the queued operations and waits as requested. Returns whether completions are available.
     fn turn(&mut self, wait: Wait) -> io::Result<bool>;
-    fn next(&mut self) -> Option<Completion<Self::Buffer>>;
     /// Periodic work of the platform, called at every tick.
     fn tick(&mut self) {}
 
-    fn bytes<'b>(&'b self, buffer: &'b Self::Buffer) -> &'b [u8];
-    /// Likewise, to be decoded in place.
-    fn bytes_mut<'b>(&'b mut self, buffer: &'b mut Self::Buffer) -> &'b mut [u8];
-    fn recycle(&mut self, buffer: Self::Buffer);
-    /// No more than so many are used, once the kernel has filled those it has, or counted by the next two.
-    fn limit_buffers(&mut self, most: u16);
+    /// Limits the buffers in use, once the kernel has filled those it has. The next two methods respect the
+    /// limit at once.
+    fn limit_buffers(&mut self, max: u16);
     fn buffers_total(&self) -> u16;
     fn buffers_free(&self) -> u16;
-    /// Those that the kernel has, whatever the limit.
+    /// The buffers that the kernel has, regardless of the limit.
     fn buffers_provided(&self) -> u16;
-    /// No buffer is filled with more, also of those that the kernel has.
+    /// Limits how far buffers are filled, including those already provided.
     fn set_fill(&mut self, bytes: u32);
 
     fn accept(&mut self, listener: u32) -> io::Result<()>;
-    /// Refuses what waits to be accepted and everything after it.
+    /// Refuses the backlog and all later connections.
     fn close_listener(&mut self, listener: u32) -> io::Result<()>;
-    /// Answered by [`Completion::Peer`], also when it is cancelled.
+    /// Completes with the peer's address, or without one if it is cancelled.
     fn look_up_peer(&mut self, slot: Slot) -> io::Result<()>;
     fn cancel_look_up(&mut self, slot: Slot) -> io::Result<()>;
-    /// Receives until the end, an error, a cancellation, lack of buffers, or a limit of the platform.
-    fn receive(&mut self, slot: Slot) -> io::Result<()>;
-    /// Likewise, into one buffer; or, of more, up to the read that makes as many bytes as they hold.
-    fn receive_ration(&mut self, slot: Slot, buffers: u16) -> io::Result<()>;
-    /// Bytes that one receive, and one send, copies at once from now on.
-    fn set_portions(&mut self, receive_bytes: u32, send_bytes: u32);
-    fn cancel_receive(&mut self, slot: Slot) -> io::Result<()>;
-    /// One send at a time a slot.
-    fn send(&mut self, slot: Slot, chunks: Vec<Chunk>) -> io::Result<()>;
-    fn shut_down(&mut self, slot: Slot) -> io::Result<()>;
-    fn shut_down_writes(&mut self, slot: Slot) -> io::Result<()>;
-    fn close(&mut self, slot: Slot) -> io::Result<()>;
+    /// Sets how many bytes one receive and one send may copy at once.
+    fn set_transfer_sizes(&mut self, receive_bytes: u32, send_bytes: u32);
 
-    /// Begins an operation on a file of streams.
+    /// Starts an operation on the stream store.
     fn begin_disk(&mut self, operation: Operation) -> io::Result<()>;
-    /// Takes a [`Completion::File`]. Returns the end of an operation, if it is one.
+    /// Handles a file completion. Returns the result if it was the operation's last.
     fn advance_disk(&mut self, ticket: u32, outcome: FileOutcome) -> io::Result<Option<Done>>;
 }
 
-/// One shard's ends of the links to the others.
+/// One shard's links to the other shards.
 pub trait Mesh {
-    /// Sends what an earlier [`Mesh::send`] found no room for. Returns whether it did so.
-    fn send_stuck(&mut self, shard: ShardId) -> bool;
+    /// Retries the batch that did not fit in an earlier [`Mesh::send`]. Returns whether it was sent.
+    fn retry_overflow(&mut self, shard: ShardId) -> bool;
 
-    /// Whether the link takes a batch: nothing is stuck.
-    fn has_room(&self, shard: ShardId) -> bool;
+    /// Whether the link has no overflow batch, and so accepts another.
+    fn has_capacity(&self, shard: ShardId) -> bool;
 
-    /// Sends a batch; one that finds no room is stuck.
+    /// Sends a batch, or keeps it as the overflow if the queue is full.
     fn send(&mut self, shard: ShardId, batch: MeshBatch);
 
-    /// Whether what is stuck, or the next batch, would find room now.
-    fn would_move(&self, shard: ShardId) -> bool;
+    /// Whether the queue would take a batch now.
+    fn can_push(&self, shard: ShardId) -> bool;
 
     /// The next batch of another shard.
     fn receive(&mut self, from: ShardId) -> Option<MeshBatch>;
     fn has_inbound(&self) -> bool;
     fn shards(&self) -> ShardId;
 
-    /// Wakes a shard if it sleeps. Returns whether it had to be.
+    /// Wakes a shard if it is asleep, and returns whether it was.
     fn wake(&self, shard: ShardId) -> bool;
 
-    /// Asks `shard` to wake this one once it has taken batches off a link that has no room.
-    fn ask_for_room(&self, shard: ShardId);
+    /// Asks `shard` to wake this one when it has taken batches from the full link.
+    fn request_capacity(&self, shard: ShardId);
 
-    /// Batches of `from` were taken: if it asked for room, it is woken.
-    fn tell_of_room(&self, from: ShardId);
+    /// Call after taking batches. Wakes `from` if it requested capacity.
+    fn notify_capacity(&self, from: ShardId);
 
-    /// Announces that this shard is about to sleep. The caller looks once more at everything that could
-    /// wake it.
-    fn lie_down(&self);
-    fn get_up(&self);
+    /// Marks this shard as asleep. The caller must then check once more for work.
+    fn prepare_to_sleep(&self);
+    fn finish_sleep(&self);
 }
 
-/// Kinds of slow work; none waits for another.
+/// Kinds of verification. Each has its own queues and threads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WorkKind {
     /// Milliseconds each, by design.
@@ -128,7 +114,7 @@ impl WorkKind {
         }
     }
 
-    /// What counts those that wait.
+    /// The gauge of queued jobs.
     pub fn waiting(self) -> Counter {
         match self {
             WorkKind::PasswordHash => Counter::OffloadWaitingPasswordHash,
@@ -136,7 +122,7 @@ impl WorkKind {
         }
     }
 
-    /// What counts those that found no room.
+    /// The counter of jobs dropped from a full queue.
     pub fn refused(self) -> Counter {
         match self {
             WorkKind::PasswordHash => Counter::OffloadRefusedPasswordHash,
@@ -145,20 +131,20 @@ impl WorkKind {
     }
 }
 
-/// Proofs of one kind and one shard that lie ready for whoever checks them: enough to keep him busy, and few,
-/// because a shard cannot choose among them any more.
-pub const READY_MAX: usize = 2;
+/// Jobs per kind and shard that may wait at the workers: enough to keep them busy, and few because the shard
+/// can no longer reorder them.
+pub const SUBMITTED_MAX: usize = 2;
 
-/// One shard's end of slow work that is done elsewhere; the shard is woken when an outcome is there.
+/// Verifies credentials outside the shard, and wakes the shard when a result is ready.
 pub trait Offload {
-    /// Hands a proof over; fewer than [`READY_MAX`] of its kind lie ready.
-    fn ask(&mut self, id: ConnectionId, verification: Verification);
-    /// Proofs handed over that nobody has begun to check.
+    /// Fewer than [`SUBMITTED_MAX`] jobs of this kind may be waiting.
+    fn submit(&mut self, id: ConnectionId, verification: Verification);
+    /// Submitted jobs that no worker has started.
     fn waiting(&self, kind: WorkKind) -> usize;
-    /// Password hashes that are checked at once.
+    /// How many password hashes are checked concurrently.
     fn hash_threads(&self) -> usize;
-    /// Whether outcomes may be there.
+    /// Whether results may be available.
     fn is_ready(&self) -> bool;
-    /// Taken until there is none.
+    /// Call this until it returns `None`.
     fn outcome(&mut self) -> Option<(ConnectionId, Verdict)>;
 }

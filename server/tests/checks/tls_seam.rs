@@ -2,8 +2,8 @@
 //! keys.
 
 use ringbolt_server::config::{Config, Listener, Sources};
-use ringbolt_server::io::tls::{Protections, Renewal};
-use ringbolt_server::io::{Layer, Next, Unpacked, Wrap};
+use ringbolt_server::io::tls::{LoadedTls, TlsAcceptors};
+use ringbolt_server::io::{Layer, LayerFactory, Next, Unpacked};
 use ringbolt_shard::{CloseReason, Nanos};
 use rustls::crypto::aws_lc_rs::cipher_suite::TLS13_AES_256_GCM_SHA384 as SUITE;
 use rustls::crypto::cipher::{Iv, OutboundPlainMessage};
@@ -18,7 +18,7 @@ pub const DATA: u8 = 23;
 pub const KEY_UPDATE: [u8; 5] = [24, 0, 0, 1, 1];
 const HELD_BYTES_MAX: usize = 128 << 10;
 
-static BOTH: LazyLock<(Wrap, ClientConfig)> = LazyLock::new(|| {
+static BOTH: LazyLock<(LayerFactory, ClientConfig)> = LazyLock::new(|| {
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let made = rcgen::CertificateParams::new(["localhost".to_owned()]).and_then(|it| it.self_signed(&key));
     let made = made.expect("a certificate");
@@ -26,14 +26,14 @@ static BOTH: LazyLock<(Wrap, ClientConfig)> = LazyLock::new(|| {
     std::fs::write(&file, made.pem() + &key.serialize_pem()).expect("writes");
     let (mut sources, path) = (Sources::defaults(), file.path());
     sources.add_toml(&format!("tls_cert_file = {path:?}\ntls_key_file = {path:?}"), path).expect("TOML");
-    let renewal = Renewal::load(&Config::from_sources(&sources).expect("settings").tls).expect("terms");
+    let renewal = LoadedTls::load(&Config::from_sources(&sources).expect("settings").tls).expect("terms");
     let mut roots = RootCertStore::empty();
     roots.add(made.der().clone()).expect("one to trust");
     let (cipher_suites, kx_groups) = (vec![SUITE], vec![aws_lc_rs::kx_group::X25519]);
     let provider = Arc::new(CryptoProvider { cipher_suites, kx_groups, ..aws_lc_rs::default_provider() });
     let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let client = client.expect("TLS 1.3").with_root_certificates(roots).with_no_client_auth();
-    (Protections::new(renewal).wrap(Listener::Nats).expect("it has TLS"), client)
+    (TlsAcceptors::new(renewal).wrap(Listener::Nats).expect("it has TLS"), client)
 });
 
 #[derive(Default, Debug)]

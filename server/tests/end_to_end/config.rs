@@ -180,8 +180,8 @@ fn an_obstacle_of_the_host_has_an_exit_code_of_its_own() {
         &address,
     ]));
     assert_eq!(code, Some(EXIT_HOST), "{stderr}");
-    assert!(stderr.contains(&format!("{address} cannot be listened on (")), "{stderr}");
-    assert!(stderr.contains("stop what listens there, or choose another with --admin"), "{stderr}");
+    assert!(stderr.contains(&format!("cannot listen on {address} (")), "{stderr}");
+    assert!(stderr.contains("stop the process that uses it, or choose another with --admin"), "{stderr}");
     let (code, _, stderr) =
         output(program().args(["check-host", "--cores", "1023", "--nats", "off", "--admin", "off"]));
     assert_eq!(code, Some(EXIT_HOST), "{stderr}");

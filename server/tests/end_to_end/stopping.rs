@@ -108,7 +108,7 @@ fn clients_of_the_unix_socket_and_of_tcp_talk_with_each_other() {
     assert_eq!(near.delivery().payload, b"from far");
     assert_eq!(far.delivery().payload, b"from near");
     let refused = start_refused(&["--native-unix", path]);
-    assert!(refused.contains("another process listens there"), "{refused}");
+    assert!(refused.contains("another process is listening on it"), "{refused}");
     near.publish("to.far", b"still there");
     assert_eq!(far.delivery().payload, b"still there");
     server.signal("TERM");
@@ -122,7 +122,7 @@ fn a_file_that_is_no_socket_is_left_alone() {
     let file = folder.path().join("letters");
     std::fs::write(&file, "dear").expect("writes");
     let refused = start_refused(&["--native-unix", file.to_str().expect("UTF-8")]);
-    assert!(refused.contains("no socket"), "{refused}");
+    assert!(refused.contains("not a socket"), "{refused}");
     assert_eq!(std::fs::read_to_string(&file).expect("it is there"), "dear");
 }
 
@@ -130,7 +130,10 @@ fn a_file_that_is_no_socket_is_left_alone() {
 fn an_address_in_use_is_said_with_its_cure() {
     let server = Server::start(&["--cores", "0"]);
     let refused = start_refused(&["--native", &server.native]);
-    assert!(refused.contains(&server.native) && refused.contains("stop what listens there"), "{refused}");
+    assert!(
+        refused.contains(&server.native) && refused.contains("stop the process that uses it"),
+        "{refused}"
+    );
 }
 
 /// Starts a server that must not start; returns what it says.

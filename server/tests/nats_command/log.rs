@@ -103,7 +103,9 @@ fn a_reader_that_reads_again_finds_the_lines_that_waited() {
     server.ends();
     let text = heard.join().expect("it reads").expect("UTF-8");
     let lines = text.trim_start_matches('x');
-    for expected in ["Server is ready", "Reloaded server configuration", "stopped; 0 connections were cut"] {
+    for expected in
+        ["Server is ready", "Reloaded server configuration", "stopped; 0 connections were closed by force"]
+    {
         assert!(lines.contains(expected), "{expected}: {lines}");
     }
 }

@@ -193,7 +193,7 @@ fn a_reload_changes_what_accounts_may_have_and_names_what_needs_a_start() {
         ACCOUNTS.replace("streams: 1", "streams: 2").replace("disabled", "enabled").replace("1G", "2G");
     fs::write(server.path("nats.conf"), changed).expect("writes");
     server.tell("reload");
-    server.await_line("max_file changed, and takes effect at the next start only");
+    server.await_line("max_file changed, but takes effect only after a restart");
     assert_eq!(refusals(), [None, None]);
 }
 

@@ -5,25 +5,40 @@ use super::{CRATES, assert_none, sources};
 
 /// Each folder with its modules, lowest layer first. Modules in one row do not import each other.
 /// The folder's own `lib.rs` or `mod.rs` is above them all.
-const LAYERS: &[(&str, &[&[&str]])] = &[(
-    "server/shard/src/",
-    &[
-        &["limits", "metrics"],
-        &["base"],
-        &["auth", "budget", "queue_groups"],
-        &["collections", "monitoring"],
-        &["control", "router"],
-        &["accounts", "message"],
-        &["event"],
-        &["delivery", "mesh"],
-        &["ack_groups"],
-        &["bus"],
-        &["clients"],
-        &["streams"],
-        &["shard"],
-        &["compat", "internal"],
-    ],
-)];
+const LAYERS: &[(&str, &[&[&str]])] = &[
+    (
+        "server/shard/src/",
+        &[
+            &["limits", "metrics"],
+            &["base"],
+            &["auth", "budget", "queue_groups"],
+            &["collections", "monitoring"],
+            &["control", "router"],
+            &["accounts", "message"],
+            &["event"],
+            &["delivery", "mesh"],
+            &["ack_groups"],
+            &["bus"],
+            &["clients"],
+            &["streams"],
+            &["shard"],
+            &["compat", "internal"],
+        ],
+    ),
+    (
+        "server/src/io/",
+        &[
+            &["error", "os", "telemetry"],
+            &["storage", "transport"],
+            &["platform"],
+            &["channels"],
+            &["workers"],
+            &["admin", "linux", "shard_loop"],
+            &["control_plane"],
+            &["process"],
+        ],
+    ),
+];
 
 fn violations(folder: &str, rows: &[&[&str]], imports: &Imports<'_>) -> Vec<String> {
     let module = |file: &str| Some(file.strip_prefix(folder)?.split(['/', '.']).next()?.to_owned());

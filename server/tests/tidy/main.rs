@@ -39,13 +39,13 @@ const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
 /// Modules of the server and those each may name, lowest first. Siblings never name each other.
 const SERVER_LAYERS: &[(&str, &[&str])] = &[
     ("capture", &[]),
-    ("authority", &[]),
-    ("audit", &["authority"]),
-    ("config", &["authority", "capture"]),
-    ("io", &["audit", "authority", "capture", "config"]),
+    ("auth", &[]),
+    ("audit", &["auth"]),
+    ("config", &["auth", "capture"]),
+    ("io", &["audit", "auth", "capture", "config"]),
     // It runs the loops of the edge over a platform of its own.
     ("sim", &["capture", "config", "io"]),
-    ("cli", &["audit", "authority", "capture", "config", "io"]),
+    ("cli", &["audit", "auth", "capture", "config", "io"]),
 ];
 
 /// Our own packages and those each may depend on, tests aside.
@@ -69,7 +69,7 @@ const CONFINED: &[(&[&str], &[&str])] = &[
     // The settings ask it how long a path to a socket may be; the simulator speaks in its completions.
     (&["server/src/io/", "server/src/config/", "server/src/sim/edge/"], &["ringbolt_ring"]),
     (&["server/ring/", "server/testkit/"], &["io_uring"]),
-    (&["server/src/io/tls/"], &["rustls", "webpki", "x509_parser"]),
+    (&["server/src/io/transport/tls/"], &["rustls", "webpki", "x509_parser"]),
 ];
 
 /// Where flags are read; below they are plain values. A dialect is named in flags and in variants alike.

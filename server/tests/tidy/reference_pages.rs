@@ -7,9 +7,9 @@ use clap::Command;
 use ringbolt_server::config::nats::flags;
 use ringbolt_server::config::settings::TOPICS;
 use ringbolt_server::config::{Config, Sources};
-use ringbolt_server::io::admin::Safety;
+use ringbolt_server::io::admin::SecurityMetrics;
 use ringbolt_server::io::metrics::ShardCollector;
-use ringbolt_server::io::tls::{Protections, Renewal};
+use ringbolt_server::io::tls::{LoadedTls, TlsAcceptors};
 use ringbolt_shard::metrics::{Counter, Kind};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -167,19 +167,22 @@ fn pages(path: &Path) -> Vec<PathBuf> {
 fn scrape() -> String {
     let mut registry = prometheus_client::registry::Registry::with_prefix("ringbolt");
     registry.register_collector(Box::new(ShardCollector::new(vec![Default::default()])));
-    registry.register_collector(Box::new(Safety { protections: protections(), ..Safety::default() }));
+    registry.register_collector(Box::new(SecurityMetrics {
+        acceptors: acceptors(),
+        ..SecurityMetrics::default()
+    }));
     let mut scrape = String::new();
     prometheus_client::encoding::text::encode(&mut scrape, &registry).expect("encodes");
     scrape
 }
 
 /// Some metrics exist only when TLS is configured.
-fn protections() -> Protections {
+fn acceptors() -> TlsAcceptors {
     let made = rcgen::generate_simple_self_signed([]).expect("a certificate");
     let (file, mut sources) = (tempfile::NamedTempFile::new().expect("a file"), Sources::defaults());
     std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem()).expect("writes");
     sources
         .add_toml(&format!("tls_cert_file = {0:?}\ntls_key_file = {0:?}", file.path()), file.path())
         .expect("TOML");
-    Protections::new(Renewal::load(&Config::from_sources(&sources).expect("settings").tls).expect("terms"))
+    TlsAcceptors::new(LoadedTls::load(&Config::from_sources(&sources).expect("settings").tls).expect("terms"))
 }

@@ -2,7 +2,7 @@
 
 use super::flags::Flags;
 use super::language::{Entry, Node, Place, Surroundings, Value};
-use crate::authority::trust::{Resolver, Trust};
+use crate::auth::trust::{Resolver, Trust};
 use crate::config::{ConfigError, Origin};
 use ringbolt_shard::auth::{Delegation, Permissions};
 use ringbolt_streams::parse_duration;

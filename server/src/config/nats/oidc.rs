@@ -3,8 +3,8 @@
 use super::authorization::permissions;
 use super::context::Context;
 use super::language::{Entry, Surroundings};
-use crate::authority::Keys;
-use crate::authority::trust::{Oidc, Role};
+use crate::auth::Keys;
+use crate::auth::trust::{Oidc, Role};
 use ringbolt_shard::auth::{Delegation, GLOBAL_ACCOUNT};
 
 pub(super) fn oidc(section: &Entry, surroundings: &dyn Surroundings, context: &mut Context<'_>) {

@@ -2,10 +2,10 @@
 
 use super::context::Context;
 use super::language::{Entry, Node, Place, Surroundings, Value};
-use crate::authority::Charter;
-use crate::authority::claims::{Operator, User};
-use crate::authority::token::{self, Token, is_key};
-use crate::authority::trust::{CalloutSettings, Directory, Resolver};
+use crate::auth::AccountJwt;
+use crate::auth::jwt::claims::{Operator, User};
+use crate::auth::jwt::token::{self, Token, is_key};
+use crate::auth::trust::{CalloutSettings, Directory, Resolver};
 use ringbolt_shard::auth::{Access, Delegation, GLOBAL_ACCOUNT};
 
 /// Takes a key about operators. Returns whether it is one.
@@ -35,7 +35,7 @@ pub(super) fn entry(
         "resolver_pinned_accounts" => context.trust.pinned_accounts = keys(node, "A", context),
         "default_sentinel" => {
             context.trust.sentinel = context.text(node).unwrap_or_default();
-            let user = Token::<User>::decode(&context.trust.sentinel).map(|user| user.nats.terms);
+            let user = Token::<User>::decode(&context.trust.sentinel).map(|user| user.nats.user_limits);
             if !user.is_ok_and(|terms| terms.bearer_token || terms.are_empty()) {
                 context.refuse(node, "must be a user JWT with bearer_token set");
             }
@@ -69,7 +69,7 @@ fn keys(node: &Node, kind: &str, context: &mut Context<'_>) -> Vec<String> {
 
 fn preload(entry: &Entry, context: &mut Context<'_>) {
     let Some(jwt) = context.text(&entry.node) else { return };
-    match Charter::read(&jwt) {
+    match AccountJwt::read(&jwt) {
         Ok(charter) if charter.token.sub == entry.key => {
             drop(context.trust.preload.insert(entry.key.clone(), jwt));
         }

@@ -7,7 +7,7 @@ use super::flags::Flags;
 use super::language::{self, Entry, Node, Place, Surroundings, Value};
 use super::websocket::{self, WebSocketExtras};
 use super::{jetstream, oidc, operator, own_settings, tls};
-use crate::authority::trust::Trust;
+use crate::auth::trust::Trust;
 use crate::config::{ConfigError, Origin};
 use ringbolt_shard::auth::{Access, Credential, Delegation, Secret, User};
 use ringbolt_streams::{AccountLimits, parse_duration};

@@ -1,23 +1,23 @@
-//! Which names the admin address answers to. A page in a browser may ask a server on the same machine under
-//! a name of its own that it has pointed there (DNS rebinding), and then read the answers.
+//! Checks the `Host` header against DNS rebinding, where a web page points its own name at this server to
+//! read the responses.
 
 use std::net::IpAddr;
 
-/// Names beside `localhost` and addresses.
+/// The names accepted in addition to `localhost` and IP addresses.
 #[derive(Clone, Debug, Default)]
 pub struct Hosts {
     names: Vec<String>,
 }
 
 impl Hosts {
-    /// `configured`, and the name of this host, which nobody else points anywhere.
+    /// Accepts `configured` and the machine's host name, which an attacker does not control.
     pub fn new(configured: &[String]) -> Hosts {
         let own = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let own = Some(own.trim().to_owned()).filter(|name| !name.is_empty() && name != "(none)");
         Hosts { names: configured.iter().cloned().chain(own).collect() }
     }
 
-    /// Whether a `Host` header names this server. An address does: nobody can point one elsewhere.
+    /// Whether a `Host` header names this server. IP addresses always do, since they cannot be rebound.
     ///
     /// Service names of Kubernetes and Compose are admitted if other hosts can reach the listener. Only the
     /// local network can spoof such a name, and it can already connect by address.

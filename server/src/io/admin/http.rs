@@ -1,18 +1,17 @@
-//! As much of HTTP/1.1 as requests without bodies need; parsing is httparse's.
+//! Minimal HTTP/1.1 for requests without bodies, on top of httparse.
 
-/// A request's head may not be longer.
+/// The limit on the request line and headers.
 pub(super) const HEAD_BYTES_MAX: usize = 8192;
 const HEADERS_MAX: usize = 64;
 const BEARER: &[u8] = b"Bearer ";
 
-/// What a buffer that may hold a request means.
 #[derive(PartialEq, Eq)]
 #[cfg_attr(test, derive(Debug))]
 pub(super) enum Parsed {
     /// More bytes are needed.
     Incomplete,
     Request(Request),
-    /// Answer with this status and close.
+    /// Respond with this status and close.
     Bad(u16),
 }
 
@@ -24,14 +23,12 @@ pub(super) struct Request {
     pub query: String,
     pub keep_alive: bool,
     pub head_bytes: usize,
-    /// The name it was sent to, if it names one.
     pub host: Option<Vec<u8>>,
-    /// The page in a browser that asks.
     pub origin: Option<String>,
-    /// It may come from a page in a browser: it lacks a header that pages may not set unasked, or has
-    /// one that only browsers send.
-    pub from_a_page: bool,
-    /// The token that it shows (RFC 6750).
+    /// The request may come from a web page: it lacks a header that needs a CORS preflight, or has one that
+    /// only browsers send.
+    pub from_browser: bool,
+    /// The bearer token (RFC 6750).
     pub bearer: Option<Vec<u8>>,
 }
 
@@ -66,7 +63,7 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         return Parsed::Bad(413);
     }
     let method = match request.method {
-        // HAProxy checks by OPTIONS unless it is told otherwise, and nats-server answers it with the page.
+        // HAProxy's health checks default to OPTIONS, which nats-server treats like GET.
         Some("GET" | "OPTIONS") => Method::Get,
         Some("HEAD") => Method::Head,
         Some("POST") => Method::Post,
@@ -74,7 +71,7 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
     };
     let target = request.path.unwrap_or("/");
     let target = target.split('#').next().unwrap_or("/");
-    // A proxy is asked for whole addresses (RFC 9112, 3.2.2).
+    // Requests through a proxy use the absolute form (RFC 9112, 3.2.2).
     let target = match target.split_once("://") {
         Some(("http" | "https", rest)) => rest.find('/').map_or("/", |slash| &rest[slash..]),
         _ => target,
@@ -90,12 +87,12 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         Some(1) => !asks_for("close"),
         _ => asks_for("keep-alive"),
     };
-    let from_a_page = value("ringbolt-admin").is_none()
+    let from_browser = value("ringbolt-admin").is_none()
         || value("origin").is_some()
         || value("sec-fetch-site").is_some_and(|site| site != b"none");
     let origin = value("origin").and_then(|origin| String::from_utf8(origin.to_vec()).ok());
-    let shown = value("authorization").and_then(|shown| shown.split_at_checked(BEARER.len()));
-    let bearer = shown.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(BEARER));
+    let header = value("authorization").and_then(|header| header.split_at_checked(BEARER.len()));
+    let bearer = header.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(BEARER));
     let bearer = bearer.map(|(_, token)| token.trim_ascii().to_vec());
     Parsed::Request(Request {
         method,
@@ -105,7 +102,7 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         head_bytes,
         host,
         origin,
-        from_a_page,
+        from_browser,
         bearer,
     })
 }
@@ -150,7 +147,7 @@ pub(super) fn response(
         429 => "Retry-After: 1\r\n",
         _ => "",
     };
-    // Caches would show one page what another may read.
+    // Without `Vary`, a cache could serve one origin's response to another.
     let origin = allowed_origin
         .map(|origin| format!("Access-Control-Allow-Origin: {origin}\r\nVary: Origin\r\n"))
         .unwrap_or_default();
@@ -179,7 +176,7 @@ mod tests {
             assert_eq!(parse(&request[..cut]), Parsed::Incomplete, "{cut}");
         }
         let (path, query, host) = ("/metrics".to_owned(), "x=1".to_owned(), Some(b"a".to_vec()));
-        let (method, keep_alive, origin, from_a_page) = (Method::Get, false, None, true);
+        let (method, keep_alive, origin, from_browser) = (Method::Get, false, None, true);
         let whole = Parsed::Request(Request {
             method,
             path,
@@ -188,7 +185,7 @@ mod tests {
             head_bytes,
             host,
             origin,
-            from_a_page,
+            from_browser,
             bearer: None,
         });
         assert_eq!(parse(request), whole);

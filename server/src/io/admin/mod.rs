@@ -1,34 +1,34 @@
-//! The control plane: health, metrics and dead letters over HTTP, on a thread of its own.
+//! The admin API: health, metrics, monitoring pages and dead letters over HTTP, on its own thread.
 //!
-//! It reads what the shards copied out, and asks them for the rest; it never touches them.
+//! It reads the counters that shards publish and queries them for the rest. It never touches their state.
 
-mod ask;
-mod callers;
-mod facts;
+mod authorization;
+mod connection;
+mod cpu_usage;
+mod dead_letters;
 mod hosts;
 mod http;
-mod letters;
+mod liveness;
 mod nats;
 mod operations;
 mod pages;
-mod pulse;
 mod query;
-mod safety;
+mod security_metrics;
 mod server;
+mod server_info;
 mod settings;
+mod shard_queries;
 mod state;
-mod stored_letters;
+mod stored_dead_letters;
 mod system;
 #[cfg(test)]
 mod tests;
-mod usage;
-mod wire;
 
-pub use callers::local_socket;
-pub use facts::ServerFacts;
+pub use authorization::local_socket;
 pub use hosts::Hosts;
 pub use nats::websocket;
-pub use safety::Safety;
+pub use security_metrics::SecurityMetrics;
 pub use server::{AdminHandle, spawn, spawn_on};
-pub use state::{AdminState, Inquire};
+pub use server_info::ServerInfo;
+pub use state::{AdminState, QueryShards};
 pub use system::serve_requests;

@@ -1,8 +1,8 @@
-//! What operators may have the server do, by the admin address or the system account.
+//! Reload and kick, for both the admin API and the system account.
 
-use super::ask::answer_of;
 use super::nats::open;
-use super::state::{AdminState, Answer, JSON, TEXT};
+use super::shard_queries::await_reply;
+use super::state::{AdminState, JSON, Response, TEXT};
 use ringbolt_shard::control::ControlCommand;
 use ringbolt_shard::{CloseReason, ConnectionId};
 use rustix::process::{Signal, getpid, kill_process};
@@ -10,35 +10,35 @@ use rustix::process::{Signal, getpid, kill_process};
 pub(super) const RELOAD: &str = "/reload";
 pub(super) const KICK: &str = "/kick";
 
-pub(super) fn said(done: Result<(), Answer>) -> Answer {
+pub(super) fn to_response(done: Result<(), Response>) -> Response {
     done.err().unwrap_or((200, JSON, r#"{"status":"ok"}"#.to_owned()))
 }
 
-/// Reads the settings again, as SIGHUP does.
-pub(super) async fn reload(state: &AdminState) -> Result<(), Answer> {
+/// Reloads the settings, as SIGHUP does.
+pub(super) async fn reload(state: &AdminState) -> Result<(), Response> {
     let (sender, outcome) = std::sync::mpsc::channel();
-    state.reloaders().push(sender);
+    state.reload_waiters().push(sender);
     kill_process(getpid(), Signal::HUP).expect("a process may signal itself");
-    let outcome = answer_of(&outcome).await.ok_or((
+    let outcome = await_reply(&outcome).await.ok_or((
         503,
         TEXT,
         "the reload timed out: see the server log".to_owned(),
     ))?;
-    outcome.map_err(|why| (500, TEXT, why))
+    outcome.map_err(|reason| (500, TEXT, reason))
 }
 
-pub(super) async fn kick(state: &AdminState, number: u64) -> Result<(), Answer> {
-    order(state, number, |id| ControlCommand::Dismiss(id, CloseReason::Kicked)).await
+pub(super) async fn kick(state: &AdminState, number: u64) -> Result<(), Response> {
+    command_connection(state, number, |id| ControlCommand::Dismiss(id, CloseReason::Kicked)).await
 }
 
-/// Something about the connection of that number.
-pub(super) async fn order(
+/// Sends a command for the connection with this `cid`.
+pub(super) async fn command_connection(
     state: &AdminState,
     number: u64,
-    decree: fn(ConnectionId) -> ControlCommand,
-) -> Result<(), Answer> {
+    command: fn(ConnectionId) -> ControlCommand,
+) -> Result<(), Response> {
     let found = open(state).await?.into_iter().find(|client| client.number == number);
     let at = found.ok_or((404, TEXT, "no such client or leafnode id".to_owned()))?.at;
-    state.post().decree(at.shard, decree(at.connection));
+    state.control().send_command(at.shard, command(at.connection));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The monitoring pages by name, and how often each was asked for.
+//! The paths of the monitoring pages and their request counts.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,12 +23,12 @@ pub(super) struct Requests([AtomicU64; PAGES.len()]);
 
 impl Requests {
     pub(super) fn count(&self, path: &str) {
-        if let Some(place) = PAGES.iter().position(|page| *page == path) {
-            self.0[place].fetch_add(1, Ordering::Relaxed);
+        if let Some(index) = PAGES.iter().position(|page| *page == path) {
+            self.0[index].fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Of those that were asked for.
+    /// Omits pages that were never requested.
     pub(super) fn counts(&self) -> BTreeMap<&'static str, u64> {
         let counts = self.0.iter().map(|count| count.load(Ordering::Relaxed));
         PAGES.into_iter().zip(counts).filter(|(_, count)| *count > 0).collect()

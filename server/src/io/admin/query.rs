@@ -1,6 +1,6 @@
-//! What a path asks for beyond its name, read as nats-server reads it, with its words for what is wrong.
+//! Parses query parameters with the rules and error texts of nats-server.
 
-use super::state::{Answer, TEXT};
+use super::state::{Response, TEXT};
 use ringbolt_protocol::nats::encode::quoted;
 use std::borrow::Cow;
 use std::num::IntErrorKind;
@@ -9,17 +9,17 @@ use std::num::IntErrorKind;
 pub(super) struct Query<'q>(pub &'q str);
 
 impl Query<'_> {
-    /// The first value of that name.
+    /// The first value of a parameter.
     pub(super) fn get(&self, key: &str) -> Option<Cow<'_, str>> {
         form_urlencoded::parse(self.0.as_bytes()).find(|(name, _)| name == key).map(|(_, value)| value)
     }
 
-    /// Likewise, if it says anything.
+    /// The first value, unless it is empty.
     pub(super) fn text(&self, key: &str) -> Option<Cow<'_, str>> {
         self.get(key).filter(|text| !text.is_empty())
     }
 
-    pub(super) fn boolean(&self, key: &str) -> Result<bool, Answer> {
+    pub(super) fn boolean(&self, key: &str) -> Result<bool, Response> {
         match self.text(key).as_deref() {
             None | Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Ok(false),
             Some("1" | "t" | "T" | "true" | "True" | "TRUE") => Ok(true),
@@ -27,21 +27,21 @@ impl Query<'_> {
         }
     }
 
-    /// Whether subscriptions are wanted, and whether with all that is known of them.
-    pub(super) fn details(&self, key: &str) -> Result<(bool, bool), Answer> {
+    /// Whether subscriptions are requested, and whether in detail.
+    pub(super) fn details(&self, key: &str) -> Result<(bool, bool), Response> {
         if self.text(key).is_some_and(|text| text.eq_ignore_ascii_case("detail")) {
             return Ok((true, true));
         }
         Ok((self.boolean(key)?, false))
     }
 
-    pub(super) fn integer(&self, key: &str) -> Result<i64, Answer> {
+    pub(super) fn integer(&self, key: &str) -> Result<i64, Response> {
         let Some(text) = self.text(key) else { return Ok(0) };
         text.parse()
             .map_err(|error: std::num::ParseIntError| wrong("int", key, "Atoi", &text, reason(error.kind())))
     }
 
-    pub(super) fn number(&self, key: &str) -> Result<u64, Answer> {
+    pub(super) fn number(&self, key: &str) -> Result<u64, Response> {
         let Some(text) = self.text(key) else { return Ok(0) };
         let parsed = if text.starts_with('+') { "+".parse() } else { text.parse() };
         parsed.map_err(|error: std::num::ParseIntError| {
@@ -57,7 +57,7 @@ fn reason(kind: &IntErrorKind) -> &'static str {
     }
 }
 
-fn wrong(kind: &str, key: &str, parser: &str, text: &str, reason: &str) -> Answer {
+fn wrong(kind: &str, key: &str, parser: &str, text: &str, reason: &str) -> Response {
     let text = quoted(text.as_bytes());
     (400, TEXT, format!("Error decoding {kind} for '{key}': strconv.{parser}: parsing {text}: {reason}"))
 }

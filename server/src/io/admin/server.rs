@@ -1,18 +1,18 @@
 //! The admin listener on a single-threaded tokio runtime, which works with and without io_uring.
 
-use super::ask::REQUEST_TIME_MAX;
-use super::callers::{Caller, Guard, SAID_TO_ANYBODY, is_for_operators, is_operator, local_socket};
+use super::authorization::{Caller, Guard, PUBLIC_PATHS, is_admin_path, is_administrator, local_socket};
+use super::connection::HttpConnection;
+use super::dead_letters;
 use super::http::{self, Method, Parsed, Request};
-use super::letters;
+use super::liveness::Liveness;
 use super::nats;
 use super::operations;
-use super::pulse::Pulse;
 use super::query::Query;
-use super::state::{AdminState, Answer, TEXT};
-use super::wire::Wire;
+use super::shard_queries::REQUEST_TIME_MAX;
+use super::state::{AdminState, Response, TEXT};
 use crate::audit::Event;
 use crate::config::Listener;
-use crate::io::log::Seldom;
+use crate::io::telemetry::log::LogLimiter;
 use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -28,7 +28,7 @@ use tokio::task::{JoinHandle, LocalSet, spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
 pub(super) const CONNECTIONS_MAX: usize = 64;
-/// After so long a connection is closed with its next answer, however often it asks.
+/// A connection older than this is closed after its next response.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(300);
 const FAILURES_REPORTED_EVERY: Duration = Duration::from_secs(10);
 /// How often the thread checks shard liveness, the local socket and the stop flag.
@@ -62,7 +62,7 @@ impl AdminHandle {
 
 /// Starts answering on `address`. Returns once it is bound.
 pub fn spawn(address: SocketAddr, state: Arc<AdminState>) -> io::Result<AdminHandle> {
-    spawn_on(crate::io::listener::bind(address)?, address, state)
+    spawn_on(crate::io::transport::sockets::bind(address)?, address, state)
 }
 
 /// Starts answering on a listener that is already bound to `address`.
@@ -91,33 +91,33 @@ pub fn spawn_on(
             }
         });
     })?;
-    let ended = || io::Error::other("the admin thread ended before it listened");
+    let ended = || io::Error::other("the admin thread exited during startup");
     let address = answer.recv().map_err(|_| ended())??;
     Ok(AdminHandle { thread, state, address })
 }
 
-/// A connection being answered.
-struct Conversation {
+/// An open admin connection.
+struct Client {
     caller: Caller,
     phase: Rc<Cell<Phase>>,
     task: JoinHandle<()>,
 }
 
-/// What a connection does, and since when.
+/// A connection's state, and when it began.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Phase {
-    /// It waits for a request, or for the rest of one.
+    /// Waiting for a complete request.
     Waiting(Instant),
     Answering(Instant),
     Ended,
 }
 
 /// What the tasks of the thread share.
-struct Desk {
+struct Context {
     state: Arc<AdminState>,
-    pulse: RefCell<Pulse>,
+    liveness: RefCell<Liveness>,
     guard: RefCell<Guard>,
-    conversations: RefCell<Vec<Conversation>>,
+    clients: RefCell<Vec<Client>>,
 }
 
 /// Hands the listener to tokio. Returns the configured address with the actual port.
@@ -140,84 +140,87 @@ async fn serve(
     mut local: Option<UnixListener>,
     state: Arc<AdminState>,
 ) {
-    let (pulse, guard) = (RefCell::new(state.pulse()), RefCell::new(Guard::new()));
-    let desk = Rc::new(Desk { state, pulse, guard, conversations: RefCell::default() });
-    spawn_local(accept(listener, Rc::clone(&desk)));
-    while !desk.state.stop.load(Ordering::Relaxed) {
-        desk.state.observe(&mut desk.pulse.borrow_mut());
-        // The server before this one may have had its name.
+    let (liveness, guard) = (RefCell::new(state.liveness()), RefCell::new(Guard::new()));
+    let context = Rc::new(Context { state, liveness, guard, clients: RefCell::default() });
+    spawn_local(accept(listener, Rc::clone(&context)));
+    while !context.state.stop.load(Ordering::Relaxed) {
+        context.state.observe(&mut context.liveness.borrow_mut());
+        // A previous server may have held the name until now.
         local = local.or_else(|| listen_locally(address).ok());
         let waiting = local.iter().flat_map(UnixListener::incoming).map_while(Result::ok);
-        for stream in waiting.take(CONNECTIONS_MAX).filter(is_operator) {
+        for stream in waiting.take(CONNECTIONS_MAX).filter(is_administrator) {
             if let Ok(stream) = stream.set_nonblocking(true).and_then(|()| UnixStream::from_std(stream)) {
-                begin(&desk, Wire::new(stream, None), Caller::Operator).await;
+                begin(&context, HttpConnection::new(stream, None), Caller::Administrator).await;
             }
         }
         sleep(HEARTBEAT).await;
     }
 }
 
-async fn accept(listener: TcpListener, desk: Rc<Desk>) {
-    let wrap = desk.state.protections().wrap(Listener::Admin);
-    let (mut failures, started) = (Seldom::new(FAILURES_REPORTED_EVERY), Instant::now());
+async fn accept(listener: TcpListener, context: Rc<Context>) {
+    let wrap = context.state.acceptors().wrap(Listener::Admin);
+    let (mut failures, started) = (LogLimiter::new(FAILURES_REPORTED_EVERY), Instant::now());
     loop {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                if let Some(times) = failures.happened(started.elapsed()) {
+                if let Some(times) = failures.record(started.elapsed()) {
                     tracing::warn!(%error, times, "the admin listener failed to accept a connection");
                 }
-                // Out of descriptors, most likely: it would fail again at once.
+                // Probably out of descriptors, so an immediate retry would fail too.
                 sleep(HEARTBEAT).await;
                 continue;
             }
         };
-        // Without one it has gone.
+        // A connection without a peer address has already closed.
         if let Ok(address) = stream.peer_addr().map(|peer| peer.ip().to_canonical())
-            && (wrap.is_none() || desk.guard.borrow_mut().takes(&desk.state, address))
+            && (wrap.is_none() || context.guard.borrow_mut().try_acquire(&context.state, address))
         {
             let _slower_without = stream.set_nodelay(true);
-            begin(&desk, Wire::new(stream, wrap.as_ref()), Caller::At(address)).await;
+            begin(&context, HttpConnection::new(stream, wrap.as_ref()), Caller::Remote(address)).await;
         }
         yield_now().await;
     }
 }
 
-async fn begin(desk: &Rc<Desk>, wire: Wire, caller: Caller) {
-    let evicted = make_room(&mut desk.conversations.borrow_mut());
+async fn begin(context: &Rc<Context>, connection: HttpConnection, caller: Caller) {
+    let evicted = evict_if_full(&mut context.clients.borrow_mut());
     let phase = Rc::new(Cell::new(Phase::Waiting(Instant::now())));
-    let (shared, now) = (Rc::clone(desk), Rc::clone(&phase));
+    let (shared, now) = (Rc::clone(context), Rc::clone(&phase));
     let task = spawn_local(async move {
-        converse(wire, caller, &shared, &now).await;
+        serve_connection(connection, caller, &shared, &now).await;
         now.set(Phase::Ended);
     });
-    desk.conversations.borrow_mut().push(Conversation { caller, phase, task });
+    context.clients.borrow_mut().push(Client { caller, phase, task });
     if let Some(evicted) = evicted {
         evicted.task.abort();
         let _cancelled = evicted.task.await;
     }
 }
 
-/// If there is no room for another connection, takes one out of the caller that has most: that which has
-/// waited longest. Who comes now is answered whatever the others do.
-fn make_room(conversations: &mut Vec<Conversation>) -> Option<Conversation> {
-    conversations.retain(|conversation| conversation.phase.get() != Phase::Ended);
-    if conversations.len() < CONNECTIONS_MAX {
+/// At the connection limit, removes the longest-idle connection of the caller that has the most. A new
+/// request is therefore always served.
+fn evict_if_full(clients: &mut Vec<Client>) -> Option<Client> {
+    clients.retain(|client| client.phase.get() != Phase::Ended);
+    if clients.len() < CONNECTIONS_MAX {
         return None;
     }
-    let of_others =
-        |one: &Conversation| conversations.iter().filter(|other| other.caller != one.caller).count();
-    let (place, _) =
-        conversations.iter().enumerate().min_by_key(|(_, one)| (of_others(one), one.phase.get()))?;
-    Some(conversations.swap_remove(place))
+    let of_others = |one: &Client| clients.iter().filter(|other| other.caller != one.caller).count();
+    let (index, _) = clients.iter().enumerate().min_by_key(|(_, one)| (of_others(one), one.phase.get()))?;
+    Some(clients.swap_remove(index))
 }
 
-async fn converse(mut wire: Wire, caller: Caller, desk: &Desk, phase: &Cell<Phase>) {
+async fn serve_connection(
+    mut connection: HttpConnection,
+    caller: Caller,
+    context: &Context,
+    phase: &Cell<Phase>,
+) {
     let mut buffer = Vec::new();
     let opened = Instant::now();
     loop {
         phase.set(Phase::Waiting(Instant::now()));
-        let request = read_request(&mut wire, &mut buffer).await;
+        let request = read_request(&mut connection, &mut buffer).await;
         phase.set(Phase::Answering(Instant::now()));
         let (answer, keep_alive) = match request {
             Parsed::Incomplete => return,
@@ -236,32 +239,32 @@ async fn converse(mut wire: Wire, caller: Caller, desk: &Desk, phase: &Cell<Phas
             }
             Parsed::Request(request) => {
                 buffer.drain(..request.head_bytes);
-                let answer = answer(&request, caller, wire.names(), desk).await;
+                let answer = answer(&request, caller, connection.names(), context).await;
                 let keep_alive =
                     request.keep_alive && answer.0 != 429 && opened.elapsed() < CONNECTION_TIME_MAX;
                 let is_allowed =
                     |allowed: &&String| *allowed == "*" || Some(*allowed) == request.origin.as_ref();
-                let allowed = desk.state.facts.origins.iter().find(is_allowed).map(String::as_str);
+                let allowed = context.state.info.origins.iter().find(is_allowed).map(String::as_str);
                 (http::response(&answer, request.method, keep_alive, allowed), keep_alive)
             }
         };
-        let written = timeout(REQUEST_TIME_MAX, wire.write(&answer, !keep_alive)).await;
+        let written = timeout(REQUEST_TIME_MAX, connection.write(&answer, !keep_alive)).await;
         if !matches!(written, Ok(Ok(()))) || !keep_alive {
             return;
         }
     }
 }
 
-async fn answer(request: &Request, caller: Caller, names: &[String], desk: &Desk) -> Answer {
-    let (state, query) = (&*desk.state, Query(&request.query));
-    let path = within(&state.facts.base_path, &request.path);
+async fn answer(request: &Request, caller: Caller, names: &[String], context: &Context) -> Response {
+    let (state, query) = (&*context.state, Query(&request.query));
+    let path = within(&state.info.base_path, &request.path);
     state.requests.count(path);
-    let unknown = request.host.as_ref().filter(|host| !state.facts.hosts.admit(host, state.facts.is_exposed));
-    if let Some(host) = unknown.filter(|_| !SAID_TO_ANYBODY.contains(&path)) {
+    let unknown = request.host.as_ref().filter(|host| !state.info.hosts.admit(host, state.info.is_exposed));
+    if let Some(host) = unknown.filter(|_| !PUBLIC_PATHS.contains(&path)) {
         let fix = "add its name to the admin_hosts setting (--admin-hosts NAME), or use an IP address";
         return (421, TEXT, format!("host '{}' is not allowed: {fix}\n", host.escape_ascii()));
     }
-    if is_for_operators(path) && request.from_a_page {
+    if is_admin_path(path) && request.from_browser {
         return (
             403,
             TEXT,
@@ -269,23 +272,23 @@ async fn answer(request: &Request, caller: Caller, names: &[String], desk: &Desk
         );
     }
     if let Some(refusal) =
-        desk.guard.borrow_mut().refusal(state, caller, path, request.bearer.as_deref(), names)
+        context.guard.borrow_mut().refusal(state, caller, path, request.bearer.as_deref(), names)
     {
         return refusal;
     }
     let was_starting = !state.ready.load(Ordering::Relaxed);
-    let mut answer = carry_out(request.method, path, &query, desk).await;
+    let mut answer = route(request.method, path, &query, context).await;
     if was_starting && answer.0 >= 500 && NEED_READINESS.contains(&path) {
         await_ready(state).await;
-        answer = carry_out(request.method, path, &query, desk).await;
+        answer = route(request.method, path, &query, context).await;
     }
-    if is_for_operators(path) {
-        let address = if let Caller::At(address) = caller { Some(address) } else { None };
+    if is_admin_path(path) {
+        let address = if let Caller::Remote(address) = caller { Some(address) } else { None };
         let about = ["id", "cid"].iter().find_map(|key| query.get(key));
         let (user, status) = (names.first(), answer.0);
         let data =
             json!({ "path": path, "about": about, "status": status, "address": address, "user": user });
-        state.post().audit(|| Event::new("admin.request", data));
+        state.control().audit(|| Event::new("admin.request", data));
     }
     answer
 }
@@ -298,40 +301,42 @@ async fn await_ready(state: &AdminState) {
     }
 }
 
-async fn carry_out(method: Method, path: &str, query: &Query<'_>, desk: &Desk) -> Answer {
-    let state = &*desk.state;
+async fn route(method: Method, path: &str, query: &Query<'_>, context: &Context) -> Response {
+    let state = &*context.state;
     match (method, path) {
-        (Method::Post, operations::RELOAD) => operations::said(operations::reload(state).await),
+        (Method::Post, operations::RELOAD) => operations::to_response(operations::reload(state).await),
         (Method::Post, operations::KICK) => match query.number("cid") {
-            Ok(number) => operations::said(operations::kick(state, number).await),
+            Ok(number) => operations::to_response(operations::kick(state, number).await),
             Err(refusal) => refusal,
         },
-        (Method::Get, letters::PATH) => letters::list(state, query).await,
-        (Method::Post, letters::REPLAY) => letters::replay(state, query).await,
-        (Method::Post, letters::PURGE) => letters::purge(state, query).await,
+        (Method::Get, dead_letters::PATH) => dead_letters::list(state, query).await,
+        (Method::Post, dead_letters::REPLAY) => dead_letters::replay(state, query).await,
+        (Method::Post, dead_letters::PURGE) => dead_letters::purge(state, query).await,
         (Method::Post, _) => (405, TEXT, "method not allowed: use GET or HEAD\n".to_owned()),
-        _ => nats::page(state, path, query).await.unwrap_or_else(|| state.answer(path, &desk.pulse.borrow())),
+        _ => nats::page(state, path, query)
+            .await
+            .unwrap_or_else(|| state.answer(path, &context.liveness.borrow())),
     }
 }
 
 /// The next request in `buffer`; `Incomplete` if the client went away or took too long.
-async fn read_request(wire: &mut Wire, buffer: &mut Vec<u8>) -> Parsed {
+async fn read_request(connection: &mut HttpConnection, buffer: &mut Vec<u8>) -> Parsed {
     let deadline = Instant::now() + REQUEST_TIME_MAX;
     loop {
-        // Who always has more to say would never wait.
+        // Otherwise a client that pipelines requests would starve the other tasks.
         yield_now().await;
         match http::parse(buffer) {
             Parsed::Incomplete => {}
             parsed => return parsed,
         }
         let Some(left) = deadline.checked_duration_since(Instant::now()) else { return Parsed::Incomplete };
-        if !matches!(timeout(left, wire.read(buffer)).await, Ok(Ok(true))) {
+        if !matches!(timeout(left, connection.read(buffer)).await, Ok(Ok(true))) {
             return Parsed::Incomplete;
         }
     }
 }
 
-/// The page that is meant. The pages are also there without the base path.
+/// Strips the base path. Pages are also served without it.
 pub(super) fn within<'p>(base_path: &str, path: &'p str) -> &'p str {
     match path.strip_prefix(base_path) {
         Some("") => "/",

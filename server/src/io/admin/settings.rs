@@ -1,4 +1,4 @@
-//! What the admin address says of settings that are read again while the server runs.
+//! The reloadable settings that monitoring pages show.
 
 use ringbolt_shard::auth::{Access, Delegation, Transport};
 use ringbolt_shard::limits::Limits;
@@ -6,7 +6,7 @@ use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-/// Those in force. [`ServerFacts`](super::ServerFacts) stay as they are.
+/// The current values. [`ServerInfo`](super::ServerInfo) holds the fixed ones.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
     pub loaded: SystemTime,
@@ -22,13 +22,13 @@ pub(super) struct Settings {
     pub ping_outstanding_max: u8,
     pub write_deadline_nanos: u64,
     pub auth_timeout_nanos: u64,
-    /// Names by number, also of accounts that went: what they left may still be shown.
+    /// Names by number. Removed accounts stay, because their data may still be listed.
     accounts: BTreeMap<u16, String>,
-    /// What people call them, which under an operator is not their key.
-    in_force: BTreeMap<String, String>,
+    /// The display names of active accounts, which differ from their keys in operator mode.
+    active: BTreeMap<String, String>,
     pub system_account: Option<u16>,
-    /// What was said of accounts since these settings hold.
-    said: BTreeMap<String, ClosedTotals>,
+    /// The highest totals reported per account since the last reload.
+    reported: BTreeMap<String, ClosedTotals>,
 }
 
 impl Settings {
@@ -47,9 +47,9 @@ impl Settings {
             write_deadline_nanos: limits.send_stall_nanos_max,
             auth_timeout_nanos: limits.hello_timeout_nanos,
             accounts: names(access).collect(),
-            in_force: names(access).map(|(_, name)| (name.clone(), name)).collect(),
+            active: names(access).map(|(_, name)| (name.clone(), name)).collect(),
             system_account: access.system_account,
-            said: BTreeMap::new(),
+            reported: BTreeMap::new(),
         }
     }
 
@@ -58,34 +58,33 @@ impl Settings {
         accounts.extend(names(access));
         let before = std::mem::replace(self, Settings { accounts, ..Settings::new(access, limits, digest) });
         if access.delegation == Delegation::Operator {
-            self.in_force = before.in_force;
+            self.active = before.active;
         }
     }
 
-    /// An account of an operator is in force by that name, or no more.
+    /// Records that an operator's account was loaded, or removed if `name` is `None`.
     pub fn change_account(&mut self, number: u16, key: &str, name: Option<&String>) {
         self.accounts.insert(number, key.to_owned());
         match name {
-            Some(name) => self.in_force.insert(key.to_owned(), name.clone()),
-            None => self.in_force.remove(key),
+            Some(name) => self.active.insert(key.to_owned(), name.clone()),
+            None => self.active.remove(key),
         };
     }
 
     pub fn name_tag<'a>(&'a self, account: &'a str) -> &'a str {
-        self.in_force.get(account).filter(|name| !name.is_empty()).map_or(account, String::as_str)
+        self.active.get(account).filter(|name| !name.is_empty()).map_or(account, String::as_str)
     }
 
-    /// What an account has had, never less than was said before: who closes while the shards are asked is in
-    /// no answer.
-    pub fn account_had(&mut self, name: &str, had: ClosedTotals) -> ClosedTotals {
-        let said = self.said.entry(name.to_owned()).or_default();
-        *said = said.most(&had);
-        *said
+    /// Keeps totals from decreasing. A connection that closes between two shard queries appears in neither.
+    pub fn monotonic_totals(&mut self, name: &str, totals: ClosedTotals) -> ClosedTotals {
+        let reported = self.reported.entry(name.to_owned()).or_default();
+        *reported = reported.most(&totals);
+        *reported
     }
 
-    /// Those in force.
+    /// The active accounts.
     pub fn account_names(&self) -> Vec<String> {
-        self.in_force.keys().cloned().collect()
+        self.active.keys().cloned().collect()
     }
 
     pub fn account_numbers(&self) -> Vec<u16> {
@@ -108,9 +107,9 @@ mod tests {
     use crate::config::{Config, Sources};
 
     #[test]
-    fn an_account_that_went_keeps_its_name() {
+    fn removed_account_keeps_its_name() {
         let config = Config::from_sources(&Sources::defaults()).expect("valid settings");
-        let limits = config.limits().expect("settings that agree");
+        let limits = config.limits().expect("consistent settings");
         let with = |name: &str, before: &Access| {
             let mut access = Access::default();
             access.add_account(name).expect("few");

@@ -1,16 +1,16 @@
-//! What the admin address knows, and the answers that it gives without asking a shard.
+//! The admin API's shared state, and the responses that need no shard query.
 
-use super::facts::ServerFacts;
+use super::cpu_usage::CpuUsage;
+use super::liveness::Liveness;
 use super::pages::Requests;
-use super::pulse::Pulse;
-use super::safety::Safety;
+use super::security_metrics::SecurityMetrics;
+use super::server_info::ServerInfo;
 use super::settings::Settings;
-use super::usage::Usage;
 use crate::config::{AdminCredentials, Listener};
-use crate::io::metrics::{ShardCollector, SharedCounters};
-use crate::io::post::Post;
-use crate::io::shard_loop::Inquiry;
-use crate::io::tls::Protections;
+use crate::io::channels::commands::ShardQuery;
+use crate::io::channels::control::ControlChannels;
+use crate::io::telemetry::metrics::{ShardCollector, SharedCounters};
+use crate::io::transport::tls::TlsAcceptors;
 use prometheus_client::registry::Registry;
 use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
@@ -26,89 +26,89 @@ use std::time::{Instant, SystemTime};
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 pub(super) const JSON: &str = "application/json";
 
-const STREAM_TROUBLES: [(Counter, &str); 3] = [
+const STREAM_PROBLEMS: [(Counter, &str); 3] = [
     (Counter::StreamVolumesFailed, "stream volumes that are damaged or on a failed disk"),
     (Counter::StreamVolumesFull, "stream volumes whose disk is full"),
     (Counter::StreamMessagesLost, "lost stream messages"),
 ];
 
 /// Status, content type and body.
-pub(super) type Answer = (u16, &'static str, String);
+pub(super) type Response = (u16, &'static str, String);
 
-/// Asks the shards what only they know.
-pub trait Inquire: std::fmt::Debug + Send + Sync {
-    /// Begins to ask a shard; the answer comes on `answer`.
-    fn ask(&self, shard: ShardId, inquiry: Inquiry);
+/// Sends queries to shards.
+pub trait QueryShards: std::fmt::Debug + Send + Sync {
+    /// Does not block. The reply arrives on the query's channel.
+    fn query(&self, shard: ShardId, shard_query: ShardQuery);
 }
 
-/// What the admin address answers from.
+/// The state shared by the admin API and the control plane.
 #[derive(Debug)]
 pub struct AdminState {
     registry: Registry,
     pub(super) counters: Vec<Arc<SharedCounters>>,
-    pub(super) facts: ServerFacts,
+    pub(super) info: ServerInfo,
     settings: Mutex<Settings>,
     pub(super) started: SystemTime,
     /// The same moment on the monotonic clock, for the uptime.
     pub(super) running_since: Instant,
-    pub(super) inquirer: Option<Box<dyn Inquire>>,
-    /// All shards serve.
+    pub(super) query_sender: Option<Box<dyn QueryShards>>,
+    /// All shards have started.
     pub ready: AtomicBool,
     pub draining: AtomicBool,
     pub(super) stop: AtomicBool,
     pub(super) requests: Requests,
-    usage: Mutex<Usage>,
+    usage: Mutex<CpuUsage>,
     credentials: Mutex<AdminCredentials>,
-    /// Who waits to hear how the next reload went.
-    reloaders: Mutex<Vec<Sender<Result<(), String>>>>,
-    pub(super) safety: Arc<Safety>,
+    /// Requests that wait for the result of the next reload.
+    reload_waiters: Mutex<Vec<Sender<Result<(), String>>>>,
+    pub(super) security: Arc<SecurityMetrics>,
 }
 
 impl AdminState {
     pub fn new(
         counters: Vec<Arc<SharedCounters>>,
-        facts: ServerFacts,
+        info: ServerInfo,
         access: &Access,
         limits: &Limits,
         digest: String,
-        inquirer: Option<Box<dyn Inquire>>,
+        query_sender: Option<Box<dyn QueryShards>>,
     ) -> AdminState {
         let mut registry = Registry::with_prefix("ringbolt");
         registry.register_collector(Box::new(ShardCollector::new(counters.clone())));
-        let safety = Arc::new(Safety {
-            protections: facts.protections.clone(),
-            post: Arc::clone(&facts.post),
-            ..Safety::default()
+        let security = Arc::new(SecurityMetrics {
+            acceptors: info.acceptors.clone(),
+            control: Arc::clone(&info.control),
+            ..SecurityMetrics::default()
         });
-        registry.register_collector(Box::new(Arc::clone(&safety)));
+        registry.register_collector(Box::new(Arc::clone(&security)));
         AdminState {
-            safety,
+            security,
             credentials: Mutex::default(),
-            reloaders: Mutex::default(),
+            reload_waiters: Mutex::default(),
             registry,
             counters,
-            facts,
+            info,
             settings: Mutex::new(Settings::new(access, limits, digest)),
             started: SystemTime::now(),
             running_since: Instant::now(),
-            inquirer,
+            query_sender,
             ready: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             stop: AtomicBool::new(false),
             requests: Requests::default(),
-            usage: Mutex::new(Usage::new(Instant::now())),
+            usage: Mutex::new(CpuUsage::new(Instant::now())),
         }
     }
 
-    /// Settings were read again.
+    /// Applies reloaded settings.
     pub fn change(&self, access: &Access, limits: &Limits, digest: String) {
         self.settings().take_over(access, limits, digest);
     }
 
-    /// What operators show from now on, and the listeners that are open to anyone.
-    pub fn secure(&self, credentials: AdminCredentials, open: &[Listener]) {
+    /// Sets the admin credentials, and which listeners accept unauthenticated clients.
+    pub fn apply_security(&self, credentials: AdminCredentials, open: &[Listener]) {
         *self.credentials() = credentials;
-        for (listener, is_open) in Listener::ALL.iter().zip(&self.safety.open) {
+        for (listener, is_open) in Listener::ALL.iter().zip(&self.security.open) {
             is_open.store(open.contains(listener), Ordering::Relaxed);
         }
     }
@@ -117,30 +117,30 @@ impl AdminState {
         self.credentials.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn reloaders(&self) -> MutexGuard<'_, Vec<Sender<Result<(), String>>>> {
-        self.reloaders.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn reload_waiters(&self) -> MutexGuard<'_, Vec<Sender<Result<(), String>>>> {
+        self.reload_waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn post(&self) -> &Arc<Post> {
-        &self.facts.post
+    pub fn control(&self) -> &Arc<ControlChannels> {
+        &self.info.control
     }
 
     pub fn system_account(&self) -> Option<AccountId> {
         self.settings().system_account.map(AccountId)
     }
 
-    /// What people call an account.
+    /// An account's display name.
     pub fn account_name(&self, account: &str) -> String {
         self.settings().name_tag(account).to_owned()
     }
 
-    /// An account of an operator is in force by that name, or no more.
+    /// Records that an operator's account was loaded, or removed if `name` is `None`.
     pub fn change_account(&self, number: u16, key: &str, name: Option<&String>) {
         self.settings().change_account(number, key, name);
     }
 
-    pub fn protections(&self) -> &Protections {
-        &self.facts.protections
+    pub fn acceptors(&self) -> &TlsAcceptors {
+        &self.info.acceptors
     }
 
     pub(super) fn settings(&self) -> MutexGuard<'_, Settings> {
@@ -161,33 +161,33 @@ impl AdminState {
         sum
     }
 
-    /// Time on cores of late, in hundredths of one.
+    /// Recent CPU use, in percent of one CPU.
     pub(super) fn cpu_percent(&self) -> f64 {
         self.usage().percent()
     }
 
-    fn usage(&self) -> MutexGuard<'_, Usage> {
+    fn usage(&self) -> MutexGuard<'_, CpuUsage> {
         self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn pulse(&self) -> Pulse {
-        Pulse::new(self.counters.len(), Instant::now())
+    pub(super) fn liveness(&self) -> Liveness {
+        Liveness::new(self.counters.len(), Instant::now())
     }
 
-    /// Takes every shard's pulse. Before they serve they have none.
-    pub(super) fn observe(&self, pulse: &mut Pulse) {
+    /// Samples CPU use and, once they have started, the liveness of the shards.
+    pub(super) fn observe(&self, liveness: &mut Liveness) {
         self.usage().observe(Instant::now());
         if self.ready.load(Ordering::Relaxed) {
-            pulse.observe(self.counters.iter().map(|counters| counters.published()), Instant::now());
+            liveness.observe(self.counters.iter().map(|counters| counters.published()), Instant::now());
         } else {
-            *pulse = self.pulse();
+            *liveness = self.liveness();
         }
     }
 
-    /// Whether a restart would help. While draining, a shard that is done falls silent before the
-    /// others are, and `drain_time_max` bounds the whole.
-    pub(super) fn health(&self, pulse: &Pulse) -> (u16, &'static str, String) {
-        match pulse.silent(Instant::now()) {
+    /// Fails only if a restart would help. During a drain, finished shards stop updating, and
+    /// `drain_time_max` bounds the wait.
+    pub(super) fn health(&self, liveness: &Liveness) -> (u16, &'static str, String) {
+        match liveness.unresponsive(Instant::now()) {
             Some(shard) if !self.draining.load(Ordering::Relaxed) => {
                 let error = format!("shard {shard} is not responding");
                 (503, JSON, json!({"status": "unavailable", "error": error}).to_string())
@@ -196,27 +196,27 @@ impl AdminState {
         }
     }
 
-    /// What keeps streams from being served in full.
-    pub(super) fn streams_trouble(&self) -> Option<String> {
-        self.facts.streams.as_ref()?;
+    /// Why streams are not fully available, if they are not.
+    pub(super) fn streams_problem(&self) -> Option<String> {
+        self.info.streams.as_ref()?;
         if !self.ready.load(Ordering::Relaxed) {
             return Some("streams are being recovered".to_owned());
         }
         let sum = self.sum();
-        let (counter, words) = STREAM_TROUBLES.iter().find(|(counter, _)| sum.get(*counter) > 0)?;
-        Some(format!("{words}: {}", sum.get(*counter)))
+        let (counter, text) = STREAM_PROBLEMS.iter().find(|(counter, _)| sum.get(*counter) > 0)?;
+        Some(format!("{text}: {}", sum.get(*counter)))
     }
 
     /// Status, content type and body of a path.
-    pub(super) fn answer(&self, path: &str, pulse: &Pulse) -> Answer {
+    pub(super) fn answer(&self, path: &str, liveness: &Liveness) -> Response {
         let accepts = self.ready.load(Ordering::Relaxed) && !self.draining.load(Ordering::Relaxed);
         match path {
-            "/healthz" if self.facts.health_is_readiness && !accepts => (
+            "/healthz" if self.info.health_is_readiness && !accepts => (
                 500,
                 JSON,
                 json!({"status": "error", "error": "failed to be ready for connections"}).to_string(),
             ),
-            "/healthz" => self.health(pulse),
+            "/healthz" => self.health(liveness),
             "/readyz" if self.draining.load(Ordering::Relaxed) => (503, TEXT, "draining\n".to_owned()),
             "/readyz" if self.ready.load(Ordering::Relaxed) => (200, TEXT, "ready\n".to_owned()),
             "/readyz" => (503, TEXT, "starting\n".to_owned()),

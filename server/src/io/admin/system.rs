@@ -1,13 +1,14 @@
 //! `$SYS.REQ.SERVER.…`, `$SYS.REQ.ACCOUNT.…` and `$SYS.REQ.USER.INFO`: the monitoring pages as messages, in
 //! the forms of nats-server.
 
+use super::nats;
+use super::operations;
 use super::query::Query;
-use super::state::{AdminState, Answer, TEXT};
-use super::{nats, operations};
+use super::state::{AdminState, Response, TEXT};
 use crate::audit::Event;
-use crate::authority::{Server, omit_empty};
-use crate::io::clock::unix_nanos;
-use crate::io::post::Tray;
+use crate::auth::{ServerKeys, omit_empty};
+use crate::io::channels::control::QueueReceiver;
+use crate::io::os::clock::unix_nanos;
 use ringbolt_shard::auth::{Rule, Rules};
 use ringbolt_shard::control::{ControlCommand, Request, Service};
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ use tokio::runtime::{Builder, Runtime};
 
 const HEARTBEAT_FIRST: Duration = Duration::from_secs(1);
 const HEARTBEAT: Duration = Duration::from_secs(10);
-/// Options of requests, and what the pages call them.
+/// Request options and the corresponding query parameters.
 const OPTIONS: [(&str, &str); 15] = [
     ("sort", "sort"),
     ("auth", "auth"),
@@ -36,18 +37,23 @@ const OPTIONS: [(&str, &str); 15] = [
     ("include_unused", "unused"),
 ];
 
-/// Answers one request after the other. `beats`: it also publishes how the server is.
-pub fn serve_requests(requests: &Tray<Box<Request>>, beats: bool, server: &Server, state: &AdminState) {
-    let (post, mut executor, mut beat) = (state.post(), None, Instant::now() + HEARTBEAT_FIRST);
+/// Serves requests one at a time, and optionally publishes the `STATSZ` heartbeat.
+pub fn serve_requests(
+    requests: &QueueReceiver<Box<Request>>,
+    sends_heartbeats: bool,
+    server: &ServerKeys,
+    state: &AdminState,
+) {
+    let (control, mut executor, mut beat) = (state.control(), None, Instant::now() + HEARTBEAT_FIRST);
     loop {
         if Instant::now() >= beat {
             beat = Instant::now() + HEARTBEAT;
-            if let Some(system) = state.system_account().filter(|_| beats) {
-                post.publish(
+            if let Some(system) = state.system_account().filter(|_| sends_heartbeats) {
+                control.publish(
                     0,
                     system,
                     format!("$SYS.SERVER.{}.STATSZ", server.id),
-                    server.says(statistics(state), unix_nanos()),
+                    server.encode_message(statistics(state), unix_nanos()),
                 );
             }
         }
@@ -59,21 +65,21 @@ pub fn serve_requests(requests: &Tray<Box<Request>>, beats: bool, server: &Serve
         payload
             .and_then(|payload| request.answer(payload))
             .into_iter()
-            .for_each(|answer| post.decree(at.shard, answer));
-        post.decree(at.shard, ControlCommand::Served(at.connection));
+            .for_each(|answer| control.send_command(at.shard, answer));
+        control.send_command(at.shard, ControlCommand::Served(at.connection));
     }
 }
 
-/// Pages wait for the shards by its timers.
+/// Shard queries need this runtime's timers.
 fn start() -> Option<Runtime> {
     let executor = Builder::new_current_thread().enable_time().build();
     executor.inspect_err(|error| tracing::error!("cannot answer a $SYS request: {error}")).ok()
 }
 
-/// Nothing, if it is for other servers, or asks for what nobody knows.
-async fn answer(request: &Request, server: &Server, state: &AdminState) -> Option<Vec<u8>> {
-    let error = |code: u16, words: &str| {
-        server.says(json!({ "error": { "code": code, "description": words } }), unix_nanos())
+/// Returns `None` if the request is for other servers or is unknown.
+async fn answer(request: &Request, server: &ServerKeys, state: &AdminState) -> Option<Vec<u8>> {
+    let error = |code: u16, text: &str| {
+        server.encode_message(json!({ "error": { "code": code, "description": text } }), unix_nanos())
     };
     let options = match serde_json::from_slice(&request.message.payload) {
         _ if request.message.payload.is_empty() => json!({}),
@@ -81,11 +87,11 @@ async fn answer(request: &Request, server: &Server, state: &AdminState) -> Optio
         Ok(options @ Value::Object(_)) => options,
         _ => return Some(error(400, "the request payload must be a JSON object")),
     };
-    let asking = Asking { state, options: is_meant(&options, server).then_some(options)? };
+    let handler = SystemRequest { state, options: matches_filters(&options, server).then_some(options)? };
     let own = request.client.account.as_str();
     let members = match request.message.subject.split('.').collect::<Vec<&str>>()[2..] {
         ["USER", _] => Ok(user(request, state)),
-        [_, _, name] if request.service == Service::Own => asking.of_account(Some(own), name).await?,
+        [_, _, name] if request.service == Service::Own => handler.of_account(Some(own), name).await?,
         ["SERVER", _, "IDZ"] => {
             return Some(
                 json!({ "name": server.name, "host": server.host, "id": server.id }).to_string().into(),
@@ -93,15 +99,17 @@ async fn answer(request: &Request, server: &Server, state: &AdminState) -> Optio
         }
         ["SERVER", _] | ["SERVER", _, "STATSZ"] => Ok(statistics(state)),
         ["SERVER", id, name @ ("RELOAD" | "KICK" | "LDM")] if id == server.id => {
-            asking.operate(name, request).await
+            handler.operate(name, request).await
         }
-        ["SERVER", _, name] => asking.of_server(name).await?,
-        ["ACCOUNT", "PING", name @ "STATZ"] => asking.of_account(None, name).await?,
-        ["ACCOUNT", account, name] => asking.of_account(Some(account), name).await?,
+        ["SERVER", _, name] => handler.of_server(name).await?,
+        ["ACCOUNT", "PING", name @ "STATZ"] => handler.of_account(None, name).await?,
+        ["ACCOUNT", account, name] => handler.of_account(Some(account), name).await?,
         _ => return None,
     };
-    let payload = members
-        .map_or_else(|(_, _, words)| error(500, words.trim()), |members| server.says(members, unix_nanos()));
+    let payload = members.map_or_else(
+        |(_, _, text)| error(500, text.trim()),
+        |members| server.encode_message(members, unix_nanos()),
+    );
     let fits = payload.len() <= state.settings().payload_bytes_max;
     Some(if fits {
         payload
@@ -110,8 +118,8 @@ async fn answer(request: &Request, server: &Server, state: &AdminState) -> Optio
     })
 }
 
-/// Whether the filters of a request leave this server in.
-fn is_meant(options: &Value, server: &Server) -> bool {
+/// Whether the request's filters select this server.
+fn matches_filters(options: &Value, server: &ServerKeys) -> bool {
     let fits = |key: &str, own: &str| match options[key].as_str().unwrap_or_default() {
         wanted if options["exact_match"] == true => wanted.is_empty() || wanted == own,
         wanted => own.contains(wanted),
@@ -122,13 +130,13 @@ fn is_meant(options: &Value, server: &Server) -> bool {
     names.iter().all(|(key, own)| fits(key, own)) && tags.all(|tag| server.tags.contains(&tag.to_lowercase()))
 }
 
-struct Asking<'s> {
+struct SystemRequest<'s> {
     state: &'s AdminState,
     options: Value,
 }
 
-impl Asking<'_> {
-    async fn of_server(&self, name: &str) -> Option<Result<Value, Answer>> {
+impl SystemRequest<'_> {
+    async fn of_server(&self, name: &str) -> Option<Result<Value, Response>> {
         let data = match name {
             "VARZ" | "CONNZ" | "SUBSZ" | "ROUTEZ" | "GATEWAYZ" | "LEAFZ" | "ACCOUNTZ" | "JSZ" => {
                 self.page(&name.to_lowercase(), &[]).await
@@ -136,7 +144,7 @@ impl Asking<'_> {
             "HEALTHZ" if self.state.draining.load(Ordering::Relaxed) => {
                 Ok(json!({ "status": "error", "status_code": 500 }))
             }
-            "HEALTHZ" => self.page("accstatz", &[]).await.map(|_| match self.state.streams_trouble() {
+            "HEALTHZ" => self.page("accstatz", &[]).await.map(|_| match self.state.streams_problem() {
                 Some(error) => json!({ "status": "unavailable", "status_code": 503, "error": error }),
                 None => json!({ "status": "ok", "status_code": 200 }),
             }),
@@ -146,14 +154,15 @@ impl Asking<'_> {
         Some(data.map(|data| json!({ "data": data })))
     }
 
-    /// Of that account whatever the options say: others may import this. Only `STATZ` is of all.
-    async fn of_account(&self, account: Option<&str>, name: &str) -> Option<Result<Value, Answer>> {
+    /// Options cannot override `account`, because other accounts may import this service. Only `STATZ` can
+    /// cover all accounts.
+    async fn of_account(&self, account: Option<&str>, name: &str) -> Option<Result<Value, Response>> {
         let only = [("acc", account.unwrap_or_default()), ("unused", "1"), ("subs", "1")];
         let data = match name {
             _ if account == Some("") => return None,
             "CONNZ" | "LEAFZ" => self.page(&name.to_lowercase(), &only[..1]).await,
             "SUBSZ" => self.page("subsz", &only).await.map(|mut page| {
-                // The other figures are of all accounts.
+                // The other figures span all accounts.
                 let kept = ["server_id", "now", "total", "offset", "limit", "subscriptions_list"];
                 page.as_object_mut().expect("a page").retain(|key, _| kept.contains(&key.as_str()));
                 page["num_subscriptions"] = page["total"].clone();
@@ -186,8 +195,8 @@ impl Asking<'_> {
         Some(data.map(|data| json!({ "data": data })))
     }
 
-    /// `fixed` comes before the options, and so counts.
-    async fn page(&self, name: &str, fixed: &[(&str, &str)]) -> Result<Value, Answer> {
+    /// `fixed` overrides the request's options, because the first value of a parameter wins.
+    async fn page(&self, name: &str, fixed: &[(&str, &str)]) -> Result<Value, Response> {
         let mut query = form_urlencoded::Serializer::new(String::new());
         query.extend_pairs(fixed);
         query.extend_pairs(
@@ -205,26 +214,26 @@ impl Asking<'_> {
         }
         match nats::page(self.state, &format!("/{name}"), &Query(&query.finish()))
             .await
-            .expect("there is such a page")
+            .expect("the page exists")
         {
-            (200, _, text) => Ok(text.parse().expect("it is JSON")),
+            (200, _, text) => Ok(text.parse().expect("monitoring pages are JSON")),
             refusal => Err(refusal),
         }
     }
 
-    async fn operate(&self, name: &str, request: &Request) -> Result<Value, Answer> {
+    async fn operate(&self, name: &str, request: &Request) -> Result<Value, Response> {
         let (state, number) = (self.state, self.options["cid"].as_u64());
         let done = match name {
             "RELOAD" => operations::reload(state).await,
             "KICK" => operations::kick(state, number.unwrap_or(0)).await,
-            _ => operations::order(state, number.unwrap_or(0), ControlCommand::AskToLeave).await,
+            _ => operations::command_connection(state, number.unwrap_or(0), ControlCommand::AskToLeave).await,
         };
         let data = json!({
             "path": request.message.subject, "about": number.map(|number| number.to_string()),
-            "status": operations::said(done.clone()).0, "account": request.client.account,
+            "status": operations::to_response(done.clone()).0, "account": request.client.account,
             "user": request.client.user, "address": request.client.peer.map(|peer| peer.ip()),
         });
-        state.post().audit(|| Event::new("admin.request", data));
+        state.control().audit(|| Event::new("admin.request", data));
         done.map(|()| json!({}))
     }
 }

@@ -1,10 +1,10 @@
-//! The admin address over real sockets.
+//! Tests of the admin API over real sockets.
 
-use super::pulse::{Pulse, SILENCE_MAX};
-use super::{AdminHandle, AdminState, ServerFacts, spawn};
+use super::liveness::{Liveness, SILENCE_MAX};
+use super::{AdminHandle, AdminState, ServerInfo, spawn};
 use crate::config::AdminCredentials;
 use crate::config::{AdminToken, Config, Listener, Sources};
-use crate::io::metrics::SharedCounters;
+use crate::io::telemetry::metrics::SharedCounters;
 use ringbolt_shard::auth::Access;
 use ringbolt_shard::metrics::{Counter, Counters};
 use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 fn state_of(counters: Arc<SharedCounters>) -> AdminState {
     let config = Config::from_sources(&Sources::defaults()).expect("valid settings");
-    let limits = config.limits().expect("settings that agree");
-    AdminState::new(vec![counters], ServerFacts::default(), &config.access, &limits, String::new(), None)
+    let limits = config.limits().expect("consistent settings");
+    AdminState::new(vec![counters], ServerInfo::default(), &config.access, &limits, String::new(), None)
 }
 
 fn start() -> (AdminHandle, Arc<AdminState>, Arc<SharedCounters>) {
@@ -36,7 +36,7 @@ fn connect(handle: &AdminHandle) -> TcpStream {
     stream
 }
 
-/// Everything the server says until it closes.
+/// Sends a request and reads until the server closes.
 fn ask(handle: &AdminHandle, request: &[u8]) -> String {
     let mut stream = connect(handle);
     stream.write_all(request).expect("writes");
@@ -53,7 +53,7 @@ fn get(handle: &AdminHandle, path: &str) -> String {
 fn ready_only_between_start_and_drain() {
     let (handle, state, _) = start();
     assert!(get(&handle, "/readyz").starts_with("HTTP/1.1 503 "));
-    assert!(get(&handle, "/healthz").starts_with("HTTP/1.1 200 "), "starting is not ill");
+    assert!(get(&handle, "/healthz").starts_with("HTTP/1.1 200 "), "a starting server is healthy");
     state.ready.store(true, Ordering::Relaxed);
     assert!(get(&handle, "/readyz").starts_with("HTTP/1.1 200 "));
     state.draining.store(true, Ordering::Relaxed);
@@ -64,7 +64,7 @@ fn ready_only_between_start_and_drain() {
 #[test]
 fn dead_letters_are_not_for_pages_in_a_browser() {
     let (handle, state, _) = start();
-    state.secure(AdminCredentials { tokens: [None, token()], ..AdminCredentials::default() }, &[]);
+    state.apply_security(AdminCredentials { tokens: [None, token()], ..AdminCredentials::default() }, &[]);
     let request = |line: &str, header: &str| {
         ask(
             &handle,
@@ -74,7 +74,7 @@ fn dead_letters_are_not_for_pages_in_a_browser() {
     for line in ["POST /dead-letters/purge?all=1", "POST /dead-letters/replay?all=1", "GET /dead-letters"] {
         assert!(request(line, "").starts_with("HTTP/1.1 403 "), "{line}");
     }
-    // Pages may send any header where the server allows it, but not these two in another's name.
+    // CORS can allow custom headers, but a page cannot forge these two.
     for header in ["Origin: http://localhost:9090\r\n", "Sec-Fetch-Site: cross-site\r\n"] {
         let header = format!("Ringbolt-Admin: test\r\n{header}");
         assert!(request("POST /dead-letters/purge?all=1", &header).starts_with("HTTP/1.1 403 "), "{header}");
@@ -115,7 +115,7 @@ fn a_request_in_single_bytes_and_two_in_one_are_answered_alike() {
 }
 
 #[test]
-fn what_is_no_request_for_us_is_refused_and_closed() {
+fn invalid_requests_are_refused() {
     let (handle, _, _) = start();
     let endless = [b"GET / HTTP/1.1\r\nX: ".to_vec(), vec![b'x'; super::http::HEAD_BYTES_MAX]].concat();
     for (request, status) in [
@@ -124,7 +124,7 @@ fn what_is_no_request_for_us_is_refused_and_closed() {
         (b"GET / HTTP/1.1\r\nContent-Length: 4\r\n\r\n", "413"),
         (&endless, "431"),
     ] {
-        // Read what comes: a refusal may be followed by a reset, because unread bytes are dropped.
+        // Read only the status: closing with unread input may reset the connection.
         let mut stream = connect(&handle);
         stream.write_all(request).expect("writes");
         let mut answer = [0; 12];
@@ -142,7 +142,7 @@ fn stopping_ends_open_connections_and_frees_the_address() {
     let address = handle.address;
     handle.stop();
     assert_eq!(idle.read(&mut [0; 1]).expect("the connection ends"), 0);
-    // The kernel takes an executor's ring down after its thread has ended, and the listener with it.
+    // The listener may close shortly after the stop.
     let limit = Instant::now() + Duration::from_secs(10);
     while TcpStream::connect(address).is_ok() {
         assert!(Instant::now() < limit, "nobody listens");
@@ -151,18 +151,18 @@ fn stopping_ends_open_connections_and_frees_the_address() {
 }
 
 #[test]
-fn a_shard_that_hangs_makes_the_server_ill_unless_it_drains() {
+fn hung_shard_fails_the_health_check_unless_draining() {
     let state = state_of(Arc::default());
     let Some(long_ago) = Instant::now().checked_sub(2 * SILENCE_MAX) else { return };
-    let silent = Pulse::new(1, long_ago);
-    assert_eq!(state.health(&silent).0, 503);
-    assert_eq!(state.health(&state.pulse()).0, 200);
+    let unresponsive = Liveness::new(1, long_ago);
+    assert_eq!(state.health(&unresponsive).0, 503);
+    assert_eq!(state.health(&state.liveness()).0, 200);
     state.draining.store(true, Ordering::Relaxed);
-    assert_eq!(state.health(&silent).0, 200);
+    assert_eq!(state.health(&unresponsive).0, 200);
 }
 
 #[test]
-fn a_page_that_points_its_own_name_here_learns_nothing() {
+fn dns_rebinding_is_refused() {
     let (handle, _, _) = start();
     let request = |path: &str, host: &str| {
         let head = format!("GET {path} HTTP/1.1\r\n{host}Ringbolt-Admin: x\r\nConnection: close\r\n\r\n");
@@ -184,22 +184,22 @@ fn a_page_that_points_its_own_name_here_learns_nothing() {
 const HEALTH: &[u8] = b"GET /healthz HTTP/1.1\r\nConnection: close\r\n\r\n";
 
 #[test]
-fn who_comes_is_answered_whatever_the_others_do() {
+fn new_request_is_served_at_the_connection_limit() {
     let (handle, _, _) = start();
-    // Silent ones, ones in the middle of a request, and ones that asked and stay.
+    // Open silent connections, partial requests and idle keep-alive connections.
     let mut open: Vec<TcpStream> = Vec::new();
     for number in 0..3 * super::server::CONNECTIONS_MAX {
         let mut stream = connect(&handle);
-        let words: &[u8] = match number % 3 {
+        let text: &[u8] = match number % 3 {
             0 => b"",
             1 => b"GET /healthz HTTP/1.1\r\n",
             _ => b"GET /healthz HTTP/1.1\r\n\r\n",
         };
-        stream.write_all(words).expect("writes");
+        stream.write_all(text).expect("writes");
         open.push(stream);
     }
     assert!(ask(&handle, HEALTH).ends_with("{\"status\":\"ok\"}"));
-    // The oldest made room.
+    // The oldest connection was evicted.
     assert!(matches!(open[0].read(&mut [0; 1]), Ok(0) | Err(_)), "closed");
     let last = open.last_mut().expect("open");
     last.read_exact(&mut [0; 12]).expect("it was answered, and stays");
@@ -221,34 +221,34 @@ fn a_base_path_ends_where_a_name_does() {
 }
 
 #[test]
-fn what_an_account_has_had_never_becomes_less() {
+fn account_totals_never_decrease() {
     let config = Config::from_sources(&Sources::defaults()).expect("valid settings");
-    let limits = config.limits().expect("settings that agree");
+    let limits = config.limits().expect("consistent settings");
     let mut settings = super::settings::Settings::new(&Access::default(), &limits, String::new());
-    let had = |messages_in, bytes_out| ClosedTotals {
+    let totals = |messages_in, bytes_out| ClosedTotals {
         traffic: Traffic { messages_in, bytes_out, ..Traffic::default() },
         slow_consumers: 1,
     };
-    for (name, now, said) in [
-        ("a", had(5, 1), (5, 1)),
-        ("a", had(3, 2), (5, 2)),
-        ("b", had(1, 1), (1, 1)),
-        ("a", had(9, 0), (9, 2)),
+    for (name, now, reported) in [
+        ("a", totals(5, 1), (5, 1)),
+        ("a", totals(3, 2), (5, 2)),
+        ("b", totals(1, 1), (1, 1)),
+        ("a", totals(9, 0), (9, 2)),
     ] {
-        let ClosedTotals { traffic, .. } = settings.account_had(name, now);
-        assert_eq!((traffic.messages_in, traffic.bytes_out), said);
+        let ClosedTotals { traffic, .. } = settings.monotonic_totals(name, now);
+        assert_eq!((traffic.messages_in, traffic.bytes_out), reported);
     }
 }
 
 #[test]
-fn where_other_hosts_reach_it_a_token_guards_all_but_probes() {
+fn exposed_listener_requires_a_token_except_for_probes() {
     let mut state = state_of(Arc::default());
-    state.facts.is_exposed = true;
+    state.info.is_exposed = true;
     let state = Arc::new(state);
     let handle = spawn(SocketAddr::from(([127, 0, 0, 1], 0)), Arc::clone(&state)).expect("a free port");
-    state.secure(AdminCredentials::default(), &[Listener::Admin]);
+    state.apply_security(AdminCredentials::default(), &[Listener::Admin]);
     assert!(get(&handle, "/metrics").contains("ringbolt_listener_open{listener=\"admin\"} 1\n"));
-    state.secure(AdminCredentials { tokens: [None, token()], ..AdminCredentials::default() }, &[]);
+    state.apply_security(AdminCredentials { tokens: [None, token()], ..AdminCredentials::default() }, &[]);
     for (path, status) in [("/metrics", "401"), ("/varz", "401"), ("/", "401"), ("/healthz", "200")] {
         assert_eq!(&get(&handle, path)[9..12], status, "{path}");
     }
@@ -267,7 +267,7 @@ fn token() -> Option<AdminToken> {
 fn probes_sent_during_startup_wait_for_it() {
     for path in ["/healthz", "/readyz"] {
         let mut state = state_of(Arc::default());
-        state.facts.health_is_readiness = true;
+        state.info.health_is_readiness = true;
         let state = Arc::new(state);
         let handle = spawn(SocketAddr::from(([127, 0, 0, 1], 0)), Arc::clone(&state)).expect("a free port");
         let mut probe = connect(&handle);

@@ -1,7 +1,7 @@
-//! The disk for a thread that has nothing else to do: a ring of its own, and one operation after the other.
+//! Blocking file I/O for recovery and tools: a private ring with one operation at a time.
 
 use super::directory::Directory;
-use super::disk::{Disk, Manner};
+use super::disk::{Disk, WriteMode};
 use ringbolt_ring::{BufferRingConfig, Completion, FileOutcome, Ring, RingConfig, Wait};
 use ringbolt_streams::{Action, Done, Failure, FileName, Files, Operation, Tag};
 use std::io;
@@ -14,7 +14,7 @@ pub(super) struct Blocking {
 impl Blocking {
     pub fn new(directory: &Directory) -> io::Result<Blocking> {
         let mut ring = small_ring()?;
-        let disk = Disk::new(&mut ring, directory.clone(), Manner::USUAL)?;
+        let disk = Disk::new(&mut ring, directory.clone(), WriteMode::DEFAULT)?;
         Ok(Blocking { ring, disk })
     }
 
@@ -35,7 +35,7 @@ impl Files for Blocking {
     }
 
     fn run(&mut self, file: FileName, action: Action) -> Result<Vec<u8>, Failure> {
-        // All is waited for, as a flush is.
+        // The caller waits for every operation, so each is treated as a flush.
         self.finish(Operation { tag: Tag::Flush(file.volume), file, action }).map_err(broken)?.result
     }
 }

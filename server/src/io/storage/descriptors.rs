@@ -1,37 +1,36 @@
-//! The files that a disk keeps open.
+//! The cache of open files.
 
 use ringbolt_streams::{FileKind, FileName};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::Arc;
 
-/// Beside logs, and files with writes that are not synced.
+/// Write-ahead logs and files with unsynced writes do not count.
 pub(super) const FILES_MAX: usize = 64;
 
-/// How a file is open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Way {
+pub(super) enum OpenMode {
     Reading,
     Buffered,
     Direct,
 }
 
-impl Way {
+impl OpenMode {
     pub fn flags(self) -> i32 {
         libc::O_NOFOLLOW
             | match self {
-                Way::Reading => libc::O_RDONLY,
-                Way::Buffered => libc::O_WRONLY,
-                Way::Direct => libc::O_WRONLY | libc::O_DIRECT,
+                OpenMode::Reading => libc::O_RDONLY,
+                OpenMode::Buffered => libc::O_WRONLY,
+                OpenMode::Direct => libc::O_WRONLY | libc::O_DIRECT,
             }
     }
 }
 
 #[derive(Default, Debug)]
 pub(super) struct Open {
-    /// By way.
+    /// By open mode.
     pub files: [Option<Arc<File>>; 3],
-    /// Writes that were begun, that have ended, and that a sync has covered.
+    /// The number of writes started, completed and synced.
     pub begun: u64,
     pub ended: u64,
     pub synced: u64,
@@ -45,7 +44,7 @@ pub(super) struct Descriptors {
 }
 
 impl Descriptors {
-    /// Notes that a file is used.
+    /// Marks a file as recently used.
     pub fn touch(&mut self, name: FileName) -> &mut Open {
         self.uses += 1;
         let open = self.open.entry(name).or_default();
@@ -61,8 +60,8 @@ impl Descriptors {
         self.open.remove(&name).into_iter().flat_map(|open| open.files).flatten()
     }
 
-    /// The one to close, if there are too many. The kernel may forget that it failed to write a file that
-    /// nobody has open, and a flush must not wait for a descriptor.
+    /// The file to close if too many are open. Unsynced files stay open because the kernel may forget their
+    /// write errors, and logs so that a flush never waits for a descriptor.
     pub fn excess(&self) -> Option<FileName> {
         let idle =
             self.open.iter().filter(|(name, open)| name.kind != FileKind::Wal && open.synced == open.begun);

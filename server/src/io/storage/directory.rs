@@ -1,7 +1,7 @@
-//! The directory of streams, which one process has at a time.
+//! The store directory and its exclusive lock.
 
 use super::power_cut::PowerCut;
-use crate::io::files::sync_folder_of;
+use crate::io::os::files::sync_folder_of;
 use ringbolt_streams::FileName;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use std::fs::{DirBuilder, File, TryLockError};
@@ -18,20 +18,20 @@ const LOCK_POLL: Duration = Duration::from_millis(5);
 #[derive(Clone, Debug)]
 pub struct Directory {
     pub(super) path: PathBuf,
-    /// The lock is on the directory itself: that takes no room, and nobody removes it as stale.
+    /// The directory itself is locked, which needs no disk space and leaves no stale lock file.
     pub(super) file: Arc<File>,
     pub(super) power_cut: Option<PowerCut>,
 }
 
 impl Directory {
-    /// Makes it, if it is not there, and locks it.
+    /// Creates the directory if necessary, and locks it.
     pub(super) fn create(path: &Path) -> io::Result<Directory> {
         let path = &locate(path);
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         let directory = Directory::lock(path)?;
         directory.check_access(Access::WRITE_OK)?;
         if directory.list()?.is_empty() {
-            // Whoever made the way here, perhaps a start that was cut off, may not have synced it.
+            // The parent directories may be unsynced, for example after an interrupted start.
             for folder in path.canonicalize()?.ancestors().filter(|folder| folder.parent().is_some()) {
                 match sync_folder_of(folder) {
                     Err(error)
@@ -59,7 +59,7 @@ impl Directory {
             tracing::info!("{} is in use: waiting for up to {LOCK_TIME_MAX:?}", path.display());
             await_lock(&file, LOCK_TIME_MAX)?;
         }
-        let power_cut = PowerCut::is_wanted().then(|| PowerCut::strike(path)).transpose()?;
+        let power_cut = PowerCut::is_wanted().then(|| PowerCut::roll_back(path)).transpose()?;
         let directory = Directory { path: path.to_owned(), file: Arc::new(file), power_cut };
         directory.check_access(Access::READ_OK)?;
         Ok(directory)
@@ -87,7 +87,7 @@ impl Directory {
         Ok(files)
     }
 
-    /// The size of its file system, if that has one.
+    /// The size of the file system, if it reports one.
     pub(super) fn capacity(&self) -> Option<u64> {
         let system = rustix::fs::fstatvfs(&self.file).ok()?;
         system.f_blocks.checked_mul(system.f_frsize).filter(|&bytes| bytes > 0)
@@ -134,8 +134,8 @@ fn check_access(path: &Path, access: Access) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::PermissionDenied, message))
 }
 
-pub(super) fn await_lock(file: &File, patience: Duration) -> io::Result<()> {
-    let limit = Instant::now() + patience;
+pub(super) fn await_lock(file: &File, timeout: Duration) -> io::Result<()> {
+    let limit = Instant::now() + timeout;
     loop {
         match file.try_lock() {
             Err(TryLockError::WouldBlock) if Instant::now() < limit => std::thread::sleep(LOCK_POLL),
@@ -149,7 +149,7 @@ pub(super) fn await_lock(file: &File, patience: Duration) -> io::Result<()> {
     }
 }
 
-/// It keeps them as `ACCOUNT/streams/STREAM/msgs`.
+/// nats-server stores streams as `ACCOUNT/streams/STREAM/msgs`.
 fn streams_of_nats_server(path: &Path) -> Option<PathBuf> {
     let within = |path: &Path| path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
     within(path)

@@ -1,6 +1,6 @@
-//! Operations of the store as calls on a ring: the file is opened if it must be, then the call is made.
+//! Performs store operations on a ring, opening files as needed.
 
-use super::descriptors::{Descriptors, Way};
+use super::descriptors::{Descriptors, OpenMode};
 use super::directory::Directory;
 use super::power_cut::Covered;
 use ringbolt_ring::{FileCall, FileOutcome, FlushForm, Ring};
@@ -12,43 +12,43 @@ use std::sync::Arc;
 
 /// How files are written.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Manner {
+pub(super) struct WriteMode {
     pub form: FlushForm,
-    /// Past the page cache, until the file system refuses that.
+    /// Use `O_DIRECT`, until the file system rejects it.
     pub is_direct: bool,
-    /// Acknowledgements wait for the write alone, which is quickest into the page cache.
+    /// Acknowledgements do not wait for a sync, so buffered writes are fastest.
     pub is_lazy: bool,
 }
 
-impl Manner {
-    pub const USUAL: Manner = Manner { form: FlushForm::Linked, is_direct: true, is_lazy: false };
+impl WriteMode {
+    pub const DEFAULT: WriteMode = WriteMode { form: FlushForm::Linked, is_direct: true, is_lazy: false };
 }
 
 #[derive(Debug)]
 struct Job {
     operation: Operation,
-    way: Way,
-    /// Its file is being opened.
+    open_mode: OpenMode,
+    /// The call in flight opens the file.
     is_opening: bool,
-    /// So many writes to the file are durable if it succeeds.
+    /// How many of the file's writes are durable if this job succeeds.
     syncs: u64,
     covered: Covered,
 }
 
-/// The directory as one ring uses it.
+/// One ring's access to the store directory.
 #[derive(Debug)]
 pub struct Disk {
     pub(super) directory: Directory,
-    manner: Manner,
+    write_mode: WriteMode,
     descriptors: Descriptors,
     /// By ticket.
     jobs: Vec<Option<Job>>,
 }
 
 impl Disk {
-    pub(super) fn new(ring: &mut Ring, directory: Directory, manner: Manner) -> io::Result<Disk> {
+    pub(super) fn new(ring: &mut Ring, directory: Directory, write_mode: WriteMode) -> io::Result<Disk> {
         ring.hold(directory.file.try_clone()?.into())?;
-        Ok(Disk { directory, manner, descriptors: Descriptors::default(), jobs: Vec::new() })
+        Ok(Disk { directory, write_mode, descriptors: Descriptors::default(), jobs: Vec::new() })
     }
 
     pub fn begin(&mut self, ring: &mut Ring, operation: Operation) -> io::Result<()> {
@@ -68,7 +68,7 @@ impl Disk {
             self.jobs.len() - 1
         });
         let job = Job {
-            way: self.way(&operation),
+            open_mode: self.open_mode(&operation),
             operation,
             is_opening: false,
             syncs,
@@ -77,7 +77,7 @@ impl Disk {
         self.call(ring, ticket as u32, job, None)
     }
 
-    /// Takes what came of a call. Returns the end of its operation, if it was the last.
+    /// Handles a completed call. Returns the operation's result if that was its last call.
     pub fn advance(
         &mut self,
         ring: &mut Ring,
@@ -96,9 +96,9 @@ impl Disk {
                 Ok(Vec::new())
             }
             FileOutcome::Failed(error, unwritten)
-                if job.way == Way::Direct && error.raw_os_error() == Some(libc::EINVAL) =>
+                if job.open_mode == OpenMode::Direct && error.raw_os_error() == Some(libc::EINVAL) =>
             {
-                (self.manner.is_direct, job.way) = (false, Way::Buffered);
+                (self.write_mode.is_direct, job.open_mode) = (false, OpenMode::Buffered);
                 if let (Action::Write { bytes, .. }, false) = (&mut job.operation.action, job.is_opening) {
                     *bytes = unwritten;
                 }
@@ -121,7 +121,7 @@ impl Disk {
             open.synced = open.synced.max(if result.is_ok() { job.syncs } else { 0 });
         }
         if job.operation.action == Action::Remove {
-            // A read may have opened it meanwhile.
+            // A read may have reopened the file.
             self.close(ring, name)?;
         }
         if result.is_ok() {
@@ -130,15 +130,15 @@ impl Disk {
         Ok(Some(Done { tag: job.operation.tag, result }))
     }
 
-    fn way(&mut self, Operation { tag, file, action }: &Operation) -> Way {
-        let is_lazy = self.manner.is_lazy && matches!(tag, Tag::Flush(_));
+    fn open_mode(&mut self, Operation { tag, file, action }: &Operation) -> OpenMode {
+        let is_lazy = self.write_mode.is_lazy && matches!(tag, Tag::Flush(_));
         match action {
-            Action::Read { .. } => Way::Reading,
-            Action::Write { .. } if self.manner.is_direct && !is_lazy => Way::Direct,
-            Action::Sync if self.descriptors.touch(*file).files[Way::Direct as usize].is_some() => {
-                Way::Direct
+            Action::Read { .. } => OpenMode::Reading,
+            Action::Write { .. } if self.write_mode.is_direct && !is_lazy => OpenMode::Direct,
+            Action::Sync if self.descriptors.touch(*file).files[OpenMode::Direct as usize].is_some() => {
+                OpenMode::Direct
             }
-            _ => Way::Buffered,
+            _ => OpenMode::Buffered,
         }
     }
 
@@ -154,24 +154,26 @@ impl Disk {
         let text = || CString::new(name.to_string()).expect("letters and digits");
         let file = match action {
             Action::Remove | Action::SyncDirectory => None,
-            _ => opened.or_else(|| self.descriptors.touch(name).files[job.way as usize].clone()),
+            _ => opened.or_else(|| self.descriptors.touch(name).files[job.open_mode as usize].clone()),
         };
         let call = match *action {
             Action::Remove => FileCall::Unlink { name: text() },
             Action::SyncDirectory => FileCall::SyncAll,
             Action::Create => {
-                FileCall::Open { name: text(), flags: job.way.flags() | libc::O_CREAT | libc::O_TRUNC }
+                FileCall::Open { name: text(), flags: job.open_mode.flags() | libc::O_CREAT | libc::O_TRUNC }
             }
-            _ if file.is_none() => FileCall::Open { name: text(), flags: job.way.flags() },
+            _ if file.is_none() => FileCall::Open { name: text(), flags: job.open_mode.flags() },
             Action::Write { offset, ref mut bytes, sync } => {
-                // Only the linked form covers earlier writes, and tells a full disk from a failed sync.
+                // Only the linked form syncs earlier writes and distinguishes a full disk from a failed sync.
                 let is_alone = self
                     .descriptors
                     .get(name)
                     .is_some_and(|open| open.synced > 0 && open.synced + 1 == open.begun);
-                let may_choose =
-                    is_alone && job.way == Way::Direct && matches!(tag, Tag::Flush(_)) && !bytes.is_empty();
-                let form = if may_choose { self.manner.form } else { FlushForm::Linked };
+                let may_choose = is_alone
+                    && job.open_mode == OpenMode::Direct
+                    && matches!(tag, Tag::Flush(_))
+                    && !bytes.is_empty();
+                let form = if may_choose { self.write_mode.form } else { FlushForm::Linked };
                 FileCall::Write { offset, bytes: std::mem::take(bytes), flush: sync.then_some(form) }
             }
             Action::Sync => FileCall::SyncData,
@@ -187,7 +189,7 @@ impl Disk {
     /// Keeps a file open, unless it was removed meanwhile.
     fn keep(&mut self, ring: &mut Ring, job: &Job, file: &Arc<File>) -> io::Result<()> {
         if let Some(open) = self.descriptors.get(job.operation.file) {
-            open.files[job.way as usize].get_or_insert_with(|| Arc::clone(file));
+            open.files[job.open_mode as usize].get_or_insert_with(|| Arc::clone(file));
         }
         while let Some(name) = self.descriptors.excess() {
             self.close(ring, name)?;

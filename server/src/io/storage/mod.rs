@@ -1,4 +1,4 @@
-//! The files of streams: their directory, what is done to them through a ring, and how a start reads them.
+//! File I/O for streams: the store directory, disk operations and recovery at startup.
 
 mod blocking;
 mod descriptors;
@@ -13,4 +13,4 @@ mod tests;
 pub use directory::Directory;
 pub use disk::Disk;
 pub use probe::measure;
-pub use start::{Share, Store, recover_all};
+pub use start::{ShardStore, Store, recover_all};

@@ -1,7 +1,8 @@
-//! For tests of a debug build: with `RINGBOLT_LOSE_UNSYNCED=1` the end of the process is a power cut.
+//! Simulates power loss in debug builds: with `RINGBOLT_LOSE_UNSYNCED=1`, unsynced changes do not survive the
+//! process.
 //!
-//! Before each change a record says how to undo it. A sync that succeeds removes those that it covers, and
-//! the next start undoes the rest: writes, and files that came or went. The operations stay the real ones.
+//! An undo record precedes each change, and a successful sync deletes the records it covers. The next start
+//! rolls back the remaining writes, creations and removals. The operations themselves are real.
 
 use ringbolt_streams::{Action, Operation};
 use serde_bytes::Bytes;
@@ -16,7 +17,7 @@ static RECORDS: AtomicU64 = AtomicU64::new(0);
 #[derive(Clone, Debug)]
 pub(super) struct PowerCut {
     directory: PathBuf,
-    /// Of files named `NUMBER made|removed|written FILE`.
+    /// The directory of undo records, which are named `NUMBER made|removed|written FILE`.
     records: PathBuf,
 }
 
@@ -25,7 +26,7 @@ pub(super) struct PowerCut {
 pub(super) struct Covered(Vec<PathBuf>);
 
 impl Covered {
-    /// Their changes are durable.
+    /// Deletes the records, because their changes are now durable.
     pub fn keep(self) -> io::Result<()> {
         self.0.iter().try_for_each(|record| unless_gone(fs::remove_file(record)))
     }
@@ -37,13 +38,13 @@ impl PowerCut {
     }
 
     /// Undoes what the last process has not synced.
-    pub fn strike(directory: &Path) -> io::Result<PowerCut> {
+    pub fn roll_back(directory: &Path) -> io::Result<PowerCut> {
         let cut = PowerCut { directory: directory.to_owned(), records: directory.join("unsynced") };
         fs::create_dir_all(&cut.records)?;
         let Covered(records) = cut.find(|_, _| true)?;
         tracing::warn!("RINGBOLT_LOSE_UNSYNCED: {} changes were not synced, and are undone", records.len());
         for record in records.iter().rev() {
-            let (change, name) = meaning(record).expect("it was found by that");
+            let (change, name) = parse_name(record).expect("the name was parsed before");
             let file = directory.join(name);
             unless_gone(match change {
                 "made" => fs::remove_file(file),
@@ -55,7 +56,7 @@ impl PowerCut {
         Ok(cut)
     }
 
-    /// To be called before an operation begins.
+    /// Writes the undo record. Call this before starting the operation.
     pub fn note(&self, operation: &Operation) -> io::Result<Covered> {
         let (name, number) = (operation.file.to_string(), RECORDS.fetch_add(1, Ordering::Relaxed));
         let file = self.directory.join(&name);
@@ -80,13 +81,13 @@ impl PowerCut {
     fn find(&self, is_wanted: impl Fn(&str, &str) -> bool) -> io::Result<Covered> {
         let mut records =
             self.records.read_dir()?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-        records.retain(|record| meaning(record).is_some_and(|(change, name)| is_wanted(change, name)));
+        records.retain(|record| parse_name(record).is_some_and(|(change, name)| is_wanted(change, name)));
         records.sort_unstable();
         Ok(Covered(records))
     }
 }
 
-fn meaning(record: &Path) -> Option<(&str, &str)> {
+fn parse_name(record: &Path) -> Option<(&str, &str)> {
     record.file_name()?.to_str()?.split_once(' ')?.1.split_once(' ')
 }
 
@@ -99,7 +100,7 @@ fn save(file: &Path, offset: u64, bytes: u64, record: &Path) -> io::Result<()> {
 }
 
 fn restore(record: &[u8], file: &Path) -> io::Result<()> {
-    // Behind a record that is not whole nothing was done.
+    // An incomplete record means that its change never started.
     let Ok((length, offset, before)) = postcard::from_bytes::<(u64, u64, &[u8])>(record) else {
         return Ok(());
     };

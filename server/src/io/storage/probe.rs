@@ -1,9 +1,9 @@
-//! How long a flush takes on a disk, and in which form it is quickest.
+//! Measures the disk's flush latency and selects the fastest kind of flush.
 
 use super::blocking::{await_call, small_ring};
-use super::disk::Manner;
+use super::disk::WriteMode;
 use crate::config::allowed_cores;
-use crate::io::pinning::set_affinity;
+use crate::io::os::pinning::set_affinity;
 use ringbolt_ring::{FileCall, FileOutcome, FlushForm, Ring};
 use ringbolt_streams::BLOCK_BYTES;
 use rustix::fs::{OFlags, fcntl_setfl, major, minor};
@@ -15,12 +15,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Flushes of one form, and the time after which no more are begun.
+/// The maximum number of flushes and the time limit, per kind.
 type Effort = (usize, Duration);
 const AT_START: Effort = (7, Duration::from_millis(4));
 const THOROUGH: Effort = (2000, Duration::from_secs(1));
 
-/// A file without a name, filled as a log is.
+/// An unlinked file, prefilled like a write-ahead log.
 struct Probe {
     ring: Ring,
     file: Arc<File>,
@@ -60,8 +60,8 @@ impl Probe {
         Ok([50, 99].map(|percent| times[(times.len() - 1) * percent / 100].as_micros()))
     }
 
-    /// Whether the device can write past its cache. Where it cannot, `RWF_DSYNC` ends in a kernel thread
-    /// that is bound to one core, and takes milliseconds once that is busy, however quick it is at the start.
+    /// Whether the device supports forced unit access. Without it, `RWF_DSYNC` completes in a kernel thread
+    /// bound to one CPU. That takes milliseconds when the CPU is busy, however fast it was at startup.
     fn has_fua(&self) -> io::Result<bool> {
         let device = self.file.metadata()?.dev();
         let read = |file| fs::read(format!("/sys/dev/block/{}:{}/{file}", major(device), minor(device))).ok();
@@ -74,22 +74,23 @@ impl Probe {
     }
 }
 
-/// Chooses, and logs what was measured.
-pub(super) fn choose(directory: &Path) -> io::Result<Manner> {
+/// Selects the write mode and logs the measurement.
+pub(super) fn choose(directory: &Path) -> io::Result<WriteMode> {
     let mut probe = Probe::new(directory, AT_START)?;
     let (mut form, [mut micros, _]) = (FlushForm::Linked, probe.times(FlushForm::Linked)?);
     if probe.is_direct && probe.has_fua()? {
         let [other, _] = probe.times(FlushForm::Dsync)?;
-        // Less than that may be chance.
+        // A smaller gain may be noise.
         if 3 * other < 2 * micros {
             (form, micros) = (FlushForm::Dsync, other);
         }
     }
     tracing::info!("Streams: a sync of this disk takes {micros} µs ({})", probe.name(form));
-    Ok(Manner { form, is_direct: probe.is_direct, ..Manner::USUAL })
+    Ok(WriteMode { form, is_direct: probe.is_direct, ..WriteMode::DEFAULT })
 }
 
-/// A table of both forms as a shard on the first core has them, while no core, all others, or all are busy.
+/// Tabulates the latency of both kinds of flush on the first CPU, with no CPU, the other CPUs and all CPUs
+/// busy.
 pub fn measure(directory: &Path) -> io::Result<String> {
     let cores = allowed_cores();
     set_affinity(&cores[..1])?;
@@ -119,6 +120,9 @@ fn while_busy<T>(cores: &[usize], work: impl FnOnce() -> io::Result<T>) -> io::R
         let spinners: Vec<_> = cores.iter().map(spawn).collect();
         let result = work();
         is_done.store(true, Ordering::Relaxed);
-        spinners.into_iter().try_for_each(|spinner| spinner?.join().expect("it only spins")).and(result)
+        spinners
+            .into_iter()
+            .try_for_each(|spinner| spinner?.join().expect("a spinner does not panic"))
+            .and(result)
     })
 }

@@ -1,8 +1,8 @@
-//! From a directory to what each shard begins with.
+//! Locks and recovers the store, and divides it among the shards.
 
 use super::blocking::Blocking;
 use super::directory::Directory;
-use super::disk::{Disk, Manner};
+use super::disk::{Disk, WriteMode};
 use super::probe;
 use crate::config::StreamSettings;
 use crate::config::nats::temporary_store;
@@ -15,18 +15,18 @@ use std::io;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-/// A directory that is locked, and yet to be read.
+/// A store that is locked but not yet recovered.
 #[derive(Debug)]
 pub struct Store {
     directory: Directory,
-    /// With the limits that follow from the host.
+    /// Includes the default limits derived from the host.
     pub settings: StreamSettings,
 }
 
-/// What one shard has of the store.
-pub struct Share {
+/// One shard's part of the recovered store.
+pub struct ShardStore {
     directory: Directory,
-    manner: Manner,
+    write_mode: WriteMode,
     settings: Settings,
     shards: u16,
     core: usize,
@@ -51,14 +51,14 @@ impl Store {
         Ok(Store { directory, settings })
     }
 
-    /// Reads all volumes, and deals them out to the shards of these cores.
-    pub fn recover(&self, server_name: &str, cores: &[usize]) -> Result<Vec<Share>, String> {
+    /// Recovers all volumes and assigns them to the shards on `cores`.
+    pub fn recover(&self, server_name: &str, cores: &[usize]) -> Result<Vec<ShardStore>, String> {
         let (began, shards, path) = (Instant::now(), cores.len() as u16, &self.directory.path);
-        let mut manner = probe::choose(path).unwrap_or_else(|error| {
-            tracing::warn!("Streams: the time of a sync cannot be measured: {error}");
-            Manner::USUAL
+        let mut write_mode = probe::choose(path).unwrap_or_else(|error| {
+            tracing::warn!("Streams: cannot measure the disk's sync time: {error}");
+            WriteMode::DEFAULT
         });
-        manner.is_lazy = self.settings.rules.sync != SyncPolicy::Always;
+        write_mode.is_lazy = self.settings.rules.sync != SyncPolicy::Always;
         let mut volumes = recover_all(&self.directory, shards, Mode::Serve)?;
         for volume in &volumes {
             volume.findings.iter().for_each(|finding| tracing::warn!("Streams: {finding}"));
@@ -73,9 +73,9 @@ impl Store {
         }
         let all: Vec<Listing> = volumes.iter().flat_map(Recovered::listings).collect();
         tracing::info!("Streams: {} recovered from {} in {:.1?}", all.len(), path.display(), began.elapsed());
-        let share = |(shard, &core)| Share {
+        let share = |(shard, &core)| ShardStore {
             directory: self.directory.clone(),
-            manner,
+            write_mode,
             settings: Settings { server_name: server_name.to_owned(), ..self.settings.rules.clone() },
             shards,
             core,
@@ -86,8 +86,8 @@ impl Store {
     }
 }
 
-impl Share {
-    /// To be called on the thread of the shard.
+impl ShardStore {
+    /// Call this on the shard's thread.
     pub fn start(self, shard: &mut Shard, ring: &mut Ring) -> io::Result<Disk> {
         if let Err(error) = ring.pin_workers(self.core) {
             tracing::warn!("Streams: cannot pin the disk workers to core {}: {error}", self.core);
@@ -99,11 +99,11 @@ impl Share {
             self.own,
             self.all,
         ));
-        Disk::new(ring, self.directory, self.manner)
+        Disk::new(ring, self.directory, self.write_mode)
     }
 }
 
-/// All volumes in order, at least one for each of so many shards; as many at a time.
+/// Recovers all volumes on `shards` threads, creating at least one per shard. Returns them in order.
 pub fn recover_all(directory: &Directory, shards: u16, mode: Mode) -> Result<Vec<Recovered>, String> {
     let files = || Blocking::new(directory).map_err(|error| format!("cannot set up disk I/O: {error}"));
     let mut own = files()?;
@@ -126,7 +126,7 @@ pub fn recover_all(directory: &Directory, shards: u16, mode: Mode) -> Result<Vec
     })
 }
 
-/// A hash by a key that the system has chosen.
+/// A random value, derived from the system's hash keys.
 fn secret() -> u64 {
     RandomState::new().hash_one("streams")
 }

@@ -1,9 +1,9 @@
-//! Real files, through a real ring.
+//! Tests with real files and a real ring.
 
 use super::blocking::{Blocking, small_ring};
 use super::descriptors::FILES_MAX;
 use super::directory::{Directory, await_lock};
-use super::disk::{Disk, Manner};
+use super::disk::{Disk, WriteMode};
 use super::power_cut::PowerCut;
 use ringbolt_streams::{Action, Failure, FileKind, FileName, Files};
 use std::fs::{self, File};
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 fn fresh(cuts_power: bool) -> (TempDir, Blocking) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let mut directory = Directory::create(folder.path()).expect("it is free");
-    directory.power_cut = cuts_power.then(|| PowerCut::strike(folder.path()).expect("nothing to undo"));
+    directory.power_cut = cuts_power.then(|| PowerCut::roll_back(folder.path()).expect("nothing to undo"));
     (folder, Blocking::new(&directory).expect("a ring"))
 }
 
@@ -22,7 +22,7 @@ fn name(number: u64) -> FileName {
     FileKind::Segment.named(0, number)
 }
 
-/// Returns what the last one has read.
+/// Returns the bytes read by the last action.
 fn run<const N: usize>(files: &mut Blocking, number: u64, actions: [Action; N]) -> Vec<u8> {
     actions.into_iter().fold(Vec::new(), |_, action| files.run(name(number), action).expect("it is done"))
 }
@@ -36,7 +36,7 @@ const READ_ALL: Action = Action::Read { offset: 0, bytes: usize::MAX };
 #[test]
 fn what_was_written_is_read_until_it_is_punched_or_removed() {
     let (folder, mut files) = fresh(false);
-    let mut bytes: Vec<u8> = (0..600 * 4096).map(|place| (place % 251) as u8).collect();
+    let mut bytes: Vec<u8> = (0..600 * 4096).map(|index| (index % 251) as u8).collect();
     assert!(run(&mut files, 1, [Action::Create, write(0, &bytes, true), READ_ALL]) == bytes);
     assert_eq!(run(&mut files, 1, [Action::Read { offset: 7, bytes: 2 }]), [7, 8]);
     assert_eq!(folder.path().join("0-1.segment").metadata().expect("it is there").mode() & 0o777, 0o600);
@@ -45,7 +45,7 @@ fn what_was_written_is_read_until_it_is_punched_or_removed() {
     assert!(run(&mut files, 1, [Action::Create, READ_ALL]).is_empty());
     run(&mut files, 1, [Action::Remove, Action::Remove, Action::SyncDirectory]);
     assert!(
-        matches!(files.run(name(1), READ_ALL), Err(Failure::Broken(words)) if words.contains("0-1.segment"))
+        matches!(files.run(name(1), READ_ALL), Err(Failure::Broken(text)) if text.contains("0-1.segment"))
     );
 }
 
@@ -75,7 +75,7 @@ fn few_files_stay_open_and_among_them_all_that_are_not_synced() {
 fn the_directory_is_locked_as_long_as_a_ring_could_write_to_it() {
     let (folder, mut ring) =
         (tempfile::tempdir().expect("a temporary directory"), small_ring().expect("a ring"));
-    drop(Disk::new(&mut ring, Directory::create(folder.path()).expect("it is free"), Manner::USUAL));
+    drop(Disk::new(&mut ring, Directory::create(folder.path()).expect("it is free"), WriteMode::DEFAULT));
     let other = File::open(folder.path()).expect("it opens");
     let refusal = await_lock(&other, Duration::ZERO).expect_err("the ring alone holds it");
     assert!(refusal.to_string().contains("locked by another process"));
@@ -94,7 +94,7 @@ fn a_power_cut_takes_all_that_was_not_synced_and_nothing_else() {
     run(&mut files, 2, [Action::Remove]);
     run(&mut files, 3, [Action::Create]);
     run(&mut files, 5, [Action::Create, write(0, &[1; 4096], true)]);
-    PowerCut::strike(folder.path()).expect("it is undone");
+    PowerCut::roll_back(folder.path()).expect("it is undone");
     assert_eq!(files.list(), Ok((1..=3).map(|number| (name(number), 8192)).collect()));
     assert!((1..=3).all(|number| run(&mut files, number, [READ_ALL]) == [1; 8192]));
 }

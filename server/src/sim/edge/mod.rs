@@ -12,11 +12,13 @@ pub use platform::{Sabotage, SimBell, SimMesh, SimOffload, SimRing, Simulated};
 
 use crate::capture::{Header, Payloads, Recorder, Refused, Sink};
 use crate::config::WaitMode;
-use crate::io::mesh::{self, Beds};
+use crate::io::control;
+use crate::io::mesh::{self, ShardWakers};
 use crate::io::platform::WorkKind;
-use crate::io::post;
-use crate::io::tls::Protections;
-use crate::io::{Changed, Entrance, Listening, Orders, Parts, ShardLoop, Step, Wrap};
+use crate::io::tls::TlsAcceptors;
+use crate::io::{
+    Commands, ConnectionKind, LayerFactory, ListenerSpec, LoopSetup, ReloadedSettings, ShardLoop, Step,
+};
 use ringbolt_ring::{Completion, FileOutcome};
 use ringbolt_shard::auth::{Access, Verdict, Verification};
 use ringbolt_shard::limits::Limits;
@@ -30,11 +32,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-pub const NATIVE: Listening = Listening { dialect: Dialect::Native, transport: Transport::Tcp };
-pub const NATS: Listening = Listening { dialect: Dialect::Nats, transport: Transport::Tcp };
-pub const NATIVE_UNIX: Listening = Listening { dialect: Dialect::Native, transport: Transport::Unix };
+pub const NATIVE: ConnectionKind = ConnectionKind { dialect: Dialect::Native, transport: Transport::Tcp };
+pub const NATS: ConnectionKind = ConnectionKind { dialect: Dialect::Nats, transport: Transport::Tcp };
+pub const NATIVE_UNIX: ConnectionKind =
+    ConnectionKind { dialect: Dialect::Native, transport: Transport::Unix };
 /// By number.
-pub const LISTENERS: [Listening; 3] = [NATIVE, NATS, NATIVE_UNIX];
+pub const LISTENERS: [ConnectionKind; 3] = [NATIVE, NATS, NATIVE_UNIX];
 
 /// A capture in memory.
 #[derive(Clone, Debug, Default)]
@@ -75,8 +78,8 @@ struct Seat {
 pub struct Server {
     pub network: Rc<RefCell<Network>>,
     seats: Vec<Seat>,
-    beds: Beds<SimBell>,
-    orders: Arc<Orders>,
+    wakers: ShardWakers<SimBell>,
+    commands: Arc<Commands>,
     sabotage: Rc<Cell<Option<Sabotage>>>,
 }
 
@@ -115,7 +118,7 @@ impl Server {
     }
 
     /// Connections have layers between them and the shards.
-    pub fn layered(shape: &Shape, wrap: Wrap) -> Server {
+    pub fn layered(shape: &Shape, wrap: LayerFactory) -> Server {
         Server::build(shape, 0, Some(wrap), |_| None)
     }
 
@@ -132,25 +135,25 @@ impl Server {
     fn build(
         shape: &Shape,
         unix_epoch_nanos: u64,
-        wrap: Option<Wrap>,
+        wrap: Option<LayerFactory>,
         capture: impl Fn(Header) -> Option<Box<Recorder>>,
     ) -> Server {
         let Shape { limits, access, wait, turns, slots, proofs_waiting_max, seed } = shape;
         let entrance =
-            |listening| Entrance { listening, wrap: wrap.clone(), proxied: false, is_local: false };
-        let gate = Arc::default();
+            |listening| ListenerSpec { kind: listening, wrap: wrap.clone(), proxied: false, is_local: false };
+        let limiter = Arc::default();
         let bell = || Ok(SimBell::default());
         // There is no office: only leases are answered.
-        let mut posts = post::connect(limits.shards, |_| {}).1.into_iter();
+        let mut endpoints = control::connect(limits.shards, |_| {}).1.into_iter();
         let ends = mesh::connect(limits, bell).expect("nothing of the system's is asked for");
-        let beds = Arc::clone(&ends[0].beds);
+        let wakers = Arc::clone(&ends[0].wakers);
         let buffer_bytes = limits.receive_buffer_bytes as usize;
         let kernel = || Kernel::new(*slots, LISTENERS.len(), limits.receive_buffers, buffer_bytes);
         let kernels = (0..limits.shards).map(|_| kernel()).collect();
         let network = Network { now: Nanos(1), unix_epoch_nanos, kernels, ..Network::default() };
         let network = Rc::new(RefCell::new(network));
         let sabotage = Rc::new(Cell::new(None));
-        let orders = Arc::new(Orders::default());
+        let commands = Arc::new(Commands::default());
         let identity = identity(*seed, unix_epoch_nanos);
         let seats = ends.into_iter().enumerate().map(|(id, ends)| {
             let offload = SimOffload::default();
@@ -164,28 +167,25 @@ impl Server {
                 hash_seed: *seed,
                 random_seed: seed ^ id as u64,
             };
-            let parts = Parts {
+            let parts = LoopSetup {
                 platform: Simulated { network: Rc::clone(&network), nonces: 0 },
                 shard: header.shard(),
                 ring: SimRing { network: Rc::clone(&network), shard: id },
                 mesh: SimMesh { ends, sabotage: Rc::clone(&sabotage), kept: VecDeque::new() },
                 offload: offload.clone(),
-                post: posts.next().expect("one for each shard"),
-                entrances: LISTENERS.map(entrance).to_vec(),
-                gate: Arc::clone(&gate),
-                protections: Protections::default(),
+                control: endpoints.next().expect("one for each shard"),
+                listeners: LISTENERS.map(entrance).to_vec(),
+                limiter: Arc::clone(&limiter),
+                acceptors: TlsAcceptors::default(),
                 handshakes: None,
                 // Nobody has to make room.
                 connections_max: usize::MAX,
-                orders: Arc::clone(&orders),
+                commands: Arc::clone(&commands),
                 shared: Arc::default(),
                 wait: *wait,
                 turns: *turns,
-                nats_connections_max: limits.nats_connections_max,
-                hello_timeout_nanos: limits.hello_timeout_nanos,
-                proofs_waiting_max: *proofs_waiting_max,
-                send_steps: limits.turn_steps as usize,
-                receive_buffer_bytes: limits.receive_buffer_bytes as usize,
+                limits: limits.clone(),
+                verifications_waiting_max: *proofs_waiting_max,
                 capture: capture(header),
                 traced_payload_bytes_max: 0,
             };
@@ -193,7 +193,7 @@ impl Server {
             Seat { shard_loop, offload, left_open: 0 }
         });
         let seats = seats.collect();
-        Server { network, seats, beds, orders, sabotage }
+        Server { network, seats, wakers, commands, sabotage }
     }
 
     pub fn shards(&self) -> usize {
@@ -201,7 +201,7 @@ impl Server {
     }
 
     /// A client connects to a listener of a shard. Returns its wire.
-    pub fn connect(&mut self, shard: ShardId, listening: Listening) -> usize {
+    pub fn connect(&mut self, shard: ShardId, listening: ConnectionKind) -> usize {
         let listener = LISTENERS.iter().position(|&other| other == listening).expect("one of them");
         self.network.borrow_mut().connect(shard, listener as u32)
     }
@@ -239,7 +239,7 @@ impl Server {
 
     /// The doorbell of a shard is heard. Returns whether it had been rung.
     pub fn hear_bell(&mut self, shard: usize) -> bool {
-        let bell = &self.beds[shard].doorbell;
+        let bell = &self.wakers[shard].doorbell;
         let rung = bell.is_rung();
         if rung {
             bell.silence();
@@ -287,7 +287,7 @@ impl Server {
         let next = offload.waiting.borrow_mut()[kind as usize].pop_front();
         let Some((id, verification)) = next else { return false };
         offload.outcomes.borrow_mut().push_back((id, judge(&verification)));
-        self.beds[shard].wake();
+        self.wakers[shard].wake();
         true
     }
 
@@ -298,29 +298,29 @@ impl Server {
 
     /// Publishes new settings; each shard takes them when it goes on.
     pub fn change(&mut self, access: Access, limits: Limits) {
-        self.orders.change(Changed { access, limits });
+        self.commands.change(ReloadedSettings { access, limits });
         self.ring_all();
     }
 
     pub fn lame_duck(&mut self) {
-        self.orders.lame_duck.store(true, Ordering::Relaxed);
+        self.commands.lame_duck.store(true, Ordering::Relaxed);
         self.ring_all();
     }
 
     pub fn drain(&mut self) {
-        self.orders.drain.store(true, Ordering::Relaxed);
+        self.commands.drain.store(true, Ordering::Relaxed);
         self.ring_all();
     }
 
     fn ring_all(&self) {
         use crate::io::mesh::Bell;
-        self.beds.iter().for_each(|bed| bed.doorbell.ring());
+        self.wakers.iter().for_each(|waker| waker.doorbell.ring());
     }
 
     /// A shard that sleeps although there is work that nothing will wake it for.
     pub fn sleeps_on_work(&mut self) -> Option<usize> {
         (0..self.seats.len()).find(|&shard| {
-            let asleep = !self.is_awake(shard) && !self.beds[shard].doorbell.is_rung();
+            let asleep = !self.is_awake(shard) && !self.wakers[shard].doorbell.is_rung();
             let shard_loop = self.seats[shard].shard_loop.as_mut();
             asleep && shard_loop.is_some_and(|shard_loop| shard_loop.has_work())
         })

@@ -1,8 +1,8 @@
 //! The platform a simulated shard's loop stands on.
 
 use super::network::{Buffer, Kernel, Network, Sides};
-use crate::io::mesh::{Bell, MeshEnds};
-use crate::io::platform::{Mesh, Offload, Platform, READY_MAX, Ring, WorkKind};
+use crate::io::mesh::{Bell, MeshEndpoint};
+use crate::io::platform::{Mesh, Offload, Platform, Ring, SUBMITTED_MAX, Transport, WorkKind};
 use ringbolt_ring::{Chunk, Completion, FileOutcome, Slot, Wait};
 use ringbolt_shard::MeshBatch;
 use ringbolt_shard::auth::{Verdict, Verification};
@@ -52,33 +52,11 @@ impl SimRing {
     }
 }
 
-impl Ring for SimRing {
+impl Transport for SimRing {
     type Buffer = Buffer;
-
-    fn turn(&mut self, wait: Wait) -> io::Result<bool> {
-        let Network { now, call_nanos, .. } = *self.network.borrow();
-        if matches!(wait, Wait::Poll) {
-            self.network.borrow_mut().now = Nanos(now.0 + call_nanos);
-        }
-        let mut kernel = self.kernel();
-        if let Wait::Block(limit) = wait {
-            let until = limit.map_or(u64::MAX, |limit| now.0 + limit.as_nanos() as u64);
-            kernel.asleep_until = Some(Nanos(until));
-        }
-        Ok(!kernel.completions.is_empty())
-    }
 
     fn next(&mut self) -> Option<Completion<Buffer>> {
         self.kernel().completions.pop_front()
-    }
-
-    fn begin_disk(&mut self, operation: Operation) -> io::Result<()> {
-        self.kernel().disk_operations.push(operation);
-        Ok(())
-    }
-
-    fn advance_disk(&mut self, _: u32, _: FileOutcome) -> io::Result<Option<Done>> {
-        Ok(self.kernel().disk_results.pop_front())
     }
 
     fn bytes<'b>(&'b self, buffer: &'b Buffer) -> &'b [u8] {
@@ -92,6 +70,65 @@ impl Ring for SimRing {
     fn recycle(&mut self, _buffer: Buffer) {
         self.kernel().buffers_lent -= 1;
         self.kernel().provide_buffers();
+    }
+
+    fn receive(&mut self, slot: Slot) -> io::Result<()> {
+        self.kernel().receive(slot, None);
+        Ok(())
+    }
+
+    fn receive_quota(&mut self, slot: Slot, buffers: u16) -> io::Result<()> {
+        self.kernel().receive(slot, Some(buffers));
+        Ok(())
+    }
+
+    fn cancel_receive(&mut self, slot: Slot) -> io::Result<()> {
+        self.kernel().cancel_receive(slot);
+        Ok(())
+    }
+
+    fn send(&mut self, slot: Slot, chunks: Vec<Chunk>) -> io::Result<()> {
+        self.kernel().send(slot, chunks);
+        Ok(())
+    }
+
+    fn shut_down(&mut self, slot: Slot) -> io::Result<()> {
+        self.kernel().shut_down(slot, Sides::Both);
+        Ok(())
+    }
+
+    fn shut_down_writes(&mut self, slot: Slot) -> io::Result<()> {
+        self.kernel().shut_down(slot, Sides::Writes);
+        Ok(())
+    }
+
+    fn close(&mut self, slot: Slot) -> io::Result<()> {
+        self.kernel().close(slot);
+        Ok(())
+    }
+}
+
+impl Ring for SimRing {
+    fn turn(&mut self, wait: Wait) -> io::Result<bool> {
+        let Network { now, call_nanos, .. } = *self.network.borrow();
+        if matches!(wait, Wait::Poll) {
+            self.network.borrow_mut().now = Nanos(now.0 + call_nanos);
+        }
+        let mut kernel = self.kernel();
+        if let Wait::Block(limit) = wait {
+            let until = limit.map_or(u64::MAX, |limit| now.0 + limit.as_nanos() as u64);
+            kernel.asleep_until = Some(Nanos(until));
+        }
+        Ok(!kernel.completions.is_empty())
+    }
+
+    fn begin_disk(&mut self, operation: Operation) -> io::Result<()> {
+        self.kernel().disk_operations.push(operation);
+        Ok(())
+    }
+
+    fn advance_disk(&mut self, _: u32, _: FileOutcome) -> io::Result<Option<Done>> {
+        Ok(self.kernel().disk_results.pop_front())
     }
 
     fn limit_buffers(&mut self, most: u16) {
@@ -139,43 +176,8 @@ impl Ring for SimRing {
         Ok(())
     }
 
-    fn receive(&mut self, slot: Slot) -> io::Result<()> {
-        self.kernel().receive(slot, None);
-        Ok(())
-    }
-
-    fn receive_ration(&mut self, slot: Slot, buffers: u16) -> io::Result<()> {
-        self.kernel().receive(slot, Some(buffers));
-        Ok(())
-    }
-
     /// Its kernel takes portions of any size as it is.
-    fn set_portions(&mut self, _receive_bytes: u32, _send_bytes: u32) {}
-
-    fn cancel_receive(&mut self, slot: Slot) -> io::Result<()> {
-        self.kernel().cancel_receive(slot);
-        Ok(())
-    }
-
-    fn send(&mut self, slot: Slot, chunks: Vec<Chunk>) -> io::Result<()> {
-        self.kernel().send(slot, chunks);
-        Ok(())
-    }
-
-    fn shut_down(&mut self, slot: Slot) -> io::Result<()> {
-        self.kernel().shut_down(slot, Sides::Both);
-        Ok(())
-    }
-
-    fn shut_down_writes(&mut self, slot: Slot) -> io::Result<()> {
-        self.kernel().shut_down(slot, Sides::Writes);
-        Ok(())
-    }
-
-    fn close(&mut self, slot: Slot) -> io::Result<()> {
-        self.kernel().close(slot);
-        Ok(())
-    }
+    fn set_transfer_sizes(&mut self, _receive_bytes: u32, _send_bytes: u32) {}
 }
 
 /// A doorbell that is heard when the caller wants it to be.
@@ -213,27 +215,27 @@ pub enum Sabotage {
 /// The real mesh, which a test may have do wrong.
 #[derive(Debug)]
 pub struct SimMesh {
-    pub(super) ends: MeshEnds<SimBell>,
+    pub(super) ends: MeshEndpoint<SimBell>,
     pub(super) sabotage: Rc<Cell<Option<Sabotage>>>,
     /// A batch that comes in later, or once more.
     pub(super) kept: VecDeque<(ShardId, MeshBatch)>,
 }
 
 impl Mesh for SimMesh {
-    fn send_stuck(&mut self, shard: ShardId) -> bool {
-        self.ends.send_stuck(shard)
+    fn retry_overflow(&mut self, shard: ShardId) -> bool {
+        self.ends.retry_overflow(shard)
     }
 
-    fn has_room(&self, shard: ShardId) -> bool {
-        self.ends.has_room(shard)
+    fn has_capacity(&self, shard: ShardId) -> bool {
+        self.ends.has_capacity(shard)
     }
 
     fn send(&mut self, shard: ShardId, batch: MeshBatch) {
         self.ends.send(shard, batch);
     }
 
-    fn would_move(&self, shard: ShardId) -> bool {
-        self.ends.would_move(shard)
+    fn can_push(&self, shard: ShardId) -> bool {
+        self.ends.can_push(shard)
     }
 
     fn receive(&mut self, from: ShardId) -> Option<MeshBatch> {
@@ -274,20 +276,20 @@ impl Mesh for SimMesh {
         self.ends.wake(shard)
     }
 
-    fn ask_for_room(&self, shard: ShardId) {
-        self.ends.ask_for_room(shard);
+    fn request_capacity(&self, shard: ShardId) {
+        self.ends.request_capacity(shard);
     }
 
-    fn tell_of_room(&self, from: ShardId) {
-        self.ends.tell_of_room(from);
+    fn notify_capacity(&self, from: ShardId) {
+        self.ends.notify_capacity(from);
     }
 
-    fn lie_down(&self) {
-        self.ends.lie_down();
+    fn prepare_to_sleep(&self) {
+        self.ends.prepare_to_sleep();
     }
 
-    fn get_up(&self) {
-        self.ends.get_up();
+    fn finish_sleep(&self) {
+        self.ends.finish_sleep();
     }
 }
 
@@ -301,9 +303,9 @@ pub struct SimOffload {
 }
 
 impl Offload for SimOffload {
-    fn ask(&mut self, id: ConnectionId, verification: Verification) {
+    fn submit(&mut self, id: ConnectionId, verification: Verification) {
         let waiting = &mut self.waiting.borrow_mut()[WorkKind::of(&verification) as usize];
-        assert!(waiting.len() < READY_MAX, "there is room for it");
+        assert!(waiting.len() < SUBMITTED_MAX, "there is room for it");
         waiting.push_back((id, verification));
     }
 

@@ -3,7 +3,7 @@
 
 use super::world::{SECOND, SHARDS, Sabotage, World};
 use crate::identity::native::password;
-use ringbolt_server::authority::Settings;
+use ringbolt_server::auth::Settings;
 use ringbolt_shard::auth::{Access, Credential, Secret, User};
 use ringbolt_shard::limits::rates::{RatePolicy, Rates, Scoped};
 use ringbolt_shard::metrics::Counter;

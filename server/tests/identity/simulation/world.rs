@@ -3,7 +3,7 @@
 use crate::identity::make::Dice;
 use crate::identity::native::HELLO;
 use ringbolt_protocol::native::control::{Control, Proof, SlowConsumer};
-use ringbolt_server::authority::{Authority, Checked, Input, Output, Server, Settings};
+use ringbolt_server::auth::{AuthService, Input, Output, ServerKeys, Settings, VerifiedLogin};
 use ringbolt_server::sim::nats_client::{Heard, NatsClient};
 use ringbolt_server::sim::{Received, SimClient, small_limits, some_steps};
 use ringbolt_shard::MeshBatch;
@@ -53,7 +53,7 @@ pub struct World {
     pub now: u64,
     pub shards: Vec<Shard>,
     pub clients: Vec<Client>,
-    pub authority: Authority,
+    pub authority: AuthService,
     lessor: SharedRateLimiter,
     /// By shard: to it, and from it.
     decrees: [VecDeque<ControlCommand>; SHARDS],
@@ -142,7 +142,8 @@ impl World {
         let shards = (0..SHARDS as ShardId)
             .map(|id| Shard::new(id, &limits, &settings.access, identity.clone(), seed, seed))
             .collect();
-        let authority = Authority::new(Server::new("", "", &[]).into(), Box::new(BTreeMap::new()), SHARDS);
+        let authority =
+            AuthService::new(ServerKeys::new("", "", &[]).into(), Box::new(BTreeMap::new()), SHARDS);
         let (clients, lessor, decrees, notices, proofs, batches, delivered) = Default::default();
         let mut world = World {
             dice: Dice(Random::new(seed)),
@@ -229,7 +230,9 @@ impl World {
                 ControlEvent::Happened(..) => {}
             },
             5 => match self.proofs[shard].pop_front()? {
-                (_, Verification::Login(login)) => self.consult(Input::Login(Box::new(Checked::new(*login)))),
+                (_, Verification::Login(login)) => {
+                    self.consult(Input::Login(Box::new(VerifiedLogin::new(*login))))
+                }
                 (id, proof) => self.handle(
                     shard,
                     Event::Verified(id, if proof.is_evident() { Verdict::Proven } else { Verdict::Unproven }),

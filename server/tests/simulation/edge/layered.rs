@@ -3,7 +3,7 @@
 use super::drain::{connect, step};
 use super::run::Run;
 use ringbolt_server::config::WaitMode;
-use ringbolt_server::io::{Layer, Next, Unpacked, Wrap};
+use ringbolt_server::io::{Layer, LayerFactory, Next, Unpacked};
 use ringbolt_server::sim::edge::{NATS, Server, Shape};
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::auth::Access;
@@ -59,7 +59,7 @@ impl Layer for Idler {
 
 #[test]
 fn promises_hold_with_a_layer_in_between() {
-    let wrap: Wrap =
+    let wrap: LayerFactory =
         Arc::new(|accepted| Box::new(Idler { open: false, accepted, kept: Vec::new(), calls: 0 }));
     let mut deliveries = 0;
     let seeds = ringbolt_testkit::seeds::range(SEEDS);
@@ -118,7 +118,7 @@ fn server(limits: Limits) -> Server {
     server_with(limits, Arc::new(|_| Box::new(Signals)))
 }
 
-fn server_with(limits: Limits, wrap: Wrap) -> Server {
+fn server_with(limits: Limits, wrap: LayerFactory) -> Server {
     let (access, wait) = (Access::default(), WaitMode::Efficient);
     let shape = Shape {
         limits,
@@ -229,7 +229,7 @@ fn a_turn_has_one_heavy_step_also_of_those_whose_deadline_passed_while_they_wait
     const STRANGERS: usize = 200;
     let agreed = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&agreed);
-    let wrap: Wrap = Arc::new(move |accepted| {
+    let wrap: LayerFactory = Arc::new(move |accepted| {
         let deadline = Some(Nanos(accepted.0 + 500_000_000));
         Box::new(Agreeing { deadline, agreed: Arc::clone(&count) })
     });

@@ -1,7 +1,7 @@
 //! The time between accept and admission, which is bounded as a whole.
 
 use ringbolt_server::config::WaitMode;
-use ringbolt_server::io::Listening;
+use ringbolt_server::io::ConnectionKind;
 use ringbolt_server::sim::edge::{LISTENERS, NATIVE_UNIX, NATS, Server, Shape, Whim};
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::Transport;
@@ -58,7 +58,7 @@ fn sockets(server: &Server) -> usize {
     server.network.borrow().kernels[0].open_sockets()
 }
 
-fn connect(server: &mut Server, listener: Listening) -> usize {
+fn connect(server: &mut Server, listener: ConnectionKind) -> usize {
     server.connect(0, listener)
 }
 

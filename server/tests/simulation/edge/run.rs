@@ -6,7 +6,7 @@ use super::hostile;
 use super::oracle::{self, Published, Subscription};
 use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::config::WaitMode;
-use ringbolt_server::io::Listening;
+use ringbolt_server::io::ConnectionKind;
 use ringbolt_server::io::platform::WorkKind;
 use ringbolt_server::sim::edge::{NATIVE, NATIVE_UNIX, NATS, Sabotage, Server, Shape, Whim};
 use ringbolt_server::sim::nats_client::NatsClient;
@@ -276,7 +276,7 @@ impl Run {
     }
 
     /// A client of everybody's account that keeps up comes and greets.
-    pub(super) fn greet(&mut self, shard: u16, listener: Listening) {
+    pub(super) fn greet(&mut self, shard: u16, listener: ConnectionKind) {
         let wire = self.server.connect(shard, listener);
         let speaker = match listener.dialect {
             Dialect::Native => Speaker::Native(SimClient::default()),

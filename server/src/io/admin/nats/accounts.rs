@@ -1,12 +1,13 @@
-//! `/accountz` and `/accstatz`: accounts, who is in them, and what they sent and got.
+//! `/accountz` and `/accstatz`: accounts, their connections and their traffic.
 
-use super::super::ask::{ask, silent};
-use super::super::query::Query;
-use super::super::state::{AdminState, Answer, TEXT};
 use super::connections::open;
-use super::layout::shown;
-use super::{jsz, time};
-use crate::io::shard_loop::Inquiry;
+use super::jsz;
+use super::layout::render;
+use super::time;
+use crate::io::admin::query::Query;
+use crate::io::admin::shard_queries::{query_shard, unresponsive};
+use crate::io::admin::state::{AdminState, Response, TEXT};
+use crate::io::channels::commands::ShardQuery;
 use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
 use ringbolt_shard::monitoring::connections::Traffic;
 use serde::Serialize;
@@ -55,7 +56,7 @@ struct Statistic {
     slow_consumers: u64,
 }
 
-/// Messages and bytes of clients; there are no others.
+/// Client traffic. The other kinds are always zero.
 #[derive(Serialize)]
 struct Sum {
     msgs: u64,
@@ -78,7 +79,7 @@ impl Sum {
     }
 }
 
-/// What an account has, and has had.
+/// An account's current and cumulative figures.
 #[derive(Default)]
 struct Totals {
     connections: u64,
@@ -86,7 +87,7 @@ struct Totals {
     past: ClosedTotals,
 }
 
-pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer, Answer> {
+pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Response, Response> {
     let names = state.settings().account_names();
     let wanted = query.text("acc");
     let account_detail = match &wanted {
@@ -111,16 +112,16 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer
     };
     let accounts = wanted.is_none().then_some(names);
     let now = time::rfc3339(time::now());
-    Ok(shown(&Accounts { server_id: &state.facts.server_id, now, accounts, account_detail }))
+    Ok(render(&Accounts { server_id: &state.info.server_id, now, accounts, account_detail }))
 }
 
-pub(super) async fn traffic(state: &AdminState, query: &Query<'_>) -> Result<Answer, Answer> {
+pub(super) async fn traffic(state: &AdminState, query: &Query<'_>) -> Result<Response, Response> {
     let unused = query.boolean("unused")?;
     let mut totals = totals(state).await?;
     let mut settings = state.settings();
     let all = settings.account_names().into_iter().map(|name| {
         let own = totals.remove(&name).unwrap_or_default();
-        let past = settings.account_had(&name, own.past);
+        let past = settings.monotonic_totals(&name, own.past);
         let Traffic { messages_in, messages_out, bytes_in, bytes_out } = past.traffic;
         Statistic {
             name: settings.name_tag(&name).to_owned(),
@@ -136,15 +137,16 @@ pub(super) async fn traffic(state: &AdminState, query: &Query<'_>) -> Result<Ans
     });
     let account_statz = all.filter(|account| unused || account.conns > 0).collect();
     let now = time::rfc3339(time::now());
-    Ok(shown(&Statistics { server_id: &state.facts.server_id, now, account_statz }))
+    Ok(render(&Statistics { server_id: &state.info.server_id, now, account_statz }))
 }
 
-/// By name. An account that went has none. Those who closed are asked for first, so that nobody counts twice.
-async fn totals(state: &AdminState) -> Result<BTreeMap<String, Totals>, Answer> {
+/// Totals by account name, without removed accounts. Closed connections are queried first, so that none is
+/// counted twice.
+async fn totals(state: &AdminState) -> Result<BTreeMap<String, Totals>, Response> {
     let mut totals = BTreeMap::<String, Totals>::new();
     for shard in state.shards() {
-        let past = ask(state, shard, |answer| Inquiry::Past { answer }).await;
-        for (account, past) in past.ok_or_else(|| silent(shard))? {
+        let past = query_shard(state, shard, |answer| ShardQuery::Past { answer }).await;
+        for (account, past) in past.ok_or_else(|| unresponsive(shard))? {
             let own = totals.entry(account).or_default();
             own.past.traffic.add(&past.traffic);
             own.past.slow_consumers += past.slow_consumers;

@@ -1,17 +1,17 @@
-//! `/connz`: connections, those that were closed included.
+//! `/connz`: open and closed connections.
 
-use super::super::query::Query;
-use super::super::state::{AdminState, Answer, TEXT};
 use super::connections::{Patterns, closed, open, patterns_of};
-use super::layout::shown;
+use super::layout::render;
 use super::time;
+use crate::io::admin::query::Query;
+use crate::io::admin::state::{AdminState, Response, TEXT};
 use ringbolt_shard::auth::GLOBAL_ACCOUNT;
 use ringbolt_shard::auth::tls::PeerCertificate;
 use ringbolt_shard::monitoring::connections::{ConnectionReport, PatternReport};
 use serde::Serialize;
 use std::cmp::{Ordering, Reverse};
 
-/// Entries of a page where nothing else is asked for.
+/// The default page size.
 pub(super) const LIMIT_DEFAULT: usize = 1024;
 
 #[derive(Serialize)]
@@ -80,7 +80,7 @@ struct Connection<'r> {
     in_bytes_per_second: Option<u64>,
 }
 
-/// One subscription; with its account, where those of all are listed.
+/// One subscription. The account is included only in lists that span accounts.
 #[derive(Serialize)]
 pub(super) struct Subscription<'r> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -112,15 +112,15 @@ impl<'r> Subscription<'r> {
     }
 }
 
-/// What is asked for.
-struct Wanted {
+/// The query parameters.
+struct Options {
     open: bool,
     closed: bool,
-    /// Numbers and users are looked for among those that are counted, accounts before.
+    /// The account filter applies before `total` is counted; the id and user filters apply after.
     number: u64,
     user: Option<String>,
     account: Option<String>,
-    /// Nobody speaks MQTT here.
+    /// An MQTT filter matches nothing.
     mqtt: bool,
     with_users: bool,
     patterns: bool,
@@ -129,8 +129,8 @@ struct Wanted {
     limit: usize,
 }
 
-impl Wanted {
-    fn read(query: &Query<'_>) -> Result<Wanted, Answer> {
+impl Options {
+    fn read(query: &Query<'_>) -> Result<Options, Response> {
         let with_users = query.boolean("auth")?;
         let (patterns, details) = query.details("subs")?;
         let (offset, limit) = paging(query)?;
@@ -147,7 +147,19 @@ impl Wanted {
         let [user, account] = ["user", "acc"].map(|key| query.text(key).map(String::from));
         let mqtt = query.text("mqtt_client").is_some();
         let limit = if number > 0 { 1 } else { limit };
-        Ok(Wanted { open, closed, number, user, account, mqtt, with_users, patterns, details, offset, limit })
+        Ok(Options {
+            open,
+            closed,
+            number,
+            user,
+            account,
+            mqtt,
+            with_users,
+            patterns,
+            details,
+            offset,
+            limit,
+        })
     }
 
     fn takes(&self, report: &ConnectionReport) -> bool {
@@ -157,14 +169,14 @@ impl Wanted {
 }
 
 /// `offset` and `limit`.
-pub(super) fn paging(query: &Query<'_>) -> Result<(usize, usize), Answer> {
+pub(super) fn paging(query: &Query<'_>) -> Result<(usize, usize), Response> {
     let (offset, limit) = (query.integer("offset")?, query.integer("limit")?);
     let limit = usize::try_from(limit).unwrap_or_default();
     Ok((usize::try_from(offset).unwrap_or_default(), if limit == 0 { LIMIT_DEFAULT } else { limit }))
 }
 
-pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer, Answer> {
-    let wanted = Wanted::read(query)?;
+pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Response, Response> {
+    let wanted = Options::read(query)?;
     let order = order(&query.text("sort").unwrap_or_default(), &wanted)?;
     let mut reports = if wanted.open { open(state).await? } else { Vec::new() };
     if wanted.closed {
@@ -177,8 +189,8 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer
     let listed: Vec<ConnectionReport> = reports.into_iter().skip(wanted.offset).take(wanted.limit).collect();
     let patterns = if wanted.patterns { patterns_of(state, &listed).await? } else { Patterns::new() };
     let now = time::now();
-    Ok(shown(&Page {
-        server_id: &state.facts.server_id,
+    Ok(render(&Page {
+        server_id: &state.info.server_id,
         now: time::rfc3339(now),
         num_connections: listed.len(),
         total,
@@ -192,14 +204,14 @@ fn connection<'r>(
     report: &'r ConnectionReport,
     patterns: &'r Patterns,
     now: u64,
-    wanted: &Wanted,
+    wanted: &Options,
 ) -> Connection<'r> {
     let own = patterns.get(&report.at).filter(|_| report.ended.is_none()).map_or(&[][..], Vec::as_slice);
     let (brief, detailed) = if wanted.details { (&[][..], own) } else { (own, &[][..]) };
     let until = report.ended.map_or(now, |ended| ended.unix_nanos);
     let account = if report.account == GLOBAL_ACCOUNT { "" } else { report.account.as_str() };
     let secured = report.secured.as_deref();
-    let shown = |text: &'r str| if wanted.with_users { text } else { "" };
+    let render = |text: &'r str| if wanted.with_users { text } else { "" };
     Connection {
         cid: report.number,
         kind: "Client",
@@ -226,12 +238,12 @@ fn connection<'r>(
         tls_cipher_suite: secured.map_or("", |secured| &secured.cipher_suite),
         tls_peer_certs: secured.filter(|_| wanted.with_users).map_or(&[], |secured| &secured.certificates),
         tls_first: secured.is_some_and(|secured| secured.first),
-        authorized_user: shown(&report.user),
-        account: shown(account),
+        authorized_user: render(&report.user),
+        account: render(account),
         subscriptions_list: brief.iter().map(|pattern| pattern.pattern.as_str()).collect(),
         subscriptions_list_detail: detailed.iter().map(|pattern| Subscription::new(pattern, None)).collect(),
-        name_tag: shown(account),
-        issuer_key: shown(&report.issuer),
+        name_tag: render(account),
+        issuer_key: render(&report.issuer),
         in_msgs_per_second: report.rate.map(|[messages, _]| messages),
         in_bytes_per_second: report.rate.map(|[_, bytes]| bytes),
     }
@@ -239,8 +251,8 @@ fn connection<'r>(
 
 type Order = fn(&ConnectionReport, &ConnectionReport) -> Ordering;
 
-/// Which comes first.
-fn order(by: &str, wanted: &Wanted) -> Result<Order, Answer> {
+/// The comparison for the `sort` parameter.
+fn order(by: &str, wanted: &Options) -> Result<Order, Response> {
     macro_rules! by {
         ($report:ident => $key:expr) => {
             |left, right| {

@@ -1,20 +1,20 @@
-//! `/jsz`, and what other pages say of streams: the answers of `$JS.API`, put together.
+//! `/jsz` and the stream sections of other pages, assembled from `$JS.API` responses.
 
-use super::super::ask::{request, response};
-use super::super::query::Query;
-use super::super::state::{AdminState, Answer, TEXT};
-use super::absent;
+use super::clustering;
 use crate::config::StreamSettings;
+use crate::io::admin::query::Query;
+use crate::io::admin::shard_queries::{request, response};
+use crate::io::admin::state::{AdminState, Response, TEXT};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_streams::SyncPolicy;
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 
-const ACCOUNTS_A_PAGE: usize = 1024;
-/// Accounts that a shard is asked about in one turn.
+const ACCOUNTS_PER_PAGE: usize = 1024;
+/// Accounts queried concurrently.
 const ACCOUNTS_AT_ONCE: usize = 64;
 
-/// How much is shown of an account.
+/// The level of detail per account.
 #[derive(Clone, Copy)]
 struct Depth {
     streams: bool,
@@ -22,7 +22,7 @@ struct Depth {
     config: bool,
 }
 
-pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer, Answer> {
+pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Response, Response> {
     let [accounts, streams, consumers, config] =
         ["accounts", "streams", "consumers", "config"].map(|flag| query.boolean(flag));
     let (accounts, streams, consumers, config) = (accounts?, streams?, consumers?, config?);
@@ -35,7 +35,7 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer
     page["consumers"] = json!(total(&all, "/consumers"));
     page["messages"] = json!(sum.get(Counter::StreamMessages));
     page["bytes"] = json!(total(&all, "/memory") + total(&all, "/storage"));
-    match &state.facts.streams {
+    match &state.info.streams {
         Some(settings) => (page["config"], page["limits"]) = configuration(settings),
         None => {
             (page["config"], page["disabled"]) = (json!({ "max_memory": 0, "max_storage": 0 }), json!(true));
@@ -46,16 +46,16 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer
         .iter()
         .filter(|info| wanted.as_ref().map_or(accounts || depth.streams, |name| info["id"] == **name));
     let mut details = Vec::new();
-    for info in shown.skip(offset).take(if limit > 0 { limit as usize } else { ACCOUNTS_A_PAGE }) {
+    for info in shown.skip(offset).take(if limit > 0 { limit as usize } else { ACCOUNTS_PER_PAGE }) {
         details.push(account(state, info, depth).await?);
     }
     put(&mut page, "account_details", details);
-    Ok(absent::page(state, page))
+    Ok(clustering::page(state, page))
 }
 
-/// What `/varz` says; without `stats` while no shard answers.
+/// The `jetstream` section of `/varz`. It omits `stats` if the shards do not reply.
 pub(super) async fn summary(state: &AdminState) -> Value {
-    let Some((config, limits)) = state.facts.streams.as_ref().map(configuration) else { return json!({}) };
+    let Some((config, limits)) = state.info.streams.as_ref().map(configuration) else { return json!({}) };
     let mut summary = json!({ "config": config, "limits": limits });
     if let Ok(all) = infos(state, None).await {
         summary["stats"] = statistics(&all);
@@ -63,9 +63,9 @@ pub(super) async fn summary(state: &AdminState) -> Value {
     summary
 }
 
-/// `$JS.API.INFO`, with its `id`, of each account that may have streams; or of that one, if it may.
-pub(super) async fn infos(state: &AdminState, only: Option<&str>) -> Result<Vec<Value>, Answer> {
-    if state.facts.streams.is_none() {
+/// `$JS.API.INFO` plus `id` for each account with streams enabled, or for `only`.
+pub(super) async fn infos(state: &AdminState, only: Option<&str>) -> Result<Vec<Value>, Response> {
+    if state.info.streams.is_none() {
         return Ok(Vec::new());
     }
     if !state.ready.load(Ordering::Relaxed) {
@@ -102,7 +102,7 @@ fn statistics(infos: &[Value]) -> Value {
 
 /// `config` and `limits`.
 fn configuration(StreamSettings { directory, rules }: &StreamSettings) -> (Value, Value) {
-    let [memory, storage] = rules.stored_bytes_max.map(|most| most.map_or(json!(-1), Value::from));
+    let [memory, storage] = rules.stored_bytes_max.map(|max| max.map_or(json!(-1), Value::from));
     let interval = if let SyncPolicy::Every(nanos) = rules.sync { Some(nanos) } else { None };
     let config = json!({
         "max_memory": memory, "max_storage": storage, "store_dir": directory.to_string_lossy(),
@@ -113,10 +113,10 @@ fn configuration(StreamSettings { directory, rules }: &StreamSettings) -> (Value
         "max_ack_pending": rules.ack_pending_max, "max_request_batch": rules.request_batch_max,
         "max_duplicate_window": rules.duplicate_window_max,
     });
-    (said(config), said(limits))
+    (without_empty(config), without_empty(limits))
 }
 
-async fn account(state: &AdminState, info: &Value, depth: Depth) -> Result<Value, Answer> {
+async fn account(state: &AdminState, info: &Value, depth: Depth) -> Result<Value, Response> {
     let id = info["id"].as_str().unwrap_or_default();
     let mut detail = statistics(std::slice::from_ref(info));
     (detail["name"], detail["id"], detail["accounts"]) = (json!(state.account_name(id)), json!(id), json!(0));
@@ -126,7 +126,7 @@ async fn account(state: &AdminState, info: &Value, depth: Depth) -> Result<Value
     let mut streams = Vec::new();
     for info in list(state, id, "STREAM.LIST", "streams").await? {
         let name = info["config"]["name"].as_str().unwrap_or_default();
-        let mut stream = said(json!({
+        let mut stream = without_empty(json!({
             "name": name, "created": info["created"], "cluster": info["cluster"], "state": info["state"],
             "config": depth.config.then_some(&info["config"]), "mirror": info["mirror"],
             "sources": info["sources"],
@@ -145,7 +145,7 @@ async fn account(state: &AdminState, info: &Value, depth: Depth) -> Result<Value
 }
 
 /// All pages of a list.
-async fn list(state: &AdminState, account: &str, subject: &str, key: &str) -> Result<Vec<Value>, Answer> {
+async fn list(state: &AdminState, account: &str, subject: &str, key: &str) -> Result<Vec<Value>, Response> {
     let mut all = Vec::new();
     loop {
         let mut page =
@@ -164,8 +164,8 @@ fn put(object: &mut Value, key: &str, list: Vec<Value>) {
     }
 }
 
-/// Without the members that say nothing.
-fn said(mut object: Value) -> Value {
+/// Removes null, false and empty members.
+fn without_empty(mut object: Value) -> Value {
     object
         .as_object_mut()
         .expect("an object")

@@ -1,10 +1,10 @@
-//! How pages are written.
+//! The JSON formatting of monitoring pages.
 
-use super::super::state::{Answer, JSON, TEXT};
+use crate::io::admin::state::{JSON, Response, TEXT};
 use serde::Serialize;
 
-/// As nats-server lays it out.
-pub(super) fn shown(page: &impl Serialize) -> Answer {
+/// Pretty-prints like nats-server.
+pub(super) fn render(page: &impl Serialize) -> Response {
     match serde_json::to_string_pretty(page) {
         Ok(text) => (200, JSON, text),
         Err(error) => (500, TEXT, error.to_string()),

@@ -1,11 +1,11 @@
-//! `/subsz`: subscriptions, and how they are found.
+//! `/subsz`: subscriptions and matching statistics.
 
-use super::super::query::Query;
-use super::super::state::{AdminState, Answer, TEXT};
 use super::connections::{PATTERNS_MAX, each_pattern};
 use super::connz::{Subscription, paging};
-use super::layout::shown;
+use super::layout::render;
 use super::time;
+use crate::io::admin::query::Query;
+use crate::io::admin::state::{AdminState, Response, TEXT};
 use ringbolt_protocol::subject::{Pattern, Subject};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::monitoring::connections::PatternReport;
@@ -16,7 +16,7 @@ struct Page<'s> {
     server_id: &'s str,
     now: String,
     #[serde(flatten)]
-    found: Found,
+    found: MatchStats,
     total: usize,
     offset: usize,
     limit: usize,
@@ -24,9 +24,9 @@ struct Page<'s> {
     subscriptions_list: Vec<Subscription<'s>>,
 }
 
-/// How subscriptions are found, of all accounts.
+/// Statistics across all accounts.
 #[derive(Serialize)]
-pub(super) struct Found {
+pub(super) struct MatchStats {
     num_subscriptions: u64,
     num_cache: u64,
     num_inserts: u64,
@@ -37,14 +37,14 @@ pub(super) struct Found {
     avg_fanout: f64,
 }
 
-impl Found {
-    fn new(state: &AdminState) -> Found {
+impl MatchStats {
+    fn new(state: &AdminState) -> MatchStats {
         let sum = state.sum();
         let (hits, misses) = (sum.get(Counter::RouteCacheHits), sum.get(Counter::RouteCacheMisses));
         let (now, made) = (sum.get(Counter::Subscriptions), sum.get(Counter::SubscriptionsMade));
         let ratio = |part: u64, of: u64| if of > 0 { part as f64 / of as f64 } else { 0.0 };
         let widest = state.counters.iter().map(|own| own.load().get(Counter::RouteReceiversMax));
-        Found {
+        MatchStats {
             num_subscriptions: now,
             num_cache: sum.get(Counter::SubjectsCached),
             num_inserts: made,
@@ -57,7 +57,7 @@ impl Found {
     }
 }
 
-pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer, Answer> {
+pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Response, Response> {
     let wants_list = query.boolean("subs")?;
     let (offset, limit) = paging(query)?;
     let test = query.text("test");
@@ -91,10 +91,10 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Answer
             .await?;
         }
     }
-    Ok(shown(&Page {
-        server_id: &state.facts.server_id,
+    Ok(render(&Page {
+        server_id: &state.info.server_id,
         now: time::rfc3339(time::now()),
-        found: Found::new(state),
+        found: MatchStats::new(state),
         total,
         offset,
         limit,

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// RFC 3339, of Unix time in nanoseconds.
+/// Formats Unix nanoseconds as RFC 3339.
 pub(super) fn rfc3339(unix_nanos: u64) -> String {
     humantime::format_rfc3339_nanos(UNIX_EPOCH + Duration::from_nanos(unix_nanos)).to_string()
 }
@@ -15,7 +15,7 @@ pub(super) fn now() -> u64 {
     unix_nanos(SystemTime::now())
 }
 
-/// In whole seconds, from years of 365 days down: `1y2d3h4m5s`.
+/// Formats whole seconds as `1y2d3h4m5s`, with 365 days per year.
 pub(super) fn since(nanos: u64) -> String {
     let seconds = nanos / 1_000_000_000;
     let (minutes, hours) = (seconds / 60, seconds / 3600);
@@ -26,7 +26,7 @@ pub(super) fn since(nanos: u64) -> String {
     format!("{parts}{}s", seconds % 60)
 }
 
-/// As Go writes a duration, of less than a minute.
+/// Formats a duration under one minute as Go does.
 pub(super) fn duration(nanos: u64) -> String {
     if nanos == 0 { "0s".to_owned() } else { format!("{:?}", Duration::from_nanos(nanos)) }
 }

@@ -1,9 +1,9 @@
 //! `/varz`: the server.
 
-use super::super::facts::ServerFacts;
-use super::super::state::AdminState;
 use super::time;
 use crate::config::{ClientCertificates, Listener, WebSocket};
+use crate::io::admin::server_info::ServerInfo;
+use crate::io::admin::state::AdminState;
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use ringbolt_protocol::websocket::origin::Origin;
 use ringbolt_shard::metrics::Counter;
@@ -77,7 +77,7 @@ pub(super) struct Page<'s> {
     stale_connection_stats: Value,
 }
 
-/// How clients' connections are protected.
+/// The TLS settings of the NATS listener.
 #[derive(Serialize)]
 struct Tls {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -90,8 +90,8 @@ struct Tls {
 }
 
 impl Tls {
-    fn new(facts: &ServerFacts) -> Tls {
-        let Some(terms) = facts.protections.terms(Listener::Nats) else {
+    fn new(info: &ServerInfo) -> Tls {
+        let Some(tls_config) = info.acceptors.tls_config(Listener::Nats) else {
             return Tls {
                 tls_required: false,
                 tls_verify: false,
@@ -99,28 +99,28 @@ impl Tls {
                 tls_cert_not_after: None,
             };
         };
-        let not_after = UNIX_EPOCH + Duration::from_secs(terms.not_after_seconds.max(0) as u64);
+        let not_after = UNIX_EPOCH + Duration::from_secs(tls_config.not_after_seconds.max(0) as u64);
         Tls {
-            tls_required: !terms.settings.is_optional(),
-            tls_verify: terms.settings.clients != ClientCertificates::Unasked,
-            tls_timeout: terms.settings.timeout_nanos as f64 / 1e9,
+            tls_required: !tls_config.settings.is_optional(),
+            tls_verify: tls_config.settings.clients != ClientCertificates::Unasked,
+            tls_timeout: tls_config.settings.timeout_nanos as f64 / 1e9,
             tls_cert_not_after: Some(humantime::format_rfc3339_seconds(not_after).to_string()),
         }
     }
 }
 
-/// That of monitoring with TLS, or without; 0 for the one that there is not.
-fn monitor_port(facts: &ServerFacts, secured: bool) -> u16 {
-    if facts.protections.terms(Listener::Admin).is_some() == secured { facts.monitor_port } else { 0 }
+/// The HTTPS or HTTP monitoring port; 0 for the one that is not in use.
+fn monitor_port(info: &ServerInfo, secured: bool) -> u16 {
+    if info.acceptors.tls_config(Listener::Admin).is_some() == secured { info.monitor_port } else { 0 }
 }
 
-/// A number of nats-server's that also counts other servers.
+/// A counter that nats-server splits by kind of connection.
 fn of_clients(count: u64) -> Value {
     json!({ "clients": count, "routes": 0, "gateways": 0, "leafs": 0 })
 }
 
 pub(super) fn page<'s>(state: &'s AdminState, jetstream: Value) -> Page<'s> {
-    let (facts, settings, sum) = (&state.facts, state.settings(), state.sum());
+    let (info, settings, sum) = (&state.info, state.settings(), state.sum());
     let get = |counter| sum.get(counter);
     let (started, now) = (time::unix_nanos(state.started), time::now());
     let nothing = || json!({});
@@ -129,24 +129,24 @@ pub(super) fn page<'s>(state: &'s AdminState, jetstream: Value) -> Page<'s> {
     let [slow_consumers, stale_connections] =
         [Counter::ConnectionsClosedSlowConsumer, Counter::ConnectionsClosedStale].map(get);
     Page {
-        server_id: &facts.server_id,
-        server_name: &facts.server_name,
+        server_id: &info.server_id,
+        server_name: &info.server_name,
         version: COMPATIBLE_VERSION,
         ringbolt: env!("CARGO_PKG_VERSION"),
         proto: 1,
         go: "rust",
-        host: &facts.host,
-        port: facts.port,
+        host: &info.host,
+        port: info.port,
         auth_required: settings.auth_required,
-        tls: Tls::new(facts),
+        tls: Tls::new(info),
         max_connections: settings.connections_max,
         max_subscriptions: settings.subscriptions_max,
         ping_interval: settings.ping_interval_nanos,
         ping_max: settings.ping_outstanding_max,
-        http_host: &facts.monitor_host,
-        http_port: monitor_port(facts, false),
-        http_base_path: &facts.base_path,
-        https_port: monitor_port(facts, true),
+        http_host: &info.monitor_host,
+        http_port: monitor_port(info, false),
+        http_base_path: &info.base_path,
+        https_port: monitor_port(info, true),
         auth_timeout: settings.auth_timeout_nanos as f64 / 1e9,
         max_control_line: settings.control_line_bytes_max,
         max_payload: settings.payload_bytes_max,
@@ -155,15 +155,15 @@ pub(super) fn page<'s>(state: &'s AdminState, jetstream: Value) -> Page<'s> {
         gateway: nothing(),
         leaf: nothing(),
         mqtt: nothing(),
-        websocket: &facts.websocket,
+        websocket: &info.websocket,
         jetstream,
         write_deadline: settings.write_deadline_nanos,
         start: time::rfc3339(started),
         now: time::rfc3339(now),
         uptime: time::since(state.running_since.elapsed().as_nanos() as u64),
         mem: resident_bytes(),
-        cores: std::thread::available_parallelism().map_or(facts.cores, usize::from),
-        gomaxprocs: facts.cores,
+        cores: std::thread::available_parallelism().map_or(info.cores, usize::from),
+        gomaxprocs: info.cores,
         cpu: state.cpu_percent(),
         connections: get(Counter::Connections),
         total_connections: get(Counter::ConnectionsOpened),
@@ -190,7 +190,7 @@ pub(super) fn page<'s>(state: &'s AdminState, jetstream: Value) -> Page<'s> {
     }
 }
 
-/// What the page says of the WebSocket listener; nothing, if there is none.
+/// The `websocket` section, which is empty without a listener.
 pub fn websocket(listener: Option<(&WebSocket, SocketAddr)>) -> Value {
     let Some((settings, bound)) = listener else { return json!({}) };
     let origins = &settings.rules.origins;
@@ -205,7 +205,7 @@ pub fn websocket(listener: Option<(&WebSocket, SocketAddr)>) -> Value {
         "same_origin": origins.same,
         "allowed_origins": origins.allowed.iter().map(Origin::to_string).collect::<Vec<_>>(),
     });
-    let Value::Object(mut fields) = fields else { unreachable!("it was written as one") };
+    let Value::Object(mut fields) = fields else { unreachable!("built as an object above") };
     fields.retain(|_, value| !value.is_null() && *value != json!(false) && *value != json!([]));
     Value::Object(fields)
 }

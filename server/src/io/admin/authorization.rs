@@ -1,0 +1,129 @@
+//! Authentication, roles and rate limits of the admin API. Loopback is not trusted: every local user, browser
+//! page and URL-fetching service connects from there.
+
+use super::dead_letters;
+use super::operations;
+use super::state::{AdminState, Response, TEXT};
+use crate::audit::Event;
+use crate::config::Role;
+use crate::io::telemetry::log::LogLimiter;
+use crate::io::transport::connection_limiter::Activity;
+use ringbolt_shard::Nanos;
+use serde_json::json;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{self as unix, UnixStream};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// Load balancer probes use any host name and have no token. These pages reveal nothing.
+pub(super) const PUBLIC_PATHS: [&str; 2] = ["/healthz", "/readyz"];
+const REFUSALS_REPORTED_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Caller {
+    /// Root or the server's user, on the local socket.
+    Administrator,
+    Remote(IpAddr),
+}
+
+/// The local socket that belongs to an admin address. It is abstract (unix(7)), so it shares the port's
+/// network namespace and needs no directory.
+pub fn local_socket(admin: SocketAddr) -> io::Result<unix::SocketAddr> {
+    unix::SocketAddr::from_abstract_name(format!("ringbolt-admin-{admin}"))
+}
+
+/// Whether the other end of a local socket is root, or the user of this process.
+pub(super) fn is_administrator(stream: &UnixStream) -> bool {
+    let peer = rustix::net::sockopt::socket_peercred(stream);
+    peer.is_ok_and(|peer| peer.uid.is_root() || peer.uid == rustix::process::geteuid())
+}
+
+/// Whether a path changes state or exposes messages.
+pub(super) fn is_admin_path(path: &str) -> bool {
+    path.starts_with(dead_letters::PATH) || [operations::RELOAD, operations::KICK].contains(&path)
+}
+
+/// Applies rate limits and access rules to callers.
+#[derive(Debug)]
+pub(super) struct Guard {
+    started: Instant,
+    refusals: LogLimiter,
+}
+
+impl Guard {
+    pub fn new() -> Guard {
+        Guard { started: Instant::now(), refusals: LogLimiter::new(REFUSALS_REPORTED_EVERY) }
+    }
+
+    /// Counts a request or handshake. Returns false if the address is over its rate.
+    pub fn try_acquire(&mut self, state: &AdminState, address: IpAddr) -> bool {
+        let (limiter, now) = (&state.info.limiter, self.now());
+        let try_acquire = limiter.allows(address, Activity::AdminRequest, now);
+        if try_acquire {
+            limiter.count(address, Activity::AdminRequest, now);
+        } else {
+            self.report(state, address, "address_requests_per_second_max");
+        }
+        try_acquire
+    }
+
+    /// The error response for a request that is not allowed.
+    pub fn refusal(
+        &mut self,
+        state: &AdminState,
+        caller: Caller,
+        path: &str,
+        bearer: Option<&[u8]>,
+        names: &[String],
+    ) -> Option<Response> {
+        let Caller::Remote(address) = caller else { return None };
+        let too_many = || Some((429, TEXT, "too many requests: try again later\n".to_owned()));
+        if PUBLIC_PATHS.contains(&path) {
+            return None;
+        }
+        if !self.try_acquire(state, address) {
+            return too_many();
+        }
+        let (limiter, credentials) = (&state.info.limiter, state.credentials());
+        let is_guarded = is_admin_path(path) || state.info.is_exposed && credentials.exist();
+        if !is_guarded {
+            return None;
+        }
+        if !limiter.allows(address, Activity::AdminFailure, self.now()) {
+            self.report(state, address, "address_failures_per_minute_max");
+            return too_many();
+        }
+        match credentials.role(bearer, names) {
+            Some(Role::Reader) if is_admin_path(path) => {
+                self.report(state, address, "the credentials are read-only");
+                return Some((
+                    403,
+                    TEXT,
+                    "these credentials are read-only: use the token in admin_token_file\n".to_owned(),
+                ));
+            }
+            Some(_) => return None,
+            None => {}
+        }
+        limiter.count(address, Activity::AdminFailure, self.now());
+        self.report(state, address, "no valid token");
+        let text = "authentication required: send the token in admin_token_file as \
+                     'Authorization: Bearer TOKEN', or run the CLI on the server's host as root or \
+                     as the server's user";
+        Some((401, TEXT, format!("{text}\n")))
+    }
+
+    fn now(&self) -> Nanos {
+        Nanos(self.started.elapsed().as_nanos() as u64)
+    }
+
+    fn report(&mut self, state: &AdminState, address: IpAddr, reason: &str) {
+        state.control().audit(|| Event::by(Some(address), "admin.refused", json!({ "why": reason })));
+        state.security.refused.fetch_add(1, Ordering::Relaxed);
+        if let Some(times) = self.refusals.record(self.started.elapsed()) {
+            tracing::warn!(times, "{address} - admin request refused: {reason}");
+        }
+    }
+}

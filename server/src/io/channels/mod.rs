@@ -1,0 +1,7 @@
+//! Queues between shards and other threads, and the protocol for waking a shard.
+
+mod atomic;
+pub mod commands;
+pub mod control;
+pub mod mesh;
+pub mod wakeup;

@@ -1,0 +1,8 @@
+//! Thin wrappers around operating system facilities.
+
+pub mod clock;
+pub mod files;
+pub mod huge_pages;
+pub mod memory_purge;
+pub mod pinning;
+pub mod secrets;

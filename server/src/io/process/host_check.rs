@@ -1,0 +1,293 @@
+//! Checks before a start: which I/O backend the host allows, and what prevents the server from running.
+//! `check-host` and a start use the same functions.
+
+use crate::config::{Config, Listener, Resources};
+use crate::io::platform::WorkKind;
+use crate::io::transport::sockets;
+use crate::io::workers::handshake_pool;
+use crate::io::workers::verification_pool;
+use ringbolt_ring::{Backend, uring_unavailable};
+use rustix::process::{Resource, getrlimit};
+use std::io;
+use std::os::unix::fs::FileTypeExt;
+use std::path::Path;
+use std::sync::RwLock;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Threads of every server: log, admin, pinning, purge, TLS watch, and four for the control plane.
+const THREADS_BASE: usize = 9;
+/// Descriptors that are needed without any connection.
+const DESCRIPTORS_PER_SHARD: u64 = 16;
+const DESCRIPTORS_BASE: u64 = 64;
+/// A killed server's listeners stay bound until the kernel has torn down its rings.
+const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The inputs of the check, as plain data so that tests can describe other hosts.
+#[derive(Clone, Debug)]
+pub struct HostFacts {
+    /// Why the shards cannot use io_uring. Not checked if the settings ask for epoll.
+    pub uring_problem: Option<String>,
+    /// How many more threads the server needs than the process may start.
+    pub threads_missing: usize,
+    /// Hard limit, to which the server raises its soft one; `u64::MAX` is unlimited.
+    pub open_files_max: u64,
+    pub cores_allowed: Vec<usize>,
+    pub unbindable: Vec<Unbindable>,
+}
+
+/// An address that cannot be bound: the setting, the address, the error kind and the message.
+pub type Unbindable = (&'static str, String, io::ErrorKind, String);
+
+impl HostFacts {
+    /// Inspects this host and tries to bind the addresses of `config`.
+    pub fn gather(config: &Config) -> HostFacts {
+        let give_up_at = Instant::now() + RELEASE_TIME_MAX;
+        let mut unbindable = try_addresses(config);
+        let in_use = |(_, _, kind, _): &Unbindable| *kind == io::ErrorKind::AddrInUse;
+        while unbindable.iter().any(in_use) && Instant::now() < give_up_at {
+            std::thread::sleep(RELEASE_TIME_MAX / 50);
+            unbindable = try_addresses(config);
+        }
+        HostFacts {
+            threads_missing: threads_missing(threads_needed(config)),
+            uring_problem: uring_problem(config),
+            open_files_max: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
+            cores_allowed: Resources::of_host().cores.clone(),
+            unbindable,
+        }
+    }
+}
+
+/// What a start with these settings does on this host, for `check-host`.
+pub fn describe(config: &Config) -> String {
+    let fallback = uring_problem(config).map(|problem| format!(", because {problem}")).unwrap_or_default();
+    format!("I/O: {}{fallback}\n{}\n", backend(config), describe_shards(config))
+}
+
+/// Selects the backend for the process, and logs where the host makes the server depart from its defaults.
+pub fn apply(config: &Config) {
+    backend(config).force();
+    if let (None, Some(problem)) = (config.placement.io, uring_problem(config)) {
+        tracing::warn!("using epoll because {problem}");
+    }
+    if config.placement.limited_by.is_some() {
+        tracing::info!("{}", describe_shards(config));
+    }
+}
+
+fn describe_shards(config: &Config) -> String {
+    let limit = config.placement.limited_by.as_ref().map(|limit| format!(", limited by {limit}"));
+    format!("shards: {} (cores {}){}", config.cores.len(), join(&config.cores), limit.unwrap_or_default())
+}
+
+fn backend(config: &Config) -> Backend {
+    config.placement.io.unwrap_or_else(|| uring_problem(config).map_or(Backend::Uring, |_| Backend::Epoll))
+}
+
+fn uring_problem(config: &Config) -> Option<String> {
+    // Not even probed, because a seccomp profile may kill the process for that.
+    if config.placement.io == Some(Backend::Epoll) {
+        return None;
+    }
+    let host = Resources::of_host();
+    let (limit, needed) = (host.memlock_bytes >> 10, host.memlock_bytes_needed(config.cores.len()) >> 10);
+    match uring_unavailable() {
+        Some(reason) => Some(reason.to_owned()),
+        None if limit < needed => Some(format!(
+            "io_uring needs {needed} KiB of locked memory and RLIMIT_MEMLOCK is {limit} KiB: raise it with \
+             `ulimit -l {needed}` or LimitMEMLOCK="
+        )),
+        // glommio reads the CPU topology when it pins a thread.
+        None if !Path::new("/sys/devices/system/cpu/online").exists() => {
+            Some("the io_uring executor needs /sys/devices/system/cpu: mount sysfs on /sys".to_owned())
+        }
+        None => None,
+    }
+}
+
+/// Includes the workers that start on demand, since io_uring fails an operation that gets no worker.
+fn threads_needed(config: &Config) -> usize {
+    // With io_uring, the executor has a second thread and the kernel has a worker for sockets.
+    let event_loop = if backend(config) == Backend::Uring { 3 } else { 1 };
+    let per_shard =
+        event_loop + usize::from(config.streams.is_some()) + usize::from(config.capture.is_some());
+    let shards = config.cores.len();
+    let offload: usize = WorkKind::ALL.into_iter().map(|kind| verification_pool::count(kind, shards)).sum();
+    THREADS_BASE + offload + handshake_pool::thread_count(config) + shards * per_shard
+}
+
+/// Starts threads to find out: RLIMIT_NPROC and a cgroup's `pids.max` also count other processes.
+fn threads_missing(needed: usize) -> usize {
+    // The main thread aside, running threads are among the needed ones.
+    let running = std::fs::read_dir("/proc/self/task").map_or(1, Iterator::count);
+    let (wanted, latch) = ((needed + 1).saturating_sub(running), RwLock::new(()));
+    thread::scope(|scope| {
+        let closed = latch.write();
+        let spawn =
+            |_| thread::Builder::new().stack_size(64 << 10).spawn_scoped(scope, || drop(latch.read())).ok();
+        let started: Vec<_> = (0..wanted).map_while(spawn).collect();
+        drop(closed);
+        wanted - started.into_iter().flat_map(|thread| thread.join()).count()
+    })
+}
+
+/// Everything that prevents a start, each as a sentence with its fix.
+pub fn obstacles(facts: &HostFacts, config: &Config) -> Vec<String> {
+    let mut found = Vec::new();
+    if let (Some(Backend::Uring), Some(problem)) = (config.placement.io, &facts.uring_problem) {
+        found.push(format!("{problem}; or use --io auto to fall back to epoll"));
+    }
+    if facts.threads_missing > 0 {
+        found.push(format!(
+            "the thread limit is too low by {}: raise it with `ulimit -u`, TasksMax= or the container's pids \
+             limit, or use fewer --shards",
+            facts.threads_missing
+        ));
+    }
+    let descriptors = DESCRIPTORS_BASE + DESCRIPTORS_PER_SHARD * config.cores.len() as u64;
+    if facts.open_files_max < descriptors {
+        found.push(format!(
+            "only {} files may be open, and {descriptors} are needed: raise the hard limit with \
+             `ulimit -Hn 65536` as root or LimitNOFILE= in the service file",
+            facts.open_files_max
+        ));
+    }
+    let missing: Vec<usize> =
+        config.cores.iter().copied().filter(|core| !facts.cores_allowed.contains(core)).collect();
+    if !missing.is_empty() {
+        found.push(format!(
+            "core {} does not exist or is not allowed to this process: choose among {} with --cores",
+            join(&missing),
+            join(&facts.cores_allowed)
+        ));
+    }
+    for (key, address, kind, error) in &facts.unbindable {
+        let fix = match kind {
+            io::ErrorKind::AddrInUse => "stop the process that uses it",
+            io::ErrorKind::AlreadyExists => "move or delete the file",
+            io::ErrorKind::NotFound => "create it",
+            io::ErrorKind::AddrNotAvailable => "assign the address to this host",
+            io::ErrorKind::PermissionDenied => "grant CAP_NET_BIND_SERVICE, which ports below 1024 need",
+            _ => "check that the host supports this address family",
+        };
+        let of_nats = match *key {
+            "nats" => " (in nats mode: -p)",
+            "admin" => " (in nats mode: -m)",
+            _ => "",
+        };
+        found.push(format!(
+            "cannot listen on {address} ({error}): {fix}, or choose another with --{key}{of_nats}"
+        ));
+    }
+    found
+}
+
+fn join(cores: &[usize]) -> String {
+    cores.iter().map(usize::to_string).collect::<Vec<_>>().join(", ")
+}
+
+fn try_addresses(config: &Config) -> Vec<Unbindable> {
+    let inet = Listener::ALL.into_iter().filter_map(|which| {
+        let (key, address) = (which.key(), config.address_of(which)?);
+        let error = sockets::try_bind(address).err()?;
+        Some((key, address.to_string(), error.kind(), error.to_string()))
+    });
+    let unix = config.native_unix.iter().filter_map(|path| {
+        let (kind, error) = unix_obstacle(path)?;
+        Some(("native-unix", path.display().to_string(), kind, error.to_owned()))
+    });
+    inet.chain(unix).collect()
+}
+
+/// What prevents binding a Unix socket at `path`. A file that is not a socket must never be replaced.
+fn unix_obstacle(path: &Path) -> Option<(io::ErrorKind, &'static str)> {
+    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
+    match path.symlink_metadata() {
+        Ok(found) if !found.file_type().is_socket() => {
+            Some((io::ErrorKind::AlreadyExists, "the path exists and is not a socket"))
+        }
+        Ok(_) if !sockets::is_abandoned(path) => {
+            Some((io::ErrorKind::AddrInUse, "another process is listening on it"))
+        }
+        Err(_) if directory.is_some_and(|directory| !directory.is_dir()) => {
+            Some((io::ErrorKind::NotFound, "its directory does not exist"))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Sources;
+
+    fn good() -> HostFacts {
+        HostFacts {
+            uring_problem: None,
+            threads_missing: 0,
+            open_files_max: 1024,
+            cores_allowed: vec![0, 1],
+            unbindable: Vec::new(),
+        }
+    }
+
+    fn config(cores: &str) -> Config {
+        let mut sources = Sources::defaults();
+        sources
+            .add_toml(&format!("io = 'uring'\ncores = \"{cores}\""), std::path::Path::new("t"))
+            .expect("valid");
+        Config::from_sources(&sources).expect("valid")
+    }
+
+    #[test]
+    fn a_good_host_has_no_obstacles() {
+        assert_eq!(obstacles(&good(), &config("0,1")), Vec::<String>::new());
+    }
+
+    #[test]
+    fn each_obstacle_names_its_fix() {
+        let unbindable = |kind: io::ErrorKind| HostFacts {
+            unbindable: vec![("native", "127.0.0.1:7700".to_owned(), kind, kind.to_string())],
+            ..good()
+        };
+        let cases = [
+            (HostFacts { uring_problem: Some("blocked".into()), ..good() }, "--io auto"),
+            (HostFacts { threads_missing: 3, ..good() }, "ulimit -u"),
+            (HostFacts { open_files_max: 32, ..good() }, "ulimit -Hn"),
+            (HostFacts { cores_allowed: vec![0], ..good() }, "core 1 does not exist"),
+            (
+                unbindable(io::ErrorKind::AddrInUse),
+                "stop the process that uses it, or choose another with --native",
+            ),
+            (unbindable(io::ErrorKind::PermissionDenied), "CAP_NET_BIND_SERVICE"),
+            (unbindable(io::ErrorKind::AddrNotAvailable), "assign the address to this host"),
+        ];
+        for (facts, fix) in cases {
+            let found = obstacles(&facts, &config("0,1"));
+            assert_eq!(found.len(), 1, "{found:?}");
+            assert!(found[0].contains(fix), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn several_obstacles_are_all_named() {
+        let facts = HostFacts { threads_missing: 1, open_files_max: 3, cores_allowed: vec![7], ..good() };
+        assert_eq!(obstacles(&facts, &config("0,1")).len(), 3);
+    }
+
+    #[test]
+    fn a_unix_socket_replaces_nothing_but_an_abandoned_socket() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let at = |name: &str| unix_obstacle(&directory.path().join(name)).map(|(kind, _)| kind);
+        assert_eq!(at("new"), None);
+        assert_eq!(at("missing/new"), Some(io::ErrorKind::NotFound));
+        std::fs::write(directory.path().join("data"), "precious").expect("writes");
+        assert_eq!(at("data"), Some(io::ErrorKind::AlreadyExists));
+        let listener =
+            std::os::unix::net::UnixListener::bind(directory.path().join("socket")).expect("binds");
+        assert_eq!(at("socket"), Some(io::ErrorKind::AddrInUse));
+        drop(listener);
+        assert_eq!(at("socket"), None, "abandoned");
+    }
+}

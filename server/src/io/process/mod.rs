@@ -1,0 +1,8 @@
+//! The life of the process: host checks, starting the threads, signals and shutdown.
+
+mod announce;
+pub mod host_check;
+mod notify;
+pub mod runtime;
+mod shard_thread;
+pub mod signals;

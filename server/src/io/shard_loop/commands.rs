@@ -1,0 +1,108 @@
+//! Applies commands from other threads: reload, shutdown, admin queries and control-plane commands.
+
+use super::ShardLoop;
+use super::effects::run_core;
+use crate::io::channels::commands::ShardQuery;
+use crate::io::platform::Platform;
+use ringbolt_shard::control::{ControlCommand, ControlEvent};
+use ringbolt_shard::{DeadLettersDone, Event, Nanos, StreamsEvent};
+use std::io;
+
+/// The limit per turn on control commands, and on rate leases.
+const COMMANDS_PER_TURN: usize = 32;
+
+impl<P: Platform> ShardLoop<P> {
+    #[cold]
+    pub(super) fn apply_commands(&mut self, now: Nanos) -> io::Result<()> {
+        if let Some(changed) = self.commands.take_settings() {
+            self.admission.set_limits(&changed.limits);
+            self.handle(now, Event::Settings(&changed.access, &changed.limits))?;
+            self.layers.set_bytes_max(self.shard.layers_bytes_max());
+            self.fit_window();
+            self.set_transfer_sizes();
+            self.close_excess(now)?;
+        }
+        self.answer_queries(now)?;
+        if self.commands.take_lame_duck() {
+            self.listeners.close(&mut self.ring)?;
+            self.handle(now, Event::LameDuck)?;
+        }
+        if self.commands.take_drain() {
+            self.listeners.close(&mut self.ring)?;
+            self.handle(now, Event::Drain)?;
+            self.disconnect_unannounced(now)?;
+        }
+        Ok(())
+    }
+
+    /// Applies rate leases and control-plane commands within the turn's budget.
+    #[cold]
+    pub(super) fn apply_control_commands(&mut self, now: Nanos) -> io::Result<()> {
+        for _ in 0..COMMANDS_PER_TURN {
+            let Some(lease) = self.control.lease(now) else { break };
+            self.handle(now, Event::Decree(&lease))?;
+        }
+        for _ in 0..COMMANDS_PER_TURN {
+            let Some(command) = self.control.next_command() else { break };
+            // The command may depend on settings that were published before it.
+            self.apply_commands(now)?;
+            match command {
+                ControlCommand::Verdict(id, _) if self.close_if_blocked(now, id)? => {
+                    self.control.send(ControlEvent::Left(id));
+                }
+                _ => self.handle(now, Event::Decree(&command))?,
+            }
+            if let ControlCommand::Verdict(id, _) = command {
+                self.note_admission(id);
+            }
+            if self.shard.is_spent(now) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn answer_queries(&mut self, now: Nanos) -> io::Result<()> {
+        for query in self.commands.take_queries(self.shard.id()) {
+            // The requester may have timed out, so a failed reply is ignored.
+            match query {
+                ShardQuery::Connections { from_slot, max, answer } => {
+                    let _ = answer.send(self.shard.report(from_slot, max));
+                }
+                ShardQuery::Closed { from, max, answer } => {
+                    let _ = answer.send(self.shard.report_closed(from, max));
+                }
+                ShardQuery::Past { answer } => {
+                    let _ = answer.send(self.shard.report_past());
+                }
+                ShardQuery::Patterns { of, from, max, answer } => {
+                    let is_wanted = |id| of.as_ref().is_none_or(|of| of.binary_search(&id).is_ok());
+                    let _ = answer.send(self.shard.report_patterns(is_wanted, from, max));
+                }
+                ShardQuery::Streams { account, subject, payload, answer } => {
+                    let (ticket, payload) = (self.stream_io.ticket(answer), payload.as_bytes());
+                    let event = StreamsEvent::Ask { ticket, account: &account, subject: &subject, payload };
+                    self.handle(now, Event::Streams(event))?;
+                }
+                ShardQuery::Letters { from, max, contents, answer } => {
+                    let _ = answer.send(self.shard.letters(from, max, contents));
+                }
+                ShardQuery::Replay { numbers, answer } => {
+                    let _ = answer.send(self.run_dead_letter_event(now, Event::ReplayLetters(numbers))?);
+                }
+                ShardQuery::Purge { numbers, answer } => {
+                    let _ = answer.send(self.run_dead_letter_event(now, Event::PurgeLetters(numbers))?);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a replay or purge event and returns its result.
+    fn run_dead_letter_event(&mut self, now: Nanos, event: Event<'_>) -> io::Result<DeadLettersDone> {
+        run_core(&mut self.shard, &mut self.capture, now, event, &mut self.effects);
+        let done = self.effects.letters.take();
+        self.apply(now)?;
+        Ok(done.unwrap_or(DeadLettersDone { count: 0, left: None }))
+    }
+}

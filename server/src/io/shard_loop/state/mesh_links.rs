@@ -1,0 +1,74 @@
+//! A shard's end of the mesh: which links have batches to send, and whether the shard is marked as asleep.
+
+use crate::io::platform::Mesh;
+use ringbolt_shard::ShardId;
+
+pub struct MeshLinks<M> {
+    endpoint: M,
+    /// Shards for which the core has batches.
+    pending: Vec<ShardId>,
+    polled_first: ShardId,
+    is_asleep: bool,
+}
+
+impl<M: Mesh> MeshLinks<M> {
+    pub fn new(endpoint: M) -> MeshLinks<M> {
+        MeshLinks { endpoint, pending: Vec::new(), polled_first: 0, is_asleep: false }
+    }
+
+    #[inline]
+    pub fn endpoint(&mut self) -> &mut M {
+        &mut self.endpoint
+    }
+
+    pub fn has_inbound(&self) -> bool {
+        self.endpoint.has_inbound()
+    }
+
+    /// All shards, starting with a different one on each call.
+    #[inline]
+    pub fn poll_order(&mut self) -> impl Iterator<Item = ShardId> + use<M> {
+        let shards = self.endpoint.shards();
+        self.polled_first = (self.polled_first + 1) % shards;
+        (self.polled_first..shards).chain(0..self.polled_first)
+    }
+
+    #[inline]
+    pub fn mark_pending(&mut self, shards: &mut Vec<ShardId>) {
+        self.pending.append(shards);
+    }
+
+    #[inline]
+    pub fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    pub fn can_flush(&self) -> bool {
+        self.pending.iter().any(|&shard| self.endpoint.can_push(shard))
+    }
+
+    pub fn take_pending(&mut self) -> Vec<ShardId> {
+        std::mem::take(&mut self.pending)
+    }
+
+    /// Keeps a full link pending, so that the next turn tries it again.
+    pub fn retry_if_full(&mut self, shard: ShardId) {
+        if !self.endpoint.has_capacity(shard) && !self.pending.contains(&shard) {
+            self.pending.push(shard);
+        }
+    }
+
+    /// Asks to be woken by new work, and by capacity on a full link.
+    pub fn prepare_to_sleep(&mut self) {
+        self.pending.iter().for_each(|&shard| self.endpoint.request_capacity(shard));
+        self.endpoint.prepare_to_sleep();
+        self.is_asleep = true;
+    }
+
+    #[inline]
+    pub fn finish_sleep(&mut self) {
+        if std::mem::take(&mut self.is_asleep) {
+            self.endpoint.finish_sleep();
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Stream work in flight: disk operations and admin requests.
+
+use crate::io::platform::Ring;
+use ringbolt_ring::FileOutcome;
+use ringbolt_streams::{Done, Operation};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::mpsc::Sender;
+
+/// Beyond this, the oldest request is dropped.
+const REQUESTS_MAX: usize = 4096;
+
+#[derive(Default)]
+pub struct StreamIo {
+    /// The number of disk operations in flight.
+    disk: usize,
+    /// Reply channels of admin requests, by ticket.
+    requesters: BTreeMap<u64, Sender<Vec<u8>>>,
+    tickets: u64,
+}
+
+impl StreamIo {
+    pub fn ticket(&mut self, requester: Sender<Vec<u8>>) -> u64 {
+        if self.requesters.len() == REQUESTS_MAX {
+            self.requesters.pop_first();
+        }
+        self.tickets += 1;
+        self.requesters.insert(self.tickets, requester);
+        self.tickets
+    }
+
+    pub fn answer(&mut self, ticket: u64, answer: Vec<u8>) {
+        let _may_have_gone = self.requesters.remove(&ticket).map(|requester| requester.send(answer));
+    }
+
+    #[inline]
+    pub fn awaits_disk(&self) -> bool {
+        self.disk > 0
+    }
+
+    pub fn begin_disk(&mut self, ring: &mut impl Ring, operation: Operation) -> io::Result<()> {
+        self.disk += 1;
+        ring.begin_disk(operation)
+    }
+
+    pub fn advance_disk(
+        &mut self,
+        ring: &mut impl Ring,
+        ticket: u32,
+        outcome: FileOutcome,
+    ) -> io::Result<Option<Done>> {
+        Ok(ring.advance_disk(ticket, outcome)?.inspect(|_| self.disk -= 1))
+    }
+}

@@ -1,0 +1,109 @@
+//! Chooses between long and short turns (docs/decisions/0028-short-turns.md).
+//!
+//! A client is *interactive* if it publishes and sends little at a time, which suggests that someone is
+//! waiting for a reply. While any shard has such a client, all shards use short turns.
+//!
+//! Page faults, cold caches and slow machines make steps take longer than their price. A shard whose short
+//! turns are slow uses the shortest turns for a while.
+
+use ringbolt_shard::{Nanos, TICK_NANOS, TurnLength};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The largest read of an interactive client.
+pub const SMALL_READ_BYTES_MAX: usize = 2 << 10;
+/// Bytes that the kernel copies at once in short turns; a receive ends with the read that reaches them.
+pub const SHORT_RECEIVE_BYTES: u32 = 16 << 10;
+pub const SHORT_SEND_BYTES: u32 = 64 << 10;
+/// In long turns, this many receives fit in the limit on deferred input.
+const RECEIVES_DEFERRED: usize = 16;
+/// Smaller receives cost large messages a fifth of their throughput. Only two of this size need to fit.
+const RECEIVE_BYTES_MIN: usize = 512 << 10;
+/// How long a client stays classified as interactive or bulk.
+pub const INTERACTIVE_NANOS: u64 = 2_000_000_000;
+/// A short turn is slow above this duration, including its system call. A request waits for parts of four
+/// turns.
+const SLOW_TURN_NANOS: u64 = 400_000;
+/// How long the shortest turns last after two of eight were slow. A single slow turn is an indivisible
+/// operation or preemption.
+const SHORTEST_MODE_NANOS: u64 = 50_000_000;
+
+/// The size of a receive in long turns. The ring applies its own limit too.
+pub fn long_receive_bytes(deferred_bytes_max: usize) -> u32 {
+    let bytes = (deferred_bytes_max / RECEIVES_DEFERRED).max(RECEIVE_BYTES_MIN).min(deferred_bytes_max / 2);
+    bytes.try_into().unwrap_or(u32::MAX)
+}
+
+#[derive(Debug, Default)]
+pub struct TurnMode {
+    fixed: Option<TurnLength>,
+    length: TurnLength,
+    /// The last value of the shared counter. It is not a timestamp because shards have no common clock.
+    seen: u64,
+    short_until: Nanos,
+    shortest_until: Nanos,
+    /// One bit per recent short turn, set if it was slow.
+    slow_turns: u8,
+    /// The shared counter is written rarely, so that it stays in every CPU's cache.
+    next_note_at: Nanos,
+}
+
+impl TurnMode {
+    pub fn new(fixed: Option<TurnLength>) -> TurnMode {
+        TurnMode { fixed, ..TurnMode::default() }
+    }
+
+    #[inline]
+    pub fn length(&self) -> TurnLength {
+        self.length
+    }
+
+    #[inline]
+    pub fn is_short(&self) -> bool {
+        self.length.is_short()
+    }
+
+    /// Signals to all shards that this one has an interactive client.
+    #[inline]
+    pub fn note_interactive(&mut self, now: Nanos, interactive_count: &AtomicU64) {
+        if now >= self.next_note_at {
+            self.next_note_at = Nanos(now.0 + TICK_NANOS);
+            interactive_count.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Records the duration of a short turn, including its submission.
+    pub fn record_turn(&mut self, started: Nanos, ended: Nanos) {
+        let is_slow = ended.since(started) > SLOW_TURN_NANOS;
+        self.slow_turns = self.slow_turns << 1 | u8::from(is_slow);
+        if is_slow && self.slow_turns > 1 {
+            self.shortest_until = Nanos(ended.0 + SHORTEST_MODE_NANOS);
+        }
+    }
+
+    /// Chooses the length of the next turn. Returns whether it changed.
+    #[inline]
+    pub fn changes(&mut self, now: Nanos, interactive_count: &AtomicU64) -> bool {
+        let count = interactive_count.load(Ordering::Relaxed);
+        if std::mem::replace(&mut self.seen, count) != count {
+            self.short_until = Nanos(now.0 + INTERACTIVE_NANOS);
+        }
+        let wanted = if now < self.short_until { TurnLength::Short } else { TurnLength::Long };
+        let length = match self.fixed.unwrap_or(wanted) {
+            TurnLength::Short if now < self.shortest_until => TurnLength::Shortest,
+            length => length,
+        };
+        std::mem::replace(&mut self.length, length) != length
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn receive_size_follows_the_deferred_input_limit() {
+        for (deferred_kib, receive_kib) in [(128, 64), (1024, 512), (8192, 512), (16_384, 1024)] {
+            assert_eq!(long_receive_bytes(deferred_kib << 10), receive_kib << 10);
+        }
+    }
+}

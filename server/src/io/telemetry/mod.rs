@@ -1,0 +1,6 @@
+//! Logs, metrics, protocol traces and capture files.
+
+pub mod capture_file;
+pub mod log;
+pub mod metrics;
+pub mod trace;

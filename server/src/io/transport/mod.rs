@@ -1,0 +1,13 @@
+//! Connections: byte streams, listeners, per-address limits, and the TLS and WebSocket layers.
+
+mod byte_stream;
+pub mod connection;
+pub mod connection_limiter;
+pub mod layer;
+mod layer_stack;
+pub mod listeners;
+pub mod sockets;
+pub mod tls;
+mod websocket;
+
+pub use byte_stream::Transport;

@@ -1,0 +1,140 @@
+//! The TLS configs of all listeners, which are loaded and reloaded together or not at all.
+
+use super::acceptor::TlsAcceptor;
+use super::config::{TlsConfig, stamps};
+use super::layer::TlsLayer;
+use crate::config::{ConfigError, Listener, TlsSettings};
+use crate::io::transport::layer::LayerFactory;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{io, thread};
+
+/// Configs that are loaded and validated but not active yet.
+#[derive(Debug)]
+pub struct LoadedTls(BTreeMap<Listener, TlsConfig>);
+
+/// The active configs, shared between clones.
+#[derive(Clone, Default, Debug)]
+pub struct TlsAcceptors(Arc<Shared>);
+
+#[derive(Default, Debug)]
+struct Shared {
+    listeners: BTreeMap<Listener, Arc<TlsAcceptor>>,
+    /// Serialises reloads, so that the file watcher cannot restore settings that a reload has replaced.
+    reloading: Mutex<()>,
+    reloads: AtomicU64,
+    failures: AtomicU64,
+}
+
+impl LoadedTls {
+    /// Reads the files that the settings name.
+    pub fn load(settings: &BTreeMap<Listener, TlsSettings>) -> Result<LoadedTls, (Listener, ConfigError)> {
+        let load =
+            |(&listener, own)| Ok((listener, TlsConfig::load(own).map_err(|error| (listener, error))?));
+        settings.iter().map(load).collect::<Result<_, _>>().map(LoadedTls)
+    }
+
+    /// Logs each warning once, even if listeners share files.
+    fn warn(&self) {
+        let warnings: BTreeSet<&String> =
+            self.0.values().flat_map(|tls_config| &tls_config.warnings).collect();
+        warnings.into_iter().for_each(|warnings| tracing::warn!("{warnings}"));
+    }
+}
+
+impl TlsAcceptors {
+    pub fn new(first: LoadedTls) -> TlsAcceptors {
+        first.warn();
+        let listeners = first
+            .0
+            .into_iter()
+            .map(|(listener, tls_config)| (listener, Arc::new(TlsAcceptor::new(tls_config))));
+        TlsAcceptors(Arc::new(Shared { listeners: listeners.collect(), ..Shared::default() }))
+    }
+
+    pub fn tls_config(&self, listener: Listener) -> Option<Arc<TlsConfig>> {
+        Some(self.0.listeners.get(&listener)?.tls_config())
+    }
+
+    /// The layer factory of a listener, if it uses TLS.
+    pub fn wrap(&self, listener: Listener) -> Option<LayerFactory> {
+        let acceptor = Arc::clone(self.0.listeners.get(&listener)?);
+        Some(Arc::new(move |accepted| Box::new(TlsLayer::new(Arc::clone(&acceptor), accepted))))
+    }
+
+    /// The number of reloads. Each may have revoked connected clients.
+    pub fn reloads(&self) -> u64 {
+        self.0.reloads.load(Ordering::Acquire)
+    }
+
+    /// How often changed files could not be loaded.
+    pub fn failures(&self) -> u64 {
+        self.0.failures.load(Ordering::Relaxed)
+    }
+
+    /// Initialises the crypto library's per-thread state, which would otherwise stall the first handshake,
+    /// and its thread, for 100 ms.
+    pub fn warm_up(&self) {
+        for acceptor in self.0.listeners.values() {
+            // Any error recurs in a handshake, which reports it.
+            acceptor
+                .tls_config()
+                .config
+                .crypto_provider()
+                .kx_groups
+                .iter()
+                .for_each(|group| drop(group.start()));
+        }
+    }
+
+    pub fn reload(&self, loaded: LoadedTls) {
+        let alone = self.0.reloading.lock().unwrap_or_else(PoisonError::into_inner);
+        self.activate(loaded);
+        drop(alone);
+        // The watcher may have loaded newer files since these were read.
+        self.reload_if_changed();
+    }
+
+    /// Starts a thread that reloads the configs when their files change.
+    pub fn watch(&self, every: Option<Duration>) -> io::Result<()> {
+        let Some(every) = every.filter(|_| !self.0.listeners.is_empty()) else { return Ok(()) };
+        let acceptors = self.clone();
+        let watch = move || loop {
+            thread::sleep(every);
+            acceptors.reload_if_changed();
+        };
+        thread::Builder::new().name("tls-watch".to_owned()).spawn(watch).map(drop)
+    }
+
+    fn reload_if_changed(&self) {
+        let _alone = self.0.reloading.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = || self.0.listeners.iter().map(|(&listener, acceptor)| (listener, acceptor.tls_config()));
+        if all().all(|(_, tls_config)| tls_config.stamps == stamps(&tls_config.settings)) {
+            return;
+        }
+        match LoadedTls::load(
+            &all().map(|(listener, tls_config)| (listener, tls_config.settings.clone())).collect(),
+        ) {
+            Ok(loaded) => {
+                self.activate(loaded);
+                tracing::info!("Reloaded: TLS files");
+            }
+            Err((_, error)) => {
+                self.0.failures.fetch_add(1, Ordering::Relaxed);
+                tracing::error!("Failed to reload TLS files, keeping the previous ones: {error}");
+            }
+        }
+    }
+
+    fn activate(&self, loaded: LoadedTls) {
+        assert!(loaded.0.keys().eq(self.0.listeners.keys()), "a reload cannot add or remove TLS");
+        loaded.warn();
+        loaded
+            .0
+            .into_iter()
+            .for_each(|(listener, tls_config)| self.0.listeners[&listener].replace(tls_config));
+        self.0.reloads.fetch_add(u64::from(!self.0.listeners.is_empty()), Ordering::Release);
+    }
+}

@@ -1,0 +1,22 @@
+//! TLS. Only this folder uses rustls; the event loop sees a [`Layer`](super::layer::Layer).
+
+mod acceptor;
+mod acceptors;
+mod certificates;
+mod client_verifier;
+mod config;
+mod engine;
+mod explain;
+mod layer;
+mod outbound;
+mod pem;
+#[cfg(test)]
+mod tests;
+
+pub use acceptors::{LoadedTls, TlsAcceptors};
+pub use certificates::sha256;
+pub use outbound::https_client;
+
+// The names of version 0.1.0.
+#[doc(hidden)]
+pub use acceptors::{LoadedTls as Renewal, TlsAcceptors as Protections};

@@ -1,0 +1,285 @@
+//! The WebSocket layer: the HTTP upgrade, then frames.
+
+mod cookies;
+mod demo;
+
+use super::layer::{Layer, LayerFactory, Next, Unpacked};
+use crate::config::Cookies;
+use crate::config::WebSocket as Settings;
+use cookies::CookieCredentials;
+use ringbolt_protocol::websocket::upgrade::{
+    HeadEnd, REQUEST_BYTES_MAX, Refusal, Request, Rules, Subprotocol,
+};
+use ringbolt_protocol::websocket::{Channel, Deflate, End, close};
+use ringbolt_shard::{CloseReason, Dialect, Nanos};
+use std::cell::RefCell;
+use std::sync::Arc;
+
+/// The bytes compressed per connection and turn, at up to 10 ns each.
+const COMPRESSED_BYTES_MAX: usize = 32 << 10;
+
+thread_local! {
+    static DEFLATE: RefCell<Deflate> = RefCell::default();
+}
+
+/// The layer factory of a WebSocket listener.
+pub fn wrap(settings: &Settings, line_bytes_max: usize) -> LayerFactory {
+    let options = Arc::new(Options {
+        rules: settings.rules.clone(),
+        cookies: settings.cookies.clone(),
+        handshake_nanos_max: settings.handshake_nanos_max,
+        line_bytes_max,
+        demo: settings.demo,
+    });
+    Arc::new(move |accepted| Box::new(WebSocket::new(Arc::clone(&options), accepted)))
+}
+
+/// The settings shared by a listener's connections.
+#[derive(Debug)]
+struct Options {
+    rules: Rules,
+    cookies: Cookies,
+    handshake_nanos_max: u64,
+    /// The NATS control line limit at startup.
+    line_bytes_max: usize,
+    demo: bool,
+}
+
+#[derive(Debug)]
+struct WebSocket {
+    options: Arc<Options>,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// Reading the upgrade request.
+    Requesting {
+        until: Nanos,
+        head: Vec<u8>,
+        end: HeadEnd,
+    },
+    Open(Open),
+    /// The client closed or violated the protocol, and our close frame is still to be sent.
+    Ended {
+        channel: Channel,
+        end: End,
+    },
+    /// Nothing more is sent.
+    Over,
+}
+
+#[derive(Debug)]
+struct Open {
+    channel: Channel,
+    credentials: Option<Box<CookieCredentials>>,
+    /// Frames that follow the one being inflated.
+    rest: Vec<u8>,
+}
+
+impl Open {
+    /// Decodes frames into `plain`. `until` is the deadline for a first line that starts now.
+    fn feed(
+        &mut self,
+        until: Nanos,
+        received: &mut [u8],
+        deflate: &mut Deflate,
+        plain: &mut Vec<u8>,
+    ) -> Result<(), End> {
+        let mut rest = std::mem::take(&mut self.rest);
+        assert!(rest.is_empty() || received.is_empty(), "a busy layer gets no input");
+        let mut input = if rest.is_empty() { received } else { &mut rest };
+        while let Some(data) = self.channel.next(&mut input, deflate)? {
+            match &mut self.credentials {
+                None => plain.extend_from_slice(data.bytes),
+                Some(credentials) => {
+                    if credentials.feed(until, data.bytes, plain) {
+                        self.credentials = None;
+                    }
+                }
+            }
+        }
+        self.rest = input.to_vec();
+        Ok(())
+    }
+}
+
+impl WebSocket {
+    fn new(options: Arc<Options>, accepted: Nanos) -> WebSocket {
+        let until = Nanos(accepted.0 + options.handshake_nanos_max);
+        WebSocket { options, stage: Stage::Requesting { until, head: Vec::new(), end: HeadEnd::default() } }
+    }
+
+    /// Responds to the request in the first `length` bytes of `head`.
+    fn upgrade(&mut self, head: &[u8], length: usize, into: &mut Unpacked) -> Result<Next, Refusal> {
+        let request = Request::parse(&head[..length])?;
+        if let Some(answer) = self.options.demo.then(|| demo::answer(&request)).flatten() {
+            into.answer.extend_from_slice(answer.as_bytes());
+            self.stage = Stage::Over;
+            return Ok(Next::End);
+        }
+        let upgrade = request.judge(&self.options.rules)?;
+        if length < head.len() {
+            return Err(Refusal::Early);
+        }
+        upgrade.answer(&self.options.rules, &mut into.answer);
+        let (dialect, credentials) = match upgrade.subprotocol {
+            Subprotocol::Nats => (
+                Dialect::Nats,
+                CookieCredentials::new(&self.options.cookies, &request, self.options.line_bytes_max),
+            ),
+            Subprotocol::Native => (Dialect::Native, None),
+        };
+        (into.dialect, into.hops) = (Some(dialect), request.forwarded_for());
+        let channel = Channel::new(&upgrade);
+        self.stage = Stage::Open(Open { channel, credentials, rest: Vec::new() });
+        Ok(Next::Peer)
+    }
+
+    fn request(&mut self, received: &[u8], into: &mut Unpacked) -> Next {
+        let Stage::Requesting { head, end, .. } = &mut self.stage else { return Next::Peer };
+        // Keep one extra byte to detect an oversized request.
+        let capacity = (REQUEST_BYTES_MAX + 1).saturating_sub(head.len());
+        head.extend_from_slice(&received[..received.len().min(capacity)]);
+        let answered = match end.find(head) {
+            Ok(None) => return Next::Peer,
+            Ok(Some(length)) => {
+                let head = std::mem::take(head);
+                self.upgrade(&head, length, into)
+            }
+            Err(refusal) => Err(refusal),
+        };
+        answered.unwrap_or_else(|refusal| {
+            into.fault = Some(format!("websocket handshake error: {refusal}"));
+            refusal.answer(&mut into.answer);
+            self.stage = Stage::Over;
+            Next::Failure(CloseReason::ProtocolError)
+        })
+    }
+
+    fn channel(&self) -> Option<&Channel> {
+        match &self.stage {
+            Stage::Open(Open { channel, .. }) | Stage::Ended { channel, .. } => Some(channel),
+            Stage::Requesting { .. } | Stage::Over => None,
+        }
+    }
+
+    fn end(&mut self, end: End) -> Next {
+        if let Stage::Open(Open { channel, .. }) = std::mem::replace(&mut self.stage, Stage::Over) {
+            self.stage = Stage::Ended { channel, end };
+        }
+        match end {
+            End::Closed(_) => Next::End,
+            End::Fault(_) => Next::Failure(CloseReason::ProtocolError),
+        }
+    }
+}
+
+impl Layer for WebSocket {
+    fn unpack(&mut self, now: Nanos, received: &mut [u8], into: &mut Unpacked) -> Next {
+        let is_late = self.deadline().is_some_and(|until| now >= until);
+        let open = match &mut self.stage {
+            Stage::Requesting { .. } if is_late => {
+                into.fault = Some("websocket handshake error: the upgrade request timed out".to_owned());
+                self.stage = Stage::Over;
+                return Next::Failure(CloseReason::AdmissionTimeout);
+            }
+            Stage::Requesting { .. } => return self.request(received, into),
+            Stage::Open(open) if is_late => {
+                open.credentials = None;
+                return Next::Failure(CloseReason::AdmissionTimeout);
+            }
+            Stage::Open(open) => open,
+            Stage::Ended { .. } | Stage::Over => return Next::End,
+        };
+        let until = Nanos(now.0 + self.options.handshake_nanos_max);
+        let result = DEFLATE.with_borrow_mut(|deflate| open.feed(until, received, deflate, &mut into.plain));
+        open.channel.answer(&mut into.answer);
+        match result {
+            Ok(()) if open.channel.is_behind() => Next::Turn,
+            Ok(()) => Next::Peer,
+            Err(end) => self.end(end),
+        }
+    }
+
+    fn is_open(&self) -> bool {
+        // A client that has sent a close frame still reads earlier output.
+        self.channel().is_some()
+    }
+
+    fn pack(&mut self, parts: &[&[u8]], into: &mut Vec<u8>) {
+        let (Stage::Open(Open { channel, .. }) | Stage::Ended { channel, .. }) = &mut self.stage else {
+            return;
+        };
+        DEFLATE.with_borrow_mut(|deflate| channel.pack(parts, deflate, into));
+    }
+
+    fn pack_bytes_max(&self) -> usize {
+        if self.channel().is_some_and(Channel::compresses) { COMPRESSED_BYTES_MAX } else { usize::MAX }
+    }
+
+    fn admit(&mut self) {
+        if let Stage::Open(open) = &mut self.stage {
+            open.channel.admit();
+        }
+    }
+
+    fn close(&mut self, reason: CloseReason, into: &mut Vec<u8>) {
+        match std::mem::replace(&mut self.stage, Stage::Over) {
+            Stage::Open(Open { mut channel, .. }) => channel.close(code_of(reason), reason.name(), into),
+            Stage::Ended { mut channel, end } => channel.end(end, into),
+            Stage::Requesting { .. } | Stage::Over => {}
+        }
+    }
+
+    fn held_bytes(&self) -> usize {
+        match &self.stage {
+            Stage::Requesting { head, .. } => head.capacity(),
+            Stage::Open(Open { channel, credentials, rest }) => {
+                channel.held_bytes()
+                    + rest.capacity()
+                    + credentials.as_ref().map_or(0, |credentials| credentials.held_bytes())
+            }
+            Stage::Ended { channel, .. } => channel.held_bytes(),
+            Stage::Over => 0,
+        }
+    }
+
+    fn deadline(&self) -> Option<Nanos> {
+        match &self.stage {
+            Stage::Requesting { until, .. } => Some(*until),
+            Stage::Open(open) => open.credentials.as_ref().and_then(|credentials| credentials.until),
+            Stage::Ended { .. } | Stage::Over => None,
+        }
+    }
+}
+
+/// The close code that nats-server uses for a reason.
+fn code_of(reason: CloseReason) -> u16 {
+    match reason {
+        CloseReason::Client => close::NORMAL,
+        CloseReason::SocketError | CloseReason::Stale | CloseReason::Shutdown => close::GOING_AWAY,
+        CloseReason::ProtocolError
+        | CloseReason::ClientError
+        | CloseReason::ProtocolVersion
+        | CloseReason::Tls => close::PROTOCOL_ERROR,
+        CloseReason::PayloadTooLarge => close::TOO_LARGE,
+        CloseReason::LineTooLong
+        | CloseReason::SlowConsumer
+        | CloseReason::AdmissionTimeout
+        | CloseReason::Authorization
+        | CloseReason::UnadmittedBytes
+        | CloseReason::Memory
+        | CloseReason::Throttled
+        | CloseReason::Expired
+        | CloseReason::AccountExpired
+        | CloseReason::Revoked
+        | CloseReason::Disowned
+        | CloseReason::Kicked
+        | CloseReason::Rate
+        | CloseReason::AccountConnectionsMax
+        | CloseReason::SubscriptionsMax
+        | CloseReason::ConnectionsMax => close::POLICY,
+        CloseReason::NoHeaders => close::INTERNAL,
+    }
+}

@@ -1,0 +1,5 @@
+//! Thread pools for cryptography that would delay a shard.
+
+pub mod credentials;
+pub mod handshake_pool;
+pub mod verification_pool;
