@@ -192,3 +192,13 @@ fn a_shard_on_a_shared_core_releases_its_pin_unless_cores_were_given() {
     await_some("the release of the pin", || is_unpinned(&adaptive).then_some(()));
     assert!(!is_unpinned(&fixed));
 }
+
+#[test]
+fn open_file_limit_below_connections_max_is_logged_once() {
+    for (connections_max, lines) in [("1000", 1), ("8", 0)] {
+        let mut command = under("ulimit -n 400 && exec");
+        command.env("RINGBOLT_IO", "epoll").env("RINGBOLT_CONNECTIONS_MAX", connections_max);
+        let log = log_of_a_start(command);
+        assert_eq!(log.matches("`ulimit -n`").count(), lines, "{log}");
+    }
+}

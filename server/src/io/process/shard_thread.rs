@@ -169,6 +169,14 @@ fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
     let build = |backend| huge_pages::allow_huge(|| build_ring(&limits, setup.options.huge_pages, backend));
     let built = with_fallback(backend, setup.options.may_fall_back, build).and_then(|mut ring| {
         let memory = (ring.buffers_backing(), ring.buffers_locked());
+        if id == 0 && (ring.slots() as usize) < limits.connections_max {
+            tracing::info!(
+                "the open-file limit allows {} connections per shard, fewer than connections_max ({}): \
+                 raise it with `ulimit -n` or LimitNOFILE=",
+                ring.slots(),
+                limits.connections_max
+            );
+        }
         let huge = memory.0 == RegionBacking::HugePages;
         shard.counters_mut().set(Counter::MemoryHugePages, u64::from(huge));
         ring.listen_to(&setup.mesh.wakers[usize::from(id)].doorbell)?;
