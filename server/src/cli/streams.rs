@@ -2,7 +2,7 @@
 
 use super::words::say;
 use crate::io::files::named;
-use crate::io::storage::{Directory, measure, recover_all};
+use crate::io::storage::{Directory, locate, measure, recover_all};
 use clap::{ArgMatches, Command, arg, value_parser};
 use ringbolt_streams::Mode;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ pub fn command() -> Command {
 pub fn main(matches: &ArgMatches) -> Result<String, String> {
     let given = matches.get_one::<PathBuf>("DIR").expect("clap requires it");
     let below = given.join("jetstream");
-    let path = if below.is_dir() { &below } else { given };
+    let path = &locate(if below.is_dir() { &below } else { given });
     match matches.get_one::<String>("ACTION").expect("clap requires it").as_str() {
         "check" => examine(path, Mode::Check),
         "repair" => examine(path, Mode::Repair),

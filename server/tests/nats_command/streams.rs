@@ -228,3 +228,15 @@ fn what_streams_cannot_be_started_with_is_named() {
     }
     assert!(verdict("jetstream {}", &["--capture_directory=a"]).1.contains("captures do not work"));
 }
+
+#[test]
+fn check_finds_a_store_one_level_above_the_given_path() {
+    use crate::harness::server::{Server, program, scratch};
+    let store = scratch();
+    let mut server =
+        Server::start_in(scratch(), program(), &["--streams-directory", &store.path().to_string_lossy()]);
+    server.signal("TERM");
+    assert!(server.await_exit().success());
+    let output = program().args(["streams", "check"]).arg(store.path().join("jetstream")).output();
+    assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+}

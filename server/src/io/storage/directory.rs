@@ -96,7 +96,7 @@ impl Directory {
 
 /// `store_dir` gets `jetstream` appended and `streams_directory` does not, so a path is easily one level
 /// off. An existing store there is preferred to starting empty.
-fn locate(path: &Path) -> PathBuf {
+pub fn locate(path: &Path) -> PathBuf {
     let is_store = |path: &Path| store_files(path).next().is_some();
     let above = path.parent().filter(|_| path.ends_with("jetstream")).map(Path::to_owned);
     let mut neighbours = above.into_iter().chain([path.join("jetstream")]);

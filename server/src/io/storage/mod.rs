@@ -10,7 +10,7 @@ mod start;
 #[cfg(test)]
 mod tests;
 
-pub use directory::Directory;
+pub use directory::{Directory, locate};
 pub use disk::Disk;
 pub use probe::measure;
 pub use start::{ShardStore, Store, recover_all};
