@@ -48,7 +48,8 @@ fn what_an_account_has_stays_its_own_when_others_come_before_it() {
     assert!(joined, "c is a user of C");
     assert_eq!(ask(&mut c, ""), "PONG\r\n", "nothing of B");
     let (mut b, _) = join(&server, "b", "");
-    let heard = ask(&mut b, "SUB jobs workers;ack 1\r\n") + &read_past(&mut b, "j\r\n");
+    b.write_all(b"SUB jobs workers;ack 1\r\n").expect("the connection is open");
+    let heard = read_past(&mut b, "j\r\n");
     assert!(heard.contains("MSG jobs 1 "), "{heard}");
 }
 
