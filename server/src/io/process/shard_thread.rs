@@ -170,12 +170,7 @@ fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
     let built = with_fallback(backend, setup.options.may_fall_back, build).and_then(|mut ring| {
         let memory = (ring.buffers_backing(), ring.buffers_locked());
         if id == 0 && (ring.slots() as usize) < limits.connections_max {
-            tracing::info!(
-                "the open-file limit allows {} connections per shard, fewer than connections_max ({}): \
-                 raise it with `ulimit -n` or LimitNOFILE=",
-                ring.slots(),
-                limits.connections_max
-            );
+            log_descriptor_limit(&ring, &limits);
         }
         let huge = memory.0 == RegionBacking::HugePages;
         shard.counters_mut().set(Counter::MemoryHugePages, u64::from(huge));
@@ -217,6 +212,15 @@ fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
             Ok(0)
         }
     }
+}
+
+fn log_descriptor_limit(ring: &Ring, limits: &Limits) {
+    tracing::info!(
+        "the open-file limit allows {} connections per shard, fewer than connections_max ({}): \
+         raise it with `ulimit -n` or LimitNOFILE=",
+        ring.slots(),
+        limits.connections_max
+    );
 }
 
 fn build_ring(limits: &Limits, huge_pages: bool, backend: Backend) -> io::Result<Ring> {

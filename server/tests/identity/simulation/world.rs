@@ -231,7 +231,7 @@ impl World {
             },
             5 => match self.proofs[shard].pop_front()? {
                 (_, Verification::Login(login)) => {
-                    self.consult(Input::Login(Box::new(VerifiedLogin::new(*login))))
+                    self.consult(Input::Login(Box::new(VerifiedLogin::new(*login))));
                 }
                 (id, proof) => self.handle(
                     shard,
