@@ -1,4 +1,4 @@
-//! What the streams of shards tell each other.
+//! Messages between the stream engines of different shards.
 
 use crate::api::requests::Call;
 use crate::config::source::Source;

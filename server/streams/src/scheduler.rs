@@ -1,4 +1,4 @@
-//! Who has something to do, in turns, and who will have at what time.
+//! A round-robin queue of ready items, and timers for items that become ready later.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

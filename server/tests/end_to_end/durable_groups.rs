@@ -81,7 +81,7 @@ fn a_group_that_cannot_be_is_refused_with_the_reason() {
         ("all", "SUB mine v;ack;key=A;durable 1", "Options"),
         ("all", "PUB $GROUP.w 0\r\n", "Permissions Violation"),
         ("worker", "SUB mine v;ack;durable 1", "may not create"),
-        ("half", "SUB jobs.* w;ack;durable 1", "all of its subjects"),
+        ("half", "SUB jobs.* w;ack;durable 1", "all of the group's subjects"),
     ] {
         let told = told(&server, user, words);
         assert!(told.starts_with("-ERR") && told.contains(why), "{words}: {told}");
@@ -99,7 +99,7 @@ fn a_group_that_cannot_be_is_refused_with_the_reason() {
     assert!(
         request(&server, "$JS.API.STREAM.CREATE.ringbolt", r#"{"name":"ringbolt"}"#).contains("reserved")
     );
-    assert!(told(&Server::start(&[]), "", "SUB a w;ack;durable 1").contains("no streams"));
+    assert!(told(&Server::start(&[]), "", "SUB a w;ack;durable 1").contains("streams are not enabled"));
 }
 
 #[test]

@@ -424,7 +424,7 @@ fn operators_read_a_few_lines_of_who_does_wrong_again_and_again_and_how_many_the
     // It goes on.
     assert!(told(stage.handle(Event::Bytes(id_of(clients[9]), b"PUB secret 0\r\n\r\n"))).len() == 1);
     let words: Vec<String> = told(stage.handle(Event::Tick)).into_iter().map(|line| line.words).collect();
-    assert_eq!(words, ["190 more lines about clients were left out"]);
+    assert_eq!(words, ["190 more lines about clients were suppressed"]);
     // Once a second has passed, nobody has said too much.
     assert_eq!(stage.shard.who(id_of(clients[9])), r#"unix - cid:10 - "$G/user:user""#);
 }

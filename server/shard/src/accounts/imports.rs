@@ -1,7 +1,7 @@
-//! Messages that are also those of another account.
+//! Forwards messages between accounts.
 //!
-//! A service's answers come back without anything being kept: the reply subject on the other side holds
-//! the account and the subject to answer to, sealed: nobody else can read or make one.
+//! Service replies need no state. The reply subject that the service sees contains the requester's account
+//! and subject, encrypted and authenticated so that clients can neither read nor forge it.
 
 use crate::auth::{AccountLink, LinkKind};
 use crate::base::ids::AccountId;
@@ -13,24 +13,24 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Services that follow one another.
+/// Limit on the length of a service chain.
 const DEPTH_MAX: usize = 4;
 
-/// A message in an account, so many links away from where it was published.
+/// A message in one account, `depth` imports away from its publisher.
 #[derive(Clone, Debug)]
 pub struct Hop {
     pub account: AccountId,
     pub subject: String,
     pub reply: Option<Vec<u8>>,
     pub depth: usize,
-    /// It came by a service, which is told who asks.
+    /// The message came through a service import and carries request info.
     pub is_request: bool,
-    /// Where it was published; of an answer, the account that chose its subject.
+    /// The publishing account or, for a reply, the account that chose its subject.
     pub asker: AccountId,
 }
 
 impl Hop {
-    /// Where a message was published.
+    /// The hop in the publishing account.
     pub fn first(account: AccountId, subject: &str, reply: Option<&[u8]>) -> Hop {
         Hop {
             account,
@@ -43,13 +43,13 @@ impl Hop {
     }
 }
 
-/// Links by the account they begin in.
+/// Account links, indexed by source account.
 #[derive(Default)]
 pub struct Imports {
     by_account: Vec<Vec<AccountLink>>,
-    /// Accounts that answer requests of others.
+    /// Whether each account exports an imported service.
     serving: Vec<bool>,
-    /// By account: where the links begin that it has asked for.
+    /// The source accounts of each importer's links.
     sources: BTreeMap<u16, BTreeSet<u16>>,
     key: [u64; 4],
 }
@@ -70,9 +70,12 @@ impl Imports {
         self.sources.entry(link.importer()).or_default().insert(link.from);
     }
 
-    /// These are all that an account has asked for. Returns how many were looked at.
+    /// Replaces an account's imports. Returns the number of links examined.
     pub fn replace(&mut self, importer: u16, links: &[AccountLink]) -> usize {
-        debug_assert!(links.iter().all(|link| link.importer() == importer), "they are its own");
+        debug_assert!(
+            links.iter().all(|link| link.importer() == importer),
+            "the links belong to the importer"
+        );
         let mut looked_at = links.len();
         for source in self.sources.remove(&importer).unwrap_or_default() {
             let there = &mut self.by_account[usize::from(source)];
@@ -83,7 +86,7 @@ impl Imports {
         looked_at
     }
 
-    /// Those that a message is held against next.
+    /// The links that a message is matched against next.
     pub fn after(&self, hop: &Hop) -> &[AccountLink] {
         if hop.depth < DEPTH_MAX { self.of(hop.account) } else { &[] }
     }
@@ -92,7 +95,7 @@ impl Imports {
         self.key
     }
 
-    /// Whether a message of an account may concern others.
+    /// Whether an account's messages can reach other accounts.
     #[inline]
     pub fn concern(&self, account: AccountId) -> bool {
         let place = usize::from(account.0);
@@ -104,17 +107,17 @@ impl Imports {
         self.by_account.get(usize::from(account.0)).map_or(&[], Vec::as_slice)
     }
 
-    /// Where a message goes from an account, in the order of its links.
+    /// The next hops of a message, in link order.
     ///
-    /// As with nats-server: what a service is asked goes on to services after it, but to no stream, and
-    /// what a stream carries is for the subscriptions of its account and goes no further. A service is not
-    /// asked where its answer would have a subject of more than `reply_bytes_max`, which it might not say.
+    /// As in nats-server, a service request continues to further services but not to streams, and a stream
+    /// import is not forwarded again. A service is skipped if its reply subject would exceed
+    /// `reply_bytes_max`, because it could not publish the reply.
     pub fn next(&self, from: &Hop, reply_bytes_max: usize) -> Vec<Hop> {
         let mut hops = Vec::new();
         if from.depth >= DEPTH_MAX || !self.concern(from.account) {
             return hops;
         }
-        // Between accounts no subject becomes one of the server's own that was none.
+        // A mapping must not turn a client's subject into one reserved for the server.
         let speaks_as_server = |subject: &str| {
             reserved::is_servers(subject.as_bytes()) && !reserved::is_servers(from.subject.as_bytes())
         };
@@ -136,7 +139,7 @@ impl Imports {
                 continue;
             };
             let account = AccountId(link.to);
-            // An account may be its own service; once is enough. Nor does a request come back to who asked.
+            // An account may import its own service, but only once. A request never returns to its origin.
             let is_circle = account == from.account || from.is_request && account == from.asker;
             if from.depth > 0 && (link.kind == LinkKind::Stream || is_circle) {
                 continue;
@@ -154,11 +157,11 @@ impl Imports {
             hops.push(Hop { account, subject, reply, depth, is_request, asker: from.asker });
         }
         let leads_on = |hop: &Hop| from.depth < hop.depth && hop.depth <= DEPTH_MAX;
-        debug_assert!(hops.iter().all(leads_on), "every link comes nearer to the last");
+        debug_assert!(hops.iter().all(leads_on), "each hop increases the depth");
         hops
     }
 
-    /// Where an answer of a service's account goes: `_R_.`, and the account and the subject, sealed.
+    /// The reply subject for a service: `_R_.` followed by the encrypted account and subject.
     fn reply_of(&self, account: AccountId, reply: &[u8], service: AccountId) -> Option<String> {
         let open = [&account.0.to_le_bytes()[..], std::str::from_utf8(reply).ok()?.as_bytes()].concat();
         let sealed = self.cipher().encrypt([service.0.to_le_bytes()], &open).ok()?;
@@ -166,8 +169,7 @@ impl Imports {
         Some(sealed)
     }
 
-    /// The account and subject that an answer is for which was published in a service's account: that was
-    /// asked, and still is.
+    /// Decrypts a reply subject, if it was issued to this service and the import still exists.
     pub fn answered(&self, subject: &str, service: AccountId) -> Option<(AccountId, String)> {
         let sealed = BASE64_URL_SAFE_NO_PAD.decode(subject.strip_prefix(SERVICE_REPLIES)?).ok()?;
         let open = self.cipher().decrypt([service.0.to_le_bytes()], &sealed).ok()?;
@@ -204,7 +206,7 @@ mod tests {
     const SERVES: AccountId = AccountId(2);
     const OTHER: AccountId = AccountId(3);
 
-    /// Both others ask the service.
+    /// Two accounts import the service.
     fn links(key: [u64; 4]) -> Imports {
         let link = |from: AccountId| AccountLink {
             kind: LinkKind::Service,
@@ -221,7 +223,11 @@ mod tests {
         let links = links([1, 2, 3, 4]);
         let reply = links.reply_of(ASKS, b"in.box.7", SERVES).expect("text");
         assert_eq!(links.answered(&reply, SERVES), Some((ASKS, "in.box.7".to_owned())));
-        assert_eq!(links.reply_of(ASKS, b"in.box.7", SERVES), Some(reply.clone()), "the same for the same");
+        assert_eq!(
+            links.reply_of(ASKS, b"in.box.7", SERVES),
+            Some(reply.clone()),
+            "encryption is deterministic"
+        );
         let last = if reply.ends_with('A') { "B" } else { "A" };
         for forged in [
             &format!("{}{last}", &reply[..reply.len() - 1]),
@@ -241,7 +247,7 @@ mod tests {
         let links = links([1, 2, 3, 4]);
         let reply = links.reply_of(ASKS, b"in.box.7", SERVES).expect("text");
         assert_eq!([OTHER, ASKS].map(|account| links.answered(&reply, account)), [None, None]);
-        assert_eq!(Imports::new(&[], [1, 2, 3, 4]).answered(&reply, SERVES), None, "it is asked no more");
+        assert_eq!(Imports::new(&[], [1, 2, 3, 4]).answered(&reply, SERVES), None, "the import was removed");
     }
 
     #[test]

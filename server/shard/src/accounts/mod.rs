@@ -1,4 +1,4 @@
-//! Accounts: who there is, what each may do, the subjects of each, and what they have from one another.
+//! A shard's view of the accounts: their users, subject namespaces and imports.
 
 pub mod imports;
 mod namespace;
@@ -12,25 +12,25 @@ use imports::Imports;
 use namespace::{Namespace, Removed};
 use std::rc::Rc;
 
-/// What forgetting takes of a long turn.
+/// The budget for cache eviction in a long turn.
 const FORGETTING_STEPS: usize = 1024;
-/// After the last round that had much to look at: one finds what is unused, and one forgets it.
+/// Extra rounds after the cache has become small: one marks unused subjects and one evicts them.
 const LAST_ROUNDS: u8 = 2;
 
 #[derive(Debug)]
 pub struct Accounts {
     access: Access,
     pub links: Imports,
-    /// By place among the users.
+    /// Indexed like the users.
     permissions: Vec<Option<Rc<Permissions>>>,
-    /// What a client may do that may not be here any more.
+    /// The permissions of a client that has lost access.
     nothing: Rc<Permissions>,
-    /// By number of account; empty where an account went.
+    /// Indexed by account number. Removed accounts have empty entries.
     spaces: Vec<Namespace>,
     removed: Removed,
-    /// The account whose unused subjects are being forgotten, by number; those before it follow.
+    /// The account whose unused subjects are being evicted. Lower numbers follow.
     forgetting: Option<(usize, Round)>,
-    /// Rounds that follow though little is left: that little is spread over many pages.
+    /// Rounds to run although few subjects remain, because those are spread over many pages.
     rounds_left: u8,
     seed: HashSeed,
     quota: Rc<Quota>,
@@ -62,13 +62,13 @@ impl Accounts {
         self.spaces.iter()
     }
 
-    /// The subjects of an account that somebody is in.
+    /// The namespace of an account that has clients.
     #[inline]
     pub fn space(&mut self, account: AccountId) -> &mut Namespace {
         &mut self.spaces[usize::from(account.0)]
     }
 
-    /// Likewise, unless the settings that name it have not come here: then nobody here can be in it.
+    /// The namespace, or `None` if the settings that add the account have not reached this shard.
     #[inline]
     pub fn known_space(&mut self, account: AccountId) -> Option<&mut Namespace> {
         self.spaces.get_mut(usize::from(account.0))
@@ -79,8 +79,8 @@ impl Accounts {
         self.access.account(account.0).is_some()
     }
 
-    /// The subjects of an account that another shard speaks of, unless it went. Its shard may have newer
-    /// settings, which will come here too and name it.
+    /// The namespace of an account named by another shard, unless it was removed. That shard may have newer
+    /// settings, so an unknown account is created.
     pub fn space_of_other(&mut self, account: AccountId) -> Option<&mut Namespace> {
         let number = usize::from(account.0);
         if number >= self.access.account_numbers() {
@@ -91,14 +91,14 @@ impl Accounts {
         Some(&mut self.spaces[number])
     }
 
-    /// The account of a user, and what it may do, if there is a user of that number.
+    /// A user's account and permissions.
     pub fn user(&self, number: u32) -> Option<(AccountId, Option<Rc<Permissions>>)> {
         let place = self.access.place_of_user(number)?;
-        debug_assert_eq!(self.permissions.len(), self.access.users().len(), "what each user may do");
+        debug_assert_eq!(self.permissions.len(), self.access.users().len(), "permissions per user");
         Some((AccountId(self.access.users()[place].account), self.permissions[place].clone()))
     }
 
-    /// What a client may do that is that user, or that named none.
+    /// The permissions of a user, or of an anonymous client.
     pub fn rights_of(&self, user: Option<u32>, transport: Transport) -> Option<&Rc<Permissions>> {
         if !self.admits(user, transport) {
             return Some(&self.nothing);
@@ -106,12 +106,12 @@ impl Accounts {
         self.permissions[self.access.place_of_user(user?)?].as_ref()
     }
 
-    /// Whether a client may be here that is that user, or that named none.
+    /// Whether a user, or an anonymous client, may be connected.
     pub fn admits(&self, user: Option<u32>, transport: Transport) -> bool {
         user.map_or(!self.access.required(transport), |number| self.access.place_of_user(number).is_some())
     }
 
-    /// Takes over who there is from now on. Clients of accounts that went must leave them before
+    /// Applies new access settings and returns the old ones. Clients must leave removed accounts before
     /// [`Accounts::empty_removed`].
     pub fn change(&mut self, access: &Access) -> Access {
         let before = std::mem::replace(&mut self.access, access.clone());
@@ -119,7 +119,10 @@ impl Accounts {
             self.access.keep_accounts_of(&before);
             return before;
         }
-        debug_assert!(before.account_numbers() <= access.account_numbers(), "numbers are never given again");
+        debug_assert!(
+            before.account_numbers() <= access.account_numbers(),
+            "account numbers are never reused"
+        );
         self.permissions = access.users().iter().map(|user| self.shared(user, &before)).collect();
         self.links = Imports::new(&access.links, self.links.key());
         self.make_spaces(access.account_numbers());
@@ -130,23 +133,22 @@ impl Accounts {
         self.access.allow_streams(number, limits);
     }
 
-    /// The authority knows another account.
+    /// Adds an account announced by the auth service.
     pub fn add(&mut self, number: u16, name: &str) {
-        assert_eq!(self.access.push_account(name), Some(number), "every shard is told of each, in order");
+        assert_eq!(self.access.push_account(name), Some(number), "accounts arrive in order");
         self.make_spaces(self.access.account_numbers());
     }
 
-    /// What a client may do that may not be here any more.
+    /// The permissions of a client that has lost access.
     pub fn nothing(&self) -> &Rc<Permissions> {
         &self.nothing
     }
 
-    /// Forgets what other shards want in accounts that went since then, also those that came and went.
-    ///
-    /// Returns the memory that took.
+    /// Clears the remote interest of accounts removed since `before`, including short-lived ones. Returns the
+    /// memory freed.
     pub fn empty_removed(&mut self, before: &Access) -> usize {
         let mut bytes = 0;
-        debug_assert!(self.access.account_numbers() <= self.spaces.len(), "every account has its space");
+        debug_assert!(self.access.account_numbers() <= self.spaces.len(), "every account has a namespace");
         for number in 0..self.access.account_numbers() {
             let was_there = number >= before.account_numbers() || before.account(number as u16).is_some();
             if was_there && self.access.account(number as u16).is_none() {
@@ -154,13 +156,13 @@ impl Accounts {
                 let space = self.new_space();
                 self.forgetting = None;
                 self.removed.add(std::mem::replace(&mut self.spaces[number], space));
-                debug_assert_eq!(self.spaces[number].router.bytes(), 0, "nobody wants anything there");
+                debug_assert_eq!(self.spaces[number].router.bytes(), 0, "the new namespace is empty");
             }
         }
         bytes
     }
 
-    /// Begins a round that forgets the subjects which were not used since the last, unless one goes on.
+    /// Starts a round that evicts subjects unused since the last round, unless one is running.
     pub fn begin_forgetting(&mut self) {
         if self.quota.is_much(self.spaces().map(|space| space.subjects.bytes()).sum()) {
             self.rounds_left = LAST_ROUNDS + 1;
@@ -171,17 +173,17 @@ impl Accounts {
         }
     }
 
-    /// The round of the account before that one.
+    /// The round for the preceding account.
     fn round_before(&self, number: usize) -> Option<(usize, Round)> {
         number.checked_sub(1).map(|next| (next, self.spaces[next].subjects.round()))
     }
 
-    /// Whether something is yet to be given back.
+    /// Whether there is memory left to reclaim.
     pub fn are_behind(&self) -> bool {
         self.forgetting.is_some() || !self.removed.is_empty()
     }
 
-    /// Gives a piece of that back. Returns the steps that it took to forget subjects.
+    /// Reclaims one increment. Returns the steps spent on evicting subjects.
     pub fn give_back(&mut self, length: TurnLength) -> usize {
         self.removed.give_back();
         let most = length.of(FORGETTING_STEPS);
@@ -199,17 +201,17 @@ impl Accounts {
         most - steps
     }
 
-    /// Recounts the subjects of all accounts. Returns how often they are pinned.
+    /// Verifies the totals and returns the number of pins.
     pub fn check(&self) -> u64 {
-        assert!(self.access.account_numbers() <= self.spaces.len(), "every account has its space");
-        assert_eq!(self.permissions.len(), self.access.users().len(), "what each user may do");
+        assert!(self.access.account_numbers() <= self.spaces.len(), "every account has a namespace");
+        assert_eq!(self.permissions.len(), self.access.users().len(), "permissions per user");
         let subjects = self.spaces().map(|space| space.subjects.len()).sum();
         let routes_bytes = self.spaces().map(|space| space.subjects.routes_bytes()).sum();
-        assert_eq!(self.quota.taken(), (subjects, routes_bytes), "subjects and routes of all accounts");
+        assert_eq!(self.quota.taken(), (subjects, routes_bytes), "cache totals of all accounts");
         self.spaces.iter().map(Namespace::check).sum()
     }
 
-    /// What a user may do. What has not changed is the same as before, and not only equal.
+    /// Reuses the allocation of unchanged permissions, so that pointer equality detects changes.
     fn shared(&self, user: &User, before: &Access) -> Option<Rc<Permissions>> {
         let permissions = user.permissions.as_ref()?;
         let known = before.place_of_user(user.number).and_then(|place| self.permissions[place].as_ref());
@@ -221,9 +223,9 @@ impl Accounts {
         Namespace::new(self.seed, Rc::clone(&self.quota))
     }
 
-    /// Accounts are known by numbers below this.
+    /// Creates the namespaces for account numbers below `numbers`.
     fn make_spaces(&mut self, numbers: usize) {
-        assert!(numbers <= 1 << u16::BITS, "accounts have numbers");
+        assert!(numbers <= 1 << u16::BITS, "too many accounts");
         while self.spaces.len() < numbers {
             let space = self.new_space();
             self.spaces.push(space);

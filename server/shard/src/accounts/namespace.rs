@@ -1,4 +1,4 @@
-//! The subjects of one account: who wants which, and what was found so far.
+//! One account's router and subject cache.
 
 use crate::base::ids::HashSeed;
 use crate::router::subjects::{Quota, SubjectId, Subjects};
@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::rc::Rc;
 
-/// Patterns, nodes or subjects that are given back in a turn.
+/// Patterns, nodes or subjects freed per turn.
 const PARTS_AT_ONCE: usize = 2048;
 
 #[derive(Debug)]
@@ -23,19 +23,19 @@ impl Namespace {
         Namespace { router: Router::new(hash_seed), subjects }
     }
 
-    /// The text of a subject, its hash, and who wants it.
+    /// A subject's text, hash and match set.
     #[inline]
     pub fn route(&mut self, subject: SubjectId) -> (&str, u64, &MatchSet) {
         self.subjects.route(subject, &self.router)
     }
 
-    /// Recounts the patterns and the subjects. Returns how often these are pinned.
+    /// Verifies the totals and returns the number of pins.
     pub fn check(&self) -> u64 {
         self.router.check();
         self.subjects.check()
     }
 
-    /// Interest in a pattern changed: what was found for it is not true any more.
+    /// Invalidates cached match sets after interest in a pattern changed.
     pub fn invalidate(&mut self, pattern: Pattern<'_>) {
         if Router::staleness(pattern) == Stale::One {
             // A pattern without wildcards is a subject.
@@ -44,7 +44,7 @@ impl Namespace {
     }
 }
 
-/// What was known of accounts that went, given back piece by piece: it may be much.
+/// Namespaces of removed accounts. They can be large, so they are freed incrementally.
 #[derive(Default)]
 pub struct Removed(VecDeque<Box<dyn Iterator<Item = ()>>>);
 
@@ -57,7 +57,7 @@ impl Removed {
         self.0.is_empty()
     }
 
-    /// Gives a piece back.
+    /// Frees one increment.
     pub fn give_back(&mut self) {
         if self.0.front_mut().is_some_and(|parts| parts.take(PARTS_AT_ONCE).count() < PARTS_AT_ONCE) {
             self.0.pop_front();
@@ -67,6 +67,6 @@ impl Removed {
 
 impl fmt::Debug for Removed {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Removed of {}", self.0.len())
+        write!(formatter, "Removed({})", self.0.len())
     }
 }

@@ -1,8 +1,7 @@
-//! What a member says of a message it was given, and where it says it.
+//! The subjects and payloads of acknowledgements.
 //!
-//! A delivery's reply subject is where its acknowledgement goes. Subject and words are those of JetStream
-//! (NATS ADR-15 and the JetStream wire API), so that the `ack`, `nak`, `term` and `in_progress` of existing
-//! NATS clients work.
+//! An ack is published to the delivery's reply subject. The format is that of JetStream (NATS ADR-15), so
+//! `ack`, `nak`, `term` and `in_progress` work in existing clients.
 
 use crate::base::reserved;
 use crate::message::retained::TaskId;
@@ -11,13 +10,12 @@ use crate::queue_groups::options::own_name;
 use ringbolt_protocol::ack::{ACK_BYTES_MAX, AckKind, parse_ack};
 use ringbolt_protocol::decimal;
 
-/// How the reply subject of a delivery begins.
+/// The prefix of ack subjects.
 pub const PREFIX: &str = "$JS.ACK.ringbolt.";
-/// Tokens behind the prefix: group, deliveries, message, deliveries to the member, time, messages waiting.
+/// Tokens after the prefix: group, delivery count, two sequences, timestamp and backlog.
 const TOKENS: usize = 6;
-/// Letters kept of what a member says.
+/// Characters kept of a member's error text.
 const WORDS_MAX: usize = 200;
-/// Digits of a message's number.
 const DIGITS_MAX: usize = 19;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,10 +40,10 @@ impl Verb {
     }
 }
 
-/// What a payload says, by its beginning, and what it adds for people, such as why the member failed the
-/// message: bounded, and one line. Nothing at all is an acknowledgement.
+/// Parses an ack into its verb and one bounded line of text, such as a failure reason. An empty payload is a
+/// positive ack.
 pub fn read(payload: &[u8]) -> Option<(Verb, &str)> {
-    // What nearly everyone says is known without reading it as text.
+    // The common case needs no UTF-8 validation.
     if matches!(payload, b"" | b"+ACK") {
         return Some((Verb::Ack, ""));
     }
@@ -62,12 +60,12 @@ pub fn read(payload: &[u8]) -> Option<(Verb, &str)> {
     Some((verb, line.char_indices().nth(WORDS_MAX).map_or(line, |(end, _)| &line[..end])))
 }
 
-/// The text that is read of a payload.
+/// The parsed prefix of a payload.
 fn beginning(payload: &[u8]) -> Option<&str> {
     let read = &payload[..payload.len().min(ACK_BYTES_MAX)];
     match std::str::from_utf8(read) {
         Ok(text) => Some(text),
-        // The last letter may be cut in two.
+        // The limit may split the last character.
         Err(error) if read.len() < payload.len() && error.error_len().is_none() => {
             std::str::from_utf8(&read[..error.valid_up_to()]).ok()
         }
@@ -75,7 +73,7 @@ fn beginning(payload: &[u8]) -> Option<&str> {
     }
 }
 
-/// `{"load": percent}`, behind an acknowledgement.
+/// Parses `{"load": percent}` after an ack.
 pub fn load_in(words: &str) -> Option<u8> {
     if !words.starts_with('{') {
         return None;
@@ -96,14 +94,14 @@ pub fn reply_subject(
     subject.extend_from_slice(PREFIX.as_bytes());
     put_token(own_name(group), &mut subject);
     put_number(deliveries.into(), &mut subject);
-    // Its number stands for those in a stream and in a consumer.
+    // The id serves as both stream and consumer sequence.
     let before = subject.len();
     put_number(task, &mut subject);
     subject.extend_from_within(before..);
     put_number(timestamp_nanos, &mut subject);
     put_number(waiting as u64, &mut subject);
-    debug_assert_eq!(task_of(&subject), Some(task), "a reply subject leads back to its message");
-    debug_assert!(reserved::refuses_reply(&subject), "nobody is asked to answer there");
+    debug_assert_eq!(task_of(&subject), Some(task), "the ack subject round-trips");
+    debug_assert!(reserved::refuses_reply(&subject), "ack subjects are reserved");
     subject
 }
 
@@ -113,7 +111,7 @@ fn put_number(number: u64, out: &mut Vec<u8>) {
     decimal::put(out, number);
 }
 
-/// A group's name as one token that is no wildcard.
+/// Appends a group name as one literal token.
 fn put_token(name: &str, out: &mut Vec<u8>) {
     let odd =
         |letter: char| matches!(letter, '.' | '*' | '>') || letter.is_control() || letter.is_whitespace();
@@ -124,7 +122,7 @@ fn put_token(name: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// The message that a reply subject is about.
+/// The message id in an ack subject.
 pub fn task_of(subject: &[u8]) -> Option<TaskId> {
     let mut tokens = subject.strip_prefix(PREFIX.as_bytes())?.split(|&byte| byte == b'.');
     let number = tokens.nth(2)?;
@@ -175,7 +173,7 @@ mod tests {
         let delayed = |blanks: usize| format!("-NAK {{{}\"delay\": 5}}", " ".repeat(blanks));
         let read_of = |text: &str| read(text.as_bytes()).map(|(verb, _)| verb);
         assert_eq!(read_of(&delayed(1000)), Some(Verb::Nak(Some(5))));
-        assert_eq!(read_of(&delayed(ACK_BYTES_MAX)), Some(Verb::Nak(None)), "what is cut says nothing");
+        assert_eq!(read_of(&delayed(ACK_BYTES_MAX)), Some(Verb::Nak(None)), "truncated JSON is ignored");
         for letters in ACK_BYTES_MAX - 4..ACK_BYTES_MAX + 4 {
             let text = format!("+TERM {}\u{20ac}\u{20ac}", "x".repeat(letters - 6));
             assert_eq!(read(text.as_bytes()), Some((Verb::Term, &text[6..6 + WORDS_MAX])), "{letters}");

@@ -1,4 +1,4 @@
-//! What members say of the messages they were given: done, not done, still at it, never.
+//! Applies acknowledgements: ack, NAK, in progress and terminate.
 
 use super::ack_format::{self, Verb};
 use super::{AckGroups, Failure};
@@ -9,11 +9,11 @@ use crate::message::dead_letter_reason::DeadLetterReason;
 use crate::message::retained::{State, TaskId};
 use ringbolt_protocol::headers;
 
-/// Who says something of a message, and what it may.
+/// The connection, account and permissions of an ack's sender.
 pub type AckSender<'c> = (ConnectionId, AccountId, Option<&'c Permissions>);
 
 impl AckGroups {
-    /// A member says something of a message. Returns what, if it had it to settle.
+    /// Applies an ack. Returns its verb if the sender was entitled to it.
     pub fn settle(
         &mut self,
         id: TaskId,
@@ -22,8 +22,8 @@ impl AckGroups {
         bytes_max: usize,
         turn: &mut Turn<'_>,
     ) -> Option<Verb> {
-        // Whoever was given the message may say that it is done, even if another has it by now, as long as it
-        // might be given it again. What others say is not read.
+        // Any earlier recipient may ack, even after redelivery, while it is still permitted to receive the
+        // message. Payloads from other clients are not parsed.
         let task = self.tasks.get_mut(&id).filter(|task| task.tried.contains(&connection))?;
         if !task.is_held_by(connection) && !self.groups[task.group].is_for(account, rights, &task.subject) {
             return None;
@@ -34,7 +34,7 @@ impl AckGroups {
                 && let Some(member) = self.groups[task.group].members.get_mut(key)
                 && member.connection == connection
             {
-                debug_assert!(member.held.contains(&id), "a message is held by whom it says");
+                debug_assert!(member.held.contains(&id), "the member holds the message");
                 member.load.acknowledged_after(turn.now.since(task.delivered));
                 let reported = ack_format::load_in(words);
                 member.load.reported_percent = reported.unwrap_or(member.load.reported_percent);
@@ -66,14 +66,14 @@ impl AckGroups {
             }
             Verb::Ack => {}
         }
-        // If it died, the words have the bounds of letters.
+        // For a dead letter, the error text counts toward the dead-letter limit instead.
         if !words.is_empty() && self.bytes + self.shares.bounded_overhead_bytes() > bytes_max {
             self.set_error(id, None);
         }
         Some(verb)
     }
 
-    /// What a member said of a message is counted with it.
+    /// Sets a message's error text and updates the accounting.
     #[cold]
     fn set_error(&mut self, id: TaskId, error: Option<Box<str>>) {
         let Some(task) = self.tasks.get_mut(&id) else { return };

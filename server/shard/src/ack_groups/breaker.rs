@@ -1,20 +1,19 @@
-//! A circuit breaker for each member: one that fails all it is given is given nothing for a while, then
-//! little.
+//! A circuit breaker per member, which suspends deliveries after failures and then probes.
 
 use crate::Nanos;
 
-/// Failures in a row that open it.
+/// Consecutive failures that open the breaker.
 pub const FAILURES_TO_OPEN: u8 = 3;
-/// Successes in a row that close it again.
+/// Consecutive successes that close the breaker.
 pub const SUCCESSES_TO_CLOSE: u8 = 5;
-/// Outcomes the error rate is taken of, and the failures among them that open it.
+/// The window for the error rate, and the failures within it that open the breaker.
 const WINDOW: u32 = 20;
 const WINDOW_FAILURES_TO_OPEN: u32 = 10;
-/// How long it stays open: the first time, and at most after doubling.
+/// The initial open time, and its limit after doubling.
 const OPEN_NANOS: u64 = 1_000_000_000;
 const OPEN_NANOS_MAX: u64 = 30_000_000_000;
 
-const _: () = assert!(WINDOW < u32::BITS, "the outcomes of a window are bits of a word");
+const _: () = assert!(WINDOW < u32::BITS, "the window must fit a word");
 const _: () =
     assert!(WINDOW_FAILURES_TO_OPEN <= WINDOW && FAILURES_TO_OPEN as u32 <= WINDOW_FAILURES_TO_OPEN);
 const _: () = assert!(OPEN_NANOS <= OPEN_NANOS_MAX);
@@ -24,9 +23,9 @@ pub enum State {
     /// Messages go to the member.
     #[default]
     Closed,
-    /// None do, until then.
+    /// No deliveries until this time.
     Open(Nanos),
-    /// One at a time does, to see whether it works.
+    /// One probe delivery at a time.
     HalfOpen,
 }
 
@@ -40,16 +39,15 @@ impl State {
     }
 }
 
-/// See the module.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Breaker {
     state: State,
     failures_in_row: u8,
     successes_in_row: u8,
-    /// The last outcomes, a bit each, the newest lowest: set is a failure.
+    /// Recent results, newest in the lowest bit. A set bit is a failure.
     outcomes: u32,
     outcomes_seen: u32,
-    /// Times it opened since it was closed last.
+    /// Openings since the breaker last closed.
     openings: u32,
 }
 
@@ -58,7 +56,7 @@ impl Breaker {
         self.state
     }
 
-    /// Deliveries the member may have in flight, of those it may otherwise.
+    /// The in-flight limit in the current state.
     pub fn admits(&self, in_flight_max: u32) -> u32 {
         match self.state {
             State::Closed => in_flight_max,
@@ -91,10 +89,10 @@ impl Breaker {
                 self.failures_in_row >= FAILURES_TO_OPEN || often
             }
             State::HalfOpen => true,
-            // What was under way when it opened.
+            // The delivery was already in flight when the breaker opened.
             State::Open(_) => false,
         };
-        debug_assert!(self.state != State::Closed || self.openings == 0, "openings end with being closed");
+        debug_assert!(self.state != State::Closed || self.openings == 0, "opening count");
         if opens {
             let nanos = OPEN_NANOS.saturating_mul(1 << self.openings.min(16)).min(OPEN_NANOS_MAX);
             self.openings += 1;
@@ -103,11 +101,11 @@ impl Breaker {
         opens
     }
 
-    /// Time passed. Returns whether the state changed.
+    /// Moves from open to half-open when due. Returns whether the state changed.
     pub fn pass_time(&mut self, now: Nanos) -> bool {
         let over = matches!(self.state, State::Open(until) if until <= now);
         if over {
-            debug_assert!(self.openings > 0, "what is open was opened");
+            debug_assert!(self.openings > 0, "opening count");
             self.state = State::HalfOpen;
             self.successes_in_row = 0;
         }
@@ -116,7 +114,7 @@ impl Breaker {
 
     fn note(&mut self, failure: bool) {
         let ended = self.failures_in_row == 0 || self.successes_in_row == 0;
-        debug_assert!(ended, "what comes in a row is of one kind");
+        debug_assert!(ended, "only one streak at a time");
         self.outcomes = self.outcomes << 1 | u32::from(failure);
         self.outcomes_seen = self.outcomes_seen.saturating_add(1);
     }
@@ -134,7 +132,7 @@ mod tests {
     fn three_failures_in_a_row_open_it_and_five_successes_close_it() {
         let mut breaker = Breaker::default();
         assert!(!breaker.failed(at(0)) && !breaker.failed(at(0)) && !breaker.succeeded());
-        assert!(!breaker.failed(at(0)) && !breaker.failed(at(0)), "the row was broken");
+        assert!(!breaker.failed(at(0)) && !breaker.failed(at(0)), "the streak was broken");
         assert!(breaker.failed(at(0)));
         assert_eq!((breaker.state(), breaker.admits(64)), (State::Open(at(1000)), 0));
         assert!(!breaker.failed(at(1)) && !breaker.pass_time(at(999)));
@@ -167,6 +165,6 @@ mod tests {
             }
             breaker.failed(at(0))
         });
-        assert_eq!(opened, Some(19), "as soon as there are enough to judge");
+        assert_eq!(opened, Some(19), "once the window is full");
     }
 }

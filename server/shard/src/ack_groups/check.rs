@@ -1,4 +1,4 @@
-//! Recounts what the groups of a shard have, for tests and simulations.
+//! Invariant checks of ack groups, for tests and simulations.
 
 use super::group::Group;
 use super::members::RetainedMemory;
@@ -9,11 +9,10 @@ use crate::message::retained::State;
 use std::collections::BTreeMap;
 
 impl AckGroups {
-    /// Recounts every running sum and index, and looks for messages that wait although somebody could have
-    /// them.
+    /// Verifies all totals and indexes, and that no deliverable message is waiting.
     pub fn check(&self, delivery: &Delivery) {
         let bytes = self.tasks.values().map(|task| task.weight()).sum::<usize>();
-        assert_eq!(self.bytes, bytes, "bytes of kept messages");
+        assert_eq!(self.bytes, bytes, "bytes of retained messages");
         let (mut tasks, mut bytes, mut in_flight, mut shares) = (0, 0, 0, Usage::default());
         for (key, group) in self.groups.iter() {
             group.check();
@@ -22,18 +21,18 @@ impl AckGroups {
             assert_eq!(group.bytes, own().map(|task| task.weight()).sum::<usize>(), "bytes of a group");
             shares.add(key, group);
             let named = self.names.get(&(group.account, group.name.clone()));
-            assert_eq!(named, Some(&key), "a group has its name");
+            assert_eq!(named, Some(&key), "the name index matches");
             (tasks, bytes) = (tasks + group.tasks, bytes + group.bytes);
             in_flight += group.in_flight();
         }
         assert_eq!((tasks, bytes), (self.tasks.len(), self.bytes), "messages of all groups");
-        assert_eq!(self.in_flight, in_flight, "messages that members have");
+        assert_eq!(self.in_flight, in_flight, "messages in flight");
         assert_eq!(self.shares, shares, "groups that have messages");
-        assert_eq!(self.groups.len(), self.names.len(), "a name is that of a group");
+        assert_eq!(self.groups.len(), self.names.len(), "the name index matches");
         let groups_bytes = self.groups.iter().map(|(_, group)| group.own_bytes()).sum::<usize>();
         assert_eq!(self.groups_bytes, groups_bytes, "memory of groups");
         let groups = || self.groups.iter().map(|(_, group)| group);
-        assert_eq!(self.interest_bytes, groups().map(Group::interest_bytes).sum::<usize>(), "and of members");
+        assert_eq!(self.interest_bytes, groups().map(Group::interest_bytes).sum::<usize>(), "member memory");
         self.groups.check();
         self.letters.check();
         self.unpublished.check();
@@ -42,7 +41,7 @@ impl AckGroups {
         self.check_waits(delivery);
     }
 
-    /// Compares what messages say of where they are with what is there.
+    /// Verifies each message's state against the indexes.
     fn check_states(&self) {
         let (mut timers, mut deadlines, mut offered, mut resting) = (0, 0, 0, 0);
         for (&id, task) in self.tasks.iter() {
@@ -50,46 +49,46 @@ impl AckGroups {
                 State::Waiting => None,
                 State::Offered(shard) => {
                     offered += 1;
-                    assert!(self.offers.is_open(shard), "an offer is answered");
+                    assert!(self.offers.is_open(shard), "the offer is outstanding");
                     None
                 }
                 State::Resting(timer) => {
                     resting += 1;
-                    assert!(self.resting.contains(&(task.group, id)), "what rests is found by its group");
+                    assert!(self.resting.contains(&(task.group, id)), "the backoff is indexed");
                     Some(timer)
                 }
                 State::InFlight { member, connection, timer } => {
                     let held = self.groups[task.group].members.holds(member, connection, id);
-                    assert!(held, "a message is held by whom it says");
+                    assert!(held, "the member holds the message");
                     timer
                 }
             };
             assert!(timer.is_none_or(|timer| self.timers.is_of(timer, id)), "a timer belongs to its message");
             timers += usize::from(timer.is_some());
             if let (State::Waiting, Some(deadline)) = (task.state, task.deadline) {
-                assert!(self.deadlines.contains(&(deadline, id)), "who waits is due at its deadline");
+                assert!(self.deadlines.contains(&(deadline, id)), "the deadline is indexed");
                 deadlines += 1;
             }
         }
-        assert!(offered <= self.offers.open(), "each offer is counted until it is answered");
-        assert_eq!(self.resting.len(), resting, "messages that rest");
+        assert!(offered <= self.offers.open(), "the offer is outstanding");
+        assert_eq!(self.resting.len(), resting, "messages in backoff");
         assert_eq!(self.timers.check(), timers, "timers of all messages");
-        assert_eq!(self.deadlines.len(), deadlines, "deadlines of all messages that wait");
+        assert_eq!(self.deadlines.len(), deadlines, "deadlines of waiting messages");
     }
 
-    /// Compares what is known of members with them.
+    /// Verifies the member indexes.
     fn check_members(&self) {
         let (mut open, mut leaving, mut kept_for) = (0, 0, BTreeMap::new());
         for (group, members) in self.groups.iter().map(|(key, group)| (key, &group.members)) {
             for (key, member) in members.keyed() {
                 if let breaker::State::Open(until) = member.breaker.state() {
-                    assert!(self.breakers.contains(&(until, group, key)), "an open breaker ends");
+                    assert!(self.breakers.contains(&(until, group, key)), "the open breaker is indexed");
                     open += 1;
                 }
             }
             for (key, member) in members.leaving() {
                 let known = self.leaving.get(&member.connection);
-                assert!(known.is_some_and(|own| own.contains(&(group, key))), "who leaves is found");
+                assert!(known.is_some_and(|own| own.contains(&(group, key))), "the member is indexed");
                 leaving += 1;
             }
             for connection in members.connection_ids() {
@@ -101,35 +100,32 @@ impl AckGroups {
         assert_eq!(self.kept_for, kept_for, "memory that groups keep for connections");
         assert_eq!(self.breakers.len(), open, "breakers that are open");
         let known: usize = self.leaving.values().map(|own| own.len()).sum();
-        assert_eq!(known, leaving, "members that have left and hold something");
+        assert_eq!(known, leaving, "departed members");
     }
 
-    /// Whether whoever waits is asked again, and nobody waits who could have something.
+    /// Verifies that every wait has a wake-up, and that no deliverable message is waiting.
     fn check_waits(&self, delivery: &Delivery) {
         let settled = self.ready.is_empty() && self.rooms.is_settled() && self.stranded.is_settled();
-        assert!(
-            settled && !self.unsettled && !self.has_relocations(),
-            "what an event brought is done when it is handled"
-        );
+        assert!(settled && !self.unsettled && !self.has_relocations(), "follow-ups remain");
         let mut waits = 0;
         for (connection, wait, group) in self.rooms.iter() {
             let refused = self.groups.get(group).and_then(|group| group.members.refused_by(connection));
-            assert!(refused.is_some_and(|refused| refused.wait == wait), "who waits for room was refused");
+            assert!(refused.is_some_and(|refused| refused.wait == wait), "outbox waits match refusals");
             let receiver = delivery.receivers.get(connection);
             let leaves = receiver.is_some_and(|receiver| !receiver.outbox.is_empty());
             let is_asked = self.rooms_later.contains(&connection) || self.rooms.is_asked_later(connection);
-            assert!(leaves || is_asked, "there will be room, or time passes");
+            assert!(leaves || is_asked, "the wait has no wake-up");
             waits += 1;
         }
         let refusals = self.groups.iter().map(|(_, group)| group.members.refusals());
-        assert_eq!(waits, refusals.sum::<usize>(), "who was refused waits for room");
+        assert_eq!(waits, refusals.sum::<usize>(), "outbox waits match refusals");
         for (key, group) in self.groups.iter() {
             let is_served =
                 self.changed.is_empty() && self.changing.is_empty() && !self.ready_later.contains(&key);
             let idle = is_served && group.keeps_waiting(&self.tasks, delivery);
-            assert!(!idle, "what waits is given to whoever can have it");
+            assert!(!idle, "a deliverable message is waiting");
             let searched = group.search.place().is_none() || self.stranded.knows(key);
-            assert!(searched, "a search that has begun goes on");
+            assert!(searched, "an active search is not scheduled");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Dead letters that are kept, so that they can be looked at, published anew, or thrown away.
+//! The in-memory store of dead letters, for listing, replay and purging.
 
 use crate::base::ids::{ConnectionId, Nanos};
 use crate::base::timestamp;
@@ -12,12 +12,12 @@ use std::ops::RangeInclusive;
 #[derive(Debug)]
 pub struct DeadLetter {
     pub death: DeadLetterReason,
-    /// When it died.
+    /// When the message became a dead letter.
     pub buried: Nanos,
     pub task: Box<Task>,
 }
 
-/// The letters of one shard by number, the oldest first. The oldest is forgotten where there is no room.
+/// A shard's dead letters by number. The oldest are evicted at the limit.
 #[derive(Debug, Default)]
 pub struct DeadLetters {
     kept: BTreeMap<u64, DeadLetter>,
@@ -25,27 +25,26 @@ pub struct DeadLetters {
     bytes: usize,
 }
 
-/// Letters that wait until those who read them can be told, and who waits for that.
+/// Dead letters that wait to be published, and the clients paused because of them.
 #[derive(Debug, Default)]
 pub struct Unpublished {
     waiting: VecDeque<DeadLetter>,
-    /// Memory of these, and of messages that have just died.
+    /// Memory of the queue, including messages that are about to enter it.
     bytes: usize,
-    /// What they may take before a client that causes more of them waits.
+    /// The size above which clients that cause dead letters are paused.
     pub bytes_max: usize,
-    /// Connections that made messages die.
     held_back: BTreeSet<ConnectionId>,
 }
 
 impl Unpublished {
-    /// A message died: its letter comes.
+    /// Accounts for a message that is about to become a dead letter.
     pub fn expect(&mut self, task: &Task) {
         self.bytes += task.weight();
     }
 
     pub fn push(&mut self, letter: DeadLetter) {
         self.waiting.push_back(letter);
-        debug_assert!(self.waiting.len() > 1 || self.bytes > 0, "it was expected");
+        debug_assert!(self.waiting.len() > 1 || self.bytes > 0, "accounting underflow");
     }
 
     pub fn first(&self) -> Option<&DeadLetter> {
@@ -56,9 +55,9 @@ impl Unpublished {
         self.waiting.pop_front()
     }
 
-    /// It was published, or needs not be.
+    /// Releases the accounting for a published or discarded dead letter.
     pub fn done(&mut self, task: &Task) {
-        assert!(task.weight() <= self.bytes, "it was expected");
+        assert!(task.weight() <= self.bytes, "accounting underflow");
         self.bytes -= task.weight();
     }
 
@@ -70,31 +69,31 @@ impl Unpublished {
         self.bytes
     }
 
-    /// A connection made a message die. Returns whether it is to be held back.
+    /// Returns whether to pause a connection that caused a dead letter.
     pub fn hold_back(&mut self, connection: ConnectionId) -> bool {
         self.bytes > self.bytes_max && self.held_back.insert(connection)
     }
 
-    /// Whoever goes on now that little waits.
+    /// Takes the connections to resume, if the queue is short enough.
     pub fn let_go(&mut self) -> BTreeSet<ConnectionId> {
         if self.bytes <= self.bytes_max / 2 { std::mem::take(&mut self.held_back) } else { BTreeSet::new() }
     }
 
-    /// Whether groups, whose messages may take so much, may have more that could die.
+    /// Whether ack groups with this memory limit may accept more messages, which could also fail.
     pub fn leave_room(&self, bytes_max: usize) -> bool {
         self.bytes <= self.bytes_max + bytes_max / 2
     }
 
-    /// Recounts the bytes, between two events.
+    /// Verifies the totals. Valid only between events.
     pub fn check(&self) {
         let bytes = self.waiting.iter().map(|letter| letter.task.weight()).sum::<usize>();
-        assert_eq!(self.bytes, bytes, "bytes of letters that are yet to be published");
+        assert_eq!(self.bytes, bytes, "bytes of unpublished dead letters");
         let waits = !self.held_back.is_empty();
-        assert!(!waits || self.bytes > self.bytes_max / 2, "who waits for little goes on");
+        assert!(!waits || self.bytes > self.bytes_max / 2, "clients were not resumed");
     }
 }
 
-/// One letter, told.
+/// A dead letter as shown by the admin API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetterReport {
     pub number: u64,
@@ -111,12 +110,12 @@ pub struct DeadLetterReport {
     pub reply: Option<String>,
     /// Length of headers and payload.
     pub bytes: usize,
-    /// Asked for only: the block of headers, and the payload behind it.
+    /// The header block and the body, if requested.
     pub contents: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl DeadLetters {
-    /// Keeps a letter within `bytes_max`. Returns how many were forgotten for it, itself included.
+    /// Stores a dead letter within `bytes_max`. Returns the number evicted, which may include this one.
     pub fn keep(&mut self, letter: DeadLetter, bytes_max: usize) -> u64 {
         let needed = letter.task.weight();
         if needed > bytes_max {
@@ -132,7 +131,7 @@ impl DeadLetters {
         self.numbers += 1;
         self.bytes += needed;
         self.kept.insert(self.numbers, letter);
-        assert!(self.bytes <= bytes_max, "what is kept is bounded");
+        assert!(self.bytes <= bytes_max, "memory limit exceeded");
         forgotten
     }
 
@@ -143,32 +142,32 @@ impl DeadLetters {
     pub fn take(&mut self, number: u64) -> Option<DeadLetter> {
         step_check::did(2);
         let letter = self.kept.remove(&number)?;
-        assert!(letter.task.weight() <= self.bytes, "it was counted when it was kept");
+        assert!(letter.task.weight() <= self.bytes, "accounting underflow");
         self.bytes -= letter.task.weight();
         Some(letter)
     }
 
-    /// Puts back what was taken.
+    /// Restores a dead letter that was taken.
     pub fn put_back(&mut self, number: u64, letter: DeadLetter) {
-        debug_assert!(number <= self.numbers, "it was kept before");
+        debug_assert!(number <= self.numbers, "the number was not issued");
         self.bytes += letter.task.weight();
         let other = self.kept.insert(number, letter);
-        debug_assert!(other.is_none(), "a number is given once");
+        debug_assert!(other.is_none(), "duplicate id");
     }
 
-    /// Recounts the bytes.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         let bytes = self.kept.values().map(|letter| letter.task.weight()).sum::<usize>();
         assert_eq!(self.bytes, bytes, "bytes of dead letters");
-        assert!(self.kept.keys().all(|&number| number <= self.numbers), "numbers are counted up");
+        assert!(self.kept.keys().all(|&number| number <= self.numbers), "the number was not issued");
     }
 
-    /// The first of these that is there.
+    /// The first stored number in a range.
     pub fn first_of(&self, numbers: RangeInclusive<u64>) -> Option<u64> {
         self.kept.range(numbers).next().map(|(&number, _)| number)
     }
 
-    /// Letters that were ever kept: the number of the last.
+    /// The last number issued.
     pub fn last(&self) -> u64 {
         self.numbers
     }
@@ -181,7 +180,7 @@ impl DeadLetters {
         self.bytes
     }
 
-    /// Up to `most` letters from number `from` on.
+    /// Lists up to `most` dead letters starting at number `from`, optionally with their contents.
     pub fn report(
         &self,
         from: u64,

@@ -1,4 +1,4 @@
-//! Ids of messages that were accepted lately: a publisher that is not sure may publish once more.
+//! Remembers recent message ids, so that publishers can retry safely.
 
 use crate::collections::slot_map::Key;
 use crate::{HashSeed, Nanos};
@@ -10,18 +10,18 @@ use std::hash::BuildHasher;
 
 /// How long an id is remembered.
 pub const WINDOW_NANOS: u64 = 120_000_000_000;
-/// Ids a shard remembers; with more in a window, the oldest are forgotten before its end.
+/// Limit on ids per shard. Beyond it, the oldest are evicted early.
 pub const IDS_MAX: usize = 1 << 17;
 
-/// Ids that are forgotten before one is looked for: more than come, so that they get fewer.
+/// Evictions per lookup. More than one, so that the set can shrink.
 const FORGOTTEN_AT_ONCE: usize = 8;
 
 const ID_BYTES: usize = (2 * size_of::<(Key, u64)>() + size_of::<u64>() + 2 * size_of::<Nanos>()) * 3 / 2;
 
-/// See the module. An id is kept as a hash of 64 bits.
+/// Ids are stored as 64-bit hashes.
 #[derive(Debug)]
 pub struct DedupWindow {
-    /// The message an id came with first, and when, by the group and the id.
+    /// The time and message of the first occurrence, by group and id.
     ids: HashMap<(Key, u64), (Nanos, u64), foldhash::fast::FixedState>,
     /// In order of arrival.
     order: VecDeque<(Nanos, (Key, u64))>,
@@ -34,12 +34,12 @@ impl DedupWindow {
         DedupWindow { ids, order: VecDeque::new(), state: hash_seed.digest() }
     }
 
-    /// Memory that ids take, in a table that is two thirds full and in their order.
+    /// Approximate memory use at two-thirds occupancy.
     pub fn bytes(&self) -> usize {
         self.order.len() * ID_BYTES
     }
 
-    /// The message that came with this id to the group, if it was within the window.
+    /// The earlier message with this id in the group, if it is within the window.
     pub fn find(&mut self, group: Key, id: &[u8], now: Nanos) -> Option<u64> {
         let is_over = |at| now.since(at) > WINDOW_NANOS;
         for _ in 0..FORGOTTEN_AT_ONCE {
@@ -48,7 +48,7 @@ impl DedupWindow {
                 break;
             }
             self.order.pop_front();
-            // It may have come again since.
+            // The id may have been added again since.
             if let Entry::Occupied(known) = self.ids.entry(key)
                 && known.get().0 == at
             {
@@ -62,9 +62,9 @@ impl DedupWindow {
     pub fn note(&mut self, group: Key, id: &[u8], message: u64, now: Nanos) {
         let key = (group, self.state.hash_one(id));
         self.ids.insert(key, (now, message));
-        debug_assert!(self.order.back().is_none_or(|&(last, _)| last <= now), "time does not go back");
+        debug_assert!(self.order.back().is_none_or(|&(last, _)| last <= now), "time went backwards");
         self.order.push_back((now, key));
-        debug_assert!(self.ids.len() <= self.order.len(), "an id has a place in the order");
+        debug_assert!(self.ids.len() <= self.order.len(), "every id is queued for eviction");
     }
 }
 
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(seen.order.len(), 100 - FORGOTTEN_AT_ONCE);
         seen.note(group, &[99], 100, later);
         for _ in 0..100 {
-            assert_eq!(seen.find(group, &[99], later), Some(100), "it came again");
+            assert_eq!(seen.find(group, &[99], later), Some(100), "the id was added again");
         }
         assert_eq!((seen.ids.len(), seen.order.len()), (1, 1));
     }

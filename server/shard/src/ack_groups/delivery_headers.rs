@@ -1,18 +1,17 @@
-//! A kept message with the headers that a delivery adds. Each of many groups may have the same large one, so
-//! the last of those is remembered.
+//! Adds the reply and delivery count headers to a retained message. The last large result is cached, because
+//! many groups may hold the same message.
 
 use crate::message::retained::Task;
 use bytes::Bytes;
 use ringbolt_protocol::headers;
 use smallvec::SmallVec;
 
-/// Headers and what follows them, and the length of the headers.
+/// Headers and body, and the length of the headers.
 pub type Whole = (Bytes, u32);
 
-/// See the module.
 #[derive(Debug)]
 pub struct Rewritten {
-    /// It is known by where it lies, and nothing else comes to lie there while it is held.
+    /// Compared by address, which cannot be reused while this reference exists.
     payload: Bytes,
     header_bytes: u32,
     reply: Option<Box<[u8]>>,
@@ -45,7 +44,7 @@ pub fn is_needed(task: &Task) -> bool {
     task.attempts > 0 || task.reply.is_some()
 }
 
-/// Appends a message as it is for its next delivery. Returns the length of its headers.
+/// Appends the message for its next delivery. Returns the header length.
 pub fn append_to(task: &Task, out: &mut Vec<u8>) -> u32 {
     let (block, rest) = task.parts();
     let count = (task.attempts > 0).then(|| task.attempts.saturating_add(1).to_string());

@@ -1,4 +1,4 @@
-//! One queue group on one shard: its members, and the messages that wait for one of them.
+//! One ack group on one shard: its members and its backlog.
 
 use super::members::{Member, Members, TABLES_BYTES};
 use super::stranded::Search;
@@ -19,20 +19,20 @@ use ringbolt_protocol::headers;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
-/// Waiting messages of a lane that are looked at for one that a free member may have.
+/// Messages per lane searched for one that a free member accepts.
 const LOOK_AHEAD: usize = 16;
-/// Once so many members were looked at for the messages that wait, no further message is.
+/// The search stops after examining this many members.
 const LOOKED_AT_MAX: usize = 1 << 15;
-/// Waiting messages that are looked at in one go for those that nobody here wants, and members asked for it.
+/// Messages and members examined per increment of the search for stranded messages.
 const STRANDED_LOOK: usize = 1024;
 const STRANDED_STEPS: usize = 1 << 13;
-/// Stands for a deadline where there is none.
+/// The sort key of a message without a deadline.
 const NEVER: u64 = u64::MAX;
 
-/// Each in its own place: a table that grows moves all it has.
+/// Boxed, so that rehashing moves little.
 pub type Tasks = SegmentedMap<TaskId, Box<Task>>;
 
-/// A message and the member that is to have it.
+/// A message and its chosen member.
 #[derive(Clone, Copy, Debug)]
 pub struct Assignment {
     pub id: TaskId,
@@ -42,15 +42,14 @@ pub struct Assignment {
     pub connection: ConnectionId,
 }
 
-/// What one search for a message and its member has taken and found so far.
+/// The cost and cached result of one search for an assignment.
 #[derive(Default)]
 struct SearchState<'t> {
     steps: Cell<usize>,
-    /// The last that no free member wanted: those behind it are mostly alike.
+    /// The last message that no free member accepted. The following ones are usually similar.
     unwanted: Cell<Option<Envelope<'t>>>,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Group {
     pub account: AccountId,
@@ -60,39 +59,40 @@ pub struct Group {
     /// Members have, or had, different patterns.
     mixed: bool,
     pattern: Box<str>,
-    /// Memory of itself and its texts. Its key counts by its name: options change with who comes first.
+    /// Memory of the struct and its strings. The key header is counted from the name, because the options can
+    /// change.
     bare_bytes: usize,
-    /// By lane: deadline and number. The earliest deadline goes first, and without one the oldest.
+    /// The backlog per lane, ordered by deadline and then by age.
     waiting: [BTreeSet<(u64, TaskId)>; LANES],
     waiting_count: usize,
-    /// Messages in whatever state, and those of them that a member has.
+    /// The number of messages in any state.
     pub tasks: usize,
-    /// What they take.
+    /// The memory of those messages.
     pub bytes: usize,
     scheduler: Scheduler,
-    /// For messages that nobody here wants.
+    /// The search for stranded messages.
     pub search: Search,
     /// How often the members of other shards changed.
     pub changes_elsewhere: u64,
-    /// The number of the shard's next message when it last had a member.
+    /// The shard's next message id when the group last had a member.
     pub left_before: TaskId,
 }
 
-/// What a group takes in the tables it stands in, beside its members and texts.
+/// Fixed memory per group, excluding members and strings.
 const GROUP_BYTES: usize = SlotMap::<Group>::BYTES + 64;
 
 impl Group {
-    /// Memory it takes, roughly, beside its messages.
+    /// Approximate memory use, excluding messages.
     pub fn own_bytes(&self) -> usize {
         self.bare_bytes + self.members.bytes().max(TABLES_BYTES)
     }
 
-    /// What a message keeps of it when all members have left.
+    /// The memory that messages keep alive after all members have left.
     pub fn overhead_bytes(&self) -> usize {
         self.bare_bytes + TABLES_BYTES
     }
 
-    /// What of it counts as subscriptions. The rest is there only for its messages.
+    /// The memory that counts toward the subscription limit. The rest exists only for messages.
     pub fn interest_bytes(&self) -> usize {
         match (self.members.is_empty(), self.members.some_are_leaving()) {
             (false, _) => self.own_bytes(),
@@ -128,21 +128,21 @@ impl Group {
         }
     }
 
-    /// Recounts what waits.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         self.members.check(&self.options.balance);
         let waiting: usize = self.waiting.iter().map(BTreeSet::len).sum();
-        assert_eq!(self.waiting_count, waiting, "messages of a group that wait");
+        assert_eq!(self.waiting_count, waiting, "backlog length");
         assert!(waiting + self.in_flight() <= self.tasks, "a message waits or is held, not both");
     }
 
-    /// Whether no more may wait for a member or rest.
+    /// Whether waiting and backed-off messages have reached the `pending` limit.
     pub fn is_full(&self) -> bool {
-        debug_assert!(self.in_flight() <= self.tasks, "what members have is kept");
+        debug_assert!(self.in_flight() <= self.tasks, "more in flight than retained");
         self.tasks - self.in_flight() >= self.options.pending_max as usize
     }
 
-    /// Whether a client of an account, with these rights, may be given such messages of the group.
+    /// Whether a client with this account and these permissions may receive the subject in this group.
     pub fn is_for(&self, account: AccountId, rights: Option<&Permissions>, subject: &str) -> bool {
         let name = GroupName { own: own_name(&self.name), whole: &self.name };
         account == self.account && rights.is_none_or(|rights| rights.may_subscribe(subject, Some(name)))
@@ -162,7 +162,7 @@ impl Group {
         self.members.join((subscription, connection, native), pattern, &self.options.balance);
     }
 
-    /// A member is given no more. What it holds stays its own.
+    /// Stops deliveries to a member. It keeps its unacknowledged messages.
     pub fn leave(&mut self, member: Key) {
         self.members.leave(member, &self.options.balance);
     }
@@ -170,7 +170,7 @@ impl Group {
     pub fn put(&mut self, id: TaskId, task: &Task) {
         step_check::did(2);
         let new = self.waiting[task.lane() as usize].insert(place_of(id, task));
-        debug_assert!(new, "a message waits once");
+        debug_assert!(new, "the message is already queued");
         self.waiting_count += usize::from(new);
     }
 
@@ -178,11 +178,11 @@ impl Group {
         step_check::did(2);
         let lane = &mut self.waiting[task.lane() as usize];
         let removed = lane.remove(&place_of(id, task));
-        // An empty set keeps a node, which only the usual lane is worth.
+        // An empty set keeps a node, which is worthwhile only for the normal lane.
         if task.lane() != Lane::Normal && lane.is_empty() {
             lane.clear();
         }
-        debug_assert!(removed && self.waiting_count > 0, "a message that waits was put there");
+        debug_assert!(removed && self.waiting_count > 0, "the message is waiting");
         self.waiting_count -= usize::from(removed);
         removed
     }
@@ -204,7 +204,7 @@ impl Group {
         self.waiting.iter().find_map(BTreeSet::first).map(|&(_, id)| id)
     }
 
-    /// Waiting messages that no member wants, of the next ones to be looked at.
+    /// Continues the search and returns messages that no local member accepts.
     pub fn stranded(&mut self, tasks: &Tasks, delivery: &Delivery, turn: &mut Turn<'_>) -> Vec<TaskId> {
         let Some((first_lane, place)) = self.search.place() else { return Vec::new() };
         turn.charge(self.members.count() / MEMBERS_A_STEP);
@@ -226,17 +226,17 @@ impl Group {
         ids
     }
 
-    /// Whether nobody here wants a message, so that it may go to another shard.
+    /// Whether a waiting message has no eligible local member, so that it may move to another shard.
     pub fn is_stranded(&self, task: &Task, delivery: &Delivery, turn: &mut Turn<'_>) -> bool {
         !self.is_wanted_for(task.envelope(), delivery, turn)
     }
 
-    /// The search goes on from this message, which it has come past.
+    /// Rewinds the search to this message.
     pub fn search_from(&mut self, id: TaskId, task: &Task) {
         self.search.go_back((task.lane() as usize, place_of(id, task)));
     }
 
-    /// Whether a message is one for a member. Whose event it is pays for the members that were looked at.
+    /// Whether any member accepts a message. Charges a step per member examined.
     pub fn is_wanted_for(&self, envelope: Envelope<'_>, delivery: &Delivery, turn: &mut Turn<'_>) -> bool {
         self.has_member(envelope, |_| true, delivery, turn)
     }
@@ -254,8 +254,7 @@ impl Group {
         place.is_some()
     }
 
-    /// The next message and the member that takes it. The message waits no more. Who caused it is charged
-    /// a step for each member that was asked.
+    /// Removes the next message from the backlog and assigns it. Charges a step per member examined.
     pub fn next(&mut self, tasks: &Tasks, delivery: &Delivery, turn: &mut Turn<'_>) -> Option<Assignment> {
         let asked = SearchState::default();
         let given = self.find_next(tasks, delivery, turn.random.number(), &asked);
@@ -291,7 +290,7 @@ impl Group {
             let member = self.members.give(place, id);
             let own = self.members.at(place);
             let held = self.members.held_with(own);
-            debug_assert!(held <= self.options.in_flight_max, "nobody is given more than it may have");
+            debug_assert!(held <= self.options.in_flight_max, "in-flight limit exceeded");
             return Some(Assignment {
                 id,
                 member,
@@ -302,7 +301,7 @@ impl Group {
         None
     }
 
-    /// The first message of a lane that somebody takes, and the place of that member.
+    /// A lane's first deliverable message, and its member's position.
     fn first_of<'t>(
         &self,
         lane: Lane,
@@ -311,7 +310,7 @@ impl Group {
         random: u64,
         asked: &SearchState<'t>,
     ) -> Option<(TaskId, usize)> {
-        // One at least, of each lane.
+        // Try at least one message per lane.
         let goes_on = |&(number, _): &(usize, _)| number == 0 || asked.steps.get() < LOOKED_AT_MAX;
         let ahead = self.waiting[lane as usize].iter().take(LOOK_AHEAD).enumerate().take_while(goes_on);
         let chosen = |(_, &(_, id))| {
@@ -321,27 +320,26 @@ impl Group {
         { ahead }.find_map(chosen)
     }
 
-    /// Whether a message waits that a member could be given.
+    /// Whether a deliverable message is waiting.
     pub fn keeps_waiting(&self, tasks: &Tasks, delivery: &Delivery) -> bool {
         let (mut lanes, asked) = (Lane::ALL.into_iter().take(self.lanes_served()), SearchState::default());
         lanes.any(|lane| self.first_of(lane, tasks, delivery, 0, &asked).is_some())
     }
 
-    /// Whether everyone has as much as he may: what the many are asked that come while nobody is free.
+    /// Whether all members are at their in-flight limit. This is the fast check for a growing backlog.
     fn is_taken(&self) -> bool {
         let most = self.options.in_flight_max as usize;
         !self.members.some_are_leaving() && self.in_flight() >= self.members.connections() * most
     }
 
-    /// Lanes whose messages may be given out now: the critical one alone, when no more is free than is kept
-    /// for it.
+    /// The number of lanes that may deliver: only the critical one once just its reserve is free.
     fn lanes_served(&self) -> usize {
-        // What those hold that have left is nobody's place.
+        // Messages held by departed members do not occupy the capacity counted here.
         if self.options.reserve == 0 || self.members.some_are_leaving() {
             return LANES;
         }
         let all = self.members.connections() * self.options.in_flight_max as usize;
-        // However much is reserved, the others are not shut out for ever.
+        // Always leave one slot for the other lanes.
         let reserved = (self.options.reserve as usize).min(all.saturating_sub(1));
         if all.saturating_sub(self.in_flight()) > reserved { LANES } else { 1 }
     }
@@ -351,8 +349,7 @@ impl Group {
         held < most && (!self.options.breaker || held < member.breaker.admits(most))
     }
 
-    /// Of the free members the one that the group's rule says; one that has not had the message before one
-    /// that has.
+    /// Chooses a free member by the group's strategy, preferring one that has not had the message.
     fn choose<'t>(
         &self,
         task: &'t Task,

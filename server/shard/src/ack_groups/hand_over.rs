@@ -1,5 +1,5 @@
-//! Messages that no member of this shard may have are offered to shards with members. The one that takes a
-//! message over answers, and only then it is let go here: there is always one shard that keeps it.
+//! Bookkeeping for messages that move to other shards. A shard releases a message only after another has
+//! accepted it, so the message always has an owner.
 
 use super::AckGroups;
 use super::members::Member;
@@ -14,22 +14,22 @@ use std::ops::Bound;
 
 /// Groups with failing members that are probed per tick.
 const PROBES_PER_TICK: usize = 32;
-/// Steps after which no further group or message is looked at in one go.
+/// The budget for one increment of hand-overs.
 pub const STEPS_AT_ONCE: usize = 1 << 13;
 
-/// Groups that are looked at in one go when accounts went.
+/// Groups checked per increment after accounts were removed.
 pub const PLACES_AT_ONCE: usize = 64;
 
-/// Whom a message that nobody here may have is for.
+/// The destination of a stranded message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Taker {
-    /// A member that does not acknowledge has it.
+    /// A local member that does not acknowledge took the message.
     Here,
     Shard(ShardId),
     Nobody,
-    /// A shard that cannot be asked at the moment.
+    /// No destination is available at the moment.
     Later,
-    /// Its account went, and it with that.
+    /// The message was dropped because its account was removed.
     Gone,
 }
 
@@ -40,12 +40,12 @@ impl Taker {
 }
 
 impl AckGroups {
-    /// Whether messages may have nobody here who wants them.
+    /// Whether a check for stranded messages is due.
     pub fn has_stranded(&self) -> bool {
         !self.stranded.is_settled()
     }
 
-    /// What waits in a group may have nobody here who wants it, or another shard who does.
+    /// Schedules a search of a group's backlog for stranded messages.
     pub(super) fn look_for_stranded(&mut self, key: Key) {
         if let Some(group) = self.groups.get_mut(key).filter(|group| group.waiting() > 0) {
             group.search.begin();
@@ -54,7 +54,7 @@ impl AckGroups {
         }
     }
 
-    /// What waits in groups of accounts that went is looked at, some groups at once. Returns the next place.
+    /// Schedules searches in some groups of removed accounts. Returns the next slot.
     pub fn look_for_removed(&mut self, from: usize, accounts: &Accounts) -> Option<usize> {
         let (groups, next) = self.groups.part(from, PLACES_AT_ONCE);
         let removed = groups.filter(|(_, group)| !accounts.has(group.account));
@@ -63,20 +63,19 @@ impl AckGroups {
         next
     }
 
-    /// Members may have other messages than before.
+    /// Rechecks a group whose members changed which messages they accept.
     pub fn rights_changed_in(&mut self, key: Key) {
         self.look_for_stranded(key);
         self.wake(key);
     }
 
-    /// A connection may have other messages than before: its groups are looked at when time passed, however
-    /// often it changes its mind.
+    /// Schedules a connection's groups for a recheck at the next tick, which coalesces repeated changes.
     pub fn rights_changed_of(&mut self, connection: ConnectionId) {
         self.changed.insert(connection);
     }
 
-    /// Another shard has other members of a group than before, or they may have other messages. What waits is
-    /// looked at for the first batch that says so, and in the next turn for all others together.
+    /// Handles a change of a group's remote members. The first batch in a turn starts a search; later ones
+    /// are coalesced into the next turn.
     pub fn members_elsewhere(&mut self, account: AccountId, name: &str) {
         let Some(&key) = self.names.get(&(account, name.into())) else { return };
         let group = &mut self.groups[key];
@@ -89,7 +88,7 @@ impl AckGroups {
         (self.unsettled, self.is_behind) = (true, true);
     }
 
-    /// The shard that a message is to be offered to.
+    /// Chooses the shard to offer a message to.
     pub fn taker(
         &self,
         group: &GroupMatch,
@@ -120,26 +119,26 @@ impl AckGroups {
         chosen.map_or(Taker::Later, |(shard, _)| Taker::Shard(shard))
     }
 
-    /// The search for those that nobody here wants goes on from this message, when it can.
+    /// Schedules the search for stranded messages to resume at this one.
     pub fn search_from(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get(&id) else { return };
         self.groups[task.group].search_from(id, task);
         self.stranded.look_at_group_later(task.group);
     }
 
-    /// A message that waited is offered: it is kept, and nobody has it, until that is answered.
+    /// Marks a message as offered. It is retained but not delivered until the answer arrives.
     pub fn offered(&mut self, id: TaskId, shard: ShardId) {
         self.take_back(id);
         let Some(task) = self.tasks.get_mut(&id) else { return };
         self.offers.opened(shard, task.group);
-        debug_assert_eq!(task.state, State::Waiting, "what waits is offered, to one shard at a time");
+        debug_assert_eq!(task.state, State::Waiting, "the message is waiting");
         task.state = State::Offered(shard);
-        // What waited behind it may be seen now.
+        // Messages behind it may now be within the look-ahead.
         let group = task.group;
         self.wake(group);
     }
 
-    /// What a shard says of a message that it was offered, which may be done meanwhile.
+    /// Handles the answer to an offer. The message may have been acknowledged meanwhile.
     pub fn offer_answered(&mut self, from: ShardId, id: TaskId, answer: OfferAnswer) {
         let group = self.tasks.get(&id).map(|task| task.group);
         if self.offers.answered(from, group, answer) {
@@ -158,7 +157,7 @@ impl AckGroups {
                     task.declined.clear();
                     task.declined_at = changes;
                 }
-                debug_assert!(!task.declined.contains(&from), "who declined is not asked again");
+                debug_assert!(!task.declined.contains(&from), "the shard already declined");
                 task.declined.push(from);
                 self.wait(id);
             }

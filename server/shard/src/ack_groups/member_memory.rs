@@ -1,5 +1,5 @@
-//! What members take is counted for the shard, and for the connection that it is there for: a connection that
-//! has unsubscribed may still hold messages, or the last place of a table that was once full.
+//! Accounts for member memory per shard and per connection. After unsubscribing, a connection may still hold
+//! messages or the last slot of a once-large table.
 
 use super::AckGroups;
 use super::group::Group;
@@ -13,17 +13,17 @@ impl AckGroups {
         self.groups_bytes
     }
 
-    /// The part of that which counts as subscriptions: not groups that are there only for their messages.
+    /// The part that counts toward the subscription limit, which excludes memberless groups.
     pub fn interest_bytes(&self) -> usize {
         self.interest_bytes
     }
 
-    /// What all groups keep for a connection.
+    /// The memory that a connection retains in all groups.
     pub fn kept_for(&self, connection: ConnectionId) -> RetainedMemory {
         self.kept_for.get(&connection).copied().unwrap_or_default()
     }
 
-    /// A member of that connection joins, leaves or is forgotten.
+    /// Applies a membership change and updates the accounting.
     pub(super) fn change_members(
         &mut self,
         key: Key,

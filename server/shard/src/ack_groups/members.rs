@@ -1,4 +1,4 @@
-//! The members of one queue group: who they are, whose turn it is, and what each has in hand.
+//! The members of an ack group, their rotation and their unacknowledged messages.
 
 use super::breaker::{Breaker, FAILURES_TO_OPEN, State};
 use super::outbox_waits::WaitId;
@@ -23,18 +23,17 @@ pub struct Member {
     /// Key in the shard's table of subscriptions.
     pub subscription: Key,
     pub connection: ConnectionId,
-    /// Key of what its connection holds.
+    /// The index of the connection's [`Holder`].
     holder: usize,
-    /// Its place in the turns; without one it has unsubscribed, and has still to settle what it holds.
+    /// The position in the rotation. `None` if the member unsubscribed but still holds messages.
     place: Option<u32>,
-    /// Until it has unsubscribed.
+    /// Cleared when the member unsubscribes.
     pub pattern: Box<str>,
     has_wildcard: bool,
-    /// It speaks the native dialect.
     pub native: bool,
-    /// What it was given and has not settled yet.
+    /// Unacknowledged messages.
     pub held: BTreeSet<TaskId>,
-    /// How fast it is and says it is; what it has is in `held`.
+    /// Latency and reported load. The outstanding count comes from `held`.
     pub load: Load,
     pub breaker: Breaker,
     /// Consecutive failures, counted with or without a breaker. One timeout counts as enough to be failing.
@@ -42,7 +41,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Whether a message is one for it, and it may have it.
+    /// Whether the member matches a message and is permitted to receive it.
     pub fn wants(&self, envelope: Envelope<'_>, delivery: &Delivery) -> bool {
         step_check::did(1);
         let Envelope { subject, foreign, publisher } = envelope;
@@ -51,7 +50,6 @@ impl Member {
             && delivery.may_have(self.subscription, self.connection, subject, publisher)
     }
 
-    /// Whether it is subscribed to a subject.
     pub fn matches(&self, subject: &str) -> bool {
         Pattern::trusted(&self.pattern, self.has_wildcard).matches(&Subject::trusted(subject))
     }
@@ -65,7 +63,7 @@ impl Member {
     }
 }
 
-/// What a connection holds, of all its subscriptions to the group, those it has left included.
+/// One connection's totals over its current and former subscriptions to the group.
 #[derive(Clone, Copy, Default, Debug)]
 struct Holder {
     held: u32,
@@ -73,27 +71,27 @@ struct Holder {
     refused: Option<Refused>,
 }
 
-/// Where that is, and what the group keeps for the connection.
+/// A connection's holder index and the memory that it retains.
 #[derive(Clone, Copy, Debug)]
 struct Presence {
     holder: u32,
-    /// The highest place in the table that a member of it has had: the table may not get smaller than that.
+    /// The highest slot that its members have used, below which the map cannot shrink.
     highest: u32,
-    /// Its members that have left and hold something.
+    /// Its departed members that still hold messages.
     leaving: u32,
 }
 
-/// Memory that stays for a connection, however few subscriptions it has.
+/// Memory that a connection retains regardless of its subscription count.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct RetainedMemory {
-    /// Of the places before the highest that it has, among members or connections, whoever has those.
+    /// All member or holder slots below the connection's highest one.
     pub places_bytes: usize,
-    /// Of its members that have left and hold something.
+    /// Departed members that still hold messages.
     pub leaving_bytes: usize,
 }
 
 impl RetainedMemory {
-    /// Where a part of it has changed.
+    /// Replaces one group's contribution.
     pub fn with(self, before: RetainedMemory, after: RetainedMemory) -> RetainedMemory {
         RetainedMemory {
             places_bytes: self.places_bytes - before.places_bytes + after.places_bytes,
@@ -102,8 +100,8 @@ impl RetainedMemory {
     }
 }
 
-/// What an outbox had no room for. Until there may be room, only what is smaller and more important is tried:
-/// what is as important would take the room that it waits for.
+/// A message that did not fit an outbox. Until space is freed, only smaller messages of higher priority are
+/// tried, because others would take the space that it waits for.
 #[derive(Clone, Copy, Debug)]
 pub struct Refused {
     pub wait: WaitId,
@@ -111,39 +109,38 @@ pub struct Refused {
     pub bytes: usize,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Members {
-    /// Those that are given messages, and those that have left and have still something to settle.
+    /// Active members, and departed ones that still hold messages.
     table: SlotMap<Member>,
-    /// Nobody is at this place of the table or behind it.
+    /// All slots from this one on are vacant.
     end: u32,
     of_subscription: HashMap<Key, Key, FixedState>,
-    /// Numbers of those that are given messages. Before `turn` stand those that had their turn in this round.
+    /// The slots of active members. Those before `turn` were served in this round.
     turns: Vec<u32>,
     turn: usize,
     holders: Slab<Holder>,
     holder_of: HashMap<ConnectionId, Presence, FixedState>,
     held: usize,
-    /// Of those who are given messages.
+    /// The pattern bytes of active members.
     patterns_bytes: usize,
-    /// Where keys belong; empty for a group that has none.
+    /// Empty unless the group is keyed.
     pub ring: HashRing,
 }
 
-/// Places of its table that a group has for nothing.
+/// Slots that are not charged to any connection.
 const SPARE_PLACES: usize = 8;
-/// Places that are looked at in a step.
+/// Slots scanned per step.
 const PLACES_A_STEP: usize = 64;
-/// What a place takes that is nobody's, in a table that has just grown.
+/// Memory per vacant slot in a map that has just grown.
 const PLACE_BYTES: usize = 40;
-/// What a member that has left takes beside itself: the set of what it holds, and its entry in the book.
+/// Extra memory of a departed member: its message set and index entry.
 const LEAVING_BYTES: usize = 144;
-/// What the tables take when they are as small as they get, or the sets of a group that has only messages.
+/// The minimum size of the member tables, or of the sets of a group without members.
 pub const TABLES_BYTES: usize = 384;
 
 impl Members {
-    /// Memory that all of them take, roughly.
+    /// Approximate memory use.
     pub fn bytes(&self) -> usize {
         let lists = self.turns.capacity() * size_of::<u32>() + self.holders.capacity() * size_of::<Holder>();
         let maps = self.of_subscription.allocation_size() + self.holder_of.allocation_size();
@@ -161,32 +158,31 @@ impl Members {
         }
     }
 
-    /// Those that it is there for.
     pub fn connection_ids(&self) -> impl Iterator<Item = ConnectionId> {
         self.holder_of.keys().copied()
     }
 
-    /// Whether there were many more.
+    /// Whether most member slots are vacant.
     fn is_sparse(&self) -> bool {
         self.table.places() > 4 * self.table.len() + SPARE_PLACES
     }
 
-    /// Likewise of connections, which have numbers of their own.
+    /// Whether most holder slots are vacant.
     fn holders_are_sparse(&self) -> bool {
         self.holders.capacity() > 4 * self.holders.len() + SPARE_PLACES
     }
 
-    /// Steps that it takes to make the tables smaller when one leaves.
+    /// The cost of shrinking the tables when a member leaves.
     pub fn shrink_steps(&self) -> usize {
         let members = if self.is_sparse() { self.table.places() } else { 0 };
         let holders = if self.holders_are_sparse() { self.holders.capacity() } else { 0 };
         (members + holders) / PLACES_A_STEP
     }
 
-    /// Those who stay do not keep the memory of all who were there, nor does who leaves pay for what is gone.
+    /// Shrinks sparse tables, and stops charging `leaver` for the freed slots.
     fn shrink(&mut self, leaver: ConnectionId) {
         if self.table.is_empty() {
-            // What messages keep of the group is counted as that of any other.
+            // Free everything, since all memberless groups are accounted at the same size.
             self.table.shrink();
             self.of_subscription.shrink_to_fit();
             self.holder_of.shrink_to_fit();
@@ -209,7 +205,8 @@ impl Members {
         }
     }
 
-    /// Very many may go at once, and nobody pays: a place is looked at once until somebody joins behind it.
+    /// Many members may leave at once without a charge, so each slot is scanned only once until it is
+    /// refilled.
     fn shrink_table(&mut self) {
         let last = (0..self.end).rfind(|&place| self.table.now_at(place).is_some());
         let end = last.map_or(0, |last| last + 1);
@@ -270,7 +267,7 @@ impl Members {
         }
     }
 
-    /// A member is given no more. What it holds stays its own.
+    /// Stops deliveries to a member. It keeps its unacknowledged messages.
     pub fn leave(&mut self, key: Key, balance: &Balance) {
         let Some(member) = self.table.get_mut(key) else { return };
         let (connection, holder) = (member.connection, member.holder);
@@ -283,17 +280,16 @@ impl Members {
         if let Balance::Key(_) = balance {
             self.ring.leave(connection, holder as u32, key.index());
         }
-        debug_assert!(self.holders[holder].subscriptions > 0, "it was counted when it joined");
+        debug_assert!(self.holders[holder].subscriptions > 0, "count underflow");
         self.holders[holder].subscriptions -= 1;
         self.presence(connection).leaving += 1;
         self.forget_idle(key);
         self.shrink(connection);
     }
 
-    /// The place of a member that left is taken by others, so that everyone still has one turn in this round:
-    /// those who had it stay before `turn`, and those who have not after it.
+    /// Fills a gap in the rotation so that each member is still served once in this round.
     fn close_gap(&mut self, mut gap: usize) {
-        debug_assert!(self.turn <= self.turns.len(), "a round ends with the last member");
+        debug_assert!(self.turn <= self.turns.len(), "rotation out of range");
         if gap < self.turn {
             self.turn -= 1;
             self.turns[gap] = self.turns[self.turn];
@@ -306,11 +302,11 @@ impl Members {
         }
     }
 
-    /// Who has left and holds nothing is forgotten, and a connection of which nobody is left.
+    /// Removes a departed member that holds nothing, and its holder if that is unused.
     fn forget_idle(&mut self, key: Key) {
         let member = &self.table[key];
         let (connection, holder) = (member.connection, member.holder);
-        debug_assert!(member.place.is_none(), "it has left");
+        debug_assert!(member.place.is_none(), "the member has departed");
         if member.held.is_empty() {
             self.table.remove(key);
             self.presence(connection).leaving -= 1;
@@ -318,12 +314,12 @@ impl Members {
         if self.holders[holder].subscriptions == 0 && self.holders[holder].held == 0 {
             self.holders.remove(holder);
             let found = self.holder_of.remove(&connection);
-            debug_assert!(found.is_some_and(|own| own.holder as usize == holder), "it is found by its id");
+            debug_assert!(found.is_some_and(|own| own.holder as usize == holder), "the holder is indexed");
         }
     }
 
-    /// Who had left has settled all. Very many may at once, so tables get smaller only with the last of a
-    /// connection, which pays for them until then.
+    /// Removes a departed member after its last ack. Many may finish together, so tables shrink only with a
+    /// connection's last one; it is charged for them until then.
     pub fn forget_settled(&mut self, key: Key, connection: ConnectionId) {
         self.forget_idle(key);
         if self.holder_of.get(&connection).is_none_or(|own| own.leaving == 0) {
@@ -332,10 +328,10 @@ impl Members {
     }
 
     fn presence(&mut self, connection: ConnectionId) -> &mut Presence {
-        self.holder_of.get_mut(&connection).expect("it has a member")
+        self.holder_of.get_mut(&connection).expect("the connection has a member")
     }
 
-    /// A member is given a message, and has had its turn. Returns its key.
+    /// Assigns a message and advances the rotation. Returns the member's key.
     pub fn give(&mut self, place: usize, id: TaskId) -> Key {
         self.turn = place + 1;
         let index = self.turns[place];
@@ -347,48 +343,48 @@ impl Members {
         self.table.key_at(index)
     }
 
-    /// A message is no longer held by that member. Returns whether that had left and is to be forgotten.
+    /// Releases a message. Returns whether the member has departed and can now be removed.
     pub fn let_go(&mut self, key: Key, id: TaskId) -> bool {
         let Some(member) = self.table.get_mut(key) else { return false };
         if !member.held.remove(&id) {
             return false;
         }
         let holder = &mut self.holders[member.holder];
-        debug_assert!(self.held > 0 && holder.held > 0, "it was counted when it was given");
+        debug_assert!(self.held > 0 && holder.held > 0, "count underflow");
         self.held -= 1;
         holder.held -= 1;
         member.place.is_none() && member.held.is_empty()
     }
 
-    /// The connection of a member had no room for a message.
+    /// Records that a message did not fit a member's outbox.
     pub fn had_no_room(&mut self, key: Key, refused: Refused) {
         let Some(member) = self.table.get(key) else { return };
         self.holders[member.holder].refused = Some(refused);
     }
 
-    /// What a connection had no room for last.
+    /// The last message that did not fit a connection's outbox.
     pub fn refused_by(&self, connection: ConnectionId) -> Option<Refused> {
         self.holders[self.holder_of.get(&connection)?.holder as usize].refused
     }
 
-    /// A connection may have room. Returns what it had none for.
+    /// Clears and returns a connection's refusal.
     pub fn ask_again(&mut self, connection: ConnectionId) -> Option<Refused> {
         self.holders[self.holder_of.get(&connection)?.holder as usize].refused.take()
     }
 
-    /// Whether the connection of a member may have room for such a message.
+    /// Whether a message is worth trying despite an earlier refusal.
     pub fn may_have_room(&self, member: &Member, task: &Task) -> bool {
         let refused = &self.holders[member.holder].refused;
         refused.is_none_or(|refused| task.lane() < refused.lane && task.weight() < refused.bytes)
     }
 
-    /// Whether that member of that connection has a message to settle.
+    /// Whether this member of this connection holds the message.
     pub fn holds(&self, key: Key, connection: ConnectionId, id: TaskId) -> bool {
         let member = self.table.get(key);
         member.is_some_and(|member| member.connection == connection && member.held.contains(&id))
     }
 
-    /// The member that a subscription is.
+    /// The member for a subscription.
     pub fn of(&self, subscription: Key) -> Option<Key> {
         self.of_subscription.get(&subscription).copied()
     }
@@ -398,42 +394,42 @@ impl Members {
         self.table.get_mut(key).filter(|member| member.place.is_some())
     }
 
-    /// What a member holds, also after it has left.
+    /// The unacknowledged messages of an active or departed member.
     pub fn held_by(&self, key: Key) -> impl Iterator<Item = TaskId> {
         self.table.get(key).into_iter().flat_map(|member| member.held.iter().copied())
     }
 
-    /// Those that have left and have still something to settle.
+    /// Departed members that still hold messages.
     pub fn leaving(&self) -> impl Iterator<Item = (Key, &Member)> {
         self.table.iter().filter(|(_, member)| member.place.is_none())
     }
 
-    /// Those that are given messages, with their keys.
+    /// Active members with their keys.
     pub fn keyed(&self) -> impl Iterator<Item = (Key, &Member)> {
         self.table.iter().filter(|(_, member)| member.place.is_some())
     }
 
-    /// Connections that had no room last.
+    /// The number of connections with a refusal.
     pub fn refusals(&self) -> usize {
         self.holders.iter().filter(|(_, holder)| holder.refused.is_some()).count()
     }
 
-    /// Those that are given messages, in no order that is promised.
+    /// Active members, in unspecified order.
     pub fn iter(&self) -> impl Iterator<Item = &Member> {
         self.turns.iter().map(|&index| self.table.at(index))
     }
 
-    /// The member at a place in the turns.
+    /// The member at a position in the rotation.
     pub fn at(&self, place: usize) -> &Member {
         self.table.at(self.turns[place])
     }
 
-    /// Places of members from the one that a hash belongs to on.
+    /// Member positions in ring order, starting at a hash.
     pub fn along_ring(&self, hash: u64) -> impl Iterator<Item = usize> {
         self.ring.from(hash).filter_map(|index| self.table.at(index).place).map(|place| place as usize)
     }
 
-    /// Where the search for a member begins.
+    /// The rotating start of the search.
     pub fn turn(&self) -> usize {
         self.turn
     }
@@ -446,7 +442,7 @@ impl Members {
         self.turns.is_empty()
     }
 
-    /// Whether some have left and have still something to settle.
+    /// Whether departed members still hold messages.
     pub fn some_are_leaving(&self) -> bool {
         self.table.len() > self.turns.len()
     }
@@ -455,42 +451,42 @@ impl Members {
         self.holders.len()
     }
 
-    /// Messages that members have.
+    /// The number of messages in flight.
     pub fn held(&self) -> usize {
         self.held
     }
 
-    /// Messages that the connection of a member has.
+    /// The number of messages in flight to a member's connection.
     pub fn held_with(&self, member: &Member) -> u32 {
         self.holders[member.holder].held
     }
 
-    /// Recounts who is there and what they have.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self, balance: &Balance) {
         let held: usize = self.table.iter().map(|(_, member)| member.held.len()).sum();
-        assert_eq!(self.held, held, "messages that members have");
+        assert_eq!(self.held, held, "messages in flight");
         let holders: u32 = self.holders.iter().map(|(_, holder)| holder.held).sum();
-        assert_eq!(self.held, holders as usize, "messages that connections have");
+        assert_eq!(self.held, holders as usize, "messages per connection");
         let subscriptions: u32 = self.holders.iter().map(|(_, holder)| holder.subscriptions).sum();
         assert_eq!(self.turns.len(), subscriptions as usize, "subscriptions of all connections");
         assert_eq!(self.turns.len(), self.of_subscription.len(), "a member is found by its subscription");
         assert_eq!(self.holders.len(), self.holder_of.len(), "a connection is found by its id");
         let is_somebody = |(_, holder): (usize, &Holder)| holder.subscriptions > 0 || holder.held > 0;
-        assert!(self.holders.iter().all(is_somebody), "who has nothing is forgotten");
+        assert!(self.holders.iter().all(is_somebody), "unused holder");
         let is_asked = |(_, holder): (usize, &Holder)| holder.refused.is_none() || holder.subscriptions > 0;
-        assert!(self.holders.iter().all(is_asked), "who is given nothing refuses nothing");
-        assert!(!self.table.is_empty() || self.bytes() == 0, "nothing stays of members when all are gone");
+        assert!(self.holders.iter().all(is_asked), "refusal without a subscription");
+        assert!(!self.table.is_empty() || self.bytes() == 0, "an empty group holds member memory");
         let mut placed = 0;
         for (key, member) in self.table.iter() {
-            assert!(member.place.is_some() || !member.held.is_empty(), "who has nothing has left");
-            assert!(key.index() < self.end, "nobody is behind the end");
+            assert!(member.place.is_some() || !member.held.is_empty(), "idle departed member");
+            assert!(key.index() < self.end, "member beyond the end");
             let there = member.place.is_none_or(|place| self.turns[place as usize] == key.index());
-            assert!(there, "a member is at its place");
+            assert!(there, "the rotation matches the members");
             placed += usize::from(member.place.is_some());
         }
-        assert_eq!(self.turns.len(), placed, "every place is a member's");
+        assert_eq!(self.turns.len(), placed, "the rotation matches the members");
         let leaving: u32 = self.holder_of.values().map(|own| own.leaving).sum();
-        assert_eq!(leaving as usize, self.table.len() - placed, "members that have left");
+        assert_eq!(leaving as usize, self.table.len() - placed, "departed members");
         assert_eq!(self.patterns_bytes, self.iter().map(|member| member.pattern.len()).sum::<usize>());
         let keyed = matches!(balance, Balance::Key(_));
         assert_eq!(self.ring.check(), if keyed { placed } else { 0 }, "members on the ring");
@@ -508,7 +504,7 @@ mod tests {
         let mut join = |members: &mut Members, slot| {
             let subscription = keys.insert(());
             members.join((subscription, connection(slot), false), "a", &balance);
-            members.of(subscription).expect("it has joined")
+            members.of(subscription).expect("the member has joined")
         };
         let all: Vec<Key> = (0..500).map(|slot| join(&mut members, slot)).collect();
         members.leave(all[0], &balance);

@@ -1,8 +1,7 @@
-//! Messages that must be acknowledged: queue groups whose members settle what they are given.
+//! Ack groups: queue groups whose members acknowledge messages.
 //!
-//! A message of such a group is kept by the shard that has the member until it is acknowledged or dead.
-//! All of it is in memory and bounded: a group by `pending`, a member by `inflight`, the shard by
-//! `work_bytes_max` (see `shed`).
+//! The member's shard retains a message in memory until it is acknowledged or dead-lettered. The limits are
+//! `pending` per group, `inflight` per member and `work_bytes_max` per shard (see `eviction`).
 
 pub mod ack_format;
 pub mod acks;
@@ -64,50 +63,49 @@ pub struct AckGroups {
     next: TaskId,
     bytes: usize,
     shares: Usage,
-    /// What groups take beside their messages.
+    /// Memory of the groups, excluding messages.
     groups_bytes: usize,
-    /// See [`Book::interest_bytes`] and [`Book::kept_for`].
+    /// See [`AckGroups::interest_bytes`] and [`AckGroups::kept_for`].
     interest_bytes: usize,
     kept_for: BTreeMap<ConnectionId, RetainedMemory>,
-    /// Messages that members have.
+    /// The number of messages in flight.
     in_flight: usize,
-    /// Messages that rest, by group.
+    /// Messages in backoff, by group.
     resting: BTreeSet<(Key, TaskId)>,
-    /// Waiting messages that have a deadline, by it.
+    /// Waiting messages, ordered by deadline.
     deadlines: BTreeSet<(Nanos, TaskId)>,
-    /// Members whose breakers are open, and their groups, by when these let something through.
+    /// Open circuit breakers: end time, group and member.
     breakers: BTreeSet<(Nanos, Key, Key)>,
-    /// Groups and their members that have left and have still something to settle.
+    /// Departed members that still hold messages, with their groups.
     leaving: BTreeMap<ConnectionId, BTreeSet<(Key, Key)>>,
     /// Groups that may have something to deliver.
     pub ready: Vec<Key>,
-    /// More was due than could be done at once, or members of other shards are changing.
+    /// Timer work is left over, or remote membership is changing.
     is_behind: bool,
-    /// Other shards took something, or a search ran out of steps: it goes on in the next turn.
+    /// Hand-overs made progress or ran out of budget, and continue in the next turn.
     pub hands_over: bool,
-    /// Likewise, in a later turn, and connections whose room is offered then.
+    /// Groups to serve, and outboxes to refill, in a later turn.
     pub ready_later: Vec<Key>,
     pub rooms_later: Vec<ConnectionId>,
-    /// The last group that was served before others were left for later: those behind it come first then.
+    /// The last group served before the budget ran out. The next pass starts after it.
     pub served_last: Key,
-    /// There is something in `ready`, `rooms` or `stranded` to be looked at when the event is handled.
+    /// Ready groups, freed outboxes or stranded messages need attention after this event.
     pub unsettled: bool,
-    /// Messages wait for that though members may be free.
+    /// Deliveries were deferred to the end of the event, although members may be free.
     pub has_put_off: bool,
     pub rooms: OutboxWaits,
     pub stranded: Stranded,
     offers: Offers,
     pub relocations: Relocations,
-    /// Connections that may have other messages than before, and subscriptions for which that is seen to.
+    /// Connections that changed which messages they accept, and the subscriptions being rechecked.
     pub changed: BTreeSet<ConnectionId>,
     pub changing: Vec<Key>,
     pub seen: DedupWindow,
-    /// Until time passes.
+    /// Cached until the next tick.
     pub rewritten: Option<Rewritten>,
-    /// Messages that died.
     pub letters: DeadLetters,
     pub unpublished: Unpublished,
-    /// Members can say that they have done something.
+    /// False during shutdown, when acks can no longer arrive.
     pub hears: bool,
     hash_seed: HashSeed,
 }
@@ -158,12 +156,12 @@ impl AckGroups {
         self.groups.get(group).map(|group| &*group.name)
     }
 
-    /// Dead letters that are kept, and their bytes.
+    /// The count and bytes of stored dead letters.
     pub fn letters_kept(&self) -> (u64, u64) {
         (self.letters.count() as u64, self.letters.bytes() as u64)
     }
 
-    /// A subscription becomes a member; the options of the first are the group's.
+    /// Adds a member. The first member sets the group's options.
     pub fn join(
         &mut self,
         account: AccountId,
@@ -181,7 +179,7 @@ impl AckGroups {
             self.names.insert(name, key);
             key
         });
-        debug_assert_eq!(self.groups.len(), self.names.len(), "a name is that of a group");
+        debug_assert_eq!(self.groups.len(), self.names.len(), "the name index matches");
         let group = &mut self.groups[key];
         if group.members.is_empty() {
             group.options = options;
@@ -191,7 +189,7 @@ impl AckGroups {
         key
     }
 
-    /// Steps that it took a member to join its group, or takes it to leave, beside those of the subscription.
+    /// The cost of joining or leaving a group, beyond that of the subscription.
     pub fn membership_steps(&self, key: Key) -> usize {
         let group = &self.groups[key];
         let of_group =
@@ -202,19 +200,19 @@ impl AckGroups {
         }
     }
 
-    /// A subscription ends. What its member holds it may still settle.
+    /// Removes a member. It may still acknowledge the messages that it holds.
     pub fn leave(&mut self, key: Key, subscription: Key) {
         let Some(member) = self.groups[key].members.of(subscription) else { return };
         let Some(left) = self.groups[key].members.get_mut(member) else { return };
         let connection = left.connection;
         if let breaker::State::Open(until) = left.breaker.state() {
             let known = self.breakers.remove(&(until, key, member));
-            debug_assert!(known, "a breaker that is open is known");
+            debug_assert!(known, "the open breaker is indexed");
         }
         if !left.held.is_empty() {
             self.leaving.entry(connection).or_default().insert((key, member));
         }
-        // What it could not be given, another subscription of its connection may be.
+        // Another subscription of the connection may take the refused message.
         self.ask_again(key, connection);
         self.change_members(key, connection, |group| group.leave(member));
         self.look_for_stranded(key);
@@ -222,8 +220,7 @@ impl AckGroups {
         self.forget_if_over(key);
     }
 
-    /// A connection ends, and its subscriptions have: others get what it still holds, at most so many
-    /// messages. Returns how many.
+    /// Redelivers up to `most` messages held by a closed connection. Returns their number.
     pub fn connection_gone(&mut self, connection: ConnectionId, most: usize, turn: &mut Turn<'_>) -> usize {
         let left = self.leaving.get(&connection).into_iter().flatten();
         let held = left.flat_map(|&(key, member)| self.groups[key].members.held_by(member));
@@ -232,20 +229,20 @@ impl AckGroups {
         held.iter().for_each(|&id| self.fail(id, Failure::MemberGone, turn));
         debug_assert!(
             held.len() == most || !self.leaving.contains_key(&connection),
-            "with what it held it has left for good"
+            "a departed member remains"
         );
         held.len()
     }
 
-    /// Whether a connection has something to settle of subscriptions that ended.
+    /// Whether a connection holds messages of ended subscriptions.
     pub fn has_left_with_something(&self, connection: ConnectionId) -> bool {
         self.leaving.contains_key(&connection)
     }
 
-    /// Takes a message in. A full group or shard sheds what is less important, or the message itself. Returns
-    /// its number if it is kept, and how many were shed.
+    /// Adds a message, evicting others if the group or shard is full. Returns its id if it was retained, and
+    /// the number of messages dropped.
     pub fn add(&mut self, task: Task, bytes_max: usize) -> (Option<TaskId>, u64) {
-        debug_assert_eq!(task.state, State::Waiting, "a new message waits");
+        debug_assert_eq!(task.state, State::Waiting, "the message is waiting");
         let (key, lane, bytes) = (task.group, task.lane(), task.weight());
         if bytes > bytes_max || !self.unpublished.leave_room(bytes_max) {
             return (None, 1);
@@ -253,18 +250,18 @@ impl AckGroups {
         let mut shed = 0;
         while !self.has_room_for(&task, bytes_max) {
             let full = self.groups[key].is_full();
-            // What the shard has no room for, the group gives that takes most of it.
+            // If the shard is full, evict from the largest group.
             let most = if full { None } else { self.least_of_who_takes_most(key) };
             let own = || self.groups[key].least_below(lane);
             let Some(id) = most.or_else(own) else { return (None, shed + 1) };
             let gone = self.finish(id);
-            debug_assert!(gone.is_some(), "what is shed was kept");
+            debug_assert!(gone.is_some(), "the evicted message exists");
             shed += 1;
         }
         let id = self.next;
         self.next += 1;
         self.bytes += bytes;
-        debug_assert!(self.bytes <= bytes_max, "the shard has room for all it keeps");
+        debug_assert!(self.bytes <= bytes_max, "memory limit exceeded");
         let group = &mut self.groups[key];
         group.tasks += 1;
         group.put(id, &task);
@@ -273,15 +270,15 @@ impl AckGroups {
         self.deadlines.extend(task.deadline.map(|deadline| (deadline, id)));
         self.wake(key);
         let other = self.tasks.insert(id, Box::new(task));
-        debug_assert!(other.is_none(), "a number is never used again");
+        debug_assert!(other.is_none(), "duplicate id");
         (Some(id), shed)
     }
 
-    /// A member was given a message.
+    /// Records a delivery and starts its ack timer.
     pub fn given(&mut self, given: Assignment, now: Nanos) {
         let Some(task) = self.tasks.get_mut(&given.id) else { return };
         debug_assert_eq!(task.state, State::Waiting, "a message is given to one member at a time");
-        debug_assert!(task.accepted <= now, "time does not go back");
+        debug_assert!(task.accepted <= now, "time went backwards");
         let wait = self.groups[task.group].options.wait_nanos;
         let timer = self.timers.start(Nanos(now.0 + wait), given.id);
         let Assignment { member, connection, .. } = given;
@@ -297,19 +294,19 @@ impl AckGroups {
         }
     }
 
-    /// A member could not be given a message after all.
+    /// Undoes an assignment that could not be delivered.
     pub fn not_given(&mut self, given: Assignment) {
         let Some(task) = self.tasks.get(&given.id) else { return };
-        debug_assert_eq!(task.state, State::Waiting, "it was given to nobody yet");
+        debug_assert_eq!(task.state, State::Waiting, "the message is waiting");
         let group = &mut self.groups[task.group];
         let holds = group.members.holds(given.member, given.connection, given.id);
-        debug_assert!(holds, "it was to have it");
+        debug_assert!(holds, "the member holds the message");
         group.put(given.id, task);
         group.members.let_go(given.member, given.id);
     }
 
-    /// The connection of a member takes no message that is as large and no more important, until something
-    /// has left its outbox; or, if `later`, until time passed.
+    /// Undoes an assignment and blocks similar messages to the connection until its outbox drains or, if
+    /// `later`, until the next tick.
     pub fn refused(&mut self, given: Assignment, (lane, bytes): (Lane, usize), later: bool) {
         let Some(task) = self.tasks.get(&given.id) else { return };
         let group = &mut self.groups[task.group];
@@ -325,7 +322,7 @@ impl AckGroups {
         self.not_given(given);
     }
 
-    /// A connection may have room for what a group has. Returns whether it had none before.
+    /// Clears a connection's refusal in a group. Returns whether there was one.
     pub fn ask_again(&mut self, key: Key, connection: ConnectionId) -> bool {
         let Some(group) = self.groups.get_mut(key) else { return false };
         let Some(refused) = group.members.ask_again(connection) else { return false };
@@ -333,7 +330,7 @@ impl AckGroups {
         true
     }
 
-    /// Something of a connection's outbox has left.
+    /// Records that space was freed in a connection's outbox.
     #[inline]
     pub fn room_of(&mut self, connection: ConnectionId) {
         if !self.rooms.is_empty() {
@@ -356,7 +353,7 @@ impl AckGroups {
         self.wake(key);
     }
 
-    /// A message waits for a member again.
+    /// Returns a message to the backlog.
     fn wait(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         task.state = State::Waiting;
@@ -364,7 +361,7 @@ impl AckGroups {
         self.groups[key].put(id, task);
         self.deadlines.extend(task.deadline.map(|deadline| (deadline, id)));
         self.relocations.due.extend(task.relocation.map(|_| id));
-        // Who wanted it may have left meanwhile.
+        // Its eligible members may have left meanwhile.
         self.stranded.look_at(id);
         self.wake(key);
     }
@@ -376,14 +373,14 @@ impl AckGroups {
         }
     }
 
-    /// Lets go of a message, wherever it is.
+    /// Removes a message in any state.
     pub fn finish(&mut self, id: TaskId) -> Option<Box<Task>> {
         self.take_back(id);
         let task = self.tasks.remove(&id)?;
-        assert!(task.weight() <= self.bytes, "it was counted when it was kept");
+        assert!(task.weight() <= self.bytes, "accounting underflow");
         self.bytes -= task.weight();
         let group = &mut self.groups[task.group];
-        assert!(group.tasks > 0 && task.weight() <= group.bytes, "its group counted it too");
+        assert!(group.tasks > 0 && task.weight() <= group.bytes, "accounting underflow");
         group.tasks -= 1;
         let left = group.bytes - task.weight();
         self.shares.resize(task.group, group, left);
@@ -392,7 +389,7 @@ impl AckGroups {
         Some(task)
     }
 
-    /// From its queue, its rest or its member; what state it is in then is the caller's to say.
+    /// Detaches a message from its backlog, backoff or member. The caller sets the new state.
     pub fn take_back(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get(&id) else { return };
         let key = task.group;
@@ -404,7 +401,7 @@ impl AckGroups {
                     self.deadlines.remove(&(deadline, id));
                 }
             }
-            // The answer will find that it is another's no more.
+            // The answer will find that the message is no longer on offer.
             State::Offered(_) => {}
             State::Resting(timer) => {
                 debug_assert!(self.timers.is_of(timer, id), "a timer belongs to its message");
@@ -413,13 +410,13 @@ impl AckGroups {
             }
             State::InFlight { member, connection, timer } => {
                 let holds = group.members.holds(member, connection, id);
-                debug_assert!(holds, "a message is held by whom it says");
+                debug_assert!(holds, "the member holds the message");
                 debug_assert!(
                     timer.is_none_or(|timer| self.timers.is_of(timer, id)),
                     "a timer belongs to its message"
                 );
                 timer.into_iter().for_each(|timer| self.timers.stop(timer));
-                debug_assert!(self.in_flight > 0, "it was counted when it was given");
+                debug_assert!(self.in_flight > 0, "count underflow");
                 self.in_flight -= 1;
                 if group.members.let_go(member, id) {
                     self.forget_leaving(connection, (key, member));
@@ -428,7 +425,7 @@ impl AckGroups {
         }
     }
 
-    /// Who had left has settled the last of what it held.
+    /// Removes a departed member after its last message.
     #[cold]
     fn forget_leaving(&mut self, connection: ConnectionId, member: (Key, Key)) {
         self.change_members(member.0, connection, |group| group.members.forget_settled(member.1, connection));
@@ -439,7 +436,7 @@ impl AckGroups {
         }
     }
 
-    /// Whether a group may have something to deliver, or messages that nobody here wants.
+    /// Whether deliveries or hand-overs are due after this event.
     #[inline]
     pub fn is_unsettled(&self) -> bool {
         self.unsettled
@@ -449,7 +446,7 @@ impl AckGroups {
         self.groups.get(key).map(|group| (group.account, &*group.name))
     }
 
-    /// Has it told that a member's breaker changed.
+    /// Records and reports a circuit breaker change.
     fn breaker_changed(&mut self, group: Key, key: Key, turn: &mut Turn<'_>) {
         let Some(member) = self.groups[group].members.get_mut(key) else { return };
         if let breaker::State::Open(until) = member.breaker.state() {
@@ -461,37 +458,37 @@ impl AckGroups {
         self.wake(group);
     }
 
-    /// There may be something to deliver in a group, once the event is handled.
+    /// Schedules a group to be served after this event.
     fn wake(&mut self, group: Key) {
         self.ready.push(group);
         self.unsettled = true;
     }
 
-    /// A group is forgotten with its last member and its last message.
+    /// Removes a group that has neither members nor messages.
     fn forget_if_over(&mut self, key: Key) {
         let Some(group) = self.groups.get(key) else { return };
         if group.members.is_empty() && group.tasks == 0 {
             let Some(group) = self.groups.remove(key) else { return };
             self.groups_bytes -= group.own_bytes();
-            assert_eq!((group.bytes, group.waiting(), group.in_flight()), (0, 0, 0), "nothing is left in it");
+            assert_eq!((group.bytes, group.waiting(), group.in_flight()), (0, 0, 0), "the group is empty");
             let named = self.names.remove(&(group.account, group.name));
-            debug_assert_eq!(named, Some(key), "a group has its name");
+            debug_assert_eq!(named, Some(key), "the name index matches");
             self.offers.forget(key);
             self.relocations.failing.remove(&key);
         }
     }
 
-    /// Messages kept, and those of them that a member has.
+    /// The numbers of retained and in-flight messages.
     pub fn counts(&self) -> (u64, u64) {
         (self.tasks.len() as u64, self.in_flight as u64)
     }
 
-    /// Memory of messages that are kept, or died and are yet to be published as letters.
+    /// Memory of retained messages and unpublished dead letters.
     pub fn bytes(&self) -> usize {
         self.bytes + self.unpublished.bytes()
     }
 
-    /// Likewise, with what of their groups has the same bound.
+    /// [`AckGroups::bytes`] plus the group overhead that shares its limit.
     pub fn bounded_bytes(&self) -> usize {
         self.bytes() + self.shares.bounded_overhead_bytes()
     }

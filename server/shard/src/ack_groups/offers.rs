@@ -1,34 +1,33 @@
-//! Messages that other shards were asked to take over, until they answer.
+//! Flow control for messages offered to other shards.
 
 use crate::base::ids::ShardId;
 use crate::collections::slot_map::Key;
 use crate::message::mesh_batch::OfferAnswer;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Offers that a shard may have unanswered.
+/// Limit on unanswered offers per shard.
 const OPEN_MAX: u32 = 256;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Offers {
-    /// By shard, as far as one was asked: offers that it has to answer.
+    /// Unanswered offers, by shard.
     open: Vec<u32>,
-    /// Groups that a shard had no room for, and how many offers it may be made yet: one when time passed, and
-    /// two more for each that it takes. Nothing: time has not passed.
+    /// Credit for groups that a shard reported as full: `None` until the next tick, then one, plus two per
+    /// accepted offer.
     narrow: BTreeMap<(Key, ShardId), Option<u32>>,
-    /// Those that may be made none.
+    /// The entries without credit.
     spent: BTreeSet<(Key, ShardId)>,
 }
 
 impl Offers {
-    /// Whether a shard may be asked for a group.
+    /// Whether a group may send an offer to a shard.
     pub fn admits(&self, shard: ShardId, group: Key) -> bool {
         let credit = self.narrow.get(&(group, shard));
         self.open_at(shard) < OPEN_MAX && credit.is_none_or(|credit| credit.is_some_and(|credit| credit > 0))
     }
 
     pub fn opened(&mut self, shard: ShardId, group: Key) {
-        debug_assert!(self.admits(shard, group), "no more is offered than may be");
+        debug_assert!(self.admits(shard, group), "no credit for the offer");
         let place = usize::from(shard);
         if place >= self.open.len() {
             self.open.resize(place + 1, 0);
@@ -42,8 +41,8 @@ impl Offers {
         }
     }
 
-    /// The answer for a message of that group, if the message is not done by now. Returns whether a shard may
-    /// be asked that could not be for a while.
+    /// Records an answer. `group` is `None` if the message is already gone. Returns whether blocked offers
+    /// can resume.
     pub fn answered(&mut self, shard: ShardId, group: Option<Key>, answer: OfferAnswer) -> bool {
         let open = &mut self.open[usize::from(shard)];
         assert!(*open > 0, "an offer is answered once");
@@ -75,7 +74,7 @@ impl Offers {
         }
     }
 
-    /// A group is no more.
+    /// Removes a group's entries.
     pub fn forget(&mut self, group: Key) {
         while let Some((&place, _)) = self.narrow.range((group, 0)..=(group, ShardId::MAX)).next() {
             self.narrow.remove(&place);
@@ -91,7 +90,7 @@ impl Offers {
         self.open_at(shard) > 0
     }
 
-    /// Offers that are not answered.
+    /// The number of unanswered offers.
     pub fn open(&self) -> usize {
         self.open.iter().map(|&open| open as usize).sum()
     }
@@ -117,15 +116,15 @@ mod tests {
         assert_eq!(
             (resumed, offers.admits(3, group), offers.is_open(3)),
             (0, false, false),
-            "it had no room"
+            "the shard was full"
         );
-        assert!(offers.admits(3, other), "for another group it may have");
+        assert!(offers.admits(3, other), "other groups are unaffected");
         offers.pass_time();
         for window in [1, 2, 4, 8] {
             (0..window).for_each(|_| offers.opened(3, group));
             assert!(!offers.admits(3, group), "{window}");
             let resumed = (0..window).filter(|_| answer(&mut offers, OfferAnswer::Taken)).count();
-            assert_eq!(resumed, 1, "it is told once that there may be more");
+            assert_eq!(resumed, 1, "resumption is reported once");
         }
         offers.forget(group);
         assert!(offers.admits(3, group) && offers.narrow.is_empty());

@@ -1,46 +1,44 @@
-//! Members whose outboxes had no room for what they were to be given, until something has left.
+//! Ack groups that wait for space in a member's outbox.
 
 use crate::base::ids::ConnectionId;
 use crate::collections::slot_map::Key;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Names one wait of a group for room in the outbox of a connection. Counted up.
+/// Identifies one wait. Ids increase.
 pub type WaitId = u64;
 
-/// See the module. When there is room, the groups that wait for it are asked in the order they began to wait,
-/// as long as there is some.
+/// When space is freed, groups are served in the order in which they began to wait.
 #[derive(Debug, Default)]
 pub struct OutboxWaits {
     waits: BTreeMap<(ConnectionId, WaitId), Key>,
-    /// Waits so far.
+    /// The last id issued.
     number: WaitId,
-    /// Connections of which something has left.
+    /// Connections whose outboxes have freed space.
     freed: Vec<ConnectionId>,
-    /// What refused a message for another reason than room is asked again when time passed.
+    /// Connections that refused a message for another reason, to be retried at the next tick.
     later: BTreeSet<ConnectionId>,
 }
 
 impl OutboxWaits {
-    /// A group waits for room in the outbox of a connection.
+    /// Starts a wait.
     pub fn wait(&mut self, connection: ConnectionId, group: Key) -> WaitId {
         self.number += 1;
         let other = self.waits.insert((connection, self.number), group);
-        debug_assert!(other.is_none(), "a number is never used again");
+        debug_assert!(other.is_none(), "duplicate id");
         self.number
     }
 
-    /// It is not room that a connection lacks: it is asked again when time passed.
+    /// Schedules a retry at the next tick.
     pub fn ask_later(&mut self, connection: ConnectionId) {
         self.later.insert(connection);
     }
 
-    /// A group waits no more.
     pub fn end(&mut self, connection: ConnectionId, wait: WaitId) {
         let ended = self.waits.remove(&(connection, wait));
         debug_assert!(ended.is_some(), "a wait ends once");
     }
 
-    /// Something of a connection has left.
+    /// Records that space was freed in a connection's outbox.
     pub fn left(&mut self, connection: ConnectionId) {
         if self.first(connection, self.number).is_some() {
             self.freed.push(connection);
@@ -51,34 +49,31 @@ impl OutboxWaits {
         self.freed.extend(std::mem::take(&mut self.later));
     }
 
-    /// Connections that may have room.
     pub fn take_freed(&mut self) -> Vec<ConnectionId> {
         std::mem::take(&mut self.freed)
     }
 
-    /// The group that has waited longest for a connection, if its wait has a number up to `last`.
+    /// The oldest wait for a connection, if its id is at most `last`.
     pub fn first(&self, connection: ConnectionId, last: WaitId) -> Option<(WaitId, Key)> {
         let first = self.waits.range((connection, 0)..=(connection, last)).next();
         first.map(|(&(_, wait), &group)| (wait, group))
     }
 
-    /// The number of the latest wait.
     pub fn last(&self) -> WaitId {
         self.number
     }
 
-    /// Whether nobody waits for room.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.waits.is_empty()
     }
 
-    /// Whether nobody is to be asked for what there is new room for.
+    /// Whether all freed space has been offered.
     pub fn is_settled(&self) -> bool {
         self.freed.is_empty()
     }
 
-    /// Whether a connection will be asked again without any of its bytes leaving.
+    /// Whether a connection will be retried at the next tick.
     pub fn is_asked_later(&self, connection: ConnectionId) -> bool {
         self.later.contains(&connection)
     }

@@ -1,4 +1,4 @@
-//! What time brings to groups that acknowledge: only what is due is looked at.
+//! Redelivery and timers: ack timeouts, backoff, deadlines and circuit breakers.
 
 use super::{AckGroups, Failure, breaker};
 use crate::base::ids::Nanos;
@@ -8,17 +8,17 @@ use crate::message::dead_letter_reason::DeadLetterReason;
 use crate::message::retained::{Cause, State, TaskId};
 use crate::queue_groups::options::backoff;
 
-/// Messages and members that are seen to at once.
+/// Timers and members handled per pass.
 pub const DUE_AT_ONCE: usize = 128;
 
-/// A member that asks for a longer delay waits this long.
+/// The cap on a NAK's delay.
 const DELAY_NANOS_MAX: u64 = 24 * 3_600_000_000_000;
 
 impl AckGroups {
     pub fn fail(&mut self, id: TaskId, failure: Failure, turn: &mut Turn<'_>) {
         let Some(task) = self.tasks.get(&id) else { return };
-        debug_assert!(matches!(task.state, State::InFlight { .. }), "only who has a message fails it");
-        // Who asks for a delay works, and who is gone is not given any more.
+        debug_assert!(matches!(task.state, State::InFlight { .. }), "the message is in flight");
+        // Delayed NAKs come from working members, and closed members need no breaker.
         if let (State::InFlight { member: key, .. }, Failure::Nak(None) | Failure::TimedOut) =
             (task.state, failure)
         {
@@ -57,7 +57,7 @@ impl AckGroups {
         }
     }
 
-    /// What was put off until time passed may be asked again.
+    /// Schedules the work that was postponed to this tick.
     pub fn pass_time(&mut self) {
         self.rewritten = None;
         self.rooms.pass_time();
@@ -66,7 +66,7 @@ impl AckGroups {
         self.unsettled |= !self.rooms.is_settled() || !self.stranded.is_settled();
     }
 
-    /// Whether there was more due than is done at once.
+    /// Whether work is left over for the next turn.
     #[inline]
     pub fn is_behind(&self) -> bool {
         self.is_behind
@@ -76,8 +76,7 @@ impl AckGroups {
             || !self.rooms_later.is_empty()
     }
 
-    /// Of acknowledgements that did not come, rests that are over, breakers that were open for long enough
-    /// and deadlines that passed. Groups are served that had more than members are given at once.
+    /// Handles due timers, and schedules the groups that an earlier pass could not finish.
     pub fn do_what_is_due(&mut self, turn: &mut Turn<'_>) {
         self.ready.append(&mut self.ready_later);
         std::mem::take(&mut self.rooms_later).into_iter().for_each(|connection| self.rooms.left(connection));
@@ -91,7 +90,7 @@ impl AckGroups {
         turn.charge(done * KEEP_STEPS);
     }
 
-    /// Does one thing that is due, if there is one. Each kind has its turn: of one there may always be more.
+    /// Handles one due item. The kinds rotate so that none can starve the others.
     fn do_next(&mut self, number: usize, turn: &mut Turn<'_>) -> bool {
         const KINDS: [fn(&mut AckGroups, &mut Turn<'_>) -> bool; 3] =
             [AckGroups::next_timer, AckGroups::next_deadline, AckGroups::next_breaker];
@@ -99,10 +98,10 @@ impl AckGroups {
     }
 
     fn next_timer(&mut self, turn: &mut Turn<'_>) -> bool {
-        // Once nobody is heard any more, nobody is late.
+        // Acks do not time out once the shard has stopped reading them.
         let due = if self.hears { self.timers.fire(turn.now) } else { None };
         let Some(id) = due else { return false };
-        debug_assert!(self.tasks.contains_key(&id), "a timer ends with its message");
+        debug_assert!(self.tasks.contains_key(&id), "the timer's message exists");
         self.timer_fired(id, turn);
         true
     }
@@ -119,7 +118,7 @@ impl AckGroups {
         let Some(&(until, group, key)) = first else { return false };
         self.breakers.remove(&(until, group, key));
         let member = self.groups.get_mut(group).and_then(|group| group.members.get_mut(key));
-        debug_assert!(member.is_some(), "a breaker goes with its member");
+        debug_assert!(member.is_some(), "the breaker's member exists");
         if member.is_some_and(|member| member.breaker.pass_time(turn.now)) {
             self.breaker_changed(group, key, turn);
         }
@@ -129,7 +128,7 @@ impl AckGroups {
     fn timer_fired(&mut self, id: TaskId, turn: &mut Turn<'_>) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let has_timer = matches!(task.state, State::InFlight { .. } | State::Resting(_));
-        debug_assert!(has_timer, "a message that waits for a member has no timer");
+        debug_assert!(has_timer, "unexpected timer");
         match task.state {
             State::InFlight { member, connection, .. } => {
                 task.state = State::InFlight { member, connection, timer: None };

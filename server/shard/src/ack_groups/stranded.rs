@@ -1,53 +1,53 @@
-//! Where messages may wait that nobody here wants. They are looked for when that may have come to be, in
-//! parts, and not all the time.
+//! The search for *stranded* messages, which no local member accepts. It runs incrementally, and only after a
+//! change that can strand messages.
 
 use crate::base::lanes::LANES;
 use crate::collections::slot_map::Key;
 use crate::message::retained::TaskId;
 use std::collections::BTreeSet;
 
-/// A lane of a group, and a place in it: deadline and number.
+/// A lane, and a deadline and message id within it.
 pub type Position = (usize, (u64, TaskId));
 
-/// Before all that a group has waiting: messages are numbered from 1.
+/// Sorts before all messages, whose ids start at 1.
 const BEGINNING: Position = (0, (0, 0));
 
-/// How far the search in one group has come.
+/// The progress of one group's search.
 #[derive(Debug, Default)]
 pub struct Search {
     at: Option<Position>,
-    /// There is a new reason: what was looked at before is looked at once more.
+    /// Another change occurred, so the search restarts after this pass.
     again: bool,
 }
 
 impl Search {
-    /// There may be some anywhere.
+    /// Requests a full pass.
     pub fn begin(&mut self) {
         self.again = self.at.is_some_and(|place| place > BEGINNING);
         self.at = self.at.or(Some(BEGINNING));
     }
 
-    /// Where to go on, if anywhere.
+    /// The position at which to continue.
     pub fn place(&self) -> Option<Position> {
         self.at
     }
 
-    /// All before that place was looked at; without one, everything.
+    /// Advances to `next`. `None` ends the pass.
     pub fn go_on(&mut self, next: Option<Position>) {
-        debug_assert!(next.is_none_or(|(lane, _)| lane < LANES), "it is in a lane");
+        debug_assert!(next.is_none_or(|(lane, _)| lane < LANES), "lane out of range");
         self.at = match next {
             None if std::mem::take(&mut self.again) => Some(BEGINNING),
             other => other,
         };
     }
 
-    /// What is from that place on is to be looked at, once more if it was.
+    /// Rewinds to a position, if the search has passed it.
     pub fn go_back(&mut self, place: Position) {
         self.at = Some(self.at.map_or(place, |at| at.min(place)));
     }
 
-    /// Not all that it has just come past was looked at. If it was to begin again, that comes after the rest,
-    /// to which [`Search::go_back`] leads: new reasons could keep it from ever getting there.
+    /// Marks the last increment as incomplete. A pending restart is postponed until after
+    /// [`Search::go_back`], or repeated changes could keep the search from reaching the end.
     pub fn interrupt(&mut self) {
         self.again |= self.at.take_if(|&mut at| at == BEGINNING).is_some();
     }
@@ -57,16 +57,16 @@ impl Search {
     }
 }
 
-/// Groups and messages of a shard to be looked at.
+/// The groups and messages that are scheduled for checking.
 #[derive(Debug, Default)]
 pub struct Stranded {
     groups: BTreeSet<Key>,
     messages: Vec<TaskId>,
-    /// Those for when time passed: the rest of a large group, and what a full link did not take.
+    /// Groups for the next tick: large ones in progress, and those blocked by a full link.
     groups_later: BTreeSet<Key>,
-    /// Once a group was looked at in this turn because members of another shard changed: those for the next.
+    /// Groups for the next turn. Set once a remote membership change was handled in this turn.
     changed: Option<BTreeSet<Key>>,
-    /// The group that is first in its turn.
+    /// The group at which the rotation continues.
     next: Option<Key>,
 }
 
@@ -75,7 +75,7 @@ impl Stranded {
         self.groups.insert(group);
     }
 
-    /// Members of another shard changed. Of the events that say so, one a turn has groups looked at.
+    /// Schedules a group after a remote membership change. Only one such event per turn starts searches.
     pub fn look_at_changed(&mut self, group: Key) {
         let waits = self.changed.is_some() && self.groups.is_empty();
         let changed = self.changed.get_or_insert_default();
@@ -83,7 +83,7 @@ impl Stranded {
         groups.insert(group);
     }
 
-    /// Returns whether there are such groups to be looked at, in which case others wait for the next turn.
+    /// Schedules the postponed groups. Returns whether there were any; new changes then wait a turn.
     #[inline(never)]
     pub fn begin_turn(&mut self) -> bool {
         self.changed.take_if(|changed| changed.is_empty());
@@ -92,7 +92,7 @@ impl Stranded {
         true
     }
 
-    /// A message waits that was not asked for just now.
+    /// Schedules one message that returned to the backlog.
     pub fn look_at(&mut self, id: TaskId) {
         self.messages.push(id);
     }
@@ -109,20 +109,20 @@ impl Stranded {
         self.groups.is_empty() && self.messages.is_empty()
     }
 
-    /// What is to be looked at, the groups in turn.
+    /// Takes the scheduled groups, in rotation, and the scheduled messages.
     pub fn take(&mut self) -> (Vec<Key>, Vec<TaskId>) {
         let mut before = std::mem::take(&mut self.groups);
         let after = self.next.map(|next| before.split_off(&next)).unwrap_or_default();
         (after.into_iter().chain(before).collect(), std::mem::take(&mut self.messages))
     }
 
-    /// Those groups are looked at when time passed: enough was.
+    /// Postpones groups to the next tick because the budget is spent.
     pub fn put_off(&mut self, groups: &[Key]) {
         self.next = groups.first().copied();
         self.groups_later.extend(groups);
     }
 
-    /// Whether a group is to be looked at, now or later.
+    /// Whether a group is scheduled, now or later.
     pub fn knows(&self, group: Key) -> bool {
         [&self.groups, &self.groups_later].into_iter().chain(&self.changed).any(|some| some.contains(&group))
     }
@@ -141,9 +141,9 @@ mod tests {
         search.go_on(Some((1, (7, 7))));
         search.begin();
         search.go_on(None);
-        assert_eq!(search.place(), Some(BEGINNING), "there was a reason on the way");
+        assert_eq!(search.place(), Some(BEGINNING), "a change occurred during the pass");
         search.go_back((2, (3, 3)));
-        assert_eq!(search.place(), Some(BEGINNING), "it is not come to yet");
+        assert_eq!(search.place(), Some(BEGINNING), "not reached yet");
         search.go_on(Some((3, (1, 1))));
         search.go_back((2, (3, 3)));
         assert_eq!(search.place(), Some((2, (3, 3))));
@@ -190,7 +190,7 @@ mod tests {
         let mut stranded = Stranded::default();
         let mut looked_at = Vec::new();
         for _ in 0..4 {
-            // All of them have a new reason each time, and there is time for one.
+            // Every group changes in every round, and the budget covers only one.
             keys.iter().for_each(|&key| stranded.look_at_group(key));
             stranded.pass_time();
             let (groups, _) = stranded.take();

@@ -1,32 +1,32 @@
-//! What the groups of a shard take of its room for messages, for `shed` to find who takes most.
+//! Memory use per ack group, indexed so that `eviction` can find the largest.
 
 use super::group::Group;
 use crate::collections::slot_map::Key;
 use crate::message::retained::TaskId;
 use std::collections::BTreeSet;
 
-/// Groups that take so much together take no room from messages.
+/// Group overhead up to this size does not count toward the message limit.
 const OVERHEAD_BYTES_FREE: usize = 64 << 10;
 
-/// What groups that have messages take.
+/// Covers only the groups that have messages.
 #[derive(PartialEq, Eq, Default, Debug)]
 pub struct Usage {
-    /// By what their messages take, as a power of two.
+    /// Groups by the base-2 logarithm of their message bytes.
     pub by_size: BTreeSet<(u32, Key)>,
-    /// What they take beside their messages and members.
+    /// Memory excluding messages and members.
     pub overhead_bytes: usize,
-    /// Those without members, by when the last one left, and what they take with their messages.
+    /// Memberless groups in the order that they were abandoned, and their total memory.
     pub memberless: BTreeSet<(TaskId, Key)>,
     pub memberless_bytes: usize,
 }
 
 impl Usage {
-    /// What of groups themselves has the bound of messages.
+    /// The group overhead that counts toward the message limit.
     pub fn bounded_overhead_bytes(&self) -> usize {
         self.overhead_bytes.saturating_sub(OVERHEAD_BYTES_FREE)
     }
 
-    /// The messages of a group take so much now.
+    /// Sets a group's message bytes.
     #[inline]
     pub fn resize(&mut self, key: Key, group: &mut Group, bytes: usize) {
         if group.bytes.checked_ilog2() == bytes.checked_ilog2() && !group.members.is_empty() {
@@ -38,7 +38,7 @@ impl Usage {
         }
     }
 
-    /// Counts a group as it is now.
+    /// Adds a group in its current state.
     #[inline]
     pub fn add(&mut self, key: Key, group: &Group) {
         let Some(size) = group.bytes.checked_ilog2() else { return };
@@ -50,12 +50,12 @@ impl Usage {
         }
     }
 
-    /// A group is about to have another size, or other members.
+    /// Removes a group before its size or membership changes.
     #[inline]
     pub fn remove(&mut self, key: Key, group: &Group) {
         let Some(size) = group.bytes.checked_ilog2() else { return };
         let known = self.by_size.remove(&(size, key));
-        debug_assert!(known, "a group is found by its size");
+        debug_assert!(known, "the group is indexed");
         self.overhead_bytes -= group.overhead_bytes();
         if group.members.is_empty() {
             self.memberless.remove(&(group.left_before, key));

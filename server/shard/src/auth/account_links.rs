@@ -1,18 +1,18 @@
-//! What one account lets another have: streams of its messages, and services that answer requests.
+//! Stream and service imports between accounts.
 
 use ringbolt_protocol::subject::{Pattern, Subject, overlap, transform};
 use serde::{Deserialize, Serialize};
 
 pub use ringbolt_protocol::subject::covers as contains;
 
-/// A message published in one account that is also one of another account.
+/// A rule that forwards messages from one account to another.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AccountLink {
     pub kind: LinkKind,
-    /// Number of the account it is published in, and the pattern of its subject there.
+    /// The source account, and the subject pattern there.
     pub from: u16,
     pub pattern: String,
-    /// Number of the account that gets it, and its subject there.
+    /// The destination account, and the subject mapping.
     pub to: u16,
     pub mapping: Mapping,
 }
@@ -20,32 +20,32 @@ pub struct AccountLink {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum LinkKind {
     Stream,
-    /// Its answers find their way back.
+    /// Replies are routed back to the requester.
     Service,
 }
 
-/// How a subject is called on the other side.
+/// How a subject is renamed in the destination account.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Mapping {
     Same,
-    /// Behind more tokens.
+    /// Prepends tokens.
     Prefix(String),
-    /// By a pattern: `*` and `>` stand for what those of the source matched, in order; `$1` for the first.
+    /// A pattern whose `*` and `>` take the source's matches in order. `$1` selects the first.
     To(String),
 }
 
 impl AccountLink {
-    /// A stream of a subject comes once, under one name; a local subject is one service of an account.
+    /// Whether both import the same thing. A stream is imported once, and a local subject maps to one service
+    /// per account.
     pub fn repeats(&self, other: &AccountLink) -> bool {
         (self.kind, self.from, self.to, &self.pattern) == (other.kind, other.from, other.to, &other.pattern)
     }
 
-    /// The account that asked for it.
     pub fn importer(&self) -> u16 {
         if self.kind == LinkKind::Stream { self.to } else { self.from }
     }
 
-    /// The pattern of its subjects on the other side.
+    /// The subject pattern in the destination account.
     fn image(&self) -> String {
         match &self.mapping {
             Mapping::Same => self.pattern.clone(),
@@ -58,7 +58,7 @@ impl AccountLink {
         }
     }
 
-    /// The subject on the other side, if this link takes the subject.
+    /// The subject in the destination account, if the link matches.
     pub fn map(&self, subject: &str) -> Option<String> {
         let pattern = Pattern::relaxed(self.pattern.as_bytes()).ok()?;
         if !pattern.matches(&Subject::relaxed(subject.as_bytes()).ok()?) {
@@ -72,17 +72,17 @@ impl AccountLink {
     }
 }
 
-/// The first of these links that leads, with others of its kind, back to an account its messages were in: one
-/// publish would come again and again. An account that has something of itself is no circle.
+/// The first link that forms a cycle with links of its kind, which would repeat a publish forever. An account
+/// that imports from itself is not a cycle.
 pub fn circle(links: &[AccountLink]) -> Option<usize> {
     links.iter().position(|link| {
         link.from != link.to && leads_back(links, link, &link.image(), &mut vec![link.from, link.to])
     })
 }
 
-/// Whether a message of the last account gone through, on subjects of that pattern, comes back.
+/// Whether messages on `pattern` in the last account of `through` can return to one of those accounts.
 fn leads_back(links: &[AccountLink], first: &AccountLink, pattern: &str, through: &mut Vec<u16>) -> bool {
-    debug_assert!(through.windows(2).all(|pair| pair[0] != pair[1]), "every step leads to another account");
+    debug_assert!(through.windows(2).all(|pair| pair[0] != pair[1]), "each hop changes account");
     let here = through[through.len() - 1];
     links.iter().any(|next| {
         let follows = next.kind == first.kind && next.from == here && next.to != here;
@@ -142,7 +142,7 @@ mod tests {
                 ],
                 true,
             ),
-            // It begins beside the circle.
+            // The link starts outside the cycle.
             (
                 vec![
                     link(Stream, (3, "a"), (1, "a")),
@@ -151,7 +151,7 @@ mod tests {
                 ],
                 true,
             ),
-            // It is one where the other begins.
+            // The cycle exists only where the other link starts.
             (vec![link(Stream, (0, "a"), (1, "a")), link(Stream, (1, "b"), (0, "a"))], true),
             (vec![link(Stream, (0, "a"), (1, "a")), link(Stream, (1, "b"), (0, "c"))], false),
             (vec![link(Stream, (0, "a"), (1, "a")), link(Service, (1, "a"), (0, "a"))], false),

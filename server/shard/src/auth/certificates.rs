@@ -1,11 +1,10 @@
-//! Which user a client's certificate stands for, by the rules of nats-server.
+//! Maps a client certificate to a user, by the rules of nats-server.
 
 use super::tls::{CertificateNames, Subject};
 use super::{Access, Transport, User};
 
 impl Access {
-    /// The user that a certificate names: by its other names first, then by its subject, as it is written or
-    /// in any order.
+    /// Matches alternative names first, then the distinguished name in order, then in any order.
     pub fn user_of_certificate(&self, names: &CertificateNames, transport: Transport) -> Option<&User> {
         let users = || self.users.iter().filter(|user| user.ways.has(transport));
         let named = |name: &String| users().find(|user| user.name == *name);
@@ -29,7 +28,7 @@ impl Access {
     }
 }
 
-/// Whether each of `one` is one of `other`, and stands for no two of them.
+/// Whether the elements of both slices can be paired one to one.
 fn is_permutation<T>(one: &[T], other: &[T], same: impl Fn(&T, &T) -> bool) -> bool {
     let mut taken = vec![false; other.len()];
     one.len() == other.len()
@@ -49,7 +48,7 @@ fn is_same_set(one: &[(String, String)], other: &[(String, String)]) -> bool {
 fn parse_subject(text: &str) -> Option<Subject> {
     let mut subject = vec![Vec::new()];
     let (mut key, mut value, mut rest) = (None, Vec::new(), text.as_bytes());
-    // Blanks at the end of a value count if they are escaped.
+    // Trailing spaces count only if they are escaped.
     let mut escaped_bytes = 0;
     let take = |value: &mut Vec<u8>, escaped_bytes: &mut usize| {
         value.truncate(value.trim_ascii_end().len().max(std::mem::take(escaped_bytes)));
@@ -110,7 +109,7 @@ mod tests {
             (&["OU=b+CN=a,O=x"], &[], "CN=a+OU=b,O=x", Some("OU=b+CN=a,O=x")),
             (&["CN=a\\,b"], &[], "CN=a\\2cb", Some("CN=a\\,b")),
             (&["CORP\\svc=a", "CN=J\\C3\\BCrgen"], &[], "CN=Jürgen", Some("CN=J\\C3\\BCrgen")),
-            // Once each: twice the same is not two.
+            // A repeated attribute does not match two different ones.
             (&["CN=a,CN=b"], &[], "CN=a,CN=a", None),
             (&["CN=a,CN=a"], &[], "CN=a,CN=b", None),
             (&["CN=ann"], &[], "CN=Ann", None),

@@ -1,4 +1,4 @@
-//! Whom credentials name.
+//! Matches credentials against the configured users.
 
 use super::grant::Delegation;
 use super::tls::CertificateNames;
@@ -7,7 +7,8 @@ use super::{Access, Credential, Secret, Transport, Transports, User};
 use ringbolt_protocol::nats::connect::Credentials;
 
 impl Access {
-    /// Who a client claims to be that was to sign `challenge`, and whose certificate has these names.
+    /// Finds the user that the credentials or certificate names select. `challenge` is the nonce to be
+    /// signed.
     pub fn claim(
         &self,
         shown: &Credentials,
@@ -19,7 +20,7 @@ impl Access {
         let user = if is_mapped {
             let user = names.and_then(|names| self.user_of_certificate(names, transport));
             user.filter(|user| matches!(user.credential, Credential::Password(_)))
-                .ok_or("the certificate names no user")
+                .ok_or("the certificate matches no user")
         } else if shown.name_nobody() {
             self.unnamed(transport).and_then(|number| self.user(number)).ok_or("no credentials")
         } else {
@@ -50,7 +51,7 @@ impl Access {
             Credential::Nkey => user.name == shown.nkey,
             _ if !shown.nkey.is_empty() || !user.ways.has(transport) => false,
             Credential::Token(_) => !shown.auth_token.is_empty(),
-            // Users who are known by certificate have no password that others would have to know.
+            // Certificate users have an empty password, which must not admit other clients.
             Credential::Password(_) if shown.pass.is_empty() && self.by_certificate != Transports::NONE => {
                 false
             }
@@ -58,7 +59,7 @@ impl Access {
         }
     }
 
-    /// Whether the authority decides on a client that names this user, or none of the list.
+    /// Whether the auth service handles this login. `user` is the configured user that it names, if any.
     fn delegates(&self, user: Option<&User>, shown: &Credentials) -> bool {
         match &self.delegation {
             Delegation::None => false,
@@ -67,7 +68,7 @@ impl Access {
             Delegation::Oidc => user.is_none() && !(shown.jwt.is_empty() && shown.auth_token.is_empty()),
             Delegation::Callout { auth_users, accounts } => {
                 let account = self.account(user.map_or(0, |user| user.account));
-                debug_assert!(account.is_some(), "a user's account is there");
+                debug_assert!(account.is_some(), "the user's account exists");
                 let is_meant =
                     accounts.is_empty() || account.is_some_and(|account| accounts.contains(&account.name));
                 is_meant && !user.is_some_and(|user| auth_users.contains(&user.name))

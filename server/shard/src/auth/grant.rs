@@ -1,4 +1,4 @@
-//! Users that no file lists: what the authority is shown of a client, and what it grants.
+//! Delegated authentication: the login sent to the auth service, and the grant that it returns.
 
 use super::permissions::Permissions;
 use super::tls::TlsInfo;
@@ -9,20 +9,20 @@ use core::net::{IpAddr, SocketAddr};
 use ringbolt_protocol::nats::connect::Credentials;
 use serde::{Deserialize, Serialize};
 
-/// Which clients the authority decides on.
+/// Which logins the auth service handles.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub enum Delegation {
     #[default]
     None,
-    /// All; it also says which accounts there are.
+    /// All logins. The auth service also defines the accounts.
     Operator,
-    /// All but these users, who answer; if accounts are named, only clients of those.
+    /// All except the callout responders in `auth_users`. A non-empty `accounts` restricts it to those.
     Callout { auth_users: Vec<String>, accounts: Vec<String> },
-    /// Those who show a JWT.
+    /// Logins that present a JWT.
     Oidc,
 }
 
-/// What a client shows.
+/// A client's credentials and connection details.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Login {
     pub at: PublisherId,
@@ -31,19 +31,19 @@ pub struct Login {
     pub transport: Transport,
     pub secured: Option<TlsInfo>,
     pub credentials: Credentials,
-    /// What it was to sign.
+    /// The nonce that the client had to sign.
     pub challenge: Vec<u8>,
     pub program: ClientInfo,
 }
 
 impl Login {
-    /// What it counts as where addresses take turns.
+    /// The source address used for fair queueing.
     pub fn source(&self) -> Option<IpAddr> {
         self.peer.map(|peer| source(peer.ip()))
     }
 }
 
-/// What a client says of its program.
+/// The client's description of its software.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ClientInfo {
     pub name: String,
@@ -52,35 +52,34 @@ pub struct ClientInfo {
     pub protocol: i64,
 }
 
-/// Who a client is, what it may do, and for how long.
+/// A client's identity, permissions, limits and expiry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Grant {
     pub account: u16,
     pub user: String,
-    /// Who vouches for it.
     pub issuer: String,
     pub method: Method,
     pub permissions: Option<Permissions>,
     pub subscriptions_max: usize,
     pub payload_bytes_max: usize,
-    /// Unix time in nanoseconds, and what the client is told then.
+    /// Unix time in nanoseconds, and the reason given to the client then.
     pub expiry: Option<(u64, CloseReason)>,
 }
 
 impl Grant {
-    /// It ends then at the latest.
+    /// Moves the expiry to `at` if that is earlier.
     pub fn end_by(&mut self, at: Option<u64>, reason: CloseReason) {
         self.expiry = self.expiry.into_iter().chain(at.zip(Some(reason))).min_by_key(|&(at, _)| at);
     }
 
-    /// Memory that it takes.
+    /// Approximate memory use.
     pub fn own_bytes(&self) -> usize {
         let permissions = self.permissions.as_ref().map_or(0, Permissions::own_bytes);
         size_of::<Grant>() + self.user.len() + self.issuer.len() + permissions
     }
 }
 
-/// By what a client is known, or wants to be.
+/// The authentication method.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Method {
@@ -104,12 +103,12 @@ impl Method {
     }
 }
 
-/// Why a client is not let in: what it is told, and what only whoever runs the server is.
+/// A failed login. The client sees `reason`; `why` is only for the logs.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Denial {
     pub reason: CloseReason,
     pub why: String,
-    /// Whom its JWT names.
+    /// The user named in the JWT.
     pub user: Option<String>,
 }
 

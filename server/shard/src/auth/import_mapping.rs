@@ -1,4 +1,4 @@
-//! `prefix` and `to` of an import: what the subjects of the exporter are called in the account that imports.
+//! The `prefix` and `to` options of an import, which rename the exporter's subjects.
 
 use super::account_links::{AccountLink, LinkKind, Mapping};
 use ringbolt_protocol::subject::Pattern;
@@ -11,7 +11,7 @@ pub fn prefix(text: &str) -> Result<Mapping, String> {
     }
 }
 
-/// `to`, with `$n` wherever it stands for the n-th `*` of the subject. It must have each wildcard of that.
+/// Normalises `to` so that `$n` stands for the subject's n-th `*`. Every wildcard must be used once.
 pub fn numbered(kind: LinkKind, subject: &str, to: &str) -> Result<String, String> {
     let mut stars = 1..;
     let number = |token| match token {
@@ -29,7 +29,7 @@ pub fn numbered(kind: LinkKind, subject: &str, to: &str) -> Result<String, Strin
     let mut numbers: Vec<usize> = numbers.into_iter().flatten().collect();
     numbers.sort_unstable();
     let fits = numbers.into_iter().eq(1..=count(subject, "*")) && count(subject, ">") == count(to, ">");
-    // Many subjects may be one service.
+    // Many local subjects may map to one service subject.
     if fits || kind == LinkKind::Service && count(subject, "*") + count(subject, ">") == 0 {
         Ok(numbered)
     } else {
@@ -37,7 +37,7 @@ pub fn numbered(kind: LinkKind, subject: &str, to: &str) -> Result<String, Strin
     }
 }
 
-/// The other way, which requests take: the pattern that they are published to, and what they are called then.
+/// Inverts a mapping for service requests. Returns the local pattern and its mapping to the exporter.
 fn reversed(subject: &str, numbered: &str) -> (String, Mapping) {
     let local = numbered.split('.').map(|token| number_of(token).map_or(token, |_| "*"));
     let mut stars = 1..;
@@ -49,18 +49,18 @@ fn reversed(subject: &str, numbered: &str) -> (String, Mapping) {
     (local.collect::<Vec<_>>().join("."), Mapping::To(there.collect::<Vec<_>>().join(".")))
 }
 
-/// Of `$1` and `{{wildcard(1)}}`.
+/// Parses `$1` or `{{wildcard(1)}}`.
 fn number_of(token: &str) -> Option<usize> {
     let call = token.replace(' ', "").to_ascii_lowercase();
     token.strip_prefix('$').or_else(|| call.strip_prefix("{{wildcard(")?.strip_suffix(")}}"))?.parse().ok()
 }
 
-/// One that can stand in a line of the protocol.
+/// Parses a pattern that is safe in a protocol line.
 pub fn pattern(text: &str) -> Option<Pattern<'_>> {
     Pattern::relaxed(text.as_bytes()).ok().filter(|_| !text.bytes().any(|byte| byte.is_ascii_whitespace()))
 }
 
-/// The link by which `importer` has a subject of `exporter`, under that name.
+/// Builds the link by which `importer` imports a subject of `exporter` under `name`.
 pub fn link(kind: LinkKind, exporter: u16, subject: &str, importer: u16, name: &Mapping) -> AccountLink {
     let (pattern, mapping) = match (kind, name) {
         (LinkKind::Stream, _) => (subject.to_owned(), name.clone()),

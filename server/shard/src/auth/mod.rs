@@ -1,5 +1,4 @@
-//! Who may connect, as whom, in which account, and what they may publish and subscribe to. Plain data:
-//! the settings fill it in, and the shards ask it.
+//! Users, accounts and permissions, as plain data that the settings build and the shards query.
 
 pub mod account_links;
 mod certificates;
@@ -21,78 +20,77 @@ use ringbolt_streams::AccountLimits;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The name of the account of everyone who is given no other.
+/// The name of the default account.
 pub const GLOBAL_ACCOUNT: &str = "$G";
 
-/// The number of no user: theirs begin at 1.
+/// An invalid user number. Valid ones start at 1.
 pub const NO_USER: u32 = 0;
 
-/// Accounts and users have numbers by which the shards know them. A number stands for the same account or
-/// user as long as the server runs: it is never given to another, nor again to one that was away.
+/// The configured accounts and users. Shards refer to them by numbers that are never reused while the server
+/// runs, not even for one that is removed and added again.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Access {
-    /// By number; the first is [`GLOBAL_ACCOUNT`], whose number is 0.
+    /// Sorted by number. [`GLOBAL_ACCOUNT`] is number 0.
     accounts: Vec<Account>,
-    /// By number. Nobody: everyone may do everything.
+    /// Sorted by number. If empty, access is unrestricted.
     users: Vec<User>,
-    /// Number of the user a NATS client is that names none.
+    /// The user for clients that present no credentials.
     pub no_auth_user: Option<u32>,
-    /// Likewise by WebSocket, where that is another one.
+    /// Overrides `no_auth_user` for WebSocket clients.
     pub websocket_no_auth_user: Option<u32>,
-    /// Only WebSocket has a user: who comes otherwise need not say who it is.
+    /// Only WebSocket clients must authenticate.
     plain_is_open: bool,
-    /// What accounts have from one another.
+    /// Imports between accounts.
     pub links: Vec<AccountLink>,
-    /// Where clients are who their certificates say they are.
+    /// The transports on which certificates are mapped to users.
     pub by_certificate: Transports,
     pub delegation: Delegation,
-    /// Number of the account whose clients watch and steer the server.
+    /// The account whose clients monitor and administer the server.
     pub system_account: Option<u16>,
     /// Clients may ask `$SYS.REQ` about their own user and account even without a `system_account`.
     pub has_default_system_account: bool,
     /// There is an audit log.
     pub is_audited: bool,
-    /// Native clients of other hosts may send secrets without TLS.
+    /// Remote native clients may send secrets without TLS.
     pub auth_plaintext: bool,
     given: IssuedIds,
 }
 
-/// Numbers given so far, those that nobody has any more included.
+/// The numbers issued so far, including retired ones.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 struct IssuedIds {
     accounts: u32,
     users: u32,
 }
 
-/// A space of subjects of its own.
+/// An isolated subject namespace.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Account {
     pub name: String,
     pub number: u16,
-    /// `None`: it may have no streams.
+    /// `None` disables streams for the account.
     pub streams: Option<AccountLimits>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct User {
-    /// Given by [`Access::add_user`].
+    /// Assigned by [`Access::add_user`].
     pub number: u32,
     /// The name, or the public nkey; empty for a token.
     pub name: String,
     pub credential: Credential,
-    /// Number of its account.
     pub account: u16,
-    /// Everything, if there are none.
+    /// `None` allows everything.
     pub permissions: Option<Permissions>,
     pub ways: Transports,
 }
 
-/// How a user proves who it is.
+/// How a user authenticates.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Credential {
     Password(Secret),
     Token(Secret),
-    /// By a signature of the server's nonce.
+    /// The client signs the server's nonce.
     Nkey,
 }
 
@@ -114,7 +112,7 @@ impl User {
         }
     }
 
-    /// Whether it is proven alike, comes by the same ways, and is in the same account.
+    /// Whether name, credential, transports and account are equal.
     fn is_same(&self, other: &User) -> bool {
         let who = |user: &User| (user.account, user.ways);
         who(self) == who(other) && (&self.name, &self.credential) == (&other.name, &other.credential)
@@ -126,7 +124,7 @@ impl User {
 }
 
 impl Credential {
-    /// Whoever reads the file knows it.
+    /// Whether the secret is stored unhashed.
     pub fn is_plain(&self) -> bool {
         matches!(self, Credential::Password(Secret::Plain(_)) | Credential::Token(Secret::Plain(_)))
     }
@@ -144,7 +142,7 @@ impl std::fmt::Debug for Credential {
 }
 
 impl Secret {
-    /// As it stands in a settings file.
+    /// Parses a secret from a settings file.
     pub fn new(text: &str) -> Secret {
         let bcrypt = ["$2a$", "$2b$", "$2x$", "$2y$"].iter().any(|prefix| text.starts_with(prefix));
         if bcrypt { Secret::Bcrypt(text.to_owned()) } else { Secret::Plain(text.to_owned()) }
@@ -172,8 +170,8 @@ impl Default for Access {
 }
 
 impl Access {
-    /// The same with every secret replaced: plain ones by what `hide` makes of them, hashes by none. Nothing
-    /// that is decided without a verification changes, if clients' secrets are replaced alike.
+    /// A copy with plain secrets replaced by `hide` and hashes cleared. If clients' secrets are replaced the
+    /// same way, all decisions that need no verification stay the same.
     pub fn with_secrets_hidden(&self, hide: impl Fn(&str) -> String) -> Access {
         let mut hidden = self.clone();
         for user in &mut hidden.users {
@@ -187,23 +185,23 @@ impl Access {
         hidden
     }
 
-    /// Whether clients that come so must be some user.
+    /// Whether clients on this transport must map to a user.
     pub fn required(&self, transport: Transport) -> bool {
         self.delegation != Delegation::None
             || !self.users.is_empty() && (transport == Transport::WebSocket || !self.plain_is_open)
     }
 
-    /// The user that they are if they name none.
+    /// The user for clients on this transport that present no credentials.
     pub fn unnamed(&self, transport: Transport) -> Option<u32> {
         self.websocket_no_auth_user.filter(|_| transport == Transport::WebSocket).or(self.no_auth_user)
     }
 
-    /// Whether each of them must say who it is.
+    /// Whether all clients on this transport must present credentials.
     pub fn asks_everyone(&self, transport: Transport) -> bool {
         self.required(transport) && self.unnamed(transport).is_none()
     }
 
-    /// Whether clients that are here may stay as they are, if that takes the place of this.
+    /// Whether connected clients are unaffected if `other` replaces this configuration.
     pub fn has_same_users(&self, other: &Access) -> bool {
         let unnamed =
             |access: &Access| (access.no_auth_user, access.websocket_no_auth_user, access.plain_is_open);
@@ -213,14 +211,14 @@ impl Access {
             && (self.delegation == Delegation::None || self.accounts == other.accounts)
     }
 
-    /// Adds the one user who may come by WebSocket, and in no other way.
+    /// Adds the only WebSocket user, who cannot use other transports.
     pub fn reserve_websocket_for(&mut self, user: User) {
         self.plain_is_open = self.users.is_empty();
         self.users.iter_mut().for_each(|other| other.ways.websocket = false);
         self.add_user(User { ways: Transports { websocket: true, plain: false }, ..user });
     }
 
-    /// Whether some prove it by signing a nonce.
+    /// Whether any client authenticates by signing a nonce.
     pub fn wants_nonce(&self) -> bool {
         self.delegation == Delegation::Operator
             || self.users.iter().any(|user| user.credential == Credential::Nkey)
@@ -240,7 +238,7 @@ impl Access {
         &self.users
     }
 
-    /// The number of an account of that name, which is made if there is none. `None`: there are too many.
+    /// Finds or creates an account and returns its number. `None` if the numbers are exhausted.
     pub fn add_account(&mut self, name: &str) -> Option<u16> {
         if let Some(account) = self.accounts.iter().find(|account| account.name == name) {
             return Some(account.number);
@@ -248,24 +246,24 @@ impl Access {
         self.push_account(name)
     }
 
-    /// Likewise, of one that is known to be new.
+    /// Adds an account that is known to be new.
     pub fn push_account(&mut self, name: &str) -> Option<u16> {
         let number = next_account(&mut self.given)?;
-        assert!(self.accounts.last().is_none_or(|last| last.number < number), "accounts stand by number");
+        assert!(self.accounts.last().is_none_or(|last| last.number < number), "accounts are sorted");
         self.accounts.push(Account { name: name.to_owned(), number, streams: None });
         Some(number)
     }
 
-    /// Has the accounts of `before`: those of an operator are not in the settings.
+    /// Keeps the accounts of `before`, because an operator's accounts are not in the settings.
     pub fn keep_accounts_of(&mut self, before: &Access) {
         self.accounts.clone_from(&before.accounts);
         self.given.accounts = before.given.accounts;
     }
 
-    /// Returns its number.
+    /// Returns the user's number.
     pub fn add_user(&mut self, user: User) -> u32 {
         let number = next_user(&mut self.given);
-        assert!(self.users.last().is_none_or(|last| last.number < number), "users stand by number");
+        assert!(self.users.last().is_none_or(|last| last.number < number), "users are sorted");
         self.users.push(User { number, ..user });
         number
     }
@@ -281,7 +279,7 @@ impl Access {
         Some(&self.accounts[place])
     }
 
-    /// Where a user stands among the users, if there is one of that number.
+    /// The user's index in [`Access::users`].
     pub fn place_of_user(&self, number: u32) -> Option<usize> {
         self.users.binary_search_by_key(&number, |user| user.number).ok()
     }
@@ -290,12 +288,12 @@ impl Access {
         Some(&self.users[self.place_of_user(number)?])
     }
 
-    /// Accounts are numbered below this.
+    /// The exclusive upper bound of account numbers.
     pub fn account_numbers(&self) -> usize {
         self.given.accounts as usize
     }
 
-    /// Takes over secrets that say the same in other letters than before: who proved the former is proven.
+    /// Adopts secrets that are unchanged but encoded differently, so that their clients stay authenticated.
     pub fn take_over_secrets(&mut self, now: &Access, mut says_same: impl FnMut(&Secret, &Secret) -> bool) {
         let written: BTreeMap<_, &Credential> =
             now.users.iter().map(|user| (user.key(), &user.credential)).collect();
@@ -314,8 +312,7 @@ impl Access {
         }
     }
 
-    /// Takes the place of what was in force: who was known before keeps its number, the others get numbers
-    /// that nobody had.
+    /// Renumbers for a reload: known accounts and users keep their numbers, and new ones get unused numbers.
     pub fn succeed(&mut self, before: &Access) -> Result<(), String> {
         let mut given = before.given;
         let known: BTreeMap<&str, u16> =
@@ -323,7 +320,7 @@ impl Access {
         let mut renumbered = BTreeMap::new();
         for account in &mut self.accounts {
             let number = known.get(&*account.name).copied().or_else(|| next_account(&mut given));
-            let number = number.ok_or("no account can be added any more: restart the server")?;
+            let number = number.ok_or("account numbers are exhausted: restart the server")?;
             renumbered.insert(account.number, number);
             account.number = number;
         }
@@ -345,7 +342,10 @@ impl Access {
         }
         self.accounts.sort_unstable_by_key(|account| account.number);
         self.users.sort_unstable_by_key(|user| user.number);
-        assert!(self.accounts.windows(2).all(|pair| pair[0].number < pair[1].number), "each has its number");
+        assert!(
+            self.accounts.windows(2).all(|pair| pair[0].number < pair[1].number),
+            "duplicate account number"
+        );
         self.given = given;
         Ok(())
     }
@@ -428,7 +428,7 @@ mod tests {
     fn with_accounts(names: &[&str]) -> Access {
         let mut access = Access::default();
         for name in names {
-            let number = access.add_account(name).expect("few");
+            let number = access.add_account(name).expect("a number is free");
             access.add_user(User::new(name, Credential::Password(Secret::new("p")), number));
         }
         access
@@ -451,23 +451,23 @@ mod tests {
             let mut next = with_accounts(names);
             let link = AccountLink {
                 kind: LinkKind::Stream,
-                from: next.add_account(names[0]).expect("there"),
+                from: next.add_account(names[0]).expect("the account exists"),
                 pattern: "x".to_owned(),
                 to: 0,
                 mapping: Mapping::Same,
             };
             next.links.push(link);
-            next.succeed(&access).expect("few");
+            next.succeed(&access).expect("a number is free");
             assert_eq!(numbers(&next), expected);
             let from = next.account(next.links[0].from).expect("an account");
-            assert_eq!(from.name, names[0], "links follow");
+            assert_eq!(from.name, names[0], "links are renumbered");
             for user in next.users() {
                 let account = next.account(user.account).expect("an account");
-                assert_eq!(account.name, user.name, "users follow");
+                assert_eq!(account.name, user.name, "users are renumbered");
             }
             access = next;
         }
-        assert_eq!(access.account(2), None, "the first B went");
+        assert_eq!(access.account(2), None, "the first B was removed");
     }
 
     #[test]
@@ -486,7 +486,7 @@ mod tests {
             let mut now = with_users(&[("eve", password("b"), 0), bob, ("ann", password("a"), 0)]);
             now.add_account("A");
             now.no_auth_user = number(&now, "ann");
-            now.succeed(&before).expect("few");
+            now.succeed(&before).expect("a number is free");
             assert_eq!(number(&now, "ann"), Some(1));
             assert_eq!(now.no_auth_user, Some(1));
             assert_eq!(number(&now, "bob") == Some(2), kept, "{now:?}");
@@ -503,7 +503,7 @@ mod tests {
         last.succeed(&before).expect("the last number");
         assert_eq!(last.account(u16::MAX).map(|account| &*account.name), Some("A"));
         with_accounts(&["A"]).succeed(&last).expect("no number is needed");
-        let error = with_accounts(&["A", "B"]).succeed(&last).expect_err("none is left");
+        let error = with_accounts(&["A", "B"]).succeed(&last).expect_err("numbers are exhausted");
         assert!(error.contains("restart"), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! What a user may publish and subscribe to.
+//! Publish and subscribe permissions.
 
 use ringbolt_protocol::subject::{Pattern, Subject, overlap};
 use serde::{Deserialize, Serialize};
@@ -8,18 +8,18 @@ use std::collections::BTreeSet;
 pub struct Permissions {
     pub publish: Rules,
     pub subscribe: Rules,
-    /// Answers to received requests that may be published whatever `publish` says.
+    /// Allows replies to received requests, regardless of `publish`.
     pub responses: Option<Responses>,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Rules {
-    /// Everything, if there are none.
+    /// `None` allows everything.
     pub allow: Option<Vec<Rule>>,
     pub deny: Vec<Rule>,
 }
 
-/// A pattern, and perhaps a queue group that it is for.
+/// A subject pattern, optionally restricted to a queue group.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Rule {
     pub pattern: String,
@@ -29,18 +29,18 @@ pub struct Rule {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Responses {
-    /// Answers to one request; `None`: any number.
+    /// Replies per request. `None` is unlimited.
     pub messages_max: Option<u32>,
-    /// From the request on; `None`: forever.
+    /// Time allowed after the request. `None` is unlimited.
     pub nanos_max: Option<u64>,
 }
 
-/// What a queue group is called.
+/// The two names of a queue group that rules apply to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupName<'a> {
-    /// As people know it: what is denied to it is denied whatever its members add.
+    /// The base name. Deny rules use it, so that options cannot bypass them.
     pub own: &'a str,
-    /// With what makes it another group than others of that name: what is allowed is allowed to this one.
+    /// The name with the options that make it a distinct group. Allow rules use it.
     pub whole: &'a str,
 }
 
@@ -67,7 +67,7 @@ impl Rule {
 
 /// Text with empty tokens matches nothing.
 fn matches(pattern: &str, text: &str) -> bool {
-    // Most rules are about other subjects, and end otherwise, or differ before their first wildcard.
+    // Fast rejection: most rules differ in their last byte or before their first wildcard.
     let is_wild = |letter: u8| letter == b'*' || letter == b'>';
     if pattern
         .bytes()
@@ -89,7 +89,7 @@ fn matches_by_tokens(pattern: &str, text: &str) -> bool {
 }
 
 impl Responses {
-    /// What nats-server takes where nothing else is said.
+    /// The defaults of nats-server.
     pub const DEFAULT: Responses = Responses { messages_max: Some(1), nanos_max: Some(120_000_000_000) };
 }
 
@@ -102,7 +102,7 @@ impl Rules {
         self.allow.as_ref().map_or(0, Vec::len) + self.deny.len()
     }
 
-    /// Whether they may refuse something that those before allowed.
+    /// Whether these rules may refuse something that `before` allowed.
     pub fn narrow(&self, before: &Rules) -> bool {
         let lacks =
             |rules: &[Rule], of: &[Rule]| !BTreeSet::from_iter(rules).is_superset(&BTreeSet::from_iter(of));
@@ -112,13 +112,13 @@ impl Rules {
 }
 
 impl Permissions {
-    /// Of who may do nothing.
+    /// Permissions that deny everything.
     pub fn nothing() -> Permissions {
         let none = Rules { allow: Some(Vec::new()), deny: Vec::new() };
         Permissions { publish: none.clone(), subscribe: none, responses: None }
     }
 
-    /// Memory that they take.
+    /// Approximate memory use.
     pub fn own_bytes(&self) -> usize {
         let of =
             |rule: &Rule| size_of::<Rule>() + rule.pattern.len() + rule.group.as_ref().map_or(0, String::len);
@@ -131,8 +131,8 @@ impl Permissions {
         allowed && !self.publish.deny.iter().any(|rule| rule.matches(subject))
     }
 
-    /// A rule with a group is about that group alone. Where one is for the group's subject it decides what is
-    /// allowed; what is denied without a group is denied to every group too.
+    /// Allow rules with a group take precedence for queue subscriptions on their subject. A deny rule without
+    /// a group applies to all groups.
     pub fn may_subscribe(&self, pattern: &str, group: Option<GroupName<'_>>) -> bool {
         let allows = |rules: &[Rule]| {
             let fitting = || rules.iter().filter(|rule| rule.matches(pattern));
@@ -148,13 +148,13 @@ impl Permissions {
             && self.may_receive(pattern, group.map(|name| name.own))
     }
 
-    /// Whether messages for such a subscription must be looked at: a wildcard may reach what is denied.
+    /// Whether deliveries must be filtered, because the wildcard overlaps a deny rule.
     pub fn filters(&self, pattern: Pattern<'_>) -> bool {
         pattern.has_wildcard()
             && self.subscribe.deny.iter().any(|rule| overlap(&rule.pattern, pattern.as_str()))
     }
 
-    /// Whether nothing denies it: a subscription, or the delivery of a message to a wildcard.
+    /// Whether no deny rule matches a subscription or a delivery.
     pub fn may_receive(&self, subject: &str, group: Option<&str>) -> bool {
         !self.subscribe.deny.iter().any(|rule| {
             rule.matches(subject)
@@ -237,7 +237,8 @@ mod tests {
 
     #[test]
     fn what_is_denied_without_a_group_is_denied_to_every_group() {
-        // As nats-server 2.15.1 answers: allowed, denied, the subscription, and whether it may be.
+        // Results from nats-server 2.15.1: allow rules, deny rules, the subscription, and whether it is
+        // permitted.
         for (allow, deny, (pattern, group), allowed) in [
             (None, &["a", "a bad"][..], ("a", Some("ok")), false),
             (None, &["a", "a bad"], ("a", Some("bad")), false),
@@ -250,7 +251,7 @@ mod tests {
             (None, &["a *"], ("a", None), true),
             (None, &["a q.*"], ("a", Some("q.x")), false),
             (None, &["a q.*"], ("a", Some("q")), true),
-            // What a rule for a group allows, no other rule allows to another group.
+            // Once a group rule matches the subject, other rules do not admit other groups.
             (Some(&["a", "a ok"][..]), &["zz"], ("a", Some("other")), false),
             (Some(&["a", "a ok"]), &["zz"], ("a", Some("ok")), true),
             (Some(&["a", "a ok"]), &["zz"], ("a", None), true),

@@ -1,39 +1,39 @@
-//! What TLS is to a connection: what its listener wants of it, and what the handshake found.
+//! A listener's TLS requirements and the result of a handshake.
 
 use serde::{Deserialize, Serialize};
 
-/// What a listener wants.
+/// A listener's TLS mode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Tls {
-    /// It knows nothing of TLS.
+    /// TLS is not configured.
     None,
-    /// Clients may begin it.
+    /// Clients may start TLS.
     Optional(TlsAuth),
-    /// Nothing is heard without it.
+    /// No input is processed without TLS.
     Required(TlsAuth),
 }
 
-/// Whose certificate is looked at.
+/// Which sides present a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum TlsAuth {
     Server,
     Both,
 }
 
-/// What a handshake found.
+/// The result of a TLS handshake.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct TlsInfo {
-    /// As nats-server writes it: `1.3`.
+    /// In the format of nats-server, such as `1.3`.
     pub version: String,
-    /// By its registered name.
+    /// The IANA name.
     pub cipher_suite: String,
-    /// The handshake came before the first word of this side.
+    /// The handshake came before the server's greeting.
     pub first: bool,
-    /// Of the peer, its own first.
+    /// The peer's chain, leaf first.
     pub certificates: Vec<PeerCertificate>,
-    /// Its own as it is, for an auth callout.
+    /// The leaf certificate, for an auth callout.
     pub certificate_der: Option<Vec<u8>>,
-    /// What a user may be called whose certificate this is; nothing, unless clients are known by theirs.
+    /// Candidate user names. Set only if certificates are mapped to users.
     pub names: Option<CertificateNames>,
 }
 
@@ -45,12 +45,12 @@ pub struct PeerCertificate {
     pub cert_sha256: String,
 }
 
-/// See [`Secured::names`].
+/// See [`TlsInfo::names`].
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct CertificateNames {
-    /// Mail addresses, hosts and URIs; the first that is a user's counts.
+    /// Email, DNS and URI names. The first that matches a user wins.
     pub alternatives: Vec<String>,
-    /// Its subject, where all of it is known.
+    /// The distinguished name, if all its attributes are recognised.
     pub subject: Option<Subject>,
 }
 
@@ -58,7 +58,7 @@ pub struct CertificateNames {
 pub type Subject = Vec<Vec<(String, String)>>;
 
 impl TlsInfo {
-    /// Memory that it takes.
+    /// Approximate memory use.
     pub fn own_bytes(&self) -> usize {
         let of_each =
             |certificate: &PeerCertificate| size_of::<PeerCertificate>() + certificate.subject.len() + 2 * 64;

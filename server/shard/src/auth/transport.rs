@@ -1,23 +1,22 @@
-//! The ways by which clients come.
+//! Transports, dialects and source addresses of connections.
 
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
-/// What carries the bytes of a connection; its listener says so.
+/// A connection's transport, determined by its listener.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Transport {
     Tcp,
-    /// A socket of this host; it has no address.
+    /// A Unix socket, which has no peer address.
     Unix,
-    /// Frames over TCP.
     WebSocket,
 }
 
-/// Some transports, as nats-server tells them apart.
+/// A set of transports, as nats-server distinguishes them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Transports {
     pub websocket: bool,
-    /// Otherwise.
+    /// TCP and Unix sockets.
     pub plain: bool,
 }
 
@@ -30,14 +29,14 @@ impl Transports {
     }
 }
 
-/// What a connection speaks; its listener says so.
+/// A connection's protocol, determined by its listener.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Dialect {
     Native,
     Nats,
 }
 
-/// Whoever has one address of IPv6 has all that begin with the same 64 bits.
+/// Groups IPv6 addresses by /64, because one host controls the whole prefix.
 pub fn source(peer: IpAddr) -> IpAddr {
     match peer.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),

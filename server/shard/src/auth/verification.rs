@@ -1,10 +1,10 @@
-//! What is left to be checked of credentials.
+//! Credential checks and their results.
 
 use super::grant::Login;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 
-/// A proof that another thread checks.
+/// A check that runs on another thread.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Verification {
     Plain {
@@ -20,12 +20,12 @@ pub enum Verification {
         message: Vec<u8>,
         signature: String,
     },
-    /// For the authority, which answers by a decree.
+    /// For the auth service, which answers with a control command.
     Login(Box<Login>),
 }
 
 impl Verification {
-    /// Whether it is a plain secret, and the right one. How long this takes tells nothing of that.
+    /// Whether this is a correct plain secret. The comparison takes constant time.
     pub fn is_evident(&self) -> bool {
         let Verification::Plain { known, secret } = self else { return false };
         known.as_bytes().ct_eq(secret.as_bytes()).into()
@@ -43,30 +43,30 @@ impl std::fmt::Debug for Verification {
     }
 }
 
-/// What a verification found.
+/// The result of a verification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Verdict {
     Proven,
     Unproven,
 }
 
-/// What credentials lead to.
+/// The result of looking up credentials.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum UserMatch {
-    /// And why.
+    /// No user matches, for this reason.
     Nobody(&'static str),
     /// The number of a user.
     User(u32),
-    /// That user, if it can be verified.
+    /// This user, if the verification succeeds.
     Unproven(u32, Verification),
-    /// The authority decides.
+    /// The auth service decides.
     Delegated,
 }
 
 impl UserMatch {
     pub const WRONG: &str = "wrong password, token or signature";
 
-    /// With a plain secret compared at once.
+    /// Resolves a plain secret immediately.
     pub fn compared(self) -> UserMatch {
         match self {
             UserMatch::Unproven(user, verification) if verification.is_evident() => UserMatch::User(user),

@@ -1,4 +1,4 @@
-//! Why a connection ends: one list for what the client reads, the metrics and the log.
+//! Close reasons, with their texts for clients, metrics and the log.
 
 use crate::metrics::Counter;
 use ringbolt_protocol::native::control::CloseCode;
@@ -6,60 +6,60 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum CloseReason {
-    /// The client said or did so.
+    /// The client closed the connection.
     Client,
     /// The socket failed.
     SocketError,
-    /// TLS did not come about, or could not go on.
+    /// The TLS handshake or session failed.
     Tls,
-    /// What it sent is not its dialect.
+    /// The input is not valid in the client's dialect.
     ProtocolError,
-    /// It said that this side made an error.
+    /// The client reported an error.
     ClientError,
-    /// A line of it was too long.
+    /// A control line exceeded the limit.
     LineTooLong,
-    /// It speaks a version that nobody knows.
+    /// The client's protocol version is not supported.
     ProtocolVersion,
-    /// It wants answers that it could not read.
+    /// The client asked for no-responders replies without supporting headers.
     NoHeaders,
-    /// It does not take what is sent to it.
+    /// The client does not read fast enough.
     SlowConsumer,
     /// Pings were not answered.
     Stale,
-    /// It did not say who it is in time.
+    /// The client did not authenticate in time.
     AdmissionTimeout,
-    /// It may not be here.
+    /// Authentication failed.
     Authorization,
-    /// There is no room for what it sent before it was admitted.
+    /// The buffer limit for unauthenticated clients is reached.
     UnadmittedBytes,
-    /// Others need the memory that it holds and does nothing with.
+    /// The client held idle memory under memory pressure.
     Memory,
-    /// There is no room for another connection.
+    /// The connection limit is reached.
     ConnectionsMax,
-    /// Too many wait to be admitted, or its address has tried too often: it may come again later.
+    /// Too many logins are pending, or the address made too many attempts. The client may retry.
     Throttled,
-    /// It sent more than it was allowed at once.
+    /// A message exceeded the payload limit.
     PayloadTooLarge,
     Shutdown,
-    /// Its credentials have expired, or its time of day is over.
+    /// The credentials expired, or their permitted time of day ended.
     Expired,
-    /// Its account has expired, or was deleted.
+    /// The account expired or was deleted.
     AccountExpired,
     Revoked,
-    /// Who vouched for it does not any more, or on other terms.
+    /// The issuer withdrew or changed the client's authorization.
     Disowned,
-    /// Its account has as many connections as it may.
+    /// The account has reached its connection limit.
     AccountConnectionsMax,
-    /// It has more subscriptions than it may by now.
+    /// The subscription limit was lowered below the client's count.
     SubscriptionsMax,
-    /// An operator said so.
+    /// An administrator disconnected the client.
     Kicked,
-    /// It sent more than a rate allows.
+    /// The client exceeded a rate limit.
     Rate,
 }
 
 impl CloseReason {
-    /// As the log names it; the words of nats-server where it has some.
+    /// The name in the log, which matches nats-server where it has the same reason.
     pub fn name(self) -> &'static str {
         match self {
             CloseReason::Client => "Client Closed",
@@ -118,18 +118,22 @@ impl CloseReason {
         }
     }
 
-    /// The code of a native client's CLOSE frame, and its words where there are no better ones.
+    /// The code and default message of a native CLOSE frame.
     pub fn native(self) -> (CloseCode, &'static str) {
         match self {
             CloseReason::Client => (CloseCode::Normal, "closed by the client"),
             CloseReason::SocketError => (CloseCode::Normal, "the socket failed"),
-            CloseReason::Tls => (CloseCode::ProtocolError, "TLS could not go on"),
+            CloseReason::Tls => (CloseCode::ProtocolError, "the TLS session failed"),
             CloseReason::ProtocolError
             | CloseReason::ClientError
             | CloseReason::LineTooLong
             | CloseReason::ProtocolVersion
-            | CloseReason::NoHeaders => (CloseCode::ProtocolError, "this is not the native dialect"),
-            CloseReason::SlowConsumer => (CloseCode::SlowConsumer, "deliveries were not taken in time"),
+            | CloseReason::NoHeaders => {
+                (CloseCode::ProtocolError, "the input is not valid in the native protocol")
+            }
+            CloseReason::SlowConsumer => {
+                (CloseCode::SlowConsumer, "slow consumer: the client did not read messages in time")
+            }
             CloseReason::Stale => (CloseCode::Stale, "pings were not answered"),
             CloseReason::AdmissionTimeout => (CloseCode::HelloTimeout, "no HELLO came in time"),
             CloseReason::Authorization => (CloseCode::Unauthorized, "not authorized"),
@@ -140,22 +144,23 @@ impl CloseReason {
             }
             CloseReason::AccountConnectionsMax => (CloseCode::Limit, "the account has too many connections"),
             CloseReason::SubscriptionsMax => (CloseCode::Limit, "the connection has too many subscriptions"),
-            CloseReason::Kicked => (CloseCode::Kicked, "closed by an operator"),
+            CloseReason::Kicked => (CloseCode::Kicked, "closed by an administrator"),
             CloseReason::Rate => (CloseCode::RateLimited, "a rate limit was exceeded"),
             CloseReason::UnadmittedBytes => {
-                (CloseCode::Limit, "too much waits of clients that were not admitted")
+                (CloseCode::Limit, "too much input from unauthenticated clients is buffered")
             }
-            CloseReason::Memory => (CloseCode::Limit, "others need the memory that it holds"),
+            CloseReason::Memory => {
+                (CloseCode::Limit, "the server is low on memory and this connection held too much")
+            }
             CloseReason::ConnectionsMax => (CloseCode::Limit, "this shard has reached connections_max"),
-            CloseReason::Throttled => (CloseCode::Limit, "too many come at once: try again later"),
+            CloseReason::Throttled => (CloseCode::Limit, "too many connection attempts: try again later"),
             CloseReason::PayloadTooLarge => (CloseCode::Limit, "the payload exceeds payload_bytes_max"),
             CloseReason::Shutdown => (CloseCode::ShuttingDown, "the server is shutting down"),
         }
     }
 
-    /// The error that a NATS client reads, that of nats-server where it has one; nothing where it just
-    /// closes, or has no such reason: at words that they do not know, nats.go and nats-py never connect
-    /// again.
+    /// The error sent to a NATS client. `None` where nats-server sends none or lacks the reason, because
+    /// nats.go and nats-py never reconnect after an error that they do not know.
     pub fn nats(self) -> Option<&'static str> {
         match self {
             CloseReason::ConnectionsMax => Some("maximum connections exceeded"),

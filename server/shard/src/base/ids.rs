@@ -1,4 +1,4 @@
-//! Names of things: shards, connections, moments.
+//! Identifiers of shards, connections and accounts; the clock type and the hash seed.
 
 use crate::limits::SHARDS_MAX;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Index of a shard, `0..Limits::shards`.
 pub type ShardId = u16;
 
-/// Nanoseconds on the edge's monotonic clock (or the simulator's). Only the edge mints it.
+/// Nanoseconds on the monotonic clock of the I/O layer or the simulator.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct Nanos(pub u64);
 
@@ -16,10 +16,10 @@ impl Nanos {
     }
 }
 
-/// How often the edge should send [`crate::Event::Tick`].
+/// The interval between [`crate::Event::Tick`] events.
 pub const TICK_NANOS: u64 = 100_000_000;
 
-/// A connection of one shard. The slot is re-used; the generation tells the uses apart.
+/// A connection of one shard. The generation distinguishes reuses of the slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct ConnectionId {
     pub slot: u32,
@@ -27,10 +27,10 @@ pub struct ConnectionId {
 }
 
 impl ConnectionId {
-    /// Names no connection: the server itself, where it publishes.
+    /// The publisher of the server's own messages.
     pub const NOBODY: ConnectionId = ConnectionId { slot: u32::MAX, generation: 0 };
 
-    /// Likewise, where a shard publishes its dead letters: they wait for room, as what a client says does.
+    /// The publisher of dead letters, which is subject to backpressure like a client.
     pub const LETTERS: ConnectionId = ConnectionId { slot: u32::MAX, generation: 1 };
 }
 
@@ -42,13 +42,13 @@ pub struct PublisherId {
 }
 
 impl PublisherId {
-    /// Whether it is the server itself, which cannot be held back.
+    /// Whether this is the server itself, which cannot be paused.
     #[inline]
     pub fn is_server(self) -> bool {
         self.connection == ConnectionId::NOBODY
     }
 
-    /// Whether it is what publishes a shard's dead letters.
+    /// Whether this is a shard's dead-letter publisher.
     pub fn is_of_letters(self) -> bool {
         self.connection == ConnectionId::LETTERS
     }
@@ -63,17 +63,17 @@ pub enum StreamTarget {
     Stream(ringbolt_streams::StreamId),
 }
 
-/// A space of subjects of its own. Messages never leave their account's space by themselves.
+/// An isolated subject namespace. Messages cross accounts only through imports.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct AccountId(pub u16);
 
 impl AccountId {
-    /// The account of native clients, and of NATS clients that are given no other.
+    /// The default account.
     pub const GLOBAL: AccountId = AccountId(0);
 }
 
-/// What all hashing of a process begins with, drawn when it starts: clients choose the keys, and must not be
-/// able to choose some that collide. All shards have the same, so that they agree where a key belongs.
+/// The random per-process hash seed, which stops clients from choosing colliding keys. All shards share it so
+/// that they agree on where a key belongs.
 #[derive(Clone, Copy, Debug)]
 pub struct HashSeed(u64);
 
@@ -82,13 +82,13 @@ impl HashSeed {
         HashSeed(drawn)
     }
 
-    /// For a table.
+    /// A fast hasher for hash tables.
     #[inline]
     pub fn table(self) -> foldhash::fast::FixedState {
         foldhash::fast::FixedState::with_seed(self.0)
     }
 
-    /// For hashes that stand for what they were made of, or are compared by size: every bit is good.
+    /// A hasher with uniform output, for fingerprints and for hashes that are compared by order.
     #[inline]
     pub fn digest(self) -> foldhash::quality::FixedState {
         foldhash::quality::FixedState::with_seed(self.0)
@@ -104,7 +104,7 @@ const _: () = assert!(SHARDS_MAX <= ShardId::MAX as usize);
 
 impl ShardSet {
     pub fn insert(&mut self, shard: ShardId) {
-        debug_assert!(usize::from(shard) < SHARDS_MAX, "a set has room for every shard");
+        debug_assert!(usize::from(shard) < SHARDS_MAX, "shard id out of range");
         self.0 |= 1 << shard;
     }
 

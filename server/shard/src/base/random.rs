@@ -1,6 +1,6 @@
-//! A small seeded generator for choices among equals. Not for secrets.
+//! A small seeded random generator for load balancing. Not for secrets.
 
-/// SplitMix64 (Steele, Lea, Flood 2014): one addition and three mixes a number.
+/// SplitMix64 (Steele, Lea, Flood 2014).
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
@@ -21,7 +21,7 @@ impl Random {
     /// Uniform in `0..bound`, up to a bias of `bound / 2^32`.
     #[inline]
     pub fn below(&mut self, bound: u32) -> u32 {
-        assert!(bound > 0, "nothing to choose from");
+        assert!(bound > 0, "empty range");
         (((self.number() >> 32) * u64::from(bound)) >> 32) as u32
     }
 }

@@ -1,28 +1,28 @@
-//! Subjects that have a meaning of their own, and what clients may not do with them, in either dialect.
+//! Reserved subjects, and the restrictions on clients of both dialects.
 
-/// Kept by nats-server for itself: nobody publishes to them.
+/// Gateway prefixes that nats-server reserves.
 const KEPT: [&[u8]; 2] = [b"_GR_.", b"$GR."];
-/// Where dead letters go: behind it the reason and the subject the message had.
+/// The prefix of dead letters, followed by the reason and the original subject.
 pub const DEAD_LETTERS: &str = "$DLQ.";
-/// Where the server says what happens.
+/// The prefix of the server's advisories.
 const EVENTS: &str = "$EVENTS.";
-/// Where it is watched and steered, and what of that it alone says.
+/// The system prefix, and the parts of it that only the server publishes to.
 const SYSTEM: &[u8] = b"$SYS.";
 const SYSTEM_EVENTS: [&[u8]; 3] = [b"$SYS.ACCOUNT.", b"$SYS.SERVER.", b"$SYS.AUDIT."];
-/// Where it asks a service who a client is.
+/// The subject of auth callout requests.
 pub const CALLOUT: &str = "$SYS.REQ.USER.AUTH";
-/// How the subjects begin at which it is answered.
+/// The prefix of the server's reply subjects.
 pub const SERVER_INBOX: &str = "$SYS._INBOX.";
-/// Where acknowledgements are said. Who is asked something must not say one by answering.
+/// The prefix of ack subjects. A responder must not be tricked into acknowledging by replying.
 pub const ACKNOWLEDGEMENTS: &[u8] = b"$JS.ACK.";
-/// How the reply subjects of services begin; clients may publish to them, and ask for none.
+/// The prefix of service reply subjects. Clients may publish to them but not use them as replies.
 pub const SERVICE_REPLIES: &str = "_R_.";
 
 /// Whether publishing to a subject is refused, or the server may listen there.
 #[inline]
 pub fn is_special(subject: &[u8]) -> bool {
     let looks_so = matches!(subject, [b'_', b'G', ..] | [b'$', ..]);
-    debug_assert!(looks_so || !is_refused_or_heard(subject), "the quick look passes over none");
+    debug_assert!(looks_so || !is_refused_or_heard(subject), "the fast check missed a subject");
     looks_so && is_refused_or_heard(subject)
 }
 
@@ -47,11 +47,11 @@ pub fn is_servers(subject: &[u8]) -> bool {
         || subject == CALLOUT.as_bytes()
 }
 
-/// Whether asking for answers at a subject is refused.
+/// Whether a subject is forbidden as a reply subject.
 #[inline]
 pub fn refuses_reply(reply: &[u8]) -> bool {
     let looks_so = matches!(reply, [b'_', b'R' | b'G', ..] | [b'$', ..]);
-    debug_assert!(looks_so || !is_refused_reply(reply), "the quick look passes over none");
+    debug_assert!(looks_so || !is_refused_reply(reply), "the fast check missed a subject");
     looks_so && is_refused_reply(reply)
 }
 
@@ -62,7 +62,7 @@ fn is_refused_reply(reply: &[u8]) -> bool {
         || reply.starts_with(SERVICE_REPLIES.as_bytes())
 }
 
-/// Whether a client may give a subject a number: what is said there must be seen for what it is.
+/// Whether interning a subject is forbidden, because publishes to it must be recognised by their text.
 #[cold]
 pub fn refuses_number(subject: &[u8]) -> bool {
     is_refused_or_heard(subject) || is_below(subject, ACKNOWLEDGEMENTS)

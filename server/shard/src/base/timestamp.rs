@@ -1,4 +1,4 @@
-//! Points in time as text (RFC 3339) and as nanoseconds since the Unix epoch. Reads no clock.
+//! Converts between RFC 3339 text and Unix nanoseconds.
 
 use std::time::{Duration, UNIX_EPOCH};
 

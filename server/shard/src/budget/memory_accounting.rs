@@ -1,28 +1,27 @@
-//! What a shard keeps for its clients beside what waits in outboxes and groups, which count their own: how
-//! much of each kind, and who waits until there is room.
+//! Memory accounting by category, and the queue of clients that wait for memory to reassemble a large
+//! message. Outboxes and ack groups keep their own totals.
 
 use crate::base::ids::ConnectionId;
 use std::collections::BTreeMap;
 
-/// What memory is taken by.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MemoryKind {
-    /// The beginnings of small messages.
+    /// Partly received small messages.
     Begun,
-    /// What clients have said that waits for a turn, or for room.
+    /// Client input that waits for a later turn or for memory.
     Deferred,
-    /// Large messages that have begun, in full.
+    /// Partly received large messages, at their full size.
     Gathered,
-    /// Subscriptions, and what is known of those of other shards.
+    /// Local subscriptions and the interest of other shards.
     Interest,
-    /// Connections by themselves.
+    /// Per-connection state.
     Connections,
-    /// Messages that are delivered in pieces, and lists of who is yet to get them.
+    /// Queued large fan-outs and their subscriber lists.
     Wide,
-    /// What grows slowly and has bounds of its own, as of the last tick: dead letters, ids of messages,
-    /// requests that are looked after.
+    /// Dead letters, message ids and tracked requests, as of the last tick. These grow slowly and have their
+    /// own limits.
     Others,
-    /// All that streams have in memory; they keep to a bound of their own.
+    /// The stream engine, which enforces its own limit.
     Streams,
 }
 
@@ -39,30 +38,29 @@ impl MemoryKind {
     ];
 }
 
-/// What one may have of anything, however much others have.
+/// The amount that a client may always use.
 pub const OWN_BYTES_MIN: usize = 4 << 10;
 
-/// Whether one who has `own` bytes of something may have `more`, where `taken` of `most` is taken by all: no
-/// more than is left to the others, so that nobody takes it all, and a little in any case.
+/// Whether a client that uses `own` may add `more`, when all clients use `taken` of `most`. Beyond a small
+/// minimum, it may use no more than remains free, so that no client takes everything.
 pub fn may_have(own: usize, more: usize, taken: usize, most: usize) -> bool {
     own + more <= most.saturating_sub(taken).max(OWN_BYTES_MIN)
 }
 
-/// A place in the line of those who wait for room. Counted up.
+/// A position in the queue for memory. Tickets increase.
 pub type Ticket = u64;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct MemoryAccounting {
     bytes: [usize; MemoryKind::ALL.len()],
     total: usize,
-    /// Whose message, of so many bytes, is to be gathered once there is room, in the order they came.
+    /// Waiting connections and their message sizes, in arrival order.
     line: BTreeMap<Ticket, (ConnectionId, usize)>,
     tickets: Ticket,
-    /// Those who were called from it, and are heard in their turn: what each takes, and all together.
+    /// Reservations for connections that have left the queue but not resumed yet.
     called: BTreeMap<Ticket, usize>,
     called_bytes: usize,
-    /// Room that is yet to go to the end of the line.
+    /// Memory to be granted to the newest waiters first.
     overtaking_bytes: usize,
 }
 
@@ -74,12 +72,11 @@ impl MemoryAccounting {
 
     pub fn subtract(&mut self, kind: MemoryKind, bytes: usize) {
         let of_kind = &mut self.bytes[kind as usize];
-        assert!(*of_kind >= bytes, "what is given back was taken");
+        assert!(*of_kind >= bytes, "accounting underflow");
         *of_kind -= bytes;
         self.total -= bytes;
     }
 
-    /// It takes so many bytes by now.
     pub fn set(&mut self, kind: MemoryKind, bytes: usize) {
         self.subtract(kind, self.of(kind));
         self.add(kind, bytes);
@@ -94,8 +91,8 @@ impl MemoryAccounting {
         self.total
     }
 
-    /// Whether a message of so many bytes may be gathered now. One at least may, whatever its length. Who may
-    /// not has a ticket until then, or until it leaves the line.
+    /// Whether a message of this size may be reassembled now. One message is always allowed. Otherwise the
+    /// client gets a ticket, which it holds until it is admitted or leaves the queue.
     pub fn may_gather(
         &mut self,
         ticket: &mut Option<Ticket>,
@@ -111,7 +108,7 @@ impl MemoryAccounting {
             return called;
         }
         if self.line.is_empty() {
-            // Nothing is owed to the end of a new line.
+            // A new queue starts without credit for overtaking.
             self.overtaking_bytes = 0;
             if self.has_room_for(bytes, bytes_max) {
                 return true;
@@ -123,18 +120,16 @@ impl MemoryAccounting {
         false
     }
 
-    /// Whether somebody waits for room that was not called.
     #[inline]
     pub fn is_waited_for(&self) -> bool {
         !self.line.is_empty()
     }
 
-    /// How many do.
     pub fn uncalled(&self) -> usize {
         self.line.len()
     }
 
-    /// Calls the next in line if there is room for it; it is to be heard.
+    /// Reserves memory for the next waiter, if it fits. The caller must schedule that connection.
     pub fn call(&mut self, bytes_max: usize) -> Option<ConnectionId> {
         let last = self.line.last_key_value().filter(|&(_, &(_, bytes))| bytes <= self.overtaking_bytes);
         let (&number, &(id, bytes)) = last.or(self.line.first_key_value())?;
@@ -148,20 +143,19 @@ impl MemoryAccounting {
         Some(id)
     }
 
-    /// Somebody had so much room and did not go on. The line may be full of its like: half of that goes to
-    /// those who came last.
+    /// Records that a client stalled while holding `bytes`. The queue may be full of such clients, so half of
+    /// that memory goes to the newest waiters.
     pub fn note_stalled(&mut self, bytes: usize) {
         self.overtaking_bytes += bytes.div_ceil(2);
     }
 
-    /// Whoever has that ticket needs no room any more.
+    /// Cancels a ticket and its reservation.
     pub fn leave_line(&mut self, ticket: &mut Option<Ticket>) {
         let Some(number) = ticket.take() else { return };
         self.line.remove(&number);
         self.called_bytes -= self.called.remove(&number).unwrap_or(0);
     }
 
-    /// Who waits and was not called.
     pub fn waiting(&self) -> impl Iterator<Item = ConnectionId> {
         self.line.values().map(|&(id, _)| id)
     }
@@ -171,12 +165,12 @@ impl MemoryAccounting {
         taken == 0 || taken + bytes <= bytes_max
     }
 
-    /// Compares with what was counted anew, kind by kind.
+    /// Compares the totals with a recount.
     pub fn check(&self, counted: [usize; MemoryKind::ALL.len()]) {
         assert_eq!(self.bytes, counted, "memory by kind: {:?}", MemoryKind::ALL);
         assert_eq!(self.total, counted.iter().sum::<usize>(), "memory of all kinds");
         let called = self.called.values().sum::<usize>();
-        assert_eq!(self.called_bytes, called, "what those take who were called");
+        assert_eq!(self.called_bytes, called, "reserved bytes");
     }
 }
 
@@ -210,14 +204,14 @@ mod tests {
     fn large_messages_are_gathered_in_the_order_they_came() {
         let mut crowd = Crowd::default();
         assert!(crowd.gather(1, 60) && crowd.gather(2, 30));
-        assert!(!crowd.gather(3, 70) && !crowd.gather(4, 1), "a small one does not overtake");
-        assert!(!crowd.gather(3, 70), "it waits once");
+        assert!(!crowd.gather(3, 70) && !crowd.gather(4, 1), "a small message must not overtake");
+        assert!(!crowd.gather(3, 70), "queued only once");
         assert_eq!(crowd.call(), None);
         crowd.0.subtract(MemoryKind::Gathered, 30);
         assert_eq!(crowd.call(), None, "60 and 70 are more than 100");
         crowd.0.subtract(MemoryKind::Gathered, 60);
         assert_eq!((crowd.call(), crowd.call(), crowd.call()), (Some(id(3)), Some(id(4)), None));
-        assert!(crowd.gather(5, 29) && !crowd.gather(6, 1), "what was promised is kept free");
+        assert!(crowd.gather(5, 29) && !crowd.gather(6, 1), "reservations stay free");
         assert!(crowd.gather(3, 70));
         crowd.0.leave_line(&mut crowd.1[4]);
         assert_eq!((crowd.call(), crowd.call()), (Some(id(6)), None));
@@ -251,10 +245,7 @@ mod tests {
             own += 1 << 10;
         }
         assert_eq!(own, most / 2);
-        assert!(
-            may_have(0, most / 2, own, most) && !may_have(1, most / 2, own, most),
-            "others may have some"
-        );
-        assert!(may_have(0, 4096, most, most) && !may_have(1, 4096, most, most), "a little in any case");
+        assert!(may_have(0, most / 2, own, most) && !may_have(1, most / 2, own, most), "others get a share");
+        assert!(may_have(0, 4096, most, most) && !may_have(1, 4096, most, most), "the minimum is guaranteed");
     }
 }

@@ -1,33 +1,33 @@
-//! What an event took, counted where it is done and not where it is charged.
+//! Checks in debug builds that each event was charged for the work it did.
 //!
-//! Work that nobody priced would be everybody's stall, so each event of a debug build is held against what
-//! was charged for it. A release counts nothing.
+//! Uncharged work could stall all clients, so work is counted where it happens and compared with the charges.
+//! Release builds count nothing.
 
 use std::cell::{Cell, RefCell};
 use std::panic::Location;
 
 thread_local! {
-    /// By the place that counts it.
+    /// Steps by source location.
     static DONE: RefCell<Vec<(&'static Location<'static>, usize)>> = const { RefCell::new(Vec::new()) };
     static CHARGED: Cell<usize> = const { Cell::new(0) };
     static FREE: Cell<usize> = const { Cell::new(PIECE) };
 }
 
-/// So many steps may be done for each that was charged: a step is about 50 ns, and some things take less.
+/// The tolerated ratio of work to charges, since some work takes less than a step's 50 ns.
 const DONE_A_STEP_MAX: usize = 8;
 
-/// What any event may do for nothing: others wait for so much anyway.
+/// Uncharged steps allowed per event. Clients wait this long for one increment anyway.
 const PIECE: usize = 1 << 13;
 
-/// What one may do where a simulation looks for prices that are missing: it has few of everything.
+/// The stricter allowance for simulations, whose small state would otherwise hide missing charges.
 const FREE_IN_SIMULATIONS: usize = 256;
 
-/// The events of this thread are those of a simulation.
+/// Applies the allowance for simulations to this thread.
 pub fn be_strict() {
     FREE.set(FREE_IN_SIMULATIONS);
 }
 
-/// Something was done that takes about so many steps.
+/// Records work that was done.
 #[inline(always)]
 #[cfg_attr(debug_assertions, track_caller)]
 pub fn did(steps: usize) {
@@ -40,7 +40,7 @@ pub fn did(steps: usize) {
     }
 }
 
-/// So many steps were charged.
+/// Records steps that were charged.
 #[inline(always)]
 pub fn charged(steps: usize) {
     if cfg!(debug_assertions) {
@@ -48,7 +48,7 @@ pub fn charged(steps: usize) {
     }
 }
 
-/// An event begins.
+/// Starts counting for an event.
 #[inline(always)]
 pub fn begin() {
     if cfg!(debug_assertions) {
@@ -57,7 +57,7 @@ pub fn begin() {
     }
 }
 
-/// It is handled, and all of it was paid for.
+/// Asserts that the event's work was charged.
 #[inline(always)]
 pub fn end() {
     if cfg!(debug_assertions) {
@@ -65,7 +65,7 @@ pub fn end() {
             let (all, charged) = (done.iter().map(|(_, steps)| steps).sum::<usize>(), CHARGED.get());
             assert!(
                 all <= DONE_A_STEP_MAX * charged + FREE.get(),
-                "an event did what takes {all} steps, and {charged} were charged: {done:?}"
+                "an event did {all} steps of work but was charged {charged}: {done:?}"
             );
         });
     }

@@ -1,27 +1,26 @@
-//! What work is counted in: steps of about 50 ns. A receiver or a node visited is one, an operation on a
-//! table, a record for another shard.
+//! The cost of work, in steps of about 50 ns. Visiting a subscriber or trie node, a table operation and a
+//! mesh record each cost one step.
 
 use serde::{Deserialize, Serialize};
 
-/// How much a shard does before it looks for what has come meanwhile. Long turns take less time of the
-/// processor for a message, short ones keep others waiting less.
+/// How much work a shard does between polls. Long turns use less CPU per message; short turns cut latency.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum TurnLength {
     #[default]
     Long,
     Short,
-    /// A short one with fewer steps for bulk, for while steps take longer than they are priced at.
+    /// A short turn with a smaller bulk budget, used while steps run slower than their price.
     Shortest,
 }
 
 impl TurnLength {
-    /// Whether the rules of short turns hold.
+    /// Whether the rules of short turns apply.
     #[inline]
     pub fn is_short(self) -> bool {
         self != TurnLength::Long
     }
 
-    /// What such a turn has of something of which a long one has `long`.
+    /// Scales a long turn's allowance to this mode.
     #[inline]
     pub fn of(self, long: usize) -> usize {
         match self {
@@ -30,14 +29,14 @@ impl TurnLength {
         }
     }
 
-    /// Likewise, of the steps of those who say much or are sent much. Only these are fewer in the shortest
-    /// turns: who says little or connects is to lose nothing, and runs and blocks are not to fall apart.
+    /// Scales an allowance for bulk traffic. Only these shrink in the shortest turns, so that interactive and
+    /// connecting clients lose nothing, and runs and blocks stay intact.
     #[inline]
     pub fn of_bulk(self, long: usize) -> usize {
         if self == TurnLength::Shortest { long.div_ceil(16) } else { self.of(long) }
     }
 
-    /// Likewise, of the bytes of a batch to another shard.
+    /// Scales the size of a mesh batch.
     pub fn of_batch(self, long: usize) -> usize {
         if self.is_short() { self.of(long).min(SHORT_BATCH_BYTES_MAX) } else { long }
     }
@@ -46,96 +45,94 @@ impl TurnLength {
 /// In a flood a request waits behind about eight batches, each way.
 const SHORT_BATCH_BYTES_MAX: usize = 4 << 10;
 
-/// What a request of who says little adds to a link, with its head: too little to be held back for.
+/// The size of an interactive request in a mesh link, which is too small to pause its publisher for.
 pub const LITTLE_BYTES: usize = 2304;
 
-/// Bytes that are copied in a step.
+/// Bytes copied per step.
 pub const BYTES_A_STEP: usize = 512;
 
-/// Steps that it takes to write so many bytes to memory that is new to the process: the kernel takes some
-/// microseconds for a page.
+/// The cost of writing to fresh memory, where each page fault takes microseconds.
 #[inline]
 pub fn steps_of_filling(bytes: usize) -> usize {
     bytes / 32
 }
 
-/// Steps that it takes to read an operation of so many bytes, and to do what it says to a few receivers.
+/// The cost of parsing an operation and delivering it to a few subscribers.
 #[inline]
 pub fn steps_of(bytes: usize) -> usize {
     4 + bytes / BYTES_A_STEP
 }
 
-/// Bytes of lines, subjects and headers that are read in a step: they are looked at more than once.
+/// Bytes of control lines, subjects and headers per step. They are scanned more than once.
 const TEXT_BYTES_A_STEP: usize = 32;
 
-/// Steps that it takes to read so many bytes of them, beside what each operation takes.
+/// The additional cost of scanning such text.
 #[inline]
 pub fn steps_of_text(bytes: usize) -> usize {
     bytes / TEXT_BYTES_A_STEP
 }
 
-/// What one connection has of a turn's reserve: a request, with a subscription for its reply.
+/// One connection's share of the reserve: enough for a request and its reply subscription.
 pub const BRIEF_STEPS: usize = 128;
 
-/// Steps that it takes to let a client in.
+/// Admitting a client.
 pub const CONNECT_STEPS: usize = 128;
 
-/// Steps that it takes to tell a client that it may not do what it asked for, beside those of its text.
+/// Sending a refusal, excluding its text.
 pub const REFUSAL_STEPS: usize = 24;
 
-/// Steps that it takes to tell a client what the server is.
+/// Sending `INFO`.
 pub const INFO_STEPS: usize = 128;
 
-/// Steps that it takes to judge whether a client may have a subscription.
+/// Rechecking the permissions of one subscription.
 pub const JUDGE_STEPS: usize = 8;
 
-/// Steps that it takes to end a connection, beside those that what it had takes.
+/// Closing a connection, excluding its subscriptions and messages.
 pub const CLOSE_STEPS: usize = 64;
 
-/// Steps that a run of messages may take though its client has fewer left. A turn that sends to a thousand
-/// receivers takes long anyway, and what it sends to each of them had better be much.
+/// A run may use this much even beyond its client's budget. Sending to a thousand subscribers is slow anyway,
+/// so each send should be large.
 pub const RUN_STEPS: usize = 1 << 16;
 
-/// Steps that it takes to make or to end a subscription, its announcement to other shards included.
+/// Adding or removing a subscription, including the announcement to other shards.
 pub const INTEREST_STEPS: usize = 64;
 
-/// Steps that it takes to make or to forget a group that acknowledges, which has a dozen allocations.
+/// Creating or removing an ack group, which has a dozen allocations.
 pub const GROUP_STEPS: usize = 192;
 
-/// Steps that it takes to make or to forget a node of the trie.
+/// Creating or removing a trie node.
 pub const NODE_STEPS: usize = 3;
 
-/// Steps that it takes to give a member its places in the ring of a group with a key, or to take them.
+/// Adding or removing a member's points on a hash ring.
 pub const RING_STEPS: usize = 256;
 
-/// Steps that it takes to choose a member of a group.
+/// Choosing a group member.
 pub const MEMBER_STEPS: usize = 16;
 
-/// Members that are looked at in a step.
+/// Members examined per step.
 pub const MEMBERS_A_STEP: usize = 4;
 
-/// Steps that it takes to keep a message, to give it to a member, and to let go of it.
+/// Retaining, delivering and releasing an ack group message.
 pub const KEEP_STEPS: usize = 32;
 
-/// Steps that it takes to write the subject and the headers of a dead letter, and to keep it.
+/// Building and storing a dead letter.
 pub const LETTER_STEPS: usize = 96;
 
-/// Steps that it takes to forget a kept message.
+/// Dropping a retained message.
 pub const FORGET_STEPS: usize = 16;
 
-/// Steps that it takes to look after a request, and to forget it.
+/// Tracking a request and removing it again.
 pub const WATCH_STEPS: usize = 64;
 
-/// Steps that it takes to put a message with a deadline among others that wait, or to drop it there.
+/// Adding a message to a deadline queue, or dropping it from one.
 pub const TIMED_STEPS: usize = 48;
 
-/// Steps that it takes to hold a text of so many bytes against so many rules.
+/// The cost of matching a text against permission or import rules.
 pub fn steps_of_rules(rules: usize, bytes: usize) -> usize {
     rules * (1 + steps_of_text(bytes))
 }
 
-/// Whether what takes so many steps is left for later by an event that has taken so many: it is much, and
-/// not the first such thing.
+/// Whether to defer work: it is expensive, and the event has already used many steps.
 #[inline]
 pub fn is_put_off(steps: usize, taken: i64) -> bool {
     steps > 128 && taken > 1024

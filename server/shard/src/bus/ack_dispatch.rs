@@ -1,4 +1,4 @@
-//! Groups that acknowledge give their members what they can take.
+//! Connects ack groups to outboxes and the mesh: accepts messages, delivers them and passes on acks.
 
 use super::sinks::Sinks;
 use crate::ack_groups::ack_format::{self, Verb, reply_subject};
@@ -28,16 +28,15 @@ use std::collections::BTreeSet;
 /// Connections for which expired messages are dropped in a turn.
 const EXPIRING_AT_ONCE: usize = 16;
 
-/// Messages that members are given at once, and groups that are asked whether they have some.
+/// Limit on deliveries and group visits per pass.
 const SERVED_AT_ONCE: usize = 128;
 
-/// Where a publisher wants to be told what became of its message, and the group that tells it, if it is this
-/// one.
+/// The reply subject and group name for a publish confirmation, if this group sends one.
 type Confirm = Option<(Box<[u8]>, String)>;
 
 impl Sinks {
-    /// Whether a group has a member here that may have a message. `may_be_foreign`: its subject or its reply
-    /// is beyond what native members are promised.
+    /// Whether a local member is eligible for a message. `may_be_foreign` means that its subject or reply is
+    /// not valid for native clients.
     pub fn has_member_for(
         &self,
         group: Key,
@@ -52,9 +51,9 @@ impl Sinks {
         wanted
     }
 
-    /// Keeps a message until a member of the group has acknowledged it. Returns whether it is kept.
+    /// Adds a message to an ack group. Returns whether it was accepted.
     pub fn work_off(&mut self, group: Key, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
-        debug_assert!(self.work.groups.get(group).is_some(), "a group is there as long as its members");
+        debug_assert!(self.work.groups.get(group).is_some(), "the member's group exists");
         turn.charge(KEEP_STEPS);
         let marks = message.publication.marks;
         let mut task = Task::of(message, group, turn.now);
@@ -71,10 +70,10 @@ impl Sinks {
             self.confirm(message.publication, confirm, None, false, turn);
             return false;
         }
-        // Each of many groups may get it.
+        // Many groups may each have to rewrite this message.
         let waits = delivery_headers::is_needed(&task) && is_put_off(task.rewriting_steps(), turn.taken());
         if self.work.has_put_off && !self.work.has_room_for(&task, self.limits.work_bytes_max) {
-            // What waits only for the end of the event takes no room from it.
+            // Deliver the deferred messages first, so that they do not cause an eviction.
             self.serve(group, &mut { SERVED_AT_ONCE }, turn);
         }
         let groups = self.work.groups.len();
@@ -94,20 +93,20 @@ impl Sinks {
         kept.is_some()
     }
 
-    /// So many messages went for want of room, when there were so many groups: one without members goes with
-    /// its last message.
+    /// Counts and charges evictions. `groups` is the earlier group count, since evictions can remove
+    /// memberless groups.
     #[cold]
     fn count_shed(&self, shed: u64, groups: usize, turn: &mut Turn<'_>) {
         turn.counters.add(Counter::DropsWorkFull, shed);
         turn.charge(shed as usize * FORGET_STEPS + (groups - self.work.groups.len()) * GROUP_STEPS);
     }
 
-    /// Keeps a message that another shard has kept before: it was confirmed, and is known by its id. No group
-    /// that has members gives one up for it: it has a place where it is. Returns its id if it is kept.
+    /// Accepts a message that another shard has confirmed and deduplicated, and returns its new id. The
+    /// message can stay on that shard, so no group with members is evicted for it.
     #[cold]
     pub(super) fn take_over(&mut self, task: Task, turn: &mut Turn<'_>) -> Option<TaskId> {
         let group = task.group;
-        debug_assert!(self.work.groups.get(group).is_some(), "a group is there as long as its members");
+        debug_assert!(self.work.groups.get(group).is_some(), "the member's group exists");
         turn.charge(KEEP_STEPS);
         let (bytes_max, groups) = (self.limits.work_bytes_max, self.work.groups.len());
         if self.work.unpublished.leave_room(bytes_max) {
@@ -120,7 +119,7 @@ impl Sinks {
         debug_assert_eq!(
             self.work.tasks.len(),
             before + usize::from(kept.is_some()),
-            "there was room for it"
+            "no message was evicted"
         );
         if kept.is_some() {
             self.serve(group, &mut { SERVED_AT_ONCE }, turn);
@@ -128,15 +127,14 @@ impl Sinks {
         kept
     }
 
-    /// The name of a group that is to confirm a message.
+    /// The group's name, if it must confirm the message.
     fn confirming(&self, group: Key, marks: &HeaderOptions<'_>) -> Option<String> {
         let wanted = marks.confirm?;
         let name = own_name(self.work.group_of(group)?.1);
         (wanted.is_empty() || wanted == name.as_bytes()).then(|| name.to_owned())
     }
 
-    /// Tells a publisher who asked for it what became of its message, as JetStream does. Its own shard does,
-    /// which knows what it may.
+    /// Sends a JetStream-style confirmation through the publisher's shard, which knows its permissions.
     fn confirm(
         &mut self,
         publication: &Publication<'_>,
@@ -150,7 +148,7 @@ impl Sinks {
         match kept {
             Some(number) => words["seq"] = number.into(),
             None => {
-                let description = format!("there is no room in the group {group}");
+                let description = format!("the group {group} is full");
                 words = json!({ "error": { "code": 503, "err_code": 10077, "description": description } });
             }
         }
@@ -164,29 +162,29 @@ impl Sinks {
             return turn.outcomes.push(FollowUp::Answer(ServerReply { client, account, reply, words }));
         }
         if self.mesh.is_overfull(shard) {
-            // As for a message: nobody can be held back for it.
+            // Dropped like a server message, because there is no publisher to pause.
             return turn.counters.add(Counter::DropsMeshFull, 1);
         }
         let words = words.as_bytes();
         self.mesh.push(shard, &Record::Answer { client, account, reply: &reply, words }, turn);
     }
 
-    /// Who makes messages die faster than others can be told of it goes on once they have been.
+    /// Pauses a client that causes dead letters faster than they can be published.
     pub fn hold_back_for_letters(&mut self, connection: ConnectionId, turn: &mut Turn<'_>) {
         if self.work.unpublished.hold_back(connection) {
             self.delivery.hold_back_and_end(connection, turn);
         }
     }
 
-    /// The segments last taken of a connection have left: there may be room in its outbox.
+    /// Completes a send and wakes the groups that wait for the outbox.
     #[inline]
     pub fn sent(&mut self, connection: ConnectionId, turn: &mut Turn<'_>) {
         self.delivery.sent(connection, turn);
         self.work.room_of(connection);
     }
 
-    /// Goes on with dropping what nobody wants any more, for some connections in turn. The edge looks at who
-    /// has nothing left to be sent: it may be about to close it.
+    /// Continues dropping expired messages. Emptied outboxes are announced, because the I/O layer may be
+    /// waiting to close them.
     pub fn expire_further(&mut self, turn: &mut Turn<'_>) {
         for _ in 0..self.delivery.expiring.len().min(EXPIRING_AT_ONCE) {
             let Some(id) = self.delivery.expiring.pop_front() else { return };
@@ -216,7 +214,7 @@ impl Sinks {
         }
     }
 
-    /// Several groups: none keeps the others waiting by having more than is done at once, time after time.
+    /// Serves groups in rotation, so that a large backlog cannot starve the others.
     #[inline(never)]
     fn serve_in_turn(&mut self, mut groups: Vec<Key>, mut left: usize, turn: &mut Turn<'_>) {
         let had_their_turn = groups.partition_point(|&group| group <= self.work.served_last);
@@ -230,7 +228,7 @@ impl Sinks {
         }
     }
 
-    /// Serves the groups that wait for room in an outbox, in turn, until one finds that there is none.
+    /// Serves the groups that wait for an outbox, until it is full again.
     fn offer_room(&mut self, connection: ConnectionId, left: &mut usize, turn: &mut Turn<'_>) {
         let last = self.work.rooms.last();
         while let Some((_, group)) = self.work.rooms.first(connection, last) {
@@ -240,7 +238,7 @@ impl Sinks {
             }
             *left -= 1;
             let waited = self.work.ask_again(group, connection);
-            assert!(waited, "who waits for room was refused");
+            assert!(waited, "outbox waits match refusals");
             self.serve(group, left, turn);
             let members = self.work.groups.get(group).map(|group| &group.members);
             if members.is_some_and(|members| members.refused_by(connection).is_some()) {
@@ -249,8 +247,7 @@ impl Sinks {
         }
     }
 
-    /// Gives members of a group what they can take, so many messages at most: what they can have beyond that
-    /// they are given in a later turn.
+    /// Makes up to `left` deliveries for a group. The rest follow in a later turn.
     fn serve(&mut self, group: Key, left: &mut usize, turn: &mut Turn<'_>) {
         loop {
             if *left == 0 {
@@ -266,7 +263,7 @@ impl Sinks {
                 book.die(given.id, DeadLetterReason::Expired, turn);
                 continue;
             }
-            // If it would not fit, it waits, whatever is done about slow consumers otherwise.
+            // A message that does not fit waits, regardless of the slow-consumer policy.
             let (lane, bytes) = (task.lane(), task.weight());
             let target = Target { subscription: given.subscription.index(), slot: given.connection.slot };
             let room = delivery.has_room(target, bytes);
@@ -274,7 +271,7 @@ impl Sinks {
             if room && delivery_headers::is_needed(task) {
                 let is_large = task.payload.len() >= limits.shared_payload_bytes_min;
                 if !is_large || !book.rewritten.as_ref().is_some_and(|last| last.is_of(task)) {
-                    // That counts for as many messages as take as long.
+                    // Count the rewrite as the equivalent number of deliveries.
                     let steps = task.rewriting_steps();
                     *left = left.saturating_sub(steps / KEEP_STEPS);
                     turn.charge(steps);
@@ -289,20 +286,19 @@ impl Sinks {
             match (room, taken) {
                 (_, true) => self.work.given(given, turn.now),
                 (false, false) => self.work.refused(given, (lane, bytes), false),
-                // Its subscription or its connection is about to end, or it is shed.
+                // The subscription or connection is ending, or the lane is shed.
                 (true, false) => self.work.refused(given, (Lane::Critical, 0), true),
             }
         }
     }
 
-    /// Whether a message waits that nobody here wants.
+    /// Whether a waiting message has no eligible local member, so that it may move to another shard.
     pub(super) fn is_stranded(&self, id: TaskId, turn: &mut Turn<'_>) -> bool {
         let task = self.work.tasks.get(&id).filter(|task| task.state == State::Waiting);
         task.is_some_and(|task| self.work.groups[task.group].is_stranded(task, &self.delivery, turn))
     }
 
-    /// What a client publishes to the reply subject of an acknowledged delivery. Returns whether the subject
-    /// is one of these.
+    /// Handles a publish to an ack subject. Returns false for any other subject.
     #[cold]
     pub fn acknowledge(
         &mut self,
@@ -318,7 +314,7 @@ impl Sinks {
         let known = known.or_else(|| self.settle_moved(task, client, payload, turn));
         let (client, account, _) = client;
         turn.counters.add(known.map_or(Counter::AcknowledgementsStray, Verb::counter), 1);
-        // Who has nothing to acknowledge is not answered.
+        // Stray acks get no reply.
         if let Some(reply) = reply.filter(|reply| known.is_some() && !reserved::refuses_reply(reply)) {
             let (reply, words) = (reply.into(), Box::default());
             turn.outcomes.push(FollowUp::Answer(ServerReply { client, account, reply, words }));
@@ -350,9 +346,9 @@ impl Sinks {
         Some(verb)
     }
 
-    /// What time brings to what is kept.
+    /// Handles the timer tick for ack groups.
     pub fn pass_time(&mut self, turn: &mut Turn<'_>) {
-        // Who changes what it may have again and again has all it had looked at first.
+        // Finish the current rechecks first, in case a client changes its permissions repeatedly.
         if self.work.changing.is_empty() {
             for connection in std::mem::take(&mut self.work.changed) {
                 let receiver = self.delivery.receivers.get(connection);
@@ -368,7 +364,7 @@ impl Sinks {
         self.do_what_is_due(turn);
     }
 
-    /// Does some of what is due: very much may be due at once.
+    /// Handles a bounded amount of due work, since much may be due together.
     #[cold]
     pub fn do_what_is_due(&mut self, turn: &mut Turn<'_>) {
         let first = self.work.changing.len().saturating_sub(DUE_AT_ONCE);
@@ -386,7 +382,7 @@ impl Sinks {
     }
 }
 
-/// Gives a message to a member of its group, as `shared` if there is that. Returns whether it was taken.
+/// Delivers to a member, using `shared` if given. Returns whether the message was taken.
 fn deliver_task(
     (id, task, shared): (TaskId, &Task, Option<&Whole>),
     group: &Group,
@@ -410,7 +406,7 @@ fn deliver_task(
     let marks = task.marks();
     let publication = Publication { reply: Some(&reply), ..task.publication(&marks, payload, header_bytes) };
     let message = Message { subject: &task.subject, publication: &publication };
-    // It takes memory already: delivered, it will take none.
+    // Ignore memory pressure: the message is already retained, and delivering it leads to its release.
     let taken = delivery.deliver_within(limits.outbox_bytes_max, target, &message, turn);
     turn.counters.add(Counter::Redeliveries, u64::from(taken && again));
     taken

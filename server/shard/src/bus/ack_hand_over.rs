@@ -14,7 +14,7 @@ use crate::metrics::Counter;
 use ringbolt_protocol::subject::Subject;
 
 impl Bus {
-    /// Offers what nobody here wants, of what is to be looked at.
+    /// Offers the stranded messages among those scheduled for checking.
     pub fn hand_over(&mut self, turn: &mut Turn<'_>) {
         let (groups, messages) = self.outlets.work.stranded.take();
         let until = turn.left() - self.outlets.delivery.turns.of(STEPS_AT_ONCE) as i64;
@@ -27,7 +27,7 @@ impl Bus {
             took |= self.hand_over_of(group, turn);
         }
         for id in messages {
-            // The search through its group comes to those for which there is no time.
+            // The group's search picks up the messages that exceed the budget.
             if turn.left() > until && !self.outlets.is_stranded(id, turn) {
                 continue;
             }
@@ -37,17 +37,17 @@ impl Bus {
                 self.outlets.work.search_from(id);
             }
         }
-        // As long as others take something, the next turn goes on, and otherwise the next tick.
+        // Continue in the next turn while there is progress, otherwise at the next tick.
         self.outlets.work.hands_over |= took && turn.left() <= until;
     }
 
-    /// Looks at a part of what waits in a group. Returns whether somebody took something.
+    /// Checks part of a group's backlog. Returns whether any message moved.
     fn hand_over_of(&mut self, key: Key, turn: &mut Turn<'_>) -> bool {
         let book = &mut self.outlets.work;
         let Some(group) = book.groups.get_mut(key) else { return false };
         let mut took = false;
         let stranded = group.stranded(&book.tasks, &self.outlets.delivery, turn);
-        // Their number bounds what each of them takes in any case, but not what their routes do.
+        // The message count bounds the fixed cost, but not the cost of matching.
         let steps = stranded.len() * KEEP_STEPS + self.outlets.delivery.turns.of(STEPS_AT_ONCE);
         let until = turn.left() - steps as i64;
         for id in stranded {
@@ -58,7 +58,8 @@ impl Bus {
                 let book = &mut self.outlets.work;
                 if !has_steps && let Some(group) = book.groups.get_mut(key) {
                     group.search.interrupt();
-                    // Others' subscriptions make routes dear: that is no reason to wait for a tick.
+                    // Other clients' subscriptions made matching expensive, which is no reason to wait for a
+                    // tick.
                     book.hands_over = true;
                 }
                 book.search_from(id);
@@ -80,7 +81,7 @@ impl Bus {
             turn.counters.add(Counter::DropsAccountRemoved, 1);
             return Taker::Gone;
         }
-        let task = self.outlets.work.tasks.remove(&id).expect("it is there");
+        let task = self.outlets.work.tasks.remove(&id).expect("the entry exists");
         let taker = self.offer(id, &task, turn);
         let book = &mut self.outlets.work;
         book.tasks.insert(id, task);
@@ -129,7 +130,7 @@ impl Bus {
         }
     }
 
-    /// Another shard offers a message, which is next. It is told what becomes of it.
+    /// Answers another shard's offer of the reader's next message.
     #[cold]
     #[inline(never)]
     pub fn offered(&mut self, from: ShardId, number: u64, reader: &mut Reader<'_>, turn: &mut Turn<'_>) {
@@ -153,7 +154,7 @@ impl Bus {
         let message = Message { subject, publication: &publication };
         let outlets = &mut self.outlets;
         let subscriptions = &outlets.delivery.subscriptions;
-        // All members of a name that acknowledge are one group.
+        // All acknowledging members with one group name share an ack group.
         let work = group.local.iter().find_map(|target| subscriptions.at(target.subscription).work());
         if let Some(work) = work
             && let Some(own) = outlets.work.groups.get(work)

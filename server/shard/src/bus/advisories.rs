@@ -1,4 +1,4 @@
-//! What the server itself publishes about requests and memory.
+//! Messages that the server publishes about memory pressure and gathered requests.
 
 use super::Bus;
 use crate::event::follow_up::Gathered;
@@ -8,11 +8,11 @@ use ringbolt_protocol::command::{Compression, Flags, Priority};
 use ringbolt_protocol::headers;
 use serde_json::json;
 
-/// Where a shard publishes how many lanes it sheds for want of memory.
+/// The subject that reports how many lanes a shard sheds.
 const EMERGENCY: &str = "$EVENTS.emergency";
 
 impl Bus {
-    /// Sheds more lanes or fewer, and publishes that.
+    /// Changes the memory pressure level and publishes the change.
     #[cold]
     pub fn turn_emergency(&mut self, bytes: usize, turn: &mut Turn<'_>) {
         let delivery = &mut self.outlets.delivery;
@@ -20,7 +20,7 @@ impl Bus {
         delivery.emergency.turn(bytes);
         delivery.heed_emergency();
         if delivery.emergency.level() == before {
-            // It is tight, or no longer, and nothing is shed.
+            // Only throttling changed, not the lanes that are shed.
             return;
         }
         let event = json!({
@@ -30,13 +30,13 @@ impl Bus {
             "bytes_max": delivery.emergency.bytes_max(),
         });
         let payload = event.to_string();
-        // It must not be shed itself as long as anything is taken.
+        // The advisory must be the last message to be shed.
         let flags = Flags::new(Priority::Critical, Compression::None);
         let payload = Payload::Copied(payload.as_bytes());
         self.say(EMERGENCY, &Publication { flags, payload, ..Publication::EMPTY }, turn);
     }
 
-    /// Tells a requester that gathers no more how many replies it got, after the last of them.
+    /// Sends the end-of-gather marker, with the reply count, after the last reply.
     #[cold]
     pub fn tell_gathered(&mut self, gathered: &Gathered, turn: &mut Turn<'_>) {
         if !self.outlets.delivery.is_open(gathered.requester) {

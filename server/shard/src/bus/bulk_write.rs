@@ -1,4 +1,4 @@
-//! One message to more than a few plain subscriptions of this shard.
+//! Writes one message to many local plain subscriptions.
 
 use super::fan_out::FanOut;
 use crate::budget::steps::steps_of_filling;
@@ -8,17 +8,16 @@ use crate::message::Message;
 use crate::router::MatchSet;
 use ringbolt_protocol::nats::Span;
 
-/// How a message is written, if not as it is for a few.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BulkWrite {
-    /// Once for all who get it alike.
+    /// Encode once for all subscribers that need the same bytes.
     Once,
-    /// To each, while outboxes hold much: what they grow by is paid for as new memory.
+    /// Copy to each subscriber and charge outbox growth as fresh memory. Used while outboxes are large.
     Filling,
 }
 
 impl FanOut<'_> {
-    /// To the plain subscriptions of this shard. Returns whether anyone took it.
+    /// Delivers to local plain subscriptions. Returns whether any took the message.
     #[cold]
     #[inline(never)]
     pub fn plain_many(
@@ -30,7 +29,7 @@ impl FanOut<'_> {
     ) -> bool {
         match writing {
             BulkWrite::Once => {
-                debug_assert!(!self.foreign, "nobody is spared");
+                debug_assert!(!self.foreign, "the subject is valid for all clients");
                 let payload = message.publication.payload.bytes();
                 let spans = [Span { start: 0, payload: 0, end: payload.len() as u32 }];
                 let run = Run::new(Form::Alone, payload, &spans);

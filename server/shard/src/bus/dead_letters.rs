@@ -1,4 +1,4 @@
-//! Messages that will not be delivered any more become dead letters: published, and kept for a while.
+//! Publishes, stores, replays and purges dead letters.
 
 use super::Bus;
 use crate::ack_groups::dead_letters::{DeadLetter, DeadLetterReport};
@@ -18,41 +18,40 @@ use serde_json::json;
 use smallvec::SmallVec;
 use std::ops::RangeInclusive;
 
-/// Where it is published that a message fails whoever takes it.
+/// The subject of poison message advisories.
 pub const POISON: &str = "$EVENTS.poison";
 
 impl Bus {
-    /// A message will not be delivered any more. It is published as a dead letter, after those before it.
+    /// Queues a message for publishing as a dead letter.
     pub fn bury(&mut self, death: DeadLetterReason, task: Box<Task>, turn: &mut Turn<'_>) {
         turn.counters.add(death.counter(), 1);
         if death == DeadLetterReason::Poison {
             self.warn_of_poison(&task, turn);
         }
         let unpublished = &mut self.outlets.work.unpublished;
-        // A dead letter that dies is dead.
+        // A failed dead letter is not dead-lettered again.
         if task.subject.starts_with(DEAD_LETTERS) {
             unpublished.done(&task);
         } else {
             unpublished.push(DeadLetter { death, buried: turn.now, task });
         }
-        // Many may die at once.
+        // Many messages may fail in one event.
         if !unpublished.first().is_some_and(|next| is_put_off(next.task.rewriting_steps(), turn.taken())) {
             self.publish_letters(1, turn);
         }
     }
 
-    /// Whether dead letters wait that may be published.
     #[inline]
     pub fn has_letters_to_publish(&self) -> bool {
         !self.outlets.work.unpublished.is_empty() && !self.letters_wait()
     }
 
-    /// At the end nothing waits for room any more.
+    /// Backpressure does not apply while draining.
     fn letters_wait(&self) -> bool {
         self.outlets.delivery.letters_wait() && !self.draining
     }
 
-    /// Publishes so many dead letters, if those who read them can be told and a piece of a turn allows.
+    /// Publishes up to `most` dead letters, subject to backpressure and one increment's budget.
     #[cold]
     pub fn publish_letters(&mut self, most: usize, turn: &mut Turn<'_>) {
         let until = turn.left().saturating_sub(self.piece_steps());
@@ -68,7 +67,7 @@ impl Bus {
         }
     }
 
-    /// Its subject and its headers.
+    /// The subject and headers of a dead letter.
     pub fn head_of_letter(&self, DeadLetter { death, task, .. }: &DeadLetter) -> (String, Vec<u8>) {
         let subject = format!("{DEAD_LETTERS}{}.{}", death.name(), task.subject);
         let attempts = task.attempts.to_string();
@@ -76,7 +75,7 @@ impl Bus {
             (self.identity.time_text(task.accepted), self.identity.time_text(task.delivered));
         let (block, _) = task.parts();
         let mut lines: SmallVec<[(&str, &[u8]); 8]> = SmallVec::new();
-        // A letter outlives the message's deadline.
+        // A dead letter must outlive the message's deadline.
         lines.push((headers::DEADLINE, b""));
         lines.push((headers::SUBJECT, task.subject.as_bytes()));
         lines.push((headers::REASON, death.name().as_bytes()));
@@ -91,11 +90,11 @@ impl Bus {
         (subject, payload)
     }
 
-    /// Publishes one, and keeps it.
+    /// Publishes and stores one dead letter.
     fn publish_letter(&mut self, letter: DeadLetter, turn: &mut Turn<'_>) {
         let DeadLetter { death, ref task, .. } = letter;
         let unroutable = death == DeadLetterReason::Unroutable;
-        debug_assert_eq!(unroutable, task.group == Key::NOTHING, "who died in a group was routed to it");
+        debug_assert_eq!(unroutable, task.group == Key::NOTHING, "only unroutable messages lack a group");
         let ((subject, mut payload), (_, rest)) = (self.head_of_letter(&letter), task.parts());
         let header_bytes = payload.len() as u32;
         turn.charge(LETTER_STEPS + task.rewriting_steps());
@@ -111,7 +110,7 @@ impl Bus {
         turn.counters.add(Counter::DeadLettersForgotten, forgotten);
     }
 
-    /// Publishes that a message fails whoever takes it; once, for it is given to nobody any more.
+    /// Publishes the advisory for a poison message. It is not redelivered, so this happens once.
     fn warn_of_poison(&mut self, task: &Task, turn: &mut Turn<'_>) {
         let group = self.outlets.work.name_of(task.group).map(own_name);
         let event = json!({
@@ -126,8 +125,7 @@ impl Bus {
         self.say(POISON, &Publication { account: task.account, payload, ..Publication::EMPTY }, turn);
     }
 
-    /// Does something with each letter of these numbers, as far as one piece of a turn goes. What is buried
-    /// meanwhile is none of them.
+    /// Applies `act` to a range of dead letters, for one increment. Those added meanwhile are excluded.
     #[cold]
     #[inline(never)]
     pub fn each_letter(
@@ -140,7 +138,7 @@ impl Bus {
         let mut count = 0;
         turn.allow(self.piece_steps());
         let left = loop {
-            // A range that is over has no number.
+            // The range may be exhausted.
             let first = if next <= last { self.outlets.work.letters.first_of(next..=last) } else { None };
             let Some(number) = first else { break None };
             if !turn.may_go_on() {
@@ -152,12 +150,12 @@ impl Bus {
         turn.effects.letters = Some(DeadLettersDone { count, left });
     }
 
-    /// Publishes a letter anew as it was; one that nobody takes stays. Returns whether it was taken.
+    /// Republishes the original message. Returns false, and keeps the dead letter, if it has no recipient.
     pub fn replay_letter(&mut self, number: u64, turn: &mut Turn<'_>) -> bool {
         let Some(letter) = self.outlets.work.letters.take(number) else { return false };
         let (block, rest) = letter.task.parts();
         turn.charge(KEEP_STEPS + letter.task.rewriting_steps());
-        // What made it die, or would have it taken for the first of its kind, is left out.
+        // Remove the headers that would make it expire again or count as a duplicate.
         let left_out = [headers::DEADLINE, headers::MESSAGE_ID].map(|name| (name, &b""[..]));
         let mut payload = Vec::new();
         if !block.is_empty() {
@@ -176,18 +174,18 @@ impl Bus {
         taken
     }
 
-    /// Throws a letter away. Returns whether it was there.
+    /// Deletes a dead letter. Returns whether it existed.
     pub fn purge_letter(&mut self, number: u64, turn: &mut Turn<'_>) -> bool {
         turn.charge(FORGET_STEPS);
         self.outlets.work.letters.take(number).is_some()
     }
 
-    /// Up to `most` letters from number `from` on; with their contents, if asked.
+    /// Lists up to `most` dead letters starting at number `from`, optionally with their contents.
     pub fn letters(&self, from: u64, most: usize, contents: bool) -> Vec<DeadLetterReport> {
         self.outlets.work.letters.report(from, most, contents, self.identity.unix_epoch_nanos)
     }
 
-    /// Makes a dead letter of a message that nobody took.
+    /// Dead-letters a message that had no recipient.
     #[cold]
     pub fn bury_unroutable(&mut self, message: &Message<'_>, turn: &mut Turn<'_>) {
         let task = Task::of(message, Key::NOTHING, turn.now);

@@ -1,4 +1,4 @@
-//! One message meeting its route: those who want it here, on other shards, and one of each queue group.
+//! Sends a message to its match set: local subscribers, other shards, streams and queue groups.
 
 use super::sinks::Sinks;
 use crate::base::ids::{ConnectionId, ShardId};
@@ -14,27 +14,26 @@ use crate::router::{GroupMatch, MatchSet, Target};
 use ringbolt_protocol::headers;
 use std::hash::BuildHasher;
 
-/// Shards a queue group's message may be passed on to when its member has just left.
+/// Limit on forwarding a queue group message between shards whose members have left.
 pub const HOPS_MAX: u8 = 4;
 
-/// Members that are asked in one go whether they take a kept message.
+/// Members tried per attempt to hand over a retained message.
 const PLAIN_MEMBERS_MAX: usize = 256;
 
-/// What became of a kept message that members who do not acknowledge were asked to take.
+/// The result of offering a retained message to members that do not acknowledge.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PlainMember {
     Took,
-    /// One that may have it has no room, or not all were asked.
+    /// An eligible member's outbox is full, or not all members were tried.
     Later,
     Nobody,
 }
 
-/// See the module.
 pub struct FanOut<'s> {
     pub outlets: &'s mut Sinks,
     pub subject_hash: u64,
     pub hops: u8,
-    /// The message is beyond what native clients are promised of subjects: they do not get it.
+    /// The subject or reply is not valid for native clients, so they are skipped.
     pub foreign: bool,
 }
 
@@ -86,15 +85,14 @@ impl Deliverable for Message<'_> {
 }
 
 impl FanOut<'_> {
-    /// To every plain subscription, every shard that has some, and one member of every queue group.
-    /// Returns whether anyone took it.
+    /// Sends to the whole match set. Returns whether any recipient took the message.
     #[inline]
     pub fn everyone(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let taken = self.plain(route, message, turn);
         taken | self.elsewhere(route, message, turn)
     }
 
-    /// Likewise, but not to the subscriptions of that connection.
+    /// Sends to the whole match set, except the plain subscriptions of one connection.
     #[cold]
     pub fn everyone_but(
         &mut self,
@@ -107,7 +105,7 @@ impl FanOut<'_> {
         self.elsewhere(route, message, turn);
     }
 
-    /// To every shard that has plain subscriptions, every stream, and one member of every queue group.
+    /// Sends to other shards, streams and one member of each queue group.
     #[inline]
     pub fn elsewhere(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let mut taken = self.other_shards(route, message, turn);
@@ -123,7 +121,7 @@ impl FanOut<'_> {
         taken
     }
 
-    /// To every shard that has plain subscriptions.
+    /// Sends to every shard that has plain subscriptions.
     #[inline]
     pub fn other_shards(
         &mut self,
@@ -138,8 +136,7 @@ impl FanOut<'_> {
         taken
     }
 
-    /// To those of `targets` that are there yet, of the first so many subscriptions that were made here, but
-    /// not to those of that connection.
+    /// Delivers to the `targets` that still exist and predate `made`, except those of one connection.
     #[cold]
     pub fn plain_as_of(
         &mut self,
@@ -150,7 +147,7 @@ impl FanOut<'_> {
     ) {
         for &target in targets {
             let subscription = self.outlets.delivery.subscriptions.now_at(target.subscription);
-            // One that has taken the place of a target since was made later.
+            // A subscription that reused a target's slot is newer.
             let is_there = subscription.is_some_and(|subscription| subscription.made < made);
             let is_spared = except.is_some_and(|connection| connection.slot == target.slot);
             if is_there && !is_spared && !self.spares(target, turn) {
@@ -159,7 +156,7 @@ impl FanOut<'_> {
         }
     }
 
-    /// To the plain subscriptions of this shard, but not to those of that connection.
+    /// Delivers to local plain subscriptions, except those of one connection.
     #[cold]
     pub fn plain_but(
         &mut self,
@@ -175,7 +172,7 @@ impl FanOut<'_> {
         }
     }
 
-    /// Whether a subscription does not get the message because it is beyond what its client was promised.
+    /// Whether to skip a native subscription because the subject is not valid for it.
     #[inline]
     fn spares(&mut self, target: Target, turn: &mut Turn<'_>) -> bool {
         self.foreign && self.spares_native(target, turn)
@@ -188,10 +185,9 @@ impl FanOut<'_> {
         spared
     }
 
-    /// The messages of a run to every plain subscription and every shard that has some; the route has no
-    /// queue groups.
+    /// Sends a run to plain subscriptions on all shards. The match set must have no queue groups.
     pub fn run(&mut self, route: &MatchSet, run: &Run<'_>, common: &Message<'_>, turn: &mut Turn<'_>) {
-        debug_assert!(route.by_receiver && route.groups.is_empty(), "nobody's order depends on another's");
+        debug_assert!(route.by_receiver && route.groups.is_empty(), "the match set allows runs");
         self.outlets.delivery.deliver_run(&route.plain, run, common, turn);
         for shard in route.remote.iter() {
             if self.outlets.mesh.is_slowed(shard, common.publication.publisher, turn.now) {
@@ -207,7 +203,7 @@ impl FanOut<'_> {
         }
     }
 
-    /// To the plain subscriptions of this shard.
+    /// Delivers to local plain subscriptions.
     #[inline]
     pub fn plain(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         if message.publication.marks.is_past(turn.now) && !route.plain.is_empty() {
@@ -233,7 +229,7 @@ impl FanOut<'_> {
         taken
     }
 
-    /// To one member of a queue group, wherever it is; every member is as likely.
+    /// Sends to one member of a queue group, chosen uniformly over all shards.
     pub fn member(&mut self, group: &GroupMatch, message: &impl Deliverable, turn: &mut Turn<'_>) -> bool {
         turn.charge(MEMBER_STEPS);
         let mut home = None;
@@ -259,7 +255,7 @@ impl FanOut<'_> {
         }
     }
 
-    /// A message that another shard chose a member of this one for.
+    /// Delivers a queue group message for which another shard chose this one.
     pub fn chosen(&mut self, group: &GroupMatch, message: &impl Deliverable, turn: &mut Turn<'_>) {
         let late = message.published().is_some_and(|Message { publication, .. }| {
             publication.header_bytes > 0 && self.drops_expired_for(group, publication, turn)
@@ -271,7 +267,7 @@ impl FanOut<'_> {
         }
     }
 
-    /// Whether nobody wants a message any more, unless the group makes a dead letter of it; counts it.
+    /// Counts and drops an expired message, unless an ack group will dead-letter it.
     #[cold]
     fn drops_expired_for(
         &mut self,
@@ -283,14 +279,13 @@ impl FanOut<'_> {
         turn.charge(if is_past { group.local.len() / MEMBERS_A_STEP } else { 0 });
         let subscriptions = &self.outlets.delivery.subscriptions;
         let acknowledges = |target: &Target| subscriptions.at(target.subscription).work().is_some();
-        // What other shards do with it, they decide.
+        // Without local members, the receiving shard decides.
         let drops = is_past && !group.local.is_empty() && !group.local.iter().any(acknowledges);
         turn.counters.add(Counter::DropsExpired, u64::from(drops));
         drops
     }
 
-    /// The shard a message must go to, wherever it is published: that of its key, or the one that
-    /// remembers whether it was published before.
+    /// The shard that owns the message's key or deduplication id.
     #[cold]
     pub fn home(
         &self,
@@ -307,8 +302,7 @@ impl FanOut<'_> {
         Some(group.home(self.outlets.own, &state, state.hash_one(id)))
     }
 
-    /// To a member of this shard, beginning with `choice`: one that cannot take it is passed over. If
-    /// none can, another shard with members gets it.
+    /// Tries local members starting at `choice`. If none takes the message, forwards it to another shard.
     pub fn local_member(
         &mut self,
         group: &GroupMatch,
@@ -317,8 +311,8 @@ impl FanOut<'_> {
         turn: &mut Turn<'_>,
     ) -> bool {
         let (local, members) = (&group.local[..], group.local.len());
-        debug_assert!(members == 0 || (choice as usize) < members, "the choice is one of these");
-        debug_assert!(self.hops <= HOPS_MAX, "it was passed on so often at most");
+        debug_assert!(members == 0 || (choice as usize) < members, "member out of range");
+        debug_assert!(self.hops <= HOPS_MAX, "too many hops");
         let (mut refused, mut deaf) = (None, u32::MAX);
         for step in 0..members {
             let place = choice as usize + step;
@@ -339,7 +333,7 @@ impl FanOut<'_> {
                 turn.charge(step / MEMBERS_A_STEP);
                 return true;
             }
-            // One connection may be tens of thousands of members.
+            // One connection may have tens of thousands of members.
             let publisher =
                 message.published().map_or(Publication::EMPTY.publisher, |own| own.publication.publisher);
             if self.outlets.delivery.takes_nothing_of(target.slot, publisher) {
@@ -350,8 +344,7 @@ impl FanOut<'_> {
         self.pass_on(group, message, turn)
     }
 
-    /// A kept message to a member of this shard that does not acknowledge, if one has room for it. At most so
-    /// many are looked at.
+    /// Offers a retained message to a bounded number of local members that do not acknowledge.
     #[cold]
     pub fn any_plain_member(
         &mut self,
@@ -382,11 +375,11 @@ impl FanOut<'_> {
         found
     }
 
-    /// To a member of another shard, if there is one.
+    /// Forwards to a member on another shard, if there is one.
     fn pass_on(&mut self, group: &GroupMatch, message: &impl Deliverable, turn: &mut Turn<'_>) -> bool {
         let members = group.local.len();
         let remote: u32 = group.remote.iter().map(|&(_, count)| count).sum();
-        debug_assert_eq!(remote + members as u32, group.members(), "every member is here or there");
+        debug_assert_eq!(remote + members as u32, group.members(), "member count");
         if remote == 0 || self.hops >= HOPS_MAX {
             turn.counters.add(Counter::DropsNoQueueMember, 1);
             return false;
@@ -397,7 +390,7 @@ impl FanOut<'_> {
         message.forward(on, shard, Some(&group.name), turn)
     }
 
-    /// To every stream that stores the subject, and to the JetStream API.
+    /// Sends to every stream that stores the subject, and to the JetStream API.
     #[inline(never)]
     pub fn streams(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let mut taken = false;
@@ -411,8 +404,7 @@ impl FanOut<'_> {
         taken
     }
 
-    /// What a link that is full, or whose shard is outrun, means for the publisher. Returns whether the
-    /// message was taken.
+    /// Applies mesh backpressure to the publisher. Returns whether the message was accepted.
     #[cold]
     #[inline(never)]
     fn heed_forwarded(

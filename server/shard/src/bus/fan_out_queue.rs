@@ -1,9 +1,9 @@
-//! Messages to very many receivers are delivered in pieces, a few thousand a turn: nobody waits for all of
-//! them but their publisher, which says no more until then, so that what it says stays in order.
+//! The queue of large fan-outs, which reach a few thousand subscribers per turn. Only the publisher waits: it
+//! is paused, which preserves its message order.
 //!
-//! What another shard's publisher says is kept behind such a message of its, in order, and its own shard is
-//! told to hold it back. Few are begun at a time: each has a list of its receivers. When too much waits that
-//! is not begun, the publisher of whom most waits loses its last message.
+//! Later messages of a remote publisher queue behind its large one, and its shard is asked to pause it. Few
+//! fan-outs are active at once, because each holds a subscriber list. When the queue is full, the publisher
+//! with the largest backlog loses its newest message.
 
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId};
 use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind};
@@ -16,39 +16,38 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Add, Sub};
 use std::rc::Rc;
 
-/// Messages that are begun at a time.
+/// Limit on active fan-outs.
 const BEGUN_MAX: usize = 8;
 
-/// A list of so many receivers is kept for the next message, and for so long.
+/// A subscriber list of at least this length is kept for reuse, for this long.
 const SPARE_TARGETS_MIN: usize = 1 << 13;
 const SPARE_NANOS: u64 = 1_000_000_000;
 
-/// Places of a new list that are written to in a piece: a page that the kernel gives takes up to 10 µs.
+/// List entries prefaulted per increment. A page fault takes up to 10 µs.
 const TOUCHED_AT_ONCE: usize = 1 << 13;
 
-/// Receivers that are copied in a piece. A longer list is taken from its route, which is found anew for the
-/// next message: that is mostly a copy too, and no piece makes two.
+/// Subscribers copied per increment. A longer list is moved out of its match set instead. Recomputing that
+/// for the next message is mostly a copy too, but no increment makes two copies.
 const COPIED_MAX: usize = 4 * TOUCHED_AT_ONCE;
 
-/// What a message takes here beside its texts and payload.
+/// Memory per job, excluding subjects and payload.
 const PART_BYTES: usize = size_of::<FanOutJob>() + 64;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct FanOutQueue {
-    /// What each publisher has said, in order; of those that are begun, the first. Boxed, as the room
-    /// that a queue has to spare is not counted.
+    /// Each publisher's messages in order; only the first can be active. Boxed, because spare queue capacity
+    /// is not accounted for.
     of: BTreeMap<PublisherId, VecDeque<Box<FanOutJob>>>,
     unbegun: Unstarted,
-    /// Publishers whose first message is begun, in turn, and behind them those that wait for that.
+    /// Publishers with an active fan-out, in rotation, and publishers that wait to start one.
     begun: VecDeque<PublisherId>,
     line: VecDeque<PublisherId>,
-    /// Pieces delivered so far: they come from either in turn.
+    /// Increments so far. They alternate between the two queues.
     pieces: u64,
     pub spare: SpareList,
 }
 
-/// Memory of the messages that may yet be dropped: of each publisher that has some, and of all.
+/// Memory of the messages that can still be dropped, per publisher and in total.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Unstarted {
     of: BTreeMap<PublisherId, usize>,
@@ -57,7 +56,7 @@ struct Unstarted {
 }
 
 impl Unstarted {
-    /// A message comes or goes, by whether `sum` adds or subtracts.
+    /// Adds or subtracts a message, depending on `sum`.
     fn count(&mut self, part: &FanOutJob, sum: fn(usize, usize) -> usize) {
         if !part.may_be_dropped() {
             return;
@@ -73,8 +72,8 @@ impl Unstarted {
     }
 }
 
-/// The memory of a long list of receivers that is done with. To copy the next one there takes a fraction of
-/// what it takes to memory that the kernel has yet to give. It counts itself in the ledger.
+/// The allocation of a finished subscriber list. Reusing it avoids page faults, which cost more than the
+/// copy. It does its own memory accounting.
 #[derive(Debug, Default)]
 pub struct SpareList {
     list: Vec<Target>,
@@ -82,7 +81,7 @@ pub struct SpareList {
 }
 
 impl SpareList {
-    /// Room for so many, and for how many of them the kernel has yet to give memory, if those are very many.
+    /// Returns a list with this capacity and, if it is very long, the number of entries to prefault.
     fn room_for(&mut self, count: usize, ledger: &mut MemoryAccounting) -> (Vec<Target>, usize) {
         if count < SPARE_TARGETS_MIN {
             return (Vec::with_capacity(count), 0);
@@ -90,11 +89,11 @@ impl SpareList {
         if count <= self.list.capacity() {
             return (self.take(ledger), 0);
         }
-        // Some more may have come by the next message.
+        // Leave headroom for subscribers that join before the next message.
         (Vec::with_capacity(count * 9 / 8), if count > COPIED_MAX { count } else { 0 })
     }
 
-    /// Of a message that is delivered.
+    /// Keeps the list of a finished fan-out.
     pub fn keep(
         &mut self,
         Progress { mut targets, .. }: Progress,
@@ -125,18 +124,18 @@ impl SpareList {
     }
 }
 
-/// Whom a message is for.
+/// The recipients of a queued message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Audience {
-    /// All plain subscriptions here but those of one connection, and one member of every group, wherever.
+    /// Local plain subscriptions except those of one connection, and one member of each group on any shard.
     Everyone(Option<ConnectionId>),
-    /// What another shard says of it.
+    /// The recipients that another shard selected.
     OfShard { plain: bool, group: Option<Box<str>>, hops: u8 },
-    /// It was dropped, and keeps the place of its publisher.
+    /// The message was dropped. The job remains to hold its publisher's position.
     Nobody,
 }
 
-/// A message that is not delivered whole.
+/// A message that is not fully delivered.
 #[derive(Debug)]
 pub struct FanOutJob {
     pub publisher: PublisherId,
@@ -147,28 +146,28 @@ pub struct FanOutJob {
     pub subject: Box<str>,
     pub subject_hash: u64,
     pub reply: Option<Box<[u8]>>,
-    /// The reply subject is beyond what native clients are promised.
+    /// The reply subject is not valid for native clients.
     pub foreign: bool,
     pub header_bytes: u32,
     pub deliveries: u16,
     pub payload: Bytes,
     pub to: Audience,
-    /// Subscriptions made here before it was published: later ones do not get it.
+    /// The subscription count at publish time. Later subscriptions do not receive the message.
     pub made: u64,
     pub rest: Option<Progress>,
 }
 
-/// Who is yet to get a message that is begun.
+/// The remaining recipients of an active fan-out.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// Places of `targets` that are written to before it is listed, so that the copy waits for no page.
+    /// Entries of `targets` still to prefault, so that the copy takes no page faults.
     untouched: usize,
     pub is_listed: bool,
     pub targets: Vec<Target>,
     pub next_target: usize,
     pub groups: Box<[Rc<str>]>,
     pub next_group: usize,
-    /// Of the route.
+    /// The subject is not valid for native clients.
     pub foreign: bool,
 }
 
@@ -178,14 +177,14 @@ impl FanOutQueue {
         self.of.is_empty()
     }
 
-    /// Whether what that publisher says waits for what it said.
+    /// Whether new messages of this publisher must queue behind earlier ones.
     #[cold]
     #[inline(never)]
     pub fn concerns(&self, publisher: PublisherId) -> bool {
         self.of.contains_key(&publisher)
     }
 
-    /// Who is next; it has no place until a piece of what it said is delivered.
+    /// Dequeues the next publisher. It is queued again after its increment.
     pub fn next(&mut self) -> Option<PublisherId> {
         self.pieces += 1;
         let may_begin =
@@ -194,7 +193,7 @@ impl FanOutQueue {
         fresh.or_else(|| self.begun.pop_front())
     }
 
-    /// A message waits. Returns whether it is the only one of its publisher.
+    /// Queues a message. Returns whether it is the publisher's only one.
     pub fn push(&mut self, part: FanOutJob) -> bool {
         let publisher = part.publisher;
         self.unbegun.count(&part, usize::add);
@@ -207,7 +206,7 @@ impl FanOutQueue {
         is_only
     }
 
-    /// The first message of a publisher that has no place, to go on with.
+    /// Takes the first message of a dequeued publisher.
     pub fn take(&mut self, publisher: PublisherId) -> Option<Box<FanOutJob>> {
         let parts = self.of.get_mut(&publisher)?;
         let part = parts.pop_front()?;
@@ -216,13 +215,13 @@ impl FanOutQueue {
         Some(part)
     }
 
-    /// If more than so many bytes are not begun, drops the last message of the publisher that has most.
-    /// Returns the memory that this frees.
+    /// If unstarted messages exceed `bytes_max`, drops the newest of the largest backlog. Returns the bytes
+    /// freed.
     pub fn drop_beyond(&mut self, bytes_max: usize) -> Option<usize> {
         let &(_, publisher) = self.unbegun.by_bytes.last().filter(|_| self.unbegun.bytes > bytes_max)?;
-        let parts = self.of.get_mut(&publisher).expect("who has bytes waits");
-        let mut part = parts.pop_back().expect("who has bytes has a message");
-        debug_assert!(part.may_be_dropped(), "only the first is begun or dropped");
+        let parts = self.of.get_mut(&publisher).expect("the publisher has a queued message");
+        let mut part = parts.pop_back().expect("the publisher has a queued message");
+        debug_assert!(part.may_be_dropped(), "only the first job can be active or dropped");
         self.unbegun.count(&part, usize::sub);
         let bytes = part.bytes();
         if !parts.is_empty() {
@@ -235,19 +234,19 @@ impl FanOutQueue {
         Some(bytes - PART_BYTES)
     }
 
-    /// Whether there is another message of a publisher that has no place.
+    /// Whether a dequeued publisher has another message.
     pub fn has_more_of(&self, publisher: PublisherId) -> bool {
         self.of.get(&publisher).is_some_and(|parts| !parts.is_empty())
     }
 
-    /// It is begun, and goes on later.
+    /// Requeues an active fan-out.
     pub fn give_back(&mut self, part: Box<FanOutJob>) {
-        debug_assert!(part.rest.is_some(), "it is begun");
+        debug_assert!(part.rest.is_some(), "the job is active");
         self.begun.push_back(part.publisher);
         self.of.entry(part.publisher).or_default().push_front(part);
     }
 
-    /// It was delivered. Returns whether its publisher has said no more.
+    /// Completes a message. Returns whether it was the publisher's last.
     pub fn finish(&mut self, publisher: PublisherId) -> bool {
         let over = self.of.get(&publisher).is_none_or(VecDeque::is_empty);
         if over {
@@ -258,30 +257,30 @@ impl FanOutQueue {
         over
     }
 
-    /// Memory of lists of receivers, which are few.
+    /// Memory of the few subscriber lists.
     pub fn lists_bytes(&self) -> usize {
         let begun = self.begun.iter().filter_map(|publisher| self.of.get(publisher)?.front()?.rest.as_ref());
         begun.map(Progress::bytes).sum::<usize>() + self.spare.bytes()
     }
 
-    /// Memory that all of it takes.
+    /// Approximate memory use.
     fn bytes(&self) -> usize {
         self.of.values().flatten().map(|part| part.bytes()).sum::<usize>() + self.spare.bytes()
     }
 
-    /// Recounts who waits. Returns the memory that it takes.
+    /// Verifies the queues and returns their memory use.
     pub fn check(&self) -> usize {
         let mut waiting: Vec<PublisherId> = self.begun.iter().chain(&self.line).copied().collect();
         waiting.sort_unstable();
-        assert!(waiting.iter().eq(self.of.keys()), "every publisher that waits has one place");
-        assert!(self.of.values().all(|parts| !parts.is_empty()), "who has said all is forgotten");
+        assert!(waiting.iter().eq(self.of.keys()), "each publisher is queued once");
+        assert!(self.of.values().all(|parts| !parts.is_empty()), "empty queues are removed");
         let begun =
             |publisher| self.of[publisher].iter().map(|part| usize::from(part.rest.is_some())).sum::<usize>();
-        assert!(self.begun.iter().all(|publisher| begun(publisher) == 1), "one at a time is begun");
-        assert!(self.line.iter().all(|publisher| begun(publisher) == 0), "and of the others none");
+        assert!(self.begun.iter().all(|publisher| begun(publisher) == 1), "one active job per publisher");
+        assert!(self.line.iter().all(|publisher| begun(publisher) == 0), "waiting jobs are not active");
         let mut unbegun = Unstarted::default();
         self.of.values().flatten().for_each(|part| unbegun.count(part, usize::add));
-        assert_eq!(unbegun, self.unbegun, "what may be dropped");
+        assert_eq!(unbegun, self.unbegun, "droppable bytes");
         self.bytes()
     }
 }
@@ -312,7 +311,7 @@ impl FanOutJob {
         }
     }
 
-    /// What the server says here has a bound of its own, and may be a letter that is kept no longer.
+    /// Local server messages have their own limit, and one may be the only copy of a dead letter.
     fn may_be_dropped(&self) -> bool {
         match self.to {
             Audience::Everyone(_) => self.rest.is_none() && !self.publisher.is_server(),
@@ -363,13 +362,13 @@ impl FanOutJob {
         if matches!(self.to, Audience::OfShard { plain: false, .. }) { &[] } else { &route.plain }
     }
 
-    /// Makes room for the list of who gets it.
+    /// Allocates the subscriber list.
     pub fn begin(&self, route: &MatchSet, spare: &mut SpareList, ledger: &mut MemoryAccounting) -> Progress {
         let (targets, untouched) = spare.room_for(self.plain_of(route).len(), ledger);
         Progress { targets, untouched, ..Progress::default() }
     }
 
-    /// Lists who gets it. Returns whether the plain subscriptions are too many to copy, and yet to be taken.
+    /// Lists the recipients. Returns true if the plain subscriptions are too many to copy and must be moved.
     pub fn list(&self, route: &MatchSet, rest: &mut Progress) -> bool {
         rest.groups = match &self.to {
             Audience::Everyone(_) => route.groups.iter().map(|group| Rc::clone(&group.name)).collect(),
@@ -401,7 +400,7 @@ impl Progress {
         self.targets.capacity() * size_of::<Target>() + self.groups.len() * size_of::<Rc<str>>()
     }
 
-    /// Writes to some more of a new list, which is a piece. Returns whether there was any.
+    /// Prefaults one increment of a new list. Returns whether any was left.
     pub fn touch_some(&mut self) -> bool {
         let some = self.untouched.min(TOUCHED_AT_ONCE);
         self.untouched -= some;
@@ -409,8 +408,7 @@ impl Progress {
         some > 0
     }
 
-    /// Whether a piece for so many subscriptions lists them, or may come to groups, whose members are those
-    /// of that moment.
+    /// Whether the next increment builds the list or may reach the groups, whose members must be current.
     pub fn needs_route(&self, targets: usize) -> bool {
         if !self.is_listed {
             return self.untouched == 0;
@@ -446,7 +444,7 @@ mod tests {
         assert_eq!(wide.check(), before - freed.iter().sum::<usize>());
         let mut left = Vec::new();
         while let Some(publisher) = wide.next() {
-            let part = wide.take(publisher).expect("it waits");
+            let part = wide.take(publisher).expect("the job is queued");
             left.push((part.to != Audience::Nobody).then_some(part.correlation_id));
             wide.finish(publisher);
         }
@@ -454,6 +452,6 @@ mod tests {
         assert_eq!(wide.check(), 0);
         let publisher = PublisherId { shard: 0, connection: ConnectionId::NOBODY };
         wide.push(FanOutJob { publisher, ..part(0, 6, 9000) });
-        assert_eq!(wide.drop_beyond(0), None, "what the server has accepted of its own stays");
+        assert_eq!(wide.drop_beyond(0), None, "accepted server messages are not dropped");
     }
 }

@@ -1,4 +1,4 @@
-//! The delivery of messages to very many, piece by piece ([`crate::wide`]).
+//! Incremental delivery of the large fan-outs in [`super::fan_out_queue`].
 
 use super::Bus;
 use super::fan_out::FanOut;
@@ -15,16 +15,15 @@ use crate::router::{MatchSet, Size};
 use ringbolt_protocol::subject::Subject;
 use std::rc::Rc;
 
-/// What messages in pieces may take before no more is taken of what the server itself says to very many.
+/// Queue size above which the server's own large fan-outs are dropped.
 const SAID_BYTES_MAX: usize = 1 << 20;
 
-/// Messages that wait and are not begun may take one part in so many of the memory, and two of the largest.
+/// Unstarted messages may use this fraction of shard memory, and at least two maximum payloads.
 const WAITING_OF_MEMORY: usize = 4;
 
 impl Bus {
-    /// Publishes to more than one piece of a turn has time for: to other shards at once, and here in pieces.
-    /// What the server says nobody waits for, so it is dropped when too much of it waits. Returns whether
-    /// anyone takes it.
+    /// Publishes to other shards at once and to local subscribers incrementally. The server cannot be paused,
+    /// so its messages are dropped if the queue is long. Returns whether the message was accepted.
     #[cold]
     #[inline(never)]
     pub fn publish_wide(
@@ -51,13 +50,12 @@ impl Bus {
         true
     }
 
-    /// The message of another shard that is read next waits: it is for very many, or its publisher said one
-    /// such before.
+    /// Queues the reader's next message, which has a large fan-out or follows one from the same publisher.
     #[cold]
     #[inline(never)]
     pub fn keep_of_shard(&mut self, mut at: Reader<'_>, turn: &mut Turn<'_>) {
         let MeshPublish { subject, ref publication, way } = at.message();
-        let subject = std::str::from_utf8(subject).expect("the other shard has it as text");
+        let subject = std::str::from_utf8(subject).expect("the subject is valid UTF-8");
         let to = Audience::OfShard { plain: way.plain, group: way.group().map(Into::into), hops: way.hops };
         let message = Message { subject, publication };
         let part = FanOutJob::of(&message, way.subject_hash, to, self.outlets.delivery.subscriptions_made);
@@ -84,7 +82,7 @@ impl Bus {
         }
     }
 
-    /// Goes on with messages to very many, as far as so many steps allow, or to the end of one piece.
+    /// Continues queued fan-outs for `steps`, rounded up to whole increments.
     pub fn deliver_on(&mut self, steps: i64, turn: &mut Turn<'_>) {
         let piece = self.piece_steps();
         let mut left = steps;
@@ -96,12 +94,12 @@ impl Bus {
         }
     }
 
-    /// Delivers a piece of the first message of a publisher, which has no place in a line then, or as many
-    /// small ones: they are not to wait for a piece of everyone else's each. Returns the steps that it took.
+    /// Delivers one increment for a dequeued publisher and returns its cost. Several small messages share an
+    /// increment, so that each does not wait for a round of all other publishers.
     fn deliver_piece(&mut self, publisher: PublisherId, most: i64, turn: &mut Turn<'_>) -> i64 {
         let (before, mut delivered) = (turn.left(), 0);
         loop {
-            let mut part = self.wide.take(publisher).expect("who waits has said something");
+            let mut part = self.wide.take(publisher).expect("the publisher has a queued message");
             let bytes = part.bytes();
             let over = self.deliver_some(&mut part, most - (before - turn.left()), turn);
             let taken = before - turn.left();
@@ -115,7 +113,7 @@ impl Bus {
                 self.wide.spare.keep(rest, turn.now, &mut self.outlets.ledger);
             }
             delivered += bytes;
-            // A receiver of all of them has room for them, and can have their publisher held back.
+            // Stop early enough that a subscriber to all of them can pause the publisher before it overflows.
             let goes_on = taken < most && delivered < self.limits().outbox_bytes_max / 16;
             if goes_on && self.wide.has_more_of(publisher) {
                 continue;
@@ -124,7 +122,7 @@ impl Bus {
                 if publisher.shard == self.outlets.own {
                     self.outlets.delivery.let_go(publisher.connection, turn);
                     if self.hurries {
-                        // Whatever else holds it back.
+                        // Resume even if the publisher is paused for another reason.
                         turn.outcomes.push(FollowUp::GoOn(publisher.connection));
                     }
                 } else {
@@ -135,7 +133,7 @@ impl Bus {
         }
     }
 
-    /// Delivers to as many as so many steps allow, one at least. Returns whether those were the last.
+    /// Delivers to at least one subscriber, within `most` steps. Returns whether the message is done.
     fn deliver_some(&mut self, part: &mut FanOutJob, most: i64, turn: &mut Turn<'_>) -> bool {
         let mut rest = part.rest.take();
         let marks = part.marks(self.identity.unix_epoch_nanos);
@@ -143,20 +141,20 @@ impl Bus {
             return self.deliver_narrow(part, &marks, turn);
         }
         let mut publication = part.publication(&marks, self.outlets.limits.shared_payload_bytes_min);
-        // Its account may have gone meanwhile, and with it all who wanted the message.
+        // The account, and with it all subscribers, may have been removed.
         let Some(space) = self.accounts.known_space(part.account) else { return true };
         publication.subject = space.subjects.resolve(Subject::trusted(&part.subject));
         let (most, size) = (most as usize, publication.size(&part.subject));
         let each = 1 + size.sent_bytes() / BYTES_A_STEP;
         let targets_max = (most / each).max(1);
-        // While its subscriptions come or go, each piece would find all of the route anew.
+        // Under subscription churn, every increment would recompute the whole match set.
         let needs_route = rest.as_ref().is_none_or(|rest| rest.needs_route(targets_max));
         let route = needs_route.then(|| space.route(publication.subject).2);
         turn.charge(size.heeding_steps + route.map_or(0, MatchSet::walk_steps));
         let copy_steps = size.copied_bytes(&self.outlets.limits) / BYTES_A_STEP;
         let (message, subject_hash) =
             (Message { subject: &part.subject, publication: &publication }, part.subject_hash);
-        let found = || route.expect("the first piece needs it, and the one that lists");
+        let found = || route.expect("starting and listing look up the match set");
         let (spare, ledger) = (&mut self.wide.spare, &mut self.outlets.ledger);
         let rest_of = rest.get_or_insert_with(|| part.begin(found(), spare, ledger));
         if rest_of.touch_some() {
@@ -206,7 +204,7 @@ impl Bus {
         over
     }
 
-    /// Whether a message is for very many here by now.
+    /// Whether the local fan-out of a message is currently large.
     fn is_wide_part(&mut self, part: &FanOutJob, turn: &mut Turn<'_>) -> bool {
         let Audience::OfShard { plain, .. } = part.to else { return part.to != Audience::Nobody };
         let Some(space) = self.accounts.known_space(part.account) else { return false };
@@ -221,8 +219,7 @@ impl Bus {
         plain && self.outlets.delivery.is_wide(route, size, turn)
     }
 
-    /// One that another shard sent, and that waited only for those before it, or the place of one that was
-    /// dropped. It is the last piece.
+    /// Finishes a mesh message that only waited for earlier ones, or the placeholder of a dropped one.
     fn deliver_narrow(&mut self, part: &FanOutJob, marks: &HeaderOptions<'_>, turn: &mut Turn<'_>) -> bool {
         let Audience::OfShard { plain, ref group, hops } = part.to else {
             turn.charge(MEMBER_STEPS);
@@ -241,7 +238,7 @@ impl Bus {
     }
 }
 
-/// To one member of each of those groups of a route.
+/// Delivers to one member of each named group.
 fn deliver_to_groups(
     fan_out: &mut FanOut<'_>,
     (route, names): (&MatchSet, &[Rc<str>]),

@@ -1,4 +1,4 @@
-//! What the other shards send: messages for this shard's subscriptions, their interest, their pauses.
+//! Handles batches from other shards: messages, interest and flow control.
 
 use super::Bus;
 use crate::base::ids::ShardId;
@@ -9,15 +9,15 @@ use crate::message::mesh_batch::MeshBatch;
 use crate::message::mesh_batch::{Kind, Record};
 use crate::metrics::Counter;
 
-/// A shard that drains: it takes no more of what its clients publish.
+/// A draining shard that accepts no more client messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fenced(pub ShardId);
 
 impl Bus {
-    /// Handles a batch. Returns the shard it came from if that said it drains.
+    /// Handles a batch. Returns the sender if the batch contains its fence.
     pub fn receive_batch(&mut self, from: ShardId, batch: &MeshBatch, turn: &mut Turn<'_>) -> Option<Fenced> {
-        debug_assert_ne!(from, self.outlets.own, "a shard has no link to itself");
-        debug_assert!(!batch.is_empty(), "a batch begins with a record");
+        debug_assert_ne!(from, self.outlets.own, "expected another shard");
+        debug_assert!(!batch.is_empty(), "empty batch");
         turn.counters.add(Counter::MeshMessagesIn, u64::from(batch.messages()));
         let (mut interest, mut fenced) = (None, None);
         let mut reader = batch.reader();
@@ -26,7 +26,7 @@ impl Bus {
             if kind == Kind::Message {
                 let publish = reader.message();
                 let subject = publish.subject.as_ptr();
-                // A turn's work is done, or what its publisher said before waits.
+                // Defer if the budget is spent or the publisher has earlier messages queued.
                 let waits = turn.left() < until
                     || !self.wide.is_empty() && self.wide.concerns(publish.publication.publisher);
                 if waits || self.publish_from_shard(publish, false, turn) {
@@ -50,7 +50,7 @@ impl Bus {
         fenced
     }
 
-    /// Everything but messages, off their way. `interest` is the last of the batch, to be confirmed.
+    /// Handles a control record, off the hot path. `interest` collects the sequence to confirm.
     #[cold]
     #[inline(never)]
     fn control_record(
@@ -66,7 +66,7 @@ impl Bus {
             }
             Record::Interest { sequence, account, count, pattern, group } => {
                 self.interest_of_shard(from, account, (pattern, group), count, turn);
-                debug_assert!(interest.is_none_or(|before| before < sequence), "they are counted up");
+                debug_assert!(interest.is_none_or(|before| before < sequence), "sequences increase");
                 *interest = Some(sequence);
             }
             Record::InterestInForce { sequence } => {
@@ -83,7 +83,7 @@ impl Bus {
             Record::MembersChanged { account, group } => self.outlets.work.members_elsewhere(account, group),
             Record::Streams { bytes, droppable } => {
                 let (own, mesh) = (self.outlets.own, &mut self.outlets.mesh);
-                // More than streams take to open it: what waits for them does not grow.
+                // Charge more than streams need to process the record, so that their backlog does not grow.
                 turn.charge(MEMBER_STEPS + 4 * steps_of(bytes.len()));
                 if droppable && !mesh.has_room_for(own, bytes.len()) {
                     turn.counters.add(Counter::DropsMeshFull, 1);
@@ -101,7 +101,7 @@ impl Bus {
         }
     }
 
-    /// There is room on a link again.
+    /// Resumes publishers when a link has space again.
     pub fn mesh_room(&mut self, shard: ShardId, turn: &mut Turn<'_>) {
         for publisher in self.outlets.mesh.room(shard, turn) {
             self.outlets.delivery.let_go(publisher, turn);

@@ -1,4 +1,4 @@
-//! Everything of a shard but the sending halves of its clients: they call it, and it calls none of them.
+//! The state that all clients of a shard act on. Clients call the bus; the bus never calls a client.
 
 mod ack_dispatch;
 mod ack_hand_over;
@@ -42,10 +42,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use stream_hooks::StreamHooks;
 
-/// Answers of all connections that may wait for other shards.
+/// Limit on protocol replies, over all connections, that wait for other shards.
 pub const WAITING_ANSWERS_MAX: usize = 1 << 16;
 
-/// With more accounts, their gauges are brought up to date once a second and not before each sleep.
+/// With more accounts, subject gauges are updated once per second instead of before each sleep.
 const FEW_ACCOUNTS: usize = 64;
 
 /// What a shard tells its clients about the server.
@@ -54,47 +54,46 @@ pub struct ServerIdentity {
     pub server_id: String,
     pub server_name: String,
     pub version: String,
-    /// A secret of this process, by which answers of other accounts' services are known.
+    /// The per-process secret that encrypts the reply subjects of imported services.
     pub reply_key: [u64; 4],
-    /// Unix time of the beginning of the shards' clock.
+    /// The Unix time at which the shards' clock started.
     pub unix_epoch_nanos: u64,
-    /// Host and port NATS clients are told.
+    /// The host and port announced to NATS clients.
     pub nats: Option<(String, u16)>,
-    /// Likewise those who come by WebSocket.
+    /// The host and port announced to WebSocket clients.
     pub websocket: Option<(String, u16)>,
 }
 
 impl ServerIdentity {
-    /// A moment as text (RFC 3339).
+    /// Formats a time as RFC 3339.
     pub fn time_text(&self, at: Nanos) -> String {
         timestamp::text(self.unix_epoch_nanos.saturating_add(at.0))
     }
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Bus {
     pub identity: ServerIdentity,
     pub accounts: Accounts,
     pub requests: Requests,
-    /// Messages that are delivered in pieces.
+    /// Messages that are delivered incrementally.
     pub wide: FanOutQueue,
     pub outlets: Sinks,
-    /// New work is refused: the shard ends.
+    /// The shard is shutting down and refuses new work.
     pub draining: bool,
-    /// The shard ends soon: nobody is held back for a slow receiver any more, nor waits for room.
+    /// The drain deadline is near: publishers no longer wait for slow consumers or for memory.
     pub hurries: bool,
-    /// The subject last asked about takes its messages one by one.
+    /// The last subject checked does not accept runs.
     pub refuses_runs: bool,
     pub incidents: IncidentLog,
-    /// When grants end, as Unix time in nanoseconds.
+    /// Expiry times of grants, in Unix nanoseconds.
     pub expiries: BTreeSet<(u64, ConnectionId)>,
     pub buckets: Buckets,
     /// Subject numbers held by all connections.
     pub interned_subjects: u64,
-    /// Bytes kept of clients that were not admitted.
+    /// Bytes buffered for unauthenticated clients.
     pub unadmitted_bytes: usize,
-    /// If there are streams.
+    /// Set if streams are enabled.
     pub for_streams: Option<StreamHooks>,
 }
 
@@ -128,14 +127,14 @@ impl Bus {
         &self.outlets.limits
     }
 
-    /// Memory that is taken by what is kept for clients.
+    /// Memory held on behalf of clients.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
         let Sinks { delivery, work, ledger, .. } = &self.outlets;
         delivery.memory_bytes() + work.bytes() + ledger.total()
     }
 
-    /// Sheds lanes if memory has run short, or takes them again.
+    /// Updates the memory pressure level, which starts or stops shedding lanes.
     #[inline]
     pub fn look_at_memory(&mut self, turn: &mut Turn<'_>) {
         self.outlets.delivery.look_at_outboxes();
@@ -145,7 +144,7 @@ impl Bus {
         }
     }
 
-    /// Whether more was due, of what time brings, than could be done at once.
+    /// Whether timer work is left over from an earlier turn.
     #[inline]
     pub fn is_behind(&self) -> bool {
         self.outlets.work.is_behind()
@@ -154,7 +153,7 @@ impl Bus {
             || self.has_letters_to_publish()
     }
 
-    /// Does some more of that.
+    /// Continues the leftover timer work.
     pub fn catch_up(&mut self, turn: &mut Turn<'_>) {
         if self.has_letters_to_publish() {
             self.publish_letters(usize::MAX, turn);
@@ -168,12 +167,12 @@ impl Bus {
         self.outlets.expire_further(turn);
     }
 
-    /// Steps of a piece of what goes on over several turns.
+    /// The budget for one increment of work that spans turns.
     pub fn piece_steps(&self) -> i64 {
         self.outlets.delivery.turns.of_bulk(self.limits().piece_steps as usize) as i64
     }
 
-    /// Looks at what has bounds of its own, and grows slowly.
+    /// Accounts for memory that grows slowly and has its own limits.
     pub fn weigh_others(&mut self, closed_bytes: usize) {
         let subjects = self.accounts.spaces().map(|space| space.subjects.bytes()).sum::<usize>();
         let work = &self.outlets.work;
@@ -182,13 +181,13 @@ impl Bus {
         self.outlets.ledger.set(MemoryKind::Others, bytes);
     }
 
-    /// Whether so many answers wait for other shards that further ones are refused.
+    /// Whether the limit on replies that wait for other shards is reached.
     pub fn has_no_room_for_answers(&self) -> bool {
         self.outlets.mesh.interest.waiting() >= WAITING_ANSWERS_MAX
     }
 
-    /// Gives an answer in the order of the client's operations: after those that wait for other shards. One
-    /// that promises that earlier subscriptions are in force waits until they are.
+    /// Sends a reply after the client's pending ones. A reply that confirms earlier subscriptions waits until
+    /// they are active on all shards.
     pub fn answer_in_order(
         &mut self,
         id: ConnectionId,
@@ -203,20 +202,20 @@ impl Bus {
             return self.outlets.delivery.send_words(id, &answer, turn);
         }
         if full {
-            // The protocol has no word for it: like a client that does not read its answers.
+            // The protocol has no error for this, so treat the client as one that does not read its replies.
             return self.outlets.delivery.cut(id, SlowConsumerCause::Answers, turn);
         }
         self.hold_answer(id, answer);
     }
 
-    /// Keeps an answer until the interest that it promises is in force.
+    /// Holds a reply until all shards have confirmed the interest announced so far.
     pub fn hold_answer(&mut self, id: ConnectionId, answer: Cow<'static, [u8]>) {
         let Some(receiver) = self.outlets.delivery.receivers.get_mut(id) else { return };
-        assert!(self.outlets.mesh.interest.waiting() < WAITING_ANSWERS_MAX, "further ones are refused");
+        assert!(self.outlets.mesh.interest.waiting() < WAITING_ANSWERS_MAX, "too many pending replies");
         receiver.answers.push(self.outlets.mesh.interest.hold(id), answer);
     }
 
-    /// Gives the answers whose wait is over.
+    /// Sends the replies whose interest is now confirmed.
     pub fn release_answers(&mut self, turn: &mut Turn<'_>) {
         while let Some((sequence, id)) = self.outlets.mesh.interest.release() {
             let receiver = self.outlets.delivery.receivers.get_mut(id);
@@ -227,7 +226,7 @@ impl Bus {
         }
     }
 
-    /// Gives the answers that a client waits for, which is to close.
+    /// Sends all pending replies of a client that is closing.
     pub fn release_answers_of(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let Some(receiver) = self.outlets.delivery.receivers.get_mut(id) else { return };
         for answer in receiver.answers.take() {
@@ -235,8 +234,7 @@ impl Bus {
         }
     }
 
-    /// Nothing more is queued for a connection, and what it sends is ignored: it ends once it has read what
-    /// is queued.
+    /// Closes a connection after flushing its outbox. Further input and output are ignored.
     pub fn end(&mut self, id: ConnectionId, reason: CloseReason, turn: &mut Turn<'_>) {
         let Some(receiver) = self.outlets.delivery.receivers.get_mut(id) else { return };
         if std::mem::take(&mut receiver.open) {
@@ -244,19 +242,19 @@ impl Bus {
         }
     }
 
-    /// Likewise, and it does not get what is queued.
+    /// Closes a connection and discards its outbox.
     pub fn end_at_once(&mut self, id: ConnectionId, reason: CloseReason, turn: &mut Turn<'_>) {
         if self.outlets.delivery.take_out(id) {
             self.have_closed(id, Close::Now, reason, turn);
         }
     }
 
-    /// Whether anybody is told what happens to connections.
+    /// Whether an audit log or a system account consumes connection events.
     pub fn is_observed(&self) -> bool {
         self.accounts.access().is_audited || self.accounts.access().system_account.is_some()
     }
 
-    /// Tells of that, if so.
+    /// Emits a connection event if it has a consumer.
     #[cold]
     pub fn record(&self, id: ConnectionId, happening: ConnectionEvent, turn: &mut Turn<'_>) {
         if self.is_observed() {
@@ -264,14 +262,14 @@ impl Bus {
         }
     }
 
-    /// When the next grant ends, and whose.
+    /// The time and connection of the next grant to expire.
     #[inline]
     pub fn next_expiry(&self) -> Option<(Nanos, ConnectionId)> {
         self.expiries.first().map(|&(at, id)| (Nanos(at.saturating_sub(self.identity.unix_epoch_nanos)), id))
     }
 
     fn have_closed(&mut self, id: ConnectionId, how: Close, reason: CloseReason, turn: &mut Turn<'_>) {
-        debug_assert!(!self.outlets.delivery.is_open(id), "nothing more is queued for it");
+        debug_assert!(!self.outlets.delivery.is_open(id), "the connection must be closed");
         if let Some((severity, words)) = incidents::ending(reason) {
             self.incidents.report(id, severity, true, || words.to_owned(), turn);
         }
@@ -279,7 +277,6 @@ impl Bus {
         turn.effects.close.push((id, how, reason));
     }
 
-    /// Brings the gauges up to date.
     pub fn refresh_gauges(&self, counters: &mut Counters) {
         let (delivery, work) = (&self.outlets.delivery, &self.outlets.work);
         counters.set(Counter::Connections, delivery.receivers.len() as u64);
@@ -326,7 +323,7 @@ impl Bus {
         counters.set(Counter::MeshDepthBatches, batches as u64);
     }
 
-    /// Likewise those that are sums over all accounts.
+    /// Updates the gauges that are sums over all accounts.
     pub fn count_subjects(&self, counters: &mut Counters) {
         let (mut cached, mut hits, mut misses, mut receivers, mut widest) = (0, 0, 0, 0, 0);
         let (mut routes_bytes, mut bytes) = (0, 0);
@@ -348,21 +345,21 @@ impl Bus {
         counters.set(Counter::MemorySubjects, bytes as u64);
     }
 
-    /// Recounts every running sum.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         self.outlets.check();
         self.requests.check();
-        assert_eq!(self.accounts.check(), self.interned_subjects, "subjects that clients have pinned");
-        assert!(self.unadmitted_bytes <= UNADMITTED_BYTES_MAX, "what strangers sent is bounded");
+        assert_eq!(self.accounts.check(), self.interned_subjects, "pinned subjects");
+        assert!(self.unadmitted_bytes <= UNADMITTED_BYTES_MAX, "unauthenticated input exceeds its limit");
         let receivers = &self.outlets.delivery.receivers;
-        // Of each in order; what is left of who was given its answers early is skipped when it is due.
+        // Entries of replies that were sent early stay in the queue and are skipped when due.
         let mut held: BTreeMap<ConnectionId, Vec<u64>> = BTreeMap::new();
         for (sequence, id) in self.outlets.mesh.interest.held() {
             held.entry(id).or_default().push(sequence);
         }
         for receiver in receivers.iter().filter(|receiver| !receiver.answers.is_empty()) {
             let waits: Vec<u64> = receiver.answers.sequences().collect();
-            assert_eq!(held.get(&receiver.id), Some(&waits), "answers that wait for other shards");
+            assert_eq!(held.get(&receiver.id), Some(&waits), "pending replies");
         }
     }
 }

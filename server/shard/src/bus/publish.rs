@@ -1,5 +1,4 @@
-//! The one way in for what is published, in whatever dialect, by whatever shard, or by the server itself: the
-//! subject meets its route.
+//! Publishing: matches a subject and starts the fan-out, for clients, other shards and the server itself.
 
 use super::bulk_write::BulkWrite;
 use super::fan_out::FanOut;
@@ -26,22 +25,21 @@ use ringbolt_protocol::subject::Subject;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// Receivers of a subject that are looked at for those of one client.
+/// Limit on the subscribers searched for those of one client.
 const TOLD_AMONG_MAX: usize = 1 << 10;
-/// Services that may pass one request on to further ones: each may have many.
+/// Limit on the services that forward one request, since each may import many others.
 const PASSED_ON_MAX: usize = 16;
-/// Messages are put off while those that wait take less than one part in so many of the memory: far less than
-/// where they are dropped.
+/// Messages are deferred by choice only below this fraction of shard memory, far below the drop limit.
 const PUT_OFF_OF_MEMORY: usize = 16;
 
 impl Bus {
-    /// Delivers a publication to all who want it. Returns whether anyone took it, or it is a dead letter.
+    /// Delivers a message to all subscribers. Returns whether one took it or it became a dead letter.
     #[inline]
     pub fn publish(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
         let account = publication.account;
         debug_assert!(
             publication.header_bytes as usize <= publication.payload.bytes().len(),
-            "headers are a part of the payload"
+            "headers exceed the payload"
         );
         if publication.header_bytes > 0 || self.accounts.links.concern(account) || !self.requests.is_idle() {
             return self.publish_with_care(publication, turn);
@@ -49,7 +47,7 @@ impl Bus {
         self.publish_within(publication, None, turn)
     }
 
-    /// Likewise, where there are headers to heed, links between accounts, or requests to look after.
+    /// The slow path of [`Bus::publish`], for headers, imports and tracked requests.
     #[cold]
     #[inline(never)]
     fn publish_with_care(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
@@ -63,7 +61,7 @@ impl Bus {
         let goes_on = self.accounts.links.concern(publication.account);
         if goes_on || publication.marks.unroutable_dies {
             let (subject, _, _) = self.accounts.space(publication.account).route(publication.subject);
-            // Its number may stand for another subject once further ones are looked up.
+            // Further lookups may reuse the subject's id.
             let subject = subject.to_owned();
             if goes_on {
                 let hop = Hop::first(publication.account, &subject, publication.reply);
@@ -81,7 +79,7 @@ impl Bus {
         taken
     }
 
-    /// The requester that does not want a reply any more; it counts as one who took it.
+    /// If the message is a late reply, returns the requester, which is skipped but counts as a recipient.
     fn late_for(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> Option<ConnectionId> {
         if self.requests.is_idle() {
             return None;
@@ -91,7 +89,7 @@ impl Bus {
         if !self.requests.concern(account, subject) {
             return None;
         }
-        // What is delivered in pieces would come after word that it was the last.
+        // An incrementally delivered reply would arrive after the end-of-gather marker.
         if self.outlets.delivery.is_wide(route, publication.size(subject), turn) {
             return None;
         }
@@ -111,7 +109,7 @@ impl Bus {
         if route.is_costly() {
             turn.charge(route.walk_steps());
             let size = publication.size(subject);
-            // What one message of an event has taken too much, the next ones wait for, in order.
+            // Once a message has overspent the event's budget, later ones are queued in order.
             let waits = turn.overdrawn() > self.outlets.limits.piece_steps.into()
                 || !self.wide.is_empty() && self.wide.concerns(publication.publisher)
                 || is_late_for_many(route, size, &self.outlets)
@@ -150,7 +148,7 @@ impl Bus {
         }
     }
 
-    /// Likewise, to many.
+    /// Delivers within the publisher's account to many plain subscriptions.
     #[cold]
     #[inline(never)]
     fn publish_to_many(
@@ -159,7 +157,7 @@ impl Bus {
         writing: BulkWrite,
         turn: &mut Turn<'_>,
     ) -> bool {
-        // For those who do not get it alike.
+        // Needed by the subscribers that cannot share one encoding.
         let shared = worth_sharing(publication, self.outlets.limits.shared_payload_bytes_min);
         let publication = &with_payload(publication, shared.as_ref());
         let space = self.accounts.space(publication.account);
@@ -170,8 +168,8 @@ impl Bus {
         fan_out.plain_many(route, writing, &message, turn) | fan_out.elsewhere(route, &message, turn)
     }
 
-    /// Whether to look for a run of messages to a subject. Once one was refused, the route is asked first:
-    /// else each message to a queue group would look through all that follow it.
+    /// Whether to scan for a run. After a refusal the match set is checked first, or each message to a queue
+    /// group would scan all that follow it.
     #[inline]
     pub fn may_take_run(&mut self, account: AccountId, subject: SubjectId) -> bool {
         !self.refuses_runs || self.takes_runs_again(account, subject)
@@ -186,16 +184,19 @@ impl Bus {
         !self.refuses_runs
     }
 
-    /// Delivers a run, which has the subject of `common`, as far as the turn goes. Returns the beginning
-    /// of it that was delivered; nothing: its messages are to be published one by one.
+    /// Delivers as much of a run as the budget allows and returns that prefix. If the prefix is empty, the
+    /// caller publishes the messages individually.
     pub fn publish_run<'r>(
         &mut self,
         common: &Publication<'_>,
         mut run: Run<'r>,
         turn: &mut Turn<'_>,
     ) -> Run<'r> {
-        debug_assert!(common.header_bytes == 0 && common.reply.is_none(), "the messages of a run are plain");
-        debug_assert!(run.messages() > 0, "a run has messages");
+        debug_assert!(
+            common.header_bytes == 0 && common.reply.is_none(),
+            "a run cannot have headers or replies"
+        );
+        debug_assert!(run.messages() > 0, "empty run");
         let account = common.account;
         let is_linked = self.accounts.links.concern(account);
         let space = self.accounts.space(account);
@@ -211,8 +212,8 @@ impl Bus {
             steps_each += steps_of_ids;
         }
         if route.is_costly() {
-            // Where memory is short, each receiver is looked at for each message, and what is large is
-            // written once only if it is by itself.
+            // Under memory pressure each receiver is checked per message, and a large message shares its
+            // encoding only when published alone.
             let is_large = run.payload_bytes >= COMMON_BYTES_MIN * run.messages() as usize;
             let alone = is_large && route.has_many_alike() && self.outlets.delivery.emergency.is_tight();
             let size = Size::default();
@@ -244,14 +245,14 @@ impl Bus {
         run
     }
 
-    /// Publishes on behalf of the server. Returns whether anyone took it.
+    /// Publishes on behalf of the server. Returns whether a subscriber took the message.
     #[cold]
     pub fn say(&mut self, subject: &str, publication: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
         let publisher = PublisherId { shard: self.outlets.own, connection: ConnectionId::NOBODY };
         self.say_as(publisher, subject, publication, turn)
     }
 
-    /// Likewise, by a name of its own.
+    /// Publishes on behalf of `publisher`. Returns whether a subscriber took the message.
     pub fn say_as(
         &mut self,
         publisher: PublisherId,
@@ -264,8 +265,8 @@ impl Bus {
         self.publish_beyond(vec![hop], &said, turn)
     }
 
-    /// Delivers a message under a subject of its own in each account of `hops`, and in those that have it
-    /// from there. Returns whether anyone took it.
+    /// Delivers to each account in `hops` and to its importers. Returns whether a subscriber took the
+    /// message.
     #[cold]
     fn publish_beyond(
         &mut self,
@@ -277,7 +278,7 @@ impl Bus {
         // Depth first, in the order of the links.
         hops.reverse();
         while let Some(hop) = hops.pop() {
-            // Between shards a text has two bytes for its length; a mapping may repeat parts of a subject.
+            // Mesh records have 16-bit lengths, which a mapping that repeats tokens can exceed.
             let longest = hop.subject.len().max(hop.reply.as_ref().map_or(0, Vec::len));
             if longest > TEXT_BYTES_MAX {
                 continue;
@@ -291,7 +292,8 @@ impl Bus {
             let marks;
             if hop.is_request {
                 let asker = (publication.publisher.connection, hop.account);
-                // Who answers does not wait for what the reply subject of another leads to.
+                // A responder must not be paused for a system request that another account's reply subject
+                // causes.
                 taken |= hop.asker == publication.account
                     && system_requests::ask(
                         self,
@@ -304,7 +306,7 @@ impl Bus {
                 let (whole, header_bytes) = requests
                     .entry(hop.asker.0)
                     .or_insert_with(|| self.with_asker(hop.asker, publication, turn));
-                // As other shards read them: what is heeded may end sooner now.
+                // Parse again, as other shards will: the added header may push others past the parse limit.
                 turn.charge(steps_of_heeding(*header_bytes));
                 marks = HeaderOptions::read(&whole[..*header_bytes as usize], self.identity.unix_epoch_nanos);
                 there = Publication {
@@ -326,8 +328,8 @@ impl Bus {
         taken
     }
 
-    /// Headers and payload as a service gets them, and the length of the headers: these name the account that
-    /// asks, whatever its client said.
+    /// Returns the message as a service receives it, and its header length. The request info header names the
+    /// requesting account and replaces any that the client set.
     fn with_asker(
         &self,
         asker: AccountId,
@@ -345,16 +347,16 @@ impl Bus {
         (whole.into_boxed_slice().into(), header_bytes)
     }
 
-    /// Where a message goes from an account.
+    /// The accounts that a message reaches next.
     pub fn next_hops(&self, from: &Hop, turn: &mut Turn<'_>) -> Vec<Hop> {
         turn.charge(steps_of_rules(self.accounts.links.after(from).len(), from.subject.len()));
-        // A service is to say the reply subject, and there is more on its line.
+        // The service must fit the reply subject on a control line, with other arguments.
         let hops = self.accounts.links.next(from, self.limits().control_line_bytes_max / 2);
         turn.charge(hops.len() * steps_of(from.subject.len()));
         hops
     }
 
-    /// Delivers what the server says to the plain subscriptions of one client alone.
+    /// Delivers a server message only to the plain subscriptions of one client.
     #[cold]
     pub fn tell(
         &mut self,
@@ -369,15 +371,15 @@ impl Bus {
         let (subject, _, route) = space.route(subject_id);
         let publication = Publication { subject: subject_id, ..*publication };
         let message = Message { subject, publication: &publication };
-        // A subject for replies is heard by few.
+        // Reply subjects have few subscribers.
         turn.charge(route.plain.len().min(TOLD_AMONG_MAX));
         for &target in route.plain.iter().take(TOLD_AMONG_MAX).filter(|target| target.slot == client.slot) {
             self.outlets.delivery.deliver(target, &message, turn);
         }
     }
 
-    /// Delivers a message of another shard. `now`: not in pieces, and not later. Returns whether it is to
-    /// wait.
+    /// Delivers a message from another shard. Returns true if it must be deferred instead, which `now`
+    /// forbids.
     #[inline(always)]
     pub fn publish_from_shard(&mut self, publish: MeshPublish<'_>, now: bool, turn: &mut Turn<'_>) -> bool {
         let MeshPublish { subject, mut publication, mut way } = publish;
@@ -389,7 +391,7 @@ impl Bus {
             publication.marks = &read;
             turn.charge(steps_of_text(block.len()));
         }
-        // Without a space, the settings that name its account have not come: nobody here can be in it.
+        // The settings that add the account have not arrived yet, so it has no local clients.
         let Some(space) = self.accounts.known_space(publication.account) else { return false };
         publication.subject = space.subjects.resolve_of_shard(subject, way.subject_hash);
         let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
@@ -435,7 +437,7 @@ impl Bus {
     }
 }
 
-/// Whether messages to a subject must go one by one, though its account has no links.
+/// Whether messages must be published individually, even in an account without imports.
 #[inline]
 fn refuses_runs(
     route: &MatchSet,
@@ -443,19 +445,18 @@ fn refuses_runs(
     requests: &Requests,
     outlets: &Sinks,
 ) -> bool {
-    // A run would be added to a link whole, and those of a crowd would overflow it.
+    // A run enters a mesh link whole, so the runs of many publishers would overflow it.
     let is_jammed = !route.remote.is_empty() && outlets.mesh.is_any_half_full(route.remote);
     is_jammed || !route.by_receiver || requests.concern(account, subject)
 }
 
-/// Whether a message of another shard is to wait: it is for very many, or a turn's work is done. If not, it
-/// is charged.
+/// Whether to defer a mesh message because its fan-out is large or the budget is spent. If not, charges it.
 #[cold]
 #[inline(never)]
 fn is_too_dear(route: &MatchSet, size: Size, may_wait: bool, outlets: &Sinks, turn: &mut Turn<'_>) -> bool {
     turn.charge(route.walk_steps());
     let (delivery, mut steps) = (&outlets.delivery, outlets.limits.turn_steps as usize);
-    // To wait takes time itself: a short turn is worth that only where outboxes fill.
+    // Deferring has a cost, so the short budget applies only while outboxes are filling.
     if delivery.pool.is_thrifty() {
         steps = if may_put_off(outlets) { delivery.turns.of_bulk(steps) } else { delivery.turns.of(steps) };
     }
@@ -468,7 +469,7 @@ fn is_too_dear(route: &MatchSet, size: Size, may_wait: bool, outlets: &Sinks, tu
     waits
 }
 
-/// How a message is written to those here, if not as it is for a few.
+/// How to write a message for many local subscribers. `None` selects the ordinary path.
 #[inline]
 fn writing_for(route: &MatchSet, publication: &Publication<'_>, outlets: &Sinks) -> Option<BulkWrite> {
     let is_plain = publication.header_bytes == 0 && publication.reply.is_none() && !route.foreign;
@@ -483,8 +484,8 @@ fn writing_for(route: &MatchSet, publication: &Publication<'_>, outlets: &Sinks)
     }
 }
 
-/// Whether a message waits with those to very many because it is for many and came when a short turn was
-/// over. Else it would use up what the turn has for the brief ones behind it, in the reserve or in a link.
+/// Whether to defer a fan-out that arrives after a short turn's budget is spent. It would use up the reserve
+/// or the mesh time meant for the small messages behind it.
 #[inline]
 fn is_late_for_many(route: &MatchSet, size: Size, outlets: &Sinks) -> bool {
     let Sinks { delivery, limits, .. } = outlets;
@@ -496,23 +497,23 @@ fn is_late_for_many(route: &MatchSet, size: Size, outlets: &Sinks) -> bool {
         && may_put_off(outlets)
 }
 
-/// Whether messages that could be delivered at once may wait.
+/// Whether there is memory to defer messages that could be delivered now.
 #[inline]
 fn may_put_off(outlets: &Sinks) -> bool {
     outlets.ledger.of(MemoryKind::Wide) < outlets.limits.memory_bytes_max / PUT_OFF_OF_MEMORY
 }
 
-/// The publication with the payload that is shared, if there is one.
+/// The publication with the shared payload, if there is one.
 fn with_payload<'p>(publication: &Publication<'p>, shared: Option<&'p Bytes>) -> Publication<'p> {
     Publication { payload: shared.map_or(publication.payload, Payload::Shared), ..*publication }
 }
 
-/// A payload that is to be shared between receivers and is not yet: of the buffer it came in, or copied once.
+/// Makes a large payload shareable, as a slice of its input buffer or by one copy.
 #[inline]
 fn worth_sharing(publication: &Publication<'_>, bytes_min: usize) -> Option<Bytes> {
     let Payload::Copied(payload) = publication.payload else { return None };
     (payload.len() >= bytes_min).then(|| match publication.backing {
-        // A part would keep all of it.
+        // A small slice would keep the whole buffer alive.
         Some(whole) if !is_loose(payload.len(), whole.len()) => whole.slice_ref(payload),
         _ => Bytes::copy_from_slice(payload),
     })

@@ -1,4 +1,4 @@
-//! What a shard has leased of shared rates, and the clients that wait for a rate.
+//! Token buckets for this shard's leases of shared rate limits, and the clients that wait for them.
 
 use crate::base::ids::{ConnectionId, Nanos};
 use crate::control::ControlEvent;
@@ -9,20 +9,20 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
-/// One lease of each shard together is this part of a burst.
+/// One lease per shard adds up to this fraction of a burst.
 pub const LEASES_A_BURST: u64 = 32;
-/// Clients that are let go in a turn, and buckets that are looked at with a tick.
+/// Clients resumed per turn, and buckets swept per tick.
 const AT_ONCE: usize = 256;
 
 #[derive(Debug)]
 pub struct Bucket {
     pub budget: Budget,
     lease_nanos: i64,
-    /// Less than two leases; below nothing by one operation at most.
+    /// Always below two leases, and negative by at most one operation.
     credit_nanos: i64,
     next: Next,
     used_at: Nanos,
-    /// They are let go one a turn, and who lacks credit again is the last.
+    /// One client resumes per turn. If it runs out of credit again, it goes to the back.
     waiting: VecDeque<ConnectionId>,
 }
 
@@ -40,24 +40,24 @@ impl Bucket {
         self.credit_nanos > 0
     }
 
-    /// Whether it is yet to hear if the rate has room.
+    /// Whether a lease request is outstanding.
     pub fn has_asked(&self) -> bool {
         self.next == Next::Asked
     }
 
     pub fn pay(&mut self, nanos: u64, turn: &mut Turn<'_>) {
-        debug_assert!(self.credit_nanos > 0, "nothing is begun on debt");
+        debug_assert!(self.credit_nanos > 0, "the bucket has no credit");
         (self.credit_nanos, self.used_at) = (self.credit_nanos - nanos as i64, turn.now);
         self.refill(self.lease_nanos, turn);
     }
 
-    /// Takes a lease whose time has come, and asks for another if it has less than `least`.
+    /// Adds a lease that has become usable, and requests another if the credit is below `least`.
     fn refill(&mut self, least: i64, turn: &mut Turn<'_>) {
         if let Next::Promised { from, nanos } = self.next
             && from <= turn.now
         {
             (self.credit_nanos, self.next) = (self.credit_nanos + nanos, Next::Unasked);
-            debug_assert!(self.credit_nanos < 2 * self.lease_nanos, "no shard hoards");
+            debug_assert!(self.credit_nanos < 2 * self.lease_nanos, "too much credit");
         }
         if self.next == Next::Unasked && self.credit_nanos < least {
             self.next = Next::Asked;
@@ -68,7 +68,7 @@ impl Bucket {
         }
     }
 
-    /// When somebody who waits is to be let go, if that is known.
+    /// When the next waiting client can resume, if known.
     fn due(&self, now: Nanos) -> Option<(Nanos, Alarm)> {
         let at = match self.next {
             _ if self.waiting.is_empty() => return None,
@@ -89,16 +89,16 @@ enum Alarm {
 #[derive(Default, Debug)]
 pub struct Buckets {
     all: BTreeMap<Budget, Rc<RefCell<Bucket>>>,
-    /// The same, looked at in turn to be forgotten.
+    /// The same budgets, in sweep order.
     round: VecDeque<Budget>,
     alarms: BTreeSet<(Nanos, Alarm)>,
-    /// Clients that are held back for a rate. One that is let go early finds that out, and waits again.
+    /// Clients paused by a rate limit. One that resumes too early is paused again.
     held: BTreeSet<ConnectionId>,
 }
 
 impl Buckets {
     pub fn of(&mut self, budget: Budget, shards: usize) -> Rc<RefCell<Bucket>> {
-        debug_assert!(budget.per_second > 0, "no limit needs no bucket");
+        debug_assert!(budget.per_second > 0, "an unlimited rate needs no bucket");
         Rc::clone(self.all.entry(budget.clone()).or_insert_with(|| {
             self.round.push_back(budget.clone());
             let lease_nanos = (budget.burst_nanos / LEASES_A_BURST / shards as u64).max(1) as i64;
@@ -109,13 +109,13 @@ impl Buckets {
 
     pub fn leased(&mut self, lease: &Lease, now: Nanos) {
         let mut bucket = self.all[&lease.of.budget].borrow_mut();
-        assert!(bucket.has_asked(), "a lease answers a want");
+        assert!(bucket.has_asked(), "unrequested lease");
         let from = Nanos(now.0.saturating_add(lease.delay_nanos));
         bucket.next = Next::Promised { from, nanos: lease.of.nanos as i64 };
         self.alarms.extend(bucket.due(now));
     }
 
-    /// Holds a client back until then.
+    /// Pauses a client until a fixed time.
     pub fn wait_until(
         &mut self,
         id: ConnectionId,
@@ -123,12 +123,12 @@ impl Buckets {
         delivery: &mut Delivery,
         turn: &mut Turn<'_>,
     ) {
-        debug_assert!(until > turn.now, "it is not heard again at once");
+        debug_assert!(until > turn.now, "the pause must end in the future");
         self.alarms.insert((until, Alarm::Client(id)));
         self.hold(id, delivery, turn);
     }
 
-    /// Likewise, until it is its turn at a bucket.
+    /// Pauses a client until the bucket has credit for it.
     pub fn wait_for(
         &mut self,
         id: ConnectionId,
@@ -136,7 +136,7 @@ impl Buckets {
         delivery: &mut Delivery,
         turn: &mut Turn<'_>,
     ) {
-        debug_assert_ne!(bucket.next, Next::Unasked, "more will come");
+        debug_assert_ne!(bucket.next, Next::Unasked, "a lease is pending");
         bucket.waiting.push_back(id);
         self.alarms.extend(bucket.due(turn.now));
         self.hold(id, delivery, turn);
@@ -160,7 +160,7 @@ impl Buckets {
         self.alarms.first().map(|&(at, _)| at)
     }
 
-    /// Lets those go whose time has come.
+    /// Resumes the clients whose wait has ended.
     pub fn wake(&mut self, delivery: &mut Delivery, turn: &mut Turn<'_>) {
         let mut woken = BTreeSet::new();
         while woken.len() < AT_ONCE && self.due().is_some_and(|due| due <= turn.now) {
@@ -182,11 +182,11 @@ impl Buckets {
         next
     }
 
-    /// Forgets some that no client has. Not at once, or each short connection would waste a lease; and not
-    /// with a debt, or to connect anew would wipe it.
+    /// Removes some unused buckets. They linger so that short connections do not each waste a lease, and stay
+    /// while in debt so that reconnecting does not clear it.
     pub fn sweep(&mut self, turn: &mut Turn<'_>) {
         for _ in 0..self.round.len().min(AT_ONCE.max(self.round.len() / 64)) {
-            let budget = self.round.pop_front().expect("they were counted");
+            let budget = self.round.pop_front().expect("the queue is not empty");
             let shared = &self.all[&budget];
             let is_over = Rc::strong_count(shared) == 1 && {
                 let mut bucket = shared.borrow_mut();
@@ -199,6 +199,6 @@ impl Buckets {
                 self.round.push_back(budget);
             }
         }
-        debug_assert_eq!(self.all.len(), self.round.len(), "each is looked at in its turn");
+        debug_assert_eq!(self.all.len(), self.round.len(), "every budget is swept");
     }
 }

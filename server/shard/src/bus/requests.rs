@@ -1,9 +1,7 @@
-//! Requests whose replies the server looks after: those with a deadline, whose late replies nobody wants, and
-//! those that gather several replies.
+//! Tracks requests that have a deadline or gather several replies.
 //!
-//! They are kept by the requester's shard, where the replies arrive, by reply subject and correlation id. A
-//! request that was answered, or asked for nothing of this, is not kept. Nobody but the requester misses a
-//! reply or is told how many there were: what others are subscribed to is no business of its headers.
+//! The requester's shard keeps them by reply subject and correlation id until they are answered. Only the
+//! requester misses a late reply or receives the reply count: its headers must not affect other subscribers.
 
 use crate::base::ids::{AccountId, ConnectionId, HashSeed, Nanos};
 use crate::budget::memory_accounting::may_have;
@@ -22,44 +20,43 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::hash::BuildHasher;
 use std::rc::Rc;
 
-/// Requests a shard looks after; the replies to more of them are delivered whenever they come.
+/// Limit on tracked requests per shard. Replies to further requests are always delivered.
 const REQUESTS_MAX: usize = 65_536;
-/// A request is remembered this long after its deadline: a later reply is delivered.
+/// How long a request is tracked after its deadline. Even later replies are delivered.
 const LATE_NANOS_MAX: u64 = 60_000_000_000;
-/// What lies further ahead than this is no deadline of a request.
+/// Later deadlines are capped to this.
 const DEADLINE_NANOS_MAX: u64 = 24 * 3600 * 1_000_000_000;
-/// The deadline of a request that gathers and names none.
+/// The default deadline of a gather request.
 const GATHER_NANOS_MAX: u64 = 60_000_000_000;
 /// Replies one request may gather.
 pub const GATHER_MAX: u32 = 1_000_000;
 
-/// Whose reply it is: account, reply subject and correlation id.
+/// Account, reply subject and correlation id.
 type Key = (AccountId, Rc<str>, u64);
 
 #[derive(Clone, Copy, Debug)]
 struct Request {
     requester: ConnectionId,
     deadline: Nanos,
-    /// Replies it gathers; 0: it gathers none.
+    /// The number of replies to gather, or 0.
     wanted: u32,
     got: u32,
-    /// It has all it wanted, or its time is over.
+    /// The request is complete or past its deadline.
     over: bool,
 }
 
 #[derive(Debug)]
 pub struct Requests {
     open: SegmentedMap<Key, Request>,
-    /// How many there are by hash of account and reply subject: every message of the shard is looked up here
-    /// while there are any.
+    /// Request counts by hash of account and reply subject. While any exist, every message is looked up here.
     subjects: HashMap<u64, u32, FixedState>,
-    /// By when something is to be done about them.
+    /// Ordered by the time at which a request ends or is removed.
     due: BTreeSet<(Nanos, Key)>,
-    /// By who asked: a request ends with its client.
+    /// Used to remove requests when their client disconnects.
     by_requester: BTreeMap<ConnectionId, ClientRequests>,
-    /// Memory that all of it takes, roughly.
+    /// Approximate memory use.
     bytes: usize,
-    /// More was due than could be done at once.
+    /// More requests were due than one pass handles.
     is_behind: bool,
     state: FixedState,
 }
@@ -71,10 +68,10 @@ struct ClientRequests {
     bytes: usize,
 }
 
-/// Requests that are ended or forgotten at once.
+/// Requests that are ended or removed per pass.
 const DUE_AT_ONCE: usize = 128;
 
-/// What a request takes in the tables it stands in, beside its subject.
+/// Memory per request, excluding its subject.
 const REQUEST_BYTES: usize =
     (2 * size_of::<(Key, Request)>() + size_of::<(Nanos, Key)>() + size_of::<Key>()) * 3 / 2;
 
@@ -83,7 +80,7 @@ fn bytes_of(key: &Key) -> usize {
 }
 
 impl Requests {
-    /// Clients choose the keys: the seed is one they do not know.
+    /// Clients choose the keys, so the seed must be secret.
     pub fn new(hash_seed: HashSeed) -> Requests {
         let state = hash_seed.table();
         Requests {
@@ -97,13 +94,12 @@ impl Requests {
         }
     }
 
-    /// Whether no request is looked after.
     #[inline]
     pub fn is_idle(&self) -> bool {
         self.open.is_empty()
     }
 
-    /// Whether replies on this subject are looked after.
+    /// Whether a tracked request has this reply subject.
     #[inline]
     pub fn concern(&self, account: AccountId, subject: &str) -> bool {
         !self.is_idle() && self.concern_subject(account, subject)
@@ -122,13 +118,13 @@ impl Requests {
         self.bytes
     }
 
-    /// Whether a client may have another request looked after that takes so many bytes.
+    /// Whether the client may add a tracked request of this size.
     fn has_room_for(&self, requester: ConnectionId, bytes: usize, bytes_max: usize) -> bool {
         let own = self.by_requester.get(&requester).map_or((0, 0), |own| (own.keys.len(), own.bytes));
         may_have(own.0, 1, self.open.len(), REQUESTS_MAX) && may_have(own.1, bytes, self.bytes, bytes_max)
     }
 
-    /// Looks after the replies to a request from now on. Returns whether there was room.
+    /// Starts tracking a request. Returns false at a limit or for a duplicate.
     fn watch(
         &mut self,
         key: Key,
@@ -149,8 +145,8 @@ impl Requests {
         own.bytes += bytes;
         self.bytes += bytes;
         self.open.insert(key, Request { requester, deadline, wanted, got: 0, over: false });
-        debug_assert!(self.open.len() <= REQUESTS_MAX, "what is looked after is bounded");
-        debug_assert_eq!(self.open.len(), self.due.len(), "every request is due at some time");
+        debug_assert!(self.open.len() <= REQUESTS_MAX, "too many tracked requests");
+        debug_assert_eq!(self.open.len(), self.due.len(), "every request has a timer");
         true
     }
 
@@ -158,20 +154,20 @@ impl Requests {
         step_check::did(4);
         let Some(request) = self.open.remove(key) else { return };
         let was_due = self.due.remove(&(due_at(&request), key.clone()));
-        debug_assert!(was_due, "a request that is kept is due at some time");
+        debug_assert!(was_due, "every request has a timer");
         let bytes = bytes_of(key);
         let Entry::Occupied(mut own) = self.by_requester.entry(request.requester) else {
-            unreachable!("a request that is kept is somebody's");
+            unreachable!("every request has an owner");
         };
         let was_asked = own.get_mut().keys.remove(key);
-        debug_assert!(was_asked, "a request that is kept is somebody's");
+        debug_assert!(was_asked, "every request has an owner");
         own.get_mut().bytes -= bytes;
         if own.get().keys.is_empty() {
             own.remove();
         }
         self.bytes -= bytes;
         let subject = self.hash(key.0, &key.1);
-        debug_assert!(self.subjects.contains_key(&subject), "its subject was counted");
+        debug_assert!(self.subjects.contains_key(&subject), "count underflow");
         if let Some(count) = self.subjects.get_mut(&subject) {
             *count -= 1;
             if *count == 0 {
@@ -180,13 +176,13 @@ impl Requests {
         }
     }
 
-    /// Looks after the replies to a request that asks for it by its headers, from now on.
+    /// Tracks a request if its headers set a deadline or a gather count.
     #[cold]
     pub fn watch_asked(&mut self, publication: &Publication<'_>, bytes_max: usize, turn: &mut Turn<'_>) {
         let marks = publication.marks;
         let reply = publication.reply.and_then(|reply| Subject::relaxed(reply).ok());
         let (Some(reply), true) = (reply, marks.deadline.is_some() || marks.gather > 0) else { return };
-        debug_assert!(publication.header_bytes > 0, "what is asked for stands in headers");
+        debug_assert!(publication.header_bytes > 0, "request options need headers");
         turn.charge(WATCH_STEPS);
         let within = |nanos: u64| Nanos(turn.now.0.saturating_add(nanos));
         let deadline = marks.deadline.unwrap_or(within(GATHER_NANOS_MAX)).min(within(DEADLINE_NANOS_MAX));
@@ -197,8 +193,7 @@ impl Requests {
         }
     }
 
-    /// A message arrived on a subject that is looked after. Returns the requester if it is a reply that the
-    /// requester does not want any more.
+    /// Counts a reply on a tracked subject. Returns the requester if the reply is late or surplus.
     #[cold]
     pub fn late(
         &mut self,
@@ -218,7 +213,7 @@ impl Requests {
             return Some(request.requester);
         }
         request.got += 1;
-        debug_assert!(request.wanted == 0 || request.got <= request.wanted, "it was over before");
+        debug_assert!(request.wanted == 0 || request.got <= request.wanted, "too many replies gathered");
         match (request.wanted, request.got) {
             (0, _) => self.forget(key),
             (wanted, got) if got == wanted => self.end(key, turn),
@@ -227,13 +222,13 @@ impl Requests {
         None
     }
 
-    /// A request gathers no more; it is remembered, for what comes too late.
+    /// Ends a request, but keeps it so that late replies are recognised.
     fn end(&mut self, key: &Key, turn: &mut Turn<'_>) {
         let Some(request) = self.open.get_mut(key) else { return };
-        debug_assert!(!request.over, "a request ends once");
-        debug_assert!(request.got <= request.wanted, "it gathers what it wanted at most");
+        debug_assert!(!request.over, "the request already ended");
+        debug_assert!(request.got <= request.wanted, "too many replies gathered");
         let was_due = self.due.remove(&(due_at(request), key.clone()));
-        debug_assert!(was_due, "a request that is kept is due at some time");
+        debug_assert!(was_due, "every request has a timer");
         request.over = true;
         if request.wanted > 0 {
             turn.outcomes.push(FollowUp::Gathered(Gathered {
@@ -245,10 +240,10 @@ impl Requests {
             }));
         }
         self.due.insert((due_at(request), key.clone()));
-        debug_assert_eq!(self.open.len(), self.due.len(), "every request is due at some time");
+        debug_assert_eq!(self.open.len(), self.due.len(), "every request has a timer");
     }
 
-    /// A client is gone: nobody waits for its replies. At most so many are forgotten; returns how many were.
+    /// Removes up to `most` requests of a closed connection and returns their number.
     pub fn forget_those_of(&mut self, requester: ConnectionId, most: usize, turn: &mut Turn<'_>) -> usize {
         let mut forgotten = 0;
         while forgotten < most
@@ -262,40 +257,38 @@ impl Requests {
         forgotten
     }
 
-    /// Recounts what is kept.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
-        assert_eq!(self.due.len(), self.open.len(), "every request is due at some time");
+        assert_eq!(self.due.len(), self.open.len(), "every request has a timer");
         let is_due = |(key, request): (&Key, &Request)| self.due.contains(&(due_at(request), key.clone()));
-        assert!(self.open.iter().all(is_due), "a request is due by its deadline");
+        assert!(self.open.iter().all(is_due), "every request has a timer");
         let owns = || self.by_requester.values();
         let owned = owns().map(|own| own.keys.len()).sum::<usize>();
-        assert_eq!(owned, self.open.len(), "every request is somebody's");
+        assert_eq!(owned, self.open.len(), "every request has an owner");
         let bytes = |own: &ClientRequests| own.keys.iter().map(bytes_of).sum::<usize>();
         assert!(owns().all(|own| own.bytes == bytes(own) && own.bytes > 0), "memory by requester");
         assert_eq!(self.bytes, owns().map(|own| own.bytes).sum::<usize>(), "memory of all requests");
         let by_subject: u32 = self.subjects.values().sum();
-        assert_eq!(by_subject as usize, self.open.len(), "requests by the subjects of their replies");
+        assert_eq!(by_subject as usize, self.open.len(), "requests by reply subject");
     }
 
     fn hash(&self, account: AccountId, subject: &str) -> u64 {
         self.state.hash_one((account, subject))
     }
 
-    /// Ends some requests whose deadline is past, and forgets some whose late replies nobody has to drop any
-    /// more: very many may be due at once.
+    /// Ends or removes a bounded number of due requests, since many may be due together.
     pub fn pass_time(&mut self, turn: &mut Turn<'_>) {
         let done = (0..DUE_AT_ONCE).take_while(|_| self.do_next(turn)).count();
         self.is_behind = done == DUE_AT_ONCE;
         turn.charge(done * WATCH_STEPS);
     }
 
-    /// Whether there was more due than is done at once.
     #[inline]
     pub fn is_behind(&self) -> bool {
         self.is_behind
     }
 
-    /// Ends or forgets one request that is due, if there is one.
+    /// Ends or removes one due request. Returns false if none is due.
     fn do_next(&mut self, turn: &mut Turn<'_>) -> bool {
         let Some((at, key)) = self.due.first().filter(|(at, _)| *at <= turn.now).cloned() else {
             return false;
@@ -311,7 +304,7 @@ impl Requests {
     }
 }
 
-/// When a request ends, or is forgotten.
+/// The time at which a request ends or, once ended, is removed.
 fn due_at(request: &Request) -> Nanos {
     let late = if request.over { LATE_NANOS_MAX } else { 0 };
     Nanos(request.deadline.0.saturating_add(late))
@@ -328,7 +321,7 @@ mod tests {
     const REQUESTER: ConnectionId = ConnectionId { slot: 7, generation: 1 };
     const OTHER: ConnectionId = ConnectionId { slot: 8, generation: 1 };
 
-    /// Where memory is no matter.
+    /// A memory limit that is never reached.
     fn watch(requests: &mut Requests, key: Key, from: ConnectionId, deadline: Nanos, wanted: u32) -> bool {
         requests.watch(key, from, deadline, wanted, usize::MAX)
     }
@@ -337,7 +330,7 @@ mod tests {
         (AccountId::GLOBAL, "inbox.1".into(), correlation_id)
     }
 
-    /// Requests at one moment. Returns what was gathered.
+    /// Acts on the requests at one point in time. Returns the finished gathers.
     fn at<R>(now: u64, act: impl FnOnce(&mut Turn<'_>) -> R) -> (R, Vec<Gathered>) {
         let (mut effects, mut counters) = (Effects::default(), Counters::default());
         let (mut random, mut outcomes) = (Random::new(1), FollowUps::default());
@@ -362,7 +355,7 @@ mod tests {
             watch(&mut requests, key(1), REQUESTER, Nanos(100), 0)
                 && watch(&mut requests, key(2), REQUESTER, Nanos(100), 0)
         );
-        assert!(!watch(&mut requests, key(2), REQUESTER, Nanos(100), 0), "it is known");
+        assert!(!watch(&mut requests, key(2), REQUESTER, Nanos(100), 0), "already tracked");
         assert_eq!(at(99, |turn| requests.take_reply(&key(1), turn)).0, None, "in time");
         assert_eq!(at(100, |turn| requests.pass_time(turn)).1, [], "nothing was gathered");
         requests.check();
@@ -380,7 +373,7 @@ mod tests {
         watch(&mut requests, key(1), REQUESTER, Nanos(100), 2);
         watch(&mut requests, key(2), REQUESTER, Nanos(100), 2);
         let came = [1, 2, 3].map(|now| at(now, |turn| requests.take_reply(&key(1), turn)));
-        assert_eq!(came.each_ref().map(|(late, _)| *late), [None, None, Some(REQUESTER)], "two were wanted");
+        assert_eq!(came.each_ref().map(|(late, _)| *late), [None, None, Some(REQUESTER)], "the limit is two");
         assert_eq!(came.map(|(_, gathered)| gathered), [vec![], vec![gathered(1, 2)], vec![]]);
         assert_eq!(at(4, |turn| requests.take_reply(&key(2), turn)).0, None);
         assert_eq!(at(100, |turn| requests.pass_time(turn)).1, [gathered(2, 1)]);
@@ -395,7 +388,7 @@ mod tests {
         let half = REQUESTS_MAX as u64 / 2;
         (0..half).for_each(|number| assert!(watch(&mut requests, key(number), REQUESTER, Nanos(1), 0)));
         assert!(!watch(&mut requests, key(half), REQUESTER, Nanos(1), 0));
-        assert!(watch(&mut requests, key(half), OTHER, Nanos(1), 0), "others have room");
+        assert!(watch(&mut requests, key(half), OTHER, Nanos(1), 0), "other clients have capacity");
     }
 
     #[test]

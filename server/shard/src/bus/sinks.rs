@@ -1,4 +1,4 @@
-//! All that a routed message can come to: outboxes here, links to other shards, groups that acknowledge.
+//! The destinations of a matched message: local outboxes, mesh links and ack groups.
 
 use crate::ack_groups::AckGroups;
 use crate::base::ids::{HashSeed, ShardId};
@@ -15,7 +15,6 @@ pub struct Sinks {
     pub seed: HashSeed,
     pub delivery: Delivery,
     pub mesh: Mesh,
-    /// Messages that are kept until they are acknowledged.
     pub work: AckGroups,
     pub ledger: MemoryAccounting,
 }
@@ -42,7 +41,7 @@ impl Sinks {
         self.limits = limits;
     }
 
-    /// Recounts every running sum.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         self.delivery.check();
         self.mesh.check();

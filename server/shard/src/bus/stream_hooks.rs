@@ -1,4 +1,4 @@
-//! What clients leave for the next turn of streams, and what streams need to know of subscriptions.
+//! State that the bus keeps for streams: interest changes, durable groups and native inboxes.
 
 use crate::base::ids::{AccountId, ConnectionId};
 use crate::queue_groups::options::AckOptions;
@@ -6,25 +6,24 @@ use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::native::control::SlowConsumer;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How the name of a durable group's stream begins, and the name of its consumer.
+/// The prefix of a durable group's stream name, and the name of its consumer.
 pub const GROUP_STREAM: &str = "GROUP_";
 pub const GROUP_CONSUMER: &str = "members";
 
-/// What the bus knows of streams, and has to tell them.
 #[derive(Debug, Default)]
 pub struct StreamHooks {
     pub domain: String,
-    /// Patterns that somebody has begun or ceased to listen to, since their last turn.
+    /// Patterns whose interest changed since the last stream turn.
     pub interest: Vec<(AccountId, Box<str>)>,
     pub applications: Vec<DurableJoin>,
-    /// Of durable groups: the slot of the connection, the group's own name, the index of the subscription.
+    /// Members of durable groups: connection slot, base name of the group and subscription index.
     pub members: BTreeSet<(u32, String, u32)>,
-    /// By index, the subscriptions that get typed answers, with the lane of what is pushed to them.
+    /// Subscriptions that receive typed answers, by index, with the lane for pushed messages.
     pub inboxes: BTreeMap<u32, Priority>,
 }
 
 impl StreamHooks {
-    /// Whether a connection is a member of the durable group whose messages are acknowledged there.
+    /// Whether `subject` is an ack subject of a durable group that the connection belongs to.
     pub fn acknowledges_at(&self, slot: u32, subject: &[u8]) -> bool {
         let group = || {
             let names = str::from_utf8(subject).ok()?.strip_prefix("$JS.ACK.")?.strip_prefix(GROUP_STREAM)?;
@@ -37,18 +36,18 @@ impl StreamHooks {
     }
 }
 
-/// A subscription to a durable group. It is made, and its client heard again, when the group is there.
+/// A pending subscription to a durable group. The client is paused until the group exists.
 #[derive(Debug)]
 pub struct DurableJoin {
     pub client: ConnectionId,
     pub pattern: String,
-    /// As it is routed.
+    /// The name by which the group is routed.
     pub group: String,
     pub options: AckOptions,
     pub said: SubscribeArgs,
 }
 
-/// What else the client has said of it.
+/// The dialect-specific arguments of the subscription.
 #[derive(Debug)]
 pub enum SubscribeArgs {
     Nats { sid: Vec<u8> },

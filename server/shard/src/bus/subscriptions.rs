@@ -1,4 +1,4 @@
-//! Subscriptions of this shard: made, counted down, removed, and announced to the other shards.
+//! Adds and removes local subscriptions, and announces them to other shards.
 
 use super::Bus;
 use super::stream_hooks::{DurableJoin, SubscribeArgs};
@@ -14,16 +14,16 @@ use crate::router::{Router, Target, WIDTH_MAX};
 use ringbolt_protocol::subject::Pattern;
 use ringbolt_streams::GROUPS;
 
-/// Subscriptions that may end at once.
+/// Limit on subscriptions that are removed in one operation.
 const FEW: usize = 64;
 
-/// Where the members of a durable group are routed to. Their pattern is only what their rights are about.
+/// The subject that routes to a durable group's members. Their own pattern serves only for permissions.
 pub fn address_of(name: &str) -> String {
     format!("{GROUPS}{name}")
 }
 
 impl Bus {
-    /// Puts a subscription of a client in force, whose name for it is free. Returns its key.
+    /// Adds a subscription whose id is unused, and returns its key.
     pub fn subscribe(
         &mut self,
         id: ConnectionId,
@@ -34,9 +34,9 @@ impl Bus {
         let work = wanted.work.take();
         let delivery = &mut self.outlets.delivery;
         let receiver = delivery.receivers.get_mut(id)?;
-        debug_assert!(receiver.open, "a client that was told to close is not heard");
-        debug_assert_eq!(sid.is_empty(), client_id > 0, "it has the name of one dialect");
-        debug_assert!(work.is_none() || group.is_some(), "who acknowledges is a member of a group");
+        debug_assert!(receiver.open, "the connection must be open");
+        debug_assert_eq!(sid.is_empty(), client_id > 0, "exactly one kind of id is set");
+        debug_assert!(work.is_none() || group.is_some(), "ack options need a group");
         let durable = group.and_then(durable_name);
         let subscription = Subscription::new(wanted, id.slot, delivery.subscriptions_made);
         delivery.has_long_ids |= subscription.id_steps() > 0;
@@ -54,9 +54,9 @@ impl Bus {
         }
         if let (Some(streams), Some(name)) = (&mut self.for_streams, durable) {
             let is_new = streams.members.insert((id.slot, name.to_owned(), key.index()));
-            debug_assert!(is_new, "who had its index before has left");
+            debug_assert!(is_new, "duplicate durable member");
         }
-        debug_assert!(durable.is_none() || self.for_streams.is_some(), "streams have let it join");
+        debug_assert!(durable.is_none() || self.for_streams.is_some(), "durable groups need streams");
         let address = durable.map(address_of);
         let pattern = address.as_ref().map_or(pattern, |address| Pattern::trusted(address, false));
         let target = Target { subscription: key.index(), slot: id.slot };
@@ -64,7 +64,7 @@ impl Bus {
         let before = router.bytes();
         let count = router.subscribe(pattern, group, target);
         let after = router.bytes();
-        debug_assert!(count > 0, "it was added");
+        debug_assert!(count > 0, "the subscription was added");
         self.patterns_take(before, after);
         let subscription = &mut self.outlets.delivery.subscriptions[key];
         let own_bytes = subscription.own_bytes();
@@ -79,7 +79,7 @@ impl Bus {
         Some(key)
     }
 
-    /// Has streams look for the durable group that a client wants to join. The error says why not.
+    /// Pauses a client and asks streams for the durable group that it wants to join.
     #[cold]
     pub fn apply(
         &mut self,
@@ -88,14 +88,14 @@ impl Bus {
         said: SubscribeArgs,
         turn: &mut Turn<'_>,
     ) -> Result<(), &'static str> {
-        debug_assert!(wanted.is_durable(), "other groups are joined at once");
-        let streams = self.for_streams.as_mut().ok_or("this server has no streams")?;
-        let (group, options) = wanted.group.zip(wanted.work).expect("a durable group acknowledges");
+        debug_assert!(wanted.is_durable(), "the group must be durable");
+        let streams = self.for_streams.as_mut().ok_or("streams are not enabled on this server")?;
+        let (group, options) = wanted.group.zip(wanted.work).expect("a durable group has ack options");
         if !durable_name(group).is_some_and(ringbolt_streams::is_name) {
-            return Err("the name of a durable group is one token, without *, > and slashes");
+            return Err("a durable group name must be one token without *, > or slashes");
         }
         if wanted.filter.is_some() {
-            return Err("a member of a durable group must be allowed all of its subjects");
+            return Err("a durable group member needs permission for all of the group's subjects");
         }
         let (pattern, group) = (wanted.pattern.as_str().to_owned(), group.to_owned());
         streams.applications.push(DurableJoin { client, pattern, group, options, said });
@@ -103,7 +103,7 @@ impl Bus {
         Ok(())
     }
 
-    /// Ends a connection's subscription after so many deliveries since it began; at once, if it had them.
+    /// Ends a subscription after `deliveries_max` deliveries in total, or now if it has reached them.
     pub fn end_subscription_after(&mut self, key: Key, deliveries_max: u64, turn: &mut Turn<'_>) {
         let Some(subscription) = self.outlets.delivery.subscriptions.get_mut(key) else { return };
         if deliveries_max > subscription.delivered() {
@@ -113,7 +113,7 @@ impl Bus {
         }
     }
 
-    /// `gone`: with its connection, or its rights.
+    /// `gone` means that the connection closed or lost the permission.
     pub fn remove_subscription(&mut self, key: Key, gone: bool, turn: &mut Turn<'_>) {
         let Some(subscription) = self.outlets.delivery.subscriptions.remove(key) else { return };
         if let Some(group) = subscription.work() {
@@ -122,11 +122,11 @@ impl Bus {
         }
         debug_assert!(
             self.outlets.delivery.receivers.has(subscription.details.slot),
-            "it ends before its connection"
+            "a subscription outlived its connection"
         );
         if let Some(receiver) = self.outlets.delivery.receivers.at(subscription.details.slot) {
             receiver.subscriptions.remove((subscription.client_id(), subscription.sid()), key);
-            debug_assert!(receiver.interest_bytes >= subscription.details.bytes, "what it takes was counted");
+            debug_assert!(receiver.interest_bytes >= subscription.details.bytes, "accounting underflow");
             receiver.interest_bytes -= subscription.details.bytes;
         }
         self.outlets.ledger.subtract(MemoryKind::Interest, subscription.own_bytes());
@@ -144,7 +144,7 @@ impl Bus {
         let pattern = Pattern::relaxed(pattern).expect("validated when subscribed");
         turn.charge(interest_steps(pattern));
         if !self.accounts.has(account) {
-            // All patterns of an account that went have gone with it, here and in the other shards.
+            // All shards dropped the account's patterns when it was removed.
             return;
         }
         let group = subscription.details.group.as_deref();
@@ -161,7 +161,7 @@ impl Bus {
         }
     }
 
-    /// Who changes interest faster than other shards take it over goes on once they have.
+    /// Pauses a client that changes interest faster than other shards confirm it.
     fn hold_back_who_floods(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let mesh = &mut self.outlets.mesh;
         if mesh.is_flooded_with_interest() && mesh.interest.hold_back(id) {
@@ -169,7 +169,7 @@ impl Bus {
         }
     }
 
-    /// Ends subscriptions that had their last delivery: their ids are free for the client's next words.
+    /// Removes subscriptions that had their last delivery, so that the next operation can reuse their ids.
     #[inline]
     pub fn remove_expired(&mut self, turn: &mut Turn<'_>) {
         while let Some(key) = self.outlets.delivery.next_expired() {
@@ -177,8 +177,8 @@ impl Bus {
         }
     }
 
-    /// Ends all subscriptions of a connection that stays, if they are few and nothing is held. Returns
-    /// whether it has none any more.
+    /// Removes all subscriptions of an open connection, unless they are many or involve ack groups. Returns
+    /// whether it did.
     pub fn remove_few_subscriptions_of(&mut self, id: ConnectionId, turn: &mut Turn<'_>) -> bool {
         let Some(receiver) = self.outlets.delivery.receivers.get(id) else { return false };
         if receiver.subscriptions.count() > FEW {
@@ -193,7 +193,7 @@ impl Bus {
         true
     }
 
-    /// Another shard's interest, as it announced it.
+    /// Applies interest that another shard announced.
     pub fn interest_of_shard(
         &mut self,
         shard: ShardId,
@@ -207,7 +207,7 @@ impl Bus {
             router.set_remote(pattern, group, shard, count);
         });
         if let Some(group) = group.filter(|_| count > 0) {
-            // What was kept for want of a member may have found one.
+            // Messages that lacked a member may now have one.
             self.outlets.work.members_elsewhere(account, group);
         }
     }
@@ -231,8 +231,7 @@ impl Bus {
         self.patterns_take(before, after);
     }
 
-    /// Whether a client may subscribe to that: there is memory for it, and the receivers of a subject are
-    /// found soon enough all the same.
+    /// Whether a new subscription fits the limits on memory and matching cost.
     pub fn has_room_for(
         &mut self,
         id: ConnectionId,
@@ -247,11 +246,11 @@ impl Bus {
         let texts = 2 * pattern.as_str().len() + 2 * sid.len();
         let more = SUBSCRIPTION_BYTES + texts + Router::bytes_of(pattern);
         let width = self.accounts.space(account).router.widened_by(pattern, group);
-        // Who has many leaves as much to others, or half.
+        // A client leaves as much headroom to others as it has subscriptions, up to half.
         let width_max = WIDTH_MAX - count.min(WIDTH_MAX / 2);
         let kept = self.outlets.work.kept_for(id);
         let own = own + kept.leaving_bytes;
-        // Who has next to nothing has filled no table.
+        // A client that uses almost nothing cannot have grown a member table.
         let own = if own + more > OWN_BYTES_MIN { own + kept.places_bytes } else { own };
         may_have(own, more, self.interest_taken(), self.limits().interest_bytes_max())
             && width.is_none_or(|width| width <= width_max)
@@ -262,7 +261,7 @@ impl Bus {
         self.outlets.ledger.of(MemoryKind::Interest) + self.outlets.work.interest_bytes()
     }
 
-    /// Memory of all subscriptions and patterns, counted anew.
+    /// Recounts the memory of all subscriptions and patterns.
     pub fn interest_bytes(&self) -> usize {
         let subscriptions = self.outlets.delivery.subscriptions.iter();
         let own = subscriptions.map(|(_, subscription)| subscription.own_bytes()).sum::<usize>();
@@ -275,7 +274,7 @@ impl Bus {
         }
     }
 
-    /// The patterns of an account take less memory, or more.
+    /// Accounts for a change in a router's memory.
     fn patterns_take(&mut self, before: usize, after: usize) {
         let ledger = &mut self.outlets.ledger;
         ledger.add(MemoryKind::Interest, after);
@@ -292,7 +291,7 @@ impl Bus {
         (count, turned): (u32, bool),
         turn: &mut Turn<'_>,
     ) {
-        debug_assert!(turned || count > 0, "interest without subscriptions has ended");
+        debug_assert!(turned || count > 0, "the last unsubscribe must end the interest");
         self.accounts.space(account).invalidate(pattern);
         self.tell_streams(account, pattern.as_str());
         if self.limits().shards == 1 || (group.is_none() && !turned) {
@@ -304,8 +303,7 @@ impl Bus {
     }
 }
 
-/// Steps that it takes to begin or to end interest in a pattern: for each token of one with wildcards there
-/// is a node.
+/// The cost of adding or removing interest. A wildcard pattern needs a trie node per token.
 fn interest_steps(pattern: Pattern<'_>) -> usize {
     let nodes = if pattern.has_wildcard() { pattern.tokens().count() } else { 0 };
     INTEREST_STEPS + nodes * NODE_STEPS + steps_of_text(pattern.as_str().len())

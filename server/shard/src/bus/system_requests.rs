@@ -1,5 +1,5 @@
-//! Subjects under `$SYS` at which the server itself listens. Other threads answer; the client waits for that,
-//! so that each has one request under way.
+//! Requests to the server's `$SYS` subjects. The control plane answers them while the client is paused, so
+//! each client has one message in progress.
 
 use super::Bus;
 use crate::auth::Delegation;
@@ -16,7 +16,7 @@ pub const USER_INFO: &str = "$SYS.REQ.USER.INFO";
 /// Through imports, one message may be many requests.
 const UNDER_WAY_MAX: u32 = 4;
 
-/// Who answers at a subject of an account.
+/// The service that handles a subject in an account.
 #[cold]
 pub fn service(bus: &Bus, account: AccountId, subject: &[u8]) -> Option<Service> {
     let access = bus.accounts.access();
@@ -43,7 +43,7 @@ pub fn service(bus: &Bus, account: AccountId, subject: &[u8]) -> Option<Service>
     }
 }
 
-/// Hands a message of a client to the server, if that listens there. Returns whether it does.
+/// Passes a message to the control plane if it serves the subject. Returns whether it does.
 #[cold]
 pub fn ask(
     bus: &mut Bus,

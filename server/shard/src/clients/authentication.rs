@@ -1,4 +1,4 @@
-//! The one way by which a client of either dialect becomes a user.
+//! Authenticates clients of both dialects.
 
 use super::principal::PendingAuth;
 use super::sender::{Sender, Stage};
@@ -15,24 +15,24 @@ use crate::monitoring::incidents::{Severity, quoted};
 use ringbolt_protocol::nats::connect::Credentials;
 use std::rc::Rc;
 
-/// Of the name that a stranger gives.
+/// Limit on the user name kept from an unauthenticated client.
 const NAME_BYTES_MAX: usize = 300;
 
-/// Who logs in again and again waits so long.
+/// The pause for a client that logs in too often.
 const RENEWAL_NANOS: u64 = 1_000_000_000;
 
-/// What a client has said in order to be let in.
+/// The contents of a login.
 pub struct AuthRequest<'a> {
     pub credentials: &'a Credentials,
-    /// What it was to sign.
+    /// The nonce that the client had to sign.
     pub challenge: &'a [u8],
     pub program: &'a dyn Fn() -> ClientInfo,
 }
 
-/// Who a client was found to be.
+/// An authenticated identity.
 #[derive(Debug)]
 pub enum Identity<'a> {
-    /// Nobody has to say.
+    /// Authentication is not required.
     Anyone,
     Listed(u32),
     Granted(&'a Grant),
@@ -41,14 +41,14 @@ pub enum Identity<'a> {
 pub type AuthResult<'a> = Result<Identity<'a>, Denial>;
 
 impl Sender {
-    /// Who it is by what it shows. `None`: another thread will say.
+    /// Checks a login. `None` means that the result will come from another thread.
     pub fn identify(
         &mut self,
         plea: &AuthRequest<'_>,
         bus: &Bus,
         turn: &mut Turn<'_>,
     ) -> Option<AuthResult<'static>> {
-        debug_assert!(self.principal.attempt.is_none(), "one is checked at a time");
+        debug_assert!(self.principal.attempt.is_none(), "a login is already pending");
         let (access, shown) = (bus.accounts.access(), plea.credentials);
         let method =
             if access.by_certificate.has(self.transport) { Method::Certificate } else { Method::of(shown) };
@@ -62,11 +62,11 @@ impl Sender {
         let is_in_clear = self.secured.is_none() && self.peer.is_some_and(|peer| !peer.ip().is_loopback());
         if self.dialect == Dialect::Native && is_in_clear && shown.are_replayable() && !access.auth_plaintext
         {
-            return Some(Err("a secret came without TLS: see auth_plaintext".into()));
+            return Some(Err("a secret was sent without TLS: see auth_plaintext".into()));
         }
         let names = self.secured.as_ref().and_then(|secured| secured.names.as_ref());
         let claim = access.claim(shown, plea.challenge, names, self.transport);
-        // A capture blanks the secrets of a PROOF: its replay needs the verdict as an event.
+        // A capture blanks the secrets of a PROOF, so its replay needs the verdict as an event.
         let verification = match if self.dialect == Dialect::Nats { claim.compared() } else { claim } {
             UserMatch::Nobody(why) => return Some(Err(why.into())),
             UserMatch::User(user) => return Some(Ok(Identity::Listed(user))),
@@ -89,18 +89,18 @@ impl Sender {
         None
     }
 
-    /// What it says from here on waits until it is known who it is.
+    /// Pauses the client until the auth result arrives.
     pub fn await_finding(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
-        assert!(self.partial().is_empty(), "what is kept is counted by its sender's stage");
+        assert!(self.partial().is_empty(), "partial input is accounted for by stage");
         if self.stage == Stage::Ready {
-            // As somebody it was admitted as already.
+            // A client that authenticates again gets a new login timeout.
             self.admitting_since = turn.now;
         }
         (self.stage, self.is_swift) = (Stage::Verifying, false);
         bus.outlets.delivery.hold_back(self.id, turn);
     }
 
-    /// Makes it who it was found to be. An error is why it is to be closed.
+    /// Applies an auth result. An error is the reason to close the connection.
     pub fn conclude(
         &mut self,
         finding: AuthResult<'_>,
@@ -127,7 +127,7 @@ impl Sender {
             bus.record(self.id, ConnectionEvent::Admitted, turn);
         } else if attempt.is_some() {
             bus.record(self.id, ConnectionEvent::Renewed, turn);
-            // Each is an event, and the queue of those is everybody's.
+            // Each renewal adds to the event queue that all clients share.
             if bus.is_observed() && !self.lines.take_one(turn.now) {
                 bus.buckets.wait_until(
                     self.id,
@@ -140,7 +140,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Says in the log who it claimed to be, without what is secret.
+    /// Logs a failed login without its secrets.
     pub fn report_refusal(&self, name: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
         let words = || match self.principal.method {
             Method::Token if name.is_empty() => "authentication error - Token \"[REDACTED]\"".to_owned(),
@@ -151,7 +151,7 @@ impl Sender {
         bus.incidents.report(self.id, Severity::Error, true, words, turn);
     }
 
-    /// Whoever comes in comes through here, also who names nobody.
+    /// Applies an identity. All clients pass through here, including anonymous ones.
     fn become_user(
         &mut self,
         identity: &Identity<'_>,
@@ -162,9 +162,9 @@ impl Sender {
             Identity::Anyone => {}
             Identity::Listed(number) => {
                 let (account, permissions) =
-                    bus.accounts.user(number).ok_or("the user has changed meanwhile")?;
+                    bus.accounts.user(number).ok_or("the user was changed during the login")?;
                 if !self.comes_as_allowed(number, bus) {
-                    return Err("the user may not connect this way".into());
+                    return Err("the user may not use this connection type".into());
                 }
                 self.enter(account, self.principal.user == Some(number), bus, turn)?;
                 self.give_grant_back(bus, turn);
@@ -176,7 +176,7 @@ impl Sender {
                 if grant.expiry.is_some_and(|(at, _)| at <= now)
                     || !bus.accounts.has(AccountId(grant.account))
                 {
-                    return Err("the grant has ended meanwhile".into());
+                    return Err("the grant expired during the login".into());
                 }
                 let is_same = self
                     .principal
@@ -189,7 +189,7 @@ impl Sender {
         Ok(())
     }
 
-    /// It is in that account from now on, as the same user or as another.
+    /// Moves the client into an account. `is_same` means that its user is unchanged.
     fn enter(
         &mut self,
         account: AccountId,
@@ -197,36 +197,36 @@ impl Sender {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Result<(), Denial> {
-        debug_assert!(bus.accounts.has(account), "a user's account is there");
+        debug_assert!(bus.accounts.has(account), "the user's account exists");
         debug_assert!(!is_same || account == self.account, "a user has one account");
         if is_same {
             return Ok(());
         }
         let renews = self.dialect == Dialect::Native && self.stage == Stage::Ready;
         if renews && account != self.account {
-            return Err("a connection is renewed within its account".into());
+            return Err("a renewal cannot change the account".into());
         }
-        // What a NATS client subscribed to as somebody else is not its any more, nor what it might answer.
+        // A NATS client that changes user loses its subscriptions and response permissions.
         if !renews && !bus.remove_few_subscriptions_of(self.id, turn) {
-            return Err("it has too much as another user".into());
+            return Err("cannot change user with many subscriptions or with ack groups".into());
         }
         self.watch_by(None, bus);
         self.account = account;
         Ok(())
     }
 
-    /// Has the terms of a grant of its account.
+    /// Applies a grant for the client's current account.
     pub fn take_grant(&mut self, grant: &Grant, bus: &mut Bus, turn: &mut Turn<'_>) -> Result<(), Denial> {
-        assert_eq!(grant.account, self.account.0, "terms move nobody to another account");
+        assert_eq!(grant.account, self.account.0, "a grant cannot change the account");
         let bytes = grant.own_bytes();
         turn.charge(steps_of_text(bytes));
         let others = bus.outlets.ledger.of(MemoryKind::Connections) - self.principal.bytes;
         if !may_have(0, bytes, others, bus.limits().numbers_bytes_max()) {
-            return Err(Denial::new(CloseReason::Memory, "there is no memory for its permissions"));
+            return Err(Denial::new(CloseReason::Memory, "not enough memory for the user's permissions"));
         }
         let receiver = bus.outlets.delivery.receivers.get(self.id);
         if receiver.is_some_and(|receiver| receiver.subscriptions.count() > grant.subscriptions_max) {
-            return Err(Denial::new(CloseReason::SubscriptionsMax, "it has more subscriptions than it may"));
+            return Err(Denial::new(CloseReason::SubscriptionsMax, "the subscription limit is exceeded"));
         }
         self.forget_expiry(bus);
         bus.expiries.extend(grant.expiry.map(|(at, _)| (at, self.id)));
@@ -238,13 +238,13 @@ impl Sender {
         Ok(())
     }
 
-    /// What has not changed is the same as before, and not only equal.
+    /// Reuses the allocation of unchanged permissions, so that pointer equality detects changes.
     fn shared(&self, permissions: Permissions) -> Rc<Permissions> {
         let known = self.principal.permissions().filter(|known| ***known == permissions);
         known.map_or_else(|| Rc::new(permissions), Rc::clone)
     }
 
-    /// Its grant is over, if it has one; the log may still name it by that.
+    /// Releases the grant, but keeps its names for the log.
     pub fn give_grant_back(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         self.forget_expiry(bus);
         if let Some((grant, _)) = self.principal.grant.as_deref_mut() {

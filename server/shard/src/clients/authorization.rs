@@ -1,4 +1,4 @@
-//! What a client of either dialect may do, and how that changes while it is connected.
+//! Permission checks for both dialects, and permission changes on connected clients.
 
 use super::principal::{PermissionCache, Rechecked};
 use super::rate_limit::{Load, Meter, Metered};
@@ -29,7 +29,7 @@ impl Sender {
         rights.allow(&bus.accounts.space(self.account).subjects, subject, turn)
     }
 
-    /// Likewise, by its text, which need not be a subject.
+    /// Checks publish permission by text, which need not be a valid subject.
     #[cold]
     pub fn may_publish_to(&self, text: &[u8], turn: &mut Turn<'_>) -> bool {
         let Some(permissions) = self.principal.permissions() else { return true };
@@ -37,14 +37,13 @@ impl Sender {
         std::str::from_utf8(text).is_ok_and(|text| permissions.may_publish(text))
     }
 
-    /// Whether it will be refused there, even as an answer: that takes nothing of a rate, which may be
-    /// others' too.
+    /// Whether a publish is certain to be refused. Such a publish must not consume a shared rate limit.
     pub fn is_denied(&self, text: &[u8], turn: &mut Turn<'_>) -> bool {
         self.principal.permissions().is_some_and(|own| own.responses.is_none())
             && !self.may_publish_to(text, turn)
     }
 
-    /// Whether it may publish an answer there all the same; counts it.
+    /// Whether a response permission allows the publish. Uses up one response.
     #[cold]
     pub fn may_answer(&self, subject: &[u8], bus: &mut Bus, turn: &Turn<'_>) -> bool {
         if bus.for_streams.as_ref().is_some_and(|streams| streams.acknowledges_at(self.id.slot, subject)) {
@@ -55,8 +54,7 @@ impl Sender {
         replies.is_some_and(|replies| replies.take(turn.now, subject))
     }
 
-    /// It publishes to a subject with a meaning of its own, where the server may listen. Returns whether
-    /// clients may.
+    /// Handles a publish to a reserved subject, which may be a system request. Returns whether it is allowed.
     #[cold]
     #[inline(never)]
     pub fn publish_special(
@@ -88,19 +86,19 @@ impl Sender {
         permissions.may_subscribe(pattern, names.as_ref().map(|(own, whole)| GroupName { own, whole }))
     }
 
-    /// What each delivery to such a subscription is to be checked by.
+    /// The filter that deliveries to this pattern need, if any.
     pub fn filter_of(&self, pattern: Pattern<'_>) -> Option<Rc<Permissions>> {
         self.principal.permissions().filter(|permissions| permissions.filters(pattern)).cloned()
     }
 
-    /// Counts and tells that it may not publish there. `what` that subject was: `Subject` or `Reply`.
+    /// Counts and logs a publish violation. `what` is `Subject` or `Reply`.
     #[cold]
     pub fn deny_publish(&mut self, what: &str, subject: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
         let words = || format!("Publish Violation - {what} {}", incidents::quoted(subject));
         self.deny(Action::Publish, subject, words, bus, turn);
     }
 
-    /// Likewise, of a subscription.
+    /// Counts and logs a subscription violation.
     #[cold]
     pub fn deny_subscription(
         &mut self,
@@ -135,20 +133,19 @@ impl Sender {
         }
     }
 
-    /// Pays for an operation. A shard that ends hears all that it has received.
+    /// Applies rate limits, except near the drain deadline, when all received input is processed.
     pub fn meter(&mut self, load: Load, bus: &mut Bus, turn: &mut Turn<'_>) -> Metered {
-        debug_assert_eq!(self.stage, Stage::Ready, "rates are of who was admitted");
+        debug_assert_eq!(self.stage, Stage::Ready, "the client is authenticated");
         let meter = self.principal.meter.as_mut().filter(|_| !bus.hurries);
         meter.map_or(Metered::Pass, |meter| meter.take(self.id, load, bus, turn))
     }
 
-    /// The name of its user, if it is one.
     pub fn user_name<'a>(&'a self, bus: &'a Bus) -> Option<&'a str> {
         let listed = || Some(&*bus.accounts.access().user(self.principal.user?)?.name);
         self.principal.grant().map(|grant| &*grant.user).or_else(listed)
     }
 
-    /// Takes over the rates that hold for who it is now.
+    /// Applies the rate limits of the client's current identity.
     pub fn change_rates(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         if self.stage != Stage::Ready {
             return;
@@ -161,7 +158,7 @@ impl Sender {
         self.weigh(bus);
     }
 
-    /// Who may connect changed. The access of the accounts is the new one.
+    /// Applies reloaded access settings, which the accounts already have.
     pub fn change_access(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         if self.stage != Stage::Ready && !self.principal.is_announced {
             return;
@@ -180,7 +177,7 @@ impl Sender {
         };
         if permissions.map(Rc::as_ptr) != self.principal.permissions().map(Rc::as_ptr) {
             let permissions = permissions.cloned();
-            // The news come to it.
+            // The reload's sweep rechecks the subscriptions.
             self.principal.judged = Rechecked::Nothing;
             self.take_rights(permissions, bus, turn);
         }
@@ -193,7 +190,7 @@ impl Sender {
         }
     }
 
-    /// From now on it does, and gets, nothing that these do not allow. What it has is judged later.
+    /// Enforces new permissions on publishes and deliveries now. Subscriptions are rechecked later.
     pub fn take_rights(&mut self, permissions: Option<Rc<Permissions>>, bus: &mut Bus, turn: &mut Turn<'_>) {
         let Some(receiver) = bus.outlets.delivery.receivers.get(self.id) else { return };
         let before = self.principal.permissions();
@@ -202,7 +199,7 @@ impl Sender {
             let narrows = |now: &Rc<Permissions>| {
                 now.subscribe.narrow(before.map_or(&everything, |had| &had.subscribe))
             };
-            // What is queued is bytes: what it may not read any more cannot be taken out of them.
+            // Queued output is already encoded, so newly denied messages cannot be removed from it.
             let lags = receiver.outbox.queued_bytes() > 0 && !receiver.outbox.keeps_up(turn.now);
             let is_cut = lags && receiver.messages_out > 0 && permissions.as_ref().is_some_and(narrows);
             if receiver.subscriptions.count() > 0
@@ -219,7 +216,7 @@ impl Sender {
         self.weigh(bus);
     }
 
-    /// It may answer by the rule of these permissions: what it might by one that is gone it may not any more.
+    /// Updates the delivery checks. Outstanding response permissions lapse if their rule is gone.
     pub fn watch_by(&mut self, permissions: Option<&Rc<Permissions>>, bus: &mut Bus) {
         let seed = bus.outlets.seed;
         let Some(receiver) = bus.outlets.delivery.receivers.get_mut(self.id) else { return };
@@ -232,13 +229,13 @@ impl Sender {
         receiver.set_watch(watch);
     }
 
-    /// Whether that user may come the way that this client came.
+    /// Whether the user may use this client's transport.
     pub fn comes_as_allowed(&self, number: u32, bus: &Bus) -> bool {
         let ways = bus.accounts.access().user(number).map(|user| user.ways);
         ways.is_some_and(|ways| ways.has(self.transport))
     }
 
-    /// Who names nobody is from now on whom such clients are, if that is in its account and may come its way.
+    /// Moves an anonymous client to the new no-auth user, if account and transport allow it.
     fn stay_unnamed(&mut self, bus: &Bus) {
         let user = bus.accounts.access().unnamed(self.transport);
         let account = user.map_or(Some(AccountId::GLOBAL), |user| Some(bus.accounts.user(user)?.0));

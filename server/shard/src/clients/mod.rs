@@ -1,5 +1,4 @@
-//! The sending halves of a shard's clients: what each has sent that is unfinished, who it is, what it may.
-//! The receiving halves are in `delivery`.
+//! The input side of connections: parsing, authentication and permissions. The output side is `delivery`.
 
 pub mod authentication;
 mod authorization;
@@ -44,7 +43,7 @@ impl Client {
         self.sender().id
     }
 
-    /// Memory it takes, both halves of it, that says nothing and is sent nothing.
+    /// Approximate memory use of an idle connection.
     pub fn own_bytes(&self) -> usize {
         match self {
             Client::Native(client) => client.own_bytes(),
@@ -56,7 +55,7 @@ impl Client {
         self.sender().dialect
     }
 
-    /// Ends the connection in order: what is queued, its dialect's words for why, then the end.
+    /// Closes gracefully: sends the queued output, then the reason in the client's dialect.
     pub fn close(&mut self, reason: CloseReason, bus: &mut Bus, turn: &mut Turn<'_>) {
         match self {
             Client::Native(client) => client.close(reason, reason.native().1, bus, turn),
@@ -64,7 +63,7 @@ impl Client {
         }
     }
 
-    /// Takes over the limits of the shard, and is told so.
+    /// Applies the shard's current limits and announces them where the dialect can.
     pub fn change_limits(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         match self {
             Client::Native(client) => client.change_limits(bus.limits()),
@@ -72,7 +71,7 @@ impl Client {
         }
     }
 
-    /// Handles what the client said, as far as the turn goes. Returns how many bytes of its end are left.
+    /// Processes input within the budget. Returns the number of trailing bytes left for a later turn.
     #[inline(never)]
     pub fn receive(&mut self, input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> usize {
         match self {
@@ -81,7 +80,6 @@ impl Client {
         }
     }
 
-    /// Asks whether the client is alive.
     pub fn ping(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         debug_assert!(self.sender().pings_outstanding < u8::MAX, "pings are bounded");
         self.sender_mut().pings_outstanding += 1;
@@ -92,7 +90,7 @@ impl Client {
         }
     }
 
-    /// Gives back what it holds of the bus, and what it has sent so far of something unfinished.
+    /// Releases partial input and interned subjects.
     pub fn let_go(&mut self, bus: &mut Bus) {
         let partial = self.sender_mut().take_partial(bus);
         bus.outlets.delivery.pool.give_partial(partial);
@@ -102,7 +100,7 @@ impl Client {
     }
 }
 
-/// By slot.
+/// Clients by slot.
 #[derive(Debug, Default)]
 pub struct Clients {
     slots: Vec<Option<Client>>,
@@ -114,7 +112,7 @@ impl Clients {
         if self.slots.len() <= slot {
             self.slots.resize_with(slot + 1, || None);
         }
-        assert!(self.slots[slot].is_none(), "the edge re-used a slot before it reported the close");
+        assert!(self.slots[slot].is_none(), "the slot was reused before its close was reported");
         self.slots[slot] = Some(client);
     }
 
@@ -131,7 +129,7 @@ impl Clients {
         self.slots.get_mut(id.slot as usize)?.as_mut().filter(|client| client.id() == id)
     }
 
-    /// In the order of their slots.
+    /// Connection ids in slot order.
     pub fn ids(&self) -> impl Iterator<Item = ConnectionId> {
         self.iter().map(Client::id)
     }
@@ -140,23 +138,21 @@ impl Clients {
         self.slots.iter().flatten()
     }
 
-    /// Slots that were ever taken.
+    /// The number of slots, including vacant ones.
     pub fn slots(&self) -> usize {
         self.slots.len()
     }
 
-    /// In so many slots from one on; after the last comes the first.
+    /// The clients in `slots` slots starting at `first`, wrapping around.
     pub fn around(&self, first: usize, slots: usize) -> impl Iterator<Item = &Client> {
         let (before, after) = self.slots.split_at(first.min(self.slots.len()));
         after.iter().chain(before).take(slots).flatten()
     }
 
-    /// From a slot on.
     pub fn iter_from(&self, slot: u32) -> impl Iterator<Item = &Client> {
         self.slots.iter().skip(slot as usize).flatten()
     }
 
-    /// Likewise.
     pub fn iter_mut_from(&mut self, slot: u32) -> impl Iterator<Item = &mut Client> {
         self.slots.iter_mut().skip(slot as usize).flatten()
     }

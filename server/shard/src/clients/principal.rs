@@ -1,4 +1,4 @@
-//! Who a client is and what it may do, whatever it speaks.
+//! A client's identity and permissions, independent of dialect.
 
 use super::rate_limit::Meter;
 use crate::auth::{Grant, Method, Permissions};
@@ -8,53 +8,53 @@ use crate::event::turn::Turn;
 use crate::router::subjects::{SubjectId, Subjects};
 use std::rc::Rc;
 
-/// Subjects that a client is remembered to be allowed.
+/// Entries in a client's publish permission cache.
 const REMEMBERED: usize = 32;
 
 #[derive(Default, Debug)]
 pub struct Principal {
-    /// The number of its user, if it is one of the list.
+    /// The user number, for a configured user.
     pub user: Option<u32>,
-    /// What the authority has granted otherwise, but for the permissions, and the memory of all that.
+    /// The auth service's grant without its permissions, and the memory of both.
     pub grant: Option<Box<(Grant, usize)>>,
     pub method: Method,
-    /// It has shown credentials that are being checked.
+    /// The login that is being verified.
     pub attempt: Option<Box<PendingAuth>>,
-    /// Everything, if there are none.
+    /// `None` allows everything.
     pub rights: Option<Box<PermissionCache>>,
     pub judged: Rechecked,
     pub meter: Option<Box<Meter>>,
-    /// Its coming was told, and so is its end.
+    /// A connect event was emitted, so a disconnect event must follow.
     pub is_announced: bool,
-    /// It was sent away for nothing that it has tried.
+    /// The server withdrew access; this was not a failed login.
     pub is_dismissed: bool,
-    /// Memory that the ledger counts for this.
+    /// The memory currently accounted for this principal.
     pub bytes: usize,
 }
 
 #[derive(Default, Debug)]
 pub struct PendingAuth {
     pub method: Method,
-    /// Whom the credentials name, and its number if it is a user of the list.
+    /// The claimed user name, and its number if it is a configured user.
     pub name: String,
     pub user: Option<u32>,
 }
 
-/// Which subscriptions of a client are such as it may have by now.
+/// Which subscriptions have been checked against the current permissions.
 #[derive(PartialEq, Eq, Default, Debug)]
 pub enum Rechecked {
     #[default]
     All,
-    /// What it may do changed.
+    /// The permissions have just changed.
     Nothing,
-    /// The last is the next.
+    /// The remaining subscriptions, as a stack.
     AllBut(Vec<Key>),
 }
 
 #[derive(Debug)]
 pub struct PermissionCache {
     pub permissions: Rc<Permissions>,
-    /// Stamps of subjects that it may publish to, each at the place that it says.
+    /// A direct-mapped cache of the stamps of permitted subjects.
     allowed: [u64; REMEMBERED],
 }
 
@@ -63,14 +63,14 @@ impl PermissionCache {
         Box::new(PermissionCache { permissions, allowed: [u64::MAX; REMEMBERED] })
     }
 
-    /// Whether it may publish to a subject of its account.
+    /// Whether the client may publish to a subject.
     #[inline]
     pub fn allow(&mut self, subjects: &Subjects, subject: SubjectId, turn: &mut Turn<'_>) -> bool {
         let stamp = subjects.stamp(subject);
         let is_known = self.allowed[stamp as usize % REMEMBERED] == stamp;
         debug_assert!(
             !is_known || self.permissions.may_publish(subjects.text(subject)),
-            "a stamp is of one text"
+            "stale permission cache"
         );
         is_known || self.look_at(subjects, subject, turn)
     }
@@ -97,12 +97,12 @@ impl Principal {
         self.grant.as_deref().map(|(grant, _)| grant)
     }
 
-    /// When its grant ends, as Unix time in nanoseconds.
+    /// The grant's expiry, in Unix nanoseconds.
     pub fn expires(&self) -> Option<u64> {
         Some(self.grant()?.expiry?.0)
     }
 
-    /// So many, or fewer if it was granted fewer.
+    /// The lower of `most` and the grant's limit.
     pub fn subscriptions_max(&self, most: usize) -> usize {
         self.grant().map_or(most, |grant| grant.subscriptions_max.min(most))
     }
@@ -111,7 +111,7 @@ impl Principal {
         self.grant().map_or(most, |grant| grant.payload_bytes_max.min(most))
     }
 
-    /// Memory that it takes now.
+    /// Approximate memory use.
     pub fn weigh(&self) -> usize {
         let boxes = [
             self.rights.as_deref().map(size_of_val),

@@ -1,4 +1,4 @@
-//! The rates that hold for one connection.
+//! Applies rate limits to one connection.
 
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::bus::Bus;
@@ -14,7 +14,7 @@ use std::rc::Rc;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// What an operation counts for, by [`Unit`].
+/// The size of an operation in each [`Unit`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Load([u64; 3]);
 
@@ -26,36 +26,35 @@ impl Load {
     }
 
     fn nanos(self, unit: usize, per_second: u64) -> u64 {
-        debug_assert!(self.0[unit] <= u32::MAX.into(), "a frame is bounded");
+        debug_assert!(self.0[unit] <= u32::MAX.into(), "frame too large");
         if per_second == 0 { 0 } else { (self.0[unit] * SECOND).div_ceil(per_second) }
     }
 }
 
-/// What is to become of an operation.
+/// The decision on an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Metered {
     Pass,
-    /// Its client is held back, and says it again then.
+    /// The client is paused, and the operation is retried afterwards.
     Wait,
-    /// And whether it is the first in this second.
+    /// The flag marks the first drop in this second.
     Drop(bool),
     Close,
 }
 
 #[derive(Default, Debug)]
 pub struct Meter {
-    /// By unit: its own rate, and when what it has sent is paid for.
+    /// The connection's rate and theoretical arrival time for each unit.
     own: [(u64, Nanos); 3],
     shared: Vec<Rc<RefCell<Bucket>>>,
-    /// Messages and bytes of the second before that one, and of that one.
+    /// Messages and bytes in the previous and the current second.
     sent: [[u64; 2]; 2],
     second: u64,
     told: LogLimiter,
 }
 
 impl Meter {
-    /// That of a client by the settings as they are now, if it needs one. Its own debts stay while their
-    /// rates do.
+    /// Builds a client's meter from the current settings, if it needs one. Debt persists for unchanged rates.
     pub fn renewed(
         before: Option<Box<Meter>>,
         account: AccountId,
@@ -63,7 +62,7 @@ impl Meter {
         bus: &mut Bus,
     ) -> Option<Box<Meter>> {
         let (limits, access) = (&bus.outlets.limits, bus.accounts.access());
-        // Who watches the server must be able to when it is busy.
+        // The system account is exempt, so that a busy server can be monitored.
         let name = &access.account(account.0).filter(|_| access.system_account != Some(account.0))?.name;
         let (rates, mut shared) = (&limits.rates, Vec::new());
         for (unit, scoped) in [(Unit::Messages, &rates.messages), (Unit::Bytes, &rates.bytes)] {
@@ -90,7 +89,7 @@ impl Meter {
         Some(meter)
     }
 
-    /// Pays for an operation to every rate, or to none.
+    /// Charges an operation to all limits or to none.
     pub fn take(&mut self, id: ConnectionId, load: Load, bus: &mut Bus, turn: &mut Turn<'_>) -> Metered {
         turn.charge(1 + self.shared.len());
         let (burst_nanos, now) = (bus.limits().rates.burst_nanos, turn.now);
@@ -99,7 +98,8 @@ impl Meter {
         if owed >= burst_nanos {
             let metered = self.exceed(id, (Counter::RateConnection, load), bus, turn);
             if metered == Metered::Wait {
-                // Long enough to be worth a turn; not so long that its alarm outlives it by much.
+                // Wait long enough to be worth a turn, but do not let the alarm outlive the connection by
+                // much.
                 let until =
                     Nanos(now.0 + (owed - burst_nanos + burst_nanos / LEASES_A_BURST).clamp(1, SECOND));
                 bus.buckets.wait_until(id, until, &mut bus.outlets.delivery, turn);
@@ -169,7 +169,7 @@ impl Meter {
         turn.counters.add(counter, 1);
         let is_first = self.told.take(turn.now, 1);
         if is_first {
-            let scope = counter.description().reason.expect("they are told apart by scope");
+            let scope = counter.description().reason.expect("rate counters have a scope label");
             bus.incidents.report(
                 id,
                 Severity::Notice,

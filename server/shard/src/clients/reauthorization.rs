@@ -1,4 +1,4 @@
-//! What is decided about a client while it is connected, told in its dialect.
+//! Applies auth results, permission changes and durable group results to a connected client.
 
 use super::Client;
 use super::authentication::AuthResult;
@@ -16,9 +16,9 @@ use ringbolt_protocol::native::header::FrameType;
 use ringbolt_protocol::subject::Pattern;
 
 impl Client {
-    /// Its credentials were checked. Returns what it said meanwhile, which is to be handled.
+    /// Applies an auth result. Returns the input buffered meanwhile, which the caller must process.
     pub fn found(&mut self, finding: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Vec<u8> {
-        debug_assert!(self.sender().principal.attempt.is_some(), "it has shown some");
+        debug_assert!(self.sender().principal.attempt.is_some(), "a login is pending");
         let has_waited = self.sender().stage == Stage::Verifying;
         if has_waited {
             bus.outlets.delivery.let_go(self.id(), turn);
@@ -34,7 +34,7 @@ impl Client {
         }
     }
 
-    /// Streams have the durable group that it wants to join, or say why not. Its rights are judged anew.
+    /// Completes or refuses a subscription to a durable group. Permissions are checked again.
     pub fn join(
         &mut self,
         application: &DurableJoin,
@@ -42,7 +42,7 @@ impl Client {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        debug_assert_eq!(application.client, self.id(), "it has applied");
+        debug_assert_eq!(application.client, self.id(), "the request belongs to this client");
         let DurableJoin { pattern, group, said, .. } = application;
         bus.outlets.delivery.let_go(self.id(), turn);
         if bus.draining || !bus.outlets.delivery.is_open(self.id()) {
@@ -70,8 +70,8 @@ impl Client {
         }
     }
 
-    /// Ends the connection of who may not be here any more: it does not get what is queued. Nor is it told
-    /// why then, since a send may end within a message.
+    /// Disconnects a client that lost access. Queued messages are discarded; in that case no error is sent,
+    /// because the last send may have ended inside a message.
     pub fn dismiss(&mut self, reason: CloseReason, bus: &mut Bus, turn: &mut Turn<'_>) {
         let id = self.id();
         let Some(receiver) = bus.outlets.delivery.receivers.get(id) else { return };
@@ -82,11 +82,11 @@ impl Client {
         } else {
             self.close(reason, bus, turn);
         }
-        debug_assert!(!bus.outlets.delivery.is_open(id), "it gets no more, and is not heard");
+        debug_assert!(!bus.outlets.delivery.is_open(id), "the connection must be closed");
     }
 
-    /// Ends what it has and may not have any more, as far as the turn goes; all of it, if it may not be here.
-    /// Returns whether that was all.
+    /// Removes subscriptions that are no longer permitted, or disconnects a client that lost access. Returns
+    /// false if the budget ran out first.
     pub fn judge(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         let sender = self.sender_mut();
         let receiver = bus.outlets.delivery.receivers.get(sender.id).filter(|receiver| receiver.open);
@@ -124,15 +124,15 @@ impl Client {
         true
     }
 
-    /// What a member has that it may not be given any more it may still settle.
+    /// A member that loses a subscription may still acknowledge the messages that it holds.
     fn judge_subscription(&mut self, key: Key, bus: &mut Bus, turn: &mut Turn<'_>) {
         turn.charge(JUDGE_STEPS);
         let Some(subscription) = bus.outlets.delivery.subscriptions.get_mut(key) else { return };
-        debug_assert_eq!(subscription.details.slot, self.id().slot, "it is its own");
+        debug_assert_eq!(subscription.details.slot, self.id().slot, "the client owns the subscription");
         let pattern =
-            Pattern::relaxed(subscription.details.pattern.as_bytes()).expect("it was subscribed to");
+            Pattern::relaxed(subscription.details.pattern.as_bytes()).expect("validated when subscribed");
         let filter = self.sender().filter_of(pattern);
-        // What a member of a durable group declines would count as delivered.
+        // A message filtered out for a durable group's member would still count as delivered.
         let declines =
             filter.is_some() && subscription.details.group.as_deref().and_then(durable_name).is_some();
         if !declines

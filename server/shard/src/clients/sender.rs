@@ -1,4 +1,4 @@
-//! What the sending half of a connection is, whatever it speaks.
+//! The input state of a connection, independent of dialect.
 
 use super::principal::Principal;
 use crate::auth::tls::{Tls, TlsInfo};
@@ -15,82 +15,82 @@ use core::net::SocketAddr;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// Bytes that each client may send before it is admitted, however many there are.
+/// Bytes that every unauthenticated client may buffer, regardless of the shared limit.
 const UNCOUNTED_BYTES: usize = 4096;
 
-/// What a client may say before it is verified.
+/// Limit on one client's input during verification.
 const WAITING_BYTES_MAX: usize = 1 << 20;
-const _: () = assert!(WAITING_BYTES_MAX < UNADMITTED_BYTES_MAX, "one client is not all of them");
+const _: () = assert!(WAITING_BYTES_MAX < UNADMITTED_BYTES_MAX, "one client must not fill the limit");
 
-/// Keys and state of one connection.
+/// TLS keys and state per connection.
 const TLS_BYTES: usize = 3700;
 
-/// How far a client has come in saying who it is.
+/// The authentication state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stage {
     /// Connected; only HELLO, or a CONNECT with credentials, is acceptable.
     AwaitingHello,
-    /// What the client claims to be is being verified; what it says meanwhile waits.
+    /// Credentials are being verified, and further input is buffered.
     Verifying,
     Ready,
 }
 
-/// What becomes of the next operation of a client that is not swift.
+/// The decision on an operation of a client that is off the fast path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Screened {
     Pass,
-    /// It is heard again later; the client's turn is over.
+    /// Retry later. The client's turn ends.
     Wait,
-    /// So many bytes are dealt with.
+    /// Skip this many bytes.
     Skip(usize),
 }
 
 #[derive(Debug)]
 pub struct Sender {
     pub id: ConnectionId,
-    /// The number clients and tools know the connection by.
+    /// The connection id shown to clients and in monitoring.
     pub number: u64,
     pub dialect: Dialect,
-    /// Set by [`Sender::admit`], and before anything is kept.
+    /// Changed only by [`Sender::admit`], or while no partial input is buffered.
     pub stage: Stage,
-    /// It is ready, and no rate holds for it: its operations are not screened.
+    /// The client is authenticated and has no rate limits, so its operations are not screened.
     pub is_swift: bool,
     pub principal: Principal,
-    /// What is told of it while it goes on.
+    /// Limits log lines about this connection.
     pub lines: LogLimiter,
     pub account: AccountId,
     pub peer: Option<SocketAddr>,
     pub transport: Transport,
-    /// What its listener wants of TLS, and what that is by now.
+    /// The listener's TLS mode, and the handshake result.
     pub tls: Tls,
     pub secured: Option<Rc<TlsInfo>>,
     pub opened_at: Nanos,
-    /// From when it has time to say who it is.
+    /// The start of the login timeout.
     pub admitting_since: Nanos,
     pub received_at: Nanos,
     pub pings_outstanding: u8,
     pub pinged_at: Nanos,
-    /// Something it said was not heard, so nothing after it can be read either.
+    /// Input was discarded, so later input cannot be parsed.
     pub missed: bool,
     pub messages_in: u64,
     pub bytes_in: u64,
     /// The beginning of a frame or operation whose rest has not arrived.
     partial: Vec<u8>,
-    /// Since when it has been gathered, if it is one that there had to be room for.
+    /// When reassembly of the current large message started.
     gathering_since: Option<Nanos>,
-    /// Its place in the line of those who wait for room.
+    /// The position in the queue for reassembly memory.
     ticket: Option<Ticket>,
-    /// What comes after a turn that gave it no more. Made with the first.
+    /// Allocated when input is first deferred.
     deferred: Option<Box<Deferred>>,
 }
 
-/// What a client has said that waits for a turn, and what it still pays for.
+/// A client's deferred input and budget debt.
 #[derive(Debug, Default)]
 struct Deferred {
     pieces: VecDeque<Bytes>,
-    /// Steps it has spent beyond what its turns gave it.
+    /// Steps spent beyond the budget.
     owed: i64,
-    /// It is held back, and in no line.
+    /// The client is paused and in no queue.
     parked: bool,
 }
 
@@ -124,12 +124,12 @@ impl Sender {
         }
     }
 
-    /// Whether nothing of it can be heard yet.
+    /// Whether a required TLS handshake is outstanding.
     pub fn awaits_tls(&self) -> bool {
         matches!(self.tls, Tls::Required(_)) && self.secured.is_none()
     }
 
-    /// What TLS and its identity take, roughly.
+    /// Approximate memory of the TLS state and the identity.
     pub fn own_bytes(&self) -> usize {
         self.principal.bytes + self.secured.as_ref().map_or(0, |secured| TLS_BYTES + secured.own_bytes())
     }
@@ -142,16 +142,15 @@ impl Sender {
     /// Any received byte proves the client alive.
     #[inline]
     pub fn heard(&mut self, now: Nanos) {
-        debug_assert!(self.received_at <= now, "time does not go back");
+        debug_assert!(self.received_at <= now, "time went backwards");
         self.received_at = now;
         self.pings_outstanding = 0;
     }
 
-    /// Keeps the beginning of something until its rest arrives. Returns whether there was room for it: what
-    /// all send who were not admitted is bounded.
+    /// Buffers partial input. Returns false at the limit for unauthenticated clients.
     #[must_use = "who has no room is closed"]
     pub fn keep(&mut self, rest: &[u8], bus: &mut Bus) -> bool {
-        debug_assert!(!rest.is_empty(), "what is kept has begun");
+        debug_assert!(!rest.is_empty(), "empty input");
         let mut partial = self.take_partial(bus);
         if partial.capacity() == 0 {
             partial = bus.outlets.delivery.pool.take_partial();
@@ -160,15 +159,16 @@ impl Sender {
         self.put_back(partial, bus)
     }
 
-    /// Likewise, what it says while it is verified.
+    /// Buffers input during verification. Returns false at a limit.
     #[must_use = "who has no room is closed"]
     pub fn keep_waiting(&mut self, input: &[u8], bus: &mut Bus) -> bool {
-        debug_assert_eq!(self.stage, Stage::Verifying, "others are heard");
+        debug_assert_eq!(self.stage, Stage::Verifying, "verification is pending");
         self.partial.len() + input.len() <= WAITING_BYTES_MAX && self.keep(input, bus)
     }
 
-    /// An operation that was gathered from `input` up to its last `left` bytes is not carried out now.
-    /// Returns what is to be heard next: of one that waits the last byte, with which it becomes whole again.
+    /// Skips or postpones an operation that was reassembled from all but the last `left` bytes of `input`.
+    /// Returns the input to process next. For a postponed operation that includes its last byte, which
+    /// completes it again.
     #[cold]
     pub fn set_aside<'i>(
         &mut self,
@@ -177,21 +177,21 @@ impl Sender {
         (input, left): (&'i [u8], usize),
         bus: &mut Bus,
     ) -> Option<&'i [u8]> {
-        debug_assert!(screened != Screened::Pass && left < input.len(), "this input made it whole");
+        debug_assert!(screened != Screened::Pass && left < input.len(), "this input completed it");
         let is_open = bus.outlets.delivery.is_open(self.id);
         if screened != Screened::Wait || !is_open {
             self.has_gathered();
             return is_open.then(|| &input[input.len() - left..]);
         }
         whole.pop();
-        assert!(self.put_back(whole, bus), "who waits with a whole operation was admitted");
+        assert!(self.put_back(whole, bus), "the client is authenticated");
         Some(&input[input.len() - left - 1..])
     }
 
-    /// Likewise, of one that will have so many bytes in all.
+    /// Starts buffering an operation of `bytes_needed` bytes. Returns false at a limit.
     #[must_use = "who has no room is closed"]
     pub fn begin(&mut self, rest: &[u8], bytes_needed: usize, bus: &mut Bus) -> bool {
-        debug_assert!(self.partial.is_empty(), "one begins when the one before has ended");
+        debug_assert!(self.partial.is_empty(), "unexpected partial input");
         if bytes_needed < bus.limits().gathered_bytes_min || self.stage != Stage::Ready {
             return self.keep(rest, bus);
         }
@@ -200,8 +200,7 @@ impl Sender {
         self.put_back(partial, bus)
     }
 
-    /// Whether there is room for a message of so many bytes that has begun. If there is none, the client is
-    /// heard further when there is.
+    /// Whether a message of this size may be reassembled now. If not, the client resumes when memory is free.
     pub fn has_room_for(&mut self, bytes_needed: usize, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         let limits = bus.limits();
         let most = limits.gathered_bytes_max;
@@ -217,44 +216,42 @@ impl Sender {
         has_room
     }
 
-    /// Since when it has been gathering a large message, if it has.
     pub fn gathers_since(&self) -> Option<Nanos> {
         self.gathering_since
     }
 
-    /// What was gathered is whole.
     pub fn has_gathered(&mut self) {
-        debug_assert!(self.partial.is_empty(), "it was taken to be handled");
+        debug_assert!(self.partial.is_empty(), "unexpected partial input");
         self.gathering_since = None;
     }
 
-    /// Whether it is to be heard in a later turn.
+    /// Whether the client has deferred input or debt.
     #[inline]
     pub fn waits(&self) -> bool {
         self.deferred.is_some()
     }
 
-    /// It is heard later, after all that it said before.
+    /// Appends to the deferred input.
     pub fn defer(&mut self, piece: Bytes, ledger: &mut MemoryAccounting) {
-        debug_assert!(!piece.is_empty(), "silence need not wait");
+        debug_assert!(!piece.is_empty(), "empty input");
         ledger.add(MemoryKind::Deferred, piece.len());
         self.deferred.get_or_insert_default().pieces.push_back(piece);
     }
 
-    /// Likewise, before all that it said later.
+    /// Prepends to the deferred input.
     pub fn defer_again(&mut self, piece: Bytes, ledger: &mut MemoryAccounting) {
         ledger.add(MemoryKind::Deferred, piece.len());
         self.deferred.get_or_insert_default().pieces.push_front(piece);
     }
 
-    /// The next piece that waits.
+    /// Takes the next chunk of deferred input.
     pub fn deferred(&mut self, ledger: &mut MemoryAccounting) -> Option<Bytes> {
         let piece = self.deferred.as_mut()?.pieces.pop_front()?;
         ledger.subtract(MemoryKind::Deferred, piece.len());
         Some(piece)
     }
 
-    /// What waits is heard when the client is no longer held back. It gives up its place in any line.
+    /// Holds deferred input until the client is resumed, giving up its queue position.
     pub fn park(&mut self, ledger: &mut MemoryAccounting) {
         ledger.leave_line(&mut self.ticket);
         if let Some(deferred) = &mut self.deferred {
@@ -266,17 +263,17 @@ impl Sender {
         self.deferred.as_ref().is_some_and(|deferred| deferred.parked)
     }
 
-    /// It may line up again. Returns whether it was parked.
+    /// Returns whether the client was parked.
     pub fn unpark(&mut self) -> bool {
         self.deferred.as_mut().is_some_and(|deferred| std::mem::take(&mut deferred.parked))
     }
 
-    /// Whether it waits for room, not for a turn.
+    /// Whether the client waits for memory rather than for a turn.
     pub fn is_in_line(&self) -> bool {
         self.ticket.is_some()
     }
 
-    /// It waits for a turn, and for nothing else any more.
+    /// Stops waiting for anything but a turn.
     pub fn come_back(&mut self, ledger: &mut MemoryAccounting) {
         ledger.leave_line(&mut self.ticket);
         self.unpark();
@@ -296,7 +293,7 @@ impl Sender {
         }
     }
 
-    /// Pays so much of what it owes. Returns what is left.
+    /// Reduces the debt and returns the remainder.
     pub fn pay(&mut self, steps: i64) -> i64 {
         let Some(deferred) = &mut self.deferred else { return 0 };
         deferred.owed = (deferred.owed - steps).max(0);
@@ -309,22 +306,22 @@ impl Sender {
         self.deferred = None;
     }
 
-    /// Memory that the beginning of something takes.
+    /// Memory of partial input.
     pub fn partial_bytes(&self) -> usize {
         self.partial.capacity()
     }
 
-    /// Memory that it takes for what it has begun, and for what waits.
+    /// Memory of partial and deferred input.
     pub fn held_bytes(&self) -> usize {
         self.partial.capacity() + self.deferred_bytes()
     }
 
-    /// What the beginning of something is counted as.
+    /// The accounting category of the partial input.
     pub fn kind(&self) -> MemoryKind {
         if self.gathering_since.is_some() { MemoryKind::Gathered } else { MemoryKind::Begun }
     }
 
-    /// What was kept so far, to go on with.
+    /// Takes the partial input out of the sender and its accounting.
     pub fn take_partial(&mut self, bus: &mut Bus) -> Vec<u8> {
         if self.partial.capacity() == 0 {
             return Vec::new();
@@ -335,11 +332,11 @@ impl Sender {
         partial
     }
 
-    /// Keeps what was taken and has grown, without a copy: a frame may come in as many parts as it has bytes.
-    /// Returns whether there was room for it.
+    /// Stores partial input again without copying, since a frame may arrive byte by byte. Returns false at
+    /// the limit for unauthenticated clients.
     #[must_use = "who has no room is closed"]
     pub fn put_back(&mut self, partial: Vec<u8>, bus: &mut Bus) -> bool {
-        debug_assert!(self.partial.is_empty(), "it was taken before");
+        debug_assert!(self.partial.is_empty(), "unexpected partial input");
         if self.stage != Stage::Ready {
             let bytes = bus.unadmitted_bytes + counted(partial.len());
             if bytes > UNADMITTED_BYTES_MAX {
@@ -352,13 +349,13 @@ impl Sender {
         true
     }
 
-    /// The client is who it says it is.
+    /// Marks the client as authenticated.
     pub fn admit(&mut self, bus: &mut Bus) {
         self.uncount(self.partial.len(), bus);
         self.stage = Stage::Ready;
     }
 
-    /// Bytes of it that count among those of all who were not admitted.
+    /// Bytes that count toward the limit for unauthenticated clients.
     pub fn unadmitted_bytes(&self) -> usize {
         if self.stage == Stage::Ready { 0 } else { counted(self.partial.len()) }
     }
@@ -366,12 +363,12 @@ impl Sender {
     fn uncount(&self, bytes: usize, bus: &mut Bus) {
         if self.stage != Stage::Ready {
             let bytes = counted(bytes);
-            debug_assert!(bus.unadmitted_bytes >= bytes, "it was counted when it was kept");
+            debug_assert!(bus.unadmitted_bytes >= bytes, "accounting underflow");
             bus.unadmitted_bytes -= bytes;
         }
     }
 
-    /// Counts what it published, whatever becomes of that.
+    /// Counts published messages, whether or not they are delivered.
     #[inline]
     pub fn count(&mut self, messages: u64, payload_bytes: usize, turn: &mut Turn<'_>) {
         turn.counters.add(Counter::MessagesIn, messages);
@@ -381,7 +378,7 @@ impl Sender {
     }
 }
 
-/// A HELLO or CONNECT may be kept whatever others send: what counts is what goes beyond.
+/// Exempts enough bytes for a HELLO or CONNECT, so that other clients cannot block a login.
 fn counted(bytes: usize) -> usize {
     bytes.saturating_sub(UNCOUNTED_BYTES)
 }

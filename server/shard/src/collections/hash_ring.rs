@@ -1,5 +1,5 @@
-//! Consistent hashing for the members of a group: connections stand on a ring, and a key belongs to the next
-//! place after its hash. When a connection leaves, only its keys move.
+//! A consistent hash ring of connections. A key belongs to the next point after its hash, so only a departing
+//! connection's keys move.
 
 use crate::HashSeed;
 use crate::base::ids::ConnectionId;
@@ -7,19 +7,18 @@ use foldhash::quality::FixedState;
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
 
-/// Places of a connection: more of them, more even shares.
+/// Points per connection. More points even out the shares.
 const PLACES: u64 = 128;
 
-/// What one takes in a tree whose nodes are two thirds full.
+/// Memory per point at two-thirds occupancy.
 const PLACE_BYTES: usize = size_of::<(u64, u32)>() * 2;
 
 const _: () = assert!(PLACES > 0);
 
-/// See the module. A connection has its places once, however many of its subscriptions are members: a key
-/// stays with it, whatever the subject.
+/// A connection has one set of points for all its members, so a key stays with it across subjects.
 #[derive(Debug)]
 pub struct HashRing {
-    /// Hash, and who stands there: the number of a holder.
+    /// The hash and holder of each point.
     places: BTreeSet<(u64, u32)>,
     /// Holders and their members, by number.
     members: BTreeSet<(u32, u32)>,
@@ -31,7 +30,7 @@ impl HashRing {
         HashRing { places: BTreeSet::new(), members: BTreeSet::new(), state: hash_seed.digest() }
     }
 
-    /// Memory that the places take.
+    /// Approximate memory use.
     pub fn bytes(&self) -> usize {
         self.places.len() * PLACE_BYTES
     }
@@ -40,7 +39,7 @@ impl HashRing {
         self.state.hash_one(key)
     }
 
-    /// A member of that connection joins. The connection has the same places whenever it is there.
+    /// Adds a member. A connection always gets the same points.
     pub fn join(&mut self, connection: ConnectionId, holder: u32, member: u32) {
         if self.members_of(holder).next().is_none() {
             self.places.extend(self.places_of(connection).map(|place| (place, holder)));
@@ -51,7 +50,7 @@ impl HashRing {
 
     pub fn leave(&mut self, connection: ConnectionId, holder: u32, member: u32) {
         let known = self.members.remove(&(holder, member));
-        debug_assert!(known, "who leaves had joined");
+        debug_assert!(known, "the member has joined");
         if self.members_of(holder).next().is_none() {
             for place in self.places_of(connection) {
                 self.places.remove(&(place, holder));
@@ -63,11 +62,11 @@ impl HashRing {
         }
     }
 
-    /// Members from the one that a hash belongs to on; each once, though its connection has many places.
+    /// Each member once, in ring order from a hash.
     pub fn from(&self, hash: u64) -> impl Iterator<Item = u32> {
         let after = self.places.range((hash, 0)..);
         let before = self.places.range(..(hash, 0));
-        // Mostly the first is taken, and nothing is allocated.
+        // The first is usually taken, which needs no allocation.
         let (mut first, mut others) = (None, BTreeSet::new());
         let is_new = move |&holder: &u32| match first {
             None => first.replace(holder).is_none(),
@@ -90,15 +89,11 @@ impl HashRing {
         (0..PLACES).map(move |spot| state.hash_one((number, spot)))
     }
 
-    /// Recounts the places. Returns how many members there are.
+    /// Verifies the points and returns the member count.
     pub fn check(&self) -> usize {
         let holders: BTreeSet<u32> = self.members.iter().map(|&(holder, _)| holder).collect();
-        assert_eq!(
-            self.places.len() as u64,
-            PLACES * holders.len() as u64,
-            "every connection has its places"
-        );
-        assert!(self.places.iter().all(|(_, holder)| holders.contains(holder)), "who stands there is there");
+        assert_eq!(self.places.len() as u64, PLACES * holders.len() as u64, "points per connection");
+        assert!(self.places.iter().all(|(_, holder)| holders.contains(holder)), "point without a holder");
         self.members.len()
     }
 }
@@ -119,7 +114,7 @@ mod tests {
         ConnectionId { slot, generation: 1 }
     }
 
-    /// The first member of 10 000 keys.
+    /// The preferred member for each of 10,000 keys.
     fn owners(ring: &HashRing) -> BTreeMap<u64, u32> {
         let owner = |key: u64| (key, ring.from(ring.hash(&key.to_le_bytes())).next().expect("a member"));
         (0..10_000).map(owner).collect()
@@ -147,7 +142,7 @@ mod tests {
             assert!((1200..2800).contains(&keys), "member {member} has {keys} of 10 000 keys");
         }
         ring.join(connection(3), 3, 3);
-        assert_eq!(owners(&ring), before, "who comes back has the same places");
+        assert_eq!(owners(&ring), before, "rejoining restores the same points");
     }
 
     #[test]

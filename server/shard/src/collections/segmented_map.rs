@@ -1,5 +1,4 @@
-//! A hash table that may come to have very many entries: in parts, because one that grows moves all it has,
-//! which would be everybody's stall.
+//! Hash tables split into segments, because rehashing one large table would stall the shard.
 
 use foldhash::fast::FixedState;
 use hashbrown::hash_table::{Entry, HashTable};
@@ -10,13 +9,13 @@ use std::hash::{BuildHasher, Hash};
 /// A power of two.
 const PARTS: usize = 64;
 
-/// The bits of a hash that say which part: a part takes the lowest and the highest for itself.
+/// Selects the segment from the middle bits of a hash. The segment itself uses the low and high bits.
 const PART_SHIFT: u32 = 40;
 
-/// A part of so many places is not worth making smaller.
+/// A segment with this few buckets is not worth shrinking.
 const SMALL_PLACES: usize = 64;
 
-/// The parts alone, each for hashes of its own.
+/// Raw segments, for callers that hash their own keys.
 #[derive(Debug)]
 pub struct SegmentedTable<T>(Box<[HashTable<T>; PARTS]>);
 
@@ -37,13 +36,13 @@ impl<T> SegmentedTable<T> {
         &mut self.0[part_of(hash)]
     }
 
-    /// What there is, counted anew.
+    /// Recounts the entries.
     pub fn count(&self) -> usize {
         self.0.iter().map(HashTable::len).sum()
     }
 }
 
-/// Makes a part smaller that is nearly empty. That moves a fraction of what was removed since it grew.
+/// Shrinks a nearly empty segment. The cost is amortised over the removals since it grew.
 #[inline]
 pub fn shrink<T>(part: &mut HashTable<T>, hasher: impl Fn(&T) -> u64) {
     if part.num_buckets() > SMALL_PLACES && part.len() < part.num_buckets() / 16 {
@@ -51,14 +50,14 @@ pub fn shrink<T>(part: &mut HashTable<T>, hasher: impl Fn(&T) -> u64) {
     }
 }
 
-/// Likewise a map of which there may be very many, so that each takes about what its entries do.
+/// Shrinks a sparse map, so that each of many maps uses memory in proportion to its entries.
 pub fn shrink_map<K: Hash + Eq, V>(map: &mut HashMap<K, V, FixedState>) {
     if map.allocation_size() > (4 * map.len() + 8) * (size_of::<(K, V)>() + 1) {
         map.shrink_to(map.len() + map.len() / 2);
     }
 }
 
-/// Likewise, of a queue that is counted by its length and may never be empty.
+/// Shrinks a queue that is accounted for by length and may never become empty.
 #[inline]
 pub fn shrink_queue<T>(queue: &mut VecDeque<T>) {
     const KEPT_MIN: usize = 8;
@@ -72,18 +71,17 @@ fn part_of(hash: u64) -> usize {
     (hash >> PART_SHIFT) as usize % PARTS
 }
 
-/// Those of [`Parts`]; the fullest has as much as one of [`PARTS`] even ones.
+/// The segments of a [`SegmentedMap`]. The fullest holds as much as one of [`SEGMENTS`] even ones.
 const UNEVEN_PARTS: usize = 96;
 
-/// From the last part to the first, each gets more of the hashes, up to twice as many: even parts would all
-/// grow at about the same time. A number from 1 to 2 is squared, and there are 32 parts to a unit of that.
+/// Spreads hashes unevenly, by up to 2:1, because even segments would all grow at once. Squares a number
+/// between 1 and 2, with 32 segments per unit of the result.
 #[inline]
 fn uneven_part_of(hash: u64) -> usize {
     let number = usize::from((hash >> PART_SHIFT) as u16) + (1 << 16);
     ((number * number) >> 27) - 32
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct SegmentedMap<K, V> {
     tables: Box<[HashTable<(K, V)>; UNEVEN_PARTS]>,
@@ -114,7 +112,7 @@ impl<K: Eq + Hash, V> SegmentedMap<K, V> {
         self.get(key).is_some()
     }
 
-    /// Returns what the key had before.
+    /// Returns the previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         let SegmentedMap { tables, state, count } = self;
         let hash = state.hash_one(&key);
@@ -160,7 +158,7 @@ impl<K: Eq + Hash, V> SegmentedMap<K, V> {
     }
 }
 
-/// In no order, and without a look at what is left.
+/// Iterates in arbitrary order, without scanning the remaining entries.
 impl<K, V> IntoIterator for SegmentedMap<K, V> {
     type Item = (K, V);
     type IntoIter = std::iter::Flatten<std::array::IntoIter<HashTable<(K, V)>, UNEVEN_PARTS>>;
@@ -170,11 +168,10 @@ impl<K, V> IntoIterator for SegmentedMap<K, V> {
     }
 }
 
-/// Entries that are moved at once without anybody noticing: what a table of 2048 places holds.
+/// The capacity of a table with 2048 buckets, which is still quick to rehash.
 const FIRST_MAX: usize = 1792;
 
-/// For tables of which there are many, nearly all of them small: only what comes after the first entries is
-/// in parts.
+/// A map that is usually small. Only entries beyond [`FIRST_MAX`] go into a segmented map.
 #[derive(Debug)]
 pub struct SpillMap<K, V> {
     first: HashMap<K, V, FixedState>,
@@ -190,9 +187,9 @@ impl<K: Eq + Hash, V> SpillMap<K, V> {
         self.first.get(key).or_else(|| self.more.as_ref()?.get(key))
     }
 
-    /// Adds a key that it does not have.
+    /// Adds a key that is not present.
     pub fn add(&mut self, key: K, value: V) {
-        debug_assert!(self.get(&key).is_none(), "a key is there once");
+        debug_assert!(self.get(&key).is_none(), "duplicate key");
         if self.first.len() < FIRST_MAX {
             self.first.insert(key, value);
         } else {
@@ -209,7 +206,7 @@ impl<K: Eq + Hash, V> SpillMap<K, V> {
         value
     }
 
-    /// Few take the memory of few, however many there were.
+    /// Returns memory after most entries were removed.
     fn shrink(&mut self) {
         if let Some(more) = self.more.take() {
             self.first.extend(*more);
@@ -239,7 +236,7 @@ mod tests {
         assert!((0..10_000).all(|number| table.get(&number) == (number % 2 == 1).then_some(&number)));
         assert_eq!((table.count(), table.values().sum::<u64>()), (5000, 5000 * 5000));
         assert!((1..10_000).step_by(2).all(|number| table.remove(&number) == Some(number)));
-        assert!(table.more.is_none() && table.first.capacity() < 8, "it is small again");
+        assert!(table.more.is_none() && table.first.capacity() < 8, "the map has shrunk");
     }
 
     #[test]
@@ -255,7 +252,7 @@ mod tests {
         assert_eq!((parts.len(), parts.keys().count()), (100_000, 100_000));
         assert!((0..100_000).all(|number| parts.get(&number) == Some(&number)));
         assert!((0..100_000).all(|number| parts.remove(&number) == Some(number)) && parts.is_empty());
-        assert!(parts.tables.iter().all(|part| part.num_buckets() <= SMALL_PLACES), "it is small again");
+        assert!(parts.tables.iter().all(|part| part.num_buckets() <= SMALL_PLACES), "the map has shrunk");
         assert!(parts.remove(&1).is_none() && parts.get(&1).is_none());
     }
 

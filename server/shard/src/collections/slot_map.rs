@@ -1,9 +1,9 @@
-//! Things by number, where numbers come back: a key names one use of its place, and no later one.
+//! A slot map: slots are reused, and a generation in each key detects stale keys.
 
 use crate::budget::step_check;
 use std::ops::{Index, IndexMut};
 
-/// Names one thing of a [`Table`], also after it is gone: then it names nothing.
+/// Identifies one value in a [`SlotMap`]. After removal it matches nothing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Key {
     index: u32,
@@ -11,34 +11,33 @@ pub struct Key {
 }
 
 impl Key {
-    /// Names nothing in any table: the first use of a place is number 1.
+    /// Never valid, because generations start at 1.
     pub const NOTHING: Key = Key { index: u32::MAX, generation: 0 };
 
-    /// The place alone, for those who look only while the thing is there.
+    /// The slot without its generation, valid only while the value exists.
     #[inline]
     pub fn index(self) -> u32 {
         self.index
     }
 }
 
-/// `N` places whose things lie side by side.
+/// `N` slots with contiguous values.
 #[derive(Debug)]
 struct Chunk<T, const N: usize> {
-    /// Uses of each place so far.
     generations: [u32; N],
     used: u32,
-    /// Apart from the chunk, since a table that grows moves all its chunks; and only while a place is used.
+    /// Boxed, because growing the map moves all chunks. Allocated only while a slot is in use.
     values: Option<Box<[Option<T>; N]>>,
 }
 
-/// Things are allocated `N` at a time. Where many are visited in about the order they were made, the
-/// processor then fetches them ahead; a table of which there are many small ones has 1.
+/// Values are allocated `N` at a time, which helps prefetching when they are visited in insertion order. Use
+/// 1 where there are many small maps.
 #[derive(Debug)]
 pub struct SlotMap<T, const N: usize = 1> {
     chunks: Vec<Chunk<T, N>>,
-    /// Places that are free; the last is used next.
+    /// A stack of free slots.
     free: Vec<u32>,
-    /// No place that was given back had more uses.
+    /// The highest generation of any slot that shrinking removed.
     forgotten_uses: u32,
 }
 
@@ -49,13 +48,13 @@ impl<T, const N: usize> Default for SlotMap<T, N> {
 }
 
 impl<T, const N: usize> SlotMap<T, N> {
-    /// What a thing takes in a table that is two thirds full.
+    /// Memory per value at two-thirds occupancy.
     pub const BYTES: usize = size_of::<Option<T>>() + size_of::<Chunk<T, N>>() * 3 / 2 / N;
 
     pub fn insert(&mut self, value: T) -> Key {
         step_check::did(1);
         let index = self.free.pop().unwrap_or_else(|| {
-            let end = u32::try_from(self.places() + N).expect("the last of 2^32 places is nobody's");
+            let end = u32::try_from(self.places() + N).expect("fewer than 2^32 slots");
             let first = end - N as u32;
             self.chunks.push(Chunk { generations: [self.forgotten_uses; N], used: 0, values: None });
             self.free.extend((first + 1..end).rev());
@@ -63,10 +62,10 @@ impl<T, const N: usize> SlotMap<T, N> {
         });
         let (chunk, place) = (&mut self.chunks[index as usize / N], index as usize % N);
         let values = chunk.values.get_or_insert_with(|| Box::new([const { None }; N]));
-        debug_assert!(values[place].is_none(), "a free place is empty");
+        debug_assert!(values[place].is_none(), "a free slot is occupied");
         values[place] = Some(value);
         chunk.used += 1;
-        // Number 0 is nobody's, also after four billion uses.
+        // Skip generation 0 on wraparound.
         chunk.generations[place] = chunk.generations[place].wrapping_add(1).max(1);
         Key { index, generation: chunk.generations[place] }
     }
@@ -79,7 +78,7 @@ impl<T, const N: usize> SlotMap<T, N> {
         if chunk.used == 0 {
             chunk.values = None;
         }
-        debug_assert!(self.free.len() < self.places(), "a place in use was not free");
+        debug_assert!(self.free.len() < self.places(), "the slot was already free");
         self.free.push(key.index);
         Some(value)
     }
@@ -96,32 +95,32 @@ impl<T, const N: usize> SlotMap<T, N> {
         chunk.values.as_mut()?[place].as_mut().filter(|_| chunk.generations[place] == key.generation)
     }
 
-    /// What is at a place now, if anything is: it may be another thing than was there.
+    /// The current value in a slot, regardless of generation.
     #[inline]
     pub fn now_at(&self, index: u32) -> Option<&T> {
         self.chunks.get(index as usize / N)?.values.as_ref()?[index as usize % N].as_ref()
     }
 
-    /// By place alone, for those who are told when a thing goes and forget its place then.
+    /// Looks up by slot, for callers that drop the index when the value is removed.
     #[inline]
     pub fn at(&self, index: u32) -> &T {
-        self.now_at(index).expect("nobody remembers the place of what is gone")
+        self.now_at(index).expect("the slot is occupied")
     }
 
     #[inline]
     pub fn at_mut(&mut self, index: u32) -> &mut T {
         let values = self.chunks.get_mut(index as usize / N).and_then(|chunk| chunk.values.as_mut());
         let value = values.and_then(|values| values[index as usize % N].as_mut());
-        value.expect("nobody remembers the place of what is gone")
+        value.expect("the slot is occupied")
     }
 
-    /// The key of what is at a place now.
+    /// The key of the current value in a slot.
     pub fn key_at(&self, index: u32) -> Key {
-        debug_assert!(self.now_at(index).is_some(), "what is gone has no key");
+        debug_assert!(self.now_at(index).is_some(), "the slot is occupied");
         Key { index, generation: self.chunks[index as usize / N].generations[index as usize % N] }
     }
 
-    /// Gives back the places behind the last that is used, if they are most. It may look at all.
+    /// Frees the trailing unused slots if they are the majority. May scan all slots.
     pub fn shrink(&mut self) {
         let count = self.chunks.iter().rposition(|chunk| chunk.used > 0).map_or(0, |last| last + 1);
         if count <= self.chunks.len() / 2 {
@@ -133,7 +132,7 @@ impl<T, const N: usize> SlotMap<T, N> {
         }
     }
 
-    /// Memory that it takes beside its things.
+    /// Memory use, excluding the values.
     pub fn places_bytes(&self) -> usize {
         self.chunks.capacity() * (size_of::<Chunk<T, N>>() + N * size_of::<u32>())
     }
@@ -154,7 +153,7 @@ impl<T, const N: usize> SlotMap<T, N> {
         self.part(0, usize::MAX).0
     }
 
-    /// What stands in `most` places from that one on, and the next place, if there is one.
+    /// The values in `most` slots starting at `from`, and the next slot if there is one.
     pub fn part(&self, from: usize, most: usize) -> (impl Iterator<Item = (Key, &T)>, Option<usize>) {
         let end = from.saturating_add(most).min(self.places());
         let indices = (from..end).map(|index| index as u32);
@@ -162,33 +161,36 @@ impl<T, const N: usize> SlotMap<T, N> {
         (things, Some(end).filter(|&end| end < self.places()))
     }
 
-    /// Recounts what `free` and the chunks say.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         let used: usize = self.iter().map(|_| 1).sum();
-        assert_eq!(self.len(), used, "every empty place is free");
+        assert_eq!(self.len(), used, "every vacant slot is listed as free");
         assert!(self.free.iter().all(|&index| self.now_at(index).is_none()));
-        assert!(self.iter().all(|(key, _)| key.generation != Key::NOTHING.generation), "a use has a number");
+        assert!(
+            self.iter().all(|(key, _)| key.generation != Key::NOTHING.generation),
+            "generation 0 is reserved"
+        );
         for Chunk { used, values, .. } in &self.chunks {
             let there = values.as_ref().map(|values| values.iter().flatten().count() as u32);
-            assert_eq!(there, Some(*used).filter(|&used| used > 0), "an empty chunk takes no memory");
+            assert_eq!(there, Some(*used).filter(|&used| used > 0), "an empty chunk is freed");
         }
     }
 }
 
-/// For keys of what is known to be there.
+/// Panics on a stale key.
 impl<T, const N: usize> Index<Key> for SlotMap<T, N> {
     type Output = T;
 
     #[inline]
     fn index(&self, key: Key) -> &T {
-        self.get(key).expect("the key of something that is there")
+        self.get(key).expect("the key is valid")
     }
 }
 
 impl<T, const N: usize> IndexMut<Key> for SlotMap<T, N> {
     #[inline]
     fn index_mut(&mut self, key: Key) -> &mut T {
-        self.get_mut(key).expect("the key of something that is there")
+        self.get_mut(key).expect("the key is valid")
     }
 }
 
@@ -203,7 +205,7 @@ mod tests {
         let first = table.insert("first");
         assert_eq!(table.remove(first), Some("first"));
         let second = table.insert("second");
-        assert_eq!(second.index(), first.index(), "places come back");
+        assert_eq!(second.index(), first.index(), "slots are reused");
         assert_eq!((table.get(first), table.get(Key::NOTHING)), (None, None));
         assert_eq!(table.get_mut(first), None);
         assert_eq!(table.remove(first), None);

@@ -1,5 +1,5 @@
-//! Timers by the tick that they are due in: to start, to stop and to fire one costs the same however many
-//! there are, and a stopped timer keeps nothing.
+//! Timers in a linked list per tick. The cost of an operation does not depend on the number of timers, and a
+//! stopped timer holds no memory.
 
 use crate::base::ids::{Nanos, TICK_NANOS};
 use crate::budget::step_check;
@@ -21,7 +21,7 @@ struct Node {
     behind: u32,
 }
 
-/// See the module. The shard's tick is the finest time that is told apart; a key is the caller's.
+/// The resolution is one tick. Keys are chosen by the caller.
 #[derive(Debug, Default)]
 pub struct Timers {
     /// First and last of each tick's list.
@@ -33,7 +33,7 @@ impl Timers {
     pub fn start(&mut self, at: Nanos, key: u64) -> Timer {
         let tick = at.0.div_ceil(TICK_NANOS);
         let node = self.nodes.vacant_key() as u32;
-        debug_assert_ne!(node, NONE, "a timer has a number");
+        debug_assert_ne!(node, NONE, "too many timers");
         let before = match self.ticks.entry(tick) {
             Entry::Vacant(ends) => {
                 ends.insert((node, node));
@@ -42,7 +42,7 @@ impl Timers {
             Entry::Occupied(mut ends) => std::mem::replace(&mut ends.get_mut().1, node),
         };
         if let Some(last) = self.nodes.get_mut(before as usize) {
-            debug_assert_eq!(last.behind, NONE, "it was the last of its tick");
+            debug_assert_eq!(last.behind, NONE, "corrupt timer list");
             last.behind = node;
         }
         self.nodes.insert(Node { key, tick, before, behind: NONE });
@@ -60,7 +60,7 @@ impl Timers {
         }
         if before == NONE && behind == NONE {
             let ends = self.ticks.remove(&tick);
-            debug_assert_eq!(ends, Some((node, node)), "it was the only one of its tick");
+            debug_assert_eq!(ends, Some((node, node)), "corrupt timer list");
         } else if (before == NONE || behind == NONE)
             && let Some((first, last)) = self.ticks.get_mut(&tick)
         {
@@ -68,12 +68,12 @@ impl Timers {
         }
     }
 
-    /// Whether a timer is of that key.
+    /// Whether a timer has this key.
     pub fn is_of(&self, Timer(node): Timer, key: u64) -> bool {
         self.nodes.get(node as usize).is_some_and(|node| node.key == key)
     }
 
-    /// Takes the next timer that is due out, of a tick the one that was started first. Returns its key.
+    /// Removes the next due timer and returns its key. Timers of one tick fire in start order.
     pub fn fire(&mut self, now: Nanos) -> Option<u64> {
         let (&tick, &(first, _)) = self.ticks.first_key_value()?;
         if tick > now.0 / TICK_NANOS {
@@ -84,18 +84,18 @@ impl Timers {
         Some(key)
     }
 
-    /// Recounts the timers. Returns how many there are.
+    /// Verifies the lists and returns the timer count.
     pub fn check(&self) -> usize {
         let mut timers = 0;
         for (&tick, &(first, last)) in &self.ticks {
             let (mut before, mut node) = (NONE, first);
             while node != NONE {
                 let Node { tick: own, before: known, behind, .. } = self.nodes[node as usize];
-                assert_eq!((own, known), (tick, before), "neighbours know each other");
+                assert_eq!((own, known), (tick, before), "corrupt timer list");
                 (before, node) = (node, behind);
                 timers += 1;
             }
-            assert_eq!(before, last, "a list ends with its last");
+            assert_eq!(before, last, "corrupt timer list");
         }
         assert_eq!(timers, self.nodes.len(), "timers of all ticks");
         timers

@@ -1,5 +1,5 @@
-//! What a shard and the threads beside it tell each other about identity: decrees in, notices out. Each way
-//! keeps its order (docs/decisions/0024).
+//! Commands from the control plane to a shard, and events in the other direction. Each direction preserves
+//! order (docs/decisions/0024).
 
 pub mod shared_rate_limiter;
 
@@ -12,32 +12,32 @@ use shared_rate_limiter::{Lease, LeaseRequest};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ControlCommand {
-    /// The answer to a login. A grant is given back by [`Notice::Left`].
+    /// The result of a login. [`ControlEvent::Left`] releases the grant.
     Verdict(ConnectionId, Result<Box<Grant>, Denial>),
-    /// Other terms for who has a grant.
+    /// Replaces a connection's grant.
     Amend(ConnectionId, Box<Grant>),
-    /// A connection ends, and does not get what is queued for it.
+    /// Disconnects a client and discards its outbox.
     Dismiss(ConnectionId, CloseReason),
-    /// A NATS client is told to go to another server.
+    /// Asks a NATS client to reconnect to another server.
     AskToLeave(ConnectionId),
-    /// There is another account, with the next number.
+    /// Adds an account with the next number.
     Account(u16, String),
-    /// All that an account has of others from now on.
+    /// Replaces all imports of an account.
     Imports(u16, Vec<AccountLink>),
-    /// Answered by [`Notice::Reached`].
+    /// Answered by [`ControlEvent::Reached`].
     Barrier(u64),
-    /// The server publishes this.
+    /// Publishes a message as the server.
     Publish(Box<SystemMessage>),
-    /// Likewise, as the answer to a request: only where its client may publish, or else to that alone.
+    /// Replies to a request. If the requester may not publish to the subject, only it receives the reply.
     Answer(ConnectionId, Box<SystemMessage>),
-    /// A request was dealt with: its client is heard again.
+    /// Resumes a client whose request is complete.
     Served(ConnectionId),
     Lease(Lease),
-    /// What streams an account may have from now on.
+    /// Sets an account's stream limits.
     Streams(u16, Option<ringbolt_streams::AccountLimits>),
 }
 
-/// A message of the server or to it.
+/// A message to or from the server itself.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SystemMessage {
     pub account: AccountId,
@@ -47,7 +47,7 @@ pub struct SystemMessage {
     pub payload: Vec<u8>,
 }
 
-/// That of a callout holds passwords.
+/// Omits the payload, which contains passwords in an auth callout.
 impl std::fmt::Debug for SystemMessage {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Bulletin").field("subject", &self.subject).finish_non_exhaustive()
@@ -56,13 +56,13 @@ impl std::fmt::Debug for SystemMessage {
 
 #[derive(Debug)]
 pub enum ControlEvent {
-    /// A connection has no grant any more.
+    /// A connection released its grant.
     Left(ConnectionId),
-    /// All decrees before that barrier are in force here.
+    /// This shard has applied all commands before the barrier.
     Reached(u64),
-    /// Its client is held back until [`Decree::Served`].
+    /// The client is paused until [`ControlCommand::Served`].
     Request(Box<Request>),
-    /// Answered by [`Decree::Lease`].
+    /// Answered by [`ControlCommand::Lease`].
     Want(LeaseRequest),
     /// For the audit log and the system account.
     Happened(Box<ConnectionReport>, ConnectionEvent),
@@ -74,14 +74,14 @@ pub struct Request {
     pub service: Service,
     pub message: SystemMessage,
     pub client: ConnectionReport,
-    /// That is of another account.
+    /// The client belongs to a different account than the message.
     pub is_imported: bool,
-    /// Of its client, if that is what it asks for.
+    /// The client's permissions, if the request asks for them.
     pub permissions: Option<Permissions>,
 }
 
 impl Request {
-    /// What answers it; nothing, if it has no reply subject.
+    /// Builds the reply, unless the request has no reply subject.
     pub fn answer(&self, payload: Vec<u8>) -> Option<ControlCommand> {
         let (account, subject) = (self.message.account, self.message.reply.clone()?);
         let answer = SystemMessage { account, subject, payload, ..SystemMessage::default() };
@@ -91,27 +91,26 @@ impl Request {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Service {
-    /// JWTs of accounts, for the system account.
+    /// Account JWTs, for the system account.
     Claims,
-    /// Answers to what the authority has asked.
+    /// Replies to requests from the auth service.
     Inbox,
-    /// Reports and orders, for the system account.
+    /// Monitoring and administration, for the system account.
     Server,
-    /// What every client may know of itself and its account.
+    /// Information about a client's own user and account.
     Own,
 }
 
-/// What happened to a connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConnectionEvent {
     Admitted,
     Renewed,
     Refused(Denial),
-    /// It may not do that with this subject.
+    /// A permissions violation on this subject.
     Denied(Action, String),
-    /// It has met the rate of that scope.
+    /// The connection reached the rate limit of this scope.
     Limited(&'static str),
-    /// It was admitted, and has ended.
+    /// An authenticated connection closed.
     Closed(CloseReason),
 }
 

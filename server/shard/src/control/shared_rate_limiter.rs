@@ -1,5 +1,5 @@
-//! The one owner of the rates that shards share: the generic cell rate algorithm (ITU-T I.371) over leases.
-//! It refuses none, and says from when each may be used.
+//! Rate limits shared by all shards: the generic cell rate algorithm (ITU-T I.371) applied to leases. Every
+//! lease is granted, with a delay before it may be used.
 
 use crate::base::ids::Nanos;
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ pub enum Unit {
     Changes,
 }
 
-/// A rate that connections share. One whose settings change is another.
+/// Identifies a shared rate limit. Changed settings make a different budget.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Budget {
     pub scope: Scope,
@@ -29,14 +29,14 @@ pub struct Budget {
     pub burst_nanos: u64,
 }
 
-/// A shard wants so much of a budget.
+/// A shard's request for part of a budget.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LeaseRequest {
     pub budget: Budget,
     pub nanos: u64,
 }
 
-/// It has that, after so long.
+/// A granted request, usable after the delay.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Lease {
     pub of: LeaseRequest,
@@ -45,19 +45,19 @@ pub struct Lease {
 
 #[derive(Default, Debug)]
 pub struct SharedRateLimiter {
-    /// When all that was leased is paid for.
+    /// The theoretical arrival time of each budget.
     dues: BTreeMap<Budget, Nanos>,
-    /// The same budgets, looked at in turn to be forgotten.
+    /// The same budgets, in sweep order.
     round: VecDeque<Budget>,
-    /// The latest that a shard has told: their clocks begin within moments of each other.
+    /// The latest time reported by any shard. Their clocks start almost together.
     now: Nanos,
 }
 
 impl SharedRateLimiter {
     pub fn lease(&mut self, now: Nanos, want: LeaseRequest) -> Lease {
-        debug_assert!(want.nanos > 0, "something is wanted");
+        debug_assert!(want.nanos > 0, "empty lease request");
         self.now = self.now.max(now);
-        // More than are added.
+        // Sweep faster than entries are added.
         (0..2).for_each(|_| self.forget_one());
         let due = self.dues.entry(want.budget.clone()).or_insert_with(|| {
             self.round.push_back(want.budget.clone());
@@ -65,7 +65,7 @@ impl SharedRateLimiter {
         });
         due.0 = due.0.max(self.now.0).saturating_add(want.nanos);
         let delay_nanos = due.since(self.now).saturating_sub(want.budget.burst_nanos);
-        debug_assert_eq!(self.dues.len(), self.round.len(), "each is looked at in its turn");
+        debug_assert_eq!(self.dues.len(), self.round.len(), "every budget is swept");
         Lease { of: want, delay_nanos }
     }
 

@@ -1,4 +1,4 @@
-//! Holding back who sends more than others take.
+//! Backpressure: pauses and resumes publishers.
 
 use super::{Delivery, slow_consumer};
 use crate::base::ids::{ConnectionId, Nanos, PublisherId};
@@ -11,11 +11,11 @@ use crate::metrics::Counter;
 use ringbolt_protocol::native::control::{Control, Flow};
 use std::collections::BTreeSet;
 
-/// Who has taken nothing of what was sent for so long is waited for by nobody.
+/// Publishers are not throttled for a subscriber that has read nothing for this long.
 const DEAF_AFTER_NANOS: u64 = 500_000_000;
 
 impl Delivery {
-    /// Receives no more from a client of this shard until it has been heard: nobody is told, it is soon.
+    /// Stops reading while a client has deferred input. The wait is short, so no FLOW frame is sent.
     pub fn receive_later(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let Some(receiver) = self.receivers.get_mut(id) else { return };
         if !std::mem::replace(&mut receiver.deferred, true) {
@@ -23,7 +23,7 @@ impl Delivery {
         }
     }
 
-    /// It has been heard.
+    /// Resumes reading once the deferred input is processed.
     pub fn receive_again(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let Some(receiver) = self.receivers.get_mut(id) else { return };
         let was_deferred = std::mem::take(&mut receiver.deferred);
@@ -33,8 +33,8 @@ impl Delivery {
         }
     }
 
-    /// Likewise, with what it has just said: the rest of that waits, or many that are heard in one turn would
-    /// go far beyond what there is room for.
+    /// Pauses a publisher and defers the rest of its input. Otherwise many publishers in one turn could far
+    /// exceed a limit.
     pub fn hold_back_and_end(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         self.hold_back(id, turn);
         if id != ConnectionId::LETTERS {
@@ -42,12 +42,11 @@ impl Delivery {
         }
     }
 
-    /// Whether a publisher of this shard is held back.
     pub fn holds_back(&self, id: ConnectionId) -> bool {
         self.receivers.get(id).is_some_and(|receiver| receiver.pauses > 0)
     }
 
-    /// Stops receiving from a publisher of this shard, for one more reason.
+    /// Adds a reason not to read from a local publisher.
     pub fn hold_back(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         self.letters_pauses += u32::from(id == ConnectionId::LETTERS);
         let Some(receiver) = self.receivers.get_mut(id) else { return };
@@ -55,16 +54,16 @@ impl Delivery {
         if receiver.pauses == 1 {
             turn.counters.add(Counter::PublisherPauses, 1);
             self.paused_publishers += 1;
-            debug_assert!(self.paused_publishers <= self.receivers.len() as u64, "each is counted once");
+            debug_assert!(self.paused_publishers <= self.receivers.len() as u64, "paused publishers");
             turn.effects.receive.push((id, Receive::Pause));
             self.report_flow(id, true, turn);
         }
     }
 
-    /// One reason less.
+    /// Removes one reason, and resumes reading if it was the last.
     pub fn let_go(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         if id == ConnectionId::LETTERS {
-            assert!(self.letters_pauses > 0, "they were held back");
+            assert!(self.letters_pauses > 0, "resume without pause");
             self.letters_pauses -= 1;
         }
         let Some(receiver) = self.receivers.get_mut(id) else { return };
@@ -73,7 +72,7 @@ impl Delivery {
         }
         receiver.pauses -= 1;
         if receiver.pauses == 0 {
-            assert!(self.paused_publishers > 0, "it was counted when it was held back");
+            assert!(self.paused_publishers > 0, "resume without pause");
             self.paused_publishers -= 1;
             if receiver.open {
                 if receiver.deferred {
@@ -87,14 +86,14 @@ impl Delivery {
         }
     }
 
-    /// Says to a publisher that asked for it that it is not read from, or is again.
+    /// Sends a FLOW frame if the publisher enabled them.
     fn report_flow(&mut self, id: ConnectionId, paused: bool, turn: &mut Turn<'_>) {
         if self.receivers.get(id).is_some_and(|receiver| receiver.flow) {
             self.send_control(id, &Control::Flow(Flow { correlation_id: 0, paused }), turn);
         }
     }
 
-    /// Whether dead letters are to wait.
+    /// Whether dead-letter publishing is paused.
     #[inline]
     pub fn letters_wait(&self) -> bool {
         self.letters_pauses > 0
@@ -110,8 +109,8 @@ impl Delivery {
         }
     }
 
-    /// An outbox that is not full comes to hold so much by a message, or a run of them, of so many bytes. Who
-    /// outruns its receiver is held back for a while, if that is the policy and the receiver takes something.
+    /// Throttles the publisher of a message or run to a filling outbox, if the policy calls for it and the
+    /// subscriber is reading.
     #[cold]
     pub(super) fn heed_half_full(
         &mut self,
@@ -126,7 +125,7 @@ impl Delivery {
         }
         let holds = match policy.unwrap_or_else(|| self.limits.slow_consumer_for(message.subject)) {
             SlowConsumerPolicy::Hold => true,
-            // Memory may run short before its outbox is full.
+            // Memory may run short before the outbox is full.
             SlowConsumerPolicy::PausePublisher => self.emergency.is_tight(),
             _ => false,
         };
@@ -135,7 +134,7 @@ impl Delivery {
         }
     }
 
-    /// Holds a publisher back briefly that outruns a receiver which takes something.
+    /// Throttles a publisher, unless the subscriber has stalled.
     fn hold_back_for(&mut self, slot: u32, publisher: PublisherId, bytes: usize, turn: &mut Turn<'_>) {
         let stuck_nanos = self.receivers.at(slot).map(|receiver| receiver.outbox.stuck_nanos(turn.now));
         if stuck_nanos.is_none_or(|nanos| nanos < DEAF_AFTER_NANOS) {
@@ -143,13 +142,13 @@ impl Delivery {
         }
     }
 
-    /// What an outbox holds before publishers that go on are slowed down: less, where memory is tight.
+    /// The outbox size at which throttling starts. It is lower under memory pressure.
     fn hold_from_bytes(&self) -> usize {
         let half = slow_consumer::hold_from_bytes(&self.limits);
         if self.emergency.is_tight() { half.min(self.fair_bytes()) } else { half }
     }
 
-    /// A publisher has sent so many bytes to a receiver that it outruns.
+    /// Counts bytes sent to a lagging subscriber, and pauses the publisher when its allowance is spent.
     #[cold]
     pub fn hold_back_briefly(&mut self, publisher: PublisherId, bytes: usize, turn: &mut Turn<'_>) {
         if !self.holds.outruns(publisher, (turn.now, turn.left()), bytes) {
@@ -162,23 +161,23 @@ impl Delivery {
         }
     }
 
-    /// When publishers are let go that were held back briefly.
+    /// When the next throttled publisher resumes.
     pub fn holds_due(&self) -> Option<Nanos> {
         self.holds.due()
     }
 
-    /// Lets those go whose time is over.
+    /// Resumes the throttled publishers whose pause has ended.
     pub fn let_go_in_time(&mut self, turn: &mut Turn<'_>) {
         while let Some(publisher) = self.holds.let_go(turn.now, self.limits.outbox_bytes_max) {
-            // Its own shard lets go of one of another.
+            // A remote publisher is resumed by its own shard.
             if publisher.shard == self.own {
                 self.let_go(publisher.connection, turn);
             }
         }
     }
 
-    /// Holds a publisher back until a receiver has room. Dead letters, which are everybody's, wait no longer
-    /// than for who reads what it is sent.
+    /// Pauses a publisher until the outbox has space. The dead-letter publisher serves all clients, so it is
+    /// only throttled.
     pub(super) fn pause_for(&mut self, slot: u32, publication: &Publication<'_>, turn: &mut Turn<'_>) {
         let publisher = publication.publisher;
         if publisher.is_of_letters() {

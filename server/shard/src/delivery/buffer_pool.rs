@@ -1,9 +1,9 @@
-//! Buffers and queues of one shard, used again instead of freed.
+//! Reusable buffers and queues.
 //!
-//! An outbox is counted by the length of what it holds, and a buffer that was used before may be far larger.
-//! So a large one is lent only as the first of a queue or behind a full one. The pool is **thrifty** while
-//! outboxes hold much: it then lends only small ones, deliveries begin a new one every two pages, and
-//! one that is written no further gives up its room.
+//! Outboxes are accounted for by length, but a reused buffer may be far larger. A large buffer is therefore
+//! lent only as the first of a queue or after a full one. While outboxes hold much memory, the pool is in
+//! **compact** mode: it lends only small buffers, deliveries start a new one every two pages, and finished
+//! buffers are shrunk to fit.
 
 use super::payload_cache::PayloadCache;
 use super::segment::Segment;
@@ -15,48 +15,47 @@ use std::collections::VecDeque;
 /// Capacity of a fresh buffer: one small message should not cost a large buffer.
 const FRESH_BYTES: usize = 2048;
 
-/// What a buffer holds while the pool is thrifty. Those of a fan-out's receivers fill alike: if they grew to
-/// a whole segment, one message would move megabytes to new pages.
+/// The segment size in compact mode. A fan-out's buffers fill in step, so growing them to full segments would
+/// make one message move megabytes to new pages.
 const THRIFTY_SEGMENT_BYTES: usize = 8 << 10;
 
 const LENT_BYTES: usize = FRESH_BYTES + 4 * size_of::<Segment>();
 
-/// Small buffers that are kept for unfinished operations alone. One that has grown is anybody's.
+/// Small buffers reserved for partial input. One that has grown returns to the general pool.
 const PARTIALS_MAX: usize = 16;
 
-/// A queue that once was longer is freed rather than kept.
+/// Queues with more capacity are freed instead of pooled.
 const QUEUE_SEGMENTS_MAX: usize = 16;
 
-/// From so many segments on it takes long to move the queues of many receivers.
+/// From this length, reallocating many subscribers' queues at once is slow.
 pub(super) const LONG_QUEUE_SEGMENTS: usize = 48;
 
-/// 2^32 over the golden ratio: however many of its multiples are taken, they are spread evenly.
+/// 2^32 divided by the golden ratio, whose multiples are evenly spread.
 const GOLDEN_STRIDE: u32 = 0x9e37_79b9;
 
-/// A buffer that was not lent for so long, or twice as long, is freed; so many with a tick.
+/// Buffers are freed after one to two such idle periods, in limited numbers per tick.
 const UNUSED_NANOS: u64 = 1_000_000_000;
 const FREED_AT_ONCE: usize = 128;
 
-/// The pool is thrifty once outboxes hold one part in so many of the memory: a buffer has had room for up to
-/// four times what it holds, and 2 KiB, until then.
+/// Compact mode starts when outboxes hold this fraction of shard memory. Until then, a buffer's capacity can
+/// be four times its length plus 2 KiB.
 const QUEUED_OF_MEMORY: usize = 64;
-/// Nor are large buffers lent once the first ones of all queues could take so much: they are not made to fit.
-/// As many may be in flight.
+/// Large buffers are not lent once the first buffers of all queues, which are never shrunk, could use this
+/// fraction of shard memory. As many again may be in flight.
 const FIRST_BUFFERS_OF_MEMORY: usize = 32;
 
-/// Bounded stacks of empty buffers, and one of empty queues; the last returned is the first lent, and still
-/// in the cache.
+/// Bounded stacks of empty buffers and queues. The most recently returned item is still in the CPU cache.
 #[derive(Debug)]
 pub struct BufferPool {
-    /// As they were made, and those that have grown.
+    /// Buffers of the initial size, and buffers that have grown.
     small: Vec<Vec<u8>>,
     large: Vec<Vec<u8>>,
-    /// The bottom of these stacks: buffers that were not lent since `aged_at`.
+    /// Buffers that have been idle since `aged_at`.
     aged: Vec<Vec<u8>>,
     aged_at: Nanos,
-    /// What these leave of `buffers_max`.
+    /// `buffers_max` minus the aged buffers.
     free_max: usize,
-    /// Beside all these. An outbox would take one rather than a large one, and make it grow.
+    /// Kept apart, or outboxes would prefer them to large buffers and grow them.
     partials: Vec<Vec<u8>>,
     queues: Vec<VecDeque<Segment>>,
     buffers_max: usize,
@@ -64,20 +63,20 @@ pub struct BufferPool {
     capacity_max: usize,
     pub hits: u64,
     pub misses: u64,
-    /// Of queues that are lent.
+    /// Memory of the lent queues.
     lent_bytes: usize,
-    /// The last that a long queue drew.
+    /// The last value of the sequence that staggers queue growth.
     lot: u32,
     is_thrifty: bool,
-    /// Bytes in outboxes beyond which it is.
+    /// Outbox bytes above which compact mode applies.
     thrifty_beyond: usize,
-    /// From so many on that is looked at: any, while it is.
+    /// Outbox bytes from which the mode is re-evaluated; 0 in compact mode.
     heeds_from: usize,
-    /// What deliveries make a buffer grow to.
+    /// The size to which deliveries fill a buffer.
     pub segment_bytes: usize,
     lent_bytes_for_large_max: usize,
-    /// The last shared payload without its headers, which were so long; and with those that say these flags
-    /// and this correlation id. Not counted: kept until the next tick, or for one event if thrifty.
+    /// The last shared payload with its headers stripped, and with headers added for flags and correlation
+    /// id. These are not accounted for, and last until the next tick or, in compact mode, one event.
     pub without_headers: PayloadCache<usize>,
     pub with_headers: PayloadCache<(u32, Flags, u64)>,
 }
@@ -108,7 +107,7 @@ impl BufferPool {
         }
     }
 
-    /// Its shard has so much memory.
+    /// Derives the thresholds from the shard's memory limit.
     pub fn limit(&mut self, memory_bytes_max: usize) {
         let queues = memory_bytes_max / FIRST_BUFFERS_OF_MEMORY / self.capacity_max;
         self.thrifty_beyond = memory_bytes_max / QUEUED_OF_MEMORY;
@@ -116,7 +115,7 @@ impl BufferPool {
         self.lent_bytes_for_large_max = queues * LENT_BYTES;
     }
 
-    /// So many bytes are in outboxes.
+    /// Updates the mode from the total size of the outboxes.
     #[inline]
     pub fn heed(&mut self, queued_bytes: usize) {
         if queued_bytes >= self.heeds_from {
@@ -145,7 +144,7 @@ impl BufferPool {
         (self.without_headers, self.with_headers) = Default::default();
     }
 
-    /// Something is to follow the last segment of a queue, which is not written to again.
+    /// Marks a queue's last segment as finished.
     #[inline]
     pub fn seal(&mut self, queue: &mut VecDeque<Segment>) {
         if self.is_thrifty {
@@ -160,13 +159,13 @@ impl BufferPool {
         }
     }
 
-    /// Moves what may stay long to a smaller buffer, if this one has too much room.
+    /// Shrinks a possibly long-lived buffer that has too much spare capacity.
     #[inline]
     pub fn fit(&mut self, buffer: &mut Vec<u8>) {
         if self.is_thrifty { self.fit_closer(buffer) } else { self.fit_roughly(buffer) }
     }
 
-    /// Likewise, of one that may be written to again.
+    /// Shrinks a buffer that may still grow, if it is mostly empty.
     #[inline]
     pub fn fit_roughly(&mut self, buffer: &mut Vec<u8>) {
         if buffer.capacity() > 4 * buffer.len() + FRESH_BYTES {
@@ -177,7 +176,7 @@ impl BufferPool {
     #[cold]
     fn fit_closer(&mut self, buffer: &mut Vec<u8>) {
         if is_loose(buffer.len(), buffer.capacity()) {
-            // Unless memory counts, one that is worth keeping: the next time it is lent instead.
+            // Outside compact mode, allocate a size that the pool can reuse.
             let mut fitting =
                 Vec::with_capacity(buffer.len().max(if self.is_thrifty { 0 } else { FRESH_BYTES }));
             fitting.extend_from_slice(buffer);
@@ -185,7 +184,7 @@ impl BufferPool {
         }
     }
 
-    /// What was gathered, to be kept by whoever wants to.
+    /// Converts a reassembly buffer into shareable bytes with little spare capacity.
     pub fn share(&mut self, buffer: Vec<u8>) -> Bytes {
         if !is_loose(buffer.len(), buffer.capacity()) {
             return Bytes::from(buffer);
@@ -195,7 +194,7 @@ impl BufferPool {
         fitting
     }
 
-    /// For what may remain little: a small one, if there is any.
+    /// Takes a buffer, preferring a small one.
     #[inline]
     pub fn take(&mut self) -> Vec<u8> {
         let Some(buffer) = self.small.pop() else { return self.take_whole(FRESH_BYTES) };
@@ -203,18 +202,18 @@ impl BufferPool {
         buffer
     }
 
-    /// Whether a buffer from before the pool was thrifty takes so many bytes more. It is filled, since to fit
-    /// those of all receivers of a message would move them at once.
+    /// Whether a buffer from before compact mode has space for `bytes`. Such buffers are filled up, because
+    /// shrinking them for a whole fan-out would copy them all at once.
     #[cold]
     pub fn has_room_left(&self, buffer: &Vec<u8>, bytes: usize) -> bool {
         self.is_thrifty && buffer.len() + bytes <= buffer.capacity().min(self.capacity_max / 2)
     }
 
-    /// The one that follows `last`, which is not written to again, for frames of about so many bytes.
+    /// Finishes `last` and returns its successor, for frames of about `bytes` each.
     #[cold]
     pub fn take_behind(&mut self, last: &mut Vec<u8>, bytes: usize, segment_bytes: usize) -> Vec<u8> {
         self.fit(last);
-        // What waits has filled one: the next is not to grow from little again.
+        // The backlog filled a buffer, so start the next at full size.
         match (last.len() > segment_bytes / 2, self.is_thrifty) {
             (true, true) => {
                 self.misses += 1;
@@ -225,8 +224,8 @@ impl BufferPool {
         }
     }
 
-    /// One with room for so many bytes from the beginning, unless one is free that has less, or large ones
-    /// are not lent.
+    /// Takes a large buffer if those may be lent, otherwise a small one. A new large one has capacity
+    /// `bytes`.
     #[inline(never)]
     fn take_whole(&mut self, bytes: usize) -> Vec<u8> {
         if self.is_thrifty || self.lent_bytes > self.lent_bytes_for_large_max {
@@ -235,16 +234,16 @@ impl BufferPool {
         self.take_large(bytes)
     }
 
-    /// Likewise, for who will [`BufferPool::fit`] it.
+    /// Takes a large buffer in any mode. The caller must [`BufferPool::fit`] it.
     #[inline]
     pub fn take_large(&mut self, bytes: usize) -> Vec<u8> {
         let Some(buffer) = self.large.pop() else { return self.take_aged_or_make(bytes) };
         self.hits += 1;
-        debug_assert!(buffer.is_empty(), "what is lent is empty");
+        debug_assert!(buffer.is_empty(), "pooled items must be empty");
         buffer
     }
 
-    /// Small ones grow and come back large, never the other way: a large one is freed for each that is made.
+    /// Small buffers grow and return as large ones, so each new small one frees a large one.
     #[inline(never)]
     pub fn take_small(&mut self) -> Vec<u8> {
         let Some(buffer) = self.small.pop() else {
@@ -279,14 +278,14 @@ impl BufferPool {
         }
     }
 
-    /// A small one, for the beginning of an operation whose rest has not arrived.
+    /// Takes a small buffer for partial input.
     pub fn take_partial(&mut self) -> Vec<u8> {
         let Some(buffer) = self.partials.pop() else { return self.take_small() };
         self.hits += 1;
         buffer
     }
 
-    /// The operation is whole, or never will be.
+    /// Returns the buffer of a completed or abandoned operation.
     pub fn give_partial(&mut self, mut buffer: Vec<u8>) {
         if buffer.capacity() == FRESH_BYTES && self.partials.len() < PARTIALS_MAX.min(self.buffers_max) {
             buffer.clear();
@@ -296,7 +295,7 @@ impl BufferPool {
         }
     }
 
-    /// Takes the buffer of a segment that was sent or dropped back, if it has one of its own.
+    /// Recycles a segment's buffer, if it owns one.
     pub fn give_segment(&mut self, segment: Segment) {
         if let Segment::Copied(buffer) = segment {
             self.give(buffer);
@@ -307,20 +306,20 @@ impl BufferPool {
     #[inline]
     pub fn take_queue(&mut self) -> VecDeque<Segment> {
         let queue = self.queues.pop().unwrap_or_default();
-        debug_assert!(queue.is_empty(), "what is lent is empty");
+        debug_assert!(queue.is_empty(), "pooled items must be empty");
         self.lent_bytes += LENT_BYTES;
         queue
     }
 
-    /// A long queue doubles somewhere in its last quarter, the more likely the less room it has: those of a
-    /// fan-out's receivers fill alike, and one message would move them all.
+    /// Doubles a long queue at a random point in its last quarter. A fan-out's queues fill in step, so one
+    /// message would otherwise reallocate them all.
     #[cold]
     #[inline(never)]
     pub fn grow_in_time(&mut self, queue: &mut VecDeque<Segment>) {
         let (capacity, room) = (queue.capacity(), queue.capacity() - queue.len());
         if room <= capacity / 4 {
             self.lot = self.lot.wrapping_add(GOLDEN_STRIDE);
-            // Four in `room`, since a message may add three segments and asks once.
+            // The probability is 4 in `room`, since a message can add three segments per call.
             if (u64::from(self.lot) * room as u64) >> u32::BITS < 4 {
                 queue.reserve_exact(room + capacity);
             }
@@ -330,7 +329,7 @@ impl BufferPool {
     /// An idle connection keeps no memory for its queue.
     #[inline]
     pub fn give_queue(&mut self, queue: VecDeque<Segment>) {
-        debug_assert!(queue.is_empty(), "what is queued would be lost");
+        debug_assert!(queue.is_empty(), "pooled items must be empty");
         self.is_back(&queue);
         let worth_keeping = (1..=QUEUE_SEGMENTS_MAX).contains(&queue.capacity());
         if worth_keeping && self.queues.len() < self.buffers_max {
@@ -338,27 +337,27 @@ impl BufferPool {
         }
     }
 
-    /// A queue is given back, or discarded with what is in it. One without room was not lent.
+    /// Accounts for a returned or discarded queue. One without capacity was never lent.
     #[inline]
     pub fn is_back(&mut self, queue: &VecDeque<Segment>) {
         if queue.capacity() > 0 {
-            debug_assert!(self.lent_bytes >= LENT_BYTES, "what comes back was lent");
+            debug_assert!(self.lent_bytes >= LENT_BYTES, "accounting underflow");
             self.lent_bytes -= LENT_BYTES;
         }
     }
 
-    /// Memory of queues that are lent, and of the buffer that each has at least.
+    /// Memory of the lent queues and their minimum buffers.
     #[inline]
     pub fn lent_bytes(&self) -> usize {
         self.lent_bytes
     }
 
-    /// Buffers that wait to be lent to anyone.
+    /// The number of idle general-purpose buffers.
     pub fn free(&self) -> usize {
         self.small.len() + self.large.len() + self.aged.len()
     }
 
-    /// Frees some of those that nobody has needed for a while.
+    /// Frees some buffers that have been idle for long.
     pub fn pass_time(&mut self, now: Nanos) {
         self.forget_remade();
         if now.since(self.aged_at) < UNUSED_NANOS {
@@ -374,13 +373,13 @@ impl BufferPool {
     }
 }
 
-/// Whether so many bytes keep over an eighth more than themselves.
+/// Whether an allocation exceeds its contents by more than an eighth.
 #[inline]
 pub fn is_loose(bytes: usize, kept_bytes: usize) -> bool {
     kept_bytes - bytes > bytes / 8
 }
 
-/// What the queue of an outbox takes, with the buffer it has at least.
+/// Memory of the queue and its minimum buffer.
 pub(super) fn lent_bytes_of(queue: &VecDeque<Segment>) -> usize {
     if queue.capacity() > 0 { LENT_BYTES } else { 0 }
 }

@@ -1,5 +1,4 @@
-//! Messages with deadlines that wait in an outbox: the earliest deadline of a lane goes first, and what
-//! nobody wants any more is dropped.
+//! Queued messages with deadlines. Each lane sends the earliest deadline first and drops expired messages.
 
 use super::buffer_pool::BufferPool;
 use super::segment::Segment;
@@ -9,44 +8,41 @@ use crate::budget::step_check;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a message takes in the maps that it stands in, beside its frame.
+/// Index overhead per message.
 const LATE_BYTES: usize = 280;
 
-/// One message: its frame, parts of which may be shared with other receivers.
+/// A queued frame, whose parts may be shared with other receivers.
 #[derive(Debug)]
 struct Queued {
     frame: Frame,
     bytes: usize,
-    /// Its own deadline.
     deadline: Nanos,
     stream: Flow,
 }
 
-/// Messages that keep their order: those of a publisher in a lane on a subject, of which this is a hash.
+/// Messages that must stay in order: the same publisher, lane and subject hash.
 type Flow = (PublisherId, Lane, u64);
 
-/// Where a message is among those of its lane: by the time it leaves at the latest, then by arrival.
+/// The sort key within a lane: effective deadline, then arrival.
 type Position = (Nanos, u64);
 
-/// What waits of a stream.
 #[derive(Debug)]
 struct FlowState {
-    /// Its latest deadline.
+    /// The latest deadline in the flow.
     latest: Nanos,
     messages: u32,
 }
 
 pub type Frame = SmallVec<[Segment; 1]>;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct DeadlineQueue {
     lanes: [BTreeMap<Position, Queued>; LANES],
-    /// Arrivals counted, also by those who do not wait here: what an answer may not overtake.
+    /// The arrival counter. A protocol reply must not overtake earlier arrivals.
     arrivals: u64,
-    /// By arrival.
+    /// Lane and effective deadline, by arrival.
     waiting: BTreeMap<u64, (Lane, Nanos)>,
-    /// By own deadline, then by arrival: one that its stream holds back may be past before it is next.
+    /// Ordered by each message's own deadline, since it can expire while waiting behind its flow.
     due: BTreeSet<Position>,
     streams: BTreeMap<Flow, FlowState>,
 }
@@ -56,8 +52,7 @@ impl DeadlineQueue {
         self.waiting.is_empty()
     }
 
-    /// `stream`: the message's publisher and a hash of its subject. It leaves no earlier than what waits of
-    /// its stream already, and not once its deadline is past.
+    /// Queues a message behind earlier ones of its flow. `stream` is the publisher and subject hash.
     pub fn push(&mut self, lane: Lane, deadline: Nanos, stream: (PublisherId, u64), frame: Frame) {
         let stream = (stream.0, lane, stream.1);
         let streamed = self.streams.entry(stream).or_insert(FlowState { latest: deadline, messages: 0 });
@@ -67,30 +62,29 @@ impl DeadlineQueue {
         let number = self.arrivals;
         let bytes = frame.iter().map(|segment| segment.bytes().len()).sum();
         let late = Queued { frame, bytes, deadline, stream };
-        debug_assert!(late.bytes > 0, "a message of no bytes would never be next");
+        debug_assert!(late.bytes > 0, "the size must not be zero");
         self.waiting.insert(number, (lane, streamed.latest));
         self.due.insert((deadline, number));
         let other = self.lanes[lane as usize].insert((streamed.latest, number), late);
-        debug_assert!(other.is_none(), "arrivals are counted up");
+        debug_assert!(other.is_none(), "duplicate id");
     }
 
-    /// Memory taken beside the frames.
+    /// Memory use, excluding the frames.
     pub fn extra_bytes(&self) -> usize {
         self.waiting.len() * LATE_BYTES
     }
 
-    /// What has arrived so far.
     pub fn arrivals(&self) -> u64 {
         self.arrivals
     }
 
-    /// Whether all that had arrived then has left.
+    /// Whether the first `arrivals` messages have left the queue.
     pub fn has_left(&self, arrivals: u64) -> bool {
-        debug_assert!(arrivals <= self.arrivals, "nothing waits for what is still to come");
+        debug_assert!(arrivals <= self.arrivals, "the number was not issued");
         self.waiting.first_key_value().is_none_or(|(&first, _)| first > arrivals)
     }
 
-    /// Bytes of the next message of a lane; 0: none waits.
+    /// The size of a lane's next message, or 0.
     pub fn head(&self, lane: usize) -> usize {
         self.lanes[lane].first_key_value().map_or(0, |(_, late)| late.bytes)
     }
@@ -103,22 +97,22 @@ impl DeadlineQueue {
         late.bytes
     }
 
-    /// Drops what nobody wants any more, at most so many messages. Returns how many, and their bytes.
+    /// Drops up to `most` expired messages. Returns their count and bytes.
     pub fn drop_expired(&mut self, now: Nanos, most: usize, pool: &mut BufferPool) -> (usize, usize) {
         let mut dropped = (0, 0);
         while dropped.0 < most
             && let Some(&(deadline, number)) = self.due.first()
             && deadline <= now
         {
-            let &(lane, latest) = self.waiting.get(&number).expect("what is due waits");
-            let late = self.lanes[lane as usize].remove(&(latest, number)).expect("what waits is there");
+            let &(lane, latest) = self.waiting.get(&number).expect("the indexes agree");
+            let late = self.lanes[lane as usize].remove(&(latest, number)).expect("the indexes agree");
             dropped = (dropped.0 + 1, dropped.1 + late.bytes);
             self.drop(number, late, pool);
         }
         dropped
     }
 
-    /// Drops the message of a lane that has most time. Returns how many that were, and their bytes.
+    /// Drops the lane's message with the latest deadline. Returns the count and bytes dropped.
     pub fn drop_last(&mut self, lane: Lane, pool: &mut BufferPool) -> (u64, usize) {
         let Some(((_, number), late)) = self.lanes[lane as usize].pop_last() else { return (0, 0) };
         let bytes = late.bytes;
@@ -135,7 +129,7 @@ impl DeadlineQueue {
         step_check::did(4);
         let waited = self.waiting.remove(&number).is_some();
         let due = self.due.remove(&(late.deadline, number));
-        debug_assert!(waited && due, "what leaves has waited");
+        debug_assert!(waited && due, "the indexes agree");
         if let Some(streamed) = self.streams.get_mut(&late.stream) {
             streamed.messages -= 1;
             if streamed.messages == 0 {
@@ -144,28 +138,24 @@ impl DeadlineQueue {
         }
     }
 
-    /// Recounts what waits. Returns its bytes.
+    /// Verifies the indexes and returns the queued bytes.
     pub fn check(&self) -> usize {
         let all = || self.lanes.iter().flat_map(BTreeMap::values);
         let places = self.lanes.iter().flat_map(BTreeMap::iter);
         for (&(latest, number), late) in places {
-            assert_eq!(self.waiting.get(&number), Some(&(late.stream.1, latest)), "what is there waits");
-            assert!(self.due.contains(&(late.deadline, number)), "what waits has a deadline");
+            assert_eq!(self.waiting.get(&number), Some(&(late.stream.1, latest)), "the indexes agree");
+            assert!(self.due.contains(&(late.deadline, number)), "the indexes agree");
         }
-        assert_eq!(
-            (all().count(), all().count()),
-            (self.waiting.len(), self.due.len()),
-            "what waits is there"
-        );
+        assert_eq!((all().count(), all().count()), (self.waiting.len(), self.due.len()), "the indexes agree");
         let streamed = self.streams.values().map(|streamed| streamed.messages as usize).sum::<usize>();
-        assert_eq!(streamed, self.waiting.len(), "messages of all streams");
+        assert_eq!(streamed, self.waiting.len(), "messages of all flows");
         let frame_bytes =
             |late: &Queued| late.frame.iter().map(|segment| segment.bytes().len()).sum::<usize>();
         assert!(all().all(|late| late.bytes == frame_bytes(late)), "bytes of messages with deadlines");
         all().map(|late| late.bytes).sum()
     }
 
-    /// All there is, in no order that matters.
+    /// All segments, in arbitrary order.
     pub fn into_segments(self) -> impl Iterator<Item = Segment> {
         self.lanes.into_iter().flatten().flat_map(|(_, late)| late.frame)
     }

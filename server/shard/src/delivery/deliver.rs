@@ -15,7 +15,7 @@ use crate::router::Target;
 use std::hash::BuildHasher;
 
 impl Delivery {
-    /// Whether no subscription of a connection takes what a publisher sends: it ends, or wants no echo.
+    /// Whether a connection rejects all of a publisher's messages, because it is closing or has echo off.
     #[cold]
     pub fn takes_nothing_of(&mut self, slot: u32, publisher: PublisherId) -> bool {
         let own = self.own;
@@ -54,7 +54,7 @@ impl Delivery {
         is_taken
     }
 
-    /// Likewise; an outbox that would hold more than `room` is looked at twice.
+    /// Delivers one message. An outbox that would exceed `room` takes the slow path.
     #[inline]
     pub fn deliver_within(
         &mut self,
@@ -67,10 +67,7 @@ impl Delivery {
         let publication = message.publication;
         let subscription = self.subscriptions.at_mut(target.subscription);
         let Some(receiver) = self.receivers.at(target.slot) else { return false };
-        debug_assert_eq!(
-            subscription.details.slot, target.slot,
-            "a target names the slot of its subscription"
-        );
+        debug_assert_eq!(subscription.details.slot, target.slot, "the target's slot is stale");
         if !receiver.open || subscription.left == 0 {
             return false;
         }
@@ -127,7 +124,7 @@ impl Delivery {
     }
 }
 
-/// Out of line: what it takes of a message would be fetched for every delivery.
+/// Out of line, or every delivery would load the fields that this reads.
 #[inline(never)]
 fn declines(receiver: &Receiver, subscription: &Subscription, message: &Message<'_>, own: ShardId) -> bool {
     receiver.declines(subscription, message.permission_subject(), (message.publication.publisher, own))

@@ -1,4 +1,4 @@
-//! A run of messages into the outboxes of those who want it.
+//! Writes a run of messages to its subscribers' outboxes.
 
 use super::Delivery;
 use super::run::{HEAD_BYTES_MAX, Run, Shape};
@@ -12,7 +12,7 @@ use crate::metrics::Counter;
 use crate::router::Target;
 
 impl Delivery {
-    /// Whether a run is a batch that is written once for all of these, so that it is cheap however large.
+    /// Whether the run is a batch with one encoding for all targets, which is cheap at any size.
     #[cold]
     pub fn share_batch(&mut self, targets: &[Target], run: &Run<'_>, common: &Message<'_>) -> bool {
         let mut shapes = targets.iter().map(|target| {
@@ -29,7 +29,7 @@ impl Delivery {
         common.publication.lane() == Lane::Normal && shapes.all(|shape| Some(shape) == first)
     }
 
-    /// Puts the messages of a run into the outbox of every target. `common` is what all of them say.
+    /// Delivers a run to every target. `common` holds the fields that its messages share.
     pub fn deliver_run(
         &mut self,
         targets: &[Target],
@@ -45,8 +45,8 @@ impl Delivery {
         self.encoded.forget();
     }
 
-    /// An outbox that would hold more than `room` is looked at twice. `last`: nobody else gets the same, so
-    /// what was encoded need not be copied.
+    /// An outbox that would exceed `room` takes the slow path. The `last` target takes the encoding without a
+    /// copy.
     fn deliver_run_to(
         &mut self,
         target: Target,
@@ -58,10 +58,7 @@ impl Delivery {
         step_check::did(1 + run.bytes() / BYTES_A_STEP);
         let subscription = self.subscriptions.at_mut(target.subscription);
         let Some(receiver) = self.receivers.at(target.slot) else { return };
-        debug_assert_eq!(
-            subscription.details.slot, target.slot,
-            "a target names the slot of its subscription"
-        );
+        debug_assert_eq!(subscription.details.slot, target.slot, "the target's slot is stale");
         let run_bytes = bytes_for(subscription, run, common.subject);
         let plain = common.publication.lane() == Lane::Normal
             && (!subscription.is_dear() || subscription.passes(common.subject, turn))
@@ -74,7 +71,7 @@ impl Delivery {
         let shape = match shape {
             Some(shape) if queued <= room => shape,
             Some(_) if run.is_alone() => {
-                // Written once all the same: where there is no room, copies take more of it.
+                // Still share the encoding: copies would use more memory when it is short.
                 let policy = subscription.policy;
                 if self.admit_over_limit(target.slot, policy, common, turn) {
                     self.deliver_run_to(target, (usize::MAX, last), run, common, turn);
@@ -94,7 +91,7 @@ impl Delivery {
         };
         self.encoded.fill(shape, subscription, run, common);
         let written = self.encoded.put(&mut receiver.outbox, last, &self.doubled, &mut self.pool);
-        debug_assert!(written <= run_bytes, "no more than was reckoned with");
+        debug_assert!(written <= run_bytes, "the size estimate was too low");
         self.outbox_bytes += written;
         if receiver.outbox.wrote(written) {
             turn.effects.send.push(receiver.id);
@@ -107,7 +104,7 @@ impl Delivery {
     }
 }
 
-/// Most bytes of a run's deliveries: a long line before each of many small messages may be far more.
+/// An upper bound on a run's encoded size. Long lines can far exceed small payloads.
 #[inline]
 fn bytes_for(subscription: &Subscription, run: &Run<'_>, subject: &str) -> usize {
     run.payload_bytes + run.messages() as usize * (subscription.line.len() + subject.len() + HEAD_BYTES_MAX)

@@ -1,4 +1,4 @@
-//! What was queued for connections that ended: counted and given back piece by piece, since it may be much.
+//! Unsent output of closed connections. It can be large, so it is counted and freed incrementally.
 
 use super::buffer_pool::BufferPool;
 use super::frame_scan::count_deliveries;
@@ -8,16 +8,15 @@ use crate::event::Dialect;
 use std::collections::VecDeque;
 use std::fmt;
 
-/// Steps that it takes to give a segment back, beside those that it takes to count what it held.
+/// The cost of freeing a segment, excluding the count of its deliveries.
 const SEGMENT_STEPS: usize = 2;
 
-/// Of one connection.
+/// The output of one connection.
 struct Backlog {
     dialect: Dialect,
     segments: Box<dyn Iterator<Item = Segment>>,
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct Discarded {
     of: VecDeque<Backlog>,
@@ -25,10 +24,10 @@ pub struct Discarded {
 }
 
 impl Discarded {
-    /// Takes what is queued in `outbox`.
+    /// Takes the queued output of `outbox`.
     pub fn add(&mut self, outbox: &mut Outbox, pool: &mut BufferPool) {
         if outbox.queued_bytes() == 0 {
-            // As with most who leave: no later turn is needed.
+            // The common case needs no later turn.
             return outbox.discard(pool).for_each(|segment| pool.give_segment(segment));
         }
         self.bytes += outbox.queued_bytes();
@@ -43,8 +42,7 @@ impl Discarded {
         self.bytes
     }
 
-    /// Gives a part back: it takes so many steps, and a segment more. Returns how many deliveries that were,
-    /// and the steps it took.
+    /// Frees segments until `steps_max` is reached. Returns the deliveries dropped and the steps used.
     pub fn give_back(&mut self, steps_max: usize, pool: &mut BufferPool) -> (u64, usize) {
         let (mut deliveries, mut steps) = (0, 0);
         while steps < steps_max
@@ -52,10 +50,7 @@ impl Discarded {
         {
             let Some(segment) = one.segments.next() else {
                 self.of.pop_front();
-                debug_assert!(
-                    self.bytes == 0 || !self.of.is_empty(),
-                    "what was added was as much as was said"
-                );
+                debug_assert!(self.bytes == 0 || !self.of.is_empty(), "discarded bytes");
                 continue;
             };
             let (counted, counting_steps) = count_deliveries(one.dialect, segment.frames());
@@ -70,6 +65,6 @@ impl Discarded {
 
 impl fmt::Debug for Discarded {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Remains of {}", self.of.len())
+        write!(formatter, "Discarded({})", self.of.len())
     }
 }

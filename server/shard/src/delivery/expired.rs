@@ -1,5 +1,4 @@
-//! What waits for a connection and nobody wants any more. Very much may expire at once, so it is dropped some
-//! at a time.
+//! Drops expired messages from an outbox in bounded increments, since many may expire together.
 
 use super::buffer_pool::BufferPool;
 use super::receiver::Receiver;
@@ -7,10 +6,10 @@ use crate::budget::steps::TIMED_STEPS;
 use crate::event::turn::Turn;
 use crate::metrics::Counter;
 
-/// Messages of a connection that are dropped at once.
+/// Messages dropped per increment.
 const EXPIRED_AT_ONCE: usize = 64;
 
-/// Drops some of it. Returns the memory that it took, and whether there may be more.
+/// Returns the memory freed, and whether more messages may have expired.
 #[cold]
 pub fn drop_expired(receiver: &mut Receiver, pool: &mut BufferPool, turn: &mut Turn<'_>) -> (usize, bool) {
     let held = receiver.outbox.held_bytes();

@@ -1,4 +1,4 @@
-//! What stands at the head of a queue, frame by frame: deliveries, and answers between them.
+//! Scans encoded frames in an outbox to separate deliveries from protocol replies.
 
 use super::buffer_pool::BufferPool;
 use super::segment::Segment;
@@ -9,19 +9,19 @@ use ringbolt_protocol::native;
 use ringbolt_protocol::nats;
 use std::collections::VecDeque;
 
-/// Frames that are looked at in a step, to find deliveries among answers. An answer may be six bytes.
+/// Frames scanned per step. A reply can be as short as six bytes.
 const FRAMES_A_STEP: usize = 2;
 
-/// What was at the head of a lane.
+/// The contents of a lane's first segment.
 pub struct First {
     pub deliveries: u64,
     pub answers: Vec<u8>,
-    /// Of both.
+    /// The size of deliveries and replies together.
     pub bytes: usize,
     pub steps: usize,
 }
 
-/// Takes the first segment that frames begin in, and what its last frame goes on in.
+/// Takes the first segment that starts with a frame, and the continuations of its last frame.
 pub fn take_first(queue: &mut VecDeque<Segment>, dialect: Dialect, pool: &mut BufferPool) -> Option<First> {
     // The last send may have ended within a frame.
     let place = queue.iter().position(|segment| !matches!(segment, Segment::Shared(_)))?;
@@ -41,38 +41,38 @@ pub fn take_first(queue: &mut VecDeque<Segment>, dialect: Dialect, pool: &mut Bu
     }
     first.steps = steps_of_frames(looked_at, frames);
     while matches!(queue.get(place), Some(Segment::Shared(_))) {
-        debug_assert!(first.deliveries > 0, "only deliveries go on in others");
+        debug_assert!(first.deliveries > 0, "only deliveries span segments");
         first.bytes += queue.remove(place).map_or(0, |shared| shared.bytes().len());
     }
     pool.give_segment(segment);
     Some(first)
 }
 
-/// How many deliveries the frame in front is, and its length.
+/// The number of deliveries in the first frame, and its length.
 fn peek(dialect: Dialect, frames: &[u8]) -> (u64, usize) {
     let peeked = match dialect {
         Dialect::Native => native::peek_frame(frames).map(|(_, bytes)| (native::deliveries(frames), bytes)),
         Dialect::Nats => nats::peek_frame(frames).map(|(is, bytes)| (u64::from(is), bytes)),
     };
     let (deliveries, bytes) = peeked.expect("an outbox holds whole frames");
-    debug_assert!(bytes > 0, "every frame leads on");
+    debug_assert!(bytes > 0, "empty frame");
     (deliveries, bytes)
 }
 
-/// How many deliveries `frames` are, and the steps that it takes to count them.
+/// The number of deliveries in `frames`, and the cost of counting them.
 pub fn count_deliveries(dialect: Dialect, frames: &[u8]) -> (u64, usize) {
     let (mut deliveries, mut looked_at, mut rest) = (0, 0, frames);
     while !rest.is_empty() {
         let (count, frame_bytes) = peek(dialect, rest);
         deliveries += count;
         looked_at += 1;
-        // The last one's payload may be a segment of its own.
+        // The last frame's payload may be a separate segment.
         rest = &rest[frame_bytes.min(rest.len())..];
     }
     (deliveries, steps_of_frames(looked_at, frames))
 }
 
-/// Steps that it takes to look at so many of them.
+/// The cost of scanning this many frames.
 fn steps_of_frames(looked_at: usize, frames: &[u8]) -> usize {
     let steps = 1 + looked_at / FRAMES_A_STEP + frames.len() / BYTES_A_STEP;
     step_check::did(steps);

@@ -1,5 +1,5 @@
-//! What long ids of subscriptions add to the price of a message. Routes do not know ids: those of a route's
-//! targets are looked at once a shard has had a long one.
+//! Charges for long subscription ids. Match sets do not contain ids, so targets are inspected only after the
+//! shard has seen a long one.
 
 use super::Delivery;
 use super::run::Run;
@@ -10,7 +10,7 @@ use crate::event::turn::Turn;
 use crate::router::{MatchSet, Size, Target};
 
 impl Delivery {
-    /// Whether a message of that size to those of a route is more than one piece, their ids included.
+    /// Whether a fan-out, including its subscription ids, exceeds one increment.
     #[cold]
     pub fn is_wide(&self, route: &MatchSet, size: Size, turn: &mut Turn<'_>) -> bool {
         let is_wide = route.is_wide(size, &self.limits);
@@ -22,8 +22,8 @@ impl Delivery {
         self.steps_of_ids(&route.plain) > self.limits.piece_steps as usize
     }
 
-    /// As much of a run as the turn has steps for; one message at least, unless it is a batch. Returns it,
-    /// and the steps that the ids take in each of its messages.
+    /// Shortens a run to the budget, keeping at least one message unless it is a batch. Also returns the cost
+    /// of the ids per message.
     #[cold]
     pub fn within_long_ids<'r>(&self, targets: &[Target], run: Run<'r>, left: i64) -> (Run<'r>, usize) {
         let each = self.steps_of_ids(targets);
@@ -31,7 +31,7 @@ impl Delivery {
         (run.at_most(messages.max(1)), each)
     }
 
-    /// The first targets, up to the one whose id makes it more than so many steps.
+    /// The prefix of `targets` up to the one whose id exceeds `steps_max`.
     pub fn as_far_as_ids_allow<'t>(&self, targets: &'t [Target], steps_max: usize) -> &'t [Target] {
         if !self.has_long_ids {
             return targets;
@@ -48,7 +48,7 @@ impl Delivery {
         targets.iter().map(|target| self.steps_of_id(target)).sum()
     }
 
-    /// The subscription of a list that is delivered in pieces may have ended.
+    /// A subscription may have ended during an incremental fan-out.
     fn steps_of_id(&self, target: &Target) -> usize {
         self.subscriptions.now_at(target.subscription).map_or(0, Subscription::id_steps)
     }

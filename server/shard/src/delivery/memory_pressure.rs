@@ -1,31 +1,30 @@
-//! When the memory of a shard runs short: first those are slowed down who send to whoever holds much of it,
-//! then lanes are shed, the least important first, and taken again once there is clearly room.
+//! Memory pressure levels. First, publishers to large outboxes are throttled. Then lanes are shed from the
+//! lowest priority up, and restored with hysteresis.
 
 use crate::base::lanes::{LANES, Lane};
 
-/// At this share of the memory publishers are slowed down, in percent.
+/// Memory use at which publishers are throttled.
 const TIGHT_PERCENT: usize = 50;
-/// At this share of the memory the first lane is shed, in percent; at each step more, the next.
+/// Memory use at which the first lane is shed, and the increase for each further lane.
 const FIRST_PERCENT: usize = 80;
 const STEP_PERCENT: usize = 5;
-/// From this share on those who keep up lose something too, in percent.
+/// Memory use from which subscribers that keep up also lose messages.
 const ALMOST_PERCENT: usize = 95;
-/// A lane is taken again this far below where it was shed.
+/// A level ends this far below the point at which it began.
 const BACK_PERCENT: usize = 20;
 
-const _: () = assert!(FIRST_PERCENT + STEP_PERCENT * (LANES - 1) <= 100, "all are shed before it is full");
+const _: () = assert!(FIRST_PERCENT + STEP_PERCENT * (LANES - 1) <= 100, "all lanes are shed by 100 %");
 const _: () = assert!(STEP_PERCENT < BACK_PERCENT && BACK_PERCENT < TIGHT_PERCENT);
-const _: () = assert!(TIGHT_PERCENT < FIRST_PERCENT, "who can wait does so before anything is lost");
+const _: () = assert!(TIGHT_PERCENT < FIRST_PERCENT, "throttling precedes shedding");
 
-/// See the module.
 #[derive(Debug)]
 pub struct MemoryPressure {
     bytes_max: usize,
-    /// What was taken when it was looked at last.
+    /// Memory use at the last update.
     bytes: usize,
-    /// None: there is room. One: it is tight. Each further one is a lane that is shed.
+    /// 0 is no pressure and 1 is throttling. Each further stage sheds a lane.
     rung: usize,
-    /// Beyond these the rung changes.
+    /// The bounds of the current stage.
     lower: usize,
     upper: usize,
     span: usize,
@@ -43,12 +42,12 @@ impl MemoryPressure {
         self.bound();
     }
 
-    /// Lanes that are shed, the least important first.
+    /// The number of lanes that are shed.
     pub fn level(&self) -> usize {
         self.rung.saturating_sub(1)
     }
 
-    /// Whether those are to wait who send to whoever holds much.
+    /// Whether publishers to large outboxes are throttled.
     pub fn is_tight(&self) -> bool {
         self.rung > 0
     }
@@ -59,7 +58,7 @@ impl MemoryPressure {
         self.level() == LANES
     }
 
-    /// Whether there is more than there may be.
+    /// Whether the memory limit is reached.
     pub fn is_over(&self) -> bool {
         self.bytes >= self.bytes_max
     }
@@ -72,8 +71,8 @@ impl MemoryPressure {
         lane as usize + self.level() >= LANES
     }
 
-    /// Likewise of what is sent to one connection. What goes first is what most is sent in to those who do
-    /// not keep up, so that there is room for the others: they lose nothing before it is almost full.
+    /// Whether a lane is shed for one connection. Lagging subscribers lose the busy normal lane at once, so
+    /// that the others lose nothing until memory is almost full.
     pub fn sheds_of(&self, lane: Lane, keeps_up: bool) -> bool {
         if keeps_up {
             self.sheds(lane) && self.bytes >= self.bytes_max / 100 * ALMOST_PERCENT
@@ -82,15 +81,15 @@ impl MemoryPressure {
         }
     }
 
-    /// So many bytes are taken. Returns whether that changes anything.
+    /// Records memory use. Returns whether the stage must change.
     #[inline]
     pub fn turns_at(&mut self, bytes: usize) -> bool {
         self.bytes = bytes;
-        // One comparison: below the lower bound the difference is enormous.
+        // One comparison suffices, because the subtraction wraps below the lower bound.
         bytes.wrapping_sub(self.lower) >= self.span
     }
 
-    /// Takes the rung that so many bytes ask for.
+    /// Moves to the stage for this memory use.
     #[cold]
     pub fn turn(&mut self, bytes: usize) {
         while bytes >= self.upper {
@@ -98,22 +97,22 @@ impl MemoryPressure {
             self.bound();
         }
         while bytes < self.lower {
-            debug_assert!(self.rung > 0, "with nothing shed there is nothing to take again");
+            debug_assert!(self.rung > 0, "stage out of range");
             self.rung -= 1;
             self.bound();
         }
-        debug_assert!(!self.turns_at(bytes), "one turn is enough");
+        debug_assert!(!self.turns_at(bytes), "the stage is stable");
     }
 
     fn bound(&mut self) {
-        assert!(self.level() <= LANES, "there are no more lanes to shed");
+        assert!(self.level() <= LANES, "stage out of range");
         let from = |rung: usize| {
             let percent = if rung == 1 { TIGHT_PERCENT } else { FIRST_PERCENT + STEP_PERCENT * (rung - 2) };
             (self.bytes_max / 100 * percent, self.bytes_max / 100 * (percent - BACK_PERCENT))
         };
         self.upper = if self.level() == LANES { usize::MAX } else { from(self.rung + 1).0 };
         self.lower = if self.rung == 0 { 0 } else { from(self.rung).1 };
-        assert!(self.lower <= self.upper, "a lane comes back below where it went");
+        assert!(self.lower <= self.upper, "inverted bounds");
         self.span = self.upper - self.lower;
     }
 }
@@ -163,6 +162,6 @@ mod tests {
         emergency.turn(800);
         assert!(emergency.sheds(Lane::Background) && !emergency.sheds(Lane::Low));
         emergency.limit(10_000);
-        assert!(emergency.turns_at(800), "there is more room now");
+        assert!(emergency.turns_at(800), "the limit was raised");
     }
 }

@@ -1,5 +1,4 @@
-//! The receiving half of a shard: who is connected, what waits for each, and what happens when that is too
-//! much.
+//! The output side of connections: subscriptions, outboxes, backpressure and slow consumers.
 
 mod backpressure;
 pub(crate) mod buffer_pool;
@@ -53,21 +52,20 @@ use std::rc::Rc;
 use subscription::SubscriptionTable;
 use throttle::Throttles;
 
-/// Times that some expired messages are dropped for one that comes.
+/// Limit on the passes that drop expired messages to fit a new one.
 const EXPIRED_FOR_ROOM_MAX: usize = 64;
 
-/// Room for an answer whose size is not known before it is written.
+/// Space reserved for a reply of unknown size.
 const ANSWER_BYTES_TYPICAL: usize = 256;
-/// What each connection may hold though memory has run out, however many there are.
+/// Memory that every connection may hold, even when the shard has none left.
 const FAIR_BYTES_MIN: usize = 2 << 10;
-/// Steps that it may take to make room for one message: enough to drop a MiB of the smallest.
+/// The budget for making space for one message: enough to drop 1 MiB of the smallest messages.
 const ROOM_STEPS_MAX: usize = 42_000;
-/// Of these, in a short turn, for passing answers, which make no room.
+/// The part of that budget that a short turn may spend skipping replies, which frees nothing.
 const PASSING_STEPS_MAX: usize = 1024;
-/// What answers may add to a full outbox.
+/// Bytes by which replies may exceed the outbox limit.
 const ANSWERS_SLACK_BYTES: usize = 1 << 20;
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Delivery {
     pub turns: TurnLength,
@@ -76,32 +74,31 @@ pub(crate) struct Delivery {
     limits: Rc<Limits>,
     pub receivers: Receivers,
     pub subscriptions: SubscriptionTable,
-    /// How many were made so far.
+    /// The number of subscriptions ever created.
     pub subscriptions_made: u64,
-    /// One of them has had a long id.
+    /// A subscription with a long id has existed.
     pub has_long_ids: bool,
-    /// The event that is handled came when the steps of its turn were spent.
+    /// The current event arrived after the turn's budget was spent.
     pub is_late: bool,
     pub pool: BufferPool,
-    /// What all outboxes hold together, and what of that is held by several.
+    /// The sum over all outboxes, and the part of it that is counted repeatedly.
     outbox_bytes: usize,
     doubled: Overcount,
-    /// What an outbox may hold before it is asked twice: half of what it may at all, where memory is tight
-    /// nothing.
+    /// The outbox size at which the slow path starts: half of the limit, or 0 under memory pressure.
     outbox_room: usize,
     holds: Throttles,
     pub emergency: MemoryPressure,
-    /// What was queued for connections that ended.
+    /// Unsent output of closed connections.
     pub remains: Discarded,
-    /// Connections whose next send waits until what nobody wants any more is dropped.
+    /// Connections whose next send waits until their expired messages are dropped.
     pub expiring: VecDeque<ConnectionId>,
-    /// Publishers of this shard held back at this moment.
+    /// Local publishers that are currently paused.
     paused_publishers: u64,
-    /// Reasons for which no dead letters are published at this moment.
+    /// The number of reasons for which dead-letter publishing is paused.
     letters_pauses: u32,
-    /// Subscriptions that had their last delivery, to be removed before their client is heard again.
+    /// Subscriptions that had their last delivery, to be removed before their client's next operation.
     expired: Vec<Key>,
-    /// Room for one run: where its messages stand, and their deliveries.
+    /// Scratch space for one run: message positions and encoded deliveries.
     pub spans: Vec<Span>,
     encoded: Encoded,
 }
@@ -140,27 +137,26 @@ impl Delivery {
         self.limits.lane_shares
     }
 
-    /// Takes over limits that changed.
     pub fn change_limits(&mut self, limits: Rc<Limits>) {
         self.pool.limit(limits.memory_bytes_max);
         self.limits = limits;
         self.heed_emergency();
     }
 
-    /// To be called when the emergency's level changed.
+    /// Must be called when the memory pressure level changes.
     pub fn heed_emergency(&mut self) {
         self.emergency.limit(self.limits.memory_bytes_max);
         let half = slow_consumer::hold_from_bytes(&self.limits);
         self.outbox_room = if self.emergency.is_tight() { 0 } else { half };
     }
 
-    /// Whether more of what a connection sends is wanted.
+    /// Whether a connection's input is still processed.
     #[inline]
     pub fn is_open(&self, id: ConnectionId) -> bool {
         self.receivers.get(id).is_some_and(|receiver| receiver.open)
     }
 
-    /// What each connection may hold though memory has run short: together a tenth of it.
+    /// Each connection's allowance under memory pressure. The allowances add up to a tenth of the memory.
     fn fair_bytes(&self) -> usize {
         (self.emergency.bytes_max() / (10 * self.receivers.len().max(1))).max(FAIR_BYTES_MIN)
     }
@@ -169,15 +165,15 @@ impl Delivery {
         self.outbox_bytes
     }
 
-    /// Memory that is taken by what is queued, also for connections that have ended.
+    /// Memory of queued output, including that of closed connections.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
         let held = self.outbox_bytes + self.remains.bytes();
-        debug_assert!(self.doubled.bytes() <= held, "what is doubled is held");
+        debug_assert!(self.doubled.bytes() <= held, "accounting underflow");
         held.saturating_sub(self.doubled.bytes()) + self.pool.lent_bytes()
     }
 
-    /// To be called after outboxes may have grown or shrunk.
+    /// Must be called after outboxes have changed size.
     #[inline]
     pub fn look_at_outboxes(&mut self) {
         self.pool.heed(self.outbox_bytes);
@@ -187,25 +183,25 @@ impl Delivery {
         self.paused_publishers
     }
 
-    /// Whether a reply subject is beyond what native clients are promised, if there are some here.
+    /// Whether the shard has native clients and the reply subject is not valid for them.
     #[inline]
     pub fn is_foreign(&self, reply: Option<&[u8]>) -> bool {
         reply.is_some_and(|reply| self.receivers.has_natives() && Subject::new(reply).is_err())
     }
 
-    /// Whether a native client gets the deliveries of a subscription.
+    /// Whether the subscription belongs to a native client.
     pub fn is_native(&self, target: Target) -> bool {
         self.subscriptions.at(target.subscription).is_native()
     }
 
-    /// Whether a target's client may have a message and did not decline it.
+    /// Whether permissions and the echo setting allow this delivery.
     pub fn target_may_have(&mut self, target: Target, message: &Message<'_>) -> bool {
         let subscription = self.subscriptions.key_at(target.subscription);
         let Some(client) = self.receivers.at(target.slot).map(|receiver| receiver.id) else { return false };
         self.may_have(subscription, client, message.subject, message.publication.publisher)
     }
 
-    /// Whether a subscription's client may have a message and did not decline it.
+    /// Whether permissions and the echo setting allow this delivery.
     pub fn may_have(
         &self,
         subscription: Key,
@@ -218,13 +214,13 @@ impl Delivery {
         !self.receivers.get(client).is_some_and(declines) && subscription.may_have(subject)
     }
 
-    /// Whether there may be a message for a subscription that its client may not have, or declines.
+    /// Whether permissions or the echo setting may reject some deliveries.
     pub fn is_choosy(&self, subscription: Key, client: ConnectionId) -> bool {
         self.receivers.get(client).is_some_and(|receiver| receiver.watch.is_some())
             || self.subscriptions.get(subscription).is_some_and(|own| own.is_filtered())
     }
 
-    /// A subscription that had its last delivery and is still there.
+    /// The next subscription that had its last delivery and is not yet removed.
     #[inline]
     pub fn next_expired(&mut self) -> Option<Key> {
         if self.expired.is_empty() { None } else { self.find_expired() }
@@ -245,17 +241,17 @@ impl Delivery {
         self.send_answer(id, |out| encode_control(frame, out), turn);
     }
 
-    /// Puts an answer into an outbox.
+    /// Queues a protocol reply.
     pub fn send_words(&mut self, id: ConnectionId, words: &[u8], turn: &mut Turn<'_>) {
         self.send_answer_of(id, words.len(), |out| out.extend_from_slice(words), turn);
     }
 
-    /// Likewise, as it is written there.
+    /// Queues a protocol reply that `write` encodes in place.
     pub fn send_answer(&mut self, id: ConnectionId, write: impl FnOnce(&mut Vec<u8>), turn: &mut Turn<'_>) {
         self.send_answer_of(id, ANSWER_BYTES_TYPICAL, write, turn);
     }
 
-    /// Likewise; it has about so many bytes.
+    /// Queues a protocol reply of about `bytes` bytes.
     fn send_answer_of(
         &mut self,
         id: ConnectionId,
@@ -263,13 +259,13 @@ impl Delivery {
         write: impl FnOnce(&mut Vec<u8>),
         turn: &mut Turn<'_>,
     ) {
-        // Only where memory has run out.
+        // The fair share applies only when memory is exhausted.
         let fair_bytes = if self.emergency.is_full() { self.fair_bytes() } else { usize::MAX };
         let Some(receiver) = self.receivers.get_mut(id) else { return };
         if !receiver.open {
             return;
         }
-        // Answers nobody reads are bounded like deliveries nobody reads.
+        // Unread replies are bounded like unread deliveries.
         let is_full = receiver.outbox.queued_bytes() > self.limits.outbox_bytes_max + ANSWERS_SLACK_BYTES;
         if is_full {
             return self.cut(
@@ -287,7 +283,7 @@ impl Delivery {
         let before = tail.len();
         write(tail);
         let written = tail.len() - before;
-        debug_assert!(written > 0, "an answer says something");
+        debug_assert!(written > 0, "the size must not be zero");
         if receiver.outbox.answered(written) {
             turn.effects.send.push(id);
         }
@@ -298,7 +294,7 @@ impl Delivery {
     /// there is nothing to send or a send is in flight.
     pub fn take_segments(&mut self, now: Nanos, id: ConnectionId, into: &mut Vec<Segment>) -> usize {
         let Some(receiver) = self.receivers.get_mut(id) else { return 0 };
-        // What is taken is held until it has left: less is held only of what waited beside.
+        // Data in flight is still held, so only the overhead of the priority queues is released.
         let held = if receiver.outbox.has_lanes() { receiver.outbox.held_bytes() } else { 0 };
         let bytes = receiver.outbox.take(now, &self.limits.lane_shares, into);
         if held > 0 {
@@ -307,7 +303,7 @@ impl Delivery {
         bytes
     }
 
-    /// The segments last taken have left.
+    /// Completes the send in flight.
     #[inline(always)]
     pub fn sent(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let Some(receiver) = self.receivers.get_mut(id) else { return };
@@ -315,12 +311,12 @@ impl Delivery {
             let (freed, more) = drop_expired(receiver, &mut self.pool, turn);
             self.outbox_bytes -= freed;
             if more {
-                // Until all of it is dropped, the last send is not over.
+                // The send completes only after all expired messages are dropped.
                 return self.expiring.push_back(id);
             }
         }
         let (bytes, tell) = receiver.outbox.sent(turn.now, &mut self.pool);
-        debug_assert!(bytes <= self.outbox_bytes, "what has left was counted");
+        debug_assert!(bytes <= self.outbox_bytes, "accounting underflow");
         self.outbox_bytes -= bytes;
         if tell {
             turn.effects.send.push(id);
@@ -332,68 +328,68 @@ impl Delivery {
         }
     }
 
-    /// What so much of what outboxes hold takes, in the mean: others may hold it too.
+    /// Estimates the real memory behind `bytes` of outbox data, discounting shared frames.
     pub fn own_part(&self, bytes: usize) -> usize {
         let held = (self.outbox_bytes + self.remains.bytes()).max(1) as u128;
         (bytes as u128 * held.saturating_sub(self.doubled.bytes() as u128) / held) as usize
     }
 
-    /// Some of them have: their receiver is not deaf.
+    /// Records progress of the send in flight.
     pub fn sent_part(&mut self, id: ConnectionId, now: Nanos) {
         if let Some(receiver) = self.receivers.get_mut(id) {
             receiver.outbox.sent_part(now);
         }
     }
 
-    /// The connection is gone; its subscriptions went before.
+    /// Removes a connection whose subscriptions are already removed.
     pub fn closed(&mut self, id: ConnectionId) {
         let Some(mut receiver) = self.receivers.remove(id) else { return };
-        assert_eq!(receiver.subscriptions.count(), 0, "they end with what the client had");
-        assert!(receiver.outbox.held_bytes() <= self.outbox_bytes, "what is held was counted");
+        assert_eq!(receiver.subscriptions.count(), 0, "subscriptions are removed first");
+        assert!(receiver.outbox.held_bytes() <= self.outbox_bytes, "accounting underflow");
         self.outbox_bytes -= receiver.outbox.held_bytes();
         self.remains.add(&mut receiver.outbox, &mut self.pool);
-        assert!(receiver.pauses == 0 || self.paused_publishers > 0, "it was counted when it was held back");
+        assert!(receiver.pauses == 0 || self.paused_publishers > 0, "resume without pause");
         self.paused_publishers -= u64::from(receiver.pauses > 0);
-        debug_assert!(receiver.outbox.paused.is_empty(), "they were let go when it began to leave");
+        debug_assert!(receiver.outbox.paused.is_empty(), "publishers were resumed at the close");
     }
 
-    /// A connection takes no more: whoever waits for it goes on.
+    /// Resumes the publishers that wait for a closing connection.
     pub fn let_publishers_go_of(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let Some(receiver) = self.receivers.get_mut(id) else { return };
-        debug_assert!(!receiver.open, "nobody comes to wait for it any more");
+        debug_assert!(!receiver.open, "the connection must be closed");
         let publishers = std::mem::take(&mut receiver.outbox.paused);
         self.resume_publishers(publishers, turn);
     }
 
-    /// Takes a connection out at once; what it had is forgotten after the event.
+    /// Disconnects a slow consumer. Teardown follows after the event.
     pub fn cut(&mut self, id: ConnectionId, why: SlowConsumerCause, turn: &mut Turn<'_>) {
         if self.take_out(id) {
             turn.outcomes.push(FollowUp::Cut(id, why));
         }
     }
 
-    /// Drops what is queued for a connection, and queues no more. Returns whether it was open.
+    /// Discards a connection's output and stops queueing more. Returns whether it was open.
     pub fn take_out(&mut self, id: ConnectionId) -> bool {
         let Some(receiver) = self.receivers.get_mut(id).filter(|receiver| receiver.open) else {
             return false;
         };
         receiver.open = false;
         let held = receiver.outbox.held_bytes();
-        assert!(held <= self.outbox_bytes, "what is held was counted");
+        assert!(held <= self.outbox_bytes, "accounting underflow");
         self.remains.add(&mut receiver.outbox, &mut self.pool);
         self.outbox_bytes -= held - receiver.outbox.held_bytes();
-        debug_assert_eq!(receiver.outbox.queued_bytes(), 0, "all of it was dropped");
+        debug_assert_eq!(receiver.outbox.queued_bytes(), 0, "the outbox is empty");
         true
     }
 
-    /// Counts and gives back what was queued for connections that ended, as far as so many steps go.
+    /// Counts and frees the output of closed connections, within `steps_max`.
     pub fn give_remains_back(&mut self, steps_max: usize, turn: &mut Turn<'_>) {
         let (dropped, steps) = self.remains.give_back(steps_max, &mut self.pool);
         turn.charge(steps);
         turn.counters.add(Counter::DropsConnectionEnded, dropped);
     }
 
-    /// The outbox of `slot` is full. Returns whether the message goes in all the same.
+    /// Applies the slow-consumer policy to a filling outbox. Returns whether to queue the message.
     #[cold]
     fn admit_over_limit(
         &mut self,
@@ -402,12 +398,12 @@ impl Delivery {
         message: &Message<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        // Beside the step of any receiver.
+        // In addition to the usual step per subscriber.
         turn.charge(1);
         let fair_bytes = self.fair_bytes();
         let Some(receiver) = self.receivers.at(slot) else { return false };
-        // Who takes what it is sent has little, and goes on, however many there are who do not: these leave
-        // room for it. Where there is none at all, nobody is sent much: very many may have nothing yet.
+        // A reading subscriber holds little and is not shed, however many others lag. At the memory limit the
+        // new message counts too, because very many outboxes may still be empty.
         let bytes = message.publication.payload.bytes().len();
         let more = if self.emergency.is_over() { bytes } else { 0 };
         let is_greedy = receiver.outbox.held_bytes() + more > fair_bytes;
@@ -428,7 +424,7 @@ impl Delivery {
                 break;
             }
         }
-        // A publisher may have been promised more before the limits were lowered.
+        // The message may exceed a limit that was lowered after its publisher connected.
         if receiver.outbox.is_empty() && !self.emergency.is_tight() {
             return true;
         }
@@ -454,14 +450,14 @@ impl Delivery {
             }
             Admission::PausePublisher => {
                 self.pause_for(slot, message.publication, turn);
-                // Telling a publisher that is held back may have been too much: it may be the receiver.
+                // The publisher may be this subscriber, and the FLOW frame may have overflowed its outbox.
                 self.receivers.at(slot).is_some_and(|receiver| receiver.open)
             }
         }
     }
 
-    /// Drops what waits in less important lanes than the message's, and the oldest of its own lane if `own`,
-    /// unless that takes too long. Returns whether the message fits then.
+    /// Drops from lower lanes and, if `own`, from the message's lane, within a budget. Returns whether the
+    /// message now fits.
     fn make_room(&mut self, slot: u32, own: bool, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let Some(receiver) = self.receivers.at(slot) else { return false };
         let payload_bytes = message.publication.payload.bytes().len();
@@ -486,7 +482,7 @@ impl Delivery {
         fits
     }
 
-    /// Whether a message of so many bytes would fit an outbox now; an empty one takes any message.
+    /// Whether a message fits the outbox. An empty outbox takes any message.
     pub fn has_room(&mut self, target: Target, bytes: usize) -> bool {
         let most = self.limits.outbox_bytes_max;
         let receiver: Option<&mut Receiver> = self.receivers.at(target.slot);
@@ -495,7 +491,7 @@ impl Delivery {
         })
     }
 
-    /// Recounts every running sum.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         self.receivers.check();
         self.holds.check();
@@ -504,9 +500,9 @@ impl Delivery {
         let held: usize = receivers().map(|receiver| receiver.outbox.held_bytes()).sum();
         assert_eq!(self.outbox_bytes, held, "bytes of all outboxes");
         let lent: usize = receivers().map(|receiver| receiver.outbox.lent_bytes()).sum();
-        assert_eq!(self.pool.lent_bytes(), lent, "queues that are lent");
+        assert_eq!(self.pool.lent_bytes(), lent, "lent queues");
         let paused = receivers().filter(|receiver| receiver.pauses > 0).count();
-        assert_eq!(self.paused_publishers, paused as u64, "publishers that are held back");
+        assert_eq!(self.paused_publishers, paused as u64, "paused publishers");
         let subscriptions: usize = receivers().map(|receiver| receiver.subscriptions.count()).sum();
         assert_eq!(self.subscriptions.len(), subscriptions, "subscriptions of all connections");
         self.subscriptions.check();
@@ -515,12 +511,9 @@ impl Delivery {
             self.subscriptions.iter().map(|(_, subscription)| subscription.details.bytes).sum::<usize>();
         assert_eq!(interest, of_each, "memory of each connection's subscriptions");
         for (_, subscription) in self.subscriptions.iter() {
-            assert!(
-                self.receivers.has(subscription.details.slot),
-                "a subscription ends before its connection"
-            );
+            assert!(self.receivers.has(subscription.details.slot), "a subscription outlived its connection");
             let most = subscription.deliveries_max().unwrap_or(u64::MAX);
-            assert!(subscription.left <= most, "the last delivery ends it");
+            assert!(subscription.left <= most, "remaining deliveries exceed the limit");
         }
     }
 }

@@ -1,8 +1,8 @@
-//! What waits to be sent to one connection.
+//! The output queue of one connection.
 //!
-//! One send is in flight at a time; what is produced meanwhile gathers behind it and leaves in the
-//! next. Frames are copied into segments; a large payload is a segment of its own, shared with the
-//! other receivers. Messages of other lanes than the normal one wait in `beside`, made with the first.
+//! One send is in flight at a time, and output accumulates for the next. Frames are copied into segments. A
+//! large payload is a separate segment that subscribers share. Queues for lanes other than the normal one are
+//! allocated on first use.
 
 use super::buffer_pool::{BufferPool, LONG_QUEUE_SEGMENTS, lent_bytes_of};
 use super::deadline_queue::Frame;
@@ -20,31 +20,30 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::{BTreeSet, VecDeque};
 
-/// Whoever takes what it is sent within this time keeps up.
+/// A subscriber keeps up if its sends complete within this time.
 const KEEPS_UP_NANOS: u64 = 100_000_000;
-/// Steps that it takes to drop a message with a deadline.
+/// The cost of dropping a message with a deadline.
 const DROP_TIMED_STEPS: usize = 8;
 
-/// See the module. `queued_bytes` is the sum over `queue`; `flight_bytes` left it with the last take.
+/// `queued_bytes` counts the queues, and `flight_bytes` the send in flight.
 #[derive(Debug)]
 pub struct Outbox {
-    /// What its frames are written in.
     dialect: Dialect,
     queue: VecDeque<Segment>,
-    /// The other lanes, while they have something, or a normal message that came after theirs waits.
+    /// The other lanes. Kept until they and the normal lane are empty.
     beside: Option<Box<PriorityQueues>>,
     queued_bytes: usize,
     flight_bytes: usize,
-    /// Of what is in flight, that which others hold too.
+    /// The shared frames in the send in flight.
     common: SmallVec<[SharedFrames; 1]>,
-    /// When the send in flight was taken, or something of it left last.
+    /// When the send in flight started or last made progress.
     moved_at: Nanos,
-    /// When the last send was taken, and whether the one before it took long.
+    /// When the last send started, and whether the previous one was slow.
     taken_at: Nanos,
     was_slow: bool,
-    /// The edge was told to send and has not come for it yet.
+    /// The I/O layer was notified and has not taken the data yet.
     announced: bool,
-    /// Publishers held back until this outbox is half empty.
+    /// Publishers that are paused until this outbox is half empty.
     pub paused: BTreeSet<PublisherId>,
 }
 
@@ -65,20 +64,20 @@ impl Outbox {
         }
     }
 
-    /// The buffer that `bytes` more bytes of frame go to.
+    /// The buffer for the next `bytes` of the normal lane.
     #[inline]
     pub fn tail(&mut self, bytes: usize, segment_bytes: usize, pool: &mut BufferPool) -> &mut Vec<u8> {
         tail_of(&mut self.queue, bytes, segment_bytes, pool)
     }
 
-    /// Accounts for bytes written to the tail. Returns whether the edge must be told to send.
+    /// Accounts for bytes written to the tail. Returns whether to notify the I/O layer.
     #[inline]
     #[must_use = "the edge sends only what it is told of"]
     pub fn wrote(&mut self, bytes: usize) -> bool {
         self.wrote_in(Lane::Normal, bytes)
     }
 
-    /// The buffer that `bytes` more bytes of a frame in this lane go to.
+    /// The buffer for the next `bytes` of a lane.
     #[inline]
     pub fn tail_in(
         &mut self,
@@ -98,14 +97,14 @@ impl Outbox {
     #[inline]
     #[must_use = "the edge sends only what it is told of"]
     pub fn wrote_in(&mut self, lane: Lane, bytes: usize) -> bool {
-        debug_assert!(lane == Lane::Normal || self.beside.is_some(), "it was written beside the normal lane");
+        debug_assert!(lane == Lane::Normal || self.beside.is_some(), "the lane's queue exists");
         if let Some(beside) = &mut self.beside {
             beside.entered(lane, bytes);
         }
         self.tell_of(bytes)
     }
 
-    /// The buffer that an answer goes to: it leaves behind all that is queued before it.
+    /// The buffer for a reply, which is sent after everything queued before it.
     pub fn answer_tail(&mut self, bytes: usize, segment_bytes: usize, pool: &mut BufferPool) -> &mut Vec<u8> {
         match &mut self.beside {
             Some(beside) => beside.answer_tail(bytes, segment_bytes),
@@ -113,7 +112,7 @@ impl Outbox {
         }
     }
 
-    /// Accounts for an answer, like [`Outbox::wrote`].
+    /// Accounts for a reply, like [`Outbox::wrote`].
     #[must_use = "the edge sends only what it is told of"]
     pub fn answered(&mut self, bytes: usize) -> bool {
         self.tell_of(bytes)
@@ -121,7 +120,7 @@ impl Outbox {
 
     #[inline]
     fn tell_of(&mut self, bytes: usize) -> bool {
-        debug_assert!(bytes > 0, "what was written has a length");
+        debug_assert!(bytes > 0, "the size must not be zero");
         self.queued_bytes += bytes;
         if self.announced || self.flight_bytes > 0 {
             return false;
@@ -130,8 +129,8 @@ impl Outbox {
         true
     }
 
-    /// Makes sure that a message with a deadline may overtake others; to be called before it is written.
-    /// Returns whether there is anything to overtake. If not, it is written like any other, and stays first.
+    /// Call before writing a message with a deadline. Returns whether there is anything to overtake. If not,
+    /// the message is written normally and stays first.
     #[cold]
     pub fn begin_timed(&mut self, lane: Lane) -> bool {
         let (busy, beside) = (!self.is_empty(), self.beside());
@@ -141,8 +140,8 @@ impl Outbox {
         busy
     }
 
-    /// What it may take to have a message that was just written leave its lane again. If it is not all in the
-    /// buffer before it, that one may be made to fit, and grow once more. By lengths alone, as in a replay.
+    /// The cost of moving the last message to the deadline queue. If it spans segments, the preceding buffer
+    /// may be shrunk and grown again. Uses only lengths, so that a replay agrees.
     #[cold]
     pub fn steps_of_moving(&mut self, lane: Lane, bytes: usize) -> usize {
         let mut passed = 0;
@@ -164,8 +163,8 @@ impl Outbox {
         }
     }
 
-    /// Accounts for a message that was just written in this lane, like [`Outbox::wrote`], and lets it leave
-    /// by its deadline. `stream`: its publisher and a hash of its subject.
+    /// Like [`Outbox::wrote`], but moves the message to the deadline queue. `stream` is its publisher and
+    /// subject hash.
     #[cold]
     #[must_use = "the edge sends only what it is told of"]
     pub fn wrote_timed(
@@ -183,7 +182,7 @@ impl Outbox {
             let Some(segment) = queue.pop_back() else { break };
             match segment {
                 Segment::Copied(mut tail) => {
-                    // In a buffer that is no larger than it: it may wait with very many others.
+                    // Use an exact-size buffer, since very many such messages may be queued.
                     let bytes = tail.len().min(left);
                     frame.push(Segment::Copied(tail[tail.len() - bytes..].to_vec()));
                     tail.truncate(tail.len() - bytes);
@@ -201,26 +200,26 @@ impl Outbox {
                 }
             }
         }
-        debug_assert_eq!(left, 0, "the message is what the lane ends with");
+        debug_assert_eq!(left, 0, "the message is last in its lane");
         frame.reverse();
         self.beside().timed().push(lane, deadline, stream, frame);
         self.tell_of(bytes)
     }
 
-    /// Drops what nobody wants any more, at most so many deliveries. Returns how many.
+    /// Drops up to `most` expired deliveries and returns their number.
     #[cold]
     pub fn drop_expired(&mut self, now: Nanos, most: usize, pool: &mut BufferPool) -> usize {
         let Some(beside) = &mut self.beside else { return 0 };
         let (dropped, bytes) = beside.drop_expired(now, most, pool);
-        debug_assert!(bytes <= self.queued_bytes, "what expired was counted");
+        debug_assert!(bytes <= self.queued_bytes, "accounting underflow");
         self.queued_bytes -= bytes;
         dropped
     }
 
-    /// Whole frames that were written elsewhere.
+    /// Appends complete frames that were encoded elsewhere.
     #[inline(always)]
     pub fn push(&mut self, frames: Segment, pool: &mut BufferPool) {
-        debug_assert!(!frames.frames().is_empty(), "frames are whole, and some");
+        debug_assert!(!frames.frames().is_empty(), "empty frame");
         pool.seal(&mut self.queue);
         if self.queue.capacity() == 0 {
             self.queue = pool.take_queue();
@@ -230,15 +229,15 @@ impl Outbox {
         self.queue.push_back(frames);
     }
 
-    /// A part of the frame whose head was just written; `wrote` or `wrote_in` accounts for it.
+    /// Appends a shared part of the frame just started. `wrote` or `wrote_in` accounts for it.
     pub fn share(&mut self, lane: Lane, payload: Bytes, pool: &mut BufferPool) {
         let queue = self.queue_of(lane);
-        debug_assert!(!queue.is_empty(), "a part follows the head of its frame");
+        debug_assert!(!queue.is_empty(), "a continuation needs a frame header");
         pool.seal(queue);
         queue.push_back(Segment::Shared(payload));
     }
 
-    /// Whether something may overtake what is written now.
+    /// Whether new output can be overtaken.
     pub fn has_lanes(&self) -> bool {
         self.beside.is_some()
     }
@@ -260,8 +259,8 @@ impl Outbox {
             Some(_) => self.take_beside(shares, into),
             None => take_from(&mut self.queue, &mut self.common, into),
         };
-        debug_assert!(bytes <= self.queued_bytes, "what is taken was counted");
-        debug_assert!(bytes > 0 || self.queued_bytes == 0, "whatever waits can leave");
+        debug_assert!(bytes <= self.queued_bytes, "accounting underflow");
+        debug_assert!(bytes > 0 || self.queued_bytes == 0, "queued output is stuck");
         self.queued_bytes -= bytes;
         self.flight_bytes = bytes;
         (self.taken_at, self.moved_at) = (now, now);
@@ -287,7 +286,7 @@ impl Outbox {
         bytes
     }
 
-    /// The send in flight left whole. Returns its bytes, and whether there is more to send.
+    /// Completes the send in flight. Returns its bytes, and whether there is more to send.
     #[inline(always)]
     #[must_use = "the edge sends only what it is told of"]
     pub fn sent(&mut self, now: Nanos, pool: &mut BufferPool) -> (usize, bool) {
@@ -296,10 +295,7 @@ impl Outbox {
         self.common.clear();
         if self.queued_bytes == 0 {
             pool.give_queue(std::mem::take(&mut self.queue));
-            debug_assert!(
-                self.beside.as_ref().is_none_or(|beside| beside.is_empty()),
-                "what waits has bytes"
-            );
+            debug_assert!(self.beside.as_ref().is_none_or(|beside| beside.is_empty()), "uncounted output");
             self.beside = None;
             return (bytes, false);
         }
@@ -309,20 +305,20 @@ impl Outbox {
         (bytes, tell)
     }
 
-    /// Much may have waited, and a little may always wait.
+    /// Frees the capacity of a past backlog, since the queue may never become empty.
     #[inline(never)]
     fn shrink(&mut self) {
         shrink_queue(&mut self.queue);
         self.beside.iter_mut().for_each(|beside| beside.shrink());
     }
 
-    /// Some bytes of the send in flight left.
+    /// Records progress of the send in flight.
     pub fn sent_part(&mut self, now: Nanos) {
-        debug_assert!(self.flight_bytes > 0, "what is under way was taken");
+        debug_assert!(self.flight_bytes > 0, "no send is in flight");
         self.moved_at = now;
     }
 
-    /// Forgets what is queued; the send in flight stays the edge's. Returns what that was.
+    /// Removes and returns the queued segments. The I/O layer keeps the send in flight.
     pub fn discard(&mut self, pool: &mut BufferPool) -> impl Iterator<Item = Segment> + use<> {
         pool.is_back(&self.queue);
         let beside = self.beside.take().into_iter().flat_map(|beside| beside.into_segments());
@@ -330,9 +326,9 @@ impl Outbox {
         std::mem::take(&mut self.queue).into_iter().chain(beside)
     }
 
-    /// Drops the deliveries of what waits longest in the least important lane that is below `lane`, or in
-    /// that lane itself if `own`. Answers among them are kept apart, and looked at once. Returns how many
-    /// were dropped, and the steps that took; none: there is nothing to drop.
+    /// Drops the oldest segment of the lowest lane below `lane`, or of `lane` itself if `own`. Its replies
+    /// are set aside, so they are scanned only once. Returns the deliveries dropped and the cost, which is 0
+    /// if there was nothing to drop.
     pub fn drop_oldest(&mut self, lane: Lane, own: bool, pool: &mut BufferPool) -> (u64, usize) {
         let below = |other: &Lane| *other > lane || own && *other == lane;
         for other in Lane::ALL.into_iter().rev().filter(below) {
@@ -347,13 +343,13 @@ impl Outbox {
                 let dropped_bytes = first.bytes - first.answers.len();
                 beside.keep(first.answers, pool);
                 debug_assert_eq!(first.deliveries > 0, dropped_bytes > 0, "deliveries have bytes");
-                debug_assert!(dropped_bytes <= self.queued_bytes, "what is dropped was counted");
+                debug_assert!(dropped_bytes <= self.queued_bytes, "accounting underflow");
                 self.queued_bytes -= dropped_bytes;
                 return (first.deliveries, first.steps);
             }
             let Some(beside) = &mut self.beside else { continue };
             let (dropped, bytes) = beside.drop_last(other, pool);
-            debug_assert!(bytes <= self.queued_bytes, "what is dropped was counted");
+            debug_assert!(bytes <= self.queued_bytes, "accounting underflow");
             self.queued_bytes -= bytes;
             if dropped > 0 {
                 return (dropped, DROP_TIMED_STEPS);
@@ -362,7 +358,7 @@ impl Outbox {
         (0, 0)
     }
 
-    /// Recounts what waits.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         let waits = match &self.beside {
             None => self.queue.iter().map(|segment| segment.bytes().len()).sum(),
@@ -370,10 +366,10 @@ impl Outbox {
         };
         assert_eq!(self.queued_bytes, waits, "bytes of an outbox");
         let is_due = self.announced || self.flight_bytes > 0;
-        assert!(is_due || self.queued_bytes == 0, "the edge was told of what waits");
+        assert!(is_due || self.queued_bytes == 0, "the I/O layer was not notified");
     }
 
-    /// Memory of its queue, and of the buffer that it has at least.
+    /// Memory of the queue and its minimum buffer.
     pub fn lent_bytes(&self) -> usize {
         lent_bytes_of(&self.queue)
     }
@@ -391,19 +387,19 @@ impl Outbox {
         self.queued_bytes == 0 && self.flight_bytes == 0
     }
 
-    /// Memory that what waits takes, and what was taken to be sent.
+    /// Memory of queued and in-flight output.
     #[inline]
     pub fn held_bytes(&self) -> usize {
         let beside = self.beside.as_ref().map_or(0, |beside| beside.extra_bytes());
         self.queued_bytes + self.flight_bytes + beside
     }
 
-    /// Whether it takes what it is sent soon, both what it was sent last and what it is being sent.
+    /// Whether neither the previous nor the current send was slow.
     pub fn keeps_up(&self, now: Nanos) -> bool {
         !self.was_slow && (self.flight_bytes == 0 || now.since(self.taken_at) < KEEPS_UP_NANOS)
     }
 
-    /// Nanoseconds for which nothing of the send in flight has left.
+    /// Time since the send in flight last made progress.
     pub fn stuck_nanos(&self, now: Nanos) -> u64 {
         if self.flight_bytes == 0 { 0 } else { now.since(self.moved_at) }
     }
@@ -421,7 +417,7 @@ fn tail_of<'q>(
         Some(_) => go_on_behind(queue, bytes, segment_bytes, pool),
         None => {
             if queue.capacity() == 0 {
-                // What it was holds no memory, which to drop it would be to find out.
+                // The old queue has no allocation, so skip the check that dropping it would make.
                 std::mem::forget(std::mem::replace(queue, pool.take_queue()));
             }
             queue.push_back(Segment::Copied(pool.take()));
@@ -433,7 +429,7 @@ fn tail_of<'q>(
     }
 }
 
-/// Makes room for so many bytes in a queue whose last segment is full, or shared.
+/// Makes space for `bytes` in a queue whose last segment is full or shared.
 #[inline(never)]
 fn go_on_behind(queue: &mut VecDeque<Segment>, bytes: usize, segment_bytes: usize, pool: &mut BufferPool) {
     let next = match queue.back_mut() {

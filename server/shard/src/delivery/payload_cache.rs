@@ -1,8 +1,8 @@
-//! A shared payload in another form than it came in, made once for all who get it so.
+//! Caches a rewritten shared payload, so that a fan-out rewrites it once.
 
 use bytes::Bytes;
 
-/// The last one that was made; `K` is what the form depends on beside the payload.
+/// The last result. `K` holds the other inputs of the rewrite.
 #[derive(Debug)]
 pub struct PayloadCache<K>(Option<(Bytes, K, Bytes)>);
 
@@ -14,7 +14,7 @@ impl<K> Default for PayloadCache<K> {
 
 impl<K: PartialEq> PayloadCache<K> {
     pub fn of(&mut self, payload: &Bytes, key: K, make: impl FnOnce() -> Vec<u8>) -> Bytes {
-        // The payload is kept, so no other one comes to have its place.
+        // The cache keeps the payload alive, so its address cannot be reused.
         let is_known = |known: &(Bytes, K, Bytes)| std::ptr::eq(&known.0[..], &payload[..]) && known.1 == key;
         let known = self.0.take().filter(is_known);
         self.0

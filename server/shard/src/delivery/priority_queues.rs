@@ -1,7 +1,7 @@
-//! What waits in an outbox beside the normal lane: the other lanes, and the answers given meanwhile.
+//! An outbox's lanes other than the normal one, and the protocol replies queued among them.
 //!
-//! A client may conclude from an answer that what was on its way before has arrived. So an answer leaves
-//! once all that was queued before it has left, in whatever lane; what was queued after may overtake it.
+//! A reply implies that earlier messages have arrived, so it is sent after everything queued before it in any
+//! lane. Later messages may overtake it.
 
 use super::buffer_pool::BufferPool;
 use super::deadline_queue::DeadlineQueue;
@@ -14,44 +14,45 @@ use crate::collections::segmented_map::shrink_queue;
 use crate::limits::Shares;
 use std::collections::VecDeque;
 
-/// Bytes after which a send takes no further frame. What is handed to the kernel cannot be overtaken.
+/// A send takes no more frames beyond this size, because bytes in the kernel cannot be overtaken.
 const BYTES_A_SEND_MAX: usize = 64 << 10;
 const _: () = assert!(BYTES_A_SEND_MAX <= segment::BYTES_A_SEND_MAX);
 
-/// What an answer takes beside its frames, in a queue that may be half empty.
+/// Overhead per reply, in a queue that may be half empty.
 const ANSWER_BYTES: usize = 192;
-/// Room that less than this leaves does not matter.
+/// Below this size, unused capacity does not matter.
 const SMALL_BYTES: usize = 512;
 
 #[derive(Debug)]
 struct Reply {
     frames: Vec<u8>,
-    /// It leaves once so many bytes of each lane have, and so many messages with deadlines.
+    /// The bytes of each lane, and the messages with deadlines, that must be sent first.
     behind: [u64; LANES],
     arrivals: u64,
 }
 
-/// See the module. The normal lane's own queue stays where it is, in the outbox.
+/// The normal lane's queue stays in the outbox.
 #[derive(Debug)]
 pub(super) struct PriorityQueues {
     queues: [VecDeque<Segment>; LANES],
     entered: [u64; LANES],
     left: [u64; LANES],
     answers: VecDeque<Reply>,
-    /// Earlier ones, between which messages were dropped: they wait for nothing.
+    /// Replies recovered from dropped segments, which can be sent at once.
     kept: VecDeque<Vec<u8>>,
     scheduler: Scheduler,
-    /// Messages with deadlines, since the first of them.
+    /// Allocated for the first message with a deadline.
     timed: Option<Box<DeadlineQueue>>,
-    /// The lane that begins with one which found the outbox empty: it is not among those, but before them.
+    /// The lane headed by a message with a deadline that found the outbox empty. It precedes the deadline
+    /// queue.
     leading: Option<Lane>,
-    /// Every simulation and test looks at what is promised.
+    /// Checks the share guarantee in all tests and simulations.
     #[cfg(debug_assertions)]
     watch: ShareCheck,
 }
 
 impl PriorityQueues {
-    /// `normal_bytes` wait already in the normal lane.
+    /// `normal_bytes` are already queued in the normal lane.
     pub fn new(normal_bytes: usize) -> PriorityQueues {
         let mut entered = [0; LANES];
         entered[Lane::Normal as usize] = normal_bytes as u64;
@@ -70,16 +71,17 @@ impl PriorityQueues {
     }
 
     pub fn queue(&mut self, lane: Lane) -> &mut VecDeque<Segment> {
-        debug_assert_ne!(lane, Lane::Normal, "it has its queue in the outbox");
+        debug_assert_ne!(lane, Lane::Normal, "the normal lane has its own queue");
         let queue = &mut self.queues[lane as usize];
         if queue.capacity() == 0 {
-            // Of its own: none is lent for it.
+            // Allocate here so that no queue is borrowed from the pool.
             queue.reserve(1);
         }
         queue
     }
 
-    /// Likewise, to write so many bytes to. No buffer is counted for it, so it begins with one of their size.
+    /// The queue to write `bytes` to. Its spare capacity is not accounted for, so the first buffer is sized
+    /// to fit.
     #[inline(never)]
     pub(super) fn queue_for(
         &mut self,
@@ -89,7 +91,7 @@ impl PriorityQueues {
     ) -> &mut VecDeque<Segment> {
         let queue = self.queue(lane);
         if queue.is_empty() && bytes <= segment_bytes {
-            // From a power of two it doubles to a segment exactly.
+            // A power of two doubles to exactly one segment.
             let room = if bytes < SMALL_BYTES { bytes.next_power_of_two() } else { bytes };
             queue.push_back(Segment::Copied(Vec::with_capacity(room)));
         }
@@ -103,7 +105,7 @@ impl PriorityQueues {
     pub fn left(&mut self, lane: Lane, bytes: usize) {
         self.left[lane as usize] += bytes as u64;
         self.leading.take_if(|leading| *leading == lane);
-        debug_assert!(self.left[lane as usize] <= self.entered[lane as usize], "what left had entered");
+        debug_assert!(self.left[lane as usize] <= self.entered[lane as usize], "accounting underflow");
     }
 
     /// A message with a deadline is about to be written to this lane of an empty outbox.
@@ -111,20 +113,20 @@ impl PriorityQueues {
         self.leading = Some(lane);
     }
 
-    /// Gives back the room of what has left.
+    /// Frees spare queue capacity.
     pub(super) fn shrink(&mut self) {
         self.queues.iter_mut().for_each(shrink_queue);
         shrink_queue(&mut self.answers);
         shrink_queue(&mut self.kept);
     }
 
-    /// Memory that is taken for each thing that waits by itself, beside its bytes.
+    /// The overhead of replies and of messages with deadlines.
     pub(super) fn extra_bytes(&self) -> usize {
         let timed = self.timed.as_ref().map_or(0, |timed| timed.extra_bytes());
         self.answers.len() * ANSWER_BYTES + timed
     }
 
-    /// The buffer that an answer of so many bytes goes to: with those before it, up to a segment.
+    /// The buffer for a reply. Consecutive replies share one, up to a segment.
     pub(super) fn answer_tail(&mut self, bytes: usize, segment_bytes: usize) -> &mut Vec<u8> {
         let (behind, arrivals) = (self.entered, self.timed.as_ref().map_or(0, |timed| timed.arrivals()));
         let joins = |last: &Reply| {
@@ -132,13 +134,13 @@ impl PriorityQueues {
             fits && last.behind == behind && last.arrivals == arrivals
         };
         if !self.answers.back().is_some_and(joins) {
-            // No larger than it is: there may be one between each two messages.
+            // No spare capacity: replies may alternate with messages.
             self.answers.push_back(Reply { frames: Vec::new(), behind, arrivals });
         }
         &mut self.answers.back_mut().expect("just pushed").frames
     }
 
-    /// Answers that stood among messages which were dropped. Few of them do not take a buffer of their own.
+    /// Keeps the replies from a dropped segment, merging small ones into the previous buffer.
     pub fn keep(&mut self, answers: Vec<u8>, pool: &mut BufferPool) {
         match self.kept.back_mut() {
             Some(last) if answers.len() <= last.capacity() - last.len() => {
@@ -153,7 +155,7 @@ impl PriorityQueues {
         }
     }
 
-    /// The next answers, if all has left that was queued before them.
+    /// The next replies, if everything queued before them was sent.
     fn next_answers(&mut self) -> Option<Vec<u8>> {
         let due = |answers: &Self| answers.answers.front().is_some_and(|answer| answers.is_due(answer));
         match self.kept.pop_front() {
@@ -169,14 +171,14 @@ impl PriorityQueues {
             && self.timed.as_ref().is_none_or(|timed| timed.is_empty())
     }
 
-    /// All there is, in no order that matters.
+    /// All segments, in arbitrary order.
     pub(super) fn into_segments(self) -> impl Iterator<Item = Segment> {
         let answers = self.kept.into_iter().chain(self.answers.into_iter().map(|answer| answer.frames));
         let timed = self.timed.into_iter().flat_map(|timed| timed.into_segments());
         self.queues.into_iter().flatten().chain(answers.map(Segment::Copied)).chain(timed)
     }
 
-    /// Moves the next send out of the lanes; `normal` is the queue of the normal one.
+    /// Takes the next send from the lanes. `normal` is the normal lane's queue.
     pub fn take(&mut self, normal: &mut VecDeque<Segment>, shares: Shares, into: &mut Vec<Segment>) -> usize {
         let mut bytes = 0;
         // The last send may have ended within a frame.
@@ -192,7 +194,7 @@ impl PriorityQueues {
             let heads = self.heads(normal);
             let Some(lane) = self.scheduler.next(&heads) else { break };
             let taken = self.take_next(lane, normal, into);
-            debug_assert_eq!(taken, heads[lane as usize], "what leaves stood at the head");
+            debug_assert_eq!(taken, heads[lane as usize], "the head item was taken");
             bytes += taken;
             let waits = self.heads(normal).map(|head| head > 0);
             self.scheduler.served(lane, taken, waits, shares);
@@ -202,10 +204,10 @@ impl PriorityQueues {
         bytes
     }
 
-    /// Recounts what waits, that of the normal lane included. Returns its bytes.
+    /// Verifies all lanes, including the normal one, and returns their bytes.
     pub(super) fn check(&self, normal: &VecDeque<Segment>) -> usize {
         let bytes_of = |queue: &VecDeque<Segment>| queue.iter().map(|part| part.bytes().len()).sum::<usize>();
-        assert!(self.queues[Lane::Normal as usize].is_empty(), "the normal lane waits in the outbox");
+        assert!(self.queues[Lane::Normal as usize].is_empty(), "the normal lane has its own queue");
         let mut bytes = bytes_of(normal);
         for lane in Lane::ALL {
             let place = lane as usize;
@@ -227,17 +229,17 @@ impl PriorityQueues {
         self.timed.get_or_insert_default()
     }
 
-    /// Drops what nobody wants any more, at most so many messages. Returns how many, and their bytes.
+    /// Drops up to `most` expired messages. Returns their count and bytes.
     pub(super) fn drop_expired(&mut self, now: Nanos, most: usize, pool: &mut BufferPool) -> (usize, usize) {
         self.timed.as_mut().map_or((0, 0), |timed| timed.drop_expired(now, most, pool))
     }
 
-    /// Drops the message of a lane that has most time. Returns how many that were, and their bytes.
+    /// Drops the lane's message with the latest deadline. Returns the count and bytes dropped.
     pub(super) fn drop_last(&mut self, lane: Lane, pool: &mut BufferPool) -> (u64, usize) {
         self.timed.as_mut().map_or((0, 0), |timed| timed.drop_last(lane, pool))
     }
 
-    /// Bytes of what leaves next of every lane, as `take_frames` takes it.
+    /// The size of each lane's next item, as `take_frames` takes it.
     fn heads(&self, normal: &VecDeque<Segment>) -> [usize; LANES] {
         let head = |queue: &VecDeque<Segment>| {
             let first = queue.front().map_or(0, |segment| segment.bytes().len());
@@ -260,7 +262,7 @@ impl PriorityQueues {
         heads
     }
 
-    /// Takes what is next of a lane: of those with deadlines first.
+    /// Takes a lane's next item. Messages with deadlines go first.
     fn take_next(&mut self, lane: Lane, normal: &mut VecDeque<Segment>, into: &mut Vec<Segment>) -> usize {
         let timed = self.timed.as_mut().filter(|_| self.leading != Some(lane));
         match timed.map_or(0, |timed| timed.take(lane, into)) {
@@ -269,7 +271,7 @@ impl PriorityQueues {
         }
     }
 
-    /// Takes a segment, and those behind it that its last frame goes on in.
+    /// Takes a segment and the continuations of its last frame.
     fn take_frames(&mut self, lane: Lane, normal: &mut VecDeque<Segment>, into: &mut Vec<Segment>) -> usize {
         let queue = if lane == Lane::Normal { normal } else { &mut self.queues[lane as usize] };
         let mut bytes = 0;

@@ -1,5 +1,4 @@
-//! The receiving half of a connection: what waits for it, what it is subscribed to, and how it wants its
-//! deliveries. The sending half is in `clients`.
+//! The output state of a connection: outbox, subscriptions and delivery options.
 
 use super::outbox::Outbox;
 use super::response_permissions::ResponsePermissions;
@@ -20,37 +19,37 @@ use std::rc::Rc;
 #[derive(Debug)]
 pub struct Receiver {
     pub id: ConnectionId,
-    /// It was not told to close: otherwise nothing more is queued for it, and what it sends is ignored.
+    /// False once the connection is closing. Output is then no longer queued, and input is ignored.
     pub open: bool,
     /// Messages may carry headers.
     pub headers: bool,
-    /// Takes DELIVER_BATCH.
+    /// The client accepts DELIVER_BATCH.
     pub batches: bool,
-    /// It is told when it is not read from.
+    /// The client receives FLOW frames.
     pub flow: bool,
-    /// Each of its deliveries is looked at.
+    /// Set if each delivery needs checking.
     pub watch: Option<Box<DeliveryChecks>>,
     pub messages_out: u64,
     pub bytes_out: u64,
-    /// Reasons for which the edge was told not to receive: full outboxes and links.
+    /// The number of reasons for which reading is paused, such as full outboxes and mesh links.
     pub pauses: u32,
-    /// What its client said waits for a turn: the edge was told not to receive, too.
+    /// Reading is also stopped while the client has deferred input.
     pub deferred: bool,
-    /// When the edge was last told to receive again.
+    /// When reading last resumed.
     pub received_since: Nanos,
-    /// Answers that wait for other shards; later ones queue after them.
+    /// Replies that wait for other shards. Later replies queue behind them.
     pub answers: PendingReplies,
     pub outbox: Outbox,
     pub subscriptions: Subscriptions,
-    /// Memory that these take.
+    /// Memory of the subscriptions.
     pub interest_bytes: usize,
-    /// Numbers that a native client gave subjects.
+    /// A native client's numbers for its interned subjects.
     pub names: Option<Box<HashMap<SubjectId, u32, FixedState>>>,
 }
 
-/// Answers as they are sent, each with the interest that it waits for. Made with the first.
+/// Encoded replies, each with the interest sequence that it waits for. Allocated on first use.
 #[derive(Debug, Default)]
-#[allow(clippy::box_collection, reason = "most connections have none, and there are many")]
+#[allow(clippy::box_collection, reason = "keeps the many connections without pending replies small")]
 pub struct PendingReplies(Option<Box<VecDeque<(u64, Reply)>>>);
 
 type Reply = Cow<'static, [u8]>;
@@ -62,11 +61,11 @@ impl PendingReplies {
 
     pub fn push(&mut self, sequence: u64, answer: Reply) {
         let queue = self.0.get_or_insert_default();
-        debug_assert!(queue.back().is_none_or(|&(last, _)| last <= sequence), "answers keep their order");
+        debug_assert!(queue.back().is_none_or(|&(last, _)| last <= sequence), "replies stay in order");
         queue.push_back((sequence, answer));
     }
 
-    /// The next one if it is the one that waited for that.
+    /// Takes the next reply if it waited for `sequence`.
     pub fn pop_of(&mut self, sequence: u64) -> Option<Reply> {
         let queue = self.0.as_mut()?;
         if queue.front().is_none_or(|&(own, _)| own != sequence) {
@@ -88,18 +87,18 @@ impl PendingReplies {
     }
 }
 
-/// Why deliveries of a connection are looked at.
+/// Per-delivery checks of a connection.
 #[derive(Debug, Default)]
 pub struct DeliveryChecks {
-    /// Own messages do not come back to own subscriptions.
+    /// The client does not receive its own messages.
     pub no_echo: bool,
-    /// It may answer what it is asked, and nothing else.
+    /// Reply subjects that the client may publish to.
     pub replies: Option<ResponsePermissions>,
-    /// What its client may do, as long as its subscriptions are those of one that might do something else.
+    /// New permissions, enforced per delivery until all subscriptions have been rechecked.
     pub rights: Option<Rc<Permissions>>,
 }
 
-/// Keys in the shard's table, by what the client calls its subscriptions. Made with the first.
+/// Subscription keys by the client's id. Allocated on first use.
 #[derive(Debug)]
 pub enum Subscriptions {
     Native(Option<Box<Keys<u32>>>),
@@ -126,7 +125,7 @@ impl Subscriptions {
         map.as_ref()?.get(sid).copied()
     }
 
-    /// `number` is a native client's name of it, `sid` a NATS client's.
+    /// Native clients use `number`, and NATS clients use `sid`.
     pub fn insert(&mut self, (number, sid): (u32, &[u8]), key: Key, seed: HashSeed) {
         match self {
             Subscriptions::Native(map) => {
@@ -138,7 +137,7 @@ impl Subscriptions {
         }
     }
 
-    /// Forgets the subscription of this key, and no other of that name.
+    /// Removes the id only if it still refers to `key`.
     pub fn remove(&mut self, (number, sid): (u32, &[u8]), key: Key) {
         match self {
             Subscriptions::Native(Some(map)) if map.get(&number) == Some(&key) => drop(map.remove(&number)),
@@ -147,14 +146,14 @@ impl Subscriptions {
         }
     }
 
-    /// All of them, in the order they were made as far as keys tell.
+    /// All keys, sorted, which approximates creation order.
     pub fn keys(&self) -> Vec<Key> {
         let mut keys = self.some_keys(usize::MAX);
         keys.sort_unstable();
         keys
     }
 
-    /// So many at most, in no order. Each takes a step.
+    /// Up to `most` keys in arbitrary order, at one step each.
     pub fn some_keys(&self, most: usize) -> Vec<Key> {
         let mut keys = Vec::with_capacity(self.count().min(most));
         step_check::did(keys.capacity());
@@ -190,14 +189,14 @@ impl Receiver {
         }
     }
 
-    /// What the client calls a subject, as long as that is in force when it reads it.
+    /// The client's number for an interned subject. Usable only if the delivery cannot overtake its
+    /// definition.
     #[inline]
     pub fn number(&self, subject: SubjectId) -> Option<u32> {
         self.names.as_ref()?.get(&subject).copied()
     }
 
-    /// Whether a message is not for it: it asked not to get what that publisher sends, which is itself, or it
-    /// may not have that subscription any more.
+    /// Whether to skip a delivery because echo is off or the permission was revoked.
     #[inline(never)]
     pub fn declines(
         &self,
@@ -212,14 +211,14 @@ impl Receiver {
         self.declines_echo(publisher, own) || !watch.rights.as_ref().is_none_or(may_have)
     }
 
-    /// Whether that publisher is itself, and it asked not to get what it sends.
+    /// Whether this client is the publisher and has echo off.
     #[inline]
     pub fn declines_echo(&self, publisher: PublisherId, own: ShardId) -> bool {
         let is_itself = publisher == PublisherId { shard: own, connection: self.id };
         is_itself && self.watch.as_ref().is_some_and(|watch| watch.no_echo)
     }
 
-    /// Sets why its deliveries are looked at; not at all if there is no reason.
+    /// Sets the delivery checks, or clears them if none is active.
     pub fn set_watch(&mut self, watch: DeliveryChecks) {
         let looks = watch.no_echo || watch.replies.is_some() || watch.rights.is_some();
         self.watch = looks.then(|| Box::new(watch));
@@ -230,23 +229,23 @@ impl Receiver {
     }
 }
 
-/// The receiving halves of a shard, by slot.
+/// A shard's receivers, by slot.
 #[derive(Debug, Default)]
 pub struct Receivers {
     slots: Vec<Option<Box<Receiver>>>,
     count: usize,
-    /// Those of them that speak the native dialect.
+    /// The number of native connections.
     natives: usize,
 }
 
 impl Receivers {
     pub fn insert(&mut self, receiver: Receiver) {
-        debug_assert!(receiver.open && receiver.outbox.is_empty(), "a connection begins with nothing");
+        debug_assert!(receiver.open && receiver.outbox.is_empty(), "a new receiver is open and empty");
         let slot = receiver.id.slot as usize;
         if self.slots.len() <= slot {
             self.slots.resize_with(slot + 1, || None);
         }
-        assert!(self.slots[slot].is_none(), "the edge re-used a slot before it reported the close");
+        assert!(self.slots[slot].is_none(), "the slot was reused before its close was reported");
         self.natives += usize::from(receiver.outbox.dialect() == Dialect::Native);
         self.slots[slot] = Some(Box::new(receiver));
         self.count += 1;
@@ -254,7 +253,7 @@ impl Receivers {
 
     pub fn remove(&mut self, id: ConnectionId) -> Option<Box<Receiver>> {
         let native = self.get(id)?.outbox.dialect() == Dialect::Native;
-        debug_assert!(self.count > 0 && self.natives >= usize::from(native), "it was counted in");
+        debug_assert!(self.count > 0 && self.natives >= usize::from(native), "count underflow");
         self.natives -= usize::from(native);
         self.count -= 1;
         self.slots[id.slot as usize].take()
@@ -270,7 +269,7 @@ impl Receivers {
         self.slots.get_mut(id.slot as usize)?.as_deref_mut().filter(|receiver| receiver.id == id)
     }
 
-    /// By slot alone, for subscriptions, which never outlive their connection.
+    /// Looks up by slot. This is safe for subscriptions, which never outlive their connection.
     #[inline]
     pub fn at(&mut self, slot: u32) -> Option<&mut Receiver> {
         self.slots.get_mut(slot as usize)?.as_deref_mut()
@@ -303,7 +302,7 @@ impl Receivers {
         self.slots.iter().flatten().map(|receiver| &**receiver)
     }
 
-    /// Recounts what is counted.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         assert_eq!(self.count, self.iter().count(), "connections");
         let natives = self.iter().filter(|receiver| receiver.outbox.dialect() == Dialect::Native);

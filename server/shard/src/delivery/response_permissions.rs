@@ -1,4 +1,4 @@
-//! The answers a client may give though it may not publish there: to the reply subjects of what it was asked.
+//! Response permissions: a client may publish to the reply subjects of requests that it received.
 
 use crate::auth::Responses;
 use crate::base::ids::{HashSeed, Nanos};
@@ -7,16 +7,15 @@ use hashbrown::HashMap;
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
 
-/// Reply subjects kept for one client; those that expire first go first.
+/// Limit on reply subjects per client. The oldest are evicted first.
 const REPLIES_MAX: usize = 4096;
 
-/// A reply subject is known by a hash, whose seed nobody knows: it may have thousands of bytes.
+/// Reply subjects can be kilobytes long, so they are stored as hashes with a secret seed.
 #[derive(Debug)]
 pub struct ResponsePermissions {
     rule: Responses,
     open: HashMap<u64, Reply, FixedState>,
-    /// By age, with their numbers: under one rule, who came first expires first. Those that were given are
-    /// among them until they are swept.
+    /// Numbers and hashes by age, which is also expiry order. Used entries remain until they are swept.
     queue: VecDeque<(u64, u64)>,
     number: u64,
     seed: HashSeed,
@@ -25,7 +24,7 @@ pub struct ResponsePermissions {
 #[derive(Clone, Copy, Debug)]
 struct Reply {
     number: u64,
-    /// Answers left, if they are counted.
+    /// Remaining responses, if limited.
     left: Option<u32>,
     until: Nanos,
 }
@@ -36,12 +35,12 @@ impl ResponsePermissions {
         ResponsePermissions { rule, open, queue: VecDeque::new(), number: 0, seed }
     }
 
-    /// The same answers, under a rule that changed.
+    /// Keeps the outstanding permissions under a changed rule.
     pub fn ruled_by(self, rule: Responses) -> ResponsePermissions {
         ResponsePermissions { rule, ..self }
     }
 
-    /// A request was delivered.
+    /// Records the reply subject of a delivered request.
     #[cold]
     pub fn expect(&mut self, now: Nanos, subject: &[u8]) {
         self.make_room(now);
@@ -51,10 +50,10 @@ impl ResponsePermissions {
         let subject = self.seed.digest().hash_one(subject);
         self.queue.push_back((self.number, subject));
         self.open.insert(subject, Reply { number: self.number, left: self.rule.messages_max, until });
-        debug_assert!(self.open.len() <= REPLIES_MAX, "room was made");
+        debug_assert!(self.open.len() <= REPLIES_MAX, "too many reply subjects");
     }
 
-    /// Forgets the oldest if they have expired, or are too many.
+    /// Evicts expired entries, and the oldest ones at the limit.
     fn make_room(&mut self, now: Nanos) {
         while let Some((number, subject)) = self.queue.front() {
             let reply = self.open.get(subject).filter(|reply| reply.number == *number);
@@ -75,7 +74,7 @@ impl ResponsePermissions {
         }
     }
 
-    /// Whether an answer may be given now; counts it.
+    /// Uses up one response. Returns whether it is allowed.
     pub fn take(&mut self, now: Nanos, subject: &[u8]) -> bool {
         let subject = &self.seed.digest().hash_one(subject);
         let Some(reply) = self.open.get_mut(subject) else { return false };
@@ -138,6 +137,6 @@ mod tests {
         assert!(!replies.take(Nanos(15), b"a"));
         assert!(replies.take(Nanos(15), b"b"));
         replies.expect(Nanos(40), b"c");
-        assert_eq!(replies.open.len(), 1, "what has expired is forgotten");
+        assert_eq!(replies.open.len(), 1, "expired entries are removed");
     }
 }

@@ -1,6 +1,7 @@
-//! Deliveries of a run: several messages of one subject to one receiver after the other.
+//! Encodes runs: consecutive messages on one subject.
 //!
-//! A line or head is made once a receiver, and what two receivers would get alike is made once for both.
+//! The line or frame header is built once per subscriber, and subscribers that need the same bytes share one
+//! encoding.
 
 use super::buffer_pool::BufferPool;
 use super::outbox::Outbox;
@@ -16,20 +17,20 @@ use ringbolt_protocol::native::header::{FrameType, Header};
 use ringbolt_protocol::nats::{Span, encode};
 use ringbolt_protocol::{decimal, headers, varint};
 
-/// How the messages of a run stand in the publisher's input.
+/// The format of a run in the publisher's input.
 #[derive(Clone, Copy, Debug)]
 pub enum Form<'a> {
-    /// As a NATS client wrote them: what follows the subject is what a NATS client receives.
+    /// `PUB` operations. The bytes after the subject are the same as in `MSG`.
     Nats,
-    /// As PUBLISH frames: time and correlation id stand at each span's start.
+    /// PUBLISH frames. Each span starts with the timestamp and correlation id.
     Native,
-    /// As one PUBLISH_BATCH, whose head they share.
+    /// One PUBLISH_BATCH, with a shared header.
     Batch(Messages<'a>),
-    /// A single one, of which the input is the payload.
+    /// A single message whose payload is the whole input.
     Alone,
 }
 
-/// Messages of one subject, without replies and headers, as they stand in the publisher's input.
+/// Messages on one subject, without replies or headers, in place in the publisher's input.
 #[derive(Clone, Copy, Debug)]
 pub struct Run<'a> {
     form: Form<'a>,
@@ -43,8 +44,8 @@ impl<'a> Run<'a> {
         let is_within = |span: &Span| {
             span.start <= span.payload && span.payload <= span.end && span.end as usize <= input.len()
         };
-        debug_assert!(spans.iter().all(is_within), "the messages stand in the input");
-        debug_assert!(spans.windows(2).all(|pair| pair[0].end <= pair[1].start), "one after the other");
+        debug_assert!(spans.iter().all(is_within), "span out of range");
+        debug_assert!(spans.windows(2).all(|pair| pair[0].end <= pair[1].start), "spans overlap");
         let payload_bytes = spans.iter().map(|span| (span.end - span.payload) as usize).sum();
         Run { form, input, spans, payload_bytes }
     }
@@ -53,22 +54,22 @@ impl<'a> Run<'a> {
         self.spans.len() as u64
     }
 
-    /// Whether it is one message, which `common` says whole.
+    /// Whether this is a single message that `common` fully describes.
     pub fn is_alone(&self) -> bool {
         matches!(self.form, Form::Alone)
     }
 
-    /// Bytes of its messages, with what a delivery has beside, roughly.
+    /// The approximate encoded size.
     pub fn bytes(&self) -> usize {
         self.payload_bytes + HEAD_BYTES_MAX * self.spans.len()
     }
 
-    /// Likewise, with a subject that may be longer than a head allows for.
+    /// The approximate encoded size, allowing for a long subject.
     pub fn bytes_to(&self, subject: &str) -> usize {
         self.bytes() + subject.len().saturating_sub(HEAD_BYTES_MAX / 2) * self.spans.len()
     }
 
-    /// No more than so many of the first messages; of a batch all or none.
+    /// Truncates the run. A batch is kept whole or not at all.
     #[cold]
     pub fn at_most(self, messages: usize) -> Run<'a> {
         match self.form {
@@ -78,18 +79,17 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The first messages.
     #[cold]
     pub fn first(self, messages: usize) -> Run<'a> {
         Run::new(self.form, self.input, &self.spans[..messages])
     }
 
-    /// Where its last message ends in the input.
+    /// The input offset at which the last message ends.
     pub fn end(&self) -> Option<usize> {
         self.spans.last().map(|span| span.end as usize)
     }
 
-    /// The messages one by one, each with what `common` says of them all.
+    /// Calls `act` for each message, with the shared fields from `common`.
     #[inline]
     pub fn each<'m>(&self, common: &Publication<'m>, mut act: impl FnMut(&Publication<'m>))
     where
@@ -108,7 +108,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Whether a NATS client would have to be told more than subject and payload.
+    /// Whether a NATS subscriber needs headers for the flags or correlation id.
     fn needs_headers(&self, common: &Publication<'_>) -> bool {
         match self.form {
             Form::Nats => false,
@@ -129,26 +129,26 @@ fn stamps(input: &[u8], span: Span) -> (u64, u64) {
     (word(span.start as usize), word(span.start as usize + 8))
 }
 
-/// Deliveries of so many bytes become a segment of their own, one for all receivers, rather than being copied
-/// to one; a send has few segments.
+/// From this size, deliveries become a shared segment instead of being copied. Smaller ones would use up a
+/// send's few segments.
 pub const COMMON_BYTES_MIN: usize = 1 << 10;
-/// Most bytes of a delivery beside its texts and payload, in any shape.
+/// The maximum overhead of a delivery, excluding subjects and payload.
 pub const HEAD_BYTES_MAX: usize = 48;
 const _: () = assert!(HEAD_BYTES_MAX >= HEADER_BYTES + 4 * VARINT_BYTES_MAX);
 
 /// How the messages of a run are written for one receiver. Receivers with the same shape get the same bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Shape {
-    /// A line for each, behind the kept one.
+    /// A `MSG` line per message.
     Lines,
-    /// A DELIVER frame for each, with this subscription and the subject its pattern says.
+    /// A DELIVER frame per message, with this subscription id and an implied subject.
     Frames(u32),
     /// A DELIVER_BATCH frame for all.
     Batch(u32),
 }
 
 impl Shape {
-    /// How a run is written for a receiver; `None`: message by message.
+    /// The shape for a receiver, or `None` if messages must be delivered individually.
     pub fn of(
         receiver: &Receiver,
         subscription: &Subscription,
@@ -161,7 +161,7 @@ impl Shape {
         }
         let id = subscription.client_id();
         match run.form {
-            // What a wildcard's subject is called depends on what the connection calls it.
+            // For a wildcard, the subject's encoding depends on the connection's interned subjects.
             _ if !subscription.exact => None,
             Form::Batch(_) if receiver.batches => Some(Shape::Batch(id)),
             _ => Some(Shape::Frames(id)),
@@ -169,19 +169,19 @@ impl Shape {
     }
 }
 
-/// Deliveries as bytes, kept for the next receiver that gets the same.
+/// An encoded run, cached for the next receiver with the same shape.
 #[derive(Debug, Default)]
 pub struct Encoded {
     shape: Option<Shape>,
-    /// What stands before the size of each message, in the shape of lines.
+    /// The part of a `MSG` line before the size.
     line: Vec<u8>,
     bytes: Vec<u8>,
-    /// `bytes`, once it was worth sharing them.
+    /// Replaces `bytes` once they are shared.
     common: Option<SharedFrames>,
 }
 
 impl Encoded {
-    /// Nothing is kept from one run to the next.
+    /// Clears the cache between runs.
     pub fn forget(&mut self) {
         self.shape = None;
         self.common = None;
@@ -201,7 +201,7 @@ impl Encoded {
         self.forget();
         self.shape = Some(shape);
         self.bytes.clear();
-        debug_assert!(self.common.is_none(), "what others were given is not added to");
+        debug_assert!(self.common.is_none(), "shared frames are immutable");
         match (shape, run.form) {
             (Shape::Lines, Form::Nats) => {
                 self.begin(subscription, common);
@@ -224,10 +224,10 @@ impl Encoded {
             }
             (Shape::Frames(id) | Shape::Batch(id), _) => self.frames(id, run, common),
         }
-        debug_assert!(self.bytes.len() > run.payload_bytes, "every message has a head");
+        debug_assert!(self.bytes.len() > run.payload_bytes, "every message has a header");
     }
 
-    /// Appends what was encoded to an outbox. Returns its length.
+    /// Appends the encoding to an outbox and returns its length.
     pub fn put(
         &mut self,
         outbox: &mut Outbox,
@@ -236,8 +236,8 @@ impl Encoded {
         pool: &mut BufferPool,
     ) -> usize {
         let length = self.common.as_ref().map_or(self.bytes.len(), |common| common.bytes().len());
-        debug_assert!(length > 0, "it was filled, and not given away");
-        debug_assert!(self.bytes.is_empty() || self.common.is_none(), "the deliveries are kept once");
+        debug_assert!(length > 0, "the encoding is missing");
+        debug_assert!(self.bytes.is_empty() || self.common.is_none(), "the encoding is stored once");
         if length < COMMON_BYTES_MIN {
             outbox.tail(length, pool.segment_bytes, pool).extend_from_slice(&self.bytes);
         } else if last && self.common.is_none() {
@@ -248,7 +248,7 @@ impl Encoded {
         } else {
             let bytes = &mut self.bytes;
             let common = self.common.get_or_insert_with(|| {
-                // Of its own size: it may stay long.
+                // Use an exact-size copy, because it may be long-lived.
                 let common = SharedFrames::new(bytes, doubled);
                 bytes.clear();
                 common
@@ -284,12 +284,12 @@ impl Encoded {
     }
 
     fn frames(&mut self, id: u32, run: &Run<'_>, common: &Message<'_>) {
-        // Subscription, then the subject: number 0 is that of the pattern.
+        // The subscription id, then subject number 0, which implies the pattern.
         let mut ids = [0; STEP_BYTES - HEADER_BYTES];
         let ids_bytes = varint::length(id) + 1;
         let mut written = Vec::with_capacity(ids.len());
         varint::encode(id, &mut written);
-        debug_assert_eq!(written.len() + 1, ids_bytes, "the lengths of both numbers are known");
+        debug_assert_eq!(written.len() + 1, ids_bytes, "length of the ids");
         ids[..written.len()].copy_from_slice(&written);
         let header = Header {
             frame_type: FrameType::Deliver,
@@ -317,12 +317,11 @@ impl Encoded {
     }
 }
 
-/// Bytes copied whatever there is to copy: a copy of constant length is a few stores, one of unknown
-/// length is a call.
+/// Short copies are padded to this size. A fixed-length copy is a few stores; a variable one is a call.
 const STEP_BYTES: usize = 32;
-const _: () = assert!(HEADER_BYTES + VARINT_BYTES_MAX < STEP_BYTES, "a head and two numbers are a step");
+const _: () = assert!(HEADER_BYTES + VARINT_BYTES_MAX < STEP_BYTES, "the header and ids must fit");
 
-/// A short line with what makes it up to a step.
+/// A short line, padded to [`STEP_BYTES`].
 struct Padded {
     bytes: [u8; STEP_BYTES],
 }
@@ -341,7 +340,7 @@ impl Padded {
             return out.extend_from_slice(line);
         }
         let end = out.len() + line.len();
-        debug_assert_eq!(self.bytes[..line.len()], *line, "it was made of this line");
+        debug_assert_eq!(self.bytes[..line.len()], *line, "padded from another line");
         out.extend_from_slice(&self.bytes);
         out.truncate(end);
     }

@@ -1,27 +1,25 @@
-//! A run of bytes that leaves an outbox.
+//! The unit of output that an outbox hands to the I/O layer.
 
 use super::shared_frames::{REFERENCE_BYTES, SharedFrames};
 use bytes::Bytes;
 
-/// Segments that leave in one send.
 pub const SEGMENTS_A_SEND_MAX: usize = 64;
-/// Bytes after which a send takes no further segment: a send should not outlive a turn by far.
+/// A send takes no more segments beyond this size, so that it does not last much longer than a turn.
 pub const BYTES_A_SEND_MAX: usize = 1 << 20;
 
-/// The kernel's `UIO_MAXIOV`: more segments are no send.
+/// The kernel's `UIO_MAXIOV`.
 const SEGMENTS_OF_KERNEL_MAX: usize = 1024;
 const _: () = assert!(SEGMENTS_A_SEND_MAX <= SEGMENTS_OF_KERNEL_MAX);
 const _: () = assert!(2 * size_of::<Segment>() <= REFERENCE_BYTES);
 
-/// A run of bytes to send.
+/// Contiguous bytes to send.
 #[derive(Debug)]
 pub enum Segment {
     /// Whole frames, the last of which may continue in a `Shared` segment behind.
     Copied(Vec<u8>),
     /// Whole frames that other receivers get too.
     Common(SharedFrames),
-    /// A part of the frame that the last `Copied` segment before ends with: its payload, or the end
-    /// of its payload.
+    /// The continuation of the preceding frame: its payload or its terminator.
     Shared(Bytes),
 }
 
@@ -34,7 +32,7 @@ impl Segment {
         }
     }
 
-    /// The frames that begin in it.
+    /// The frames that start in this segment.
     pub(super) fn frames(&self) -> &[u8] {
         match self {
             Segment::Copied(_) | Segment::Common(_) => self.bytes(),

@@ -1,13 +1,13 @@
-//! Bytes that many outboxes hold, which take memory once.
+//! Encoded frames that many outboxes share.
 
 use bytes::Bytes;
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// What a further reference takes: its place in a queue, which has room for twice as many as there are.
+/// The cost of one more reference: an entry in a queue that may be half empty.
 pub const REFERENCE_BYTES: usize = 80;
 
-/// What is counted of them more than once, where each outbox counts all it holds.
+/// Bytes that are counted more than once, because each outbox counts shared frames in full.
 #[derive(Clone, Default, Debug)]
 pub struct Overcount(Rc<Cell<usize>>);
 
@@ -24,13 +24,13 @@ struct Block {
 }
 
 impl Block {
-    /// What a further reference is counted for and does not take.
+    /// The overcount that one more reference adds.
     fn spared(&self) -> usize {
         self.bytes.len().saturating_sub(REFERENCE_BYTES)
     }
 }
 
-/// One reference to such bytes.
+/// A counted reference to shared frames.
 #[derive(Debug)]
 pub struct SharedFrames(Rc<Block>);
 
@@ -43,7 +43,7 @@ impl SharedFrames {
         &self.0.bytes
     }
 
-    /// A further reference.
+    /// Adds a reference.
     pub fn again(&self) -> SharedFrames {
         let Overcount(doubled) = &self.0.doubled;
         doubled.set(doubled.get() + self.0.spared());
@@ -55,7 +55,7 @@ impl Drop for SharedFrames {
     fn drop(&mut self) {
         if Rc::strong_count(&self.0) > 1 {
             let Overcount(doubled) = &self.0.doubled;
-            debug_assert!(doubled.get() >= self.0.spared(), "further references were counted");
+            debug_assert!(doubled.get() >= self.0.spared(), "accounting underflow");
             doubled.set(doubled.get() - self.0.spared());
         }
     }

@@ -1,24 +1,24 @@
-//! What happens to a message for an outbox that is full.
+//! The slow-consumer decision for a message to a full outbox.
 
 use crate::limits::{Limits, SlowConsumerPolicy};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Admission {
-    /// End the slow connection.
+    /// Disconnect the consumer.
     Cut,
-    /// Drop what waits longest, then take the message.
+    /// Drop the oldest messages, then queue this one.
     DropOldest,
     /// Drop this message.
     DropNewest,
-    /// Take the message and hold its publisher back.
+    /// Queue the message and pause its publisher.
     PausePublisher,
-    /// The publisher was held back and still too much came: drop this message.
+    /// Drop the message, because too much arrived after the pause.
     DropHardLimit,
 }
 
 /// Decides for an outbox that would hold `queued_bytes`, above the limit.
 pub fn decide(policy: SlowConsumerPolicy, queued_bytes: usize, limits: &Limits) -> Admission {
-    debug_assert!(queued_bytes > limits.outbox_bytes_max, "asked without need");
+    debug_assert!(queued_bytes > limits.outbox_bytes_max, "the outbox is not full");
     match policy {
         SlowConsumerPolicy::Hold | SlowConsumerPolicy::Disconnect => Admission::Cut,
         SlowConsumerPolicy::DropOldest => Admission::DropOldest,
@@ -30,13 +30,13 @@ pub fn decide(policy: SlowConsumerPolicy, queued_bytes: usize, limits: &Limits) 
     }
 }
 
-/// What an outbox holds before publishers that go on are slowed down.
+/// The outbox size at which publishers are throttled.
 pub fn hold_from_bytes(limits: &Limits) -> usize {
     limits.outbox_bytes_max / 2
 }
 
-/// Above this not even a pausing consumer's messages are kept. A pause takes effect when it reaches
-/// the publisher's shard; what may still come until then is what the links and receive buffers hold.
+/// The outbox size at which even pause-publisher drops messages. It allows for the contents of mesh links and
+/// receive buffers, which arrive before a pause takes effect.
 pub fn hard_limit_bytes(limits: &Limits) -> usize {
     let links = limits.mesh_ring_batches * limits.mesh_batch_bytes + limits.link_bytes_max(0);
     let receive_buffers = usize::from(limits.receive_buffers) * limits.receive_buffer_bytes as usize;

@@ -1,4 +1,4 @@
-//! One subscription of this shard, and what its deliveries begin with.
+//! A local subscription and the precomputed prefix of its deliveries.
 
 use crate::auth::{GroupName, Permissions};
 use crate::base::ids::AccountId;
@@ -14,23 +14,23 @@ use std::rc::Rc;
 /// Clients count their subscriptions from 1, so few ids are longer.
 const SHORT_SID_BYTES: usize = size_of::<u32>();
 
-/// What every delivery reads. It is small, because among thousands each is a wait for memory.
+/// The fields that every delivery reads. Kept small, because each is a cache miss in a large fan-out.
 #[derive(Debug)]
 pub struct Subscription {
-    /// A native client's number for it; or how a NATS client's id begins, with blanks after it.
+    /// A native id, or the start of a NATS id padded with spaces.
     id: [u8; SHORT_SID_BYTES],
-    /// What a NATS client's deliveries say of it; empty for a native client.
+    /// The fixed part of a `MSG` line. Empty for a native client.
     pub line: Box<[u8]>,
-    /// Whether `details` has a filter or a long id, and whether it has a group that acknowledges.
+    /// Whether `details` has a filter or a long id, and whether it has an ack group.
     is_dear: bool,
     acknowledges: bool,
     /// No wildcard: every delivery has the pattern as its subject.
     pub exact: bool,
-    /// What its client asked for when its outbox is full.
+    /// The slow-consumer policy that the client chose.
     pub policy: Option<SlowConsumerPolicy>,
-    /// Subscriptions that were made on this shard before it.
+    /// The number of subscriptions created on this shard before this one.
     pub made: u64,
-    /// Deliveries until it ends.
+    /// Remaining deliveries.
     pub left: u64,
     pub details: Box<Details>,
 }
@@ -40,38 +40,37 @@ const _: () = assert!(size_of::<Option<Subscription>>() <= 48);
 /// Clients count their subscriptions or take a UUID, but a NATS id may be as long as a line.
 const PLAIN_SID_BYTES_MAX: usize = 64;
 
-/// What a plain delivery does not read.
+/// The fields that a plain delivery does not read.
 #[derive(Debug)]
 pub struct Details {
     pub slot: u32,
     pub account: AccountId,
-    /// Length of the NATS client's id for it, which stands before the last blank of `line`.
+    /// The length of the NATS id, which precedes the last space of `line`.
     sid_bytes: u32,
-    /// A wildcard that may not take everything it matches.
+    /// Permissions to check per delivery, if the wildcard overlaps a deny rule.
     filter: Option<Rc<Permissions>>,
     work: Option<Key>,
-    /// Those that it had, and those that are left.
+    /// Past plus remaining deliveries.
     deliveries_max: u64,
     pub pattern: Box<str>,
     pub group: Option<Box<str>>,
-    /// Memory it takes, with what it was the first to add to the patterns.
+    /// Memory use, including the router entries that this subscription created.
     pub bytes: usize,
 }
 
-/// What a new subscription is made of.
 pub struct NewSubscription<'a> {
     pub account: AccountId,
-    /// A native client's number for it, or 0.
+    /// The native id, or 0.
     pub client_id: u32,
-    /// A NATS client's id for it, or nothing.
+    /// The NATS id. Empty for a native client.
     pub sid: &'a [u8],
-    /// What each of its deliveries is checked by.
+    /// Permissions to check per delivery, if the wildcard overlaps a deny rule.
     pub filter: Option<Rc<Permissions>>,
     pub pattern: Pattern<'a>,
     pub group: Option<&'a str>,
-    /// Deliveries are acknowledged.
+    /// Set for a member of an ack group.
     pub work: Option<AckOptions>,
-    /// What its client asked for when its outbox is full.
+    /// The slow-consumer policy that the client chose.
     pub policy: Option<SlowConsumerPolicy>,
 }
 
@@ -81,14 +80,14 @@ impl NewSubscription<'_> {
     }
 }
 
-/// Those of a shard. They lie side by side, for messages that go to thousands of them in turn.
+/// A shard's subscriptions, stored contiguously for large fan-outs.
 pub type SubscriptionTable = SlotMap<Subscription, 32>;
 
-/// What a subscription takes in the shard's table and among those of its client, beside its texts.
+/// Fixed memory per subscription, excluding its strings.
 pub const SUBSCRIPTION_BYTES: usize = SubscriptionTable::BYTES + size_of::<Details>() + 64;
 
 impl Subscription {
-    /// Of the connection in `slot`, after `made` others. It is in no group that acknowledges yet.
+    /// Creates a subscription that has not joined an ack group yet.
     pub fn new(wanted: NewSubscription<'_>, slot: u32, made: u64) -> Subscription {
         let exact = !wanted.pattern.has_wildcard() && !wanted.is_durable();
         let NewSubscription { account, client_id, sid, filter, pattern, group, policy, .. } = wanted;
@@ -118,65 +117,63 @@ impl Subscription {
         }
     }
 
-    /// Deliveries since it began.
     pub fn delivered(&self) -> u64 {
         self.details.deliveries_max - self.left
     }
 
-    /// After how many deliveries since it began it ends, if its client said so.
+    /// The auto-unsubscribe limit, if set.
     pub fn deliveries_max(&self) -> Option<u64> {
         Some(self.details.deliveries_max).filter(|&most| most != u64::MAX)
     }
 
-    /// Has it end after so many deliveries since it began, which are more than it had.
+    /// Sets the auto-unsubscribe limit, which must exceed the deliveries so far.
     pub fn end_after(&mut self, deliveries_max: u64) {
-        assert!(deliveries_max > self.delivered(), "one that had them has ended");
+        assert!(deliveries_max > self.delivered(), "the limit is already reached");
         self.left = deliveries_max - self.delivered();
         self.details.deliveries_max = deliveries_max;
     }
 
-    /// The group of acknowledged messages it is a member of.
+    /// The subscription's ack group.
     #[inline]
     pub fn work(&self) -> Option<Key> {
         if self.acknowledges { self.details.work } else { None }
     }
 
-    /// It has become a member of such a group.
     pub fn join(&mut self, group: Key) {
         (self.acknowledges, self.details.work) = (true, Some(group));
     }
 
-    /// Whether it may not take everything it matches.
+    /// Whether permissions may reject matching messages.
     pub fn is_filtered(&self) -> bool {
         self.is_dear && self.details.filter.is_some()
     }
 
-    /// Whether each delivery is to ask [`Subscription::passes`].
+    /// Whether each delivery must call [`Subscription::passes`].
     #[inline]
     pub fn is_dear(&self) -> bool {
         self.is_dear
     }
 
-    /// What its id adds to the price of a delivery: a few bytes that are published fill pages with it.
+    /// The extra cost per delivery of a long id, which lets tiny publishes fill pages.
     #[inline]
     pub fn id_steps(&self) -> usize {
         let bytes = if self.is_dear { self.details.sid_bytes as usize } else { 0 };
         if bytes > PLAIN_SID_BYTES_MAX { steps_of_filling(bytes) } else { 0 }
     }
 
-    /// Sets what each of its deliveries is checked by. Returns what that was.
+    /// Sets the delivery filter and returns the previous one.
     pub fn replace_filter(&mut self, filter: Option<Rc<Permissions>>) -> Option<Rc<Permissions>> {
         self.is_dear = filter.is_some() || self.id_steps() > 0;
         std::mem::replace(&mut self.details.filter, filter)
     }
 
-    /// Whether its client may read a subject that the pattern matches.
+    /// Whether the filter allows a matching subject.
     #[inline(never)]
     pub fn may_have(&self, subject: &str) -> bool {
         !self.is_dear || self.details.filter.as_ref().is_none_or(|filter| self.reaches(subject, filter))
     }
 
-    /// Likewise, and that is paid for, as is a long id in one line.
+    /// Applies the filter, and charges for it and for a long id.
     #[cold]
     #[inline(never)]
     pub fn passes(&self, subject: &str, turn: &mut Turn<'_>) -> bool {
@@ -189,19 +186,19 @@ impl Subscription {
         self.reaches(subject, filter)
     }
 
-    /// Whether who may do that may read a subject that the pattern matches.
+    /// Whether these permissions allow receiving a matching subject.
     pub fn reaches(&self, subject: &str, rights: &Permissions) -> bool {
         rights.may_receive(subject, self.details.group.as_deref().map(own_name))
     }
 
-    /// Whether who may do that may have it.
+    /// Whether these permissions allow the subscription.
     pub fn is_allowed(&self, rights: &Permissions) -> bool {
         let names = self.details.group.as_deref().map(group_name);
         let name = names.as_ref().map(|(own, whole)| GroupName { own, whole });
         rights.may_subscribe(&self.details.pattern, name)
     }
 
-    /// Memory it takes, roughly, beside what the patterns do.
+    /// Approximate memory use.
     pub fn own_bytes(&self) -> usize {
         let group = self.details.group.as_ref().map_or(0, |group| group.len());
         SUBSCRIPTION_BYTES
@@ -211,23 +208,23 @@ impl Subscription {
             + group
     }
 
-    /// The part of a delivery's line that is the same for every message: for an exact pattern up to
-    /// the blank after the id, otherwise what follows the subject. Nothing without an id.
+    /// The fixed part of a `MSG` line: through the id for an exact pattern, otherwise only the part after the
+    /// subject. Empty without an id.
     pub fn nats_line(pattern: &str, exact: bool, sid: &[u8]) -> Box<[u8]> {
         if sid.is_empty() {
             return Box::default();
         }
-        debug_assert!(!sid.contains(&b' '), "an id is one word");
+        debug_assert!(!sid.contains(&b' '), "the id contains a space");
         let (verb, subject) = if exact { ("HMSG ", pattern) } else { ("", "") };
         [verb.as_bytes(), subject.as_bytes(), b" ", sid, b" "].concat().into()
     }
 
-    /// Appends what a delivery without headers begins with, up to the blank before its size.
+    /// Appends a `MSG` line up to its size.
     pub fn begin(&self, subject: &str, out: &mut Vec<u8>) {
-        debug_assert!(!self.is_native(), "a native client's deliveries have no line");
+        debug_assert!(!self.is_native(), "expected a NATS subscription");
         debug_assert!(
             !self.exact || *subject == *self.details.pattern,
-            "an exact pattern matches itself alone"
+            "the subject differs from the exact pattern"
         );
         if self.exact {
             return out.extend_from_slice(&self.line[1..]);
@@ -237,10 +234,10 @@ impl Subscription {
         self.put_sid(out);
     }
 
-    /// Appends `line` of one that is not exact. A short one is not read: that would be a wait for memory.
+    /// Appends a wildcard's `line`. A short id is taken from `id`, to avoid a cache miss.
     #[inline]
     pub fn put_sid(&self, out: &mut Vec<u8>) {
-        debug_assert!(!self.exact && !self.is_native(), "its line is an id between blanks");
+        debug_assert!(!self.exact && !self.is_native(), "expected a NATS wildcard");
         if self.line.len() > SHORT_SID_BYTES + 2 {
             return out.extend_from_slice(&self.line);
         }
@@ -250,7 +247,7 @@ impl Subscription {
         out.truncate(end);
     }
 
-    /// Whether that is `line`.
+    /// Whether [`Subscription::begin`] would produce `line`.
     #[inline]
     pub fn begins(&self, subject: &str, line: &[u8]) -> bool {
         if self.exact {
@@ -259,20 +256,20 @@ impl Subscription {
         line.len() == 4 + subject.len() + self.line.len() && line.ends_with(&self.line)
     }
 
-    /// A native client's number for it; of a NATS client's it means nothing.
+    /// The native id. Meaningless for a NATS client.
     #[inline]
     pub fn client_id(&self) -> u32 {
         u32::from_ne_bytes(self.id)
     }
 
-    /// The client's id for it, byte for byte; empty for a native client.
+    /// The NATS id. Empty for a native client.
     pub fn sid(&self) -> &[u8] {
         let end = self.line.len().saturating_sub(1);
         debug_assert!(self.details.sid_bytes as usize <= end, "the id is a part of the line");
         &self.line[end - self.details.sid_bytes as usize..end]
     }
 
-    /// Whether a native client gets its deliveries.
+    /// Whether the subscription belongs to a native client.
     #[inline]
     pub fn is_native(&self) -> bool {
         self.line.is_empty()

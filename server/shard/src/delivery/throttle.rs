@@ -1,33 +1,32 @@
-//! Publishers that outrun a receiver are held back for short whiles, so that who takes what it is sent loses
-//! nothing: each is heard a little every few milliseconds, however many hold it, so that nobody stops it.
+//! Throttles publishers that are faster than a subscriber, so that a reading subscriber loses nothing. A
+//! publisher may send a little every few milliseconds, so subscribers can never stop it entirely.
 
 use crate::base::ids::{Nanos, PublisherId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// How long a publisher is held back.
+/// The length of one pause.
 const HOLD_NANOS: u64 = 5_000_000;
-/// What it may send to receivers that it outruns between two holds: a part of an outbox, no more than this.
+/// The allowance between two pauses: a fraction of an outbox, up to this size.
 const GRACE_BYTES_MAX: usize = 64 << 10;
 const GRACE_OF_OUTBOX: usize = 64;
-/// What each message counts for beside its payload.
+/// Overhead charged per message.
 const MESSAGE_BYTES: usize = 64;
-/// For how long after a hold its grace is remembered.
+/// How long an allowance is kept after a pause.
 const REMEMBERED_NANOS: u64 = 1_000_000_000;
 
-/// When, and after how many steps: what is delivered to several is one message.
+/// Identifies a message by time and step count, so that its fan-out is counted once.
 pub type MessageStamp = (Nanos, i64);
 
 #[derive(Debug)]
 struct Throttle {
     is_held: bool,
     grace_bytes: usize,
-    /// When the message was published that was counted last.
+    /// The last message counted.
     counted: Option<MessageStamp>,
-    /// When it is let go, or was.
+    /// The end of the current or last pause.
     until: Nanos,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Throttles {
     of: BTreeMap<PublisherId, Throttle>,
@@ -36,7 +35,7 @@ pub struct Throttles {
 }
 
 impl Throttles {
-    /// A publisher has sent so many bytes to a receiver that it outruns. Returns whether it is to be held.
+    /// Counts bytes sent to a lagging subscriber. Returns whether to pause the publisher.
     pub fn outruns(&mut self, publisher: PublisherId, at: MessageStamp, bytes: usize) -> bool {
         let new = Throttle { is_held: false, grace_bytes: 0, counted: None, until: at.0 };
         let hold = self.of.entry(publisher).or_insert(new);
@@ -53,12 +52,12 @@ impl Throttles {
         hold.is_held
     }
 
-    /// When the next publisher is let go.
+    /// When the next throttled publisher resumes.
     pub fn due(&self) -> Option<Nanos> {
         self.held.front().map(|&(until, _)| until)
     }
 
-    /// The next publisher whose time is over: it is let go, and may send a little.
+    /// Resumes the next publisher whose pause has ended, with a new allowance.
     pub fn let_go(&mut self, now: Nanos, outbox_bytes_max: usize) -> Option<PublisherId> {
         self.forget_old(now);
         let &(_, publisher) = self.held.front().filter(|(until, _)| *until <= now)?;
@@ -81,12 +80,12 @@ impl Throttles {
         }
     }
 
-    /// Recounts who is held.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         let held: Vec<PublisherId> = self.held.iter().map(|&(_, publisher)| publisher).collect();
         let known = self.of.iter().filter(|(_, hold)| hold.is_held).count();
-        assert_eq!(held.len(), known, "who is held back is let go once");
-        assert!(self.held.iter().is_sorted_by_key(|&(until, _)| until), "and in turn");
+        assert_eq!(held.len(), known, "each paused publisher is queued once");
+        assert!(self.held.iter().is_sorted_by_key(|&(until, _)| until), "pauses are sorted");
     }
 }
 
@@ -104,8 +103,8 @@ mod tests {
     #[test]
     fn who_outruns_is_heard_a_little_between_two_holds() {
         let (mut holds, one) = (Throttles::default(), publisher(1));
-        assert!(holds.outruns(one, (Nanos(0), 9), 100), "it has no grace at first");
-        assert!(!holds.outruns(one, (Nanos(0), 8), 100), "it is held already");
+        assert!(holds.outruns(one, (Nanos(0), 9), 100), "no initial allowance");
+        assert!(!holds.outruns(one, (Nanos(0), 8), 100), "already paused");
         assert_eq!(
             (holds.due(), holds.let_go(Nanos(HOLD_NANOS - 1), OUTBOX)),
             (Some(Nanos(HOLD_NANOS)), None)
@@ -116,7 +115,7 @@ mod tests {
         let later = Nanos(HOLD_NANOS + 1);
         for number in 0..messages as i64 {
             assert!(!holds.outruns(one, (later, number), 1000), "message {number}");
-            assert!(!holds.outruns(one, (later, number), 1000), "to another receiver it is the same");
+            assert!(!holds.outruns(one, (later, number), 1000), "a fan-out counts once");
         }
         assert!(holds.outruns(one, (later, -1), 1000));
         assert_eq!(holds.let_go(Nanos(2 * HOLD_NANOS), OUTBOX), None);

@@ -1,4 +1,4 @@
-//! A delivery to a native client: a DELIVER frame.
+//! Encodes a DELIVER frame for a native client.
 
 use super::buffer_pool::BufferPool;
 use super::receiver::Receiver;
@@ -9,11 +9,11 @@ use ringbolt_protocol::command::{Deliver, SubjectRef};
 use ringbolt_protocol::limits::{HEADER_BYTES, VARINT_BYTES_MAX};
 use ringbolt_protocol::native::encode;
 
-/// Most bytes a DELIVER frame has before its subject, reply and payload: header and four varints.
+/// The maximum frame overhead: the header and four varints.
 const DELIVER_HEAD_BYTES_MAX: usize = 24 + 4 * 5;
 const _: () = assert!(DELIVER_HEAD_BYTES_MAX == HEADER_BYTES + 4 * VARINT_BYTES_MAX);
 
-/// Appends it to an outbox. Returns its length.
+/// Appends a delivery to an outbox and returns its length.
 #[inline]
 pub fn write_frame(
     receiver: &mut Receiver,
@@ -22,10 +22,10 @@ pub fn write_frame(
     segment_bytes: usize,
     pool: &mut BufferPool,
 ) -> usize {
-    debug_assert!(subscription.is_native(), "a NATS client reads no frames");
+    debug_assert!(subscription.is_native(), "expected a native subscription");
     let publication = message.publication;
     let lane = publication.lane();
-    // What overtakes a number's definition may not use it.
+    // A delivery that can overtake INTERNED must not use the interned number.
     let in_order = lane == Lane::Normal && !receiver.outbox.has_lanes();
     let number = if subscription.exact {
         Some(0)
@@ -34,7 +34,7 @@ pub fn write_frame(
     } else {
         None
     };
-    debug_assert!(subscription.exact || number != Some(0), "number 0 is the subject of the pattern");
+    debug_assert!(subscription.exact || number != Some(0), "id 0 is reserved for the pattern");
     let mut deliver = Deliver {
         flags: publication.flags,
         timestamp_nanos: publication.timestamp_nanos,
@@ -54,7 +54,7 @@ pub fn write_frame(
             let before = tail.len();
             deliver.payload = payload;
             encode::deliver(tail, &deliver);
-            debug_assert!(tail.len() - before <= frame_bytes, "room was made for the frame");
+            debug_assert!(tail.len() - before <= frame_bytes, "the size estimate was too low");
             tail.len() - before
         }
         Payload::Shared(payload) => {
@@ -62,7 +62,7 @@ pub fn write_frame(
             let before = tail.len();
             encode::deliver_head(tail, &deliver, payload.len());
             let head_bytes = tail.len() - before;
-            debug_assert!(head_bytes <= head_bytes_max, "room was made for the head");
+            debug_assert!(head_bytes <= head_bytes_max, "the size estimate was too low");
             receiver.outbox.share(lane, payload.clone(), pool);
             head_bytes + payload.len()
         }

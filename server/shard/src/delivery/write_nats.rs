@@ -1,4 +1,4 @@
-//! A delivery to a NATS client: a line, the payload, and its end.
+//! Encodes `MSG` or `HMSG` for a NATS client.
 
 use super::buffer_pool::{BufferPool, is_loose};
 use super::receiver::Receiver;
@@ -9,10 +9,9 @@ use bytes::Bytes;
 use ringbolt_protocol::headers;
 use ringbolt_protocol::nats::encode;
 
-/// Most bytes of a line beside its texts: verb, blanks, two numbers and the end.
+/// The maximum line overhead: verb, spaces, two numbers and CRLF.
 const LINE_BYTES_MAX: usize = 5 + 4 + 2 * 10 + 2;
 
-/// Where a delivery goes.
 struct Destination<'p> {
     receiver: &'p mut Receiver,
     subscription: &'p Subscription,
@@ -55,7 +54,7 @@ pub fn write_line(
     }
 }
 
-/// What follows the headers: a copy, where it would keep much more than itself.
+/// The body. It is copied if a slice would keep a much larger buffer alive.
 #[cold]
 fn without_headers(payload: &Bytes, header_bytes: usize, pool: &mut BufferPool) -> Bytes {
     let part = payload.slice(header_bytes..);
@@ -65,7 +64,7 @@ fn without_headers(payload: &Bytes, header_bytes: usize, pool: &mut BufferPool) 
     pool.without_headers.of(payload, header_bytes, || part.to_vec())
 }
 
-/// What the headers do not say, and a NATS client cannot see otherwise, is said in further ones.
+/// Adds headers for the flags and correlation id, which a NATS client cannot see otherwise.
 #[cold]
 fn write_with_headers(place: Destination<'_>, message: &Message<'_>) -> usize {
     let publication = message.publication;
@@ -94,8 +93,8 @@ fn write_as(
     payload: Payload<'_>,
 ) -> usize {
     let Destination { receiver, subscription, segment_bytes, pool } = place;
-    debug_assert!(!subscription.is_native(), "a native client reads no lines");
-    debug_assert!(header_bytes <= payload.bytes().len(), "headers are a part of the payload");
+    debug_assert!(!subscription.is_native(), "expected a NATS subscription");
+    debug_assert!(header_bytes <= payload.bytes().len(), "headers exceed the payload");
     let reply = message.publication.reply;
     let texts = subscription.line.len() + message.subject.len() + reply.map_or(0, <[u8]>::len);
     let line_bytes_max = LINE_BYTES_MAX + texts;
@@ -111,7 +110,7 @@ fn write_as(
         let verb_start = if header_bytes > 0 { 0 } else { b"HMSG ".len() - b"MSG ".len() };
         tail.extend_from_slice(&subscription.line[verb_start..]);
     } else {
-        // Each verb by itself is a store; one of unknown length would be copied by a call.
+        // Separate arms compile to stores. A variable-length copy would be a call.
         match header_bytes {
             0 => tail.extend_from_slice(b"MSG "),
             _ => tail.extend_from_slice(b"HMSG "),
@@ -120,13 +119,13 @@ fn write_as(
         subscription.put_sid(tail);
     }
     encode::message_line_end(tail, reply, header_bytes, payload.bytes().len());
-    debug_assert!(tail.len() - before <= line_bytes_max, "room was made for the line");
+    debug_assert!(tail.len() - before <= line_bytes_max, "the size estimate was too low");
     if let Payload::Copied(payload) = payload {
         tail.extend_from_slice(payload);
         tail.extend_from_slice(encode::CRLF);
     }
     let written = tail.len() - before;
-    debug_assert!(written <= line_bytes_max + copied, "room was made for the message");
+    debug_assert!(written <= line_bytes_max + copied, "the size estimate was too low");
     if let Payload::Shared(payload) = payload {
         receiver.outbox.share(lane, payload.clone(), pool);
         receiver.outbox.share(lane, Bytes::from_static(encode::CRLF), pool);

@@ -1,5 +1,4 @@
-//! What handling an event leaves to be done by other rooms than the one it came up in. The shard does it once
-//! the event is handled, in the order it came up.
+//! Work that a lower layer requests from a higher one. The shard runs it in order after each event.
 
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{AccountId, ConnectionId, PublisherId};
@@ -13,32 +12,32 @@ use std::rc::Rc;
 
 #[derive(Debug)]
 pub enum FollowUp {
-    /// A connection was taken out: what it had is forgotten.
+    /// A slow consumer was disconnected and must be torn down.
     Cut(ConnectionId, SlowConsumerCause),
-    /// A publisher of another shard is held back, or no longer.
+    /// Pauses or resumes a publisher on another shard.
     Pause(PublisherId),
     Resume(PublisherId),
-    /// One outruns a receiver of this shard.
+    /// A publisher on another shard is too fast for a local subscriber.
     Outruns(PublisherId),
-    /// A connection is not open any more, and why: what it had goes.
+    /// A connection is closing and must be torn down.
     Leave(ConnectionId, CloseReason),
-    /// The edge has nothing of a connection any more.
+    /// The I/O layer has released the connection.
     Gone(ConnectionId),
-    /// A publisher of this shard is no longer held back, and has said more meanwhile.
+    /// A local publisher with deferred input was resumed.
     GoOn(ConnectionId),
     /// A message becomes a dead letter.
     Dead(DeadLetterReason, Box<Task>),
     Breaker(BreakerChange),
     Answer(ServerReply),
     Gathered(Gathered),
-    /// What a client may do has changed: its subscriptions are to be looked at.
+    /// A client's permissions changed, so its subscriptions must be rechecked.
     Judge(ConnectionId),
-    /// A client asks the server.
+    /// A client sent a `$SYS` request.
     Request(ConnectionId, Service, Box<SystemMessage>),
     Happened(ConnectionId, Box<ConnectionEvent>),
 }
 
-/// A member whose breaker changed, and how it is now.
+/// The new state of a member's circuit breaker.
 #[derive(Debug)]
 pub struct BreakerChange {
     pub group: Key,
@@ -47,7 +46,7 @@ pub struct BreakerChange {
     pub state: &'static str,
 }
 
-/// Who asked to be told something, where, and what it is told. The account is the one of the reply subject.
+/// A reply from the server to a client. `account` is the account of the reply subject.
 #[derive(Debug)]
 pub struct ServerReply {
     pub client: ConnectionId,
@@ -56,7 +55,7 @@ pub struct ServerReply {
     pub words: Box<[u8]>,
 }
 
-/// A request that gathers no more, and the replies it got.
+/// A finished gather request and its reply count.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Gathered {
     pub requester: ConnectionId,
@@ -66,7 +65,6 @@ pub struct Gathered {
     pub replies: u32,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct FollowUps(VecDeque<FollowUp>);
 

@@ -1,20 +1,19 @@
-//! Which incidents whoever runs the server is told of.
+//! Limits the rate of a shard's log lines about clients.
 
 use super::turn::Turn;
 use crate::base::ids::ConnectionId;
 use crate::monitoring::incidents::{Incident, LINES_MAX, LogLimiter, Severity};
 
-/// Which lines a shard writes.
 #[derive(Default, Debug)]
 pub struct IncidentLog {
     ration: LogLimiter,
     left_out: u64,
-    /// In which second it was last told how many were left out.
+    /// The second in which suppressed lines were last reported.
     caught_up: u64,
 }
 
 impl IncidentLog {
-    /// Tells of one if `may`, and the shard has not told of too many.
+    /// Logs an incident if `may` is set and the shard is within its limit.
     #[cold]
     pub fn report(
         &mut self,
@@ -32,13 +31,13 @@ impl IncidentLog {
         }
     }
 
-    /// Tells how many it did not tell of, once a second.
+    /// Logs the number of suppressed lines, at most once per second.
     pub fn catch_up(&mut self, turn: &mut Turn<'_>) {
         let second = turn.now.0 / 1_000_000_000;
         if self.left_out > 0 && self.caught_up != second {
             self.caught_up = second;
             let left_out = std::mem::take(&mut self.left_out);
-            let words = format!("{left_out} more lines about clients were left out");
+            let words = format!("{left_out} more lines about clients were suppressed");
             turn.effects.incidents.push(Incident { connection: None, severity: Severity::Notice, words });
         }
     }

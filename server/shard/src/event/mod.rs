@@ -1,4 +1,4 @@
-//! All that can happen to a shard, and all it can ask of its edge.
+//! The events that a shard handles, and the effects that it requests from the I/O layer.
 
 pub(crate) mod follow_up;
 pub(crate) mod incident_log;
@@ -18,84 +18,80 @@ use core::net::SocketAddr;
 use core::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
-/// The only way in. Events are plain data, so that they can be recorded and replayed; what an event is
-/// answered is in the [`Effects`].
+/// A shard's input. Events are plain data, so they can be recorded and replayed. Results are [`Effects`].
 #[derive(Debug)]
-// A tag of its own is read sooner than one that is hidden in that of a variant.
+// An explicit tag is faster to read than one packed into a variant's niche.
 #[repr(u8)]
 pub enum Event<'a> {
-    /// The edge accepted a connection.
+    /// The I/O layer accepted a connection.
     Opened(ConnectionId, Opening),
-    /// TLS protects the connection from here on: what comes and what leaves.
+    /// The TLS handshake completed. Both directions are encrypted from here on.
     Secured(ConnectionId, &'a TlsInfo),
-    /// Bytes of a connection, in order, cut anywhere.
+    /// Input of a connection, in order, split at arbitrary points.
     Bytes(ConnectionId, &'a [u8]),
-    /// The outcome of a verification that was asked for.
+    /// The result of a requested verification.
     Verified(ConnectionId, Verdict),
-    /// What the authority or a service of the server has decided.
+    /// A command from the control plane.
     Decree(&'a ControlCommand),
-    /// The segments last taken from this connection's outbox have left.
+    /// The segments last taken from the connection's outbox were sent.
     Sent(ConnectionId),
-    /// Some of their bytes have, the others are still under way.
+    /// Part of the send in flight was written.
     SentPart(ConnectionId),
-    /// The peer has ended, or the edge cannot go on with it: nothing more comes of it. What is queued for
-    /// it leaves before the connection is closed.
+    /// The connection has no more input. Its outbox is flushed before it closes.
     Left(ConnectionId, CloseReason),
-    /// The edge has let go of the connection; its slot may come back under a new generation.
+    /// The I/O layer released the connection. Its slot may be reused with a new generation.
     Closed(ConnectionId, Departure),
-    /// Fewer NATS clients may be connected from now on, and this one is too many.
+    /// The limit on NATS connections was lowered, and this connection exceeds it.
     Excess(ConnectionId),
     /// A batch from another shard. Batches of one shard arrive in the order they were taken.
     Mesh(ShardId, &'a MeshBatch),
-    /// What was taken for this shard is on its way, and more is taken as soon as it is announced.
+    /// The batch taken for this shard was sent, and the link can take another.
     MeshRoom(ShardId),
-    /// A turn of the edge begins, and somebody waited for it. Wanted while [`super::Shard::is_behind`].
+    /// Resumes deferred work at the start of a turn. Required while [`crate::Shard::is_behind`].
     Continue,
-    /// The wall clock was set: the Unix time of the beginning of the shards' clock is another.
+    /// The wall clock was set. Carries the new Unix time of the start of the shards' clock.
     ClockSet(u64),
-    /// Turns are of that length from now on. The first ones are long.
+    /// Sets the turn mode, which is initially long.
     Turns(TurnLength),
-    /// The turn is spent, but the next bytes of this connection are few: they may have its reserve. The edge
-    /// says so because a capture does not keep how many they were.
+    /// The budget is spent, but the connection's next input is small enough for the reserve. The I/O layer
+    /// decides this because a capture does not preserve input lengths.
     Brief(ConnectionId),
-    /// Time passed. Wanted about every [`super::TICK_NANOS`].
+    /// The timer tick, required about every [`crate::TICK_NANOS`].
     Tick,
-    /// Who may connect from now on, and the limits; clients that no longer may are closed. Only those of
-    /// [`Limits::take_over`] change.
+    /// Reloads users and the limits in [`Limits::take_over`]. Clients that lose access are closed.
     Settings(&'a Access, &'a Limits),
-    /// Publish the dead letters of these numbers anew as they were. [`Effects::letters`] counts those that
-    /// were taken.
+    /// Republishes these dead letters. [`Effects::letters`] counts those that a subscriber took.
     ReplayLetters(RangeInclusive<u64>),
-    /// Forget dead letters likewise. [`Effects::letters`] counts those that were there.
+    /// Deletes these dead letters. [`Effects::letters`] counts those that existed.
     PurgeLetters(RangeInclusive<u64>),
-    /// Tell the clients to leave, close them little by little, and stop when all are gone.
+    /// Asks clients to reconnect elsewhere, closes them gradually, then stops.
     LameDuck,
-    /// Refuse new work, deliver what was accepted, then close.
+    /// Refuses new work, delivers accepted messages, then closes all connections.
     Drain,
-    /// Only after [`super::Shard::start_streams`].
+    /// Valid only after [`crate::Shard::start_streams`].
     Streams(StreamsEvent<'a>),
 }
 
 #[derive(Debug)]
 pub enum StreamsEvent<'a> {
-    /// Wanted once in a turn of the edge, when [`super::Shard::streams_due`] has come.
+    /// Required once per turn when [`crate::Shard::streams_due`] has passed.
     Turn,
-    /// What was read is taken out: an event that owned it would make all others dearer.
+    /// A disk result, whose data the shard moves out. Owning it would make all events slower to drop.
     Disk(&'a mut ringbolt_streams::Done),
-    /// A request of the operator to the API of an account, answered in [`Effects::stream_answers`].
+    /// An administrator's request to an account's API, answered in [`Effects::stream_answers`].
     Ask { ticket: u64, account: &'a str, subject: &'a str, payload: &'a [u8] },
 }
 
-/// What is known of a connection from the start.
+/// The properties of a new connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Opening {
     pub dialect: Dialect,
     pub transport: Transport,
-    /// Where it comes from, if the edge could tell.
+    /// The peer address, if known.
     pub peer: Option<SocketAddr>,
-    /// How long ago it was accepted: the time to be admitted in is counted from then on.
+    /// Time since the connection was accepted, which counts toward the login timeout.
     pub age_nanos: u64,
-    /// What nobody can guess, for a client to sign.
+    /// An unpredictable value for the client to sign.
     pub nonce: u128,
     pub room: Capacity,
     pub tls: Tls,
@@ -120,14 +116,14 @@ impl Opening {
     };
 }
 
-/// Who ended a connection, as the edge saw it.
+/// How a connection ended, as seen by the I/O layer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Departure {
-    /// The peer closed, or the shard had asked for it.
+    /// The peer or the shard closed the connection.
     Ordinary,
     /// The socket failed.
     Failed,
-    /// What stands between the socket and the shard could not go on.
+    /// A transport layer, such as TLS or WebSocket, failed.
     Layer(CloseReason),
 }
 
@@ -144,16 +140,15 @@ impl Departure {
 /// How a connection ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Close {
-    /// Stop receiving, send what the outbox holds, then close.
+    /// Stop receiving, flush the outbox, then close.
     Flush,
-    /// Drop what is queued.
+    /// Discard queued output.
     Now,
 }
 
-/// Whether the edge is to receive from a connection.
+/// Whether the I/O layer reads from a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Receive {
-    /// Its publisher is held back.
     Pause,
     Resume,
 }
@@ -162,36 +157,36 @@ pub enum Receive {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeadLettersDone {
     pub count: u64,
-    /// Those that a turn had no time for: they are to be asked for in another event.
+    /// The range that did not fit the budget and must be requested again.
     pub left: Option<RangeInclusive<u64>>,
 }
 
-/// What the edge must do, in full, before the next event. The order within each list is kept.
+/// Work that the I/O layer must apply in full before the next event. Each list is ordered.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Outboxes that turned from idle to ready: send at the end of the turn.
+    /// Outboxes that became ready, to be sent at the end of the turn.
     pub send: Vec<ConnectionId>,
-    /// From whom to receive no more, and from whom again: of a connection the last counts.
+    /// Connections to pause or resume. The last entry for a connection wins.
     pub receive: Vec<(ConnectionId, Receive)>,
-    /// Which to end, how, and why.
+    /// Connections to close.
     pub close: Vec<(ConnectionId, Close, CloseReason)>,
-    /// Proofs to check on another thread; each is answered by [`Event::Verified`], or by a decree.
+    /// Credentials to verify on another thread, answered by [`Event::Verified`] or a control command.
     pub verify: Vec<(ConnectionId, Verification)>,
-    /// Links that turned from idle to ready: take a batch at the end of the turn.
+    /// Mesh links that became ready, to be flushed at the end of the turn.
     pub mesh: Vec<ShardId>,
-    /// Connections that the edge has nothing of any more and that are forgotten: their places may be others'.
+    /// Connections whose teardown is complete. Their slots may be reused.
     pub forgotten: Vec<ConnectionId>,
-    /// What to tell whoever runs the server.
+    /// Log lines about clients.
     pub incidents: Vec<Incident>,
-    /// What to tell the authority, the services and the audit log.
+    /// Events for the control plane.
     pub notices: Vec<ControlEvent>,
-    /// Each is answered by [`StreamsEvent::Disk`].
+    /// Disk operations, each answered by [`StreamsEvent::Disk`].
     pub disk: Vec<ringbolt_streams::Operation>,
-    /// What the log is to say of streams.
+    /// Log lines about streams.
     pub stream_lines: Vec<(ringbolt_streams::Incident, String)>,
-    /// By ticket.
+    /// Responses to [`StreamsEvent::Ask`], with their tickets.
     pub stream_answers: Vec<(u64, Vec<u8>)>,
-    /// What became of dead letters, if the event was about some.
+    /// The result of replaying or purging dead letters.
     pub letters: Option<DeadLettersDone>,
     /// Every connection is gone and nothing more can arrive: the shard may stop.
     pub drained: bool,
@@ -225,7 +220,7 @@ impl Effects {
         self.notices.clear();
         debug_assert!(
             self.disk.is_empty() && self.stream_lines.is_empty() && self.stream_answers.is_empty(),
-            "those of streams are taken out"
+            "stream effects were not taken"
         );
         self.letters = None;
         self.drained = false;

@@ -1,4 +1,4 @@
-//! What every room of a shard may use while an event is handled, and what handling it costs.
+//! The context that all layers use while an event is handled.
 
 use super::Effects;
 use super::follow_up::FollowUps;
@@ -7,11 +7,11 @@ use crate::base::random::Random;
 use crate::budget::step_check;
 use crate::metrics::Counters;
 
-/// The event's time, what it asks of the edge, and what it leaves to be done.
+/// An event's time, effects, follow-ups and work budget.
 ///
-/// Each operation pays for its bytes, and so for all that takes no longer than reading them. What takes
-/// longer is charged before it is done, or by what was counted on the way. What a capture hides, the lengths
-/// of passwords, costs nothing: a replay takes the same turns.
+/// Each operation is charged for its bytes, which covers all work that is linear in them. Further work is
+/// charged in advance or as it is counted. Password lengths cost nothing, because a capture hides them and
+/// its replay must take the same turns.
 #[derive(Debug)]
 pub struct Turn<'a> {
     pub now: Nanos,
@@ -19,14 +19,14 @@ pub struct Turn<'a> {
     pub counters: &'a mut Counters,
     pub random: &'a mut Random,
     pub outcomes: &'a mut FollowUps,
-    /// Steps that are left to whose event it is, or how many more were taken, and those it has in all.
+    /// Remaining steps (negative if overspent), and the total allowance.
     left: i64,
     allowed: i64,
-    /// Whose event it is goes on once there is room for what it says.
+    /// The current client stopped to wait for memory.
     lacks_room: bool,
 }
 
-/// What an event may take that cannot wait.
+/// The allowance of an event that cannot be deferred.
 pub const UNBOUNDED: i64 = i64::MAX;
 
 impl<'a> Turn<'a> {
@@ -55,26 +55,26 @@ impl<'a> Turn<'a> {
         self.left -= steps as i64;
     }
 
-    /// Whose work begins may take so many steps.
+    /// Starts a new allowance.
     #[inline]
     pub fn allow(&mut self, steps: i64) {
         (self.left, self.allowed, self.lacks_room) = (steps, steps, false);
     }
 
-    /// Whose work it is may go on once there is room for it.
+    /// Stops the current client until memory is available.
     pub fn end_for_want_of_room(&mut self) {
         self.give_back();
         self.lacks_room = true;
     }
 
-    /// Whose work it is says no more for now.
+    /// Stops the current client for this turn.
     pub fn end(&mut self) {
         if !self.is_unbounded() {
             self.give_back();
         }
     }
 
-    /// What is left is others'.
+    /// Returns the unused allowance.
     #[cold]
     #[inline(never)]
     fn give_back(&mut self) {
@@ -82,33 +82,33 @@ impl<'a> Turn<'a> {
         (self.left, self.allowed) = (self.left - left, self.allowed - left);
     }
 
-    /// Whether want of room was why the work ended.
+    /// Whether the work stopped for lack of memory.
     pub fn lacks_room(&self) -> bool {
         self.lacks_room
     }
 
-    /// Whether what is begun must be done now.
+    /// Whether the current work cannot be deferred.
     pub fn is_unbounded(&self) -> bool {
         self.left > UNBOUNDED / 2
     }
 
-    /// Steps taken of those allowed.
+    /// Steps used of the allowance.
     #[inline]
     pub fn taken(&self) -> i64 {
         self.allowed - self.left
     }
 
-    /// Steps that are left; none: it is overdrawn.
+    /// Remaining steps, negative if overspent.
     pub fn left(&self) -> i64 {
         self.left
     }
 
-    /// Steps taken beyond those allowed.
+    /// Steps used beyond the allowance.
     pub fn overdrawn(&self) -> i64 {
         (-self.left).max(0)
     }
 
-    /// Whether an operation may be begun.
+    /// Whether another operation may start.
     #[inline]
     pub fn may_go_on(&self) -> bool {
         self.left > 0

@@ -1,4 +1,4 @@
-//! Every bound of a server, and the words that settings and shards share.
+//! The limits of a server, and the policy types that settings and shards share.
 
 pub mod rates;
 
@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 /// What happens to a message whose receiver's outbox is full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum SlowConsumerPolicy {
-    /// Who outruns it is slowed down from half an outbox on; the slow connection is closed when it is full.
+    /// Publishers are throttled once the outbox is half full. The consumer is closed when it is full.
     Hold,
-    /// The slow connection is closed; the others do not notice.
+    /// The consumer is closed, without affecting publishers.
     Disconnect,
-    /// What waits longest is dropped and counted.
+    /// The oldest queued messages are dropped and counted.
     DropOldest,
     /// The new message is dropped and counted.
     DropNewest,
-    /// The message is queued and its publisher is not read from until half the outbox is free.
+    /// The message is queued, and its publisher is paused until half of the outbox is free.
     PausePublisher,
 }
 
@@ -32,20 +32,20 @@ impl SlowConsumerPolicy {
     ];
 }
 
-/// Lanes a message may be in, by importance: critical, high, normal, low, background.
+/// The number of priority lanes: critical, high, normal, low and background.
 pub const LANES: usize = 5;
 
-/// What each lane gets at least while it waits, in thousandths of the bytes served.
+/// The minimum share of each backlogged lane, in thousandths of the bytes served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Shares(pub [u16; LANES]);
 
 impl Shares {
-    /// What is promised to all lanes together: the rest belongs to importance.
+    /// Limit on the sum of all shares. The rest is served by priority.
     pub const SUM_MAX: u16 = 500;
 }
 
 impl Default for Shares {
-    /// The most important lane needs no promise.
+    /// The highest lane needs no guarantee.
     fn default() -> Shares {
         Shares([0, 100, 100, 50, 20])
     }
@@ -80,23 +80,23 @@ pub const RELOADABLE: &[&str] = &[
     "rate_exceeded",
 ];
 
-/// See the module. Names end in their unit.
+/// Field names end in their unit.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Limits {
     pub shards: usize,
-    /// Connections a shard.
+    /// Connections per shard.
     pub connections_max: usize,
     /// NATS clients on all shards.
     pub nats_connections_max: usize,
     /// Closed connections that a shard keeps for monitoring.
     pub closed_connections_max: usize,
-    /// Subscriptions a connection.
+    /// Subscriptions per connection.
     pub subscriptions_max: usize,
-    /// Tokens of what a NATS client subscribes to.
+    /// Tokens in a NATS client's subscription pattern.
     pub nats_pattern_tokens_max: usize,
-    /// Subject numbers a connection.
+    /// Interned subjects per connection.
     pub interned_subjects_max: usize,
-    /// Subjects in a shard's table.
+    /// Subjects in a shard's cache.
     pub subjects_max: usize,
     pub payload_bytes_max: usize,
     /// The arguments of one operation of a NATS client.
@@ -104,13 +104,13 @@ pub struct Limits {
     /// Queued for one connection.
     pub outbox_bytes_max: usize,
     pub slow_consumer: SlowConsumerPolicy,
-    /// Clients may choose that publishers wait for them.
+    /// Whether clients may select the pause-publisher policy.
     pub pause_publisher_by_clients: bool,
-    /// Patterns of subjects that another policy is for; the first that matches counts.
+    /// Policy overrides by subject pattern. The first match wins.
     pub slow_consumer_by_subject: Vec<(String, SlowConsumerPolicy)>,
     pub outbox_segment_bytes: usize,
     pub shared_payload_bytes_min: usize,
-    /// Waiting for one other shard.
+    /// Backlog of one mesh link.
     pub mesh_pending_bytes_max: usize,
     pub mesh_batch_bytes: usize,
     /// Batches in one link.
@@ -118,14 +118,14 @@ pub struct Limits {
     pub receive_buffer_bytes: u32,
     pub receive_buffers: u16,
     pub ring_entries: u32,
-    /// Work of all clients in a turn, and of one, in steps of about 50 ns; an operation more.
+    /// Steps per turn for all clients, and for one. An operation that has started may exceed them.
     pub turn_steps: u32,
     pub client_steps: u32,
-    /// Steps of a fan-out before it goes on in another turn.
+    /// Steps per increment of a large fan-out.
     pub piece_steps: u32,
     pub hello_timeout_nanos: u64,
     pub ping_interval_nanos: u64,
-    /// Of WebSocket clients, where they have their own.
+    /// Overrides for WebSocket clients.
     pub websocket_hello_timeout_nanos: Option<u64>,
     pub websocket_ping_interval_nanos: Option<u64>,
     pub ping_outstanding_max: u8,
@@ -136,22 +136,22 @@ pub struct Limits {
     pub lane_shares: Shares,
     pub rates: Rates,
     pub work_bytes_max: usize,
-    /// Waiting to be sent or acknowledged, before lanes are shed.
+    /// Memory per shard. Lanes are shed as usage approaches it.
     pub memory_bytes_max: usize,
     pub dead_letters_bytes_max: usize,
-    /// What clients have said that waits for a turn, or for room.
+    /// Client input that waits for a later turn or for memory.
     pub deferred_bytes_max: usize,
-    /// Large messages that have begun and not ended, and from where on one is large.
+    /// Memory for reassembling large messages, and the size from which a message is large.
     pub gathered_bytes_max: usize,
     pub gathered_bytes_min: usize,
     /// Idle outbox buffers a shard keeps.
     pub buffer_pool_max: usize,
 }
 
-/// What all clients of a shard may have sent before they are admitted, beyond a HELLO or CONNECT of each.
+/// Input buffered for all unauthenticated clients of a shard, beyond one HELLO or CONNECT each.
 pub const UNADMITTED_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes of a buffer of an outbox.
+/// Size of one outbox buffer.
 const SEGMENT_BYTES_MAX: usize = 1 << 30;
 
 /// Connections of one shard.
@@ -161,14 +161,14 @@ const CONNECTIONS_MAX: usize = 1 << 24;
 pub const SHARDS_MAX: usize = 128;
 
 impl Limits {
-    /// Takes those over that may change while clients are connected.
+    /// Copies the reloadable limits from `new`.
     pub fn take_over(&mut self, new: &Limits) {
         self.nats_connections_max = new.nats_connections_max;
         self.closed_connections_max = new.closed_connections_max;
         self.subscriptions_max = new.subscriptions_max;
         self.nats_pattern_tokens_max = new.nats_pattern_tokens_max;
         self.payload_bytes_max = new.payload_bytes_max;
-        // A link takes the largest payload, and what it has by then.
+        // A mesh link must fit both the largest payload and its current backlog.
         self.mesh_pending_bytes_max = self.mesh_pending_bytes_max.max(new.mesh_pending_bytes_max);
         self.control_line_bytes_max = new.control_line_bytes_max;
         self.outbox_bytes_max = new.outbox_bytes_max;
@@ -190,75 +190,83 @@ impl Limits {
         self.lame_duck_nanos = new.lame_duck_nanos;
     }
 
-    /// What the shards rely on and does not hold; the settings are refused where it would not.
+    /// The first rule that these limits violate. Settings that violate one are refused.
     pub fn fault(&self) -> Option<&'static str> {
         let shares = self.lane_shares.0.iter().map(|&share| u32::from(share)).sum::<u32>();
         let rules = [
-            ((1..=SHARDS_MAX).contains(&self.shards), "a server has shards"),
-            (self.payload_bytes_max <= self.outbox_bytes_max, "an empty outbox takes any message"),
-            (self.payload_bytes_max <= self.mesh_pending_bytes_max, "an empty link takes any message"),
-            (self.payload_bytes_max < FRAME_BODY_BYTES_CEILING as usize, "a frame holds a payload"),
-            (self.outbox_segment_bytes > 0 && self.mesh_batch_bytes > 0, "buffers hold something"),
-            (self.outbox_segment_bytes <= SEGMENT_BYTES_MAX, "a buffer is a part of an outbox"),
-            (self.control_line_bytes_max <= u16::MAX as usize, "the mesh carries what a line names"),
-            (self.connections_max <= CONNECTIONS_MAX, "the number of a connection holds its slot"),
-            (self.subjects_max < u32::MAX as usize, "subjects have numbers"),
-            (self.interned_subjects_max <= u32::MAX as usize, "clients give subjects numbers"),
-            (self.subscriptions_max <= u32::MAX as usize, "a WELCOME says how many"),
-            (self.client_steps > 0 && self.client_steps <= self.turn_steps, "a turn is for somebody"),
-            (shares <= u32::from(Shares::SUM_MAX), "the lanes are promised what there is"),
+            ((1..=SHARDS_MAX).contains(&self.shards), "the shard count is out of range"),
+            (self.payload_bytes_max <= self.outbox_bytes_max, "the largest payload must fit an outbox"),
+            (
+                self.payload_bytes_max <= self.mesh_pending_bytes_max,
+                "the largest payload must fit a mesh link",
+            ),
+            (
+                self.payload_bytes_max < FRAME_BODY_BYTES_CEILING as usize,
+                "the largest payload must fit a frame",
+            ),
+            (self.outbox_segment_bytes > 0 && self.mesh_batch_bytes > 0, "buffer sizes must not be zero"),
+            (self.outbox_segment_bytes <= SEGMENT_BYTES_MAX, "the outbox segment size is too large"),
+            (self.control_line_bytes_max <= u16::MAX as usize, "control_line_bytes_max is too large"),
+            (self.connections_max <= CONNECTIONS_MAX, "connections_max is too large"),
+            (self.subjects_max < u32::MAX as usize, "subjects_max is too large"),
+            (self.interned_subjects_max <= u32::MAX as usize, "interned_subjects_max is too large"),
+            (self.subscriptions_max <= u32::MAX as usize, "subscriptions_max is too large"),
+            (
+                self.client_steps > 0 && self.client_steps <= self.turn_steps,
+                "the client budget must fit the turn",
+            ),
+            (shares <= u32::from(Shares::SUM_MAX), "the lane shares are too large"),
         ];
         rules.into_iter().find(|(holds, _)| !holds).map(|(_, rule)| rule)
     }
 
-    /// What subscriptions may take, with what is known of those of other shards.
+    /// Memory for local subscriptions and the interest of other shards.
     pub fn interest_bytes_max(&self) -> usize {
         self.memory_bytes_max / 4
     }
 
-    /// What layers of connections may take beside this; nothing, where there are none.
+    /// Additional memory for TLS and WebSocket layers, used only if there are such connections.
     pub fn layers_bytes_max(&self) -> usize {
         self.memory_bytes_max / 6
     }
 
-    /// What streams may take. They keep it, so it is less than what ends an emergency.
+    /// Memory for streams. They do not release it, so it is below the level at which memory pressure ends.
     pub fn streams_bytes_max(&self) -> usize {
         self.memory_bytes_max / 4
     }
 
-    /// What each publisher may add to a link for which much waits.
+    /// Bytes that each publisher may add to a backlogged mesh link.
     pub fn mesh_part_bytes(&self) -> usize {
         self.mesh_batch_bytes / 4
     }
 
-    /// What may wait for another shard before a message of so many bytes is dropped. Large ones of many
-    /// publishers leave room for small ones of others.
+    /// The mesh backlog at which a message of this size is dropped. Small messages have extra headroom, so
+    /// that large ones cannot crowd them out.
     pub fn link_bytes_max(&self, bytes: usize) -> usize {
         let is_small = bytes <= self.mesh_part_bytes();
         2 * self.mesh_pending_bytes_max + if is_small { self.mesh_pending_bytes_max / 2 } else { 0 }
     }
 
-    /// What requests may take that are looked after.
+    /// Memory for tracked requests.
     pub fn requests_bytes_max(&self) -> usize {
         self.memory_bytes_max / 16
     }
 
-    /// What connections may take, with the numbers that clients give to subjects.
+    /// Memory for connections and their interned subjects.
     pub fn numbers_bytes_max(&self) -> usize {
         self.memory_bytes_max / 8
     }
 
-    /// What the cached routes of an account may take.
+    /// Memory for the cached match sets of one account.
     pub fn routes_bytes_max(&self) -> usize {
         self.memory_bytes_max / 16
     }
 
     pub fn check(&self) {
-        assert_eq!(self.fault(), None, "limits that no server has");
+        assert_eq!(self.fault(), None, "invalid limits");
     }
 
-    /// What happens to a message on this subject whose receiver's outbox is full, unless it asked for
-    /// something. A pattern stands for the subjects it matches.
+    /// The policy for a subject, unless the subscription chose its own.
     pub fn slow_consumer_for(&self, subject: &str) -> SlowConsumerPolicy {
         let subject = Subject::trusted(subject);
         let matches =

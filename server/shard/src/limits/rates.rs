@@ -1,16 +1,19 @@
-//! Which rates hold, and for whom.
+//! Rate limit settings.
+//!
+//! Traffic costs time: at 1000 per second, a message costs a millisecond. A connection has its own time. That
+//! of a user, an account or the server is leased to the shards in small amounts (docs/decisions/0025).
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// All are a second; 0 is no limit.
+/// All rates are per second. 0 is unlimited.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Rates {
     pub messages: Scoped,
     pub bytes: Scoped,
-    /// Subscriptions that a connection makes or ends.
+    /// Subscribe and unsubscribe operations per connection.
     pub changes: u64,
-    /// What is allowed in so long a time may come at once.
+    /// The allowance for this period may be used at once.
     pub burst_nanos: u64,
     pub policy: RatePolicy,
 }
@@ -21,15 +24,15 @@ pub struct Scoped {
     pub user: u64,
     pub account: u64,
     pub server: u64,
-    /// Those that have their own, by name.
+    /// Overrides by name.
     pub users: BTreeMap<String, u64>,
     pub accounts: BTreeMap<String, u64>,
 }
 
-/// What becomes of a message beyond a rate.
+/// The action for a message that exceeds a rate limit.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub enum RatePolicy {
-    /// It waits, and its connection is not read from.
+    /// The message waits and its connection is paused.
     #[default]
     Pause,
     Drop,

@@ -1,22 +1,21 @@
-//! The barrier of interest: an answer that promises "your subscriptions are in force" waits until
-//! every other shard has said so.
+//! The interest barrier: a reply that confirms subscriptions waits until all shards have applied them.
 
 use crate::base::ids::{ConnectionId, ShardId};
 use std::collections::{BTreeSet, VecDeque};
 
-/// Sequence numbers of the interest this shard announced, and who confirmed how far.
+/// The sequence numbers of announced and confirmed interest.
 #[derive(Debug)]
 pub struct Interest {
     announced: u64,
-    /// By shard; this shard's own place is always up to date.
+    /// The confirmed sequence per shard. This shard's entry is always current.
     in_force: Vec<u64>,
-    /// Whose answers wait, in order; the answers wait with their receivers. Who is gone is skipped.
+    /// The order of pending replies, which their receivers store. Closed connections are skipped.
     waiting: VecDeque<(u64, ConnectionId)>,
-    /// Who changed interest when too much of it was not confirmed, and is held back until it is.
+    /// Clients that are paused until more interest is confirmed.
     held_back: BTreeSet<ConnectionId>,
 }
 
-/// Announcements that may be unconfirmed before who makes more waits, and those it then waits for.
+/// Unconfirmed announcements at which a subscribing client is paused, and at which it resumes.
 const UNCONFIRMED_MAX: u64 = 256;
 const UNCONFIRMED_AGAIN: u64 = UNCONFIRMED_MAX / 2;
 
@@ -34,28 +33,28 @@ impl Interest {
     }
 
     pub fn confirm(&mut self, shard: ShardId, sequence: u64) {
-        assert!(sequence <= self.announced, "only what was announced comes in force");
+        assert!(sequence <= self.announced, "confirmed interest was not announced");
         let known = &mut self.in_force[usize::from(shard)];
         debug_assert!(sequence >= *known, "a link is first in, first out");
         *known = sequence;
     }
 
-    /// Whether everything announced is in force: an answer that promises it may leave at once.
+    /// Whether all announced interest is confirmed.
     pub fn is_in_force(&self) -> bool {
         self.settled() >= self.announced
     }
 
-    /// Whether the other shards are far behind with what was announced.
+    /// Whether too many announcements are unconfirmed.
     pub fn is_far_behind(&self) -> bool {
         self.unconfirmed() >= UNCONFIRMED_MAX
     }
 
-    /// Remembers who is held back until they have caught up. Returns whether it was not already.
+    /// Registers a paused client. Returns whether it is new.
     pub fn hold_back(&mut self, connection: ConnectionId) -> bool {
         self.held_back.insert(connection)
     }
 
-    /// Who need not be held back any longer.
+    /// Takes the clients that may resume.
     pub fn let_go(&mut self) -> BTreeSet<ConnectionId> {
         if self.unconfirmed() > UNCONFIRMED_AGAIN {
             BTreeSet::new()
@@ -68,28 +67,27 @@ impl Interest {
         self.announced.saturating_sub(self.settled())
     }
 
-    /// Has a connection's answer wait until everything announced so far is in force. Returns up to where that
-    /// is.
+    /// Queues a reply behind all interest announced so far, and returns that sequence.
     pub fn hold(&mut self, connection: ConnectionId) -> u64 {
         let last = self.waiting.back().map_or(0, |&(sequence, _)| sequence);
-        debug_assert!(last <= self.announced, "who waits longest is the first to be answered");
+        debug_assert!(last <= self.announced, "sequences increase");
         self.waiting.push_back((self.announced, connection));
         self.announced
     }
 
-    /// Whose next answer's wait is over, and up to where it waited.
+    /// The sequence and connection of the next reply that may be sent.
     pub fn release(&mut self) -> Option<(u64, ConnectionId)> {
         let settled = self.settled();
         let &(sequence, _) = self.waiting.front()?;
         if sequence <= settled { self.waiting.pop_front() } else { None }
     }
 
-    /// Answers held back.
+    /// The number of pending replies.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Up to where answers wait, and whose.
+    /// The sequence and connection of each pending reply.
     pub fn held(&self) -> impl Iterator<Item = (u64, ConnectionId)> {
         self.waiting.iter().copied()
     }
@@ -110,7 +108,7 @@ mod tests {
         let mut interest = Interest::new(2, 0);
         assert!((0..UNCONFIRMED_MAX).all(|_| !interest.is_far_behind() && interest.announce() > 0));
         assert!(interest.is_far_behind());
-        assert!(interest.hold_back(CLIENT) && !interest.hold_back(CLIENT), "it is held back once");
+        assert!(interest.hold_back(CLIENT) && !interest.hold_back(CLIENT), "paused only once");
         interest.confirm(1, UNCONFIRMED_MAX - UNCONFIRMED_AGAIN - 1);
         assert!(interest.let_go().is_empty());
         interest.confirm(1, UNCONFIRMED_MAX - UNCONFIRMED_AGAIN);

@@ -15,13 +15,13 @@ use crate::metrics::Counter;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
-/// A link takes a small message of each publisher that it does not yet hold back, up to so many limits.
+/// Up to this multiple of the limit, a link accepts one small message from each unpaused publisher.
 const FIRST_OF_EACH_TIMES: usize = 4;
 
-/// For so long a publisher is believed to outrun a receiver of another shard; it is told so anew meanwhile.
+/// How long a remote throttle request lasts. The other shard renews it as needed.
 const SLOWED_NANOS: u64 = 20_000_000;
 
-/// What leaves before all else may be so much on each link before who makes it waits.
+/// The control backlog of a link at which subscribing clients are paused.
 const CONTROL_BYTES_MAX: usize = 32 << 10;
 
 /// The sending ends of a shard's links.
@@ -30,28 +30,28 @@ pub struct Mesh {
     own: ShardId,
     limits: Rc<Limits>,
     links: Vec<Link>,
-    /// Smaller in short turns: a request waits behind several.
+    /// Smaller in short turns, because a request waits behind several batches.
     batch_bytes: usize,
     pub interest: Interest,
 }
 
-/// What became of a message for another shard.
+/// The result of forwarding a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Forwarded {
     Taken,
-    /// It was taken, and its publisher is to be held back until the link has room.
+    /// Queued. Pause the publisher until the link has space.
     TakenHoldingBack(ConnectionId),
-    /// It was taken, and its publisher outruns a receiver there.
+    /// Queued. Throttle the publisher for a remote subscriber.
     TakenOutrunning,
     Dropped,
-    /// Likewise, and its publisher is to be held back.
+    /// Dropped. Pause the publisher until the link has space.
     DroppedHoldingBack(ConnectionId),
 }
 
 impl Mesh {
     pub fn new(own: ShardId, limits: Rc<Limits>) -> Mesh {
         let careful_from = careful_from(limits.mesh_batch_bytes, &limits);
-        // Its link to itself leads to its streams, and is not the edge's to be told of.
+        // The link to the shard itself feeds its streams and is never announced to the I/O layer.
         let links = (0..limits.shards)
             .map(|shard| Link { careful_from, announced: shard == usize::from(own), ..Link::default() })
             .collect();
@@ -65,20 +65,20 @@ impl Mesh {
     }
 
     pub fn change_limits(&mut self, limits: Rc<Limits>) {
-        debug_assert_eq!(limits.shards, self.links.len(), "shards are as many as at the start");
+        debug_assert_eq!(limits.shards, self.links.len(), "the shard count is fixed");
         self.limits = limits;
     }
 
     pub fn change_turns(&mut self, length: TurnLength) {
         self.batch_bytes = length.of_batch(self.limits.mesh_batch_bytes);
-        // The next message has it worked out.
+        // The next message recomputes the threshold.
         self.links.iter_mut().for_each(|link| link.careful_from = 0);
     }
 
     /// Hands one message to a link.
     #[inline]
     pub fn forward(&mut self, shard: ShardId, forward: &Forward<'_>, turn: &mut Turn<'_>) -> Forwarded {
-        debug_assert_ne!(shard, self.own, "what is here is delivered here");
+        debug_assert_ne!(shard, self.own, "expected another shard");
         let link = &self.links[usize::from(shard)];
         if link.pending_bytes() >= link.careful_from {
             return self.forward_with_care(shard, forward, turn);
@@ -100,7 +100,7 @@ impl Mesh {
         }
     }
 
-    /// Likewise, over a link that has more than it should, or publishers to be slowed down.
+    /// The slow path, for a link with a backlog or throttled publishers.
     #[cold]
     #[inline(never)]
     fn forward_with_care(&mut self, shard: ShardId, forward: &Forward<'_>, turn: &mut Turn<'_>) -> Forwarded {
@@ -111,27 +111,26 @@ impl Mesh {
         forwarded
     }
 
-    /// Whether a message for such a link is taken, and what that means for its publisher.
+    /// Decides whether the link accepts a message, and which backpressure applies.
     fn look_at_link(&mut self, shard: ShardId, forward: &Forward<'_>, turn: &mut Turn<'_>) -> Forwarded {
         let link = &mut self.links[usize::from(shard)];
         let publisher = forward.message.publication.publisher;
         let PublisherId { shard: from, connection } = publisher;
         let is_full = link.pending_bytes() > self.limits.mesh_pending_bytes_max;
-        // What it has said beyond this message waits with it. Publishers of others are not this shard's to
-        // hold back.
+        // Pausing defers the publisher's further input. Only local publishers can be paused here.
         let may_wait = from == self.own && !publisher.is_server();
         let is_long = link.message_bytes() >= careful_from(self.batch_bytes, &self.limits);
         let sizes = (self.batch_bytes, LITTLE_BYTES.min(self.limits.mesh_batch_bytes / 16));
         let is_new = may_wait
             && (is_full || is_long && link.has_added_enough(forward, sizes, turn.now))
             && link.paused.insert(connection);
-        // The server cannot be held back: what it says has no part of what is left for those who are.
+        // The server cannot be paused, so it may not use the headroom meant for paused publishers.
         if is_full && publisher.is_server() {
             turn.counters.add(Counter::DropsMeshFull, 1);
             return Forwarded::Dropped;
         }
         let size = forward.message.publication.size(forward.message.subject);
-        // A crowd, with one message each, can take all the room for small ones.
+        // Many publishers with one message each can fill the headroom for small messages.
         let most = if is_new && size.sent_bytes() <= OWN_BYTES_MIN.min(self.limits.mesh_part_bytes()) {
             FIRST_OF_EACH_TIMES * self.limits.mesh_pending_bytes_max
         } else {
@@ -147,7 +146,7 @@ impl Mesh {
             }
         }
         if is_new {
-            debug_assert!(link.announced, "the edge was told of what waits");
+            debug_assert!(link.announced, "the I/O layer was not notified");
             return Forwarded::TakenHoldingBack(connection);
         }
         if is_full || !may_wait {
@@ -160,8 +159,8 @@ impl Mesh {
         if link.is_slowed(connection, turn.now) { Forwarded::TakenOutrunning } else { Forwarded::Taken }
     }
 
-    /// A publisher of this shard outruns a receiver of that one: for a while it is slowed down here, which
-    /// what it has sent need not come to before.
+    /// Throttles a local publisher for a subscriber on `shard`. Doing it here avoids the delay of the link's
+    /// backlog.
     pub fn slow_down(&mut self, shard: ShardId, publisher: ConnectionId, now: Nanos) {
         let link = &mut self.links[usize::from(shard)];
         let until = Nanos(now.0 + SLOWED_NANOS);
@@ -170,12 +169,12 @@ impl Mesh {
         link.careful_from = 0;
     }
 
-    /// Whether it is.
+    /// Whether a publisher is throttled for a subscriber on `shard`.
     pub fn is_slowed(&self, shard: ShardId, publisher: PublisherId, now: Nanos) -> bool {
         publisher.shard == self.own && self.links[usize::from(shard)].is_slowed(publisher.connection, now)
     }
 
-    /// Offers a message that is kept here. Returns whether the link has room for it.
+    /// Offers a retained message. Returns whether the link had space.
     pub fn offer(
         &mut self,
         shard: ShardId,
@@ -183,7 +182,7 @@ impl Mesh {
         offer: &Forward<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        debug_assert_ne!(shard, self.own, "what is kept here is not offered here");
+        debug_assert_ne!(shard, self.own, "expected another shard");
         let link = &mut self.links[usize::from(shard)];
         let room = link.pending_bytes() <= self.limits.mesh_pending_bytes_max;
         if room {
@@ -195,7 +194,7 @@ impl Mesh {
         room
     }
 
-    /// Whether a link has so much that what can be done without is not sent.
+    /// Whether the backlog is so large that droppable records are dropped.
     pub fn is_overfull(&self, shard: ShardId) -> bool {
         self.links[usize::from(shard)].pending_bytes() > 2 * self.limits.mesh_pending_bytes_max
     }
@@ -209,27 +208,27 @@ impl Mesh {
         shards.iter().any(|shard| self.is_half_full(shard))
     }
 
-    /// Whether a client's message of so many bytes is taken.
+    /// Whether the link accepts a client message of this size.
     pub fn has_room_for(&self, shard: ShardId, bytes: usize) -> bool {
         self.links[usize::from(shard)].pending_bytes() <= self.limits.link_bytes_max(bytes)
     }
 
-    /// Whether a client is to be held back from now on, until the link has room.
+    /// Registers a client for pausing if the link is half full. Returns whether the caller must pause it.
     pub fn holds_back(&mut self, shard: ShardId, client: ConnectionId) -> bool {
         self.is_half_full(shard) && self.links[usize::from(shard)].paused.insert(client)
     }
 
-    /// Whether something waits for the streams of this shard.
+    /// Whether records are queued for this shard's streams.
     pub fn has_own(&self) -> bool {
         self.links[usize::from(self.own)].pending_bytes() > 0
     }
 
-    /// Appends a record to a link whatever its length: control records are few and small.
+    /// Appends a record regardless of the backlog, since control records are few and small.
     #[inline]
     pub fn push(&mut self, shard: ShardId, record: &Record<'_>, turn: &mut Turn<'_>) {
         debug_assert!(
             shard != self.own || matches!(record, Record::Streams { .. }),
-            "only streams are there"
+            "the local link carries only stream records"
         );
         if self.links[usize::from(shard)].push(record, self.batch_bytes) {
             turn.effects.mesh.push(shard);
@@ -247,11 +246,11 @@ impl Mesh {
     /// The next batch for another shard.
     pub fn take(&mut self, shard: ShardId) -> Option<MeshBatch> {
         let batch = self.links[usize::from(shard)].take(self.limits.lane_shares)?;
-        debug_assert!(!batch.is_empty(), "a batch begins with a record");
+        debug_assert!(!batch.is_empty(), "empty batch");
         Some(batch)
     }
 
-    /// There is room on a link again. Returns the publishers that need not be held back for it any longer.
+    /// Handles free space on a link. Returns the publishers to resume.
     pub fn room(&mut self, shard: ShardId, turn: &mut Turn<'_>) -> BTreeSet<ConnectionId> {
         let link = &mut self.links[usize::from(shard)];
         if shard != self.own && link.room() {
@@ -266,65 +265,63 @@ impl Mesh {
         std::mem::take(&mut link.paused)
     }
 
-    /// Bytes and batches that wait for all shards.
+    /// The queued bytes and batches of all links.
     pub fn pending(&self) -> (usize, usize) {
         let bytes = self.links.iter().map(Link::pending_bytes).sum();
         (bytes, self.links.iter().map(Link::pending_batches).sum())
     }
 
-    /// Whether so much interest is on its way that who changes more of it is to wait. It is confirmed then,
-    /// whereupon they go on.
+    /// Whether clients that change interest must be paused. A later confirmation resumes them.
     pub fn is_flooded_with_interest(&self) -> bool {
         let is_long = |link: &Link| link.control_bytes() > CONTROL_BYTES_MAX;
         self.interest.is_far_behind() || !self.interest.is_in_force() && self.links.iter().any(is_long)
     }
 
-    /// Recounts what waits.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
-        assert!(self.links[usize::from(self.own)].announced, "the edge is never told of its link to itself");
+        assert!(self.links[usize::from(self.own)].announced, "the local link stays marked as announced");
         self.links.iter().for_each(Link::check);
     }
 }
 
-/// Bytes that wait for a link from which on it is counted who adds how much.
+/// The backlog from which publisher quotas apply.
 fn careful_from(batch_bytes: usize, limits: &Limits) -> usize {
     batch_bytes.min(limits.mesh_pending_bytes_max)
 }
 
-/// What is pending for one other shard.
+/// The backlog for one shard.
 #[derive(Debug, Default)]
 pub struct Link {
-    /// What messages rely on, and what publishers wait for: it leaves before all else.
+    /// Interest and flow control records, which are sent first.
     control: VecDeque<MeshBatch>,
     /// Full batches, and behind them the one being filled.
     pending: VecDeque<MeshBatch>,
     /// Batches of the other lanes, while there are some.
     beside: Option<Box<PriorityQueues>>,
     pending_bytes: usize,
-    /// What the batch last taken had: the next will need as much.
+    /// The size of the last batch, as a capacity hint for the next.
     last_bytes: usize,
-    /// The edge was told to take a batch and has not come yet.
+    /// The I/O layer was notified and has not taken the data yet.
     announced: bool,
-    /// Made with the first message that is added to much.
+    /// Allocated when a message is added to a backlog.
     added: Option<Box<PublisherQuota>>,
-    /// Publishers of this shard held back until less waits.
+    /// Local publishers that are paused until the backlog shrinks.
     paused: BTreeSet<ConnectionId>,
-    /// Publishers of this shard that outrun a receiver of the other, and until when that is believed.
+    /// Local publishers that are throttled for a remote subscriber, with their expiry.
     slowed: BTreeMap<ConnectionId, Nanos>,
-    /// Likewise, by when that ends; one that was told so anew is there more than once.
+    /// The same publishers in expiry order. A renewal adds a duplicate.
     slowed_until: VecDeque<(Nanos, ConnectionId)>,
-    /// Bytes from which on a message is looked at twice: none, while publishers are slowed down.
+    /// The backlog at which the slow path starts; 0 while publishers are throttled.
     careful_from: usize,
 }
 
-/// Messages of other lanes than the normal one; a batch is of one lane.
+/// The lanes other than the normal one. Each batch belongs to one lane.
 #[derive(Debug, Default)]
 struct PriorityQueues {
     queues: [VecDeque<MeshBatch>; LANES],
     scheduler: Scheduler,
 }
 
-/// Where a record waits.
 #[derive(Clone, Copy)]
 enum Queue {
     Control,
@@ -332,8 +329,8 @@ enum Queue {
 }
 
 impl Link {
-    /// Counts what a message adds while much waits. Returns whether its publisher has added enough, which is
-    /// a part of a batch and no less than what is little.
+    /// Counts a message against its publisher's quota: a quarter of a batch, but at least `little`. Returns
+    /// whether to pause the publisher.
     fn has_added_enough(
         &mut self,
         forward: &Forward<'_>,
@@ -344,7 +341,7 @@ impl Link {
         let bytes = HEAD_BYTES + subject.len() + publication.payload.bytes().len();
         let added = self.added.get_or_insert_with(|| Box::new(PublisherQuota::since(now)));
         let slot = publication.publisher.connection.slot;
-        // Others may have used its count up.
+        // Other publishers may have used up the shared counter.
         added.is_used_up(slot, bytes, (batch / 4).max(little))
             && (bytes > little || !added.is_its_only(slot, self.pending_bytes + bytes))
     }
@@ -364,7 +361,7 @@ impl Link {
         }
     }
 
-    /// Appends a record. Returns whether the edge must be told.
+    /// Appends a record. Returns whether to notify the I/O layer.
     #[must_use = "the edge takes only what it is told of"]
     pub fn push(&mut self, record: &Record<'_>, batch_bytes: usize) -> bool {
         if matches!(record, Record::Fence) {
@@ -376,7 +373,7 @@ impl Link {
         self.append(Queue::Lane(Lane::Normal), batch_bytes, |batch| batch.push(record))
     }
 
-    /// Likewise, a message to its lane.
+    /// Appends a message to its lane. Returns whether to notify the I/O layer.
     #[inline]
     #[must_use = "the edge takes only what it is told of"]
     pub fn push_message(&mut self, forward: &Forward<'_>, batch_bytes: usize) -> bool {
@@ -384,7 +381,7 @@ impl Link {
         self.append(Queue::Lane(lane), batch_bytes, |batch| batch.push_message(forward))
     }
 
-    /// Likewise, a message that is kept here: it is not shed on its way, whatever its lane is.
+    /// Appends an offer to the normal lane, where it cannot be shed.
     #[cold]
     #[inline(never)]
     #[must_use = "the edge takes only what it is told of"]
@@ -412,12 +409,12 @@ impl Link {
         };
         let before = batch.size_bytes();
         write(batch);
-        debug_assert!(batch.size_bytes() > before, "a record has a length");
+        debug_assert!(batch.size_bytes() > before, "the size must not be zero");
         self.pending_bytes += batch.size_bytes() - before;
         !std::mem::replace(&mut self.announced, true)
     }
 
-    /// The next batch, in the order of its lane. The edge answers `Event::MeshRoom` once it is on its way.
+    /// Takes the next batch. The I/O layer sends `Event::MeshRoom` once it has passed the batch on.
     pub fn take(&mut self, shares: Shares) -> Option<MeshBatch> {
         let control = self.control.pop_front();
         let batch = match (control, &mut self.beside) {
@@ -434,22 +431,22 @@ impl Link {
         if let Some(added) = &mut self.added {
             added.left += batch.size_bytes();
         }
-        debug_assert!(self.announced, "the edge takes what it was told of");
-        debug_assert!(batch.size_bytes() <= self.pending_bytes, "what is taken was counted");
+        debug_assert!(self.announced, "the I/O layer was not notified");
+        debug_assert!(batch.size_bytes() <= self.pending_bytes, "accounting underflow");
         self.pending_bytes -= batch.size_bytes();
         self.last_bytes = batch.bytes_written();
-        debug_assert!(self.pending_bytes == 0 || self.pending_batches() > 0, "bytes wait in batches");
+        debug_assert!(self.pending_bytes == 0 || self.pending_batches() > 0, "bytes without a batch");
         Some(batch)
     }
 
-    /// Drops the oldest batch of the least important lane below `lane`. Returns its messages; 0: none.
+    /// Drops the oldest batch of the lowest lane below `lane`. Returns its message count, or 0.
     pub fn shed_below(&mut self, lane: Lane) -> u64 {
         let Some(beside) = &mut self.beside else { return 0 };
         let lower = Lane::ALL.into_iter().rev().filter(|other| *other > lane && *other != Lane::Normal);
         for other in lower {
             if let Some(batch) = beside.queues[other as usize].pop_front() {
-                debug_assert!(batch.messages() > 0, "beside the normal lane there are messages only");
-                debug_assert!(batch.size_bytes() <= self.pending_bytes, "what is shed was counted");
+                debug_assert!(batch.messages() > 0, "priority lanes hold only messages");
+                debug_assert!(batch.size_bytes() <= self.pending_bytes, "accounting underflow");
                 self.pending_bytes -= batch.size_bytes();
                 return u64::from(batch.messages());
             }
@@ -457,24 +454,24 @@ impl Link {
         0
     }
 
-    /// There is room again. Returns whether more waits, and the edge must be told.
+    /// Returns whether more is queued, in which case the I/O layer must be notified.
     #[must_use = "the edge takes only what it is told of"]
     pub fn room(&mut self) -> bool {
         self.announced = self.pending_bytes > 0;
         self.announced
     }
 
-    /// Recounts what waits.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         assert_eq!(
             self.pending_bytes,
             self.queues().flatten().map(MeshBatch::size_bytes).sum::<usize>(),
             "bytes for another shard"
         );
-        assert!(self.announced || self.pending_batches() == 0, "the edge was told of what waits");
+        assert!(self.announced || self.pending_batches() == 0, "the I/O layer was not notified");
         self.queues().flatten().for_each(MeshBatch::check);
         let control = self.control.iter().map(MeshBatch::messages);
-        assert_eq!(control.sum::<u32>(), 0, "no message leaves before those that came before it");
+        assert_eq!(control.sum::<u32>(), 0, "message in the control queue");
     }
 
     fn queues(&self) -> impl Iterator<Item = &VecDeque<MeshBatch>> {
@@ -490,20 +487,19 @@ impl Link {
         self.queues().map(VecDeque::len).sum()
     }
 
-    /// What waits of messages, whose publishers have no hand in the rest.
+    /// The backlog without control records, which publishers do not cause.
     fn message_bytes(&self) -> usize {
         self.pending_bytes - self.control_bytes()
     }
 
-    /// Bytes that leave before all else.
     pub fn control_bytes(&self) -> usize {
         self.control.iter().map(MeshBatch::size_bytes).sum()
     }
 
-    /// One queue again, the important first: what comes next must be last.
+    /// Merges the lanes in priority order, so that the next record is sent last.
     fn merge(&mut self) {
         let Some(mut beside) = self.beside.take() else { return };
-        debug_assert!(beside.queues[Lane::Normal as usize].is_empty(), "the normal lane waits by itself");
+        debug_assert!(beside.queues[Lane::Normal as usize].is_empty(), "the normal lane has its own queue");
         beside.queues[Lane::Normal as usize] = std::mem::take(&mut self.pending);
         self.pending = beside.queues.into_iter().flatten().collect();
     }
@@ -515,7 +511,7 @@ impl PriorityQueues {
         let queue = if lane == Lane::Normal { &mut *normal } else { &mut self.queues[lane as usize] };
         let batch = queue.pop_front()?;
         let waits = self.heads(normal).map(|head| head > 0);
-        debug_assert!(!batch.is_empty(), "a lane without bytes is not served");
+        debug_assert!(!batch.is_empty(), "empty batch");
         self.scheduler.served(lane, batch.size_bytes(), waits, shares);
         Some(batch)
     }

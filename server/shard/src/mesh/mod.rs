@@ -1,9 +1,7 @@
-//! Shard to shard: batches of records over one bounded link a direction, and the interest they keep
-//! in step.
+//! Bounded links between shards, and the confirmation of subscription interest.
 //!
-//! A link is first in, first out in each lane, and interest is in the normal one: what a client publishes
-//! there after it subscribed arrives after its interest. Another lane may overtake it: a client that waits
-//! for the answer to its PING, or for SUBSCRIBED, is answered when the interest is in force.
+//! Each lane of a link is FIFO. Interest is sent before all messages, so a client's publishes arrive after
+//! its earlier subscriptions. PONG and SUBSCRIBED wait until all shards have applied that interest.
 
 mod interest;
 mod link;

@@ -1,22 +1,22 @@
-//! While a batch or more waits for a link, everyone may add a part of one, and is then held back until less
-//! waits: nobody's request is behind all that others say.
+//! Fairness on a backlogged mesh link. Each publisher may add part of a batch and is then paused, so that a
+//! request does not wait behind all bulk traffic.
 
 use crate::base::ids::Nanos;
 use std::collections::BTreeMap;
 
-/// After so long it is enough if half of what the link may hold is free, since what waits may be others'.
+/// After this long, publishers resume at half of the link's limit, since the backlog may not be theirs.
 const HELD_NANOS: u64 = 20_000_000;
 
-/// Publishers share so many counts: beyond these parts, each of a crowd adds two messages.
+/// Publishers share this many counters. Beyond their quota, each can add two more messages.
 const COUNTS: usize = 64;
 
-/// What publishers have added since little waited, or for a while; by their places among connections.
+/// Bytes added by publishers during the current backlog period, by connection slot.
 #[derive(Debug)]
 pub struct PublisherQuota {
     shared: [usize; COUNTS],
-    /// Bytes that have left the link since.
+    /// Bytes sent in this period.
     pub left: usize,
-    /// Of each whose count is used up: what will have left with its last message.
+    /// For each publisher over quota, the value of `left` at which its last message will have been sent.
     last: BTreeMap<u32, usize>,
     until: Nanos,
 }
@@ -35,15 +35,15 @@ impl PublisherQuota {
         now >= self.until
     }
 
-    /// Counts a message of so many bytes. Returns whether its publisher's count has more than a part.
+    /// Counts a message. Returns whether the publisher's counter exceeds the quota.
     pub fn is_used_up(&mut self, slot: u32, bytes: usize, part_bytes: usize) -> bool {
         let shared = &mut self.shared[slot as usize % COUNTS];
         *shared += bytes;
         *shared > part_bytes
     }
 
-    /// So many bytes wait with a publisher's message. Returns whether the last one that this was asked about
-    /// has left, as that of who waits for an answer has.
+    /// Records a message's position. Returns whether the publisher's previous one was sent, as it is for a
+    /// client that waits for replies.
     pub fn is_its_only(&mut self, slot: u32, pending_bytes: usize) -> bool {
         self.last.insert(slot, self.left + pending_bytes).is_none_or(|before| before <= self.left)
     }

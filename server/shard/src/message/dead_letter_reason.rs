@@ -1,18 +1,18 @@
-//! Why a message is not delivered any more.
+//! Why a message became a dead letter.
 
 use crate::metrics::Counter;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DeadLetterReason {
-    /// Delivered as often as it may be.
+    /// The delivery limit was reached.
     Exhausted,
-    /// Its deadline passed.
+    /// The deadline passed.
     Expired,
-    /// A member said that it never will be done.
+    /// A member sent `+TERM`.
     Rejected,
-    /// Several members failed it.
+    /// Several different members failed the message.
     Poison,
-    /// Nobody wanted it, and its publisher asked to have it kept from being lost.
+    /// There was no subscriber, and the publisher asked for a dead letter in that case.
     Unroutable,
 }
 
@@ -27,7 +27,7 @@ impl DeadLetterReason {
         }
     }
 
-    /// What kind of failure it is; `overload`: the last member had no time.
+    /// The failure class. `overload` means that the last member timed out or asked for a delay.
     pub fn class(self, overload: bool) -> &'static str {
         match self {
             DeadLetterReason::Exhausted if !overload => "transient",

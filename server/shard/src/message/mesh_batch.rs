@@ -11,8 +11,7 @@ use ringbolt_protocol::command::Flags;
 use ringbolt_streams::StreamId;
 use serde::{Deserialize, Serialize};
 
-/// What one turn of a shard has for another.
-/// One cache line, so that a hop moves no more than that and the ring's own.
+/// Records for another shard. The struct is one cache line, so a hop moves only that and the ring's index.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 pub struct MeshBatch {
@@ -30,14 +29,14 @@ pub struct Forward<'a> {
     pub way: Routing<'a>,
 }
 
-/// Whom a message is for on the shard it is forwarded to, and how it came there.
+/// A forwarded message's recipients and hop count.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Routing<'a> {
     pub subject_hash: u64,
-    /// To the plain subscriptions there.
+    /// Deliver to the plain subscriptions.
     pub plain: bool,
     pub recipient: Option<Recipient<'a>>,
-    /// Shards that found no member of the queue group any more.
+    /// The number of shards that had no member left for the queue group.
     pub hops: u8,
 }
 
@@ -60,14 +59,14 @@ impl<'a> Routing<'a> {
 /// A message for the subscriptions of this shard, from another one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MeshPublish<'a> {
-    /// Validated text, as the shard that sends it has it.
+    /// Already validated by the sending shard.
     pub subject: &'a [u8],
-    /// Without its subject's number here, and with headers that were not read yet.
+    /// The subject id is unset, and the headers are not parsed yet.
     pub publication: Publication<'a>,
     pub way: Routing<'a>,
 }
 
-/// Everything but messages.
+/// A control record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Record<'a> {
     /// The sender now has `count` subscriptions of this pattern and group.
@@ -78,7 +77,7 @@ pub enum Record<'a> {
         pattern: &'a str,
         group: Option<&'a str>,
     },
-    /// Interest up to `sequence` is in force here.
+    /// The sender has applied interest up to `sequence`.
     InterestInForce {
         sequence: u64,
     },
@@ -88,19 +87,18 @@ pub enum Record<'a> {
     Resume {
         publisher: ConnectionId,
     },
-    /// It outruns a receiver here.
+    /// The publisher is too fast for a subscriber on the sending shard.
     Outruns {
         publisher: ConnectionId,
     },
-    /// What the server answers a client of the receiver, where it asked for it.
+    /// A server reply for a client of the receiving shard.
     Answer {
         client: ConnectionId,
         account: AccountId,
         reply: &'a [u8],
         words: &'a [u8],
     },
-    /// The message behind this record is one that the sender keeps for a member that acknowledges, under
-    /// this number: the receiver may take it over. It is answered, whatever becomes of it.
+    /// Offers the ack group message in the next record. The receiver always answers.
     Offer {
         number: u64,
     },
@@ -109,28 +107,28 @@ pub enum Record<'a> {
         number: u64,
         answer: OfferAnswer,
     },
-    /// An encoded request of `work::relocation`. An offer is followed by its message.
+    /// An encoded request of `bus::ack_relocation`. An offer is followed by its message.
     Relocation {
         bytes: &'a [u8],
     },
-    /// Members of a queue group of the sender may have other messages than before.
+    /// The sender's members of a queue group changed which messages they accept.
     MembersChanged {
         account: AccountId,
         group: &'a str,
     },
-    /// For the streams of the receiver, which know how to read it.
+    /// Opaque data for the receiver's streams.
     Streams {
         bytes: &'a [u8],
         /// A full queue may drop it: the client that sent it notices the missing reply.
         droppable: bool,
     },
-    /// The sender accepts no more of its clients' messages. What it hands over or says itself may follow.
+    /// The sender accepts no more client messages. Hand-overs and server messages may follow.
     Fence,
 }
 
 impl Record<'_> {
-    /// Whether what messages presume is told by it, or a publisher or a kept message waits for it: it leaves
-    /// before messages that wait. Answers, like messages, are in the order of what they answer.
+    /// Whether the record overtakes queued messages, because they depend on it or a publisher or retained
+    /// message waits for it. Replies stay in order with messages.
     pub fn leaves_first(&self) -> bool {
         match self {
             Record::Interest { .. }
@@ -149,18 +147,18 @@ impl Record<'_> {
     }
 }
 
-/// What a shard says of a message that it was offered.
+/// The response to an offer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum OfferAnswer {
-    /// It is its own now.
+    /// The receiver now owns the message.
     Taken,
-    /// It has no member that may have it.
+    /// The receiver has no eligible member.
     Unwanted,
-    /// It has no room for it.
+    /// The receiver has no capacity.
     Full,
 }
 
-/// What a batch holds, as it is read.
+/// A decoded record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Read<'a> {
     Publish(MeshPublish<'a>),
@@ -189,16 +187,16 @@ const API: u8 = 16;
 const STREAM: u8 = 32;
 const RECIPIENT: u8 = GROUP | API | STREAM;
 
-/// Most bytes of a subject, reply subject or name between shards.
+/// The maximum length of a subject or name in a record.
 pub const TEXT_BYTES_MAX: usize = u16::MAX as usize;
 
-/// Length of a text, before it.
+/// The size of a string's length prefix.
 const TEXT_LENGTH_BYTES: usize = 2;
 
-/// What a publish has of fixed length.
+/// The fixed-length part of a message record.
 pub const HEAD_BYTES: usize = 46;
 const _: () = assert!(HEAD_BYTES == 4 + 2 + 2 + 4 + 4 + 8 + 8 + 8 + 4 + 2);
-const _: () = assert!(PLAIN ^ REPLY ^ RECIPIENT ^ SHARED == 63, "a bit for each part");
+const _: () = assert!(PLAIN ^ REPLY ^ RECIPIENT ^ SHARED == 63, "flags overlap");
 const _: () = assert!(size_of::<MeshBatch>() == 64, "a hop moves one cache line");
 
 impl MeshBatch {
@@ -215,7 +213,7 @@ impl MeshBatch {
                 self.bytes.extend_from_slice(&account.0.to_le_bytes());
                 self.bytes.extend_from_slice(&count.to_le_bytes());
                 self.put(pattern.as_bytes());
-                // A queue group has a name: no bytes means no group.
+                // Group names are never empty, so empty means no group.
                 self.put(group.unwrap_or("").as_bytes());
             }
             Record::InterestInForce { sequence } => self.push_number(IN_FORCE, sequence),
@@ -251,20 +249,20 @@ impl MeshBatch {
         }
     }
 
-    /// To be read in place: nothing of a record is copied that it does not consist of.
+    /// Reads records in place.
     #[inline]
     pub fn reader(&self) -> Reader<'_> {
         Reader { rest: &self.bytes, shared: self.shared.iter() }
     }
 
-    /// Likewise, from the message on that `reader` read last, whose subject is there: nothing of it need be
-    /// remembered until then.
+    /// Rewinds to the message that `reader` read last, found by its subject pointer so that the hot path
+    /// saves no position.
     #[cold]
     #[inline(never)]
     pub fn again(&self, reader: &Reader<'_>, subject: *const u8) -> Reader<'_> {
         let from = subject.addr() - self.bytes.as_ptr().addr() - HEAD_BYTES - TEXT_LENGTH_BYTES;
         let rest = &self.bytes[from..];
-        debug_assert_eq!(rest[0], PUBLISH, "a message begins there");
+        debug_assert_eq!(rest[0], PUBLISH, "expected a message record");
         let shared = reader.shared.len() + usize::from(rest[1] & SHARED != 0);
         Reader { rest, shared: self.shared[self.shared.len() - shared..].iter() }
     }
@@ -296,7 +294,7 @@ impl MeshBatch {
     pub fn push_message(&mut self, forward: &Forward<'_>) {
         let Forward { message, way } = forward;
         let publication = message.publication;
-        debug_assert!(way.plain || way.recipient.is_some(), "a message is for somebody there");
+        debug_assert!(way.plain || way.recipient.is_some(), "the message has no recipient");
         let mut parts = if way.plain { PLAIN } else { 0 };
         parts |= if publication.reply.is_some() { REPLY } else { 0 };
         parts |= match way.recipient {
@@ -343,7 +341,7 @@ impl MeshBatch {
         self.messages += 1;
     }
 
-    /// Recounts what was pushed.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         let published = self.records().filter(|record| matches!(record, Read::Publish(_))).count();
         assert_eq!(self.messages as usize, published, "messages of a batch");
@@ -362,7 +360,7 @@ impl MeshBatch {
         self.bytes.extend_from_slice(&connection.generation.to_le_bytes());
     }
 
-    /// Short text behind its length.
+    /// Appends a length-prefixed string.
     #[inline]
     fn put(&mut self, text: &[u8]) {
         self.bytes.extend_from_slice(&(text.len() as u16).to_le_bytes());
@@ -370,14 +368,14 @@ impl MeshBatch {
     }
 }
 
-/// What the next record of a batch is.
+/// The kind of the next record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     Message,
     Control,
 }
 
-/// A batch record by record.
+/// A cursor over the records of a batch.
 #[derive(Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
@@ -399,7 +397,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Everything but messages, off their way.
+    /// Reads a control record, off the hot path.
     #[cold]
     #[inline(never)]
     pub fn control(&mut self) -> Record<'a> {
@@ -469,7 +467,7 @@ impl<'a> Reader<'a> {
     pub fn message(&mut self) -> MeshPublish<'a> {
         let head = self.take(HEAD_BYTES);
         let (parts, flags, hops) = (head[1], head[2], head[3]);
-        debug_assert_eq!(parts & !(PLAIN | REPLY | RECIPIENT | SHARED), 0, "only what is known was written");
+        debug_assert_eq!(parts & !(PLAIN | REPLY | RECIPIENT | SHARED), 0, "unknown flags");
         let u16_at = |at: usize| u16::from_le_bytes([head[at], head[at + 1]]);
         let u32_at = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().expect("four bytes"));
         let u64_at = |at: usize| u64::from_le_bytes(head[at..at + 8].try_into().expect("eight bytes"));

@@ -1,4 +1,4 @@
-//! A message on its way: what its publisher says of it, and what its headers ask of the server.
+//! Messages in transit, and the options that their headers carry.
 
 pub mod dead_letter_reason;
 pub mod mesh_batch;
@@ -15,7 +15,7 @@ use ringbolt_protocol::command::Flags;
 use ringbolt_protocol::headers::{self, CONFIRMING, DEAD_LETTER, ServerHeaders};
 use std::borrow::Cow;
 
-/// Headers, if there are some, and what follows them.
+/// The header block, if any, followed by the body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Payload<'a> {
     Copied(&'a [u8]),
@@ -32,23 +32,23 @@ impl Payload<'_> {
     }
 }
 
-/// What the headers of a message ask of the server. They are read once, where the message comes in.
+/// The headers that the server acts on, parsed once when a message enters a shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HeaderOptions<'a> {
-    /// Lane, compression and correlation id as the headers give them.
+    /// Lane, compression and correlation id as given in the headers.
     pub flags: Flags,
     pub correlation_id: u64,
-    /// Nobody wants the message from then on.
+    /// The time at which the message expires.
     pub deadline: Option<Nanos>,
-    /// By which a message that is published twice is known.
+    /// The id for deduplication.
     pub message_id: Option<&'a [u8]>,
-    /// Replies wanted; 0: they are not gathered.
+    /// The number of replies to gather, or 0.
     pub gather: u32,
-    /// Its publisher wants to be told what became of it: by the group of that name, or by each if empty.
+    /// The ack group that must confirm the message to its publisher. Empty selects every group.
     pub confirm: Option<&'a [u8]>,
-    /// It becomes a dead letter if nobody wants it.
+    /// The message becomes a dead letter if it has no subscriber.
     pub unroutable_dies: bool,
-    /// Only its way is asked for (of nats-server): nobody gets it.
+    /// A nats-server trace-only message, which is not delivered.
     pub is_trace: bool,
     /// The subject that subscribe permissions apply to, if receivers see another one. Streams set this: a
     /// consumer routes by its deliver subject but shows the stored subject.
@@ -56,7 +56,7 @@ pub struct HeaderOptions<'a> {
 }
 
 impl HeaderOptions<'static> {
-    /// Of a message without headers.
+    /// The options of a message without headers.
     pub const PLAIN: HeaderOptions<'static> = HeaderOptions {
         flags: Flags(0),
         correlation_id: 0,
@@ -71,7 +71,7 @@ impl HeaderOptions<'static> {
 }
 
 impl<'a> HeaderOptions<'a> {
-    /// `unix_epoch_nanos`: Unix time of the beginning of the shards' clock.
+    /// `unix_epoch_nanos` is the Unix time at which the shards' clock started.
     #[cold]
     pub fn read(block: &'a [u8], unix_epoch_nanos: u64) -> HeaderOptions<'a> {
         let said = ServerHeaders::read(heeded(block));
@@ -91,15 +91,14 @@ impl<'a> HeaderOptions<'a> {
         }
     }
 
-    /// Whether nobody wants the message any more.
+    /// Whether the deadline has passed.
     #[inline]
     pub fn is_past(&self, now: Nanos) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now)
     }
 }
 
-/// Which group is to confirm a message, by the stream that its publisher expects: `ringbolt` or
-/// `ringbolt.GROUP`.
+/// The confirming group, from an expected stream of `ringbolt` or `ringbolt.GROUP`.
 fn confirming_group(stream: &[u8]) -> Option<&[u8]> {
     match stream.strip_prefix(CONFIRMING)? {
         b"" => Some(b""),
@@ -107,7 +106,7 @@ fn confirming_group(stream: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// What is published, in whatever dialect.
+/// A published message, independent of dialect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Publication<'a> {
     pub publisher: PublisherId,
@@ -118,19 +117,19 @@ pub struct Publication<'a> {
     /// Valid until the next subject is looked up.
     pub subject: SubjectId,
     pub reply: Option<&'a [u8]>,
-    /// The reply subject is beyond what native clients are promised.
+    /// The reply subject is not valid for native clients.
     pub foreign: bool,
     pub marks: &'a HeaderOptions<'a>,
     pub header_bytes: u32,
-    /// How often a group that acknowledges has delivered it before it came here.
+    /// Deliveries that an ack group made before the message moved here.
     pub deliveries: u16,
     pub payload: Payload<'a>,
-    /// What a copied payload is a part of, if that can be shared.
+    /// The shareable buffer that contains a copied payload.
     pub backing: Option<&'a Bytes>,
 }
 
 impl Publication<'_> {
-    /// Nothing, from nobody; what the server says begins with it.
+    /// An empty message from the server, as a base for struct updates.
     pub const EMPTY: Publication<'static> = Publication {
         publisher: PublisherId { shard: 0, connection: ConnectionId::NOBODY },
         account: AccountId::GLOBAL,
@@ -161,13 +160,13 @@ impl Publication<'_> {
         }
     }
 
-    /// Headers, and what follows them.
+    /// The header block and the body.
     pub fn parts(&self) -> (&[u8], &[u8]) {
         self.payload.bytes().split_at(self.header_bytes as usize)
     }
 }
 
-/// A message with headers, without those that the server alone writes.
+/// A message with the server-owned headers removed.
 pub struct SanitizedMessage<'a> {
     whole: Cow<'a, [u8]>,
     header_bytes: u32,
@@ -180,7 +179,7 @@ impl<'a> SanitizedMessage<'a> {
         match headers::without_owned(block) {
             None => SanitizedMessage { whole: Cow::Borrowed(whole), header_bytes },
             Some(mut cleaned) => {
-                debug_assert!(cleaned.len() < block.len(), "lines were left out, and none added");
+                debug_assert!(cleaned.len() < block.len(), "the header block must shrink");
                 let header_bytes = cleaned.len() as u32;
                 cleaned.extend_from_slice(rest);
                 SanitizedMessage { whole: Cow::Owned(cleaned), header_bytes }
@@ -192,7 +191,7 @@ impl<'a> SanitizedMessage<'a> {
         HeaderOptions::read(&self.whole[..self.header_bytes as usize], unix_epoch_nanos)
     }
 
-    /// The publication with this in the place of its payload.
+    /// The publication with this message as its payload.
     pub fn of<'p>(&'p self, publication: &Publication<'p>, marks: &'p HeaderOptions<'p>) -> Publication<'p> {
         let backing = match self.whole {
             Cow::Borrowed(_) => publication.backing,
@@ -205,14 +204,13 @@ impl<'a> SanitizedMessage<'a> {
 
 const HEEDED_BYTES_MAX: usize = 64 << 10;
 
-/// Steps that it takes to look for what the server heeds in a header block of so many bytes.
+/// The cost of parsing a header block of this size.
 #[inline]
 pub fn steps_of_heeding(header_bytes: u32) -> usize {
     steps_of_text((header_bytes as usize).min(HEEDED_BYTES_MAX))
 }
 
-/// The lines of a header block that the server heeds. A megabyte of short ones would take 2 ms to read,
-/// in one operation.
+/// The prefix of a header block that the server parses. A megabyte of short lines would take 2 ms.
 #[inline]
 pub fn heeded(block: &[u8]) -> &[u8] {
     if block.len() <= HEEDED_BYTES_MAX {
@@ -222,7 +220,7 @@ pub fn heeded(block: &[u8]) -> &[u8] {
     &block[..end.map_or(0, |end| end + 1)]
 }
 
-/// A publication and the text of its subject, on the way to those who want it.
+/// A publication with the text of its subject.
 #[derive(Clone, Copy, Debug)]
 pub struct Message<'a> {
     pub subject: &'a str,
@@ -230,7 +228,7 @@ pub struct Message<'a> {
 }
 
 impl Message<'_> {
-    /// See [`Marks::permission_subject`].
+    /// See [`HeaderOptions::permission_subject`].
     #[inline]
     pub fn permission_subject(&self) -> &str {
         self.publication.marks.permission_subject.unwrap_or(self.subject)

@@ -1,4 +1,4 @@
-//! A message on its way to being acknowledged.
+//! A message that an ack group retains until it is acknowledged.
 
 use super::{HeaderOptions, Message, Payload, Publication};
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId};
@@ -14,21 +14,21 @@ use ringbolt_protocol::subject::Subject;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-/// What a message takes in the tables that it stands in, beside its texts.
+/// Fixed memory per message, including its index entries.
 const TASK_BYTES: usize = size_of::<Task>() + 90;
 
-/// Counted up, never used again: an acknowledgement of a message that is done finds nothing.
+/// Never reused, so a duplicate ack finds nothing.
 pub type TaskId = u64;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum State {
     /// Waits for a free member.
     Waiting,
-    /// Was not acknowledged, and waits before it may be delivered again.
+    /// Waits for its retry delay.
     Resting(Timer),
-    /// Another shard was asked to take it over, and has not answered.
+    /// Offered to another shard, which has not answered.
     Offered(ShardId),
-    /// A member has it, for a time; without a timer that is over.
+    /// Delivered and unacknowledged. The timer is `None` once it has fired.
     InFlight { member: Key, connection: ConnectionId, timer: Option<Timer> },
 }
 
@@ -41,7 +41,7 @@ pub enum Cause {
     Backlog,
 }
 
-/// What decides who may have a message.
+/// The fields that determine which members are eligible.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Envelope<'m> {
     pub subject: &'m str,
@@ -50,7 +50,7 @@ pub struct Envelope<'m> {
 }
 
 impl<'m> Envelope<'m> {
-    /// Not `may_be_foreign`: its subject is known to be within what native clients are promised.
+    /// `may_be_foreign` is false if the subject is known to be valid for native clients.
     pub fn of(message: &Message<'m>, may_be_foreign: bool) -> Envelope<'m> {
         let Message { subject, publication } = *message;
         let foreign = may_be_foreign && Subject::new(subject.as_bytes()).is_err();
@@ -58,42 +58,40 @@ impl<'m> Envelope<'m> {
     }
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Task {
-    /// Key of its group.
     pub group: Key,
     pub state: State,
     /// Deliveries so far.
     pub attempts: u16,
-    /// Connections that were given it.
+    /// Connections that have received the message.
     pub tried: SmallVec<[ConnectionId; 2]>,
-    /// Connections of other shards that were given it.
+    /// Connections of other shards that have received the message.
     pub tried_elsewhere: Box<[(ShardId, ConnectionId)]>,
     /// Set while other shards are to be asked to take it. Meaningless while it is in flight.
     pub relocation: Option<Cause>,
     /// How often the relocation was postponed because those shards were busy.
     pub postponements: u8,
-    /// When this shard accepted it, and when it was last given to someone.
+    /// The times of acceptance on this shard and of the last delivery.
     pub accepted: Nanos,
     pub delivered: Nanos,
     pub deadline: Option<Nanos>,
-    /// Shards that have nobody who may have it, as of the group's so many changes elsewhere.
+    /// Shards without an eligible member, valid while the group's `changes_elsewhere` equals `declined_at`.
     pub declined: SmallVec<[ShardId; 2]>,
     pub declined_at: u64,
-    /// What the last member that failed it said.
+    /// The error text of the last failure.
     pub error: Option<Box<str>>,
-    /// That member said nothing, or asked for a delay.
+    /// The last failure was a timeout or a delayed NAK.
     pub overload: bool,
     pub publisher: PublisherId,
     pub account: AccountId,
     pub flags: Flags,
     pub timestamp_nanos: u64,
     pub correlation_id: u64,
-    /// Lane, compression and correlation id as its headers give them.
+    /// Lane, compression and correlation id as given in the headers.
     said: (Flags, u64),
     pub subject: Box<str>,
-    /// The subject is beyond what native clients are promised: they are not given it.
+    /// The subject is not valid for native clients.
     pub foreign: bool,
     pub reply: Option<Box<[u8]>>,
     pub header_bytes: u32,
@@ -107,7 +105,7 @@ impl Task {
             Payload::Copied(bytes) => Bytes::copy_from_slice(bytes),
             Payload::Shared(bytes) => bytes.clone(),
         };
-        debug_assert!(publication.header_bytes as usize <= payload.len(), "headers are part of the payload");
+        debug_assert!(publication.header_bytes as usize <= payload.len(), "headers exceed the payload");
         Task {
             group,
             state: State::Waiting,
@@ -151,7 +149,7 @@ impl Task {
         Envelope { subject: &self.subject, foreign: self.foreign, publisher: self.publisher }
     }
 
-    /// Bytes it is counted with.
+    /// The accounted size in bytes.
     pub fn weight(&self) -> usize {
         let reply_bytes = self.reply.as_ref().map_or(0, |reply| reply.len());
         let error_bytes = self.error.as_ref().map_or(0, |error| error.len());
@@ -159,7 +157,7 @@ impl Task {
         TASK_BYTES + tried_bytes + self.payload.len() + self.subject.len() + reply_bytes + error_bytes
     }
 
-    /// Steps that it takes to write it anew, with other headers, to memory that is mostly new.
+    /// The cost of copying the message with new headers into mostly fresh memory.
     pub fn rewriting_steps(&self) -> usize {
         let (block, rest) = self.parts();
         steps_of_text(block.len()) + steps_of(4 * rest.len())
@@ -169,12 +167,12 @@ impl Task {
         Lane::of(self.flags)
     }
 
-    /// The headers and the rest of the payload.
+    /// The header block and the body.
     pub fn parts(&self) -> (&[u8], &[u8]) {
         self.payload.split_at(self.header_bytes as usize)
     }
 
-    /// What it is delivered with as it was published.
+    /// The payload as published.
     pub fn content(&self, limits: &Limits) -> Payload<'_> {
         if self.payload.len() >= limits.shared_payload_bytes_min {
             Payload::Shared(&self.payload)
@@ -183,13 +181,13 @@ impl Task {
         }
     }
 
-    /// What its headers ask for wherever it is delivered.
+    /// The header options that apply to every delivery.
     pub fn marks(&self) -> HeaderOptions<'static> {
         let (flags, correlation_id) = self.said;
         HeaderOptions { flags, correlation_id, deadline: self.deadline, ..HeaderOptions::PLAIN }
     }
 
-    /// The message as it was published, but for its payload.
+    /// The original publication with a different payload.
     pub fn publication<'m>(
         &'m self,
         marks: &'m HeaderOptions<'m>,

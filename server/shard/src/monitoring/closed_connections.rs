@@ -1,27 +1,24 @@
-//! Connections that were closed: the last ones, and what all of them sent and got.
+//! Recently closed connections, and traffic totals of all closed connections.
 
 use super::connections::{ConnectionReport, TEXT_BYTES_MAX, Traffic};
 use crate::base::ids::AccountId;
 use compact_str::CompactString;
 use std::collections::{BTreeMap, VecDeque};
 
-/// What one takes at most, with an account's name of such a length.
+/// The maximum size of one entry, if the account name is no longer than the other strings.
 pub const CLOSED_BYTES_MAX: usize = size_of::<ConnectionReport>() + 6 * TEXT_BYTES_MAX;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct ClosedConnections {
-    /// The oldest first.
+    /// Oldest first.
     last: VecDeque<Box<ConnectionReport>>,
-    /// Memory that they take.
     bytes: usize,
-    /// How many there were before those.
+    /// The number of evicted entries.
     before: u64,
-    /// By account.
     past: BTreeMap<AccountId, ClosedTotals>,
 }
 
-/// What connections of an account that are closed by now had.
+/// Totals over an account's closed connections.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct ClosedTotals {
     pub traffic: Traffic,
@@ -29,7 +26,7 @@ pub struct ClosedTotals {
 }
 
 impl ClosedTotals {
-    /// Whichever is more, of each number.
+    /// The field-wise maximum.
     pub fn most(&self, other: &ClosedTotals) -> ClosedTotals {
         let (own, others) = (&self.traffic, &other.traffic);
         let traffic = Traffic {
@@ -43,7 +40,7 @@ impl ClosedTotals {
 }
 
 impl ClosedConnections {
-    /// Keeps one, and forgets the oldest beyond `most`.
+    /// Adds an entry and evicts the oldest beyond `most`.
     pub fn keep(&mut self, mut report: Box<ConnectionReport>, most: usize) {
         report.shorten();
         self.bytes += bytes_of(&report);
@@ -51,7 +48,7 @@ impl ClosedConnections {
         self.forget(most);
     }
 
-    /// Forgets the oldest beyond `most`.
+    /// Evicts the oldest entries beyond `most`.
     pub fn forget(&mut self, most: usize) {
         while self.last.len() > most
             && let Some(oldest) = self.last.pop_front()
@@ -61,7 +58,7 @@ impl ClosedConnections {
         }
     }
 
-    /// A connection of that account ended which had sent and got so much.
+    /// Adds a closed connection to its account's totals.
     pub fn count(&mut self, account: AccountId, traffic: &Traffic, is_slow: bool) {
         let past = self.past.entry(account).or_default();
         past.traffic.add(traffic);
@@ -90,7 +87,7 @@ impl ClosedConnections {
     }
 }
 
-/// What a report takes.
+/// The memory of a report.
 fn bytes_of(report: &ConnectionReport) -> usize {
     let ConnectionReport { name, lang, version, user, issuer, account, secured, .. } = report;
     let heap_bytes = |text: &CompactString| if text.is_heap_allocated() { text.capacity() } else { 0 };

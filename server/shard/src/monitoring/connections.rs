@@ -1,4 +1,4 @@
-//! What a shard says of its connections when it is asked, for monitoring.
+//! Connection and subscription snapshots for monitoring.
 
 use crate::auth::tls::TlsInfo;
 use crate::auth::{Dialect, Method, Transport};
@@ -6,7 +6,7 @@ use crate::base::ids::{ConnectionId, PublisherId};
 use compact_str::CompactString;
 use core::net::SocketAddr;
 
-/// One connection at one moment; the last one, if it has ended. Times are Unix time in nanoseconds.
+/// A snapshot of a connection, taken at its close if it has ended. Times are Unix nanoseconds.
 #[derive(Clone, Debug)]
 pub struct ConnectionReport {
     pub at: PublisherId,
@@ -14,36 +14,36 @@ pub struct ConnectionReport {
     pub dialect: Dialect,
     pub transport: Transport,
     pub peer: Option<SocketAddr>,
-    /// When it was opened, and when it last sent anything.
+    /// The times of opening and of the last input.
     pub opened: u64,
     pub heard: u64,
     pub ended: Option<Ended>,
-    /// How long it took to answer last; 0 before it has.
+    /// The last round-trip time, or 0 before the first measurement.
     pub round_trip_nanos: u64,
     pub pending_bytes: usize,
     pub traffic: Traffic,
     pub name: CompactString,
     pub lang: CompactString,
     pub version: CompactString,
-    /// Who it is, or said that it was.
+    /// The authenticated or claimed user.
     pub user: CompactString,
     pub method: Method,
-    /// Who vouches for it, and until when.
+    /// The issuer and expiry of the grant.
     pub issuer: CompactString,
     pub expires: Option<u64>,
-    /// Messages and bytes that it has sent in the last second, if rates hold for it.
+    /// Messages and bytes in the last second, for a rate-limited client.
     pub rate: Option<[u64; 2]>,
     pub secured: Option<Box<TlsInfo>>,
-    /// The name of its account; nothing, if it was not let in.
+    /// Empty if the client was not admitted.
     pub account: CompactString,
     pub subscriptions: usize,
 }
 
-/// Of a text that a client sent, where reports are kept or queued.
+/// Limit on client-supplied strings in stored or queued reports.
 pub const TEXT_BYTES_MAX: usize = 256;
 
 impl ConnectionReport {
-    /// Its `type` in monitoring.
+    /// The `type` field in monitoring pages.
     pub fn kind(&self) -> &'static str {
         match (self.dialect, self.transport) {
             (Dialect::Native, _) => "native",
@@ -71,7 +71,7 @@ pub struct Ended {
 #[derive(Clone, Debug)]
 pub struct PatternReport {
     pub connection: ConnectionId,
-    /// The number clients and tools know the connection by.
+    /// The connection id shown to clients and in monitoring.
     pub number: u64,
     pub account: String,
     pub pattern: String,

@@ -1,20 +1,19 @@
-//! What clients did that whoever runs the server is told of: a line each for the edge to write, bounded
-//! whatever they do.
+//! Log lines about client behaviour. Their rate and length are bounded.
 
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{ConnectionId, Nanos};
 use ringbolt_protocol::nats::encode;
 use std::time::Duration;
 
-/// Lines a second: of a shard, and of a connection that goes on.
+/// Lines per second for a shard, and for one open connection.
 pub const LINES_MAX: u32 = 50;
 const LINES_OF_ONE_MAX: u32 = 10;
-/// Of a text that a client sent.
+/// Limit on client-supplied text in a line.
 const TEXT_BYTES_MAX: usize = 256;
 
 #[derive(PartialEq, Eq, Debug)]
 pub struct Incident {
-    /// Whose it is; [`crate::Shard::who`] says who that is.
+    /// The connection concerned. [`crate::Shard::who`] returns its name for the log.
     pub connection: Option<ConnectionId>,
     pub severity: Severity,
     pub words: String,
@@ -26,21 +25,21 @@ pub enum Severity {
     Notice,
 }
 
-/// Why a connection was cut.
+/// Why a connection was disconnected as a slow consumer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SlowConsumerCause {
-    /// More waits for it than may.
+    /// The outbox exceeded its limit.
     Pending { bytes_max: usize },
-    /// It took nothing for too long.
+    /// A send made no progress for too long.
     Stalled { time_max: Duration, pending_bytes: usize },
-    /// Others need the memory that what it does not take holds.
+    /// The unread output was reclaimed under memory pressure.
     Memory,
-    /// Too many answers wait until other shards have the interest that they promise.
+    /// Too many replies wait for other shards to confirm interest.
     Answers,
 }
 
 impl SlowConsumerCause {
-    /// As lists of closed connections name it.
+    /// The reason shown in the list of closed connections.
     pub fn name(self) -> &'static str {
         match self {
             SlowConsumerCause::Pending { .. } => "Slow Consumer (Pending Bytes)",
@@ -65,7 +64,7 @@ impl SlowConsumerCause {
     }
 }
 
-/// The line about a connection that the server ends, where the reason is all there is to say.
+/// The log line for a close that needs no details beyond its reason.
 pub fn ending(reason: CloseReason) -> Option<(Severity, &'static str)> {
     match reason {
         CloseReason::Stale => Some((Severity::Notice, "Stale Client Connection - Closing")),
@@ -86,7 +85,7 @@ pub fn ending(reason: CloseReason) -> Option<(Severity, &'static str)> {
         | CloseReason::SubscriptionsMax
         | CloseReason::ProtocolVersion
         | CloseReason::NoHeaders => reason.nats().map(|words| (Severity::Error, words)),
-        // Reported where they are found, with what was sent or claimed.
+        // Logged where they are detected, with the offending input.
         CloseReason::ProtocolError
         | CloseReason::ClientError
         | CloseReason::LineTooLong
@@ -94,15 +93,15 @@ pub fn ending(reason: CloseReason) -> Option<(Severity, &'static str)> {
         | CloseReason::Authorization
         | CloseReason::Tls
         | CloseReason::SlowConsumer => None,
-        // Nobody did wrong.
+        // Normal closes are not logged.
         CloseReason::Client | CloseReason::SocketError | CloseReason::Shutdown => None,
     }
 }
 
-/// How many lines there may be.
+/// Limits log lines per second.
 #[derive(Default, Debug)]
 pub struct LogLimiter {
-    /// Of the clock's, as far as it fits.
+    /// The current second, truncated to 32 bits.
     second: u32,
     taken: u32,
 }
@@ -118,20 +117,20 @@ impl LogLimiter {
         may
     }
 
-    /// Of one connection.
+    /// Applies the limit for one connection.
     pub fn take_one(&mut self, now: Nanos) -> bool {
         self.take(now, LINES_OF_ONE_MAX)
     }
 }
 
-/// What a client sent, without what ends a line; the beginning of what is long.
+/// Escapes and truncates client-supplied text.
 pub fn bare(text: &[u8]) -> String {
     let beginning = &text[..text.len().min(TEXT_BYTES_MAX)];
     let more = if beginning.len() < text.len() { "..." } else { "" };
     format!("{}{more}", String::from_utf8_lossy(beginning).escape_debug())
 }
 
-/// Likewise, in quotation marks.
+/// Escapes, truncates and quotes client-supplied text.
 pub fn quoted(text: &[u8]) -> String {
     match text.get(..TEXT_BYTES_MAX) {
         Some(beginning) if text.len() > TEXT_BYTES_MAX => format!("{}...", encode::quoted(beginning)),

@@ -1,39 +1,38 @@
-//! Which member of a group is given a message.
+//! Load balancing between the members of an ack group.
 
 /// How far above the mean a member's load may be, in percent, before a key goes to the next on the ring.
 const LOAD_PERCENT_MAX: u64 = 125;
-/// A member with fewer than this keeps its keys: with next to nothing in flight, anyone is above the mean.
+/// Below this load a member keeps its keys, since any load exceeds a mean near zero.
 const LOAD_MIN: u64 = 8;
 /// Weight of the newest latency, as a power of two: an eighth.
 const EWMA_SHIFT: u32 = 3;
 
-const _: () = assert!(LOAD_PERCENT_MAX > 100, "among equals a key stays where it belongs");
+const _: () = assert!(LOAD_PERCENT_MAX > 100, "equal load must not move keys");
 const _: () = assert!(LOAD_MIN > 0 && EWMA_SHIFT < u64::BITS);
 
-/// How a group chooses.
+/// The balancing strategy.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Balance {
-    /// Who has the least to do; among equals, in turn.
+    /// The fewest outstanding messages, with ties in rotation.
     #[default]
     Least,
-    /// In turn.
     RoundRobin,
-    /// Of two at random, who acknowledges faster.
+    /// The faster of two random members.
     Latency,
-    /// Who promises the shortest wait: latency, times what it has, times the load it reports.
+    /// The lowest product of latency, outstanding messages and reported load.
     Adaptive,
-    /// The same member for the same value of this header, as long as it is there and has room.
+    /// Consistent hashing on this header, with bounded load.
     Key(Box<str>),
 }
 
-/// What is known of a member's work.
+/// A member's load statistics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Load {
-    /// Deliveries it has not settled.
+    /// Unacknowledged deliveries.
     pub outstanding: u32,
-    /// Time to acknowledge, exponentially weighted; 0: none seen.
+    /// The exponentially weighted ack latency, or 0 before the first ack.
     pub latency_nanos: u64,
-    /// What it said of itself, in percent.
+    /// The load that the member reported.
     pub reported_percent: u8,
 }
 
@@ -44,7 +43,7 @@ impl Load {
             0 => nanos,
             mean => mean - (mean >> EWMA_SHIFT) + (nanos >> EWMA_SHIFT).max(1),
         };
-        debug_assert!(self.latency_nanos > 0, "0 is for who acknowledged nothing");
+        debug_assert!(self.latency_nanos > 0, "0 means no sample");
     }
 
     fn cost(&self) -> u128 {
@@ -53,19 +52,19 @@ impl Load {
     }
 }
 
-/// What a choice is made from.
+/// The inputs of one balancing decision.
 pub struct Choice<H> {
-    /// Members, each at a place.
+    /// The number of members.
     pub count: usize,
-    /// Where the search begins, to give everyone a turn.
+    /// The rotating start of the search.
     pub turn: usize,
     pub random: u64,
-    /// With a key, places in the order in which it prefers them.
+    /// For a keyed message, the member positions in order of preference.
     pub home: Option<H>,
 }
 
 impl Balance {
-    /// The place of the member to take, of those that `load` gives; it gives none of those that cannot.
+    /// Returns the chosen member's position. `load` returns `None` for ineligible members.
     pub fn choose<H: Iterator<Item = usize>>(
         &self,
         choice: Choice<H>,
@@ -107,7 +106,7 @@ impl Balance {
                     if best.is_none_or(|(least, _)| outstanding < least) {
                         best = Some((outstanding, place));
                     }
-                    // Nobody has less than nothing.
+                    // No member can beat an idle one.
                     if outstanding == 0 {
                         break;
                     }
@@ -155,7 +154,7 @@ mod tests {
         assert_eq!(shares(&Balance::Adaptive, &[load(3, 100, 0), load(1, 300, 0)], 10), [10, 0]);
         assert_eq!(shares(&Balance::Adaptive, &[load(0, 100, 90), load(0, 100, 0)], 10), [0, 10]);
         let slow = shares(&Balance::Latency, &[load(0, 900, 0), load(0, 100, 0)], 4000);
-        assert!((800..1200).contains(&slow[0]), "both chosen are the slow one, once in four times: {slow:?}");
+        assert!((800..1200).contains(&slow[0]), "both picks are the slow member one time in four: {slow:?}");
     }
 
     #[test]
@@ -176,12 +175,12 @@ mod tests {
             balance.choose(choice, load).expect("a member")
         };
         let first = owner([0; 3]);
-        assert_eq!(first, 1, "where the key belongs");
+        assert_eq!(first, 1, "the key's owner");
         let mut loads = [0; 3];
         loads[first] = 7;
-        assert_eq!(owner(loads), first, "too little to be behind with");
+        assert_eq!(owner(loads), first, "below the minimum load");
         loads[first] = 8;
         assert_ne!(owner(loads), first, "far above the mean");
-        assert_eq!(owner([20; 3]), first, "everyone is as busy");
+        assert_eq!(owner([20; 3]), first, "all are equally busy");
     }
 }

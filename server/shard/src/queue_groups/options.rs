@@ -1,15 +1,14 @@
-//! What a queue group asks for: options behind its name.
+//! Parses the options in a queue group's name.
 //!
-//! A NATS client can say nothing about a subscription but its subject and queue group, so the options
-//! stand in the group's name: `workers;ack;wait=10s;max=5`. The name before the first `;` is the
-//! group's. A name without `;ack` is a name and nothing else.
+//! A NATS subscription carries only a subject and a group, so options follow the name:
+//! `workers;ack;wait=10s;max=5`. The base name ends at the first `;`. A name without `;ack` has no options.
 
 use super::balance::Balance;
 use crate::base::random::Random;
 use std::borrow::Cow;
 use std::fmt;
 
-/// How messages of a group are worked off.
+/// The options of an ack group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AckOptions {
     /// Time a member has to acknowledge.
@@ -18,16 +17,16 @@ pub struct AckOptions {
     pub deliveries_max: u16,
     /// Deliveries that a member may have unacknowledged.
     pub in_flight_max: u32,
-    /// Messages of a shard that wait for a member.
+    /// Limit on the backlog per shard.
     pub pending_max: u32,
-    /// Deliveries of a shard in flight that only critical messages may be.
+    /// In-flight slots per shard reserved for critical messages.
     pub reserve: u32,
-    /// Longest wait before the second delivery, and before any.
+    /// The longest delay before the first retry, and before any retry.
     pub backoff_nanos: (u64, u64),
-    /// Members that must fail a message before it is taken for poison.
+    /// The number of different members that must fail a message to mark it as poison.
     pub poison_members: u8,
     pub balance: Balance,
-    /// A member that fails what it is given is given less.
+    /// Enables the circuit breakers.
     pub breaker: bool,
 }
 
@@ -50,7 +49,7 @@ impl Default for AckOptions {
 const WAIT_NANOS_MAX: u64 = 24 * 3_600_000_000_000;
 const PENDING_MAX: u32 = 1 << 20;
 
-/// An option that cannot be.
+/// An invalid option.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OptionError(String);
 
@@ -60,18 +59,18 @@ impl fmt::Display for OptionError {
     }
 }
 
-/// What stands between a group's name and the header of its keys in the name it is routed by.
+/// Separates the base name from the key header in a routed name.
 const KEYED: &str = ";ack;key=";
 
-/// How the name ends that a durable group is routed by.
+/// The suffix of a durable group's routed name.
 const DURABLE: &str = ";ack;durable";
 
-/// The own name of a group that is routed by that one, if it is durable.
+/// The base name, if the routed name is that of a durable group.
 pub fn durable_name(routed_name: &str) -> Option<&str> {
     routed_name.strip_suffix(DURABLE).filter(|&name| name == own_name(routed_name))
 }
 
-/// A group's own name: without the options behind it.
+/// A group's name without its options.
 pub fn own_name(text: &str) -> &str {
     match text.split_once(';') {
         Some((name, "ack")) if !name.is_empty() => name,
@@ -80,8 +79,7 @@ pub fn own_name(text: &str) -> &str {
     }
 }
 
-/// The group's own name, and the one that it is routed by: members that name a key, or are durable, are a
-/// group of their own.
+/// The base name and the routed name. Keyed and durable members form separate groups.
 pub fn group_name(text: &str) -> (&str, Cow<'_, str>) {
     let own = own_name(text);
     if text[own.len()..].split(';').any(|option| option == "durable") {
@@ -91,13 +89,13 @@ pub fn group_name(text: &str) -> (&str, Cow<'_, str>) {
     (own, key.map_or(Cow::Borrowed(own), |header| Cow::Owned(format!("{own}{KEYED}{header}"))))
 }
 
-/// The header whose value says where a group's message goes, by the name the group is routed by.
+/// The key header in a routed name.
 pub fn key_header(routed_name: &str) -> Option<&str> {
     routed_name.split_once(KEYED).map(|(_, header)| header)
 }
 
-/// The name a group is routed by, and its options if it has some. Members that name a key are a group of
-/// their own: every shard must know of the key to choose the shard by it.
+/// Returns the routed name and any options. The key header stays in the name, because every shard needs it to
+/// choose the destination.
 pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), OptionError> {
     let name = own_name(text);
     if name.len() == text.len() {
@@ -133,15 +131,15 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
         };
         if understood.is_none() {
             return Err(OptionError(format!(
-                "'{part}' is no option of a queue group: write wait=TIME, max=N, inflight=N, pending=N, \
+                "'{part}' is not a queue group option: use wait=TIME, max=N, inflight=N, pending=N, \
                  reserve=N, poison=N, backoff=TIME..TIME, balance=NAME, \
                  key=HEADER, breaker=off or durable"
             )));
         }
     }
     let (_, name) = group_name(text);
-    debug_assert_eq!(own_name(&name), own_name(text), "by whatever name it is routed, it is that group");
-    debug_assert!(options.backoff_nanos.0 <= options.backoff_nanos.1, "the least is no more than the most");
+    debug_assert_eq!(own_name(&name), own_name(text), "the base name is preserved");
+    debug_assert!(options.backoff_nanos.0 <= options.backoff_nanos.1, "inverted backoff range");
     Ok((name, Some(options)))
 }
 
@@ -172,10 +170,9 @@ fn time(text: &str) -> Option<u64> {
     (1..=WAIT_NANOS_MAX).contains(&nanos).then_some(nanos)
 }
 
-/// Exponential, from the least to the most, with full jitter: any time up to that is as likely, so that what
-/// failed together does not come back together.
+/// Exponential backoff with full jitter, so that messages that failed together are not retried together.
 pub fn backoff((least, most): (u64, u64), attempts: u16, random: &mut Random) -> u64 {
-    debug_assert!(least <= most, "the longest rest is no shorter than the first");
+    debug_assert!(least <= most, "inverted backoff range");
     let doublings = u32::from(attempts.saturating_sub(1)).min(32);
     let longest = least.saturating_mul(1 << doublings).min(most);
     const STEPS: u32 = 1 << 16;

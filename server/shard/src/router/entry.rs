@@ -1,4 +1,4 @@
-//! The interest in one pattern, and its union over all patterns a subject matches: the route.
+//! The interest in one pattern, and the match set: its union over all patterns that match a subject.
 
 use super::subscribers::{Subscribers, Target, spilled_bytes};
 use crate::base::ids::{ShardId, ShardSet, StreamTarget};
@@ -13,14 +13,13 @@ use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::rc::Rc;
 
-/// Few, as most subjects have; two take no more room than the head of a longer list.
+/// Most subjects have few subscribers, and two fit in the space of a vector's header.
 pub type Targets = SmallVec<[Target; 2]>;
 
-/// Other shards, in order, and how many members of a group each has.
+/// A group's member count on each other shard, sorted by shard.
 pub type RemoteMembers = SmallVec<[(ShardId, u32); 2]>;
 
-/// Interest in one pattern. Nearly always it is one subscription, which stands where the pattern does:
-/// among very many patterns, every pointer followed is a wait for memory.
+/// Interest in one pattern. The usual single subscription is stored inline, to avoid a cache miss.
 #[derive(Debug, Default)]
 pub(super) enum Entry {
     #[default]
@@ -34,7 +33,7 @@ pub(super) enum Entry {
 pub(super) struct Interest {
     plain: Subscribers,
     remote: ShardSet,
-    /// Each in its own place: most patterns have one, and a node of the map has room for eleven.
+    /// Boxed, because most patterns have one group and a map node has space for eleven.
     groups: BTreeMap<Rc<str>, Box<Group>>,
     streams: StreamTargets,
 }
@@ -45,7 +44,7 @@ type StreamTargets = Option<Rc<[StreamTarget]>>;
 
 const PLACE_BYTES: usize = size_of::<(Rc<str>, Box<Group>)>();
 const FIRST_NODE_BYTES: usize = 11 * PLACE_BYTES;
-/// What a group takes, also in its map, which is two thirds full, and its name beside its letters.
+/// Memory per group at two-thirds map occupancy, excluding the bytes of its name.
 const GROUP_BYTES: usize = size_of::<Group>() + PLACE_BYTES * 3 / 2 + 16;
 
 /// One queue group of one pattern.
@@ -94,7 +93,7 @@ impl Entry {
                     remote.push((shard, count));
                     remote.sort_unstable();
                 }
-                debug_assert!(remote.windows(2).all(|pair| pair[0].0 < pair[1].0), "a shard is there once");
+                debug_assert!(remote.windows(2).all(|pair| pair[0].0 < pair[1].0), "duplicate shard");
             }
         }
         self.settle(group);
@@ -112,37 +111,33 @@ impl Entry {
         if let Entry::Many(interest) = self { interest.groups.len() } else { 0 }
     }
 
-    /// How many there are if that is one of them.
+    /// The number of groups after adding `group`.
     pub(super) fn groups_with(&self, group: Option<&str>) -> usize {
         let is_known = |name| matches!(self, Entry::Many(interest) if interest.groups.contains_key(name));
         self.groups() + usize::from(group.is_some_and(|name| !is_known(name)))
     }
 
-    /// Memory taken beside the enum itself, roughly, but for what groups other than this one take beyond
-    /// being there.
+    /// Approximate heap memory, counting only the fixed size of groups other than `group`.
     pub(super) fn heap_bytes(&self, group: Option<&str>) -> usize {
         let Entry::Many(interest) = self else { return 0 };
         let of_group = |name: &str| interest.groups.get(name).map_or(0, |group| group.heap_bytes(name));
         interest.heap_bytes() + group.map_or(0, of_group)
     }
 
-    /// All of it, counted anew.
+    /// Recounts all heap memory.
     pub(super) fn whole_heap_bytes(&self) -> usize {
         let Entry::Many(interest) = self else { return 0 };
         let groups = interest.groups.iter().map(|(name, group)| group.heap_bytes(name));
         interest.heap_bytes() + groups.sum::<usize>()
     }
 
-    /// Recounts who is there.
+    /// Verifies the running totals and indexes by recounting.
     pub(super) fn check(&self) {
         let Entry::Many(interest) = self else { return };
         interest.plain.check();
         for group in interest.groups.values() {
             group.local.check();
-            assert!(
-                !group.local.is_empty() || !group.remote.is_empty(),
-                "a group without members is forgotten"
-            );
+            assert!(!group.local.is_empty() || !group.remote.is_empty(), "group without members");
         }
     }
 
@@ -156,11 +151,11 @@ impl Entry {
         }
         match self {
             Entry::Many(interest) => interest,
-            Entry::Nobody | Entry::One(_) => unreachable!("just made many"),
+            Entry::Nobody | Entry::One(_) => unreachable!("converted above"),
         }
     }
 
-    /// Forgets the group that changed if it has no members, and takes the shortest form.
+    /// Removes the changed group if it is empty, and switches to the smallest representation.
     fn settle(&mut self, changed: Option<&str>) {
         let Entry::Many(interest) = self else { return };
         if let Some(name) = changed
@@ -170,7 +165,7 @@ impl Entry {
         {
             interest.groups.remove(name);
             if interest.groups.is_empty() {
-                // Or it would keep its first node.
+                // An empty map would otherwise keep its first node.
                 interest.groups.clear();
             }
         }
@@ -191,7 +186,7 @@ impl Group {
 }
 
 impl Interest {
-    /// Without what groups take beyond being there.
+    /// Counts only the fixed size of each group.
     fn heap_bytes(&self) -> usize {
         let first_node = if self.groups.is_empty() { 0 } else { FIRST_NODE_BYTES };
         let streams = self.streams.as_deref().map_or(0, |all| 2 * size_of::<usize>() + size_of_val(all));
@@ -217,69 +212,69 @@ impl Interest {
     }
 }
 
-/// Everyone a message on one subject goes to.
+/// The recipients of one subject.
 #[derive(Debug, Default)]
 pub struct MatchSet {
-    /// Every one of these gets a copy.
+    /// Local plain subscriptions.
     pub plain: Targets,
-    /// Every one of these shards gets a copy for its own plain subscriptions.
+    /// Other shards with plain subscriptions.
     pub remote: ShardSet,
-    /// One member of each of these gets a copy. By name.
+    /// Queue groups, sorted by name.
     pub groups: Vec<GroupMatch>,
     streams: StreamTargets,
-    /// Every connection is in it once at most: whether several messages may go to one receiver before any
-    /// goes to the next. Never set for a route with groups or streams.
+    /// No connection appears twice, so a run can be delivered receiver by receiver. Never set with groups or
+    /// streams.
     pub by_receiver: bool,
-    /// The subject is beyond what native clients are promised.
+    /// The subject is not valid for native clients.
     pub foreign: bool,
-    /// Until it is settled: its groups are of more than one pattern.
+    /// Groups came from several patterns and are not merged yet.
     mixed: bool,
-    /// Every message costs more than its bytes, which whoever sent them pays for anyway.
+    /// Every message costs more than the charge for its bytes.
     dear: bool,
-    /// The next one does.
+    /// The next message costs more than the charge for its bytes.
     costly: Cell<bool>,
     /// Where the search among many groups begins.
     next_group: Cell<u16>,
-    /// Steps that finding the route took, for the first message to pay.
+    /// The cost of matching, to be charged to the first message.
     unpaid: Cell<u32>,
 }
 
-/// Beyond so many, messages that come together are delivered one by one.
+/// With more subscribers, runs are delivered message by message.
 const BY_RECEIVER_MAX: usize = 1 << 13;
 
-/// Receivers that are copied into a route in a step.
+/// Subscribers copied into a match set per step.
 const COPIED_A_STEP: usize = 16;
 
-/// What a message to so few costs, its bytes pay for.
+/// The charge for a message's bytes covers this many recipients.
 const FEW: usize = 4;
 
-/// With what it copies, a message may take so many times what a piece takes before it goes in pieces: what
-/// follows it goes in pieces, too, instead of being written once for all.
+/// Including copies, a fan-out may cost this many increments before it is divided. Dividing it also queues
+/// the following messages, which then cannot share an encoding.
 const COPIES_IN_PIECES: usize = 8;
 
-/// Members of a group that may be asked whether they take a message, for what its bytes cost.
+/// The charge for a message's bytes covers trying this many group members.
 const ASKED_FOR_NOTHING: usize = 64;
 
-/// Groups that are looked at one after the other before all are searched.
+/// Groups scanned linearly before a binary search.
 const NEAR: usize = 8;
 
-/// What of a message decides how long it takes to deliver it.
+/// The sizes that determine a message's delivery cost.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Size {
     pub bytes: usize,
-    /// Of subject and reply, which are never shared.
+    /// Subject and reply, which are always copied.
     pub text_bytes: usize,
     /// Each group may look for its key among the headers.
     pub heeding_steps: usize,
 }
 
 impl Size {
-    /// For each who gets it.
+    /// Bytes copied per recipient.
     pub fn copied_bytes(self, limits: &Limits) -> usize {
         self.text_bytes + if self.bytes < limits.shared_payload_bytes_min { self.bytes } else { 0 }
     }
 
-    /// That each of them is sent.
+    /// Bytes sent per recipient.
     pub fn sent_bytes(self) -> usize {
         self.text_bytes + self.bytes
     }
@@ -299,7 +294,7 @@ impl GroupMatch {
         self.local.len() as u32 + self.remote.iter().map(|&(_, count)| count).sum::<u32>()
     }
 
-    /// Takes in the members of the same group by another pattern. Returns whether it is the same.
+    /// Merges `other` if it has the same name. Returns whether it did.
     fn takes_in(&mut self, other: &GroupMatch) -> bool {
         let same = self.name == other.name;
         if same {
@@ -314,8 +309,8 @@ impl GroupMatch {
         same
     }
 
-    /// The shard that a hash belongs to, the same wherever it is asked, each as often as it has members.
-    /// When members come or go, only hashes of their shards move (weighted rendezvous hashing).
+    /// The shard that owns a hash, by rendezvous hashing weighted by member count. All shards agree, and a
+    /// membership change moves only hashes to or from its shard.
     pub fn home(&self, own: ShardId, state: &FixedState, hash: u64) -> ShardId {
         let local = std::iter::once((own, self.local.len() as u32));
         let score = |(shard, members): (ShardId, u32)| {
@@ -329,9 +324,9 @@ impl GroupMatch {
             .map_or(own, |best| best.1)
     }
 
-    /// The shard that holds the member `number`, counted behind this shard's own.
+    /// The shard of member `number`, or `None` for local members, which are numbered first.
     pub fn remote_shard(&self, number: u32) -> Option<ShardId> {
-        debug_assert!(number < self.members(), "there is a member of that number");
+        debug_assert!(number < self.members(), "member out of range");
         let mut rest = number.checked_sub(self.local.len() as u32)?;
         for &(shard, count) in &self.remote {
             if rest < count {
@@ -348,19 +343,18 @@ impl MatchSet {
         self.plain.is_empty() && self.remote.is_empty() && self.groups.is_empty() && self.streams.is_none()
     }
 
-    /// Each of these gets a copy.
     #[inline]
     pub fn streams(&self) -> &[StreamTarget] {
         self.streams.as_deref().unwrap_or_default()
     }
 
-    /// Whether [`Route::steps`] are to be charged for a message.
+    /// Whether [`MatchSet::steps`] must be charged for a message.
     #[inline]
     pub fn is_costly(&self) -> bool {
         self.costly.get()
     }
 
-    /// Steps that a message, or a run, of so many bytes takes beside reading it and choosing members.
+    /// The cost of a message or run, excluding parsing and member selection.
     #[cold]
     pub fn steps(&self, bytes: usize) -> usize {
         self.costly.set(self.dear);
@@ -368,24 +362,23 @@ impl MatchSet {
         if copies > FEW { walked + copies * (1 + bytes / BYTES_A_STEP) } else { walked }
     }
 
-    /// Steps that finding the route took, for who asks first.
+    /// The cost of matching, returned only once.
     pub fn walk_steps(&self) -> usize {
         self.unpaid.take() as usize
     }
 
-    /// Whether more than a few get a copy here.
     #[inline]
     pub fn has_many_plain(&self) -> bool {
         self.plain.len() > FEW
     }
 
-    /// Likewise, the same.
+    /// Whether many local subscribers can share one encoding.
     #[inline]
     pub fn has_many_alike(&self) -> bool {
         self.has_many_plain() && !self.foreign
     }
 
-    /// Whether a message of that size to those here is more than one piece.
+    /// Whether the local fan-out exceeds one increment.
     #[cold]
     pub fn is_wide(&self, size: Size, limits: &Limits) -> bool {
         let steps = self.plain.len() + self.groups.len() * (MEMBER_STEPS + size.heeding_steps);
@@ -395,7 +388,7 @@ impl MatchSet {
             && self.plain.len() + self.groups.len() > FEW
     }
 
-    /// Bytes that a run may have that takes no more steps than these.
+    /// The size of the largest run that fits in `steps`.
     #[cold]
     pub fn bytes_within(&self, steps: i64) -> usize {
         let each = steps / self.copies().max(1) as i64 - 1;
@@ -406,7 +399,7 @@ impl MatchSet {
         self.plain.len() + self.remote.len()
     }
 
-    /// Steps that [`Route::group`] takes: among very many, each comparison waits for memory.
+    /// The cost of [`MatchSet::group`]. Among many groups, each comparison is a cache miss.
     pub fn search_steps(&self) -> usize {
         if self.groups.len() > ASKED_FOR_NOTHING { 3 * self.groups.len().ilog2() as usize } else { 0 }
     }
@@ -421,7 +414,7 @@ impl MatchSet {
         self.groups.binary_search_by(|group| (*group.name).cmp(name)).ok()
     }
 
-    /// A message comes to its groups in their order, also from another shard.
+    /// Starts after the last hit, because messages visit groups in order, even from another shard.
     #[cold]
     fn place_among_many(&self, name: &str) -> Option<usize> {
         let next = usize::from(self.next_group.get());
@@ -431,17 +424,17 @@ impl MatchSet {
         Some(place)
     }
 
-    /// What it takes beside itself, names of groups aside.
+    /// Heap memory, excluding group names.
     pub(super) fn heap_bytes(&self) -> usize {
         let group = |group: &GroupMatch| spilled_bytes(&group.local) + spilled_bytes(&group.remote);
         let groups = self.groups.capacity() * size_of::<GroupMatch>();
         spilled_bytes(&self.plain) + groups + self.groups.iter().map(group).sum::<usize>()
     }
 
-    /// To be called once all entries are merged, for which so many nodes were visited.
+    /// Must be called after all entries are merged. `nodes` is the number of trie nodes visited.
     pub(super) fn settle(&mut self, nodes: usize) {
         let members = |group: &GroupMatch| 1 + group.local.len() + group.remote.len();
-        // Fewer are sorted as well.
+        // Shorter lists cost more per entry because they are also sorted.
         let plain = self.plain.len() / if self.plain.len() > BY_RECEIVER_MAX { COPIED_A_STEP } else { 1 };
         let merged = plain + self.groups.iter().map(members).sum::<usize>();
         self.unpaid.set((nodes + merged) as u32);
@@ -450,14 +443,14 @@ impl MatchSet {
             self.groups.sort_by(|one, other| one.name.cmp(&other.name));
             self.groups.dedup_by(|more, kept| kept.takes_in(more));
         }
-        debug_assert!(self.groups.iter().all(|group| group.members() > 0), "one of each can be chosen");
+        debug_assert!(self.groups.iter().all(|group| group.members() > 0), "group without members");
         let asks_many = self.groups.iter().any(|group| group.local.len() > ASKED_FOR_NOTHING);
         self.dear = self.copies() > FEW || self.groups.len() > FEW || asks_many;
         self.by_receiver = self.groups.is_empty()
             && self.streams.is_none()
             && match &self.plain[..] {
                 [] | [_] => true,
-                // Of so many nobody asks.
+                // Too many to check for duplicates.
                 targets if targets.len() > BY_RECEIVER_MAX => false,
                 targets => {
                     let mut slots: Vec<u32> = targets.iter().map(|target| target.slot).collect();
@@ -501,7 +494,7 @@ impl MatchSet {
         if interest.groups.is_empty() {
             return;
         }
-        // A loop this short has many of them fetched from memory at a time; the next would wait for each.
+        // Prefetch: this short loop overlaps the cache misses that the next would take one by one.
         for (name, group) in &interest.groups {
             std::hint::black_box(Rc::strong_count(name) + group.local.len() + group.remote.len());
         }
@@ -539,7 +532,7 @@ mod tests {
         route.settle(0);
         for stride in [1, 3, NEAR, NEAR + 1, 198] {
             for number in (0..400).map(|step| step * stride % 199) {
-                let group = route.group(&format!("g{number:03}")).expect("it is there");
+                let group = route.group(&format!("g{number:03}")).expect("the entry exists");
                 assert!(group.local.iter().all(|target| target.subscription as usize % 199 == number));
                 assert_eq!(group.members(), if number <= 100 { 2 } else { 1 });
                 assert!(route.group(&format!("g{number:03}x")).is_none());

@@ -1,25 +1,24 @@
-//! How much a subject can meet, whatever it is, while its receivers are looked for: the width of what is
-//! subscribed to. Subscriptions that would make it too much are refused, so that a search is short.
+//! The *width* of the subscription index: the most work that matching any subject can take. Subscriptions
+//! that would exceed the limit are refused, which keeps matching short.
 
 use smallvec::SmallVec;
 
-/// What a subject may meet beyond what is free.
+/// The limit on the width, beyond the free allowance.
 pub const WIDTH_MAX: usize = 1 << 13;
 
-/// What a group counts, a node being one: it is copied into the route, and listed for a message.
+/// The cost of a group relative to a node. It is copied into the match set and listed per message.
 pub const GROUP_WIDTH: usize = 2;
 
-/// A node in this depth is free, and so is the first group there: a subject meets fewer than 2^11 of them, by
-/// whatever patterns.
+/// Nodes down to this depth, and their first group, are free: a subject visits fewer than 2^11 of them.
 const FREE_DEPTH: usize = 10;
 
-/// What a node counts by itself, after so many tokens.
+/// The cost of one node at this depth.
 pub fn width_of_node(depth: usize, groups: usize) -> u32 {
     let free = if depth <= FREE_DEPTH { 1 + GROUP_WIDTH } else { 0 };
     (1 + GROUP_WIDTH * groups).saturating_sub(free) as u32
 }
 
-/// Widths of nodes of which a subject meets one at most: each, and how often. In order, without 0.
+/// A sorted multiset of the non-zero widths of sibling nodes, of which a subject visits at most one.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Widths(SmallVec<[(u32, u32); 2]>);
 
@@ -28,11 +27,11 @@ impl Widths {
         self.0.last().map_or(0, |&(width, _)| width)
     }
 
-    /// One of them changes; 0: it is not there.
+    /// Replaces one width. 0 means absent.
     pub fn change(&mut self, before: u32, after: u32) {
         let place = |widths: &Widths, width| widths.0.binary_search_by_key(&width, |&(other, _)| other);
         if before > 0 {
-            let place = place(self, before).expect("what changes was counted");
+            let place = place(self, before).expect("the width is present");
             self.0[place].1 -= 1;
             if self.0[place].1 == 0 {
                 self.0.remove(place);
@@ -56,10 +55,10 @@ mod tests {
     use foldhash::fast::FixedState;
     use ringbolt_protocol::subject::{Pattern, Subject};
 
-    /// Nodes that are free, of those that a subject meets.
+    /// The free nodes that a subject can visit.
     const FREE_NODES: usize = (1 << (FREE_DEPTH + 1)) - 1;
 
-    /// Nodes that a subject meets, and groups in them.
+    /// The nodes that a subject visits, and their groups.
     fn met(trie: &Trie, subject: &str) -> (usize, usize) {
         let mut groups = 0;
         let nodes = trie.matches(Subject::trusted(subject), |entry: &Entry| groups += entry.groups());
@@ -126,7 +125,11 @@ mod tests {
             router.subscribe(pattern, Some("g"), target(bits));
         }
         let subject = ["a"; FREE_DEPTH].join(".");
-        assert_eq!(met(&router.wildcards, &subject).0, FREE_NODES - 1, "the subject itself stands elsewhere");
+        assert_eq!(
+            met(&router.wildcards, &subject).0,
+            FREE_NODES - 1,
+            "literal subjects are not in the trie"
+        );
         let widened =
             |text: &str, group| router.widened_by(Pattern::new(text.as_bytes()).expect("a pattern"), group);
         assert_eq!((widened("*.a", Some("h")), widened(&subject, Some("g"))), (None, None));

@@ -1,8 +1,7 @@
-//! Who wants a subject: this shard's subscriptions and the other shards' interest.
+//! The subscription index, for local subscriptions and the interest of other shards.
 //!
-//! Patterns without wildcards live in one hash table (the exact-match fast path), the others in a
-//! trie of tokens. What a subject matches is cached with the subject (`subjects`), so the structures
-//! here are walked once a subject, not once a message.
+//! Literal patterns are in a hash table, and wildcards in a trie. `subjects` caches each match set, so the
+//! index is searched once per subject instead of once per message.
 
 mod entry;
 mod match_cost;
@@ -29,33 +28,31 @@ use trie::{NODE_BYTES, Trie};
 pub struct Router {
     exact: SegmentedMap<CompactString, Entry>,
     wildcards: Trie,
-    /// By kind of subject: bumped by every change of a wildcard that subjects of the kind may match. Cached
-    /// routes of older generations are stale.
+    /// A counter per subject bucket, incremented when a wildcard that can match it changes. Match sets of
+    /// older generations are stale.
     generations: Box<[u64; KINDS]>,
-    /// Memory that patterns and their entries take, but for the nodes of the trie.
+    /// Memory of patterns and entries, excluding trie nodes.
     entries_bytes: usize,
     state: FixedState,
 }
 
-/// What an entry takes in the table, which is two thirds full.
+/// Memory per entry at two-thirds occupancy.
 const EXACT_BYTES: usize = (size_of::<(CompactString, Entry)>() + 1) * 3 / 2;
 
-/// Subjects are told apart by their first token: whose wildcard begins with another one changes nothing for
-/// them.
+/// Subjects are bucketed by first token, so that unrelated wildcards do not invalidate them.
 const KINDS: usize = 256;
 
-/// The kind of a subject, or of a pattern's subjects if it begins with a token of its own.
+/// The bucket of a subject, or of a pattern whose first token is literal.
 pub fn kind_of(text: &str, state: &FixedState) -> u8 {
     let first = text.split_once('.').map_or(text, |(first, _)| first);
     state.hash_one(first) as u8
 }
 
-/// Which cached routes a change made stale.
+/// Which cached match sets a change invalidates.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stale {
-    /// Only the route of the subject equal to the pattern.
+    /// Only that of the subject equal to the pattern.
     One,
-    /// Any.
     All,
 }
 
@@ -71,22 +68,22 @@ impl Router {
         }
     }
 
-    /// All that it is made of, to be given back one by one.
+    /// An iterator that frees the contents one item at a time.
     pub fn into_parts(self) -> impl Iterator<Item = ()> {
         self.exact.into_iter().map(drop).chain(self.wildcards.into_parts())
     }
 
-    /// Adds a subscription of this shard; returns how many it now has for that pattern and group.
+    /// Adds a local subscription. Returns the new count for its pattern and group.
     pub fn subscribe(&mut self, pattern: Pattern<'_>, group: Option<&str>, target: Target) -> u32 {
         self.change(pattern, group, |entry| entry.add_local(group, target))
     }
 
-    /// Removes one; returns how many are left.
+    /// Removes a local subscription. Returns the remaining count.
     pub fn unsubscribe(&mut self, pattern: Pattern<'_>, group: Option<&str>, target: Target) -> u32 {
         self.change(pattern, group, |entry| entry.remove_local(group, target))
     }
 
-    /// Another shard has `count` subscriptions of that pattern and group.
+    /// Sets another shard's subscription count for a pattern and group.
     pub fn set_remote(&mut self, pattern: Pattern<'_>, group: Option<&str>, shard: ShardId, count: u32) {
         self.change(pattern, group, |entry| entry.set_remote(group, shard, count));
     }
@@ -96,29 +93,29 @@ impl Router {
         self.change(pattern, None, |entry| entry.set_stream(target, listens));
     }
 
-    /// Computes the route of a subject into `route`, which is cleared first.
+    /// Computes a subject's match set, replacing the previous contents.
     pub fn match_into(&self, subject: Subject<'_>, route: &mut MatchSet) {
         route.clear();
         if let Some(entry) = self.exact.get(subject.as_str()) {
-            debug_assert!(!entry.is_empty(), "what nobody wants is not kept");
+            debug_assert!(!entry.is_empty(), "empty entries are removed");
             route.merge(entry);
         }
         let nodes = self.wildcards.matches(subject, |entry| route.merge(entry));
         route.settle(nodes);
     }
 
-    /// Of the routes of subjects of that kind.
+    /// The current generation of a subject bucket.
     #[inline]
     pub fn generation(&self, kind: u8) -> u64 {
         self.generations[usize::from(kind)]
     }
 
-    /// Memory that all of it takes, roughly.
+    /// Approximate memory use.
     pub fn bytes(&self) -> usize {
         self.entries_bytes + self.wildcards.nodes_bytes()
     }
 
-    /// Memory that a pattern takes at most, as the first to be subscribed to.
+    /// The most memory that adding a pattern can take.
     pub fn bytes_of(pattern: Pattern<'_>) -> usize {
         if pattern.has_wildcard() {
             pattern.tokens().count() * NODE_BYTES + pattern.as_str().len()
@@ -127,7 +124,7 @@ impl Router {
         }
     }
 
-    /// What a subject may meet if that is subscribed to, unless it is no more than before.
+    /// The worst-case matching cost after adding a subscription, if it would rise.
     pub fn widened_by(&self, pattern: Pattern<'_>, group: Option<&str>) -> Option<usize> {
         let (before, after) = if pattern.has_wildcard() {
             (self.wildcards.width() as usize, self.wildcards.width_with(pattern, group) as usize)
@@ -136,18 +133,18 @@ impl Router {
             let entry = self.exact.get(pattern.as_str()).unwrap_or(&nobody);
             (GROUP_WIDTH * entry.groups(), GROUP_WIDTH * entry.groups_with(group))
         };
-        debug_assert!(before <= after, "who comes takes nothing away");
+        debug_assert!(before <= after, "a subscription cannot reduce the width");
         (after > before).then_some(after)
     }
 
-    /// Patterns known, for tests and bounds.
+    /// The number of patterns.
     pub fn patterns(&self) -> usize {
         self.exact.len() + self.wildcards.patterns()
     }
 
-    /// Recounts the patterns.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
-        assert!(self.exact.values().all(|entry| !entry.is_empty()), "what nobody wants is not kept");
+        assert!(self.exact.values().all(|entry| !entry.is_empty()), "empty entries are removed");
         self.exact.values().for_each(Entry::check);
         self.wildcards.check();
         let own = self.exact.keys().map(|text| exact_bytes(text)).sum::<usize>();
@@ -159,7 +156,7 @@ impl Router {
         if pattern.has_wildcard() { Stale::All } else { Stale::One }
     }
 
-    /// A wildcard changes.
+    /// Invalidates the buckets that a wildcard can match.
     fn outdate(&mut self, pattern: &str) {
         if pattern.starts_with(['*', '>']) {
             self.generations.iter_mut().for_each(|generation| *generation += 1);
@@ -199,13 +196,13 @@ impl Router {
             }
             result
         };
-        debug_assert!(self.entries_bytes + after >= before, "what ends was counted");
+        debug_assert!(self.entries_bytes + after >= before, "accounting underflow");
         self.entries_bytes = self.entries_bytes + after - before;
         result
     }
 }
 
-/// What a pattern without wildcards takes: a short one has no memory of its own.
+/// Memory of a literal pattern. Short ones are stored inline.
 fn exact_bytes(text: &str) -> usize {
     EXACT_BYTES + if text.len() > size_of::<CompactString>() { text.len() } else { 0 }
 }

@@ -1,47 +1,47 @@
-//! The subscriptions of one pattern, or of one group of it, in the order they were made.
+//! The subscriptions of one pattern or group, in creation order.
 
 use crate::budget::step_check;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
-/// One subscription, as routing needs it.
+/// The router's reference to a subscription.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Target {
-    /// Place in the shard's table of subscriptions; routing is told when what is there goes.
+    /// The subscription's slot. The router is updated before the slot is reused.
     pub subscription: u32,
-    /// Slot of its connection.
+    /// The connection's slot.
     pub slot: u32,
 }
 
-/// So many are searched one after the other; beyond, each is found by its place.
+/// Lists up to this length are searched linearly. Longer ones have an index.
 const SEARCHED_MAX: usize = 32;
 
-/// What a place takes in its map, which is two thirds full.
+/// Memory per index entry at two-thirds occupancy.
 const PLACE_BYTES: usize = 14;
 
-/// Stands where a subscription ended.
+/// The tombstone of a removed subscription.
 const NOBODY: Target = Target { subscription: u32::MAX, slot: u32::MAX };
 
-/// Places that are swept with each that leaves, once half of them are nobody's.
+/// Entries compacted per removal, once half are tombstones.
 const SWEPT_AT_ONCE: usize = 8;
 
-/// Places that are copied and rid of those that ended while they are in the nearest cache.
+/// Entries copied and filtered together, sized for the L1 cache.
 const SIFTED_AT_ONCE: usize = 256;
 
-/// Memory that a list takes beside itself.
+/// Approximate heap memory.
 pub(super) fn spilled_bytes<T>(list: &SmallVec<[T; 2]>) -> usize {
     if list.spilled() { list.capacity() * size_of::<T>() } else { 0 }
 }
 
-/// See the module. To add, to remove and to count takes a time that does not depend on how many there are.
+/// Adding, removing and counting never scan a long list.
 #[derive(Debug, Default)]
 pub struct Subscribers {
     list: SmallVec<[Target; 2]>,
-    /// Where each is in the list, by its place in the shard's table; only while there are many.
+    /// List positions by subscription slot. Present only for long lists.
     places: Option<BTreeMap<u32, u32>>,
-    /// Places of those that ended.
+    /// The number of tombstones.
     gone: u32,
-    /// While these are swept: how many have moved up, and how many were looked at.
+    /// The write and read positions of a compaction in progress.
     swept: Option<(u32, u32)>,
 }
 
@@ -50,7 +50,7 @@ impl Subscribers {
         self.list.len() - self.gone as usize
     }
 
-    /// Memory taken beside the struct itself, roughly.
+    /// Approximate heap memory.
     pub fn heap_bytes(&self) -> usize {
         spilled_bytes(&self.list) + self.places.as_ref().map_or(0, |places| places.len() * PLACE_BYTES)
     }
@@ -59,7 +59,7 @@ impl Subscribers {
         self.len() == 0
     }
 
-    /// The only one there is.
+    /// The subscriber, if there is exactly one.
     pub fn only(&self) -> Option<Target> {
         if self.len() == 1 { self.iter().next() } else { None }
     }
@@ -68,7 +68,7 @@ impl Subscribers {
         self.list.iter().copied().filter(|&target| target != NOBODY)
     }
 
-    /// Appends all of them, as fast as memory is copied: they may be a million.
+    /// Appends all subscribers at memory-copy speed, since there may be a million.
     pub fn append_to(&self, targets: &mut SmallVec<[Target; 2]>) {
         if self.gone == 0 {
             return targets.extend_from_slice(&self.list);
@@ -82,7 +82,7 @@ impl Subscribers {
             }
             if (1..some.len()).contains(&gone) {
                 let all = &mut targets[..];
-                // Without a branch, which could not be predicted.
+                // Branchless, because tombstones are unpredictable.
                 for &target in some {
                     all[kept] = target;
                     kept += usize::from(target.subscription != NOBODY.subscription);
@@ -94,7 +94,7 @@ impl Subscribers {
 
     pub fn push(&mut self, target: Target) {
         step_check::did(1);
-        debug_assert_ne!(target, NOBODY, "the last place of a table is never given out");
+        debug_assert_ne!(target, NOBODY, "the tombstone is not a valid target");
         let place = self.list.len() as u32;
         self.list.push(target);
         if let Some(places) = &mut self.places {
@@ -113,7 +113,7 @@ impl Subscribers {
             return self.shrink();
         };
         let place = places.remove(&target.subscription).expect("the subscription was added") as usize;
-        debug_assert_eq!(self.list[place], target, "it is where it was put");
+        debug_assert_eq!(self.list[place], target, "the index matches the list");
         self.list[place] = NOBODY;
         self.gone += 1;
         if self.swept.is_some() || 2 * self.gone as usize > self.list.len() {
@@ -121,7 +121,7 @@ impl Subscribers {
         }
     }
 
-    /// The order of subscription is the order of delivery: the others move up, some at a time.
+    /// Compacts incrementally and keeps the order, which is also the delivery order.
     fn sweep(&mut self) {
         let (mut kept, mut next) = self.swept.take().unwrap_or_default();
         let until = self.list.len().min(next as usize + SWEPT_AT_ONCE) as u32;
@@ -147,7 +147,7 @@ impl Subscribers {
         self.shrink();
     }
 
-    /// Those who stay do not keep the memory of all who were there.
+    /// Frees the capacity of a list that has shrunk.
     fn shrink(&mut self) {
         if self.list.spilled() && self.list.capacity() > 3 * self.list.len() {
             self.list.shrink_to_fit();
@@ -155,23 +155,23 @@ impl Subscribers {
     }
 
     fn find_by_place(&mut self) {
-        debug_assert_eq!(self.gone, 0, "nobody is found where nobody is");
+        debug_assert_eq!(self.gone, 0, "a short list has no tombstones");
         let numbered = self.list.iter().zip(0..);
         self.places = Some(numbered.map(|(target, place)| (target.subscription, place)).collect());
     }
 
-    /// Recounts them.
+    /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         let gone = self.list.len() - self.iter().collect::<Vec<Target>>().len();
-        assert_eq!(self.gone as usize, gone, "places of subscriptions that ended");
+        assert_eq!(self.gone as usize, gone, "tombstones");
         let Some(places) = &self.places else {
-            return assert!(gone == 0 && self.list.len() <= SEARCHED_MAX, "a few stand close together");
+            return assert!(gone == 0 && self.list.len() <= SEARCHED_MAX, "a short list has no tombstones");
         };
-        assert_eq!(places.len(), self.len(), "each is found");
+        assert_eq!(places.len(), self.len(), "the index matches the list");
         let in_place = |(&subscription, &place): (&u32, &u32)| {
             self.list.get(place as usize).is_some_and(|target| target.subscription == subscription)
         };
-        assert!(places.iter().all(in_place), "each is where it was put");
+        assert!(places.iter().all(in_place), "the index matches the list");
     }
 }
 
@@ -192,7 +192,7 @@ mod tests {
                 expected.push(target(number));
                 subscribers.check();
             }
-            // Some from everywhere, then a few more, then all.
+            // Remove a scattered subset, then a few more, then all.
             for number in (0..count).filter(|number| number % 3 != 1) {
                 subscribers.remove(target(number));
                 expected.retain(|&other| other != target(number));
@@ -229,13 +229,16 @@ mod tests {
     fn of_very_many_each_leaves_without_a_look_at_the_others() {
         let mut subscribers = Subscribers::default();
         (0..1 << 20).for_each(|number| subscribers.push(target(number)));
-        // The youngest first: a search from the start would take 2^39 steps.
+        // Newest first: a linear search would take 2^39 steps.
         for number in (0..1 << 20).rev() {
             let before = subscribers.swept;
             subscribers.remove(target(number));
             let looked_at = subscribers.swept.unwrap_or((0, 0)).1.abs_diff(before.unwrap_or((0, 0)).1);
-            assert!(subscribers.list.len() <= 3 * subscribers.len() + SEARCHED_MAX, "most are somebody's");
-            assert!(subscribers.swept.is_none() || looked_at as usize <= SWEPT_AT_ONCE, "few move at a time");
+            assert!(subscribers.list.len() <= 3 * subscribers.len() + SEARCHED_MAX, "most entries are live");
+            assert!(
+                subscribers.swept.is_none() || looked_at as usize <= SWEPT_AT_ONCE,
+                "compaction is incremental"
+            );
         }
         assert!(subscribers.is_empty());
     }

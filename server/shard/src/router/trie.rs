@@ -1,4 +1,4 @@
-//! Wildcard patterns as a trie of tokens. Knows patterns and entries, nothing above them.
+//! A token trie of wildcard patterns.
 
 use super::entry::Entry;
 use super::match_cost::{Widths, width_of_node};
@@ -18,13 +18,13 @@ const ROOT: NodeId = 0;
 #[derive(Default)]
 struct Node {
     literals: Option<Box<Literals>>,
-    /// `*`: exactly one token. The root is nobody's.
+    /// The child for `*`. The root, id 0, is never a child.
     star: Option<NonZero<NodeId>>,
     /// Patterns that end in this node.
     here: Entry,
     /// Patterns that end in `>` below this node.
     rest: Entry,
-    /// The most that a subject meets from here on.
+    /// The worst-case matching cost of this subtree.
     width: u32,
 }
 
@@ -34,10 +34,10 @@ struct Literals {
     widths: Widths,
 }
 
-/// What a node takes, in its arena and in the map of the one above: most have no sister.
+/// Memory per node, including its entry in the parent's map. Most nodes have no siblings.
 pub(super) const NODE_BYTES: usize = 250;
 
-/// What a token takes beside its node.
+/// Heap memory of a token.
 fn token_bytes(token: &str) -> usize {
     if token.len() > size_of::<CompactString>() { token.len() } else { 0 }
 }
@@ -50,7 +50,7 @@ impl Node {
         }
     }
 
-    /// Of all patterns that end here, or of all that end in `>`: a subject ends here or goes on.
+    /// The most groups that a subject can match here. It matches `here` or `rest`, never both.
     fn groups(&self) -> usize {
         self.here.groups().max(self.rest.groups())
     }
@@ -69,7 +69,7 @@ impl Node {
 
 /// The trie; nodes live in one arena and are re-used.
 pub(super) struct Trie {
-    #[allow(clippy::vec_box, reason = "one that grows moves all it has, and there may be very many")]
+    #[allow(clippy::vec_box, reason = "keeps reallocation cheap with many nodes")]
     nodes: Vec<Box<Node>>,
     free: Vec<NodeId>,
     state: FixedState,
@@ -90,13 +90,13 @@ impl Trie {
         self.patterns
     }
 
-    /// Memory that nodes take, roughly; those that are free stay.
+    /// Approximate memory of the nodes, including free ones.
     pub(super) fn nodes_bytes(&self) -> usize {
         let used = self.nodes.len() - 1 - self.free.len();
         used * NODE_BYTES + self.tokens_bytes + self.free.len() * size_of::<Node>()
     }
 
-    /// Edits the entry of a pattern, made if it is new and removed if it ends empty.
+    /// Edits a pattern's entry, creating it if new and removing it if it becomes empty.
     pub(super) fn change<R>(&mut self, pattern: Pattern<'_>, edit: impl FnOnce(&mut Entry) -> R) -> R {
         let mut path = Vec::with_capacity(8);
         let mut node = ROOT;
@@ -113,7 +113,7 @@ impl Trie {
         let place = &mut self.nodes[node as usize];
         let entry = if rest { &mut place.rest } else { &mut place.here };
         let known = usize::from(!entry.is_empty());
-        debug_assert!(known <= self.patterns, "a pattern that is there was counted");
+        debug_assert!(known <= self.patterns, "count underflow");
         self.patterns -= known;
         let result = edit(entry);
         self.patterns += usize::from(!entry.is_empty());
@@ -121,12 +121,12 @@ impl Trie {
         result
     }
 
-    /// The most that a subject meets.
+    /// The worst-case matching cost.
     pub(super) fn width(&self) -> u32 {
         self.nodes[ROOT as usize].width
     }
 
-    /// Likewise, if one more was subscribed to.
+    /// The worst-case matching cost after adding a subscription.
     pub(super) fn width_with(&self, pattern: Pattern<'_>, group: Option<&str>) -> u32 {
         let nowhere = Node::default();
         let mut path: SmallVec<[(&Node, &str); 16]> = SmallVec::new();
@@ -152,11 +152,10 @@ impl Trie {
         width
     }
 
-    /// Calls `found` with the entry of every pattern that matches; it may be empty. Returns how many nodes it
-    /// looked at.
+    /// Calls `found` with each matching entry, which may be empty. Returns the number of nodes visited.
     pub(super) fn matches<'t>(&'t self, subject: Subject<'_>, mut found: impl FnMut(&'t Entry)) -> usize {
-        // A level at a time, in short loops: nodes are fetched from memory together, where a search in depth
-        // would wait for each.
+        // Breadth first, in short loops, to overlap the cache misses that a depth-first search would take one
+        // by one.
         let mut level: SmallVec<[&Node; 8]> = smallvec![&*self.nodes[ROOT as usize]];
         let mut below: SmallVec<[NodeId; 8]> = SmallVec::new();
         let mut nodes = 0;
@@ -180,23 +179,20 @@ impl Trie {
         nodes + level.len()
     }
 
-    /// What entries take beside their nodes, counted anew.
+    /// Recounts the heap memory of the entries.
     pub(super) fn entries_bytes(&self) -> usize {
         let entries = self.nodes.iter().flat_map(|node| [&node.here, &node.rest]);
         entries.map(Entry::whole_heap_bytes).sum()
     }
 
-    /// Recounts the patterns, and the nodes they stand in.
+    /// Verifies the running totals and indexes by recounting.
     pub(super) fn check(&self) {
         let entries = self.nodes.iter().flat_map(|node| [&node.here, &node.rest]);
         assert_eq!(self.patterns, entries.filter(|entry| !entry.is_empty()).count(), "patterns");
         self.nodes.iter().flat_map(|node| [&node.here, &node.rest]).for_each(Entry::check);
         let bare = self.nodes.iter().skip(1).filter(|node| node.is_bare()).count();
-        assert_eq!(self.free.len(), bare, "a node that leads nowhere is free");
-        assert!(
-            self.free.iter().all(|&node| self.nodes[node as usize].is_bare()),
-            "a free node leads nowhere"
-        );
+        assert_eq!(self.free.len(), bare, "empty nodes are free");
+        assert!(self.free.iter().all(|&node| self.nodes[node as usize].is_bare()), "free nodes are empty");
         let literals = self.nodes.iter().filter_map(|node| node.literals.as_ref());
         let tokens = literals.flat_map(|literals| literals.nodes.keys());
         assert_eq!(
@@ -211,7 +207,7 @@ impl Trie {
         let mut stack = vec![(ROOT, 0)];
         while let Some((id, depth)) = stack.pop() {
             let node = &self.nodes[id as usize];
-            assert_eq!(node.width, self.width_of(node, depth), "what a subject meets from a node on");
+            assert_eq!(node.width, self.width_of(node, depth), "node width");
             stack.extend(node.star.map(|star| (star.get(), depth + 1)));
             let Some(literals) = &node.literals else { continue };
             let mut widths = Widths::default();
@@ -219,7 +215,7 @@ impl Trie {
                 widths.change(0, self.nodes[child as usize].width);
                 stack.push((child, depth + 1));
             }
-            assert_eq!(widths, literals.widths, "what it meets behind each token");
+            assert_eq!(widths, literals.widths, "child widths");
         }
     }
 
@@ -239,7 +235,7 @@ impl Trie {
             self.nodes.push(Box::default());
             (self.nodes.len() - 1) as NodeId
         });
-        debug_assert!(child != ROOT && self.nodes[child as usize].is_bare(), "a node begins with nothing");
+        debug_assert!(child != ROOT && self.nodes[child as usize].is_bare(), "free nodes are empty");
         let state = self.state.clone();
         let node = &mut self.nodes[parent as usize];
         if token == "*" {
@@ -254,7 +250,7 @@ impl Trie {
         child
     }
 
-    /// Forgets nodes that lead nowhere, and makes the widths of the others true, from the end of a path up.
+    /// Removes empty nodes and updates widths, from the end of a path to the root.
     fn settle(&mut self, path: &[(NodeId, &str)], mut node: NodeId) {
         for (depth, &(parent, token)) in path.iter().enumerate().rev() {
             let this = &self.nodes[node as usize];
@@ -265,7 +261,7 @@ impl Trie {
             }
             self.nodes[node as usize].width = after;
             if is_bare {
-                debug_assert_ne!(node, ROOT, "the root stays");
+                debug_assert_ne!(node, ROOT, "the root is never freed");
                 *self.nodes[node as usize] = Node::default();
                 self.free.push(node);
             }

@@ -1,4 +1,4 @@
-//! Who a connection is, as the log names it: in the form of nats-server's.
+//! Queries about a connection's login state and its name in the log.
 
 use super::Shard;
 use crate::auth::Credential;
@@ -9,32 +9,33 @@ use crate::clients::sender::{Sender, Stage};
 use crate::monitoring::incidents::quoted;
 
 impl Shard {
-    /// Whether it has neither left nor been sent away.
+    /// Whether the connection exists and is not closing.
     pub fn is_open(&self, id: ConnectionId) -> bool {
         self.members.bus.outlets.delivery.is_open(id)
     }
 
-    /// Whether it is past its handshake, and has said who it is where it must.
+    /// Whether the connection has completed any required TLS handshake and login.
     pub fn is_admitted(&self, id: ConnectionId) -> bool {
         let sender = self.members.clients.get(id).map(Client::sender);
         sender.is_some_and(|sender| sender.stage == Stage::Ready && !sender.awaits_tls())
     }
 
-    /// Whether credentials of it are being checked.
+    /// Whether the connection's credentials are being verified.
     pub fn is_authenticating(&self, id: ConnectionId) -> bool {
         self.members.clients.get(id).is_some_and(|client| client.sender().principal.attempt.is_some())
     }
 
-    /// Whether it was sent away for nothing that it has tried.
+    /// Whether the server withdrew the connection's access, as opposed to refusing a login.
     pub fn is_dismissed(&self, id: ConnectionId) -> bool {
         self.members.clients.get(id).is_some_and(|client| client.sender().principal.is_dismissed)
     }
 
-    /// Its address and number, what it calls itself, and its account and user as far as they are known:
-    /// `192.0.2.1:4711 - cid:5 - "v2.1:python3:orders" - "$G/user:joe"`.
+    /// The connection's name in the log, in the format of nats-server:
+    ///
+    /// `192.0.2.1:4711 - cid:5 - "v2.1:python3:orders" - "$G/user:joe"`
     pub fn who(&self, id: ConnectionId) -> String {
         let Some(client) = self.members.clients.get(id) else {
-            return "a connection that is gone".to_owned();
+            return "closed connection".to_owned();
         };
         let peer = client.sender().peer.map_or_else(|| "unix".to_owned(), |peer| peer.to_string());
         let sender = client.sender();
@@ -63,7 +64,7 @@ impl Shard {
     }
 }
 
-/// Version, language and name of a client's program, of those that it said.
+/// The version, language and name that the client reported.
 fn called(client: &NatsClient) -> Option<String> {
     let options = &client.options;
     let version = Some(&options.version).filter(|version| !version.is_empty());

@@ -1,22 +1,22 @@
-//! What is new for every client reaches one after the other.
+//! Applies a reload or lame duck mode to all clients, over several turns.
 
 use crate::ack_groups::hand_over::PLACES_AT_ONCE;
 use crate::bus::Bus;
 use crate::clients::Client;
 use crate::event::turn::Turn;
 
-/// Something new for every client, and how far it has come.
+/// The progress of a sweep.
 #[derive(Debug, Default)]
 pub struct ClientSweep {
     pub next_slot: u32,
-    /// Groups that acknowledge are looked at after the clients, from this place on.
+    /// The next ack group slot. Groups are swept after the clients.
     pub next_group: usize,
-    /// They are told to go elsewhere.
+    /// Clients are asked to reconnect elsewhere.
     pub leaving: bool,
 }
 
 impl ClientSweep {
-    /// Some groups lose what they keep, if their accounts went. Returns whether those were the last ones.
+    /// Checks some ack groups for removed accounts. Returns whether they were the last.
     pub fn reach_groups(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         turn.charge(PLACES_AT_ONCE);
         let next = bus.outlets.work.look_for_removed(self.next_group, &bus.accounts);
@@ -24,7 +24,7 @@ impl ClientSweep {
         next.is_none()
     }
 
-    /// Returns whether a client has heard all of it.
+    /// Updates one client. Returns whether it is done.
     pub fn reach(&self, client: &mut Client, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         turn.charge(1);
         client.change_limits(bus, turn);

@@ -1,4 +1,4 @@
-//! What the authority and the services of the server have decided, carried out.
+//! Applies control commands and verification results.
 
 use crate::auth::{Grant, UserMatch, Verdict};
 use crate::base::ids::ConnectionId;
@@ -11,7 +11,7 @@ use crate::event::follow_up::{FollowUp, ServerReply};
 use crate::event::turn::Turn;
 use crate::message::{Payload, Publication};
 
-/// A client, and what it said while its credentials were checked: that is to be handled now.
+/// A client and the input buffered during its verification, to be processed now.
 pub type BufferedInput = Option<(ConnectionId, Vec<u8>)>;
 
 pub fn obey(
@@ -46,7 +46,7 @@ pub fn obey(
         }
         ControlCommand::Streams(account, limits) => bus.accounts.allow_streams(account, limits),
         ControlCommand::Barrier(number) => turn.effects.notices.push(ControlEvent::Reached(number)),
-        // Nothing follows a fence, and nobody is promised more than a payload.
+        // No message may follow a fence or exceed the payload limit.
         ControlCommand::Publish(ref message) | ControlCommand::Answer(_, ref message)
             if bus.draining
                 || message.headers.len() + message.payload.len() > bus.limits().payload_bytes_max => {}
@@ -67,7 +67,7 @@ pub fn obey(
     None
 }
 
-/// The proof of a user of the list was checked.
+/// Applies the verification result for a configured user.
 pub fn verified(
     id: ConnectionId,
     verdict: Verdict,
@@ -121,15 +121,19 @@ fn publish(message: &SystemMessage, bus: &mut Bus, turn: &mut Turn<'_>) {
     bus.say(&message.subject, &publication, turn);
 }
 
-/// Ends connections whose grants have, as far as the turn goes.
+/// Disconnects clients with expired grants, within the budget.
 pub fn expire(clients: &mut Clients, bus: &mut Bus, turn: &mut Turn<'_>) {
     while turn.may_go_on()
         && let Some((_, id)) = bus.next_expiry().filter(|&(at, _)| at <= turn.now)
     {
         bus.expiries.pop_first();
-        let client = clients.get_mut(id).expect("who leaves gives its grant back");
-        let (_, reason) =
-            client.sender().principal.grant().and_then(|grant| grant.expiry).expect("it is listed for that");
+        let client = clients.get_mut(id).expect("closing removes the expiry");
+        let (_, reason) = client
+            .sender()
+            .principal
+            .grant()
+            .and_then(|grant| grant.expiry)
+            .expect("the grant has an expiry");
         client.dismiss(reason, bus, turn);
     }
 }

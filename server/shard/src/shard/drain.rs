@@ -1,19 +1,19 @@
-//! How far a shard has come in ending.
+//! The state of a shard's shutdown.
 
 use crate::base::ids::{Nanos, ShardId, ShardSet};
 
 #[derive(Debug)]
 pub struct Drain {
-    /// Clients are closed little by little.
+    /// Set while clients are being closed gradually.
     pub leaving: Option<LameDuck>,
-    /// What clients said before the end is handled.
+    /// Set while input received before the shutdown is processed.
     pub finishing: Option<Finishing>,
-    /// Everyone was told to close.
+    /// All connections are closing.
     pub closing: bool,
     fences_missing: ShardSet,
 }
 
-/// Until when what clients said is heard as receivers take it, and until when it is heard at all.
+/// The deadlines for processing input with backpressure, and for processing it at all.
 #[derive(Clone, Copy, Debug)]
 pub struct Finishing {
     pub as_taken: Nanos,
@@ -21,7 +21,7 @@ pub struct Finishing {
     pub is_over: bool,
 }
 
-/// The time over which so many clients are closed.
+/// The schedule for closing clients in lame duck mode.
 #[derive(Clone, Copy, Debug)]
 pub struct LameDuck {
     pub from: Nanos,
@@ -32,30 +32,30 @@ pub struct LameDuck {
 impl LameDuck {
     /// Clients that may still be connected.
     pub fn clients_at(&self, now: Nanos) -> usize {
-        assert!(self.nanos > 0, "leaving takes time");
+        assert!(self.nanos > 0, "the duration must not be zero");
         let elapsed = now.since(self.from).min(self.nanos);
         let gone = (self.clients as u128 * u128::from(elapsed) / u128::from(self.nanos)) as usize;
-        debug_assert!(gone <= self.clients, "all are gone at the end, and no more");
+        debug_assert!(gone <= self.clients, "closed more clients than exist");
         self.clients - gone
     }
 }
 
 impl Drain {
     pub fn new(shards: usize, own: ShardId) -> Drain {
-        assert!(usize::from(own) < shards, "a shard is one of all");
+        assert!(usize::from(own) < shards, "shard id out of range");
         let mut fences_missing = ShardSet::default();
         (0..shards as ShardId).filter(|&shard| shard != own).for_each(|shard| fences_missing.insert(shard));
-        debug_assert_eq!(fences_missing.iter().count(), shards - 1, "every other shard sends one");
+        debug_assert_eq!(fences_missing.iter().count(), shards - 1, "one fence per other shard");
         Drain { leaving: None, finishing: None, closing: false, fences_missing }
     }
 
-    /// Nothing more comes from that shard.
+    /// Records a shard's fence.
     pub fn fenced(&mut self, from: ShardId) {
-        debug_assert!(self.fences_missing.contains(from), "a shard ends once");
+        debug_assert!(self.fences_missing.contains(from), "duplicate fence");
         self.fences_missing.remove(from);
     }
 
-    /// Whether nothing more comes from any shard.
+    /// Whether all fences have arrived.
     pub fn is_fenced(&self) -> bool {
         self.fences_missing.is_empty()
     }

@@ -1,4 +1,4 @@
-//! What handling an event left to be done.
+//! Runs the follow-ups that an event produced.
 
 use super::ShardState;
 use crate::base::close_reason::CloseReason;
@@ -14,11 +14,11 @@ use crate::monitoring::incidents::{Severity, SlowConsumerCause};
 use crate::queue_groups::options::own_name;
 use serde_json::json;
 
-/// Where changes of breakers go: after it the new state.
+/// The subject prefix for circuit breaker changes, followed by the new state.
 const BREAKERS: &str = "$EVENTS.breaker.";
 
 impl ShardState {
-    /// Does it, and what doing it leaves.
+    /// Runs all follow-ups, including those that they produce.
     #[inline]
     pub(super) fn settle(&mut self, turn: &mut Turn<'_>) {
         self.bus.remove_expired(turn);
@@ -30,7 +30,7 @@ impl ShardState {
     #[cold]
     fn settle_all(&mut self, turn: &mut Turn<'_>) {
         loop {
-            // Who is heard in between begins to count anew.
+            // Processing a client in between resets the step count.
             let before = turn.taken();
             if self.bus.outlets.work.has_relocations() {
                 self.bus.relocate(turn);
@@ -51,7 +51,7 @@ impl ShardState {
                 break;
             }
         }
-        debug_assert!(turn.outcomes.is_empty() && !self.bus.outlets.work.is_unsettled(), "all of it is done");
+        debug_assert!(turn.outcomes.is_empty() && !self.bus.outlets.work.is_unsettled(), "follow-ups remain");
     }
 
     fn carry_out(&mut self, outcome: FollowUp, turn: &mut Turn<'_>) {
@@ -82,12 +82,12 @@ impl ShardState {
         }
     }
 
-    /// A connection was taken out at once.
+    /// Tears down a disconnected slow consumer.
     fn forget_cut(&mut self, id: ConnectionId, why: SlowConsumerCause, turn: &mut Turn<'_>) {
         if self.clients.get(id).is_none() {
             return;
         }
-        debug_assert!(!self.bus.outlets.delivery.is_open(id), "whoever is cut is heard no more");
+        debug_assert!(!self.bus.outlets.delivery.is_open(id), "the connection must be closed");
         let reason = CloseReason::SlowConsumer;
         self.begin_to_leave(id, reason, why.name(), turn);
         self.bus.incidents.report(id, Severity::Notice, true, || why.words(), turn);
@@ -116,9 +116,8 @@ impl ShardState {
         self.bus.say(&format!("{BREAKERS}{}", change.state), &publication, turn);
     }
 
-    /// Publishes an answer to a client of this shard at the reply subject that it named, as far as it might
-    /// publish there itself. Where it may not, it alone is answered. Through services, the answer finds its
-    /// way back.
+    /// Publishes a server reply, following service imports back to the client's account. If the client may
+    /// not publish to its reply subject, only that client receives the reply.
     fn answer(&mut self, answer: &ServerReply, turn: &mut Turn<'_>) {
         let Some(client) = self.clients.get(answer.client) else { return };
         let Ok(mut subject) = String::from_utf8(answer.reply.to_vec()) else { return };

@@ -1,4 +1,4 @@
-//! What time alone brings: silent clients are asked, dead ones closed, work that is due is done.
+//! The timer tick: pings, timeouts and periodic cleanup.
 
 use super::ShardState;
 use crate::base::close_reason::CloseReason;
@@ -10,19 +10,18 @@ use crate::event::turn::Turn;
 use crate::monitoring::incidents::SlowConsumerCause;
 use std::time::Duration;
 
-/// Every connection is looked at this often, a part of them with each tick.
+/// Each connection is checked at this interval, spread over the ticks.
 const SCAN_NANOS: u64 = 1_000_000_000;
-/// Where pings are due more often, it is looked at so many times between two, unless that makes more than so
-/// many connections with one tick.
+/// With a short ping interval, the checks per interval and the cap on connections per tick.
 const SCANS_A_PING: u64 = 4;
 const SCANNED_FOR_PINGS_MAX: u64 = 1024;
-/// Subjects that were not used for so long, or twice as long, are forgotten.
+/// Cached subjects are evicted after one to two such idle periods.
 const UNUSED_NANOS: u64 = 2_000_000_000;
 
 enum Liveness {
-    /// It is to be asked whether it is there.
+    /// A ping is due.
     Silent,
-    /// It takes nothing of what is sent.
+    /// The client has stopped reading.
     Stalled(SlowConsumerCause),
     Over(CloseReason),
 }
@@ -35,7 +34,7 @@ impl ShardState {
         self.bus.buckets.sweep(turn);
         self.shed_holders(turn);
         self.shed_gatherers(turn);
-        debug_assert!(self.scanned_at <= turn.now, "time does not go back");
+        debug_assert!(self.scanned_at <= turn.now, "time went backwards");
         let elapsed = turn.now.since(self.scanned_at).min(SCAN_NANOS);
         if turn.now.0 / SCAN_NANOS != self.scanned_at.0 / SCAN_NANOS {
             self.bus.count_subjects(turn.counters);
@@ -56,7 +55,7 @@ impl ShardState {
         found.into_iter().for_each(|(id, finding)| self.act_on(id, &finding, turn));
     }
 
-    /// How many connections are looked at after that time.
+    /// The number of connections to check after this much time.
     fn slots_due(&self, elapsed_nanos: u64) -> usize {
         let slots = self.clients.slots() as u64;
         let all_within = |nanos: u64| (slots * elapsed_nanos).div_ceil(nanos.max(1)).min(slots);
@@ -76,17 +75,17 @@ impl ShardState {
         let hello_timeout = own(limits.websocket_hello_timeout_nanos).unwrap_or(limits.hello_timeout_nanos);
         let ping_interval = own(limits.websocket_ping_interval_nanos).unwrap_or(limits.ping_interval_nanos);
         if sender.awaits_tls() {
-            // The edge knows how long that may take.
+            // The I/O layer enforces the handshake timeout.
             return None;
         }
         if sender.stage != Stage::Ready {
             let late = turn.now.since(sender.admitting_since) > hello_timeout;
-            // What it said may be what admits it.
+            // Deferred input may contain the login.
             return (late && !sender.waits()).then_some(Liveness::Over(CloseReason::AdmissionTimeout));
         }
         // A further ping is due an interval after the last.
         let ping_due = ping_interval * (u64::from(sender.pings_outstanding) + 1);
-        // With the tick that is nearest to it: the answer to the last one came just after a tick.
+        // Round to the nearest tick, because the last pong arrived just after one.
         let silent = turn.now.since(sender.received_at) + TICK_NANOS.min(ping_interval) / 2;
         if silent < ping_due || receiver.pauses > 0 || sender.waits() {
             return None;

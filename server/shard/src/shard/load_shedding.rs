@@ -1,4 +1,4 @@
-//! When memory runs short: who holds much of it, and has done nothing about that for a while, gives it back.
+//! Disconnects stalled clients that hold much memory when the shard runs short.
 
 use super::ShardState;
 use crate::base::close_reason::CloseReason;
@@ -9,32 +9,31 @@ use crate::clients::sender::{Sender, Stage};
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::SlowConsumerCause;
 
-/// From this share of the memory on, holders give back until it is the other, in percent.
+/// The memory use at which shedding starts, and at which it stops.
 const SHORT_PERCENT: usize = 75;
 const ENOUGH_PERCENT: usize = 65;
 
-/// Who has taken or sent something since then is not idle.
+/// A client is stalled after this long without reading or sending.
 const IDLE_NANOS: u64 = 1_000_000_000;
 
-/// Who holds less than this is not worth it.
+/// Clients that hold less are not worth disconnecting.
 const HELD_BYTES_MIN: usize = 4 << 10;
 
-/// Holders that are ended with one tick.
+/// Limit on disconnects per tick.
 const SHED_AT_ONCE: usize = 1024;
 
-/// While others wait for room, a large message may take this long to arrive, and from the second second on it
-/// must have come at this rate.
+/// While others wait for memory, a large message must arrive within this time and, after the first second, at
+/// this rate.
 const GATHER_NANOS_MAX: u64 = 10_000_000_000;
 const GATHER_BYTES_A_SECOND: u64 = 64 << 10;
 
 const _: () = assert!(ENOUGH_PERCENT < SHORT_PERCENT);
 
 impl ShardState {
-    /// Ends connections that take nothing of what is sent to them, or do not go on with what they have begun:
-    /// those that hold most come first.
+    /// Disconnects clients that have stopped reading or stalled inside a message, largest first.
     pub(super) fn shed_holders(&mut self, turn: &mut Turn<'_>) {
         let most = self.bus.limits().memory_bytes_max / 100;
-        // What was queued for those who have ended is given back soon.
+        // The output of closed connections will be freed soon.
         let delivery = &self.bus.outlets.delivery;
         let mut left = self.bus.memory_bytes().saturating_sub(delivery.own_part(delivery.remains.bytes()));
         if left < most * SHORT_PERCENT {
@@ -44,7 +43,7 @@ impl ShardState {
         let found = self.clients.iter().filter_map(|client| Some((held(client)?, client.id())));
         let mut holders: Vec<_> = found.collect();
         holders.sort_unstable();
-        // So is what was handed over to be sent.
+        // The sends in flight of the clients closed here will also be freed soon.
         for ((bytes, unread), id) in holders.into_iter().rev().take(SHED_AT_ONCE) {
             if left < most * ENOUGH_PERCENT {
                 break;
@@ -54,7 +53,7 @@ impl ShardState {
         }
     }
 
-    /// Ends connections that do not go on with large messages while others wait to begin theirs.
+    /// Disconnects clients that stall inside a large message while others wait for its memory.
     pub(super) fn shed_gatherers(&mut self, turn: &mut Turn<'_>) {
         if !self.bus.outlets.ledger.is_waited_for() {
             return;
@@ -67,8 +66,8 @@ impl ShardState {
         }
     }
 
-    /// Closes those of whom most waits, if too much does: they were not read from, but for what was on its
-    /// way, which is what many say at once.
+    /// Disconnects the largest backlogs if deferred input exceeds its limit. Paused clients are not read, so
+    /// this takes input already in transit from many clients.
     #[inline]
     pub(super) fn shed_deferred(&mut self, turn: &mut Turn<'_>) {
         let most = self.bus.limits().deferred_bytes_max;
@@ -79,7 +78,7 @@ impl ShardState {
 
     #[cold]
     fn shed_deferred_to(&mut self, most: usize, turn: &mut Turn<'_>) {
-        // Those who wait for room do so for long, those who wait for a turn do not.
+        // Prefer clients that wait for memory, since waits for a turn are short.
         let waits = |sender: &Sender| (sender.is_in_line(), sender.deferred_bytes(), sender.id);
         let open = |sender: &&Sender| self.bus.outlets.delivery.is_open(sender.id);
         let mut waiting: Vec<_> = self.clients.iter().map(Client::sender).filter(open).map(waits).collect();
@@ -100,7 +99,7 @@ impl ShardState {
         }
     }
 
-    /// What an idle client holds, and whether most of it is what it does not take.
+    /// The memory of a stalled client, and whether most of it is unread output.
     fn idle_bytes(&self, client: &Client, now: Nanos) -> Option<(usize, bool)> {
         let sender = client.sender();
         let receiver = self.bus.outlets.delivery.receivers.get(sender.id).filter(|receiver| receiver.open)?;
@@ -109,7 +108,7 @@ impl ShardState {
             return (receiver.outbox.stuck_nanos(now) >= IDLE_NANOS).then_some((unread + begun, true));
         }
         let is_silent = now.since(sender.received_at) >= IDLE_NANOS;
-        // Whose bytes are not taken by us is not silent.
+        // A client that the server does not read from has not stalled.
         let is_heard = receiver.pauses == 0 && !sender.waits() && sender.stage == Stage::Ready;
         (is_silent && is_heard).then_some((unread + begun, false))
     }
@@ -118,7 +117,7 @@ impl ShardState {
         let sender = client.sender();
         let Some(since) = sender.gathers_since() else { return false };
         let Some(receiver) = self.bus.outlets.delivery.receivers.get(sender.id) else { return false };
-        // It cannot go on while it is not received from.
+        // Time during which reading was paused does not count.
         let could = now.since(since.max(receiver.received_since));
         let due = could.saturating_sub(IDLE_NANOS) * GATHER_BYTES_A_SECOND / 1_000_000_000;
         let silent = now.since(sender.received_at.max(receiver.received_since));

@@ -1,4 +1,4 @@
-//! One shard: its clients, the bus they share, and the one way in.
+//! The shard: its public interface and event dispatch.
 
 mod client_status;
 mod client_sweep;
@@ -46,7 +46,7 @@ use std::rc::Rc;
 use teardown::Teardown;
 use turn_budget::TurnBudget;
 
-/// See the module.
+/// The state machine of one shard.
 #[derive(Debug)]
 pub struct Shard {
     members: ShardState,
@@ -55,7 +55,7 @@ pub struct Shard {
     outcomes: FollowUps,
 }
 
-/// The clients of a shard, and the bus they share.
+/// The part of a shard that a [`Turn`] does not borrow.
 #[derive(Debug)]
 pub(crate) struct ShardState {
     pub clients: Clients,
@@ -67,12 +67,12 @@ pub(crate) struct ShardState {
     pace: TurnBudget,
     teardowns: BTreeMap<ConnectionId, Teardown>,
     news: Option<ClientSweep>,
-    /// Clients whose own rights have changed, and whose subscriptions are yet to be looked at.
+    /// Clients whose subscriptions must be rechecked after a permission change.
     unjudged: VecDeque<ConnectionId>,
     closed: ClosedConnections,
-    /// Most handshakes find the same: their connections share it.
+    /// Most handshakes have equal results, which their connections share.
     last_secured: Rc<TlsInfo>,
-    /// When connections were looked at last, and the slot that is next.
+    /// The time of the last liveness scan, and the next slot to scan.
     pub scanned_at: Nanos,
     scanned: usize,
 }
@@ -112,12 +112,12 @@ impl Shard {
         }
     }
 
-    /// To be called before any event.
+    /// Enables streams. Must be called before any event.
     pub fn start_streams(&mut self, streams: ringbolt_streams::Streams) {
         let Shard { members, counters, random, outcomes } = self;
         assert!(
             members.streams.is_none() && members.opened == 0,
-            "every client is told that there are streams"
+            "streams start once, before the first connection"
         );
         members.bus.for_streams =
             Some(StreamHooks { domain: streams.domain().to_owned(), ..StreamHooks::default() });
@@ -125,16 +125,16 @@ impl Shard {
         members.meet_accounts(&mut Turn::new(Nanos(0), &mut Effects::default(), counters, random, outcomes));
     }
 
-    /// When [`StreamsEvent::Turn`] is wanted.
+    /// When the next [`StreamsEvent::Turn`] is due.
     #[inline]
     pub fn streams_due(&self) -> Option<Nanos> {
         self.members.streams.as_ref()?.due(&self.members.bus)
     }
 
-    /// The only way in. `effects` must be empty, and must be applied in full before the next call.
+    /// Handles one event. `effects` must be empty, and must be applied in full before the next call.
     pub fn handle(&mut self, now: Nanos, event: Event<'_>, effects: &mut Effects) {
-        debug_assert!(effects.is_empty(), "the effects of the event before were not applied");
-        debug_assert!(self.outcomes.is_empty(), "the event before was handled in full");
+        debug_assert!(effects.is_empty(), "the previous event's effects were not applied");
+        debug_assert!(self.outcomes.is_empty(), "follow-ups remain");
         step_check::begin();
         let Shard { members, counters, random, outcomes } = self;
         let turn = &mut Turn::new(now, effects, counters, random, outcomes);
@@ -209,23 +209,23 @@ impl Shard {
         Some(batch)
     }
 
-    /// Gives the memory of sent segments back.
+    /// Returns a sent segment's buffer to the pool.
     pub fn recycle(&mut self, segment: Segment) {
         self.members.bus.outlets.delivery.pool.give_segment(segment);
     }
 
-    /// Whether everything queued for a connection has left.
+    /// Whether all of a connection's output was sent.
     pub fn is_flushed(&self, id: ConnectionId) -> bool {
         self.receiver(id).is_none_or(|receiver| receiver.outbox.is_empty())
     }
 
-    /// Whether somebody waits for [`Event::Continue`].
+    /// Whether deferred work needs an [`Event::Continue`].
     #[inline]
     pub fn is_behind(&self) -> bool {
         self.members.is_behind() || !self.members.bus.outlets.delivery.remains.is_empty()
     }
 
-    /// When there is something for [`Event::Continue`] to do that nobody waits for before.
+    /// When the next timer needs an [`Event::Continue`].
     #[inline]
     pub fn due(&self) -> Option<Nanos> {
         let bus = &self.members.bus;
@@ -233,12 +233,12 @@ impl Shard {
         dues.into_iter().flatten().min()
     }
 
-    /// Whether the steps of the turn of that time are spent.
+    /// Whether the turn at `now` has started and spent its budget.
     pub fn is_spent(&self, now: Nanos) -> bool {
         self.members.pace.is_spent_at(now)
     }
 
-    /// Whether something that a connection has said waits: what ended it has not come yet.
+    /// Whether a connection has unprocessed input, which must be handled before its close.
     pub fn has_more_of(&self, id: ConnectionId) -> bool {
         let sender = self.members.clients.get(id).map(Client::sender);
         sender.is_some_and(|sender| {
@@ -246,28 +246,28 @@ impl Shard {
         })
     }
 
-    /// How long nothing of a send may leave before its connection is cut.
+    /// How long a send may stall before its connection is closed.
     pub fn send_stall_nanos_max(&self) -> u64 {
         self.members.bus.limits().send_stall_nanos_max
     }
 
-    /// Bytes of all connections that may wait for a later turn.
+    /// The limit on deferred input of all connections.
     pub fn deferred_bytes_max(&self) -> usize {
         self.members.bus.limits().deferred_bytes_max
     }
 
-    /// Bytes of all connections that wait for a later turn.
+    /// The deferred input of all connections.
     #[inline]
     pub fn all_deferred_bytes(&self) -> usize {
         self.members.bus.outlets.ledger.of(MemoryKind::Deferred)
     }
 
-    /// What layers of connections may take, in the edge.
+    /// Additional memory for TLS and WebSocket layers, used only if there are such connections.
     pub fn layers_bytes_max(&self) -> usize {
         self.members.bus.limits().layers_bytes_max()
     }
 
-    /// Where a connection comes from, if that is known.
+    /// The peer address, if known.
     pub fn peer(&self, id: ConnectionId) -> Option<SocketAddr> {
         self.members.clients.get(id)?.sender().peer
     }
@@ -276,7 +276,7 @@ impl Shard {
         self.members.bus.outlets.own
     }
 
-    /// The counters, for the edge to add its own to and to publish.
+    /// The counters, which the I/O layer also updates and publishes.
     pub fn counters_mut(&mut self) -> &mut Counters {
         &mut self.counters
     }
@@ -285,7 +285,7 @@ impl Shard {
         &self.counters
     }
 
-    /// Brings the gauges up to date; the edge calls it before it publishes the counters.
+    /// Updates the gauges. The I/O layer calls this before it publishes the counters.
     pub fn refresh_gauges(&mut self) {
         self.members.bus.refresh_gauges(&mut self.counters);
         if let Some(bridge) = &self.members.streams {
@@ -298,37 +298,37 @@ impl Shard {
         self.receiver(id).map_or(0, |receiver| receiver.outbox.queued_bytes())
     }
 
-    /// Memory that is taken by what is kept for clients.
+    /// Memory held on behalf of clients.
     pub fn memory_bytes(&self) -> usize {
         self.members.bus.memory_bytes()
     }
 
-    /// Memory that an outbox takes, for the simulator's oracle.
+    /// The memory of one outbox, for the simulator's checks.
     pub fn held_bytes(&self, id: ConnectionId) -> usize {
         self.receiver(id).map_or(0, |receiver| receiver.outbox.held_bytes() + receiver.outbox.lent_bytes())
     }
 
-    /// What was queued for connections that ended and is yet to be given back, likewise.
+    /// The unfreed output of closed connections, for the simulator's checks.
     pub fn remaining_bytes(&self) -> usize {
         self.members.bus.outlets.delivery.remains.bytes()
     }
 
-    /// Unix time of the beginning of the shards' clock, as the shard knows it.
+    /// The Unix time at which the shards' clock started.
     pub fn unix_epoch_nanos(&self) -> u64 {
         self.members.bus.identity.unix_epoch_nanos
     }
 
-    /// Bytes of a connection that wait for a later turn, likewise.
+    /// The deferred input of one connection, for the simulator's checks.
     pub fn deferred_bytes(&self, id: ConnectionId) -> usize {
         self.members.clients.get(id).map_or(0, |client| client.sender().deferred_bytes())
     }
 
-    /// Up to `most` letters from number `from` on; with their contents, if asked.
+    /// Lists up to `most` dead letters starting at number `from`, optionally with their contents.
     pub fn letters(&self, from: u64, most: usize, contents: bool) -> Vec<DeadLetterReport> {
         self.members.bus.letters(from, most, contents)
     }
 
-    /// Recounts every running sum of this shard, and panics where one is off.
+    /// Recounts all running totals and panics on a mismatch.
     pub fn check(&self) {
         self.members.check();
     }
@@ -339,7 +339,7 @@ impl Shard {
 }
 
 impl ShardState {
-    /// A connection has said something. It is handled as far as the turn goes, unless earlier words wait.
+    /// Processes input within the budget, or queues it behind the client's deferred input.
     #[inline]
     fn hear(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
         let Some(receiver) = self.bus.outlets.delivery.receivers.get(id) else { return };
@@ -378,7 +378,7 @@ impl ShardState {
             }
         };
         self.pace.spend(turn.taken());
-        debug_assert!(left == 0 || !turn.may_go_on(), "who may go on leaves nothing");
+        debug_assert!(left == 0 || !turn.may_go_on(), "input remains despite budget");
         if !turn.may_go_on() {
             self.fall_behind(id, &input[input.len() - left..], turn);
         }
@@ -390,7 +390,7 @@ impl ShardState {
         let fenced = self.bus.receive_batch(from, batch, turn);
         self.bus.outlets.delivery.is_late = false;
         if let Some(fenced) = fenced {
-            // What it brought is done before the last clients are closed.
+            // Finish the batch's follow-ups before the last clients are closed.
             self.settle(turn);
             self.fence(fenced, turn);
         }
@@ -398,7 +398,7 @@ impl ShardState {
         self.look_at_memory(turn);
     }
 
-    /// Does what another thread has decided, and hears what has waited for that.
+    /// Applies a result from another thread, then processes the input that waited for it.
     #[cold]
     #[inline(never)]
     fn carry_on(
@@ -421,7 +421,7 @@ impl ShardState {
     #[cold]
     #[inline(never)]
     fn serve_streams(&mut self, event: StreamsEvent<'_>, turn: &mut Turn<'_>) {
-        self.streams.as_mut().expect("they were started").handle(
+        self.streams.as_mut().expect("streams are enabled").handle(
             event,
             &mut self.clients,
             &mut self.bus,
@@ -447,7 +447,7 @@ impl ShardState {
         bus.outlets.delivery.receivers.insert(receiver);
         let number = self.opened * limits.shards as u64 + u64::from(bus.outlets.own) + 1;
         self.opened += 1;
-        // The time to be admitted in began when it was accepted.
+        // The login timeout runs from the accept.
         let accepted = Nanos(turn.now.0.saturating_sub(opening.age_nanos));
         turn.counters.add(Counter::ConnectionsOpened, 1);
         let mut client = match opening.dialect {
@@ -467,13 +467,13 @@ impl ShardState {
             turn.counters.add(Counter::ConnectionsRefused, 1);
             client.close(reason, bus, turn);
         }
-        debug_assert_eq!(client.dialect(), opening.dialect, "it is served in its dialect");
+        debug_assert_eq!(client.dialect(), opening.dialect, "wrong dialect");
         self.bus.outlets.ledger.add(MemoryKind::Connections, client.own_bytes());
         client.sender_mut().change_rates(&mut self.bus, turn);
         self.clients.insert(client);
     }
 
-    /// The time to say who it is begins with the end of the handshake.
+    /// Records a TLS handshake and restarts the login timeout.
     fn secured(&mut self, id: ConnectionId, secured: &TlsInfo, turn: &mut Turn<'_>) {
         let Some(client) = self.clients.get_mut(id) else { return };
         let before = client.own_bytes();
@@ -503,7 +503,7 @@ impl ShardState {
         turn.outcomes.push(FollowUp::Gone(id));
     }
 
-    /// Ends a connection in order.
+    /// Closes a connection gracefully.
     pub(crate) fn close_client(&mut self, id: ConnectionId, reason: CloseReason, turn: &mut Turn<'_>) {
         if let Some(client) = self.clients.get_mut(id) {
             client.close(reason, &mut self.bus, turn);
@@ -529,14 +529,14 @@ impl ShardState {
             Client::Nats(_) => None,
         });
         let interned: usize = natives.map(|client| client.subjects().count()).sum();
-        assert_eq!(self.bus.interned_subjects, interned as u64, "subjects with numbers");
+        assert_eq!(self.bus.interned_subjects, interned as u64, "interned subjects");
         let unadmitted: usize = self.clients.iter().map(|client| client.sender().unadmitted_bytes()).sum();
-        assert_eq!(self.bus.unadmitted_bytes, unadmitted, "bytes of clients that were not admitted");
+        assert_eq!(self.bus.unadmitted_bytes, unadmitted, "unauthenticated input");
         let senders = || self.clients.iter().map(Client::sender);
         let expiring = senders().filter(|sender| sender.principal.expires().is_some());
-        assert_eq!(self.bus.expiries.len(), expiring.count(), "grants that end");
+        assert_eq!(self.bus.expiries.len(), expiring.count(), "expiring grants");
         let is_swift = |sender: &Sender| sender.stage == Stage::Ready && sender.principal.meter.is_none();
-        assert!(senders().all(|sender| sender.is_swift == is_swift(sender)), "who is screened");
+        assert!(senders().all(|sender| sender.is_swift == is_swift(sender)), "fast path flag");
         let begun = |kind| senders().filter(move |sender| sender.kind() == kind).map(Sender::partial_bytes);
         let waits = senders().map(Sender::deferred_bytes).sum::<usize>();
         self.bus.outlets.ledger.check([
@@ -550,10 +550,6 @@ impl ShardState {
             self.bus.outlets.ledger.of(MemoryKind::Streams),
         ]);
         let both = self.clients.ids().filter(|id| self.bus.outlets.delivery.receivers.get(*id).is_some());
-        assert_eq!(
-            both.count(),
-            self.bus.outlets.delivery.receivers.len(),
-            "every connection has both halves"
-        );
+        assert_eq!(both.count(), self.bus.outlets.delivery.receivers.len(), "every client has a receiver");
     }
 }

@@ -1,5 +1,5 @@
-//! Settings that change while clients are connected. What they take from a client it has no more at once;
-//! what else they mean for each of them is done one by one, in later turns.
+//! Applies reloaded settings. Revoked permissions take effect at once; other per-client changes follow over
+//! later turns.
 
 use super::client_sweep::ClientSweep;
 use super::{ShardState, control_commands};
@@ -10,7 +10,7 @@ use crate::event::turn::{Turn, UNBOUNDED};
 use crate::limits::Limits;
 use std::rc::Rc;
 
-/// Of a turn the news get so much, as one in so many steps.
+/// The fraction of a turn for sweeps and permission rechecks.
 const SHARE_OF_TURN: i64 = 4;
 
 impl ShardState {
@@ -23,19 +23,19 @@ impl ShardState {
         self.begin_news(false, turn);
     }
 
-    /// Limits that may change.
+    /// Applies the reloadable limits.
     fn change_limits(&mut self, limits: &Limits) {
         let mut changed = (*self.bus.outlets.limits).clone();
         changed.take_over(limits);
         debug_assert!(
             changed.payload_bytes_max <= changed.outbox_bytes_max,
-            "an empty outbox takes any message"
+            "the largest payload must fit an outbox"
         );
         self.closed.forget(changed.closed_connections_max);
         self.bus.outlets.change_limits(Rc::new(changed));
     }
 
-    /// Who may connect changed: those who still may go on with what they may from now on.
+    /// Applies new users and permissions to the connected clients.
     fn change_access(&mut self, access: &Access, turn: &mut Turn<'_>) {
         let before = self.bus.accounts.change(access);
         if !before.has_same_users(self.bus.accounts.access()) {
@@ -52,7 +52,7 @@ impl ShardState {
         self.bus.outlets.ledger.subtract(MemoryKind::Interest, bytes);
     }
 
-    /// Everyone hears the news, from the first on. `leaving`: they are to go elsewhere.
+    /// Starts or restarts the sweep over all clients. `leaving` announces lame duck mode.
     #[cold]
     #[inline(never)]
     pub(super) fn begin_news(&mut self, leaving: bool, turn: &mut Turn<'_>) {
@@ -61,14 +61,13 @@ impl ShardState {
         self.spread_news(self.bus.piece_steps(), turn);
     }
 
-    /// The news go on for a part of the turn.
+    /// Continues the sweep for part of the turn.
     pub(super) fn go_on_with_news(&mut self, turn: &mut Turn<'_>) {
         let (_, in_all) = self.pace.left_of();
         self.spread_news((in_all / SHARE_OF_TURN).max(1), turn);
     }
 
-    /// Grants end whose time has come, and clients lose what they may not have any more: for a part of the
-    /// turn.
+    /// Expires grants and rechecks subscriptions for part of the turn.
     pub(super) fn go_on_with_grants(&mut self, turn: &mut Turn<'_>) {
         turn.allow((self.pace.left_of().1 / SHARE_OF_TURN).max(1));
         control_commands::expire(&mut self.clients, &mut self.bus, turn);
@@ -94,7 +93,7 @@ impl ShardState {
         self.pace.spend_at(turn.now, turn.taken());
     }
 
-    /// As far as the turn goes. Returns whether that was all.
+    /// Sweeps within the budget. Returns whether the sweep is complete.
     fn reach_everyone(&mut self, news: &mut ClientSweep, turn: &mut Turn<'_>) -> bool {
         for client in self.clients.iter_mut_from(news.next_slot) {
             news.next_slot = client.id().slot;

@@ -1,4 +1,4 @@
-//! What a shard says when it is asked of its connections: never on a message's way.
+//! Builds monitoring reports and control events about connections, off the hot path.
 
 use super::{Shard, ShardState};
 use crate::auth::tls::TlsInfo;
@@ -18,7 +18,7 @@ use crate::monitoring::closed_connections::ClosedTotals;
 use crate::monitoring::connections::{ConnectionReport, Ended, PatternReport, Traffic};
 
 impl Shard {
-    /// Up to `most` connections whose slots begin at `from`, and the slot to go on from, if there is one.
+    /// Up to `most` connections starting at slot `from`, and the cursor for the next page.
     pub fn report(&self, from: u32, most: usize) -> (Vec<ConnectionReport>, Option<u32>) {
         let mut ids = self.members.clients.iter_from(from).map(Client::id);
         let taken: Vec<ConnectionId> = ids.by_ref().take(most).collect();
@@ -26,21 +26,19 @@ impl Shard {
         (taken.into_iter().filter_map(|id| self.members.report_of(id)).collect(), next)
     }
 
-    /// Up to `most` of the connections that were closed last, from that number on, and the number to go on
-    /// from, if there is one.
+    /// Up to `most` recently closed connections starting at `from`, and the cursor for the next page.
     pub fn report_closed(&self, from: u64, most: usize) -> (Vec<ConnectionReport>, Option<u64>) {
         self.members.closed.part(from, most)
     }
 
-    /// What closed connections had sent and got, by account.
+    /// Traffic totals of closed connections, by account.
     pub fn report_past(&self) -> Vec<(String, ClosedTotals)> {
         let access = self.members.bus.accounts.access();
         let name = |number: u16| access.account(number).map(|account| account.name.clone());
         self.members.closed.past().filter_map(|(account, past)| Some((name(account.0)?, past))).collect()
     }
 
-    /// Subscriptions of NATS clients among `most` places of the table from `from` on, and the place to go on
-    /// from, if there is one.
+    /// The NATS subscriptions in `most` slots starting at `from`, and the cursor for the next page.
     pub fn report_patterns(
         &self,
         is_wanted: impl Fn(ConnectionId) -> bool,
@@ -141,7 +139,7 @@ impl ShardState {
         turn.effects.notices.push(ControlEvent::Happened(Box::new(report), happening));
     }
 
-    /// Hands a request to the edge, with who asks.
+    /// Passes a request and its client's details to the control plane.
     pub(super) fn pass_request_on(
         &self,
         id: ConnectionId,
@@ -162,7 +160,7 @@ impl ShardState {
         })));
     }
 
-    /// A connection ends, and has all it had.
+    /// Records a closing connection before its teardown.
     pub(super) fn remember(
         &mut self,
         id: ConnectionId,

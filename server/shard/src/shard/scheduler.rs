@@ -1,4 +1,5 @@
-//! Who said more than a turn gives it, or came when the turn was over, is heard in a later one.
+//! Deferred input and background work. Once a client's or the turn's budget is spent, the remaining input is
+//! queued for a later turn.
 
 use super::ShardState;
 use crate::base::ids::{ConnectionId, PublisherId};
@@ -9,11 +10,11 @@ use crate::event::turn::{Turn, UNBOUNDED};
 use crate::metrics::Counter;
 use bytes::Bytes;
 
-/// Of a turn messages to very many get so much in any case, as one in so many steps.
+/// The fraction of a turn guaranteed to large fan-outs.
 const WIDE_OF_TURN: i64 = 4;
 
 impl ShardState {
-    /// What a client said while it was verified is handled now, before all that it said later.
+    /// Processes input buffered during verification, ahead of any later input.
     #[cold]
     pub(super) fn hear_what_waited(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
         let Some(client) = self.clients.get_mut(id) else { return };
@@ -27,7 +28,7 @@ impl ShardState {
         }
     }
 
-    /// What was on its way when a client was held back waits until it no longer is.
+    /// Defers input that was in transit when its client was paused.
     #[cold]
     #[inline(never)]
     pub(super) fn hear_held_back(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
@@ -43,8 +44,8 @@ impl ShardState {
         self.wait_turn(id, input, turn);
     }
 
-    /// The shard ends: what a client says now is too late. NATS has no word for that, and any answer would be
-    /// taken for a promise; nor is one told that waits for what it said before.
+    /// Rejects input during shutdown. NATS clients get no reply, since the protocol has no such error and any
+    /// reply would imply success. Nor do clients with deferred input.
     fn refuse_to_hear(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
         let is_held_back = self.is_held_back(id);
         let Some(client) = self.clients.get_mut(id) else { return };
@@ -64,7 +65,7 @@ impl ShardState {
         }
     }
 
-    /// Whether what a client says is not to be handled yet. What it says while it is verified is, and kept.
+    /// Whether input must be deferred. Input during verification is instead buffered by the parser.
     fn is_held_back(&self, id: ConnectionId) -> bool {
         let publisher = PublisherId { shard: self.bus.outlets.own, connection: id };
         self.bus.outlets.delivery.holds_back(id)
@@ -72,7 +73,7 @@ impl ShardState {
             && self.clients.get(id).is_some_and(|client| client.sender().stage != Stage::Verifying)
     }
 
-    /// It is held back no longer.
+    /// Schedules a client that was resumed.
     #[cold]
     pub(super) fn line_up_again(&mut self, id: ConnectionId) {
         if self.clients.get_mut(id).is_some_and(|client| client.sender_mut().unpark()) {
@@ -88,7 +89,7 @@ impl ShardState {
         self.bus.outlets.delivery.turns = length;
     }
 
-    /// A turn that is over has a reserve for what is brief; all else waits.
+    /// Handles input after the budget is spent: small input uses the reserve, and the rest is deferred.
     #[cold]
     #[inline(never)]
     pub(super) fn hear_late(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
@@ -103,7 +104,7 @@ impl ShardState {
         }
     }
 
-    /// What came when the turn was over, or after more that waits.
+    /// Defers all of `input`.
     #[cold]
     pub(super) fn wait_turn(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
         let Some(client) = self.clients.get_mut(id).filter(|_| !input.is_empty()) else { return };
@@ -116,7 +117,7 @@ impl ShardState {
         self.fall_behind(id, input, turn);
     }
 
-    /// A connection has said, or spent, more than a turn gives it: the rest is heard in a later one.
+    /// Defers the remaining input of a client that has used up its budget, and records its debt.
     #[cold]
     pub(super) fn fall_behind(&mut self, id: ConnectionId, rest: &[u8], turn: &mut Turn<'_>) {
         let over = self.pace.debt(turn.overdrawn());
@@ -126,7 +127,7 @@ impl ShardState {
         let is_held_back = self.is_held_back(id);
         let Some(client) = self.clients.get_mut(id) else { return };
         let sender = client.sender_mut();
-        debug_assert!(!sender.waits(), "who waits is not heard");
+        debug_assert!(!sender.waits(), "the client already has deferred input");
         if !rest.is_empty() {
             sender.defer(Bytes::copy_from_slice(rest), &mut self.bus.outlets.ledger);
         }
@@ -141,7 +142,7 @@ impl ShardState {
         self.shed_deferred(turn);
     }
 
-    /// A turn begins, and those who wait go on as far as it goes.
+    /// Starts a turn and runs deferred work within the budget.
     pub(super) fn go_on(&mut self, turn: &mut Turn<'_>) {
         let (mut fresh, mut debtors) = self.pace.begin_with_waiting(turn.now);
         self.go_on_with_grants(turn);
@@ -163,7 +164,7 @@ impl ShardState {
         let steps = self.bus.accounts.give_back(self.bus.outlets.delivery.turns);
         turn.charge(steps);
         self.pace.spend(steps as i64);
-        // Who owes pays though the turn was over before it came to it, and stays first in line.
+        // Clients that the turn did not reach still pay off debt and keep their position.
         let share = self.pace.share();
         for id in self.pace.debtors().take(debtors) {
             if let Some(client) = self.clients.get_mut(id) {
@@ -172,7 +173,7 @@ impl ShardState {
         }
     }
 
-    /// Messages to very many go on: as much as is left of the turn, and a part of it in any case.
+    /// Continues large fan-outs with the rest of the budget, or at least their guaranteed fraction.
     fn deliver_on(&mut self, turn: &mut Turn<'_>) {
         if self.bus.wide.is_empty() {
             return;
@@ -183,7 +184,7 @@ impl ShardState {
         self.pace.spend(turn.taken());
     }
 
-    /// Whether somebody waits for the next turn, or something.
+    /// Whether any work waits for the next turn.
     pub(super) fn is_behind(&self) -> bool {
         let is_waited_for = self.pace.is_behind() || !self.bus.wide.is_empty() || self.bus.is_behind();
         is_waited_for || self.news.is_some() || !self.unjudged.is_empty() || self.bus.accounts.are_behind()
@@ -206,7 +207,7 @@ impl ShardState {
         }
     }
 
-    /// Calls those for whose large messages there is room by now.
+    /// Schedules the clients whose large messages now fit in memory.
     #[cold]
     pub(super) fn call_for_messages(&mut self) {
         let most = self.bus.limits().gathered_bytes_max;
@@ -228,7 +229,7 @@ impl ShardState {
                 client.sender_mut().defer_again(end_of(&rest, left), ledger);
             }
             self.bus.look_at_memory(turn);
-            // What each piece leaves to be done comes before the next.
+            // Run each chunk's follow-ups before the next chunk.
             if !turn.outcomes.is_empty() {
                 break;
             }
@@ -246,7 +247,7 @@ impl ShardState {
         }
     }
 
-    /// Nothing that a client has said waits any more.
+    /// Resumes reading from a client whose deferred input is processed.
     fn has_been_heard(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let Some(client) = self.clients.get_mut(id) else { return };
         client.sender_mut().forget_deferred(&mut self.bus.outlets.ledger);
@@ -254,7 +255,7 @@ impl ShardState {
         self.bus.outlets.delivery.receive_again(id, turn);
     }
 
-    /// The end is near: whoever waits for room, or for a receiver, is heard in its turn.
+    /// Near the drain deadline, schedules all clients that wait for memory or a subscriber.
     pub(super) fn call_everyone(&mut self) {
         let parked = self.clients.iter().filter(|client| client.sender().is_parked()).map(Client::id);
         let aside: Vec<ConnectionId> = parked.chain(self.bus.outlets.ledger.waiting()).collect();
@@ -268,7 +269,7 @@ impl ShardState {
         }
     }
 
-    /// What has not been heard by now never is.
+    /// Discards all deferred input.
     pub(super) fn hear_no_more(&mut self) {
         let waiting = self.clients.iter().filter(|client| client.sender().waits()).map(Client::id);
         for id in waiting.collect::<Vec<ConnectionId>>() {
@@ -279,7 +280,7 @@ impl ShardState {
         }
     }
 
-    /// Recounts who waits.
+    /// Verifies the queues of deferred clients.
     pub(super) fn check_pace(&self) {
         let mut waiting: Vec<ConnectionId> = self.pace.waiting().collect();
         waiting.extend(self.bus.outlets.ledger.waiting());
@@ -288,15 +289,15 @@ impl ShardState {
         let all = waiting.len();
         waiting.sort_unstable();
         waiting.dedup();
-        assert_eq!(all, waiting.len(), "a client waits once");
+        assert_eq!(all, waiting.len(), "a client is queued twice");
         for client in self.clients.iter().map(Client::sender).filter(|sender| sender.waits()) {
-            assert!(waiting.binary_search(&client.id).is_ok(), "who waits is in line");
-            assert!(!client.is_parked() || self.is_held_back(client.id), "who is let go is in line again");
+            assert!(waiting.binary_search(&client.id).is_ok(), "a deferred client is not queued");
+            assert!(!client.is_parked() || self.is_held_back(client.id), "a resumed client is parked");
         }
     }
 }
 
-/// The end of a piece. It is copied whenever it passes a power of two, so it keeps twice its bytes at most.
+/// The tail of a chunk. It is copied at each power of two, so it retains at most twice its size.
 fn end_of(piece: &Bytes, bytes: usize) -> Bytes {
     let end = piece.slice(piece.len() - bytes..);
     if bytes.ilog2() < piece.len().ilog2() { Bytes::copy_from_slice(&end) } else { end }

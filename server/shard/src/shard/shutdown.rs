@@ -1,8 +1,7 @@
-//! How one connection leaves, or all.
+//! Closing connections, lame duck mode and draining.
 //!
-//! The end of all in order: refuse new work, deliver what was accepted anywhere, then close everyone.
-//! A draining shard sends a fence on every link after its last message. When all fences have come
-//! in, nothing more can arrive, and the connections are closed after what their outboxes hold.
+//! A draining shard refuses new work and sends a fence on every mesh link after its last message. Once it has
+//! all other fences, nothing more can arrive, so it flushes and closes its connections.
 
 use super::ShardState;
 use super::drain::{Finishing, LameDuck};
@@ -16,14 +15,14 @@ use crate::control::ConnectionEvent;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::Record;
 
-/// Of a turn that begins with connections that leave, they get so much, as one in so many steps.
+/// The fraction of a turn for connection teardown.
 const SHARE_OF_TURN: i64 = 4;
 
-/// A lame duck waits no longer than this between two clients that it closes: few of them need no minutes.
+/// The longest gap between two closes in lame duck mode, so that a few clients do not take minutes.
 const LEAVING_NANOS_EACH_MAX: u64 = 1_000_000_000;
 
 impl ShardState {
-    /// A connection is not open any more. What it had goes now, as far as the turn allows, and later.
+    /// Starts tearing down a closed connection. Work beyond the budget continues in later turns.
     pub(super) fn begin_to_leave(
         &mut self,
         id: ConnectionId,
@@ -46,7 +45,7 @@ impl ShardState {
         }
         self.release(id, turn);
         let Some(receiver) = self.bus.outlets.delivery.receivers.get(id) else { return };
-        debug_assert!(!receiver.open, "nothing more comes to who leaves");
+        debug_assert!(!receiver.open, "the connection must be closed");
         if self.teardowns.contains_key(&id) {
             return;
         }
@@ -58,7 +57,7 @@ impl ShardState {
         }
     }
 
-    /// The sending half of a connection that is not open gives back what it holds.
+    /// Releases the input state of a closed connection.
     fn release(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let (Some(client), bus) = (self.clients.get_mut(id), &mut self.bus) else { return };
         client.let_go(bus);
@@ -67,7 +66,7 @@ impl ShardState {
         bus.buckets.let_go(id, &mut bus.outlets.delivery, turn);
     }
 
-    /// The edge has nothing of a connection any more: it is forgotten once what it had has gone.
+    /// Removes a connection that the I/O layer has released, once its teardown is complete.
     pub(super) fn has_gone(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         match self.teardowns.get_mut(&id) {
             Some(teardown) => teardown.gone = true,
@@ -75,7 +74,7 @@ impl ShardState {
         }
     }
 
-    /// Those who leave go on with that, before a turn's other work.
+    /// Continues teardowns, before the turn's other work.
     pub(super) fn leave_on(&mut self, turn: &mut Turn<'_>) {
         let share = (self.pace.left_of().1 / SHARE_OF_TURN).max(1);
         let before = turn.left();
@@ -104,29 +103,28 @@ impl ShardState {
 
     fn forget(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let Some(client) = self.clients.remove(id) else { return };
-        debug_assert!(client.sender().partial().is_empty(), "nothing is kept of who is gone");
+        debug_assert!(client.sender().partial().is_empty(), "unexpected partial input");
         self.bus.outlets.ledger.subtract(MemoryKind::Connections, client.own_bytes());
         self.bus.outlets.delivery.closed(id);
         turn.effects.forgotten.push(id);
         self.check_drained(turn);
     }
 
-    /// Recounts who leaves.
+    /// Verifies the teardown queue.
     pub(super) fn check_teardowns(&self) {
         let mut leaving: Vec<ConnectionId> = self.pace.leaving().collect();
         leaving.sort_unstable();
-        assert!(leaving.iter().eq(self.teardowns.keys()), "who leaves is in line for that, once");
+        assert!(leaving.iter().eq(self.teardowns.keys()), "each teardown is queued once");
         for id in leaving {
             let receiver = self.bus.outlets.delivery.receivers.get(id);
-            assert!(receiver.is_some_and(|receiver| !receiver.open), "and keeps its place until then");
+            assert!(receiver.is_some_and(|receiver| !receiver.open), "teardown keeps the slot");
         }
     }
 
-    /// The shard ends once all that its clients have said by now is handled. What they say from now on is
-    /// refused.
+    /// Starts the shutdown. Input already received is processed, and new input is refused.
     pub(super) fn finish(&mut self, turn: &mut Turn<'_>) {
         if !self.bus.draining && self.drain.finishing.is_none() {
-            // Who is not waited for any more may have what it was sent before thrown away.
+            // Once backpressure ends, a slow consumer may lose its queued output.
             let half = self.bus.limits().drain_nanos_max / 2;
             let (as_taken, at_all) = (Nanos(turn.now.0 + half / 4 * 3), Nanos(turn.now.0 + half));
             if let Some(bridge) = &mut self.streams {
@@ -137,7 +135,7 @@ impl ShardState {
         }
     }
 
-    /// Goes on with ending, once what is waited for is over, or was waited for too long.
+    /// Advances the shutdown when pending work is done or a deadline has passed.
     #[inline]
     pub(super) fn finish_further(&mut self, turn: &mut Turn<'_>) {
         if let Some(finishing) = self.drain.finishing {
@@ -151,7 +149,7 @@ impl ShardState {
         if self.bus.draining {
             return self.close_everyone_if_quiet(turn);
         }
-        // What was heard last may leave messages for other shards.
+        // The last input may have produced messages for other shards.
         self.settle(turn);
         if turn.now >= finishing.as_taken && !self.bus.hurries {
             self.bus.hurries = true;
@@ -162,7 +160,7 @@ impl ShardState {
                 self.drain.finishing = Some(Finishing { is_over: true, ..finishing });
                 self.hear_no_more();
             }
-            // What is delivered in pieces may go to other shards, which hear nothing after the fence.
+            // Queued fan-outs may send to other shards, which must happen before the fence.
             if self.bus.wide.is_empty() {
                 self.begin_drain(turn);
             }
@@ -211,26 +209,26 @@ impl ShardState {
         self.leave_further(turn);
     }
 
-    /// Closes the share of the clients whose time has come.
+    /// Closes the clients that are due in lame duck mode.
     pub(super) fn leave_further(&mut self, turn: &mut Turn<'_>) {
         let Some(leaving) = self.drain.leaving else { return };
         let is_over = turn.now.since(leaving.from) >= leaving.nanos;
-        // Until then, kept messages are tried again for members that are left elsewhere.
+        // Until then, retained messages are retried for members on other shards.
         self.bus.outlets.work.hears &= !is_over;
         if self.bus.draining {
             return;
         }
         let open = self.bus.outlets.delivery.receivers.len();
-        debug_assert_eq!(self.clients.ids().count(), open, "every connection has both halves");
+        debug_assert_eq!(self.clients.ids().count(), open, "every client has a receiver");
         let due = open.saturating_sub(leaving.clients_at(turn.now));
-        // What one said before is accepted, like what it said before a drain: who waits is closed later.
+        // As in a drain, received input is processed, so clients with deferred input are closed later.
         let heard = self.clients.iter().filter(|client| !client.sender().waits());
         let due: Vec<ConnectionId> = heard.map(Client::id).take(due).collect();
         due.into_iter().for_each(|id| self.close_client(id, CloseReason::Shutdown, turn));
-        // What is kept here may yet be wanted elsewhere, and nothing goes there after the fence.
+        // Retained messages may still move to other shards, which is impossible after the fence.
         let is_done = open == 0 && self.bus.outlets.work.counts().0 == 0;
         if is_done || is_over {
-            // Others may still send something, and who waits is heard.
+            // Still process mesh traffic and deferred input.
             self.finish(turn);
         }
     }
@@ -242,25 +240,25 @@ impl ShardState {
 
     pub(super) fn check_drained(&mut self, turn: &mut Turn<'_>) {
         if self.drain.closing && self.bus.outlets.delivery.receivers.is_empty() {
-            debug_assert_eq!(self.clients.ids().count(), 0, "a connection ends with both halves");
-            debug_assert!(self.drain.is_fenced(), "nothing more comes from other shards");
+            debug_assert_eq!(self.clients.ids().count(), 0, "every client has a receiver");
+            debug_assert!(self.drain.is_fenced(), "a fence is missing");
             let (delivery, bus) = (&self.bus.outlets.delivery, &self.bus);
             assert_eq!(
                 (delivery.outbox_bytes(), bus.unadmitted_bytes),
                 (0, 0),
-                "with the last client its bytes went"
+                "bytes remain after the last client"
             );
             assert_eq!(
                 (delivery.paused_publishers(), bus.interned_subjects),
                 (0, 0),
-                "and what was counted of it"
+                "counts remain after the last client"
             );
             turn.effects.drained =
                 self.streams.as_mut().is_none_or(|bridge| bridge.streams.stop() && !bridge.has_input(bus));
         }
     }
 
-    /// At the very end, whatever it costs.
+    /// Runs at the very end, so it ignores the budget.
     fn tell_everyone_to_leave(&mut self, turn: &mut Turn<'_>) {
         for client in self.clients.iter() {
             if let Client::Nats(client) = client {

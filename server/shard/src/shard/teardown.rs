@@ -1,8 +1,7 @@
-//! What a connection had goes piece by piece: its subscriptions, and after them what its members held and the
-//! requests it watched. Until then it keeps its place, so that nobody who comes after it is taken for it.
+//! Incremental teardown of a connection: subscriptions, then unacknowledged messages, then tracked requests.
+//! Its slot stays occupied meanwhile, so that a new connection is not mistaken for it.
 //!
-//! It is told apart from one that is there by its receiving half, which is not open: nothing is delivered to
-//! it, and no group gives it anything.
+//! Its receiver is marked as not open, so it gets no deliveries.
 
 use crate::base::ids::ConnectionId;
 use crate::budget::steps::INTEREST_STEPS;
@@ -10,37 +9,36 @@ use crate::bus::Bus;
 use crate::collections::slot_map::Key;
 use crate::event::turn::Turn;
 
-/// Subscriptions that are listed at a time: to list all that a connection may have takes milliseconds.
+/// Subscriptions listed at a time. Listing all could take milliseconds.
 const LISTED_AT_ONCE: usize = 64;
 
-/// What is left to be done of the end of one connection.
+/// The remaining teardown of one connection.
 #[derive(Debug, Default)]
 pub struct Teardown {
-    /// The subscriptions that end next.
+    /// The next subscriptions to remove.
     keys: Vec<Key>,
-    /// The edge has nothing of it any more.
+    /// The I/O layer has released the connection.
     pub gone: bool,
 }
 
 impl Teardown {
-    /// Whether it has another subscription, which is then the last of `keys`.
+    /// Refills `keys` if needed. Returns whether a subscription remains.
     fn has_more(&mut self, id: ConnectionId, bus: &Bus) -> bool {
         if self.keys.is_empty()
             && let Some(receiver) = bus.outlets.delivery.receivers.get(id)
         {
-            debug_assert!(!receiver.open, "nothing more comes to who leaves");
+            debug_assert!(!receiver.open, "the connection must be closed");
             self.keys = receiver.subscriptions.some_keys(LISTED_AT_ONCE);
         }
         !self.keys.is_empty()
     }
 
-    /// Gives back as many subscriptions, messages or requests as so many steps are about, one at least.
-    /// Returns whether that was all.
+    /// Releases at least one item, for about `steps`. Returns whether the teardown is complete.
     pub fn go_on(&mut self, id: ConnectionId, steps: i64, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         let (from, until) = (turn.left(), turn.left() - steps);
         while self.has_more(id, bus)
             && (turn.left() == from || turn.left() > until)
-            // Shards that have ended confirm nothing.
+            // Stopped shards no longer confirm interest.
             && (bus.draining || !bus.outlets.mesh.is_flooded_with_interest())
             && let Some(key) = self.keys.pop()
         {

@@ -1,46 +1,44 @@
-//! What a turn may cost, and who waits for the next: a client pays for its own work, and nobody waits for all
-//! that others have said.
+//! The work budget of a turn, and the queues of deferred clients.
 //!
-//! Work is counted in steps (`turn.rs`). A connection may spend so many in a turn, and all together so many;
-//! an operation that is begun is finished. Who has spent more goes on a turn later for each time over, and
-//! what it says meanwhile waits with its sender.
+//! Each connection has a budget of steps, and so has the whole turn. An operation that starts always
+//! finishes. A client that overspends waits one turn per multiple of its budget, with its input deferred, so
+//! that it cannot delay the others.
 
 use crate::base::ids::{ConnectionId, Nanos};
 use crate::budget::steps::{BRIEF_STEPS, TurnLength};
 use crate::limits::Limits;
 use std::collections::VecDeque;
 
-/// See the module.
 #[derive(Debug)]
 pub struct TurnBudget {
-    /// Steps that all operations of a turn may take together, and those of one connection; an operation more.
+    /// The budgets of the turn and of one connection. The last operation may exceed them.
     turn_steps: i64,
     client_steps: i64,
-    /// When the turn began that is going on: all its events are of one time.
+    /// The start of the current turn. All its events carry this time.
     began: Nanos,
-    /// Steps that are left of it.
+    /// Remaining steps.
     left: i64,
-    /// A turn has a reserve for those who say little: its steps, what was left of them in which turn, and who
-    /// is next in which.
+    /// The reserve for small inputs: its size, its remainder in a given turn, and the connection that may use
+    /// it next.
     reserve_steps: i64,
     reserve: (Nanos, i64),
     brief: Option<(Nanos, ConnectionId)>,
-    /// While the reserve is open, what a share of it is less than the usual one.
+    /// The reduction of the client budget while the reserve is in use.
     withheld: i64,
-    /// Who came when the turn was over, and has spent nothing too much.
+    /// Deferred clients that are within their budget.
     fresh: VecDeque<ConnectionId>,
-    /// Who has spent more than its share.
+    /// Clients that are over budget.
     debtors: VecDeque<ConnectionId>,
-    /// Who leaves and has more to give back.
+    /// Connections with unfinished teardown.
     leaving: VecDeque<ConnectionId>,
-    /// Turns that began with somebody waiting.
+    /// The number of turns that started with deferred work.
     turns: u64,
 }
 
-/// Of a turn those who come next get so much in any case, as one in so many steps.
+/// The fraction of a turn guaranteed to the next kind of work.
 const NEXT_OF_TURN: i64 = 4;
 
-/// Once in so many turns those who have spent too much come first, or others could keep them waiting.
+/// At this interval, clients over budget go first so that they cannot starve.
 const DEBTORS_FIRST_EVERY: u64 = 4;
 
 impl TurnBudget {
@@ -63,7 +61,7 @@ impl TurnBudget {
         }
     }
 
-    /// Holds for a turn that has not begun, and for shares of any.
+    /// The turn budget changes with the next turn, and the client budget at once.
     pub fn change_length(&mut self, length: TurnLength, limits: &Limits) {
         self.turn_steps = length.of_bulk(limits.turn_steps as usize) as i64;
         self.reserve_steps = length.of(limits.turn_steps as usize) as i64;
@@ -74,9 +72,9 @@ impl TurnBudget {
         self.brief = Some((now, id));
     }
 
-    /// Goes on with the reserve, if it is for that connection and any is left. Returns whether it does.
+    /// Switches to the reserve if this connection may use it and some is left. Returns whether it did.
     pub fn open_reserve(&mut self, id: ConnectionId) -> bool {
-        debug_assert!(self.is_spent(), "the reserve comes last");
+        debug_assert!(self.is_spent(), "the budget is not spent");
         if self.brief.take() != Some((self.began, id)) {
             return false;
         }
@@ -93,8 +91,7 @@ impl TurnBudget {
         self.client_steps += std::mem::take(&mut self.withheld);
     }
 
-    /// What a connection owes that took so many steps beyond its share: the reserve makes nobody a debtor who
-    /// would be none without it.
+    /// The debt for overspending, measured against the normal budget even while the reserve is in use.
     pub fn debt(&self, overdrawn: i64) -> i64 {
         (overdrawn - self.withheld).max(0)
     }
@@ -104,13 +101,13 @@ impl TurnBudget {
         (self.began, self.left) = (now, self.turn_steps);
     }
 
-    /// A connection is heard in a later turn; after all others, if it owes.
+    /// Queues a connection for a later turn, behind the others if it is over budget.
     pub fn line_up(&mut self, id: ConnectionId, owes: bool) {
         let queue = if owes { &mut self.debtors } else { &mut self.fresh };
         queue.push_back(id);
     }
 
-    /// Whether anything of the turn of that time is left. What is begun may take what one connection may.
+    /// Whether the turn at `now` has budget left. If so, a connection may use its full share.
     #[inline]
     pub fn has_left(&mut self, now: Nanos) -> bool {
         if self.began != now {
@@ -119,39 +116,35 @@ impl TurnBudget {
         !self.is_spent()
     }
 
-    /// Who leaves goes on with that in a later turn.
     pub fn line_up_to_leave(&mut self, id: ConnectionId) {
         self.leaving.push_back(id);
     }
 
-    /// Who is next to go on leaving.
     pub fn next_to_leave(&mut self) -> Option<ConnectionId> {
         self.leaving.pop_front()
     }
 
-    /// All who have more to give back, in turn.
     pub fn leaving(&self) -> impl ExactSizeIterator<Item = ConnectionId> {
         self.leaving.iter().copied()
     }
 
-    /// Steps that are left of the turn, and those it has in all.
+    /// The remaining and total steps of the turn.
     pub fn left_of(&self) -> (i64, i64) {
         (self.left, self.turn_steps)
     }
 
-    /// A turn begins with those who wait. Returns how many owe nothing, and how many do.
+    /// Starts a turn of deferred work. Returns the numbers of clients within and over budget.
     pub fn begin_with_waiting(&mut self, now: Nanos) -> (usize, usize) {
         self.begin(now);
         self.turns += 1;
         (self.fresh.len(), self.debtors.len())
     }
 
-    /// Who owes, in turn.
     pub fn debtors(&self) -> impl Iterator<Item = ConnectionId> {
         self.debtors.iter().copied()
     }
 
-    /// What one connection may take.
+    /// The budget of one connection.
     #[inline]
     pub fn share(&self) -> i64 {
         self.client_steps
@@ -162,34 +155,33 @@ impl TurnBudget {
         self.left -= steps;
     }
 
-    /// Whoever comes next has a part of the turn in any case, whatever was done before.
+    /// Restores the guaranteed fraction of the turn, regardless of earlier work.
     pub fn leave_a_part(&mut self) {
         self.left = self.left.max(self.turn_steps / NEXT_OF_TURN).max(1);
     }
 
-    /// Other work than that of clients was done.
+    /// Charges work other than client input.
     pub fn spend_at(&mut self, now: Nanos, steps: i64) {
         self.has_left(now);
         self.spend(steps);
     }
 
-    /// Whether somebody waits for the next turn.
+    /// Whether any connection waits for a turn.
     #[inline]
     pub fn is_behind(&self) -> bool {
         !self.fresh.is_empty() || !self.debtors.is_empty() || !self.leaving.is_empty()
     }
 
-    /// Whether a turn's steps are spent.
     pub fn is_spent(&self) -> bool {
         self.left <= 0
     }
 
-    /// Likewise, of the turn of that time, which may not have begun.
+    /// Whether the turn at `now` has started and spent its budget.
     pub fn is_spent_at(&self, now: Nanos) -> bool {
         self.began == now && self.is_spent()
     }
 
-    /// Who waits, in turn: those who have spent too much come after those who have not, mostly.
+    /// The next deferred client. Those within budget usually go first.
     pub fn next(&mut self, fresh_left: &mut usize, debtors_left: &mut usize) -> Option<ConnectionId> {
         let debtors_first = self.turns.is_multiple_of(DEBTORS_FIRST_EVERY);
         let debtor = *fresh_left == 0 || (debtors_first && *debtors_left > 0);
@@ -199,7 +191,7 @@ impl TurnBudget {
         queue.pop_front()
     }
 
-    /// Connections that wait, for the recount.
+    /// All queued clients, for verification.
     pub fn waiting(&self) -> impl Iterator<Item = ConnectionId> {
         self.fresh.iter().chain(&self.debtors).copied()
     }

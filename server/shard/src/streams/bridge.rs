@@ -69,7 +69,7 @@ impl Bridge {
     pub fn register_accounts(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         debug_assert!(
             self.names.len() <= bus.accounts.access().account_numbers(),
-            "numbers are never given again"
+            "account numbers are never reused"
         );
         for number in self.names.len()..bus.accounts.access().account_numbers() {
             let (account, domain) = (AccountId(number as u16), self.streams.domain());
@@ -207,7 +207,7 @@ impl Dispatcher<'_, '_> {
         let before = self.host.turn.taken();
         self.host.steps_reported = before;
         let steps = act(self.streams, &mut self.host, self.clock);
-        debug_assert!(self.host.steps_reported >= before, "steps are not given back");
+        debug_assert!(self.host.steps_reported >= before, "the step count decreased");
         self.host.turn.charge(steps.saturating_sub((self.host.steps_reported - before) as usize));
     }
 
@@ -231,7 +231,7 @@ impl Dispatcher<'_, '_> {
 
     fn take_turn(&mut self, unfinished: &mut Option<(MeshBatch, usize)>) {
         let (own, steps) = (self.host.bus.outlets.own, i64::from(self.host.bus.limits().turn_steps));
-        let news = self.host.bus.for_streams.as_mut().expect("there are streams");
+        let news = self.host.bus.for_streams.as_mut().expect("streams are enabled");
         for (account, pattern) in std::mem::take(&mut news.interest) {
             self.names
                 .get(usize::from(account.0))
@@ -267,7 +267,7 @@ impl Dispatcher<'_, '_> {
         };
         let (block, payload) = publication.parts();
         let (subject, reply) = (
-            str::from_utf8(subject).expect("it was routed as text"),
+            str::from_utf8(subject).expect("the subject is valid UTF-8"),
             publication.reply.and_then(|reply| str::from_utf8(reply).ok()),
         );
         // A client must not make the server send a request for it, by a reply subject or by republishing.
@@ -338,7 +338,7 @@ impl Dispatcher<'_, '_> {
         if outlets.mesh.is_slowed(shard, publisher_of(incoming.asker), self.host.turn.now) {
             self.host.slow_down(incoming.asker, bytes);
         }
-        // Like a message that is forwarded: its publisher waits for the link, and nothing is lost.
+        // As for any forwarded message, pause the publisher instead of dropping.
         let (outlets, client) = (&mut self.host.bus.outlets, publisher_of(incoming.asker).connection);
         if outlets.mesh.holds_back(shard, client) {
             outlets.delivery.hold_back(client, self.host.turn);
@@ -360,7 +360,7 @@ impl Dispatcher<'_, '_> {
 
     fn open(&mut self, bytes: &[u8]) {
         self.host.turn.charge(steps_of(bytes.len()));
-        match postcard::from_bytes(bytes).expect("a shard has written it") {
+        match postcard::from_bytes(bytes).expect("a shard wrote the envelope") {
             Envelope::Incoming(target, incoming) => {
                 if self.host.bus.outlets.mesh.is_half_full(self.host.bus.outlets.own) {
                     self.host.slow_down(incoming.asker, bytes.len());
@@ -396,7 +396,7 @@ impl Dispatcher<'_, '_> {
 
     /// Reports to the stream's shard if all local subscribers of the address have full outboxes.
     fn watch(&mut self, from: ShardId, to: Address<'_>) {
-        debug_assert_ne!(from, self.host.bus.outlets.own, "streams here see the outboxes");
+        debug_assert_ne!(from, self.host.bus.outlets.own, "expected another shard");
         let Some(found) = self.host.resolve(Address { asker: None, ..to }) else { return };
         if self.host.reach_of(&found, to.group).0 == Reach::Full
             && self.host.state.watched.len() < WATCHED_MAX
@@ -420,7 +420,7 @@ impl Dispatcher<'_, '_> {
 
     fn recheck_congestion(&mut self) {
         let mut watched = std::mem::take(&mut self.host.state.watched);
-        debug_assert!(watched.len() <= WATCHED_MAX, "all are looked at in one go");
+        debug_assert!(watched.len() <= WATCHED_MAX, "too many congested subjects");
         watched.retain(|(shard, account, subject), group| {
             let is_full = self.host.reach_of(&Destination::new(*account, subject), group).0 == Reach::Full;
             if !is_full {

@@ -13,10 +13,10 @@ use ringbolt_streams::without_headers;
 use serde_json::{Value, json};
 
 pub const DEAD_LETTERS_STREAM: &str = "DEAD_LETTERS";
-/// Where below `$JS.API` the operator alone asks, with `{"seq":N}`, that one be published anew and deleted.
+/// The administrator-only subject under `$JS.API` that republishes and deletes the dead letter `{"seq":N}`.
 pub const REPLAY_DEAD_LETTER: &str = "LETTER.REPLAY";
 
-/// The request that makes it. The largest letter fits.
+/// The request that creates the stream, large enough for any one dead letter.
 pub fn creation(limits: &Limits) -> (String, Value) {
     let config = json!({
         "name": DEAD_LETTERS_STREAM, "subjects": [format!("{DEAD_LETTERS}>")], "storage": "file",
@@ -25,8 +25,8 @@ pub fn creation(limits: &Limits) -> (String, Value) {
     (format!("$JS.API.STREAM.CREATE.{DEAD_LETTERS_STREAM}"), config)
 }
 
-/// Publishes the message of a letter, as the API shows that. Returns whether a stream will answer with the
-/// ticket; `None` if nobody has taken it.
+/// Republishes a dead letter given in API format. Returns whether a stream will acknowledge with the ticket,
+/// or `None` if there was no recipient.
 pub fn replay(letter: &Value, account: AccountId, ticket: u64, host: &mut ShardHost<'_, '_>) -> Option<bool> {
     let subject = letter["subject"].as_str()?.splitn(3, '.').nth(2)?;
     let is_for_server = reserved::is_special(subject.as_bytes()) || subject.starts_with("$JS.");

@@ -1,4 +1,4 @@
-//! What is asked of the API before a client joins a durable group.
+//! The JetStream API requests that set up a durable group.
 
 use super::dead_letters;
 use crate::bus::stream_hooks::{DurableJoin, GROUP_CONSUMER, GROUP_STREAM};
@@ -7,14 +7,14 @@ use crate::limits::Limits;
 use crate::queue_groups::options::own_name;
 use serde_json::{Value, json};
 
-/// Codes of the API's errors.
+/// JetStream error codes.
 const NO_CONSUMER: u64 = 10014;
 const NAME_IN_USE: u64 = 10058;
 const NO_STREAM: u64 = 10059;
 const OVERLAP: u64 = 10065;
 const CONSUMER_EXISTS: u64 = 10148;
 
-/// A group is looked for; if it is not there, its parts are made in this order.
+/// The group is looked up first. If it is missing, its parts are created in this order.
 #[derive(Clone, Copy, Debug)]
 pub enum Stage {
     Look,
@@ -24,7 +24,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// The subject and the words of its request.
+    /// The subject and body of this stage's request.
     pub fn request(self, application: &DurableJoin, limits: &Limits) -> (String, Value) {
         let DurableJoin { pattern, group, options, .. } = application;
         let stream = format!("{GROUP_STREAM}{}", own_name(group));
@@ -54,7 +54,7 @@ impl Stage {
         }
     }
 
-    /// What follows its answer; nothing, if the client may join.
+    /// The next stage after a response, or `None` if the client may join.
     pub fn next(
         self,
         application: &DurableJoin,
@@ -65,16 +65,16 @@ impl Stage {
         let is_same =
             config["filter_subject"] == application.pattern && config["deliver_group"] == application.group;
         match (self, error["err_code"].as_u64()) {
-            _ if answer.is_null() => Err("streams do not answer".to_owned()),
+            _ if answer.is_null() => Err("the JetStream API request timed out".to_owned()),
             (Stage::Look | Stage::Consumer, None) if is_same => Ok(None),
             (Stage::Look | Stage::Consumer, None) => {
-                Err("the group of this name has another pattern".to_owned())
+                Err("a group with this name exists with another pattern".to_owned())
             }
             (Stage::Look, Some(NO_STREAM | NO_CONSUMER)) if may_create => Ok(Some(Stage::Letters)),
             (Stage::Look, Some(NO_STREAM | NO_CONSUMER)) => {
                 Err("there is no such group, and this user may not create its stream".to_owned())
             }
-            // The account may keep its letters in a way of its own.
+            // The account may have its own stream for dead letters.
             (Stage::Letters, None | Some(NAME_IN_USE | OVERLAP)) => Ok(Some(Stage::Stream)),
             (Stage::Stream, None) => Ok(Some(Stage::Consumer)),
             (Stage::Consumer, Some(CONSUMER_EXISTS)) => Ok(Some(Stage::Look)),

@@ -327,7 +327,7 @@ impl Host for ShardHost<'_, '_> {
     }
 
     fn steps(&mut self) -> usize {
-        debug_assert!(self.turn.is_unbounded(), "streams keep to a budget of their own");
+        debug_assert!(self.turn.is_unbounded(), "streams have their own budget");
         (self.turn.taken() - std::mem::replace(&mut self.steps_reported, self.turn.taken())) as usize
     }
 

@@ -22,10 +22,10 @@ const FILING_MAX: usize = 64;
 #[derive(Debug)]
 enum Pending {
     Join(DurableJoin, Stage),
-    /// For the letter of that number the stream is made, and then it is stored.
+    /// Creating the stream for this dead letter, then storing it.
     Prepare(u64),
     File(u64),
-    /// A letter is read, published and deleted.
+    /// The stages of replaying a dead letter.
     Read(Replay),
     Publish(Replay),
     Delete(Replay),
@@ -34,7 +34,7 @@ enum Pending {
 /// The administrator's ticket, and the request body that identifies the dead letter.
 type Replay = (u64, Value);
 
-/// A message for that stream, or a request.
+/// A publish to `stream`, or an API request if that is `None`.
 #[derive(Debug, Default)]
 pub struct Request {
     pub ticket: u64,
@@ -47,12 +47,12 @@ pub struct Request {
 
 #[derive(Debug, Default)]
 pub struct InternalClient {
-    /// By ticket, with the time at which it is given up.
+    /// Requests by ticket, with their timeouts.
     outstanding: BTreeMap<u64, (Nanos, AccountId, Pending)>,
     tickets: u64,
-    /// The number of the last letter that it has tried to file.
+    /// The last dead letter for which storing was attempted.
     filed: u64,
-    /// For the bridge to pass on.
+    /// The next request for the bridge to dispatch.
     pub request: Option<Request>,
     pub verdicts: Vec<(DurableJoin, Result<(), String>)>,
 }
@@ -77,7 +77,7 @@ impl InternalClient {
         if let Some((ticket, answer)) =
             host.state.answers.pop_front().or(late.map(|(&ticket, _)| (ticket, Vec::new())))
         {
-            debug_assert!(ticket <= self.tickets, "what is answered was asked");
+            debug_assert!(ticket <= self.tickets, "unknown ticket");
             host.turn.charge(steps_of_text(8 * answer.len()));
             if let Some((_, account, pending)) = self.outstanding.remove(&ticket) {
                 self.on_response(
@@ -107,7 +107,7 @@ impl InternalClient {
     }
 
     fn begin(&mut self, account: AccountId, pending: Pending, host: &ShardHost<'_, '_>) -> u64 {
-        debug_assert!(self.request.is_none(), "each is passed on before the next step");
+        debug_assert!(self.request.is_none(), "the previous request was not dispatched");
         self.tickets += 1;
         self.outstanding.insert(self.tickets, (Nanos(host.turn.now.0 + TIMEOUT_NANOS), account, pending));
         self.tickets
@@ -124,7 +124,7 @@ impl InternalClient {
         self.request = Some(Request { ticket, account, subject, payload, ..Request::default() });
     }
 
-    /// `answer` is null if none has come.
+    /// `answer` is null after a timeout.
     fn on_response(
         &mut self,
         account: AccountId,
@@ -138,7 +138,7 @@ impl InternalClient {
             Pending::Join(application, stage) => self.join(application, Some((stage, answer)), host),
             Pending::Prepare(number) => self.file(number, false, streams, host),
             Pending::File(number) if is_done => drop(host.bus.outlets.work.letters.take(number)),
-            // It stays in memory.
+            // Storing failed, so the dead letter stays in memory.
             Pending::File(_) => {}
             Pending::Read(replay) => {
                 match dead_letters::replay(&answer["message"], account, self.tickets + 1, host) {
@@ -184,7 +184,7 @@ impl InternalClient {
     }
 
     fn file(&mut self, number: u64, prepares: bool, streams: &Streams, host: &ShardHost<'_, '_>) {
-        debug_assert!(number <= self.filed, "it is not taken up a second time");
+        debug_assert!(number <= self.filed, "the dead letter would be stored twice");
         let Some(letter) = host.bus.outlets.work.letters.get(number) else { return };
         let (task, account) = (&letter.task, letter.task.account);
         let stream = host
@@ -195,7 +195,7 @@ impl InternalClient {
             .and_then(|own| streams.find(&own.name, DEAD_LETTERS_STREAM));
         if stream.is_some() {
             let ((subject, block), mut headers) = (host.bus.head_of_letter(letter), Vec::new());
-            // What the message expected of a stream is not meant for this one.
+            // The message's JetStream headers were meant for another stream.
             headers::write(
                 task.flags,
                 task.correlation_id,

@@ -1,5 +1,5 @@
 //! Settings in the words of nats-server: `nats.conf` and its flags, turned into ringbolt's own settings
-//! and [`ringbolt_shard::access::Access`].
+//! and [`ringbolt_shard::auth::Access`].
 
 mod authorization;
 mod context;

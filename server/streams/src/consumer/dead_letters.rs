@@ -1,5 +1,5 @@
-//! The consumer of a durable group hands what it gives up on to the stream of dead letters. The message is
-//! pending until that stream has acknowledged it.
+//! Sends a durable group's failed messages to the dead-letter stream. A message stays pending until that
+//! stream acknowledges it.
 
 use super::progress::{Death, Pending};
 use crate::index::messages::Stored;

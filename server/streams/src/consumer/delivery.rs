@@ -1,4 +1,4 @@
-//! A consumer's turn: waits that have ended, deliveries, heartbeats.
+//! A consumer's turn: timeouts, deliveries, redeliveries and heartbeats.
 
 use super::dead_letters::{self, GROUPS};
 use super::progress::{Death, Next, Pending, Standing};

@@ -1,4 +1,4 @@
-//! The ways in. Each is followed by [`Streams::work`] when [`Streams::due`] says so.
+//! The engine's entry points. Call [`Streams::work`] after each, once [`Streams::due`] has passed.
 
 use super::state::Engine;
 use super::usage::Amount;

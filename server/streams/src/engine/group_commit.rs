@@ -1,4 +1,4 @@
-//! Group commit: whatever the streams of a volume have ordered while one flush was in flight is the next.
+//! Group commit: all entries that a volume's streams propose during one flush form the next flush.
 
 use super::state::Engine;
 use crate::config::stream::PersistMode;

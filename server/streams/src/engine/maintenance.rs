@@ -1,5 +1,4 @@
-//! What a volume needs of its streams in the background: pictures, chunks moved out of wasteful segments, and
-//! room when the disk has none.
+//! Background work for a volume: snapshots, compaction of sparse segments, and freeing a full disk.
 
 use super::state::Engine;
 use super::usage::Amount;

@@ -1,4 +1,4 @@
-//! What other shards say, and what they are told.
+//! Sends and handles messages between the engines of different shards.
 
 use super::state::Engine;
 use super::usage::Amount;

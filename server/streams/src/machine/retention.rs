@@ -1,4 +1,4 @@
-//! Removals that may be many: purges, limits and expiry, over as many turns as they take.
+//! Purges, limits and expiry. They can remove many messages, so they may span turns.
 
 use super::command::Outcome;
 use super::state::{Chore, Machine, Marker};

@@ -1,4 +1,4 @@
-//! Operations that follow one another in the background, each small enough to hold no flush up for long.
+//! Sequences of background disk operations, each small enough not to delay a flush for long.
 
 use super::disk::{Action, BLOCK_BYTES, FileName};
 use super::frame::{self, HEAD_BYTES};

@@ -1,4 +1,4 @@
-//! Calls of the API to one stream, one after the other, each after all that was ordered before it came.
+//! API calls to one stream. They run in order, each after all commands proposed before it.
 
 use super::details::Listed;
 use super::log::Waiter;

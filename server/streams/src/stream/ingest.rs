@@ -1,4 +1,4 @@
-//! What comes for a stream without passing the catalogue: messages, acknowledgements, pulls and direct gets.
+//! Input that reaches a stream without the catalogue: messages, acks, pulls and direct gets.
 
 use super::log::Waiter;
 use super::reads::Read;

@@ -1,5 +1,5 @@
-//! Mirrors and sources. A stream asks its origin for some messages, logs them, and asks again once they are
-//! applied. An origin without news answers when it has some.
+//! Mirrors and sources. A stream requests a batch from its origin, logs it, and requests the next once it
+//! is applied. An origin without new messages replies when it has some.
 
 use super::log::{Log, Waiter};
 use crate::budget::Budget;

@@ -1,4 +1,4 @@
-//! The control frames of a client: hello, subscriptions, subjects with numbers, pings, close.
+//! Native control frames: subscriptions, subject interning, pings and close.
 
 use super::{NUMBER_BYTES, NativeClient};
 use crate::base::close_reason::CloseReason;
@@ -21,9 +21,9 @@ use ringbolt_protocol::native::header::FrameType;
 use ringbolt_protocol::subject::{Pattern, Subject};
 use std::borrow::Cow;
 
-const OVERLOADED: &str = "too many answers wait for other shards: try again";
+const OVERLOADED: &str = "too many replies are waiting for other shards: try again";
 
-/// What a client asked for and does not get, and the words for why.
+/// A refusal code and its message.
 type Refusal = (RefusalCode, String);
 
 impl NativeClient {
@@ -55,12 +55,12 @@ impl NativeClient {
             | Control::Refusal(_)
             | Control::Challenge(_)
             | Control::Flow(_) => {
-                self.violation("this frame goes from the server to the client only", bus, turn);
+                self.violation("only the server may send this frame type", bus, turn);
             }
         }
     }
 
-    /// Gives an answer that promises earlier subscriptions are in force, or holds it back.
+    /// Sends a reply once the client's earlier subscriptions are active on all shards.
     fn answer_in_force(&mut self, answer: &Control<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         let id = self.sender.id;
         if bus.outlets.mesh.interest.is_in_force() {
@@ -71,7 +71,7 @@ impl NativeClient {
         bus.hold_answer(id, Cow::Owned(frame));
     }
 
-    /// `is_kept`: if the group is durable, streams have said that it is there.
+    /// `is_kept` means that streams have confirmed that the durable group exists.
     pub fn subscribe_command(
         &mut self,
         subscribe: &Subscribe<'_>,
@@ -99,7 +99,7 @@ impl NativeClient {
         }
     }
 
-    /// It may not have a subscription, or not any more. `about`: the correlation id, and its number.
+    /// Refuses or revokes a subscription. `about` is the correlation id and the subscription id.
     pub fn refuse_subscription_to(
         &mut self,
         pattern: &str,
@@ -110,11 +110,11 @@ impl NativeClient {
     ) {
         let (number, group) = (about.1.to_string(), group.map(str::as_bytes));
         self.sender.deny_subscription(pattern.as_bytes(), group, number.as_bytes(), bus, turn);
-        let refusal = (RefusalCode::NotPermitted, "this user may not subscribe to that");
+        let refusal = (RefusalCode::NotPermitted, "this user may not subscribe to this subject");
         self.refuse(FrameType::Subscribe, about, refusal, bus, turn);
     }
 
-    /// Returns whether it was made: else it waits for streams.
+    /// Returns false if the subscription waits for its durable group.
     fn subscribe(
         &mut self,
         subscribe: &Subscribe<'_>,
@@ -135,7 +135,7 @@ impl NativeClient {
         self.check_subscription(subscribe.id, bus)?;
         if subscribe.slow_consumer == SlowConsumer::PausePublisher && !bus.limits().pause_publisher_by_clients
         {
-            let message = "this server's publishers do not wait for its clients".to_owned();
+            let message = "the pause-publisher policy needs pause_publisher_by_clients".to_owned();
             return Err((RefusalCode::NotPermitted, message));
         }
         let policy = match subscribe.slow_consumer {
@@ -156,7 +156,7 @@ impl NativeClient {
             policy,
         };
         if !bus.has_room_for(self.sender.id, &wanted, turn) {
-            let message = "subscriptions take all that they may".to_owned();
+            let message = "the server's subscription memory or matching limit is reached".to_owned();
             return Err((RefusalCode::SubscriptionLimit, message));
         }
         if wanted.is_durable() && !is_kept {
@@ -171,20 +171,20 @@ impl NativeClient {
         Ok(true)
     }
 
-    /// Whether the client may have one more, of that number.
+    /// Checks the subscription id and the subscription limit.
     fn check_subscription(&self, number: u32, bus: &Bus) -> Result<(), Refusal> {
         if number == 0 {
-            let message = "subscriptions are numbered from 1".to_owned();
+            let message = "subscription ids start at 1".to_owned();
             return Err((RefusalCode::UnknownSubscription, message));
         }
         let Some(receiver) = bus.outlets.delivery.receivers.get(self.sender.id) else { return Ok(()) };
         if receiver.subscriptions.by_number(number).is_some() {
-            let message = format!("subscription {number} exists on this connection");
+            let message = format!("subscription {number} already exists on this connection");
             return Err((RefusalCode::DuplicateSubscription, message));
         }
         let limit = self.promise.subscriptions_max as usize;
         if receiver.subscriptions.count() >= limit {
-            let message = format!("a connection may hold {limit} subscriptions");
+            let message = format!("this connection has reached its limit of {limit} subscriptions");
             return Err((RefusalCode::SubscriptionLimit, message));
         }
         Ok(())
@@ -216,12 +216,12 @@ impl NativeClient {
         }
     }
 
-    /// Gives a subject a number, both ways.
+    /// Interns a subject, for both publishes and deliveries.
     fn define(&mut self, intern: &Intern<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Result<(), Refusal> {
         let subject = Subject::new(intern.subject.as_bytes())
             .map_err(|error| (RefusalCode::InvalidSubject, error.to_string()))?;
         if reserved::refuses_number(subject.as_bytes()) {
-            let message = "this subject is written out or not at all".to_owned();
+            let message = "a reserved subject cannot be interned".to_owned();
             return Err((RefusalCode::InvalidSubject, message));
         }
         if !self.sender.may_publish_to(subject.as_bytes(), turn)
@@ -230,7 +230,7 @@ impl NativeClient {
             self.sender.deny_publish("Subject", subject.as_bytes(), bus, turn);
             return Err((
                 RefusalCode::NotPermitted,
-                "this user may neither publish nor subscribe to that".to_owned(),
+                "this user may neither publish nor subscribe to this subject".to_owned(),
             ));
         }
         let limit = bus.limits().interned_subjects_max;
@@ -238,7 +238,7 @@ impl NativeClient {
         let in_range = place >= 1 && place <= limit && self.has_room_for_number(place, bus);
         let subjects = &mut bus.accounts.space(self.sender.account).subjects;
         let Some(pinned) = in_range.then(|| subjects.pin(subject)).flatten() else {
-            let message = format!("subject numbers go from 1 to {limit}, and the shard's table is bounded");
+            let message = format!("the id is not between 1 and {limit}, or the subject cache is full");
             return Err((RefusalCode::InternLimit, message));
         };
         if self.subjects.len() <= place {
@@ -255,7 +255,7 @@ impl NativeClient {
         Ok(())
     }
 
-    /// Whether there is memory for a table with that place.
+    /// Whether there is memory to grow the table to this index.
     fn has_room_for_number(&self, place: usize, bus: &Bus) -> bool {
         let more = (place + 1).saturating_sub(self.subjects.len()) * NUMBER_BYTES;
         let own = self.subjects.capacity() * NUMBER_BYTES;
@@ -263,7 +263,7 @@ impl NativeClient {
         more == 0 || may_have(own, more, bus.outlets.ledger.of(MemoryKind::Connections), most)
     }
 
-    /// Deliveries on a subject say its number from now on, and not that of what had it before.
+    /// Makes deliveries use `number` for `subject` instead of for `before`.
     fn name(&self, subject: SubjectId, before: Option<SubjectId>, number: u32, bus: &mut Bus) {
         let seed = bus.outlets.seed;
         let Some(receiver) = bus.outlets.delivery.receivers.get_mut(self.sender.id) else { return };
@@ -274,7 +274,7 @@ impl NativeClient {
             names.remove(&before);
         }
         names.insert(subject, number);
-        debug_assert!(names.len() < self.subjects.len(), "a subject has one of the client's numbers");
+        debug_assert!(names.len() < self.subjects.len(), "more names than interned subjects");
     }
 }
 
@@ -283,6 +283,6 @@ fn check_group_name(name: &str) -> Result<(), Refusal> {
     if visible && (1..=QUEUE_GROUP_BYTES_MAX).contains(&name.len()) {
         return Ok(());
     }
-    let message = format!("a queue group's name has 1 to {QUEUE_GROUP_BYTES_MAX} bytes and no blanks");
+    let message = format!("a queue group name needs 1 to {QUEUE_GROUP_BYTES_MAX} bytes and no spaces");
     Err((RefusalCode::InvalidPattern, message))
 }

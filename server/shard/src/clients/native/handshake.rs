@@ -1,13 +1,13 @@
-//! How far a native client has come in saying who it is, at first or again.
+//! The state of a native client's login or renewal.
 
 #[derive(Default, Debug)]
 pub struct Handshake {
     pub step: Step,
-    /// Of the last CHALLENGE. Each is one more than the one before.
+    /// The nonce of the last CHALLENGE, incremented for each.
     pub nonce: u128,
-    /// Of the HELLO or RENEW, for the WELCOME.
+    /// Copied from the HELLO or RENEW to the WELCOME.
     pub correlation_id: u64,
-    /// What its HELLO said.
+    /// Fields of the HELLO.
     pub name: Box<str>,
     pub library: Box<str>,
     pub batches: bool,
@@ -24,13 +24,13 @@ pub enum Step {
 }
 
 impl Handshake {
-    /// What a client is told that says something else than is next.
+    /// The error for a frame that is unexpected in this state.
     pub fn awaited(&self) -> &'static str {
         match self.step {
             Step::Silent => "the first frame must be HELLO",
-            Step::Challenged => "a CHALLENGE is answered by a PROOF",
-            Step::Checked => "the WELCOME is yet to come",
-            Step::Welcomed => "a PROOF answers a CHALLENGE",
+            Step::Challenged => "expected PROOF after CHALLENGE",
+            Step::Checked => "wait for WELCOME before sending this frame",
+            Step::Welcomed => "PROOF is valid only after CHALLENGE",
         }
     }
 }

@@ -1,4 +1,4 @@
-//! HELLO, CHALLENGE, PROOF, WELCOME; and the last three again after a RENEW.
+//! The native handshake: HELLO, CHALLENGE, PROOF and WELCOME. RENEW repeats the last three.
 
 use super::handshake::Step;
 use super::{AdvertisedLimits, NativeClient, decode_limits};
@@ -15,18 +15,18 @@ use ringbolt_protocol::native::control::{Challenge, Control, Hello, Proof, Refus
 use ringbolt_protocol::native::header::{FrameType, VERSION};
 use ringbolt_protocol::nats::connect::Credentials;
 
-const _: () = assert!(SHARDS_MAX <= 1 << 8, "the number of a connection begins with its shard's");
-const _: () = assert!(SUBJECT_BYTES_MAX <= u16::MAX as usize, "a WELCOME says how long subjects are");
+const _: () = assert!(SHARDS_MAX <= 1 << 8, "the shard must fit 8 bits of a connection id");
+const _: () = assert!(SUBJECT_BYTES_MAX <= u16::MAX as usize, "the limit must fit a WELCOME");
 
 impl NativeClient {
     pub(super) fn hello(&mut self, hello: &Hello<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         if self.greeting.step != Step::Silent {
-            return self.violation("HELLO is said once", bus, turn);
+            return self.violation("HELLO was already sent", bus, turn);
         }
         let Hello { version_min, version_max, .. } = *hello;
         if !(version_min..=version_max).contains(&VERSION) {
             let message = format!(
-                "this server speaks version {VERSION}, the client versions {version_min} to {version_max}"
+                "this server supports version {VERSION}, the client versions {version_min} to {version_max}"
             );
             let refusal = (RefusalCode::UnsupportedVersion, &*message);
             self.refuse(FrameType::Hello, (hello.correlation_id, 0), refusal, bus, turn);
@@ -44,12 +44,12 @@ impl NativeClient {
         }
     }
 
-    /// It goes on as who it is until it is known who else.
+    /// The client keeps its current identity until the renewal completes.
     pub(super) fn renew(&mut self, correlation_id: u64, bus: &mut Bus, turn: &mut Turn<'_>) {
         if self.greeting.step != Step::Welcomed {
             return self.violation(self.greeting.awaited(), bus, turn);
         }
-        debug_assert_eq!(self.sender.stage, Stage::Ready, "who was welcomed stays so");
+        debug_assert_eq!(self.sender.stage, Stage::Ready, "the client is authenticated");
         self.greeting.correlation_id = correlation_id;
         self.challenge(bus, turn);
     }
@@ -91,9 +91,9 @@ impl NativeClient {
         }
     }
 
-    /// It is known who it is.
+    /// Welcomes or closes the client.
     pub fn conclude(&mut self, finding: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
-        debug_assert_eq!(self.greeting.step, Step::Checked, "it has pleaded");
+        debug_assert_eq!(self.greeting.step, Step::Checked, "a login is pending");
         if self.sender.stage != Stage::Ready {
             (self.promise, self.limits.body_bytes_max) = (AdvertisedLimits::default(), 0);
         }
@@ -108,10 +108,10 @@ impl NativeClient {
         }
     }
 
-    /// Tells it who it is, and its limits.
+    /// Sends the client its identity and limits.
     pub fn welcome(&self, correlation_id: u64, bus: &mut Bus, turn: &mut Turn<'_>) {
         let (id, shard, limits) = (self.sender.id, bus.outlets.own, bus.limits());
-        debug_assert!(id.slot < 1 << 24, "the number of a connection ends with its slot");
+        debug_assert!(id.slot < 1 << 24, "the slot must fit 24 bits of a connection id");
         let user = self.sender.user_name(bus).map(str::to_owned);
         let account = bus.accounts.access().account(self.sender.account.0).filter(|_| user.is_some());
         let welcome = Welcome {

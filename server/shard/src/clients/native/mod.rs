@@ -1,4 +1,4 @@
-//! Clients that speak the native dialect: what their frames do, and what they are answered.
+//! Clients of the native dialect.
 
 mod commands;
 mod handshake;
@@ -25,7 +25,7 @@ use ringbolt_protocol::native::control::{Close, Control, Ping, Refusal, RefusalC
 use ringbolt_protocol::native::decode::DecodeLimits;
 use ringbolt_protocol::native::header::FrameType;
 
-/// Limits that a client was told, and that only a grant lowers while it is connected.
+/// Limits announced to a client. Only a grant can lower them while it is connected.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct AdvertisedLimits {
     pub payload_bytes_max: u32,
@@ -36,19 +36,19 @@ pub struct AdvertisedLimits {
 pub struct NativeClient {
     pub sender: Sender,
     pub greeting: Handshake,
-    /// What its WELCOME said, or more since.
+    /// The limits in the WELCOME, or higher ones since.
     promise: AdvertisedLimits,
-    /// Of one frame: as large as this client was promised, whatever the limit is since.
+    /// The frame limit, which is never lowered below the advertised one.
     limits: DecodeLimits,
-    /// Messages that are published of the batch that it is heard from next.
+    /// Messages already published from an interrupted batch.
     batch_done: u16,
-    /// Subjects by the numbers it gave them.
+    /// Interned subjects, by the client's number.
     subjects: Vec<Option<SubjectId>>,
 }
 
-/// What a client takes in the tables that it stands in, both halves of it.
+/// Fixed memory per connection, for input and output.
 const CONNECTION_BYTES: usize = size_of::<Receiver>() + size_of::<NativeClient>() + 64;
-/// What the number of a subject takes, there and back.
+/// Memory per interned subject, for both lookup directions.
 const NUMBER_BYTES: usize = size_of::<Option<SubjectId>>() + 2 * size_of::<(SubjectId, u32)>();
 
 impl NativeClient {
@@ -64,7 +64,7 @@ impl NativeClient {
         }
     }
 
-    /// Memory it takes, roughly, that says nothing and is sent nothing.
+    /// Approximate memory use of an idle connection.
     pub fn own_bytes(&self) -> usize {
         CONNECTION_BYTES
             + self.subjects.capacity() * NUMBER_BYTES
@@ -73,27 +73,25 @@ impl NativeClient {
             + self.greeting.library.len()
     }
 
-    /// The subject it gave a number.
     #[inline]
     fn subject(&self, number: u32) -> Option<SubjectId> {
         self.subjects.get(number as usize).copied().flatten()
     }
 
-    /// Its subjects with numbers.
     pub fn subjects(&self) -> impl Iterator<Item = SubjectId> {
         self.subjects.iter().copied().flatten()
     }
 
-    /// Limits that are higher from now on hold for it too; lower ones do not.
+    /// Applies raised limits. Lowered limits do not affect a connected client.
     pub fn change_limits(&mut self, limits: &Limits) {
         if self.sender.waits() {
-            // What it said is judged by what it was told then; it is asked again when that is done.
+            // Deferred input is checked against the old limits. This is called again afterwards.
             return;
         }
         self.take_limits(limits);
     }
 
-    /// Likewise, at once, and those of its grant.
+    /// Applies raised limits and the grant's limits immediately.
     pub fn take_limits(&mut self, limits: &Limits) {
         let (promise, principal) = (&mut self.promise, &self.sender.principal);
         let payload_bytes_max = limits.payload_bytes_max.max(promise.payload_bytes_max as usize);
@@ -106,7 +104,7 @@ impl NativeClient {
         }
     }
 
-    /// Ends the connection in order, with a CLOSE frame as its last words.
+    /// Closes gracefully, ending with a CLOSE frame.
     pub fn close(&mut self, reason: CloseReason, message: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
         let id = self.sender.id;
         if !bus.outlets.delivery.is_open(id) {
@@ -124,13 +122,13 @@ impl NativeClient {
         bus.end(id, reason, turn);
     }
 
-    /// Its numbers stand for nothing any more.
+    /// Releases all interned subjects.
     pub fn unpin_subjects(&mut self, bus: &mut Bus) {
         let space = bus.accounts.space(self.sender.account);
         bus.outlets.ledger.subtract(MemoryKind::Connections, self.subjects.capacity() * NUMBER_BYTES);
         for subject in std::mem::take(&mut self.subjects).into_iter().flatten() {
             space.subjects.unpin(subject);
-            assert!(bus.interned_subjects > 0, "it was counted when it was defined");
+            assert!(bus.interned_subjects > 0, "accounting underflow");
             bus.interned_subjects -= 1;
         }
     }
@@ -146,7 +144,7 @@ impl NativeClient {
         self.close(CloseReason::ProtocolError, message, bus, turn);
     }
 
-    /// Answers a frame that was not accepted. `about`: its correlation id, and the number it is about.
+    /// Sends a refusal. `about` is the frame's correlation id and the id that it concerns.
     pub(super) fn refuse(
         &mut self,
         frame_type: FrameType,
@@ -161,10 +159,10 @@ impl NativeClient {
     }
 }
 
-/// What a frame may hold. A NATS client's subject may be as long as its line.
+/// The frame size limit. A NATS client's subject may be as long as a control line.
 fn decode_limits(limits: &Limits, payload_bytes_max: usize) -> DecodeLimits {
     let subject_bytes_max = limits.control_line_bytes_max.max(SUBJECT_BYTES_MAX);
     let overhead = 2 * (subject_bytes_max + 8);
-    debug_assert!(payload_bytes_max + overhead <= FRAME_BODY_BYTES_CEILING as usize, "a frame is bounded");
+    debug_assert!(payload_bytes_max + overhead <= FRAME_BODY_BYTES_CEILING as usize, "frame too large");
     DecodeLimits { body_bytes_max: (payload_bytes_max + overhead) as u32 }
 }

@@ -1,5 +1,5 @@
-//! Publishes of a native client: one by one, in runs of frames to one numbered subject that arrive together,
-//! and in batches. A run is checked and routed once.
+//! Native publishes: single frames, runs to one interned subject, and batches. A run is checked and matched
+//! once.
 
 use super::NativeClient;
 use crate::base::ids::PublisherId;
@@ -49,12 +49,12 @@ impl NativeClient {
         };
         if !taken && publish.reply.is_some() && !self.sender.is_served(publish, bus) {
             turn.counters.add(Counter::NoResponders, 1);
-            let refusal = (RefusalCode::NoResponders, "nobody is subscribed to the subject of this request");
+            let refusal = (RefusalCode::NoResponders, "the request's subject has no subscribers");
             self.refuse(FrameType::Publish, (publish.correlation_id, 0), refusal, bus, turn);
         }
     }
 
-    /// What a frame publishes, without what its headers ask for.
+    /// The publication for a frame, before its headers are parsed.
     #[inline]
     fn publication<'a>(
         &self,
@@ -63,7 +63,7 @@ impl NativeClient {
         backing: Option<&'a Bytes>,
         bus: &Bus,
     ) -> Publication<'a> {
-        debug_assert_eq!(self.sender.stage, Stage::Ready, "who publishes was admitted");
+        debug_assert_eq!(self.sender.stage, Stage::Ready, "the client is authenticated");
         Publication {
             publisher: PublisherId { shard: bus.outlets.own, connection: self.sender.id },
             account: self.sender.account,
@@ -72,7 +72,7 @@ impl NativeClient {
             correlation_id: publish.correlation_id,
             subject,
             reply: publish.reply,
-            // It was looked at when it came.
+            // The reply subject was validated on arrival.
             foreign: false,
             marks: &HeaderOptions::PLAIN,
             header_bytes: publish.header_bytes,
@@ -99,7 +99,7 @@ impl NativeClient {
         bus.outlets.acknowledge(client, subject, words, publish.reply, turn)
     }
 
-    /// The subject of a publish that may be routed.
+    /// Validates a publish and returns its subject.
     #[inline(always)]
     fn acceptable(
         &mut self,
@@ -117,16 +117,16 @@ impl NativeClient {
         }
         if let Some(reply) = publish.reply {
             if Subject::new(reply).is_err() {
-                return Err((RefusalCode::InvalidSubject, "the reply subject is not a subject"));
+                return Err((RefusalCode::InvalidSubject, "the reply subject is not valid"));
             }
             if reserved::refuses_reply(reply) {
-                return Err((RefusalCode::InvalidSubject, "the reply subject is not for answers"));
+                return Err((RefusalCode::InvalidSubject, "the reply subject is reserved"));
             }
         }
         let subject = match publish.subject {
             SubjectRef::Interned(number) => self
                 .subject(number)
-                .ok_or((RefusalCode::UnknownInternedSubject, "no INTERN gave this number a subject"))?,
+                .ok_or((RefusalCode::UnknownInternedSubject, "this subject id was not defined by INTERN"))?,
             SubjectRef::Literal(text) => {
                 let subject = Subject::new(text)
                     .map_err(|_| (RefusalCode::InvalidSubject, "the subject is not valid"))?;
@@ -145,7 +145,7 @@ impl NativeClient {
         }
     }
 
-    /// Likewise, of one with a meaning of its own.
+    /// Validates a publish to a reserved subject.
     #[cold]
     #[inline(never)]
     fn special(
@@ -159,11 +159,11 @@ impl NativeClient {
         if !self.sender.may_publish(subject, bus, turn) {
             self.as_answer(subject, FrameType::Publish, bus, turn)?;
         }
-        let refusal = (RefusalCode::InvalidSubject, "the subject is not for clients to publish to");
+        let refusal = (RefusalCode::InvalidSubject, "the subject is reserved for the server");
         self.sender.publish_special(text, publish, bus, turn).then_some(subject).ok_or(refusal)
     }
 
-    /// Likewise, of one where it may only answer what it was asked, and not in batches.
+    /// Validates a publish that only response permissions can allow. They do not cover batches.
     #[cold]
     #[inline(never)]
     fn as_answer(
@@ -178,7 +178,7 @@ impl NativeClient {
             return Ok(subject);
         }
         self.sender.deny_publish("Subject", text.as_bytes(), bus, turn);
-        Err((RefusalCode::NotPermitted, "this user may not publish to that"))
+        Err((RefusalCode::NotPermitted, "this user may not publish to this subject"))
     }
 
     #[cold]
@@ -193,9 +193,8 @@ impl NativeClient {
         self.refuse(frame_type, (publish.correlation_id, 0), refusal, bus, turn);
     }
 
-    /// Handles the frames at the start of `input` that only differ from `first`, which was handled before
-    /// them, in time, correlation id and payload. Returns the bytes they take; 0 if they are to be handled
-    /// one by one.
+    /// Handles leading frames that differ from the already handled `first` only in timestamp, correlation id
+    /// and payload. Returns the bytes consumed, or 0 if they must be handled individually.
     pub(super) fn run(
         &mut self,
         publish: &Publish<'_>,
@@ -233,7 +232,7 @@ impl NativeClient {
         end.unwrap_or(0)
     }
 
-    /// Whether what it publishes there will be refused.
+    /// Whether a publish to this subject will be refused.
     pub(super) fn is_denied(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         let subjects = &bus.accounts.space(self.sender.account).subjects;
         match subject {
@@ -244,8 +243,8 @@ impl NativeClient {
         }
     }
 
-    /// Handles a PUBLISH_BATCH, whose body is the end of the frame. Apart from the other frames its loops
-    /// have the registers for themselves. One that is not a run may end early: it is then to be heard again.
+    /// Handles a PUBLISH_BATCH. Kept out of line so that its loops have all registers. A batch that is not a
+    /// run may be interrupted, and is then passed in again.
     #[inline(never)]
     pub(super) fn publish_batch(
         &mut self,
@@ -270,7 +269,7 @@ impl NativeClient {
             && reserved::refuses_number(text)
         {
             self.sender.count(messages, payload_bytes(), turn);
-            let message = "what is published to this subject comes one by one";
+            let message = "batches cannot be published to a reserved subject";
             let refusal = (RefusalCode::InvalidSubject, message);
             return self.refuse_publish(&about, FrameType::PublishBatch, refusal, bus, turn);
         }
@@ -280,7 +279,7 @@ impl NativeClient {
             Err(refusal) => {
                 self.sender.count(messages, payload_bytes(), turn);
                 if bus.draining {
-                    // One of them is counted with the refusal.
+                    // The refusal has already counted one message.
                     turn.counters.add(Counter::DropsDraining, messages - 1);
                 }
                 return self.refuse_publish(&about, FrameType::PublishBatch, refusal, bus, turn);
@@ -292,7 +291,7 @@ impl NativeClient {
         if small && done == 0 {
             let mut spans = std::mem::take(&mut bus.outlets.delivery.spans);
             refill(&mut spans, batch.messages.spans());
-            debug_assert_eq!(spans.len() as u64, messages, "every message of the batch stands somewhere");
+            debug_assert_eq!(spans.len() as u64, messages, "one span per message");
             let run = Run::new(Form::Batch(batch.messages), batch.messages.bytes(), &spans);
             let routed = bus.publish_run(&common, run, turn).messages() > 0;
             if routed {
@@ -306,8 +305,8 @@ impl NativeClient {
         self.publish_each((batch, done), &about, &Publication { backing, ..common }, bus, turn);
     }
 
-    /// Publishes the messages of a batch after the first `done`, until its publisher is held back or has had
-    /// its share, however much reading the frame has taken.
+    /// Publishes a batch from message `done` on, until the publisher is paused or has used a full budget in
+    /// addition to the cost of parsing.
     fn publish_each(
         &mut self,
         (batch, done): (&PublishBatch<'_>, usize),
@@ -323,10 +322,10 @@ impl NativeClient {
                 && number > done
                 && (turn.taken() >= until || bus.outlets.delivery.holds_back(self.sender.id))
             {
-                self.batch_done = u16::try_from(number).expect("a batch has 1024 at most");
+                self.batch_done = u16::try_from(number).expect("a batch has at most 1024 messages");
                 return;
             }
-            // Other subjects may have been looked up since, and this one's number be another's.
+            // Other lookups may have reused the subject's id.
             let Ok(subject) = self.acceptable(about, (FrameType::PublishBatch, payload.len()), bus, turn)
             else {
                 return;
@@ -339,7 +338,7 @@ impl NativeClient {
     }
 }
 
-/// Publishes a message with headers, without those that the server alone writes.
+/// Removes server-owned headers and publishes the message.
 #[cold]
 fn publish_with_headers(
     publication: &Publication<'_>,
@@ -352,7 +351,7 @@ fn publish_with_headers(
     bus.publish(&headed.of(publication, &marks), turn)
 }
 
-/// A function of its own, whose loop has all registers.
+/// Out of line so that the loop has all registers.
 #[inline(never)]
 fn refill<T>(list: &mut Vec<T>, items: impl Iterator<Item = T>) {
     list.clear();

@@ -1,4 +1,4 @@
-//! From received bytes to frames: whole ones are read in place, one cut by the end of a buffer is gathered.
+//! Splits native input into frames. Complete frames are read in place, and split ones are reassembled.
 
 use super::NativeClient;
 use crate::base::close_reason::CloseReason;
@@ -14,7 +14,7 @@ use ringbolt_protocol::native::decode::{Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::header::FrameType;
 
 impl NativeClient {
-    /// Handles as much as the turn allows. Returns how many bytes of the end are left for a later one.
+    /// Processes input within the budget. Returns the number of trailing bytes left for a later turn.
     pub fn receive(&mut self, input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> usize {
         let whole = if self.sender.partial().is_empty() {
             Ok(Some(input))
@@ -43,7 +43,7 @@ impl NativeClient {
         }
     }
 
-    /// Keeps the beginning of something until its rest comes. Returns how many bytes are left for later.
+    /// Buffers an incomplete operation. Returns the number of bytes left for a later turn.
     #[cold]
     #[inline(never)]
     fn begin(&mut self, rest: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> usize {
@@ -56,7 +56,7 @@ impl NativeClient {
         0
     }
 
-    /// Length of the frame that `rest` is the beginning of, if that says it.
+    /// The full length of the operation that starts in `rest`, or 0 if not yet known.
     fn bytes_needed(&self, rest: &[u8]) -> usize {
         match decode_frame(rest, &self.limits) {
             Ok(Decoded::Incomplete { bytes_needed }) => bytes_needed,
@@ -87,7 +87,7 @@ impl NativeClient {
             match decode_frame(input, &self.limits)? {
                 Decoded::Incomplete { .. } => break,
                 Decoded::Frame { frame, consumed } => {
-                    debug_assert!((1..=input.len()).contains(&consumed), "a frame is a part of the input");
+                    debug_assert!((1..=input.len()).contains(&consumed), "invalid consumed length");
                     turn.charge(steps_of(consumed));
                     if !self.frame(&frame, None, bus, turn) {
                         return Ok(if self.batch_done > 0 { input } else { &[] });
@@ -96,7 +96,7 @@ impl NativeClient {
                     input = rest;
                     if let (Frame::Publish(publish), false) = (&frame, rest.is_empty()) {
                         let ran = self.run(publish, first, input, bus, turn);
-                        debug_assert!(ran <= input.len(), "a run is a part of the input");
+                        debug_assert!(ran <= input.len(), "invalid consumed length");
                         if ran > 0 && !bus.outlets.delivery.is_open(self.sender.id) {
                             return Ok(&[]);
                         }
@@ -126,11 +126,11 @@ impl NativeClient {
         loop {
             let needed = match decode_frame(&partial, &self.limits)? {
                 Decoded::Frame { consumed, .. } => {
-                    debug_assert_eq!(consumed, partial.len(), "a frame is gathered exactly");
+                    debug_assert_eq!(consumed, partial.len(), "reassembled too many bytes");
                     break;
                 }
                 Decoded::Incomplete { bytes_needed } => {
-                    debug_assert!(bytes_needed > partial.len(), "what is unfinished needs more");
+                    debug_assert!(bytes_needed > partial.len(), "incomplete input needs more bytes");
                     let large = bytes_needed >= bus.limits().gathered_bytes_min;
                     if large && partial.capacity() < bytes_needed && !input.is_empty() {
                         if !self.sender.has_room_for(bytes_needed, bus, turn) {
@@ -149,7 +149,7 @@ impl NativeClient {
                 self.close_unless(kept, bus, turn);
                 return Ok(None);
             }
-            // Grown by what arrived, never by what a header claims will.
+            // Grow by the bytes received, never by the announced length.
             partial.extend_from_slice(more);
             input = rest;
         }
@@ -160,7 +160,7 @@ impl NativeClient {
         }
         let go_on;
         if partial.len() >= bus.limits().shared_payload_bytes_min {
-            // Gathered anyway: its payload is shared from here instead of being copied once more.
+            // Share the reassembly buffer instead of copying the payload again.
             let backing = bus.outlets.delivery.pool.share(partial);
             go_on = self.gathered_frame(&backing, Some(&backing), bus, turn)?;
             partial = if self.batch_done > 0 { backing.into() } else { Vec::new() };
@@ -175,7 +175,7 @@ impl NativeClient {
         Ok(go_on.then_some(input))
     }
 
-    /// Looks at what a client says next that is not admitted, or for which rates hold.
+    /// Screens the next operation of an unauthenticated or rate-limited client.
     #[cold]
     #[inline(never)]
     fn screen(&mut self, input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> Screened {
@@ -194,7 +194,7 @@ impl NativeClient {
                 self.violation(self.greeting.awaited(), bus, turn);
                 return all;
             }
-            // All of it was metered when it was begun.
+            // The whole batch was metered when it started.
             Frame::PublishBatch(_) if self.batch_done > 0 => return Screened::Pass,
             Frame::Publish(publish) if self.is_denied(publish.subject, bus, turn) => return Screened::Pass,
             Frame::PublishBatch(batch) if self.is_denied(batch.subject, bus, turn) => return Screened::Pass,
@@ -244,7 +244,7 @@ impl NativeClient {
         turn.charge(steps_of(bytes.len()));
         match decode_frame(bytes, &self.limits)? {
             Decoded::Frame { frame, .. } => Ok(self.frame(&frame, backing, bus, turn)),
-            Decoded::Incomplete { .. } => unreachable!("the caller gathered the whole frame"),
+            Decoded::Incomplete { .. } => unreachable!("the caller reassembled all of it"),
         }
     }
 
@@ -268,7 +268,7 @@ impl NativeClient {
                 }
             }
             Frame::Deliver(_) | Frame::DeliverBatch(_) => {
-                self.violation("deliveries go from the server to the client only", bus, turn);
+                self.violation("only the server may send deliveries", bus, turn);
             }
         }
         bus.outlets.delivery.is_open(self.sender.id)

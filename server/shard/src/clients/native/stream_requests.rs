@@ -19,7 +19,7 @@ pub struct ApiRequest {
 pub fn api_request(request: &StreamRequest<'_>, inbox: Option<&str>) -> Result<ApiRequest, &'static str> {
     let StreamRequest { operation, stream, consumer, subject, wait_nanos, .. } = *request;
     if stream.len() + consumer.len() + subject.len() + request.message_id.len() > TEXTS_BYTES_MAX {
-        return Err("its names and subjects are too long");
+        return Err("the names and subjects of the request exceed 4096 bytes");
     }
     let needs_consumer = matches!(operation, Operation::Consume | Operation::Fetch);
     let (subject, body) = match operation {
@@ -30,7 +30,7 @@ pub fn api_request(request: &StreamRequest<'_>, inbox: Option<&str>) -> Result<A
         Operation::Term => (subject.to_owned(), "+TERM".to_owned()),
         _ if inbox.is_none() => return Err("this operation needs an inbox"),
         _ if !is_name(stream) || !is_name(consumer) && (needs_consumer || !consumer.is_empty()) => {
-            return Err("the name of a stream or consumer is one token, without *, > and slashes");
+            return Err("a stream or consumer name must be one token without *, > or slashes");
         }
         Operation::Create => (format!("$JS.API.STREAM.CREATE.{stream}"), stream_of(request).to_string()),
         Operation::Delete if consumer.is_empty() => {
@@ -53,7 +53,7 @@ pub fn api_request(request: &StreamRequest<'_>, inbox: Option<&str>) -> Result<A
             (format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}"), body.to_string())
         }
         Operation::Last => (format!("$JS.API.DIRECT.GET.{stream}.{subject}"), String::new()),
-        _ => return Err("this server knows no such operation"),
+        _ => return Err("unknown stream operation"),
     };
     Ok(ApiRequest { subject, header_bytes: 0, whole: body.into_bytes() })
 }

@@ -1,4 +1,4 @@
-//! A STREAM is handled as the PUBLISH that it stands for: with its rights, rates and refusals.
+//! Handles a STREAM frame as the equivalent PUBLISH, with the same permissions, rate limits and refusals.
 
 use super::NativeClient;
 use super::stream_requests::{ApiRequest, api_request};
@@ -19,10 +19,10 @@ impl NativeClient {
     #[inline(never)]
     pub(super) fn stream(&mut self, stream: &Stream<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         if bus.for_streams.is_none() {
-            return self.violation("this server has no streams", bus, turn);
+            return self.violation("streams are not enabled on this server", bus, turn);
         }
         let Some(request) = read(stream) else {
-            return self.violation("the body of a STREAM is no valid StreamRequest", bus, turn);
+            return self.violation("the STREAM body is not a valid StreamRequest", bus, turn);
         };
         let handled = self
             .translate(&request, stream.correlation_id, bus, turn)
@@ -32,7 +32,7 @@ impl NativeClient {
         }
     }
 
-    /// The PUBLISH frame. What streams send to its inbox is typed from now on.
+    /// Builds the PUBLISH frame, and registers the inbox for typed answers.
     pub(super) fn translate(
         &self,
         request: &StreamRequest<'_>,
@@ -41,7 +41,7 @@ impl NativeClient {
         turn: &mut Turn<'_>,
     ) -> Result<Vec<u8>, (RefusalCode, &'static str)> {
         turn.charge(REFUSAL_STEPS + steps_of_text(request.headers.len() + request.subject.len()));
-        let streams = bus.for_streams.as_mut().expect("it was looked at before");
+        let streams = bus.for_streams.as_mut().expect("streams are enabled");
         let (delivery, flags) = (&bus.outlets.delivery, Flags(request.flags));
         let key =
             delivery.receivers.get(self.sender.id).and_then(|own| own.subscriptions.by_number(request.inbox));
@@ -51,7 +51,7 @@ impl NativeClient {
         if inbox.is_none() && request.inbox > 0 {
             return Err((
                 RefusalCode::UnknownSubscription,
-                "an inbox is a subscription without wildcard or group",
+                "the inbox must be a subscription without a wildcard or queue group",
             ));
         }
         let reply = inbox.map(|inbox| &*inbox.details.pattern);

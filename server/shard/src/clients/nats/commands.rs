@@ -1,4 +1,4 @@
-//! What a NATS client asks for: `CONNECT`, `SUB` and `UNSUB`.
+//! The NATS operations `CONNECT`, `SUB` and `UNSUB`.
 
 use super::NatsClient;
 use crate::auth::{ClientInfo, UserMatch};
@@ -14,7 +14,7 @@ use crate::router::subjects::SubjectId;
 use ringbolt_protocol::headers::one_line;
 use ringbolt_protocol::subject::Pattern;
 
-/// The versions of the protocol a client may name.
+/// The supported protocol versions.
 const PROTOCOLS: std::ops::RangeInclusive<i64> = 0..=1;
 
 impl NatsClient {
@@ -26,7 +26,7 @@ impl NatsClient {
         bus.outlets.ledger.subtract(MemoryKind::Connections, before);
         if merged.is_err() {
             self.report(
-                || "CONNECT with options that are no JSON object, or of a wrong type".to_owned(),
+                || "CONNECT options are not a JSON object or have a wrong type".to_owned(),
                 bus,
                 turn,
             );
@@ -34,7 +34,7 @@ impl NatsClient {
         }
         let options = &self.options;
         if options.new_account || !options.credentials().account.is_empty() {
-            return self.finish_connect(Err("clients do not choose their account".into()), bus, turn);
+            return self.finish_connect(Err("CONNECT may not select an account".into()), bus, turn);
         }
         let program = &|| ClientInfo {
             name: options.name.clone(),
@@ -51,13 +51,13 @@ impl NatsClient {
         }
     }
 
-    /// Lets a client in that says something else first, if such ones have a user. Returns whether it is in.
+    /// Admits a client that skips `CONNECT` as the no-auth user, if there is one. Returns whether it did.
     pub(super) fn admit_unnamed(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
-        debug_assert!(self.options.credentials().name_nobody(), "it has sent no CONNECT");
+        debug_assert!(self.options.credentials().name_nobody(), "no CONNECT was received");
         let finding =
             match bus.accounts.access().claim(self.options.credentials(), b"", None, self.sender.transport) {
                 UserMatch::User(user) => Ok(Identity::Listed(user)),
-                _ => Err("it did not begin with CONNECT".into()),
+                _ => Err("the first operation was not CONNECT".into()),
             };
         self.conclude(finding, bus, turn)
     }
@@ -74,7 +74,7 @@ impl NatsClient {
         bus.outlets.delivery.is_open(self.sender.id)
     }
 
-    /// What a `CONNECT` does once its sender is known.
+    /// Completes a `CONNECT` once the auth result is known.
     pub fn finish_connect(&mut self, finding: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         if !self.conclude(finding, bus, turn) {
             return;
@@ -104,7 +104,7 @@ impl NatsClient {
         self.answer_ok(bus, turn);
     }
 
-    /// `is_kept`: if the group is durable, streams have said that it is there.
+    /// `is_kept` means that streams have confirmed that the durable group exists.
     pub fn subscribe(
         &mut self,
         pattern: &[u8],

@@ -1,6 +1,6 @@
-//! Clients that speak the NATS protocol: what their operations do, and what they are answered.
+//! Clients of the NATS protocol.
 //!
-//! The rules are those of nats-server; `docs/reference/nats-compatibility.md` names the differences.
+//! Behaviour follows nats-server. `docs/reference/nats-compatibility.md` lists the differences.
 
 mod commands;
 mod publish;
@@ -22,38 +22,38 @@ pub struct NatsClient {
     pub sender: Sender,
     pub options: Connect,
     limits: ParseLimits,
-    /// Those an operation was begun under that is still unfinished, if they have changed since.
+    /// The previous limits, if they changed during an incomplete operation.
     begun_under: Option<Box<ParseLimits>>,
     /// The subject last published to: most clients stay with one.
     last_subject: SubjectId,
-    /// It is told its own limit of payloads with the next `PONG`: before the first, clients expect no `INFO`.
+    /// Announce the client's payload limit after the next `PONG`. Clients expect no `INFO` before the first.
     owes_info: bool,
     /// For the client to sign, in hexadecimal.
     nonce: u128,
     round_trip: RoundTrip,
 }
 
-/// How long a client takes to answer: at first `INFO`, with `CONNECT`, then `PING`.
+/// Round-trip time, measured from `INFO` to `CONNECT` and later from `PING` to `PONG`.
 #[derive(Debug)]
 struct RoundTrip {
-    /// When it was sent what it has not answered.
+    /// The start of the current measurement.
     began: Option<Nanos>,
-    /// Of its last answer; 0 before the first.
+    /// The last round-trip time, or 0 before the first measurement.
     nanos: u64,
 }
 
-/// What a client takes in the tables that it stands in, both halves of it.
+/// Fixed memory per connection, for input and output.
 const CONNECTION_BYTES: usize = size_of::<Receiver>() + size_of::<NatsClient>() + 64;
 
 impl NatsClient {
-    /// Memory it takes, roughly, that says nothing and is sent nothing.
+    /// Approximate memory use of an idle connection.
     pub fn own_bytes(&self) -> usize {
         CONNECTION_BYTES + self.options.own_bytes() + self.sender.own_bytes()
     }
 
     pub fn new(id: ConnectionId, number: u64, opening: &Opening, bus: &Bus, now: Nanos) -> NatsClient {
         let limits = bus.limits();
-        // Who need not say who it is may speak at once.
+        // Without authentication, `CONNECT` is optional.
         let stage = if bus.accounts.access().required(opening.transport) {
             Stage::AwaitingHello
         } else {
@@ -75,10 +75,10 @@ impl NatsClient {
         }
     }
 
-    /// What it is told holds from its next operation on.
+    /// Applies new limits from the next operation on.
     pub fn change_limits(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         if self.sender.waits() {
-            // What it said is judged by what it was told then; it is asked again when that is done.
+            // Deferred input is checked against the old limits. This is called again afterwards.
             return;
         }
 
@@ -91,23 +91,22 @@ impl NatsClient {
         }
     }
 
-    /// Returns whether that has changed.
+    /// Returns whether the limit changed.
     fn take_payload_limit(&mut self, bus: &Bus) -> bool {
         let most = self.sender.principal.payload_bytes_max(bus.limits().payload_bytes_max);
         std::mem::replace(&mut self.limits.payload_bytes_max, most) != most
     }
 
-    /// How long it took to answer last; 0 before it has.
+    /// The last round-trip time, or 0 before the first measurement.
     pub fn round_trip_nanos(&self) -> u64 {
         self.round_trip.nanos
     }
 
-    /// What it is asked from here on is not answered later for a handshake.
+    /// Restarts the measurement, to exclude a TLS handshake.
     pub fn begin_round_trip(&mut self, now: Nanos) {
         self.round_trip.began = Some(now);
     }
 
-    /// It has answered.
     #[inline]
     fn end_round_trip(&mut self, now: Nanos) {
         if let Some(began) = self.round_trip.began.take() {

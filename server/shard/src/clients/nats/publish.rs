@@ -1,5 +1,4 @@
-//! `PUB` and `HPUB`: checks, the answer to a request nobody took, and runs of publishes to one subject, which
-//! are checked and routed once.
+//! `PUB` and `HPUB`: validation, no-responders replies, and runs, which are checked and matched once.
 
 use super::NatsClient;
 use crate::base::ids::PublisherId;
@@ -19,7 +18,7 @@ use ringbolt_protocol::nats::encode::{self, MessageLine};
 use ringbolt_protocol::nats::{SPAN_END_BYTES, scan_run};
 use ringbolt_protocol::subject::Subject;
 
-/// `PUB` and its blank.
+/// `PUB` and a space.
 pub const PUBLISH_BYTES: usize = 4;
 
 impl NatsClient {
@@ -57,7 +56,7 @@ impl NatsClient {
         if bus.draining {
             return turn.counters.add(Counter::DropsDraining, 1);
         }
-        // A subject with an empty token is nobody's, not even of those who want everything.
+        // A subject with an empty token matches nothing, not even `>`.
         let taken = match subject {
             Some(subject) => self.publish_to(subject, publish, backing, bus, turn),
             None => false,
@@ -67,7 +66,7 @@ impl NatsClient {
         }
     }
 
-    /// The subject of that text, if it is one by the rules of NATS.
+    /// Resolves a subject, if it is valid in NATS.
     #[inline]
     fn look_up(&mut self, text: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> Option<SubjectId> {
         if self.is_last(text, bus) {
@@ -79,7 +78,7 @@ impl NatsClient {
         found
     }
 
-    /// Whether that is the subject last published to, which still has its number.
+    /// Whether this is the client's last subject and its cached id is still valid.
     #[inline]
     fn is_last(&self, text: &[u8], bus: &mut Bus) -> bool {
         bus.accounts.space(self.sender.account).subjects.is(self.last_subject, text)
@@ -130,10 +129,10 @@ impl NatsClient {
         }
     }
 
-    /// What is the same for all it publishes to a subject.
+    /// The fields that all of the client's publishes to a subject share.
     #[inline]
     fn publication(&self, subject: SubjectId, bus: &Bus) -> Publication<'static> {
-        debug_assert_eq!(self.sender.stage, Stage::Ready, "who publishes was admitted");
+        debug_assert_eq!(self.sender.stage, Stage::Ready, "the client is authenticated");
         Publication {
             publisher: PublisherId { shard: bus.outlets.own, connection: self.sender.id },
             account: self.sender.account,
@@ -142,14 +141,14 @@ impl NatsClient {
         }
     }
 
-    /// Tells the publisher of a request that nobody took it, if it asked for that and would hear it.
+    /// Sends a 503 status if the client enabled no-responders and subscribes to the reply subject.
     #[cold]
     fn no_responders(&mut self, publish: &Publish<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         if self.sender.is_served(publish, bus) {
             return;
         }
         turn.counters.add(Counter::NoResponders, 1);
-        // A subscription that has just had its last delivery hears no more.
+        // Exclude subscriptions that have just had their last delivery.
         bus.remove_expired(turn);
         let (Some(reply), true) = (publish.reply, self.options.no_responders) else { return };
         let (Ok(subject), SubjectRef::Literal(asked)) = (Subject::relaxed(reply), publish.subject) else {
@@ -176,8 +175,8 @@ impl NatsClient {
         bus.outlets.delivery.send_words(self.sender.id, &answer, turn);
     }
 
-    /// Handles the messages at the start of `input` that begin with `head`, as the one before them did.
-    /// Returns the bytes they take; 0 if they are to be handled one by one.
+    /// Handles leading messages that start with `head`, like the previous one. Returns the bytes consumed, or
+    /// 0 if they must be handled individually.
     #[inline]
     pub(super) fn run(&mut self, head: &[u8], input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> usize {
         if !input.starts_with(head) {
@@ -188,7 +187,7 @@ impl NatsClient {
 
     fn run_of(&mut self, head: &[u8], input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> Option<usize> {
         let text = head.get(PUBLISH_BYTES..)?.strip_suffix(b" ")?;
-        // Who wants answers is answered message by message.
+        // Verbose and pedantic clients need a reply per message.
         let plain = !self.options.verbose && !self.options.pedantic;
         let known = plain
             && self.is_last(text, bus)
@@ -217,8 +216,7 @@ impl NatsClient {
     }
 }
 
-/// Publishes a message with headers, without those that the server alone writes. What native clients say in
-/// their frames, NATS clients say there.
+/// Removes server-owned headers and publishes the message. Flags and correlation id come from the headers.
 #[cold]
 fn publish_with_headers(
     publication: &Publication<'_>,

@@ -1,5 +1,4 @@
-//! From a NATS client's bytes to operations: whole ones are read in place, one cut by the end of a
-//! buffer is gathered.
+//! Splits NATS input into operations. Complete ones are read in place, and split ones are reassembled.
 
 use super::NatsClient;
 use super::publish::PUBLISH_BYTES;
@@ -14,11 +13,11 @@ use bytes::Bytes;
 use ringbolt_protocol::command::{Publish, SubjectRef};
 use ringbolt_protocol::nats::{Command, ParseError, ParseLimits, Parsed, encode, fast_publish, parse};
 
-/// Of what is no operation, for the log.
+/// Bytes of invalid input that are logged.
 const SNIPPET_BYTES: usize = 32;
 
 impl NatsClient {
-    /// Handles as much as the turn allows. Returns how many bytes of the end are left for a later one.
+    /// Processes input within the budget. Returns the number of trailing bytes left for a later turn.
     pub fn receive(&mut self, input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> usize {
         let whole = if self.sender.partial().is_empty() {
             Ok(Some(input))
@@ -48,7 +47,7 @@ impl NatsClient {
         0
     }
 
-    /// What a client said that is no operation, and ends its connection.
+    /// Logs the parse error that closes a connection.
     #[cold]
     fn report_unparsed(&self, error: ParseError, said: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
         let words = || match error {
@@ -57,7 +56,7 @@ impl NatsClient {
             }
             ParseError::LineTooLong => error.to_string(),
             _ => {
-                // Passwords stand in braces.
+                // Stop before JSON, which may contain passwords.
                 let ends = |byte: &u8| matches!(byte, b'{' | b'\r' | b'\n');
                 let line = said.split(ends).next().unwrap_or_default();
                 let beginning = encode::quoted(&line[..line.len().min(SNIPPET_BYTES)]);
@@ -74,7 +73,7 @@ impl NatsClient {
         }
     }
 
-    /// Keeps the beginning of something until its rest comes. Returns how many bytes are left for later.
+    /// Buffers an incomplete operation. Returns the number of bytes left for a later turn.
     #[cold]
     #[inline(never)]
     fn begin(&mut self, rest: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> usize {
@@ -87,7 +86,7 @@ impl NatsClient {
         0
     }
 
-    /// Length of the operation that `rest` is the beginning of, if that says it.
+    /// The full length of the operation that starts in `rest`, or 0 if not yet known.
     fn bytes_needed(&self, rest: &[u8]) -> usize {
         match parse(rest, &self.limits) {
             Ok(Parsed::IncompletePayload { bytes_needed }) => bytes_needed,
@@ -113,14 +112,14 @@ impl NatsClient {
                     return Ok(&[]);
                 }
                 let head_bytes = PUBLISH_BYTES + publish.subject.literal_bytes() + 1;
-                debug_assert!(head_bytes < consumed, "an operation begins with its head");
-                debug_assert!(consumed <= input.len(), "an operation is a part of the input");
+                debug_assert!(head_bytes < consumed, "the prefix exceeds the operation");
+                debug_assert!(consumed <= input.len(), "invalid consumed length");
                 let (head, rest) = (&input[..head_bytes], &input[consumed..]);
                 let ran = self.run(head, rest, bus, turn);
                 if ran > 0 && !bus.outlets.delivery.is_open(self.sender.id) {
                     return Ok(&[]);
                 }
-                debug_assert!(ran <= rest.len(), "a run is a part of the input");
+                debug_assert!(ran <= rest.len(), "invalid consumed length");
                 input = &rest[ran..];
                 if turn.may_go_on() {
                     continue;
@@ -141,7 +140,7 @@ impl NatsClient {
             let parsed = parse(input, &limits);
             let parsed = parsed.inspect_err(|error| self.report_unparsed(*error, input, bus, turn))?;
             let Parsed::Command { command, consumed } = parsed else { break };
-            debug_assert!((1..=input.len()).contains(&consumed), "an operation is a part of the input");
+            debug_assert!((1..=input.len()).contains(&consumed), "invalid consumed length");
             if !self.operation(&command, consumed, None, bus, turn) {
                 return Ok(&[]);
             }
@@ -172,14 +171,14 @@ impl NatsClient {
             let parsed = parsed.inspect_err(|error| self.report_unparsed(*error, &partial, bus, turn))?;
             let needed = match parsed {
                 Parsed::Command { consumed, .. } => {
-                    debug_assert_eq!(consumed, partial.len(), "an operation is gathered exactly");
+                    debug_assert_eq!(consumed, partial.len(), "reassembled too many bytes");
                     break;
                 }
                 Parsed::IncompleteLine => {
                     input.iter().position(|&byte| byte == b'\n').map_or(input.len(), |place| place + 1)
                 }
                 Parsed::IncompletePayload { bytes_needed } => {
-                    debug_assert!(bytes_needed > partial.len(), "what is unfinished needs more");
+                    debug_assert!(bytes_needed > partial.len(), "incomplete input needs more bytes");
                     let large = bytes_needed >= bus.limits().gathered_bytes_min;
                     if large && partial.capacity() < bytes_needed && !input.is_empty() {
                         if !self.sender.has_room_for(bytes_needed, bus, turn) {
@@ -198,7 +197,7 @@ impl NatsClient {
                 self.close_unless(kept, bus, turn);
                 return Ok(None);
             }
-            // Grown by what arrived, never by what a line claims will.
+            // Grow by the bytes received, never by the announced length.
             partial.extend_from_slice(more);
             input = rest;
         }
@@ -210,7 +209,7 @@ impl NatsClient {
         self.begun_under = None;
         self.sender.has_gathered();
         let go_on = if partial.len() >= bus.limits().shared_payload_bytes_min {
-            // Gathered anyway: its payload is shared from here instead of being copied once more.
+            // Share the reassembly buffer instead of copying the payload again.
             let backing = bus.outlets.delivery.pool.share(partial);
             self.gathered_operation(&backing, Some(&backing), &limits, bus, turn)?
         } else {
@@ -233,11 +232,11 @@ impl NatsClient {
             Parsed::Command { command, consumed } => {
                 Ok(self.operation(&command, consumed, backing, bus, turn))
             }
-            _ => unreachable!("the caller gathered the whole operation"),
+            _ => unreachable!("the caller reassembled all of it"),
         }
     }
 
-    /// Looks at what a client says next that is not admitted, or for which rates hold.
+    /// Screens the next operation of an unauthenticated or rate-limited client.
     #[cold]
     #[inline(never)]
     fn screen(&mut self, input: &[u8], limits: &ParseLimits, bus: &mut Bus, turn: &mut Turn<'_>) -> Screened {
@@ -249,7 +248,7 @@ impl NatsClient {
                 self.close_unless(kept, bus, turn);
                 return all;
             }
-            // Who must say who it is says nothing else first, not even the beginning of it.
+            // With authentication, reject anything but `CONNECT` at its first byte.
             Stage::AwaitingHello if input[0].eq_ignore_ascii_case(&b'c') => return Screened::Pass,
             Stage::AwaitingHello if !self.admit_unnamed(bus, turn) => return all,
             Stage::AwaitingHello | Stage::Ready => {}
@@ -282,7 +281,7 @@ impl NatsClient {
         if bus.outlets.delivery.is_open(self.sender.id) { Screened::Skip(consumed) } else { all }
     }
 
-    /// Handles one operation of so many bytes. Returns whether the connection takes more.
+    /// Handles one operation. Returns whether the connection is still open.
     fn operation(
         &mut self,
         command: &Command<'_>,
@@ -297,7 +296,7 @@ impl NatsClient {
                 let text = bytes - publish.payload.len() + publish.header_bytes as usize;
                 steps_of(publish.payload.len()) + steps_of_text(text)
             }
-            // A password is in it.
+            // A fixed cost, because captures hide the password's length.
             Command::Connect(_) => CONNECT_STEPS,
             _ => steps_of(0) + steps_of_text(bytes),
         });

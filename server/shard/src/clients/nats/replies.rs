@@ -1,4 +1,4 @@
-//! What a NATS client is told: `INFO`, `+OK`, `-ERR`, `PING`, `PONG`, and the last words of a connection.
+//! Protocol output for NATS clients: `INFO`, `+OK`, `-ERR`, `PING` and `PONG`.
 
 use super::NatsClient;
 use crate::auth::tls::{Tls, TlsAuth};
@@ -11,17 +11,16 @@ use ringbolt_protocol::nats::{COMPATIBLE_API_LEVEL, COMPATIBLE_VERSION};
 use ringbolt_protocol::nats::{Info, encode};
 use std::borrow::Cow;
 
-/// What stands around the words of an error.
+/// The framing around an error message.
 const ERROR_BYTES: usize = b"-ERR ''\r\n".len();
 
 /// Most `INFO` lines are shorter.
 const INFO_BYTES: usize = 512;
 
-/// The first version of the protocol in which `INFO` may come again.
+/// The first protocol version that supports asynchronous `INFO`.
 const PROTOCOL_WITH_INFO: i64 = 1;
 
 impl NatsClient {
-    /// Sends what the server says of itself.
     pub fn send_info(&self, leaving: bool, bus: &mut Bus, turn: &mut Turn<'_>) {
         let line = self.info(leaving, bus);
         bus.outlets.delivery.send_words(self.sender.id, &line, turn);
@@ -66,7 +65,7 @@ impl NatsClient {
         line
     }
 
-    /// Tells a client that understands it what the server is by now, or to go elsewhere.
+    /// Sends an updated `INFO` if the client supports it. `leaving` announces lame duck mode.
     pub fn send_info_again(&self, leaving: bool, bus: &mut Bus, turn: &mut Turn<'_>) {
         if self.options.protocol >= PROTOCOL_WITH_INFO {
             turn.charge(INFO_STEPS);
@@ -94,13 +93,13 @@ impl NatsClient {
         bus.answer_in_order(self.sender.id, Cow::Owned(line), false, turn);
     }
 
-    /// Has whoever runs the server know what it did wrong, of what it may do wrong again and again.
+    /// Logs a repeatable client error, within the connection's log limit.
     pub(super) fn report(&mut self, words: impl FnOnce() -> String, bus: &mut Bus, turn: &mut Turn<'_>) {
         let may = self.sender.lines.take_one(turn.now);
         bus.incidents.report(self.sender.id, Severity::Error, may, words, turn);
     }
 
-    /// Promises that everything before is in force.
+    /// A `PONG` confirms that all earlier operations have taken effect.
     pub(super) fn pong(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         bus.answer_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
         if std::mem::take(&mut self.owes_info) && self.options.protocol >= PROTOCOL_WITH_INFO {
@@ -109,7 +108,7 @@ impl NatsClient {
         }
     }
 
-    /// Ends the connection in order, with an error as its last words if it gets some.
+    /// Closes gracefully, ending with `error` if there is one.
     pub fn close(&mut self, reason: CloseReason, error: Option<&str>, bus: &mut Bus, turn: &mut Turn<'_>) {
         let id = self.sender.id;
         if !bus.outlets.delivery.is_open(id) {

@@ -1,4 +1,4 @@
-//! What a NATS client is told that it may not do.
+//! Permission errors for NATS clients.
 
 use super::NatsClient;
 use crate::bus::Bus;
@@ -13,7 +13,7 @@ impl NatsClient {
         self.tell_unpublished(subject, bus, turn);
     }
 
-    /// The only words for that with which clients stay connected.
+    /// This is the only publish error after which client libraries stay connected.
     pub(super) fn tell_unpublished(&mut self, subject: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
         self.error(&format!("Permissions Violation for Publish to {}", quoted(subject)), bus, turn);
     }
@@ -46,7 +46,7 @@ impl NatsClient {
         );
     }
 
-    /// `is_taken`: it has had it until now.
+    /// `is_taken` means that an existing subscription is revoked.
     pub fn refuse_subscription_to(
         &mut self,
         pattern: &[u8],

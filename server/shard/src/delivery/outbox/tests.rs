@@ -1,4 +1,4 @@
-//! What an outbox takes, gives and drops.
+//! Tests of queueing, sending and dropping in an outbox.
 
 use super::*;
 use crate::delivery::frame_scan::count_deliveries;
@@ -41,7 +41,7 @@ fn who_takes_each_send_soon_keeps_up_and_who_did_not_does_not_until_it_does() {
         }
         assert_eq!(outbox.keeps_up(Nanos(now + nanos)), keeps_up && !was_slow);
         now += nanos;
-        // However much waits behind it.
+        // The size of the backlog does not matter.
         assert!(outbox.sent(Nanos(now), &mut pool).1);
         assert_eq!(outbox.keeps_up(Nanos(now)), keeps_up);
     }
@@ -60,7 +60,7 @@ fn one_send_is_in_flight_and_the_next_gathers_behind_it() {
     assert_eq!(outbox.stuck_nanos(Nanos(9)), 4);
     outbox.sent_part(Nanos(8));
     assert_eq!(outbox.stuck_nanos(Nanos(9)), 1);
-    assert!(outbox.sent(Nanos(8), &mut pool).1, "more waits");
+    assert!(outbox.sent(Nanos(8), &mut pool).1, "more is queued");
     assert!(outbox.take(Nanos(7), &Shares::default(), &mut segments) > 0);
     assert!(!outbox.sent(Nanos(8), &mut pool).1);
     assert!(outbox.is_empty());
@@ -109,7 +109,7 @@ fn frames_that_others_get_too_are_dropped_and_counted_like_its_own() {
     let deliveries =
         outbox.discard(&mut pool).map(|segment| count_deliveries(Dialect::Nats, segment.frames()).0);
     assert_eq!(deliveries.sum::<u64>(), 2);
-    assert_eq!((outbox.queued_bytes(), &common[..3]), (0, &b"MSG"[..]), "the others keep theirs");
+    assert_eq!((outbox.queued_bytes(), &common[..3]), (0, &b"MSG"[..]), "other outboxes are unaffected");
 }
 
 #[test]

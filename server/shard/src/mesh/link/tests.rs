@@ -21,7 +21,7 @@ fn batches_leave_in_order_and_the_edge_is_told_once() {
     assert_eq!(seen, [1, 2, 3, 4, 5]);
     assert_eq!(link.pending_bytes(), 0);
     assert!(!link.room());
-    assert!(link.push(&record(6), 16), "told again after the room was reported");
+    assert!(link.push(&record(6), 16), "announced again once there is space");
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn lanes_overtake_each_other_and_a_fence_is_last() {
         }
     }
     let shed = link.shed_below(Lane::Normal);
-    assert_eq!((shed, link.shed_below(Lane::Background)), (1, 0), "only what is less important");
+    assert_eq!((shed, link.shed_below(Lane::Background)), (1, 0), "only lower lanes are shed");
     assert_eq!(link.take(Shares::default()).map(|batch| batch.messages()), Some(1));
     let _told = link.push(&Record::Fence, 1);
     let mut seen = Vec::new();

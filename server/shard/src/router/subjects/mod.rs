@@ -1,10 +1,9 @@
-//! The shard's table of subjects: text to a small number, with the route cached beside it.
+//! The subject cache, which maps text to an id and a match set.
 //!
-//! The table is bounded. A subject that a connection interned is pinned; the others are evicted by a
-//! clock hand when the table is full. Unpinned subjects have a reserve that pins cannot take.
-//! When nothing can be evicted, a subject is routed through a scratch entry that the next one overwrites.
-//! Routes take a bounded amount of memory beside: those found first are forgotten first, and found anew when
-//! they are asked for. What nobody uses any more is forgotten in rounds.
+//! When the cache is full, the CLOCK algorithm evicts subjects that no connection has pinned by interning.
+//! A subject that finds no entry uses a scratch entry, which the next one overwrites. Match sets have a
+//! separate memory limit; the oldest are dropped and recomputed on demand. Periodic rounds evict unused
+//! entries.
 
 mod quota;
 
@@ -24,28 +23,27 @@ use std::hash::BuildHasher;
 use std::ops::{Index, IndexMut};
 use std::rc::Rc;
 
-/// Index of a subject in its shard's table.
+/// The index of a subject in the cache.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SubjectId(u32);
 
 impl SubjectId {
-    /// Of what was not looked up; no entry has it.
+    /// The id of an unresolved subject.
     pub const NONE: SubjectId = SubjectId(u32::MAX);
 }
 
 /// The entry every unpinned subject shares when the table is full of pinned ones.
 const SCRATCH: SubjectId = SubjectId(0);
-/// A longer text is routed through the scratch entry: the table is not to be filled with what no program
-/// uses.
+/// Longer subjects use the scratch entry, so that unrealistic ones cannot fill the cache.
 const TEXT_BYTES_MAX: usize = 256;
 
-/// Subjects in the table beyond which those of keys are routed through the scratch entry too.
+/// Above this cache size, key-value subjects also use the scratch entry.
 const KEYS_MAX: usize = 4096;
-/// A place of the index, which is two thirds full, and a byte of its hash.
+/// An index slot and its hash byte, at two-thirds occupancy.
 const INDEX_BYTES: usize = (size_of::<u32>() + 1) * 3 / 2;
-/// Free numbers that are passed in a step.
+/// Free ids scanned per step.
 const NUMBERS_A_STEP: usize = 32;
-/// Generation of a route that was never computed.
+/// The generation of a match set that is not computed.
 const NEVER: u64 = 0;
 
 #[derive(Debug)]
@@ -55,10 +53,10 @@ struct Entry {
     /// See [`Subjects::stamp`].
     stamp: u64,
     route: MatchSet,
-    /// The router's generation of its kind when `route` was computed.
+    /// The bucket's generation when the match set was computed.
     generation: u64,
     kind: u8,
-    /// It is among those whose routes take memory.
+    /// The entry is in the queue of match sets with heap memory.
     heavy: bool,
     pins: u32,
     /// Used since the clock hand last passed.
@@ -85,7 +83,7 @@ impl Entry {
     }
 }
 
-/// By number, and each in its own place: a vector that grows moves all that is in it.
+/// Entries by id. Boxed, so that growing the vector moves little.
 #[derive(Debug)]
 struct Entries(Vec<Option<Box<Entry>>>);
 
@@ -100,53 +98,51 @@ impl Index<u32> for Entries {
 
     #[inline]
     fn index(&self, number: u32) -> &Entry {
-        self.0[number as usize].as_ref().expect("it was just looked up, or is pinned")
+        self.0[number as usize].as_ref().expect("the subject is fresh or pinned")
     }
 }
 
 impl IndexMut<u32> for Entries {
     #[inline]
     fn index_mut(&mut self, number: u32) -> &mut Entry {
-        self.0[number as usize].as_mut().expect("it was just looked up, or is pinned")
+        self.0[number as usize].as_mut().expect("the subject is fresh or pinned")
     }
 }
 
-/// What a round of [`Subjects::forget_unused`] has yet to look at.
+/// The remaining work of a round of [`Subjects::evict_unused`].
 #[derive(Clone, Copy, Debug)]
 pub struct Round {
     routes: usize,
     numbers: usize,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Subjects {
-    /// Numbers alone, by hash: the smaller it is, the fewer look-ups wait for memory.
+    /// Ids by hash. Storing only ids reduces cache misses.
     index: SegmentedTable<u32>,
     entries: Entries,
-    /// Numbers of those that were forgotten.
+    /// Ids of evicted subjects.
     free: Vec<u32>,
     hand: u32,
-    /// Subjects that are pinned.
     pinned: usize,
-    /// Given so far.
+    /// The number of stamps issued.
     stamps: u64,
     quota: Rc<Quota>,
-    /// What texts take beside their entries.
+    /// Heap memory of subject strings.
     texts_bytes: usize,
-    /// What routes take beside their entries, and those who have such, the oldest first.
+    /// Heap memory of match sets, and the entries that have some, oldest first.
     routes_bytes: usize,
     heavy: VecDeque<SubjectId>,
     state: FixedState,
     pub hits: u64,
     pub misses: u64,
-    /// Whom the routes that were computed lead to, in all and at most.
+    /// The total and maximum recipient counts of computed match sets.
     pub receivers: u64,
     pub receivers_max: u64,
 }
 
 impl Subjects {
-    /// All that it is made of, to be given back one by one.
+    /// An iterator that frees the contents one item at a time.
     pub fn into_parts(self) -> impl Iterator<Item = ()> {
         self.quota.subjects.update(|all| all - self.len());
         self.quota.pinned.update(|all| all - self.pinned);
@@ -180,8 +176,8 @@ impl Subjects {
         self.state.hash_one(subject.as_bytes())
     }
 
-    /// Resolves text that a client calls a subject; `None` if it is none by the rules of NATS. What is in
-    /// the table was looked at when it came there.
+    /// Resolves client text, or returns `None` if it is not a NATS subject. Cached subjects are already
+    /// validated.
     #[inline]
     pub fn resolve_relaxed(&mut self, text: &[u8]) -> Option<SubjectId> {
         let hash = self.state.hash_one(text);
@@ -200,10 +196,10 @@ impl Subjects {
         }
     }
 
-    /// Resolves the bytes of a subject that another shard has in its table, with that table's hash.
+    /// Resolves a subject that another shard has validated and hashed.
     #[inline(always)]
     pub fn resolve_of_shard(&mut self, text: &[u8], hash: u64) -> SubjectId {
-        debug_assert_eq!(self.state.hash_one(text), hash, "shards hash alike");
+        debug_assert_eq!(self.state.hash_one(text), hash, "shards share the hash seed");
         match self.find(hash, text) {
             Some(known) => known,
             None => self.insert_of_shard(text, hash),
@@ -212,14 +208,14 @@ impl Subjects {
 
     #[cold]
     fn insert_of_shard(&mut self, text: &[u8], hash: u64) -> SubjectId {
-        let text = std::str::from_utf8(text).expect("the other shard has it as text");
+        let text = std::str::from_utf8(text).expect("the subject is valid UTF-8");
         self.insert(Subject::trusted(text), hash, false)
     }
 
-    /// A subject that is in the table; this counts as a use.
+    /// Looks up a subject and marks it as used.
     #[inline(always)]
     fn find(&mut self, hash: u64, text: &[u8]) -> Option<SubjectId> {
-        // The first that may be it nearly always is, and a search that compares texts would be a call.
+        // The first candidate nearly always matches, and comparing inside the search would prevent inlining.
         let &index = self.index.of(hash).find(hash, |_| true)?;
         let entry = &mut self.entries[index];
         if !swar::same(entry.text.as_bytes(), text) {
@@ -235,13 +231,13 @@ impl Subjects {
         self.find_by_text(hash, text).inspect(|id| self.entries[id.0].recent = true)
     }
 
-    /// Looks at all that may be it; this does not count as a use.
+    /// Compares all candidates, without marking a use.
     fn find_by_text(&self, hash: u64, text: &[u8]) -> Option<SubjectId> {
         let found = self.index.of(hash).find(hash, |&index| self.entries[index].text.as_bytes() == text);
         found.map(|&index| SubjectId(index))
     }
 
-    /// Whether a number still stands for that text; a yes counts as a use.
+    /// Whether `id` still refers to `text`. A match counts as a use.
     #[inline]
     pub fn is(&mut self, id: SubjectId, text: &[u8]) -> bool {
         let Some(Some(entry)) = self.entries.0.get_mut(id.0 as usize) else { return false };
@@ -252,7 +248,7 @@ impl Subjects {
         true
     }
 
-    /// A number that no other text of this table ever has, unlike its place.
+    /// A number for the subject that, unlike its id, is never reused.
     #[inline]
     pub fn stamp(&self, id: SubjectId) -> u64 {
         self.entries[id.0].stamp
@@ -262,8 +258,7 @@ impl Subjects {
         &self.entries[id.0].text
     }
 
-    /// Resolves and pins, for as long as a connection has it interned. `None`: the table is full of
-    /// pinned subjects, or the account has pinned as many as it leaves to the others.
+    /// Resolves and pins an interned subject. Returns `None` if the cache or the account's pin quota is full.
     pub fn pin(&mut self, subject: Subject<'_>) -> Option<SubjectId> {
         let hash = self.hash(subject);
         let known = self.find(hash, subject.as_bytes());
@@ -293,7 +288,7 @@ impl Subjects {
         self.quota.pinned.update(|all| all - was_last);
     }
 
-    /// The route of a subject, computed again if interest changed since.
+    /// A subject's text, hash and match set, recomputed if interest has changed.
     #[inline]
     pub fn route(&mut self, id: SubjectId, router: &Router) -> (&str, u64, &MatchSet) {
         let entry = &self.entries[id.0];
@@ -306,7 +301,7 @@ impl Subjects {
         (&entry.text, entry.hash, &entry.route)
     }
 
-    /// Forgets the cached route of exactly this subject.
+    /// Invalidates the match set of one subject.
     pub fn invalidate(&mut self, subject: Subject<'_>) {
         if let Some(id) = self.find_by_text(self.hash(subject), subject.as_bytes()) {
             self.entries[id.0].generation = NEVER;
@@ -314,29 +309,29 @@ impl Subjects {
         self.entries[0].generation = NEVER;
     }
 
-    /// Recounts the subjects. Returns how often they are pinned.
+    /// Verifies the totals and returns the number of pins.
     pub fn check(&self) -> u64 {
-        assert_eq!(self.index.count(), self.len(), "all but the scratch entry are found");
-        assert_eq!(self.entries.iter().count(), 1 + self.len(), "every empty place is free");
-        assert_eq!(self.entries[0].pins, 1, "the scratch entry is nobody's");
+        assert_eq!(self.index.count(), self.len(), "the subject is indexed");
+        assert_eq!(self.entries.iter().count(), 1 + self.len(), "every vacant slot is listed as free");
+        assert_eq!(self.entries[0].pins, 1, "the scratch entry stays pinned");
         assert_eq!(1 + self.pinned, self.entries.iter().filter(|entry| entry.pins > 0).count(), "pinned");
         let routes = self.entries.iter().map(|entry| entry.route.heap_bytes());
-        assert_eq!(self.routes_bytes, routes.sum::<usize>(), "bytes of routes");
+        assert_eq!(self.routes_bytes, routes.sum::<usize>(), "bytes of match sets");
         let texts = self.entries.iter().map(|entry| text_bytes(&entry.text));
         assert_eq!(self.texts_bytes, texts.sum::<usize>(), "bytes of subjects");
         let heavy = self.entries.iter().filter(|entry| entry.heavy);
-        assert_eq!(self.heavy.len(), heavy.count(), "routes that take memory are found");
+        assert_eq!(self.heavy.len(), heavy.count(), "large match sets are queued for eviction");
         let light = |entry: &Entry| entry.heavy || entry.route.heap_bytes() == 0;
-        assert!(self.entries.iter().all(light), "a route that takes memory can be forgotten");
+        assert!(self.entries.iter().all(light), "large match sets are queued for eviction");
         self.entries.iter().skip(1).map(|entry| u64::from(entry.pins)).sum()
     }
 
-    /// What the routes take beside the table.
+    /// Heap memory of the match sets.
     pub fn routes_bytes(&self) -> usize {
         self.routes_bytes
     }
 
-    /// What the table takes, and the routes.
+    /// Total memory use.
     pub fn bytes(&self) -> usize {
         let numbers =
             self.entries.0.capacity() * size_of::<usize>() + self.free.capacity() * size_of::<u32>();
@@ -344,7 +339,6 @@ impl Subjects {
         numbers + table + self.texts_bytes + self.routes_bytes
     }
 
-    /// Subjects in the table.
     pub fn len(&self) -> usize {
         self.entries.0.len() - 1 - self.free.len()
     }
@@ -353,8 +347,8 @@ impl Subjects {
         self.len() == 0
     }
 
-    /// Whether a subject is not worth a place: an acknowledgement's is used once, and a bucket may have more
-    /// keys than all other subjects together.
+    /// Whether to bypass the cache. Ack subjects are used once, and key-value keys can outnumber all other
+    /// subjects.
     #[inline]
     fn passes(&self, text: &[u8]) -> bool {
         let is_of_keys =
@@ -368,7 +362,7 @@ impl Subjects {
         self.put(subject, hash, place)
     }
 
-    /// The number of an entry that is in no index: a new one, one that was evicted, or the scratch entry.
+    /// Returns an unindexed entry: new, evicted or the scratch entry.
     fn place_for(&mut self, subject: Subject<'_>, is_pinned: bool) -> u32 {
         if subject.as_str().len() > TEXT_BYTES_MAX {
             return SCRATCH.0;
@@ -408,7 +402,7 @@ impl Subjects {
     fn refresh(&mut self, id: SubjectId, router: &Router) -> &Entry {
         self.misses += 1;
         let entry = &mut self.entries[id.0];
-        debug_assert_ne!(router.generation(entry.kind), NEVER, "a route that is computed has a generation");
+        debug_assert_ne!(router.generation(entry.kind), NEVER, "invalid generation");
         let before = entry.route.heap_bytes();
         router.match_into(Subject::trusted(&entry.text), &mut entry.route);
         entry.route.foreign = Subject::new(entry.text.as_bytes()).is_err();
@@ -421,18 +415,17 @@ impl Subjects {
         &self.entries[id.0]
     }
 
-    /// Gives the plain subscriptions of a route that was just asked for away, in exchange for the memory of
-    /// `list`, in which they are found anew when they are asked for.
+    /// Swaps a fresh match set's plain subscriptions with the empty `list`, and invalidates the match set.
     pub fn exchange_plain(&mut self, id: SubjectId, list: &mut Vec<Target>) {
         let entry = &mut self.entries[id.0];
-        debug_assert!(entry.generation != NEVER && list.is_empty(), "all of them, and no others");
+        debug_assert!(entry.generation != NEVER && list.is_empty(), "needs a fresh set and an empty list");
         let before = entry.route.heap_bytes();
         *list = std::mem::replace(&mut entry.route.plain, std::mem::take(list).into()).into_vec();
         entry.generation = NEVER;
         self.weigh_route(id, before);
     }
 
-    /// Counts what a route takes that took so much before, and makes room for it.
+    /// Accounts for a match set whose size was `before`, and evicts others if needed.
     fn weigh_route(&mut self, id: SubjectId, before: usize) {
         let entry = &mut self.entries[id.0];
         let after = entry.route.heap_bytes();
@@ -442,7 +435,7 @@ impl Subjects {
             if !std::mem::replace(&mut entry.heavy, true) {
                 self.heavy.push_back(id);
             }
-            // Other accounts may have lowered what this one may have by much: it comes down by and by.
+            // Other accounts may have cut this one's quota sharply, so shrink gradually.
             let enough = self.routes_bytes.saturating_sub(2 * after.saturating_sub(before));
             while self.routes_bytes > enough
                 && !self.quota.holds_routes(self.routes_bytes)
@@ -451,7 +444,7 @@ impl Subjects {
         }
     }
 
-    /// Makes room, but not of that one. Returns whether there was another.
+    /// Drops the oldest match set other than `kept`. Returns whether there was one.
     fn forget_oldest_route(&mut self, kept: SubjectId) -> bool {
         let Some(oldest) = self.heavy.pop_front() else { return false };
         if oldest == kept {
@@ -462,24 +455,24 @@ impl Subjects {
         true
     }
 
-    /// Of one that has been taken from among those whose routes take memory.
+    /// Drops a match set that was removed from the `heavy` queue.
     fn forget_route(&mut self, id: SubjectId) {
         let entry = &mut self.entries[id.0];
         entry.heavy = false;
         entry.generation = NEVER;
         let route = std::mem::take(&mut entry.route);
-        debug_assert!(route.heap_bytes() <= self.routes_bytes, "it was counted when it was found");
+        debug_assert!(route.heap_bytes() <= self.routes_bytes, "accounting underflow");
         self.routes_bytes -= route.heap_bytes();
         self.quota.routes_bytes.update(|all| all - route.heap_bytes());
     }
 
-    /// A round over all that is there now.
+    /// Starts an eviction round over the current entries.
     pub fn round(&self) -> Round {
         Round { routes: self.heavy.len(), numbers: self.entries.0.len() - 1 }
     }
 
-    /// Goes on with a round, which forgets what was not used since the last, for about so many steps. Returns
-    /// those that are left: none, unless the round is over.
+    /// Evicts entries unused since the last round, for about `steps`. Returns the unused steps, which are 0
+    /// unless the round is complete.
     pub fn forget_unused(&mut self, round: &mut Round, mut steps: usize) -> usize {
         while steps > 0 && round.routes > 0 {
             round.routes -= 1;
@@ -495,13 +488,13 @@ impl Subjects {
         steps
     }
 
-    /// Gives back the numbers above the highest in use, if those are most. Returns the steps that took.
+    /// Frees the trailing unused ids if they are the majority. Returns the cost.
     fn forget_last_numbers(&mut self) -> usize {
         let before = self.entries.0.len();
         if self.free.len() < before / 2 {
             return 0;
         }
-        let count = 1 + self.entries.0.iter().rposition(Option::is_some).expect("the scratch entry is there");
+        let count = 1 + self.entries.0.iter().rposition(Option::is_some).expect("the scratch entry exists");
         if count <= before / 2 {
             self.entries.0.truncate(count);
             self.entries.0.shrink_to_fit();
@@ -512,7 +505,7 @@ impl Subjects {
         (before - count) / NUMBERS_A_STEP
     }
 
-    /// Looks at the oldest route that takes memory. Returns the steps that took.
+    /// Drops the oldest match set if it is unused. Returns the cost.
     fn forget_unused_route(&mut self) -> usize {
         step_check::did(1);
         let Some(oldest) = self.heavy.pop_front() else { return 1 };
@@ -526,7 +519,7 @@ impl Subjects {
         steps
     }
 
-    /// Likewise, at the subject of a number.
+    /// Evicts a subject if it is unused. Returns the cost.
     fn forget_unused_subject(&mut self, number: u32) -> usize {
         step_check::did(1);
         let Some(entry) = &mut self.entries.0[number as usize] else { return 1 };
@@ -546,15 +539,15 @@ impl Subjects {
         let hash = self.entries[number].hash;
         let part = self.index.of_mut(hash);
         let place = part.find_entry(hash, |&own| own == number);
-        place.expect("all but the scratch entry are found").remove();
+        place.expect("the subject is indexed").remove();
         shrink(part, |&own| self.entries[own].hash);
     }
 
     /// Frees the next unpinned entry that was not used for a whole round of the hand.
     fn evict(&mut self) -> u32 {
         let count = self.entries.0.len() as u32;
-        // Two rounds clear every `recent`; a bounded look keeps one message from paying for a large
-        // table full of pins.
+        // Two sweeps clear every `recent` flag. The cap keeps one message from scanning a large, fully pinned
+        // cache.
         for _ in 0..(2 * count).min(256) {
             self.hand = if self.hand + 1 >= count { 1 } else { self.hand + 1 };
             if self.hand >= count {
@@ -567,7 +560,7 @@ impl Subjects {
             if std::mem::take(&mut entry.recent) {
                 continue;
             }
-            debug_assert_ne!(self.hand, SCRATCH.0, "the scratch entry is nobody's to evict");
+            debug_assert_ne!(self.hand, SCRATCH.0, "the scratch entry stays pinned");
             self.remove_from_index(self.hand);
             return self.hand;
         }

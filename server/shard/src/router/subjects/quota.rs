@@ -1,23 +1,21 @@
-//! What the tables of all accounts of a shard may hold. One message may come to very many accounts, so a
-//! bound for each would be none.
+//! The quota that all accounts' subject caches share. One message can reach many accounts, so per-account
+//! limits alone would not bound memory.
 //!
-//! An account has no more than it leaves to the others: one that is alone has the limit, and all together
-//! twice that.
+//! An account may use no more than it leaves free: the limit if it is alone, and twice that for all together.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// Subjects that an account has places for, whatever others take.
+/// Cache entries guaranteed to each account.
 const OWN_SUBJECTS_MIN: usize = 8;
-/// Subjects and routes that take no more are kept, used or not.
+/// Below this size, unused entries are not evicted.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
-/// See the module.
 #[derive(Debug)]
 pub struct Quota {
     pub(super) subjects_max: usize,
     routes_bytes_max: usize,
-    /// Of all accounts; those that are pinned are among them.
+    /// Totals over all accounts. `subjects` includes the pinned ones.
     pub(super) subjects: Cell<usize>,
     pub(super) pinned: Cell<usize>,
     pub(super) routes_bytes: Cell<usize>,
@@ -25,13 +23,13 @@ pub struct Quota {
 
 impl Quota {
     pub fn new(subjects_max: usize, routes_bytes_max: usize) -> Rc<Quota> {
-        assert!(subjects_max < u32::MAX as usize, "every subject has a number");
+        assert!(subjects_max < u32::MAX as usize, "subjects_max is too large");
         let [subjects, pinned, routes_bytes] = Default::default();
         Rc::new(Quota { subjects_max, routes_bytes_max, subjects, pinned, routes_bytes })
     }
 
-    /// Whether an account that has so many subjects may have another. Those that are to be pinned cannot do
-    /// without a place, and have as many again, which they take from no others.
+    /// Whether an account with `own` subjects may add one. Pinned subjects cannot use the scratch entry, so
+    /// they have a separate allowance of the same size.
     pub(super) fn has_place(&self, own: usize, own_pinned: usize, is_pinned: bool) -> bool {
         let (all, max) = (self.subjects.get(), self.subjects_max);
         let left = if is_pinned {
@@ -51,7 +49,7 @@ impl Quota {
         self.subjects_max / 4
     }
 
-    /// Whether an account that has pinned so many subjects may pin another.
+    /// Whether an account with `own` pinned subjects may pin another.
     pub(super) fn may_pin(&self, own: usize) -> bool {
         own < (2 * self.subjects_max)
             .saturating_sub(self.pinned.get())
@@ -59,17 +57,17 @@ impl Quota {
             .min(self.subjects_max)
     }
 
-    /// Whether an account's routes may take so much.
+    /// Whether an account's match sets are within the quota.
     pub(super) fn holds_routes(&self, own_bytes: usize) -> bool {
         own_bytes + self.routes_bytes.get() <= self.routes_bytes_max.saturating_mul(2)
     }
 
-    /// Whether it is worth looking for what nobody uses, where all tables take so many bytes.
+    /// Whether the caches are large enough for an eviction round.
     pub fn is_much(&self, bytes: usize) -> bool {
         bytes > KEPT_BYTES_MAX || self.subjects.get() > self.subjects_max / 2
     }
 
-    /// Subjects, and bytes of routes.
+    /// The subject count and the bytes of match sets.
     pub fn taken(&self) -> (usize, usize) {
         (self.subjects.get(), self.routes_bytes.get())
     }

@@ -1,4 +1,4 @@
-//! The table of subjects, by itself.
+//! Tests of the subject cache.
 
 use super::*;
 use crate::router::Target;
@@ -11,7 +11,7 @@ fn subject_of(text: &str) -> Subject<'_> {
 #[test]
 fn a_subject_keeps_its_number_and_a_pinned_one_survives_a_flood() {
     let mut subjects = Subjects::new(HashSeed::new(1), Quota::new(64, 1 << 20));
-    let pinned = subjects.pin(subject_of("keep.me")).expect("room");
+    let pinned = subjects.pin(subject_of("keep.me")).expect("the cache has capacity");
     for number in 0..10_000 {
         subjects.resolve(subject_of(&format!("flood.{number}")));
         assert!(subjects.len() <= 64);
@@ -23,7 +23,7 @@ fn a_subject_keeps_its_number_and_a_pinned_one_survives_a_flood() {
 fn a_table_full_of_pins_still_routes_and_refuses_further_pins() {
     let mut subjects = Subjects::new(HashSeed::new(1), Quota::new(4, 1 << 20));
     for number in 0..4 {
-        subjects.pin(subject_of(&format!("pin.{number}"))).expect("room");
+        subjects.pin(subject_of(&format!("pin.{number}"))).expect("the cache has capacity");
     }
     assert_eq!(subjects.pin(subject_of("one.more")), None);
     let mut router = Router::new(HashSeed::new(1));
@@ -97,7 +97,7 @@ fn routes_take_a_bounded_amount_of_memory_and_stay_true() {
         subjects.check();
         assert!(subjects.routes_bytes <= ROUTES_BYTES_MAX.max(one_route));
     }
-    // One that is larger than all may be is there as long as nothing else is asked for.
+    // A match set above the whole quota stays until another is needed.
     for number in 1000..20_000 {
         router.subscribe(everything, None, Target { subscription: number, slot: number });
     }
@@ -129,13 +129,13 @@ fn what_was_not_used_for_a_round_is_forgotten_and_its_number_stands_for_nothing(
         assert_eq!(subjects.route(id, &router).2.plain.len(), 10);
         id
     };
-    // The second time numbers are used again, and the third the table is full.
+    // The second pass reuses ids, and the third fills the cache.
     for count in [500, 700, 2000] {
         let long = "s".repeat(100);
         let ids: Vec<_> =
             (0..count).map(|number| route(&mut subjects, &format!("{long}.{number}"))).collect();
         whole_round(&mut subjects);
-        let pinned = subjects.pin(subject_of("pinned")).expect("room");
+        let pinned = subjects.pin(subject_of("pinned")).expect("the cache has capacity");
         route(&mut subjects, "pinned");
         let used = route(&mut subjects, "used");
         let misses = subjects.misses;
@@ -178,7 +178,7 @@ fn accounts_together_have_twice_what_one_may_and_leave_room_for_another() {
     (0..40).for_each(|number| assert_ne!(other.resolve(subject_of(&format!("s.{number}"))), SCRATCH));
     assert_eq!(other.len(), 40);
     let pinned = (0..2000).filter_map(|number| other.pin(subject_of(&format!("s.{number}"))));
-    assert_eq!(pinned.count(), 1000, "what others only use takes no place from pins");
+    assert_eq!(pinned.count(), 1000, "unpinned subjects do not use the pin quota");
     other.into_parts().for_each(drop);
     for subjects in &mut all {
         (0..2).for_each(|_| whole_round(subjects));
