@@ -2,7 +2,7 @@
 
 use crate::base::ids::HashSeed;
 use crate::router::subjects::{Quota, SubjectId, Subjects};
-use crate::router::{MatchSet, Router, Stale};
+use crate::router::{MatchSet, Router};
 use ringbolt_protocol::subject::{Pattern, Subject};
 use std::collections::VecDeque;
 use std::fmt;
@@ -37,8 +37,8 @@ impl Namespace {
 
     /// Invalidates cached match sets after interest in a pattern changed.
     pub fn invalidate(&mut self, pattern: Pattern<'_>) {
-        if Router::staleness(pattern) == Stale::One {
-            // A pattern without wildcards is a subject.
+        if !pattern.has_wildcard() {
+            // A pattern without wildcards is a subject. The router handles wildcards by generation.
             self.subjects.invalidate(Subject::trusted(pattern.as_str()));
         }
     }

@@ -48,14 +48,6 @@ pub fn kind_of(text: &str, state: &FixedState) -> u8 {
     state.hash_one(first) as u8
 }
 
-/// Which cached match sets a change invalidates.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stale {
-    /// Only that of the subject equal to the pattern.
-    One,
-    All,
-}
-
 impl Router {
     pub fn new(seed: HashSeed) -> Router {
         let state = seed.table();
@@ -150,10 +142,6 @@ impl Router {
         let own = self.exact.keys().map(|text| exact_bytes(text)).sum::<usize>();
         let entries = self.exact.values().map(Entry::whole_heap_bytes).sum::<usize>();
         assert_eq!(self.entries_bytes, own + entries + self.wildcards.entries_bytes(), "memory of patterns");
-    }
-
-    pub fn staleness(pattern: Pattern<'_>) -> Stale {
-        if pattern.has_wildcard() { Stale::All } else { Stale::One }
     }
 
     /// Invalidates the buckets that a wildcard can match.

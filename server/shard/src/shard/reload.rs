@@ -10,9 +10,6 @@ use crate::event::turn::{Turn, UNBOUNDED};
 use crate::limits::Limits;
 use std::rc::Rc;
 
-/// The fraction of a turn for sweeps and permission rechecks.
-const SHARE_OF_TURN: i64 = 4;
-
 impl ShardState {
     #[cold]
     #[inline(never)]
@@ -63,13 +60,12 @@ impl ShardState {
 
     /// Continues the sweep for part of the turn.
     pub(super) fn go_on_with_news(&mut self, turn: &mut Turn<'_>) {
-        let (_, in_all) = self.pace.left_of();
-        self.spread_news((in_all / SHARE_OF_TURN).max(1), turn);
+        self.spread_news(self.pace.min_share(), turn);
     }
 
     /// Expires grants and rechecks subscriptions for part of the turn.
     pub(super) fn go_on_with_grants(&mut self, turn: &mut Turn<'_>) {
-        turn.allow((self.pace.left_of().1 / SHARE_OF_TURN).max(1));
+        turn.allow(self.pace.min_share());
         control_commands::expire(&mut self.clients, &mut self.bus, turn);
         while turn.may_go_on()
             && let Some(id) = self.unjudged.pop_front()

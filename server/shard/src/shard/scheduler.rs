@@ -10,9 +10,6 @@ use crate::event::turn::{Turn, UNBOUNDED};
 use crate::metrics::Counter;
 use bytes::Bytes;
 
-/// The fraction of a turn guaranteed to large fan-outs.
-const WIDE_OF_TURN: i64 = 4;
-
 impl ShardState {
     /// Processes input buffered during verification, ahead of any later input.
     #[cold]
@@ -178,9 +175,8 @@ impl ShardState {
         if self.bus.wide.is_empty() {
             return;
         }
-        let (left, in_all) = self.pace.left_of();
         turn.allow(UNBOUNDED);
-        self.bus.deliver_on(left.max(in_all / WIDE_OF_TURN), turn);
+        self.bus.deliver_on(self.pace.left().max(self.pace.min_share()), turn);
         self.pace.spend(turn.taken());
     }
 

@@ -15,9 +15,6 @@ use crate::control::ConnectionEvent;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::Record;
 
-/// The fraction of a turn for connection teardown.
-const SHARE_OF_TURN: i64 = 4;
-
 /// The longest gap between two closes in lame duck mode, so that a few clients do not take minutes.
 const LEAVING_NANOS_EACH_MAX: u64 = 1_000_000_000;
 
@@ -76,15 +73,15 @@ impl ShardState {
 
     /// Continues teardowns, before the turn's other work.
     pub(super) fn leave_on(&mut self, turn: &mut Turn<'_>) {
-        let share = (self.pace.left_of().1 / SHARE_OF_TURN).max(1);
+        let share = self.pace.min_share();
         let before = turn.left();
         self.bus.outlets.delivery.give_remains_back(share as usize, turn);
         self.pace.spend(before - turn.left());
         let mut in_line = self.pace.leaving().len();
-        let until = self.pace.left_of().0 - share;
+        let until = self.pace.left() - share;
         while in_line > 0
             && (self.bus.draining || !self.bus.outlets.mesh.is_flooded_with_interest())
-            && self.pace.left_of().0 > until
+            && self.pace.left() > until
             && let Some(id) = self.pace.next_to_leave()
         {
             in_line -= 1;

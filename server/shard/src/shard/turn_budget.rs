@@ -35,9 +35,6 @@ pub struct TurnBudget {
     turns: u64,
 }
 
-/// The fraction of a turn guaranteed to the next kind of work.
-const NEXT_OF_TURN: i64 = 4;
-
 /// At this interval, clients over budget go first so that they cannot starve.
 const DEBTORS_FIRST_EVERY: u64 = 4;
 
@@ -128,9 +125,13 @@ impl TurnBudget {
         self.leaving.iter().copied()
     }
 
-    /// The remaining and total steps of the turn.
-    pub fn left_of(&self) -> (i64, i64) {
-        (self.left, self.turn_steps)
+    pub fn left(&self) -> i64 {
+        self.left
+    }
+
+    /// The steps guaranteed to each kind of deferred work: input, teardown, large fan-outs and reloads.
+    pub fn min_share(&self) -> i64 {
+        (self.turn_steps / 4).max(1)
     }
 
     /// Starts a turn of deferred work. Returns the numbers of clients within and over budget.
@@ -157,7 +158,7 @@ impl TurnBudget {
 
     /// Restores the guaranteed fraction of the turn, regardless of earlier work.
     pub fn leave_a_part(&mut self) {
-        self.left = self.left.max(self.turn_steps / NEXT_OF_TURN).max(1);
+        self.left = self.left.max(self.min_share());
     }
 
     /// Charges work other than client input.
