@@ -34,7 +34,7 @@ fn routes(criterion: &mut Criterion) {
             bencher.iter(|| {
                 let subject = Subject::new(next.next().expect("endless").as_bytes()).expect("a subject");
                 let id = subjects.resolve(subject);
-                black_box(subjects.route(id, &router).2.is_empty())
+                black_box(subjects.match_set(id, &router).2.is_empty())
             });
         });
         let ids: Vec<_> = texts
@@ -45,7 +45,7 @@ fn routes(criterion: &mut Criterion) {
         group.bench_function(BenchmarkId::new("by number, cached", subscriptions), |bencher| {
             bencher.iter(|| {
                 let id = *next_id.next().expect("endless");
-                black_box(subjects.route(id, &router).2.is_empty())
+                black_box(subjects.match_set(id, &router).2.is_empty())
             });
         });
         let mut route = MatchSet::default();

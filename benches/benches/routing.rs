@@ -46,7 +46,7 @@ fn main() {
             let text = format!("region.{}.created", (random >> 33) as u32 % among);
             let start = Instant::now();
             let id = subjects.resolve(Subject::new(text.as_bytes()).expect("a subject"));
-            black_box(subjects.route(id, &router).2.plain.len());
+            black_box(subjects.match_set(id, &router).2.plain.len());
             let nanos = start.elapsed().as_nanos() as u64;
             if message >= messages {
                 times.record(nanos).expect("the histogram grows");

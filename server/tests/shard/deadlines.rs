@@ -200,13 +200,14 @@ fn a_message_in_pieces_is_moved_whole() {
     outbox.tail(normal.len(), 256, &mut pool).extend_from_slice(normal);
     told += u32::from(outbox.wrote(normal.len()));
     for (deadline, letter) in [(9u64, b'b'), (5, b'c')] {
-        assert!(outbox.begin_timed(Lane::Normal));
+        assert!(outbox.prepare_deadline(Lane::Normal));
         let head = [b"MSG ", &[letter][..], b" 1 4\r\n"].concat();
         outbox.tail_in(Lane::Normal, head.len(), 256, &mut pool).extend_from_slice(&head);
         outbox.share(Lane::Normal, Bytes::from(vec![letter; 4]), &mut pool);
         outbox.share(Lane::Normal, Bytes::from_static(b"\r\n"), &mut pool);
         let written = head.len() + 6;
-        told += u32::from(outbox.wrote_timed(Lane::Normal, written, Nanos(deadline), stream, &mut pool));
+        told +=
+            u32::from(outbox.wrote_with_deadline(Lane::Normal, written, Nanos(deadline), stream, &mut pool));
     }
     assert_eq!(told, 1, "the edge was told at the first");
     let queued = outbox.queued_bytes();

@@ -195,7 +195,7 @@ impl Play {
 
     /// A message that has a deadline, each another one's.
     fn deliver_timed(&mut self, lane: Lane, payload_bytes: usize) {
-        if !self.outbox.begin_timed(lane) {
+        if !self.outbox.prepare_deadline(lane) {
             return self.deliver(lane, payload_bytes);
         }
         let (number, payload) = (self.numbers, Bytes::from(vec![0; payload_bytes]));
@@ -206,13 +206,14 @@ impl Play {
         self.outbox.share(lane, payload, &mut self.pool);
         let deadline = Nanos(1 + number * 7919 % 101);
         let stream = (PublisherId { shard: 0, connection }, number);
-        let _tell = self.outbox.wrote_timed(lane, 24 + payload_bytes, deadline, stream, &mut self.pool);
+        let _tell =
+            self.outbox.wrote_with_deadline(lane, 24 + payload_bytes, deadline, stream, &mut self.pool);
     }
 
     fn answer(&mut self) {
         let pong = Control::Pong(Pong { correlation_id: self.answers.len() as u64 });
         self.answers.push(self.written);
-        let tail = self.outbox.answer_tail(64, SEGMENT_BYTES, &mut self.pool);
+        let tail = self.outbox.reply_tail(64, SEGMENT_BYTES, &mut self.pool);
         let before = tail.len();
         encode_control(&pong, tail);
         let bytes = tail.len() - before;

@@ -97,7 +97,7 @@ impl Imports {
 
     /// Whether an account's messages can reach other accounts.
     #[inline]
-    pub fn concern(&self, account: AccountId) -> bool {
+    pub fn involves(&self, account: AccountId) -> bool {
         let place = usize::from(account.0);
         self.by_account.get(place).is_some_and(|links| !links.is_empty())
             || self.serving.get(place).is_some_and(|&serving| serving)
@@ -114,12 +114,12 @@ impl Imports {
     /// `reply_bytes_max`, because it could not publish the reply.
     pub fn next(&self, from: &Hop, reply_bytes_max: usize) -> Vec<Hop> {
         let mut hops = Vec::new();
-        if from.depth >= DEPTH_MAX || !self.concern(from.account) {
+        if from.depth >= DEPTH_MAX || !self.involves(from.account) {
             return hops;
         }
         // A mapping must not turn a client's subject into one reserved for the server.
         let speaks_as_server = |subject: &str| {
-            reserved::is_servers(subject.as_bytes()) && !reserved::is_servers(from.subject.as_bytes())
+            reserved::is_server_only(subject.as_bytes()) && !reserved::is_server_only(from.subject.as_bytes())
         };
         if let Some((account, subject)) = self.answered(&from.subject, from.account)
             && !speaks_as_server(&subject)
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_answers_but_the_service_that_is_still_asked() {
+    fn only_a_service_that_is_still_imported_can_reply() {
         let links = links([1, 2, 3, 4]);
         let reply = links.reply_of(ASKS, b"in.box.7", SERVES).expect("text");
         assert_eq!([OTHER, ASKS].map(|account| links.answered(&reply, account)), [None, None]);
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn no_service_is_asked_what_it_could_not_answer() {
+    fn a_service_is_skipped_if_the_reply_subject_is_too_long() {
         let links = links([1, 2, 3, 4]);
         let hop = |bytes: usize| {
             let reply = Some(vec![b'r'; bytes]);
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_learns_nothing_of_who_asks() {
+    fn the_reply_subject_hides_the_requester() {
         let reply = links([1, 2, 3, 4]).reply_of(ASKS, b"_INBOX.secret.1", SERVES).expect("text");
         assert_eq!(reply.matches('.').count(), 1, "{reply}");
         assert!(!reply.contains("secret"), "{reply}");

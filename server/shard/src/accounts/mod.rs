@@ -13,23 +13,23 @@ use namespace::{Namespace, Removed};
 use std::rc::Rc;
 
 /// The budget for cache eviction in a long turn.
-const FORGETTING_STEPS: usize = 1024;
+const EVICTION_STEPS: usize = 1024;
 /// Extra rounds after the cache has become small: one marks unused subjects and one evicts them.
 const LAST_ROUNDS: u8 = 2;
 
 #[derive(Debug)]
 pub struct Accounts {
     access: Access,
-    pub links: Imports,
+    pub imports: Imports,
     /// Indexed like the users.
     permissions: Vec<Option<Rc<Permissions>>>,
     /// The permissions of a client that has lost access.
     nothing: Rc<Permissions>,
     /// Indexed by account number. Removed accounts have empty entries.
-    spaces: Vec<Namespace>,
+    namespaces: Vec<Namespace>,
     removed: Removed,
     /// The account whose unused subjects are being evicted. Lower numbers follow.
-    forgetting: Option<(usize, Round)>,
+    evicting: Option<(usize, Round)>,
     /// Rounds to run although few subjects remain, because those are spread over many pages.
     rounds_left: u8,
     seed: HashSeed,
@@ -39,18 +39,18 @@ pub struct Accounts {
 impl Accounts {
     pub fn new(access: &Access, reply_key: [u64; 4], seed: HashSeed, limits: &Limits) -> Accounts {
         let mut accounts = Accounts {
-            links: Imports::new(&access.links, reply_key),
+            imports: Imports::new(&access.links, reply_key),
             permissions: access.users().iter().map(|user| user.permissions.clone().map(Rc::new)).collect(),
             nothing: Rc::new(Permissions::nothing()),
-            spaces: Vec::new(),
+            namespaces: Vec::new(),
             removed: Removed::default(),
-            forgetting: None,
+            evicting: None,
             rounds_left: 0,
             seed,
             quota: Quota::new(limits.subjects_max, limits.routes_bytes_max()),
             access: access.clone(),
         };
-        accounts.make_spaces(access.account_numbers());
+        accounts.create_namespaces(access.account_numbers());
         accounts
     }
 
@@ -58,20 +58,20 @@ impl Accounts {
         &self.access
     }
 
-    pub fn spaces(&self) -> impl Iterator<Item = &Namespace> {
-        self.spaces.iter()
+    pub fn namespaces(&self) -> impl Iterator<Item = &Namespace> {
+        self.namespaces.iter()
     }
 
     /// The namespace of an account that has clients.
     #[inline]
-    pub fn space(&mut self, account: AccountId) -> &mut Namespace {
-        &mut self.spaces[usize::from(account.0)]
+    pub fn namespace(&mut self, account: AccountId) -> &mut Namespace {
+        &mut self.namespaces[usize::from(account.0)]
     }
 
     /// The namespace, or `None` if the settings that add the account have not reached this shard.
     #[inline]
-    pub fn known_space(&mut self, account: AccountId) -> Option<&mut Namespace> {
-        self.spaces.get_mut(usize::from(account.0))
+    pub fn known_namespace(&mut self, account: AccountId) -> Option<&mut Namespace> {
+        self.namespaces.get_mut(usize::from(account.0))
     }
 
     /// Whether there is such an account.
@@ -81,14 +81,14 @@ impl Accounts {
 
     /// The namespace of an account named by another shard, unless it was removed. That shard may have newer
     /// settings, so an unknown account is created.
-    pub fn space_of_other(&mut self, account: AccountId) -> Option<&mut Namespace> {
+    pub fn remote_namespace(&mut self, account: AccountId) -> Option<&mut Namespace> {
         let number = usize::from(account.0);
         if number >= self.access.account_numbers() {
-            self.make_spaces(number + 1);
+            self.create_namespaces(number + 1);
         } else {
             self.access.account(account.0)?;
         }
-        Some(&mut self.spaces[number])
+        Some(&mut self.namespaces[number])
     }
 
     /// A user's account and permissions.
@@ -99,7 +99,7 @@ impl Accounts {
     }
 
     /// The permissions of a user, or of an anonymous client.
-    pub fn rights_of(&self, user: Option<u32>, transport: Transport) -> Option<&Rc<Permissions>> {
+    pub fn permissions_of(&self, user: Option<u32>, transport: Transport) -> Option<&Rc<Permissions>> {
         if !self.admits(user, transport) {
             return Some(&self.nothing);
         }
@@ -124,8 +124,8 @@ impl Accounts {
             "account numbers are never reused"
         );
         self.permissions = access.users().iter().map(|user| self.shared(user, &before)).collect();
-        self.links = Imports::new(&access.links, self.links.key());
-        self.make_spaces(access.account_numbers());
+        self.imports = Imports::new(&access.links, self.imports.key());
+        self.create_namespaces(access.account_numbers());
         before
     }
 
@@ -136,7 +136,7 @@ impl Accounts {
     /// Adds an account announced by the auth service.
     pub fn add(&mut self, number: u16, name: &str) {
         assert_eq!(self.access.push_account(name), Some(number), "accounts arrive in order");
-        self.make_spaces(self.access.account_numbers());
+        self.create_namespaces(self.access.account_numbers());
     }
 
     /// The permissions of a client that has lost access.
@@ -148,54 +148,57 @@ impl Accounts {
     /// memory freed.
     pub fn empty_removed(&mut self, before: &Access) -> usize {
         let mut bytes = 0;
-        debug_assert!(self.access.account_numbers() <= self.spaces.len(), "every account has a namespace");
+        debug_assert!(
+            self.access.account_numbers() <= self.namespaces.len(),
+            "every account has a namespace"
+        );
         for number in 0..self.access.account_numbers() {
             let was_there = number >= before.account_numbers() || before.account(number as u16).is_some();
             if was_there && self.access.account(number as u16).is_none() {
-                bytes += self.spaces[number].router.bytes();
-                let space = self.new_space();
-                self.forgetting = None;
-                self.removed.add(std::mem::replace(&mut self.spaces[number], space));
-                debug_assert_eq!(self.spaces[number].router.bytes(), 0, "the new namespace is empty");
+                bytes += self.namespaces[number].router.bytes();
+                let namespace = self.new_namespace();
+                self.evicting = None;
+                self.removed.add(std::mem::replace(&mut self.namespaces[number], namespace));
+                debug_assert_eq!(self.namespaces[number].router.bytes(), 0, "the new namespace is empty");
             }
         }
         bytes
     }
 
     /// Starts a round that evicts subjects unused since the last round, unless one is running.
-    pub fn begin_forgetting(&mut self) {
-        if self.quota.is_much(self.spaces().map(|space| space.subjects.bytes()).sum()) {
+    pub fn begin_eviction(&mut self) {
+        if self.quota.is_much(self.namespaces().map(|namespace| namespace.subjects.bytes()).sum()) {
             self.rounds_left = LAST_ROUNDS + 1;
         }
-        if self.forgetting.is_none() && self.rounds_left > 0 {
+        if self.evicting.is_none() && self.rounds_left > 0 {
             self.rounds_left -= 1;
-            self.forgetting = self.round_before(self.spaces.len());
+            self.evicting = self.round_before(self.namespaces.len());
         }
     }
 
     /// The round for the preceding account.
     fn round_before(&self, number: usize) -> Option<(usize, Round)> {
-        number.checked_sub(1).map(|next| (next, self.spaces[next].subjects.round()))
+        number.checked_sub(1).map(|next| (next, self.namespaces[next].subjects.round()))
     }
 
     /// Whether there is memory left to reclaim.
     pub fn are_behind(&self) -> bool {
-        self.forgetting.is_some() || !self.removed.is_empty()
+        self.evicting.is_some() || !self.removed.is_empty()
     }
 
     /// Reclaims one increment. Returns the steps spent on evicting subjects.
     pub fn give_back(&mut self, length: TurnLength) -> usize {
         self.removed.give_back();
-        let most = length.of(FORGETTING_STEPS);
+        let most = length.of(EVICTION_STEPS);
         let mut steps = most;
         while steps > 0
-            && let Some((number, round)) = &mut self.forgetting
+            && let Some((number, round)) = &mut self.evicting
         {
-            steps = self.spaces[*number].subjects.forget_unused(round, steps);
+            steps = self.namespaces[*number].subjects.evict_unused(round, steps);
             if steps > 0 {
                 steps -= 1;
                 let number = *number;
-                self.forgetting = self.round_before(number);
+                self.evicting = self.round_before(number);
             }
         }
         most - steps
@@ -203,12 +206,12 @@ impl Accounts {
 
     /// Verifies the totals and returns the number of pins.
     pub fn check(&self) -> u64 {
-        assert!(self.access.account_numbers() <= self.spaces.len(), "every account has a namespace");
+        assert!(self.access.account_numbers() <= self.namespaces.len(), "every account has a namespace");
         assert_eq!(self.permissions.len(), self.access.users().len(), "permissions per user");
-        let subjects = self.spaces().map(|space| space.subjects.len()).sum();
-        let routes_bytes = self.spaces().map(|space| space.subjects.routes_bytes()).sum();
-        assert_eq!(self.quota.taken(), (subjects, routes_bytes), "cache totals of all accounts");
-        self.spaces.iter().map(Namespace::check).sum()
+        let subjects = self.namespaces().map(|namespace| namespace.subjects.len()).sum();
+        let match_sets_bytes = self.namespaces().map(|namespace| namespace.subjects.match_sets_bytes()).sum();
+        assert_eq!(self.quota.taken(), (subjects, match_sets_bytes), "cache totals of all accounts");
+        self.namespaces.iter().map(Namespace::check).sum()
     }
 
     /// Reuses the allocation of unchanged permissions, so that pointer equality detects changes.
@@ -219,16 +222,16 @@ impl Accounts {
         Some(known.map_or_else(|| Rc::new(permissions.clone()), Rc::clone))
     }
 
-    fn new_space(&self) -> Namespace {
+    fn new_namespace(&self) -> Namespace {
         Namespace::new(self.seed, Rc::clone(&self.quota))
     }
 
     /// Creates the namespaces for account numbers below `numbers`.
-    fn make_spaces(&mut self, numbers: usize) {
+    fn create_namespaces(&mut self, numbers: usize) {
         assert!(numbers <= 1 << u16::BITS, "too many accounts");
-        while self.spaces.len() < numbers {
-            let space = self.new_space();
-            self.spaces.push(space);
+        while self.namespaces.len() < numbers {
+            let namespace = self.new_namespace();
+            self.namespaces.push(namespace);
         }
     }
 }

@@ -25,8 +25,8 @@ impl Namespace {
 
     /// A subject's text, hash and match set.
     #[inline]
-    pub fn route(&mut self, subject: SubjectId) -> (&str, u64, &MatchSet) {
-        self.subjects.route(subject, &self.router)
+    pub fn match_set(&mut self, subject: SubjectId) -> (&str, u64, &MatchSet) {
+        self.subjects.match_set(subject, &self.router)
     }
 
     /// Verifies the totals and returns the number of pins.
@@ -49,8 +49,8 @@ impl Namespace {
 pub struct Removed(VecDeque<Box<dyn Iterator<Item = ()>>>);
 
 impl Removed {
-    pub fn add(&mut self, space: Namespace) {
-        self.0.push_back(Box::new(space.router.into_parts().chain(space.subjects.into_parts())));
+    pub fn add(&mut self, namespace: Namespace) {
+        self.0.push_back(Box::new(namespace.router.into_parts().chain(namespace.subjects.into_parts())));
     }
 
     pub fn is_empty(&self) -> bool {

@@ -6,7 +6,7 @@
 use crate::base::reserved;
 use crate::message::retained::TaskId;
 use crate::metrics::Counter;
-use crate::queue_groups::options::own_name;
+use crate::queue_groups::options::base_name;
 use ringbolt_protocol::ack::{ACK_BYTES_MAX, AckKind, parse_ack};
 use ringbolt_protocol::decimal;
 
@@ -15,17 +15,17 @@ pub const PREFIX: &str = "$JS.ACK.ringbolt.";
 /// Tokens after the prefix: group, delivery count, two sequences, timestamp and backlog.
 const TOKENS: usize = 6;
 /// Characters kept of a member's error text.
-const WORDS_MAX: usize = 200;
+const ERROR_CHARS_MAX: usize = 200;
 const DIGITS_MAX: usize = 19;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verb {
     Ack,
-    /// Not done: again, at once or after so many nanoseconds.
+    /// Redeliver, optionally after this many nanoseconds.
     Nak(Option<u64>),
-    /// Still at it: the time to acknowledge begins anew.
+    /// Restart the ack timer.
     Progress,
-    /// Never again.
+    /// Dead-letter the message.
     Term,
 }
 
@@ -57,7 +57,7 @@ pub fn read(payload: &[u8]) -> Option<(Verb, &str)> {
     };
     let rest = text[text.len() - argument.len()..].trim_start();
     let line = rest.lines().next().unwrap_or_default();
-    Some((verb, line.char_indices().nth(WORDS_MAX).map_or(line, |(end, _)| &line[..end])))
+    Some((verb, line.char_indices().nth(ERROR_CHARS_MAX).map_or(line, |(end, _)| &line[..end])))
 }
 
 /// The parsed prefix of a payload.
@@ -92,7 +92,7 @@ pub fn reply_subject(
 ) -> Vec<u8> {
     let mut subject = Vec::with_capacity(PREFIX.len() + group.len() + 64);
     subject.extend_from_slice(PREFIX.as_bytes());
-    put_token(own_name(group), &mut subject);
+    put_token(base_name(group), &mut subject);
     put_number(deliveries.into(), &mut subject);
     // The id serves as both stream and consumer sequence.
     let before = subject.len();
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_are_those_of_jetstream() {
+    fn ack_payloads_match_jetstream() {
         for (payload, verb) in [
             ("", Some(Verb::Ack)),
             ("+ACK", Some(Verb::Ack)),
@@ -169,14 +169,14 @@ mod tests {
     }
 
     #[test]
-    fn of_what_is_longer_the_beginning_is_read() {
+    fn only_the_start_of_a_long_ack_is_parsed() {
         let delayed = |blanks: usize| format!("-NAK {{{}\"delay\": 5}}", " ".repeat(blanks));
         let read_of = |text: &str| read(text.as_bytes()).map(|(verb, _)| verb);
         assert_eq!(read_of(&delayed(1000)), Some(Verb::Nak(Some(5))));
         assert_eq!(read_of(&delayed(ACK_BYTES_MAX)), Some(Verb::Nak(None)), "truncated JSON is ignored");
         for letters in ACK_BYTES_MAX - 4..ACK_BYTES_MAX + 4 {
             let text = format!("+TERM {}\u{20ac}\u{20ac}", "x".repeat(letters - 6));
-            assert_eq!(read(text.as_bytes()), Some((Verb::Term, &text[6..6 + WORDS_MAX])), "{letters}");
+            assert_eq!(read(text.as_bytes()), Some((Verb::Term, &text[6..6 + ERROR_CHARS_MAX])), "{letters}");
             let odd = [text.as_bytes(), b"\xff"].concat();
             assert_eq!(read(&odd).is_some(), odd.len() > ACK_BYTES_MAX, "{letters}");
         }

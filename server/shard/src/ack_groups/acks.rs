@@ -17,7 +17,7 @@ impl AckGroups {
     pub fn settle(
         &mut self,
         id: TaskId,
-        (connection, account, rights): AckSender<'_>,
+        (connection, account, permissions): AckSender<'_>,
         payload: &[u8],
         bytes_max: usize,
         turn: &mut Turn<'_>,
@@ -25,7 +25,9 @@ impl AckGroups {
         // Any earlier recipient may ack, even after redelivery, while it is still permitted to receive the
         // message. Payloads from other clients are not parsed.
         let task = self.tasks.get_mut(&id).filter(|task| task.tried.contains(&connection))?;
-        if !task.is_held_by(connection) && !self.groups[task.group].is_for(account, rights, &task.subject) {
+        if !task.is_held_by(connection)
+            && !self.groups[task.group].is_for(account, permissions, &task.subject)
+        {
             return None;
         }
         let (verb, words) = ack_format::read(payload)?;
@@ -56,7 +58,7 @@ impl AckGroups {
         }
         match verb {
             Verb::Nak(delay) => self.fail(id, Failure::Nak(delay), turn),
-            Verb::Term => self.die(id, DeadLetterReason::Rejected, turn),
+            Verb::Term => self.give_up(id, DeadLetterReason::Rejected, turn),
             Verb::Progress => {
                 timer.into_iter().for_each(|timer| self.timers.stop(timer));
                 let task = self.tasks.get_mut(&id)?;
@@ -67,7 +69,7 @@ impl AckGroups {
             Verb::Ack => {}
         }
         // For a dead letter, the error text counts toward the dead-letter limit instead.
-        if !words.is_empty() && self.bytes + self.shares.bounded_overhead_bytes() > bytes_max {
+        if !words.is_empty() && self.bytes + self.usage.bounded_overhead_bytes() > bytes_max {
             self.set_error(id, None);
         }
         Some(verb)
@@ -83,6 +85,6 @@ impl AckGroups {
         self.bytes = self.bytes - before + after;
         let group = &mut self.groups[key];
         let all = group.bytes - before + after;
-        self.shares.resize(key, group, all);
+        self.usage.resize(key, group, all);
     }
 }

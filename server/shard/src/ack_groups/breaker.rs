@@ -45,7 +45,7 @@ pub struct Breaker {
     failures_in_row: u8,
     successes_in_row: u8,
     /// Recent results, newest in the lowest bit. A set bit is a failure.
-    outcomes: u32,
+    follow_ups: u32,
     outcomes_seen: u32,
     /// Openings since the breaker last closed.
     openings: u32,
@@ -84,7 +84,7 @@ impl Breaker {
         self.failures_in_row = self.failures_in_row.saturating_add(1);
         let opens = match self.state {
             State::Closed => {
-                let failures = (self.outcomes & ((1 << WINDOW) - 1)).count_ones();
+                let failures = (self.follow_ups & ((1 << WINDOW) - 1)).count_ones();
                 let often = self.outcomes_seen >= WINDOW && failures >= WINDOW_FAILURES_TO_OPEN;
                 self.failures_in_row >= FAILURES_TO_OPEN || often
             }
@@ -102,7 +102,7 @@ impl Breaker {
     }
 
     /// Moves from open to half-open when due. Returns whether the state changed.
-    pub fn pass_time(&mut self, now: Nanos) -> bool {
+    pub fn tick(&mut self, now: Nanos) -> bool {
         let over = matches!(self.state, State::Open(until) if until <= now);
         if over {
             debug_assert!(self.openings > 0, "opening count");
@@ -115,7 +115,7 @@ impl Breaker {
     fn note(&mut self, failure: bool) {
         let ended = self.failures_in_row == 0 || self.successes_in_row == 0;
         debug_assert!(ended, "only one streak at a time");
-        self.outcomes = self.outcomes << 1 | u32::from(failure);
+        self.follow_ups = self.follow_ups << 1 | u32::from(failure);
         self.outcomes_seen = self.outcomes_seen.saturating_add(1);
     }
 }
@@ -135,8 +135,8 @@ mod tests {
         assert!(!breaker.failed(at(0)) && !breaker.failed(at(0)), "the streak was broken");
         assert!(breaker.failed(at(0)));
         assert_eq!((breaker.state(), breaker.admits(64)), (State::Open(at(1000)), 0));
-        assert!(!breaker.failed(at(1)) && !breaker.pass_time(at(999)));
-        assert!(breaker.pass_time(at(1000)));
+        assert!(!breaker.failed(at(1)) && !breaker.tick(at(999)));
+        assert!(breaker.tick(at(1000)));
         assert_eq!(breaker.admits(64), 1, "a probe");
         assert!((0..4).all(|_| !breaker.succeeded()));
         assert!(breaker.succeeded());
@@ -151,7 +151,7 @@ mod tests {
         for seconds in [1, 2, 4, 8, 16, 30, 30] {
             assert_eq!(breaker.state(), State::Open(at(now + 1000 * seconds)));
             now += 1000 * seconds;
-            assert!(breaker.pass_time(at(now)) && breaker.failed(at(now)));
+            assert!(breaker.tick(at(now)) && breaker.failed(at(now)));
         }
     }
 

@@ -13,13 +13,13 @@ impl AckGroups {
     pub fn check(&self, delivery: &Delivery) {
         let bytes = self.tasks.values().map(|task| task.weight()).sum::<usize>();
         assert_eq!(self.bytes, bytes, "bytes of retained messages");
-        let (mut tasks, mut bytes, mut in_flight, mut shares) = (0, 0, 0, Usage::default());
+        let (mut tasks, mut bytes, mut in_flight, mut usage) = (0, 0, 0, Usage::default());
         for (key, group) in self.groups.iter() {
             group.check();
             let own = || self.tasks.values().filter(|task| task.group == key);
             assert_eq!(group.tasks, own().count(), "messages of a group");
             assert_eq!(group.bytes, own().map(|task| task.weight()).sum::<usize>(), "bytes of a group");
-            shares.add(key, group);
+            usage.add(key, group);
             let named = self.names.get(&(group.account, group.name.clone()));
             assert_eq!(named, Some(&key), "the name index matches");
             (tasks, bytes) = (tasks + group.tasks, bytes + group.bytes);
@@ -27,14 +27,14 @@ impl AckGroups {
         }
         assert_eq!((tasks, bytes), (self.tasks.len(), self.bytes), "messages of all groups");
         assert_eq!(self.in_flight, in_flight, "messages in flight");
-        assert_eq!(self.shares, shares, "groups that have messages");
+        assert_eq!(self.usage, usage, "groups that have messages");
         assert_eq!(self.groups.len(), self.names.len(), "the name index matches");
         let groups_bytes = self.groups.iter().map(|(_, group)| group.own_bytes()).sum::<usize>();
         assert_eq!(self.groups_bytes, groups_bytes, "memory of groups");
         let groups = || self.groups.iter().map(|(_, group)| group);
         assert_eq!(self.interest_bytes, groups().map(Group::interest_bytes).sum::<usize>(), "member memory");
         self.groups.check();
-        self.letters.check();
+        self.dead_letters.check();
         self.unpublished.check();
         self.check_states();
         self.check_members();
@@ -43,7 +43,7 @@ impl AckGroups {
 
     /// Verifies each message's state against the indexes.
     fn check_states(&self) {
-        let (mut timers, mut deadlines, mut offered, mut resting) = (0, 0, 0, 0);
+        let (mut timers, mut deadlines, mut offered, mut in_backoff) = (0, 0, 0, 0);
         for (&id, task) in self.tasks.iter() {
             let timer = match task.state {
                 State::Waiting => None,
@@ -52,9 +52,9 @@ impl AckGroups {
                     assert!(self.offers.is_open(shard), "the offer is outstanding");
                     None
                 }
-                State::Resting(timer) => {
-                    resting += 1;
-                    assert!(self.resting.contains(&(task.group, id)), "the backoff is indexed");
+                State::Backoff(timer) => {
+                    in_backoff += 1;
+                    assert!(self.in_backoff.contains(&(task.group, id)), "the backoff is indexed");
                     Some(timer)
                 }
                 State::InFlight { member, connection, timer } => {
@@ -71,7 +71,7 @@ impl AckGroups {
             }
         }
         assert!(offered <= self.offers.open(), "the offer is outstanding");
-        assert_eq!(self.resting.len(), resting, "messages in backoff");
+        assert_eq!(self.in_backoff.len(), in_backoff, "messages in backoff");
         assert_eq!(self.timers.check(), timers, "timers of all messages");
         assert_eq!(self.deadlines.len(), deadlines, "deadlines of waiting messages");
     }
@@ -105,15 +105,16 @@ impl AckGroups {
 
     /// Verifies that every wait has a wake-up, and that no deliverable message is waiting.
     fn check_waits(&self, delivery: &Delivery) {
-        let settled = self.ready.is_empty() && self.rooms.is_settled() && self.stranded.is_settled();
+        let settled = self.ready.is_empty() && self.outbox_waits.is_settled() && self.stranded.is_settled();
         assert!(settled && !self.unsettled && !self.has_relocations(), "follow-ups remain");
         let mut waits = 0;
-        for (connection, wait, group) in self.rooms.iter() {
+        for (connection, wait, group) in self.outbox_waits.iter() {
             let refused = self.groups.get(group).and_then(|group| group.members.refused_by(connection));
             assert!(refused.is_some_and(|refused| refused.wait == wait), "outbox waits match refusals");
             let receiver = delivery.receivers.get(connection);
             let leaves = receiver.is_some_and(|receiver| !receiver.outbox.is_empty());
-            let is_asked = self.rooms_later.contains(&connection) || self.rooms.is_asked_later(connection);
+            let is_asked =
+                self.outboxes_later.contains(&connection) || self.outbox_waits.is_asked_later(connection);
             assert!(leaves || is_asked, "the wait has no wake-up");
             waits += 1;
         }

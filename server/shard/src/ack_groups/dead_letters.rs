@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 /// A message that was not delivered, and why.
 #[derive(Debug)]
 pub struct DeadLetter {
-    pub death: DeadLetterReason,
+    pub reason: DeadLetterReason,
     /// When the message became a dead letter.
     pub buried: Nanos,
     pub task: Box<Task>,
@@ -33,7 +33,7 @@ pub struct Unpublished {
     bytes: usize,
     /// The size above which clients that cause dead letters are paused.
     pub bytes_max: usize,
-    held_back: BTreeSet<ConnectionId>,
+    paused: BTreeSet<ConnectionId>,
 }
 
 impl Unpublished {
@@ -70,13 +70,13 @@ impl Unpublished {
     }
 
     /// Returns whether to pause a connection that caused a dead letter.
-    pub fn hold_back(&mut self, connection: ConnectionId) -> bool {
-        self.bytes > self.bytes_max && self.held_back.insert(connection)
+    pub fn pause(&mut self, connection: ConnectionId) -> bool {
+        self.bytes > self.bytes_max && self.paused.insert(connection)
     }
 
     /// Takes the connections to resume, if the queue is short enough.
-    pub fn let_go(&mut self) -> BTreeSet<ConnectionId> {
-        if self.bytes <= self.bytes_max / 2 { std::mem::take(&mut self.held_back) } else { BTreeSet::new() }
+    pub fn resume(&mut self) -> BTreeSet<ConnectionId> {
+        if self.bytes <= self.bytes_max / 2 { std::mem::take(&mut self.paused) } else { BTreeSet::new() }
     }
 
     /// Whether ack groups with this memory limit may accept more messages, which could also fail.
@@ -88,7 +88,7 @@ impl Unpublished {
     pub fn check(&self) {
         let bytes = self.waiting.iter().map(|letter| letter.task.weight()).sum::<usize>();
         assert_eq!(self.bytes, bytes, "bytes of unpublished dead letters");
-        let waits = !self.held_back.is_empty();
+        let waits = !self.paused.is_empty();
         assert!(!waits || self.bytes > self.bytes_max / 2, "clients were not resumed");
     }
 }
@@ -140,7 +140,7 @@ impl DeadLetters {
     }
 
     pub fn take(&mut self, number: u64) -> Option<DeadLetter> {
-        step_check::did(2);
+        step_check::record(2);
         let letter = self.kept.remove(&number)?;
         assert!(letter.task.weight() <= self.bytes, "accounting underflow");
         self.bytes -= letter.task.weight();
@@ -194,8 +194,8 @@ impl DeadLetters {
             let (block, payload) = task.parts();
             DeadLetterReport {
                 number,
-                reason: letter.death.name(),
-                class: letter.death.class(task.overload),
+                reason: letter.reason.name(),
+                class: letter.reason.class(task.overload),
                 subject: task.subject.to_string(),
                 account: task.account.0,
                 deliveries: task.attempts,

@@ -66,7 +66,7 @@ mod tests {
     use crate::message::{Message, Payload, Publication};
 
     #[test]
-    fn it_is_only_of_the_same_payload_with_the_same_reply_and_count() {
+    fn the_cache_needs_the_same_payload_reply_and_count() {
         let task = |payload: &Bytes, reply: &[u8], deliveries| {
             let payload = Payload::Shared(payload);
             let publication = Publication { payload, reply: Some(reply), deliveries, ..Publication::EMPTY };

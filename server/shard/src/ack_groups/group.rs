@@ -6,15 +6,15 @@ use crate::auth::{GroupName, Permissions};
 use crate::base::ids::{AccountId, ConnectionId, HashSeed};
 use crate::base::lanes::{LANES, Lane, Scheduler};
 use crate::budget::step_check;
-use crate::budget::steps::MEMBERS_A_STEP;
+use crate::budget::steps::MEMBERS_PER_STEP;
 use crate::collections::segmented_map::SegmentedMap;
 use crate::collections::slot_map::{Key, SlotMap};
 use crate::delivery::Delivery;
 use crate::event::turn::Turn;
 use crate::message::retained::{Envelope, Task, TaskId};
-use crate::message::{heeded, steps_of_heeding};
+use crate::message::{parsed_prefix, steps_of_header_parsing};
 use crate::queue_groups::balance::{Balance, Choice, Load};
-use crate::queue_groups::options::{AckOptions, key_header, own_name};
+use crate::queue_groups::options::{AckOptions, base_name, key_header};
 use ringbolt_protocol::headers;
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -143,9 +143,10 @@ impl Group {
     }
 
     /// Whether a client with this account and these permissions may receive the subject in this group.
-    pub fn is_for(&self, account: AccountId, rights: Option<&Permissions>, subject: &str) -> bool {
-        let name = GroupName { own: own_name(&self.name), whole: &self.name };
-        account == self.account && rights.is_none_or(|rights| rights.may_subscribe(subject, Some(name)))
+    pub fn is_for(&self, account: AccountId, permissions: Option<&Permissions>, subject: &str) -> bool {
+        let name = GroupName { own: base_name(&self.name), whole: &self.name };
+        account == self.account
+            && permissions.is_none_or(|permissions| permissions.may_subscribe(subject, Some(name)))
     }
 
     pub fn in_flight(&self) -> usize {
@@ -168,14 +169,14 @@ impl Group {
     }
 
     pub fn put(&mut self, id: TaskId, task: &Task) {
-        step_check::did(2);
+        step_check::record(2);
         let new = self.waiting[task.lane() as usize].insert(place_of(id, task));
         debug_assert!(new, "the message is already queued");
         self.waiting_count += usize::from(new);
     }
 
     pub fn remove(&mut self, id: TaskId, task: &Task) -> bool {
-        step_check::did(2);
+        step_check::record(2);
         let lane = &mut self.waiting[task.lane() as usize];
         let removed = lane.remove(&place_of(id, task));
         // An empty set keeps a node, which is worthwhile only for the normal lane.
@@ -207,8 +208,8 @@ impl Group {
     /// Continues the search and returns messages that no local member accepts.
     pub fn stranded(&mut self, tasks: &Tasks, delivery: &Delivery, turn: &mut Turn<'_>) -> Vec<TaskId> {
         let Some((first_lane, place)) = self.search.place() else { return Vec::new() };
-        turn.charge(self.members.count() / MEMBERS_A_STEP);
-        let choosy = || self.mixed || self.members.iter().any(|member| member.is_choosy(delivery));
+        turn.charge(self.members.count() / MEMBERS_PER_STEP);
+        let choosy = || self.mixed || self.members.iter().any(|member| member.filters_deliveries(delivery));
         if self.waiting_count == 0 || !self.members.is_empty() && !choosy() {
             self.search.end();
             return Vec::new();
@@ -221,7 +222,7 @@ impl Group {
         });
         let mut ids: Vec<TaskId> = rest.by_ref().take(most).map(|(_, (_, id))| id).collect();
         let next = rest.next();
-        self.search.go_on(next);
+        self.search.advance(next);
         ids.retain(|id| tasks.get(id).is_some_and(|task| self.is_stranded(task, delivery, turn)));
         ids
     }
@@ -257,9 +258,9 @@ impl Group {
     /// Removes the next message from the backlog and assigns it. Charges a step per member examined.
     pub fn next(&mut self, tasks: &Tasks, delivery: &Delivery, turn: &mut Turn<'_>) -> Option<Assignment> {
         let asked = SearchState::default();
-        let given = self.find_next(tasks, delivery, turn.random.number(), &asked);
+        let assignment = self.find_next(tasks, delivery, turn.random.number(), &asked);
         turn.charge(asked.steps.get());
-        given
+        assignment
     }
 
     fn find_next<'t>(
@@ -363,8 +364,9 @@ impl Group {
         let is_wanted = Cell::new(false);
         let key = match &self.options.balance {
             Balance::Key(header) => {
-                asked.steps.update(|count| count + steps_of_heeding(task.header_bytes));
-                headers::find(heeded(task.parts().0), header).map(|value| self.members.ring.hash(value))
+                asked.steps.update(|count| count + steps_of_header_parsing(task.header_bytes));
+                headers::find(parsed_prefix(task.parts().0), header)
+                    .map(|value| self.members.ring.hash(value))
             }
             _ => None,
         };

@@ -46,10 +46,10 @@ impl AckGroups {
     }
 
     /// Schedules a search of a group's backlog for stranded messages.
-    pub(super) fn look_for_stranded(&mut self, key: Key) {
+    pub(super) fn search_stranded(&mut self, key: Key) {
         if let Some(group) = self.groups.get_mut(key).filter(|group| group.waiting() > 0) {
             group.search.begin();
-            self.stranded.look_at_group(key);
+            self.stranded.schedule_group(key);
             self.unsettled = true;
         }
     }
@@ -59,18 +59,18 @@ impl AckGroups {
         let (groups, next) = self.groups.part(from, PLACES_AT_ONCE);
         let removed = groups.filter(|(_, group)| !accounts.has(group.account));
         let removed: Vec<Key> = removed.map(|(key, _)| key).collect();
-        removed.into_iter().for_each(|key| self.look_for_stranded(key));
+        removed.into_iter().for_each(|key| self.search_stranded(key));
         next
     }
 
     /// Rechecks a group whose members changed which messages they accept.
-    pub fn rights_changed_in(&mut self, key: Key) {
-        self.look_for_stranded(key);
+    pub fn recheck_group(&mut self, key: Key) {
+        self.search_stranded(key);
         self.wake(key);
     }
 
     /// Schedules a connection's groups for a recheck at the next tick, which coalesces repeated changes.
-    pub fn rights_changed_of(&mut self, connection: ConnectionId) {
+    pub fn recheck_connection(&mut self, connection: ConnectionId) {
         self.changed.insert(connection);
     }
 
@@ -84,7 +84,7 @@ impl AckGroups {
             return;
         }
         group.search.begin();
-        self.stranded.look_at_changed(key);
+        self.stranded.schedule_changed(key);
         (self.unsettled, self.is_behind) = (true, true);
     }
 
@@ -123,12 +123,12 @@ impl AckGroups {
     pub fn search_from(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get(&id) else { return };
         self.groups[task.group].search_from(id, task);
-        self.stranded.look_at_group_later(task.group);
+        self.stranded.schedule_group_later(task.group);
     }
 
     /// Marks a message as offered. It is retained but not delivered until the answer arrives.
     pub fn offered(&mut self, id: TaskId, shard: ShardId) {
-        self.take_back(id);
+        self.detach(id);
         let Some(task) = self.tasks.get_mut(&id) else { return };
         self.offers.opened(shard, task.group);
         debug_assert_eq!(task.state, State::Waiting, "the message is waiting");
@@ -142,7 +142,7 @@ impl AckGroups {
     pub fn offer_answered(&mut self, from: ShardId, id: TaskId, answer: OfferAnswer) {
         let group = self.tasks.get(&id).map(|task| task.group);
         if self.offers.answered(from, group, answer) {
-            self.stranded.pass_time();
+            self.stranded.tick();
             self.unsettled |= !self.stranded.is_settled();
         }
         let offered = self.tasks.get_mut(&id).filter(|task| task.state == State::Offered(from));

@@ -43,7 +43,7 @@ pub struct Member {
 impl Member {
     /// Whether the member matches a message and is permitted to receive it.
     pub fn wants(&self, envelope: Envelope<'_>, delivery: &Delivery) -> bool {
-        step_check::did(1);
+        step_check::record(1);
         let Envelope { subject, foreign, publisher } = envelope;
         !(foreign && self.native)
             && self.matches(subject)
@@ -58,8 +58,8 @@ impl Member {
         self.failures >= FAILURES_TO_OPEN || matches!(self.breaker.state(), State::Open(_))
     }
 
-    pub fn is_choosy(&self, delivery: &Delivery) -> bool {
-        delivery.is_choosy(self.subscription, self.connection)
+    pub fn filters_deliveries(&self, delivery: &Delivery) -> bool {
+        delivery.filters_deliveries(self.subscription, self.connection)
     }
 }
 
@@ -131,7 +131,7 @@ pub struct Members {
 /// Slots that are not charged to any connection.
 const SPARE_PLACES: usize = 8;
 /// Slots scanned per step.
-const PLACES_A_STEP: usize = 64;
+const SLOTS_PER_STEP: usize = 64;
 /// Memory per vacant slot in a map that has just grown.
 const PLACE_BYTES: usize = 40;
 /// Extra memory of a departed member: its message set and index entry.
@@ -176,7 +176,7 @@ impl Members {
     pub fn shrink_steps(&self) -> usize {
         let members = if self.is_sparse() { self.table.places() } else { 0 };
         let holders = if self.holders_are_sparse() { self.holders.capacity() } else { 0 };
-        (members + holders) / PLACES_A_STEP
+        (members + holders) / SLOTS_PER_STEP
     }
 
     /// Shrinks sparse tables, and stops charging `leaver` for the freed slots.
@@ -210,7 +210,7 @@ impl Members {
     fn shrink_table(&mut self) {
         let last = (0..self.end).rfind(|&place| self.table.now_at(place).is_some());
         let end = last.map_or(0, |last| last + 1);
-        step_check::did((self.end - end) as usize / PLACES_A_STEP);
+        step_check::record((self.end - end) as usize / SLOTS_PER_STEP);
         self.end = end;
         if end as usize <= self.table.places() / 2 {
             self.table.shrink();
@@ -344,7 +344,7 @@ impl Members {
     }
 
     /// Releases a message. Returns whether the member has departed and can now be removed.
-    pub fn let_go(&mut self, key: Key, id: TaskId) -> bool {
+    pub fn release(&mut self, key: Key, id: TaskId) -> bool {
         let Some(member) = self.table.get_mut(key) else { return false };
         if !member.held.remove(&id) {
             return false;
@@ -498,7 +498,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_keeps_the_last_number_of_connections_pays_for_all_before_it() {
+    fn the_highest_holder_is_charged_for_all_lower_slots() {
         let (mut members, mut keys) = (Members::new(HashSeed::new(1)), SlotMap::<()>::default());
         let (balance, connection) = (Balance::default(), |slot| ConnectionId { slot, generation: 1 });
         let mut join = |members: &mut Members, slot| {

@@ -24,7 +24,7 @@ mod usage;
 
 use crate::base::ids::{AccountId, ConnectionId, HashSeed, Nanos};
 use crate::base::lanes::Lane;
-use crate::budget::steps::{GROUP_STEPS, KEEP_STEPS, RING_STEPS};
+use crate::budget::steps::{GROUP_STEPS, RETAIN_STEPS, RING_STEPS};
 use crate::collections::segmented_map::SegmentedMap;
 use crate::collections::slot_map::{Key, SlotMap};
 use crate::collections::timers::Timers;
@@ -62,7 +62,7 @@ pub struct AckGroups {
     timers: Timers,
     next: TaskId,
     bytes: usize,
-    shares: Usage,
+    usage: Usage,
     /// Memory of the groups, excluding messages.
     groups_bytes: usize,
     /// See [`AckGroups::interest_bytes`] and [`AckGroups::kept_for`].
@@ -71,7 +71,7 @@ pub struct AckGroups {
     /// The number of messages in flight.
     in_flight: usize,
     /// Messages in backoff, by group.
-    resting: BTreeSet<(Key, TaskId)>,
+    in_backoff: BTreeSet<(Key, TaskId)>,
     /// Waiting messages, ordered by deadline.
     deadlines: BTreeSet<(Nanos, TaskId)>,
     /// Open circuit breakers: end time, group and member.
@@ -86,14 +86,14 @@ pub struct AckGroups {
     pub hands_over: bool,
     /// Groups to serve, and outboxes to refill, in a later turn.
     pub ready_later: Vec<Key>,
-    pub rooms_later: Vec<ConnectionId>,
+    pub outboxes_later: Vec<ConnectionId>,
     /// The last group served before the budget ran out. The next pass starts after it.
     pub served_last: Key,
     /// Ready groups, freed outboxes or stranded messages need attention after this event.
     pub unsettled: bool,
     /// Deliveries were deferred to the end of the event, although members may be free.
-    pub has_put_off: bool,
-    pub rooms: OutboxWaits,
+    pub has_deferred: bool,
+    pub outbox_waits: OutboxWaits,
     pub stranded: Stranded,
     offers: Offers,
     pub relocations: Relocations,
@@ -103,10 +103,10 @@ pub struct AckGroups {
     pub seen: DedupWindow,
     /// Cached until the next tick.
     pub rewritten: Option<Rewritten>,
-    pub letters: DeadLetters,
+    pub dead_letters: DeadLetters,
     pub unpublished: Unpublished,
     /// False during shutdown, when acks can no longer arrive.
-    pub hears: bool,
+    pub accepts_acks: bool,
     hash_seed: HashSeed,
 }
 
@@ -118,29 +118,29 @@ impl AckGroups {
             names: SegmentedMap::new(state.clone()),
             tasks: SegmentedMap::new(state),
             timers: Timers::default(),
-            letters: DeadLetters::default(),
+            dead_letters: DeadLetters::default(),
             unpublished: Unpublished::default(),
-            hears: true,
+            accepts_acks: true,
             next: 1,
             bytes: 0,
-            shares: Usage::default(),
+            usage: Usage::default(),
             groups_bytes: 0,
             interest_bytes: 0,
             kept_for: BTreeMap::new(),
             in_flight: 0,
-            resting: BTreeSet::new(),
+            in_backoff: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             breakers: BTreeSet::new(),
             leaving: BTreeMap::new(),
             ready: Vec::new(),
             hands_over: false,
             ready_later: Vec::new(),
-            rooms_later: Vec::new(),
+            outboxes_later: Vec::new(),
             served_last: Key::NOTHING,
             is_behind: false,
             unsettled: false,
-            has_put_off: false,
-            rooms: OutboxWaits::default(),
+            has_deferred: false,
+            outbox_waits: OutboxWaits::default(),
             stranded: Stranded::default(),
             offers: Offers::default(),
             relocations: Relocations::default(),
@@ -157,8 +157,8 @@ impl AckGroups {
     }
 
     /// The count and bytes of stored dead letters.
-    pub fn letters_kept(&self) -> (u64, u64) {
-        (self.letters.count() as u64, self.letters.bytes() as u64)
+    pub fn dead_letters_stored(&self) -> (u64, u64) {
+        (self.dead_letters.count() as u64, self.dead_letters.bytes() as u64)
     }
 
     /// Adds a member. The first member sets the group's options.
@@ -215,7 +215,7 @@ impl AckGroups {
         // Another subscription of the connection may take the refused message.
         self.ask_again(key, connection);
         self.change_members(key, connection, |group| group.leave(member));
-        self.look_for_stranded(key);
+        self.search_stranded(key);
         self.wake(key);
         self.forget_if_over(key);
     }
@@ -225,7 +225,7 @@ impl AckGroups {
         let left = self.leaving.get(&connection).into_iter().flatten();
         let held = left.flat_map(|&(key, member)| self.groups[key].members.held_by(member));
         let held: Vec<TaskId> = held.take(most).collect();
-        turn.charge(held.len() * KEEP_STEPS);
+        turn.charge(held.len() * RETAIN_STEPS);
         held.iter().for_each(|&id| self.fail(id, Failure::MemberGone, turn));
         debug_assert!(
             held.len() == most || !self.leaving.contains_key(&connection),
@@ -235,7 +235,7 @@ impl AckGroups {
     }
 
     /// Whether a connection holds messages of ended subscriptions.
-    pub fn has_left_with_something(&self, connection: ConnectionId) -> bool {
+    pub fn has_departed_members(&self, connection: ConnectionId) -> bool {
         self.leaving.contains_key(&connection)
     }
 
@@ -251,7 +251,7 @@ impl AckGroups {
         while !self.has_room_for(&task, bytes_max) {
             let full = self.groups[key].is_full();
             // If the shard is full, evict from the largest group.
-            let most = if full { None } else { self.least_of_who_takes_most(key) };
+            let most = if full { None } else { self.eviction_candidate(key) };
             let own = || self.groups[key].least_below(lane);
             let Some(id) = most.or_else(own) else { return (None, shed + 1) };
             let gone = self.finish(id);
@@ -266,7 +266,7 @@ impl AckGroups {
         group.tasks += 1;
         group.put(id, &task);
         let all = group.bytes + bytes;
-        self.shares.resize(key, group, all);
+        self.usage.resize(key, group, all);
         self.deadlines.extend(task.deadline.map(|deadline| (deadline, id)));
         self.wake(key);
         let other = self.tasks.insert(id, Box::new(task));
@@ -275,81 +275,81 @@ impl AckGroups {
     }
 
     /// Records a delivery and starts its ack timer.
-    pub fn given(&mut self, given: Assignment, now: Nanos) {
-        let Some(task) = self.tasks.get_mut(&given.id) else { return };
+    pub fn record_delivery(&mut self, assignment: Assignment, now: Nanos) {
+        let Some(task) = self.tasks.get_mut(&assignment.id) else { return };
         debug_assert_eq!(task.state, State::Waiting, "a message is given to one member at a time");
         debug_assert!(task.accepted <= now, "time went backwards");
         let wait = self.groups[task.group].options.wait_nanos;
-        let timer = self.timers.start(Nanos(now.0 + wait), given.id);
-        let Assignment { member, connection, .. } = given;
+        let timer = self.timers.start(Nanos(now.0 + wait), assignment.id);
+        let Assignment { member, connection, .. } = assignment;
         task.state = State::InFlight { member, connection, timer: Some(timer) };
         if let Some(deadline) = task.deadline {
-            self.deadlines.remove(&(deadline, given.id));
+            self.deadlines.remove(&(deadline, assignment.id));
         }
         self.in_flight += 1;
         task.attempts = task.attempts.saturating_add(1);
         task.delivered = now;
-        if !task.tried.contains(&given.connection) {
-            task.tried.push(given.connection);
+        if !task.tried.contains(&assignment.connection) {
+            task.tried.push(assignment.connection);
         }
     }
 
     /// Undoes an assignment that could not be delivered.
-    pub fn not_given(&mut self, given: Assignment) {
-        let Some(task) = self.tasks.get(&given.id) else { return };
+    pub fn undo_assignment(&mut self, assignment: Assignment) {
+        let Some(task) = self.tasks.get(&assignment.id) else { return };
         debug_assert_eq!(task.state, State::Waiting, "the message is waiting");
         let group = &mut self.groups[task.group];
-        let holds = group.members.holds(given.member, given.connection, given.id);
+        let holds = group.members.holds(assignment.member, assignment.connection, assignment.id);
         debug_assert!(holds, "the member holds the message");
-        group.put(given.id, task);
-        group.members.let_go(given.member, given.id);
+        group.put(assignment.id, task);
+        group.members.release(assignment.member, assignment.id);
     }
 
     /// Undoes an assignment and blocks similar messages to the connection until its outbox drains or, if
     /// `later`, until the next tick.
-    pub fn refused(&mut self, given: Assignment, (lane, bytes): (Lane, usize), later: bool) {
-        let Some(task) = self.tasks.get(&given.id) else { return };
+    pub fn refused(&mut self, assignment: Assignment, (lane, bytes): (Lane, usize), later: bool) {
+        let Some(task) = self.tasks.get(&assignment.id) else { return };
         let group = &mut self.groups[task.group];
-        let before = group.members.refused_by(given.connection);
+        let before = group.members.refused_by(assignment.connection);
         let wait = match before {
             Some(refused) => refused.wait,
-            None => self.rooms.wait(given.connection, task.group),
+            None => self.outbox_waits.wait(assignment.connection, task.group),
         };
         if later {
-            self.rooms.ask_later(given.connection);
+            self.outbox_waits.ask_later(assignment.connection);
         }
-        group.members.had_no_room(given.member, Refused { wait, lane, bytes });
-        self.not_given(given);
+        group.members.had_no_room(assignment.member, Refused { wait, lane, bytes });
+        self.undo_assignment(assignment);
     }
 
     /// Clears a connection's refusal in a group. Returns whether there was one.
     pub fn ask_again(&mut self, key: Key, connection: ConnectionId) -> bool {
         let Some(group) = self.groups.get_mut(key) else { return false };
         let Some(refused) = group.members.ask_again(connection) else { return false };
-        self.rooms.end(connection, refused.wait);
+        self.outbox_waits.end(connection, refused.wait);
         true
     }
 
     /// Records that space was freed in a connection's outbox.
     #[inline]
-    pub fn room_of(&mut self, connection: ConnectionId) {
-        if !self.rooms.is_empty() {
+    pub fn on_outbox_space(&mut self, connection: ConnectionId) {
+        if !self.outbox_waits.is_empty() {
             self.offer(connection);
         }
     }
 
     #[cold]
     fn offer(&mut self, connection: ConnectionId) {
-        self.rooms.left(connection);
-        self.unsettled |= !self.rooms.is_settled();
+        self.outbox_waits.left(connection);
+        self.unsettled |= !self.outbox_waits.is_settled();
     }
 
     /// Starts the backoff of a message that was taken back.
     pub fn rest(&mut self, id: TaskId, until: Nanos) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let key = task.group;
-        task.state = State::Resting(self.timers.start(until, id));
-        self.resting.insert((key, id));
+        task.state = State::Backoff(self.timers.start(until, id));
+        self.in_backoff.insert((key, id));
         self.wake(key);
     }
 
@@ -366,16 +366,16 @@ impl AckGroups {
         self.wake(key);
     }
 
-    pub fn die(&mut self, id: TaskId, death: DeadLetterReason, turn: &mut Turn<'_>) {
+    pub fn give_up(&mut self, id: TaskId, reason: DeadLetterReason, turn: &mut Turn<'_>) {
         if let Some(task) = self.finish(id) {
             self.unpublished.expect(&task);
-            turn.outcomes.push(FollowUp::Dead(death, task));
+            turn.follow_ups.push(FollowUp::DeadLetter(reason, task));
         }
     }
 
     /// Removes a message in any state.
     pub fn finish(&mut self, id: TaskId) -> Option<Box<Task>> {
-        self.take_back(id);
+        self.detach(id);
         let task = self.tasks.remove(&id)?;
         assert!(task.weight() <= self.bytes, "accounting underflow");
         self.bytes -= task.weight();
@@ -383,14 +383,14 @@ impl AckGroups {
         assert!(group.tasks > 0 && task.weight() <= group.bytes, "accounting underflow");
         group.tasks -= 1;
         let left = group.bytes - task.weight();
-        self.shares.resize(task.group, group, left);
+        self.usage.resize(task.group, group, left);
         self.wake(task.group);
         self.forget_if_over(task.group);
         Some(task)
     }
 
     /// Detaches a message from its backlog, backoff or member. The caller sets the new state.
-    pub fn take_back(&mut self, id: TaskId) {
+    pub fn detach(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get(&id) else { return };
         let key = task.group;
         let group = &mut self.groups[key];
@@ -403,10 +403,10 @@ impl AckGroups {
             }
             // The answer will find that the message is no longer on offer.
             State::Offered(_) => {}
-            State::Resting(timer) => {
+            State::Backoff(timer) => {
                 debug_assert!(self.timers.is_of(timer, id), "a timer belongs to its message");
                 self.timers.stop(timer);
-                self.resting.remove(&(key, id));
+                self.in_backoff.remove(&(key, id));
             }
             State::InFlight { member, connection, timer } => {
                 let holds = group.members.holds(member, connection, id);
@@ -418,7 +418,7 @@ impl AckGroups {
                 timer.into_iter().for_each(|timer| self.timers.stop(timer));
                 debug_assert!(self.in_flight > 0, "count underflow");
                 self.in_flight -= 1;
-                if group.members.let_go(member, id) {
+                if group.members.release(member, id) {
                     self.forget_leaving(connection, (key, member));
                 }
             }
@@ -454,7 +454,7 @@ impl AckGroups {
         }
         let (connection, pattern) = (member.connection, member.pattern.clone());
         let change = BreakerChange { group, connection, pattern, state: member.breaker.state().name() };
-        turn.outcomes.push(FollowUp::Breaker(change));
+        turn.follow_ups.push(FollowUp::Breaker(change));
         self.wake(group);
     }
 
@@ -490,11 +490,11 @@ impl AckGroups {
 
     /// [`AckGroups::bytes`] plus the group overhead that shares its limit.
     pub fn bounded_bytes(&self) -> usize {
-        self.bytes() + self.shares.bounded_overhead_bytes()
+        self.bytes() + self.usage.bounded_overhead_bytes()
     }
 
     /// Memory of dead letters, message ids and records of moved messages.
     pub fn other_bytes(&self) -> usize {
-        self.letters.bytes() + self.seen.bytes() + self.relocations.bytes()
+        self.dead_letters.bytes() + self.seen.bytes() + self.relocations.bytes()
     }
 }

@@ -66,7 +66,7 @@ impl Offers {
         resumes
     }
 
-    pub fn pass_time(&mut self) {
+    pub fn tick(&mut self) {
         for place in std::mem::take(&mut self.spent) {
             if let Some(credit) = self.narrow.get_mut(&place) {
                 *credit = Some(credit.unwrap_or_default().max(1));
@@ -102,7 +102,7 @@ mod tests {
     use crate::collections::slot_map::SlotMap;
 
     #[test]
-    fn who_has_no_room_is_offered_one_when_time_passed_and_then_what_it_takes() {
+    fn a_full_shard_gets_one_offer_per_tick_and_more_as_it_accepts() {
         let mut table = SlotMap::<_>::default();
         let (group, other) = (table.insert(()), table.insert(()));
         let mut offers = Offers::default();
@@ -119,7 +119,7 @@ mod tests {
             "the shard was full"
         );
         assert!(offers.admits(3, other), "other groups are unaffected");
-        offers.pass_time();
+        offers.tick();
         for window in [1, 2, 4, 8] {
             (0..window).for_each(|_| offers.opened(3, group));
             assert!(!offers.admits(3, group), "{window}");

@@ -45,7 +45,7 @@ impl OutboxWaits {
         }
     }
 
-    pub fn pass_time(&mut self) {
+    pub fn tick(&mut self) {
         self.freed.extend(std::mem::take(&mut self.later));
     }
 

@@ -2,7 +2,7 @@
 
 use super::{AckGroups, Failure, breaker};
 use crate::base::ids::Nanos;
-use crate::budget::steps::KEEP_STEPS;
+use crate::budget::steps::RETAIN_STEPS;
 use crate::event::turn::Turn;
 use crate::message::dead_letter_reason::DeadLetterReason;
 use crate::message::retained::{Cause, State, TaskId};
@@ -15,6 +15,7 @@ pub const DUE_AT_ONCE: usize = 128;
 const DELAY_NANOS_MAX: u64 = 24 * 3_600_000_000_000;
 
 impl AckGroups {
+    /// Handles a failed delivery: retries the message after a backoff, or dead-letters it.
     pub fn fail(&mut self, id: TaskId, failure: Failure, turn: &mut Turn<'_>) {
         let Some(task) = self.tasks.get(&id) else { return };
         debug_assert!(matches!(task.state, State::InFlight { .. }), "the message is in flight");
@@ -37,10 +38,10 @@ impl AckGroups {
         task.overload = matches!(failure, Failure::Nak(Some(_)) | Failure::TimedOut);
         let options = &self.groups[task.group].options;
         if task.tried.len() + task.tried_elsewhere.len() >= usize::from(options.poison_members) {
-            return self.die(id, DeadLetterReason::Poison, turn);
+            return self.give_up(id, DeadLetterReason::Poison, turn);
         }
         if task.attempts >= options.deliveries_max {
-            return self.die(id, DeadLetterReason::Exhausted, turn);
+            return self.give_up(id, DeadLetterReason::Exhausted, turn);
         }
         let rest = match failure {
             Failure::Nak(Some(delay)) => delay.min(DELAY_NANOS_MAX),
@@ -49,7 +50,7 @@ impl AckGroups {
                 backoff(options.backoff_nanos, task.attempts, turn.random)
             }
         };
-        self.take_back(id);
+        self.detach(id);
         if rest == 0 {
             self.wait(id);
         } else {
@@ -58,12 +59,12 @@ impl AckGroups {
     }
 
     /// Schedules the work that was postponed to this tick.
-    pub fn pass_time(&mut self) {
+    pub fn tick(&mut self) {
         self.rewritten = None;
-        self.rooms.pass_time();
-        self.offers.pass_time();
-        self.stranded.pass_time();
-        self.unsettled |= !self.rooms.is_settled() || !self.stranded.is_settled();
+        self.outbox_waits.tick();
+        self.offers.tick();
+        self.stranded.tick();
+        self.unsettled |= !self.outbox_waits.is_settled() || !self.stranded.is_settled();
     }
 
     /// Whether work is left over for the next turn.
@@ -73,21 +74,24 @@ impl AckGroups {
             || self.hands_over
             || !self.changing.is_empty()
             || !self.ready_later.is_empty()
-            || !self.rooms_later.is_empty()
+            || !self.outboxes_later.is_empty()
     }
 
     /// Handles due timers, and schedules the groups that an earlier pass could not finish.
-    pub fn do_what_is_due(&mut self, turn: &mut Turn<'_>) {
+    pub fn run_due_work(&mut self, turn: &mut Turn<'_>) {
         self.ready.append(&mut self.ready_later);
-        std::mem::take(&mut self.rooms_later).into_iter().for_each(|connection| self.rooms.left(connection));
+        std::mem::take(&mut self.outboxes_later)
+            .into_iter()
+            .for_each(|connection| self.outbox_waits.left(connection));
         if std::mem::take(&mut self.hands_over) {
-            self.stranded.pass_time();
+            self.stranded.tick();
         }
         let has_changed = self.stranded.begin_turn();
-        self.unsettled |= !self.ready.is_empty() || !self.rooms.is_settled() || !self.stranded.is_settled();
+        self.unsettled |=
+            !self.ready.is_empty() || !self.outbox_waits.is_settled() || !self.stranded.is_settled();
         let done = (0..DUE_AT_ONCE).take_while(|&number| self.do_next(number, turn)).count();
         self.is_behind = done == DUE_AT_ONCE || has_changed;
-        turn.charge(done * KEEP_STEPS);
+        turn.charge(done * RETAIN_STEPS);
     }
 
     /// Handles one due item. The kinds rotate so that none can starve the others.
@@ -99,7 +103,7 @@ impl AckGroups {
 
     fn next_timer(&mut self, turn: &mut Turn<'_>) -> bool {
         // Acks do not time out once the shard has stopped reading them.
-        let due = if self.hears { self.timers.fire(turn.now) } else { None };
+        let due = if self.accepts_acks { self.timers.fire(turn.now) } else { None };
         let Some(id) = due else { return false };
         debug_assert!(self.tasks.contains_key(&id), "the timer's message exists");
         self.timer_fired(id, turn);
@@ -109,7 +113,7 @@ impl AckGroups {
     fn next_deadline(&mut self, turn: &mut Turn<'_>) -> bool {
         let first = self.deadlines.first().filter(|(deadline, _)| *deadline <= turn.now);
         let Some(&(_, id)) = first else { return false };
-        self.die(id, DeadLetterReason::Expired, turn);
+        self.give_up(id, DeadLetterReason::Expired, turn);
         true
     }
 
@@ -119,7 +123,7 @@ impl AckGroups {
         self.breakers.remove(&(until, group, key));
         let member = self.groups.get_mut(group).and_then(|group| group.members.get_mut(key));
         debug_assert!(member.is_some(), "the breaker's member exists");
-        if member.is_some_and(|member| member.breaker.pass_time(turn.now)) {
+        if member.is_some_and(|member| member.breaker.tick(turn.now)) {
             self.breaker_changed(group, key, turn);
         }
         true
@@ -127,15 +131,15 @@ impl AckGroups {
 
     fn timer_fired(&mut self, id: TaskId, turn: &mut Turn<'_>) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
-        let has_timer = matches!(task.state, State::InFlight { .. } | State::Resting(_));
+        let has_timer = matches!(task.state, State::InFlight { .. } | State::Backoff(_));
         debug_assert!(has_timer, "unexpected timer");
         match task.state {
             State::InFlight { member, connection, .. } => {
                 task.state = State::InFlight { member, connection, timer: None };
                 self.fail(id, Failure::TimedOut, turn);
             }
-            State::Resting(_) => {
-                self.resting.remove(&(task.group, id));
+            State::Backoff(_) => {
+                self.in_backoff.remove(&(task.group, id));
                 self.wait(id);
             }
             State::Waiting | State::Offered(_) => {}

@@ -33,7 +33,7 @@ impl Search {
     }
 
     /// Advances to `next`. `None` ends the pass.
-    pub fn go_on(&mut self, next: Option<Position>) {
+    pub fn advance(&mut self, next: Option<Position>) {
         debug_assert!(next.is_none_or(|(lane, _)| lane < LANES), "lane out of range");
         self.at = match next {
             None if std::mem::take(&mut self.again) => Some(BEGINNING),
@@ -71,12 +71,12 @@ pub struct Stranded {
 }
 
 impl Stranded {
-    pub fn look_at_group(&mut self, group: Key) {
+    pub fn schedule_group(&mut self, group: Key) {
         self.groups.insert(group);
     }
 
     /// Schedules a group after a remote membership change. Only one such event per turn starts searches.
-    pub fn look_at_changed(&mut self, group: Key) {
+    pub fn schedule_changed(&mut self, group: Key) {
         let waits = self.changed.is_some() && self.groups.is_empty();
         let changed = self.changed.get_or_insert_default();
         let groups = if waits { changed } else { &mut self.groups };
@@ -97,11 +97,11 @@ impl Stranded {
         self.messages.push(id);
     }
 
-    pub fn look_at_group_later(&mut self, group: Key) {
+    pub fn schedule_group_later(&mut self, group: Key) {
         self.groups_later.insert(group);
     }
 
-    pub fn pass_time(&mut self) {
+    pub fn tick(&mut self) {
         self.groups.append(&mut self.groups_later);
     }
 
@@ -117,7 +117,7 @@ impl Stranded {
     }
 
     /// Postpones groups to the next tick because the budget is spent.
-    pub fn put_off(&mut self, groups: &[Key]) {
+    pub fn postpone(&mut self, groups: &[Key]) {
         self.next = groups.first().copied();
         self.groups_later.extend(groups);
     }
@@ -134,20 +134,20 @@ mod tests {
     use crate::collections::slot_map::SlotMap;
 
     #[test]
-    fn a_new_reason_has_what_was_looked_at_before_looked_at_once_more() {
+    fn a_change_during_a_pass_restarts_the_search() {
         let mut search = Search::default();
         search.begin();
         search.begin();
-        search.go_on(Some((1, (7, 7))));
+        search.advance(Some((1, (7, 7))));
         search.begin();
-        search.go_on(None);
+        search.advance(None);
         assert_eq!(search.place(), Some(BEGINNING), "a change occurred during the pass");
         search.go_back((2, (3, 3)));
         assert_eq!(search.place(), Some(BEGINNING), "not reached yet");
-        search.go_on(Some((3, (1, 1))));
+        search.advance(Some((3, (1, 1))));
         search.go_back((2, (3, 3)));
         assert_eq!(search.place(), Some((2, (3, 3))));
-        search.go_on(None);
+        search.advance(None);
         assert_eq!(search.place(), None);
     }
 
@@ -156,12 +156,12 @@ mod tests {
         let mut search = Search::default();
         for place in (1..4).map(|id| (0, (0, id))) {
             search.begin();
-            search.go_on(None);
+            search.advance(None);
             search.interrupt();
             search.go_back(place);
             assert_eq!(search.place(), Some(place));
         }
-        search.go_on(None);
+        search.advance(None);
         assert_eq!(search.place(), Some(BEGINNING));
     }
 
@@ -170,33 +170,33 @@ mod tests {
         let mut table = SlotMap::<_>::default();
         let [first, second, later] = [0, 1, 2].map(|number| table.insert(number));
         let mut stranded = Stranded::default();
-        stranded.look_at_group_later(later);
-        stranded.look_at_changed(first);
+        stranded.schedule_group_later(later);
+        stranded.schedule_changed(first);
         assert_eq!(stranded.take().0, [first]);
         for _ in 0..2 {
-            [first, second].into_iter().for_each(|group| stranded.look_at_changed(group));
+            [first, second].into_iter().for_each(|group| stranded.schedule_changed(group));
             assert!(stranded.is_settled() && stranded.knows(second) && stranded.begin_turn());
             assert_eq!(stranded.take().0, [first, second]);
         }
         assert!(!stranded.begin_turn());
-        stranded.look_at_changed(second);
+        stranded.schedule_changed(second);
         assert_eq!(stranded.take().0, [second]);
     }
 
     #[test]
-    fn what_was_put_off_is_looked_at_first() {
+    fn postponed_groups_are_searched_first() {
         let mut table = SlotMap::<_>::default();
         let keys: Vec<Key> = (0..4).map(|number| table.insert(number)).collect();
         let mut stranded = Stranded::default();
         let mut looked_at = Vec::new();
         for _ in 0..4 {
             // Every group changes in every round, and the budget covers only one.
-            keys.iter().for_each(|&key| stranded.look_at_group(key));
-            stranded.pass_time();
+            keys.iter().for_each(|&key| stranded.schedule_group(key));
+            stranded.tick();
             let (groups, _) = stranded.take();
             assert_eq!(groups.len(), 4);
             looked_at.push(groups[0]);
-            stranded.put_off(&groups[1..]);
+            stranded.postpone(&groups[1..]);
             assert!(stranded.is_settled() && groups[1..].iter().all(|&group| stranded.knows(group)));
         }
         assert_eq!(looked_at, keys);

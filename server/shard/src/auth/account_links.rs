@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subject_is_called_by_its_name_on_the_other_side() {
+    fn subjects_are_mapped_into_the_other_account() {
         let to = |text: &str| Mapping::To(text.to_owned());
         for (pattern, mapping, subject, mapped) in [
             ("a.>", Mapping::Same, "a.b.c", Some("a.b.c")),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn links_in_a_circle_are_found_and_others_are_none() {
+    fn only_real_import_cycles_are_reported() {
         use LinkKind::{Service, Stream};
         for (links, found) in [
             (vec![link(Stream, (0, "a"), (1, "a")), link(Stream, (1, "a"), (0, "a"))], true),

@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_proofs_are_left_to_others() {
+    fn slow_verifications_are_offloaded() {
         let bcrypt = Verification::Bcrypt { hash: "$2a$04$x".to_owned(), secret: "p".to_owned() };
         assert_eq!(claim(r#"{"user":"bob","pass":"p"}"#), UserMatch::Unproven(2, bcrypt));
         let signature = Verification::Signature {

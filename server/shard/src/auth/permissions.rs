@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_publisher_may_what_is_allowed_and_not_denied() {
+    fn publishing_needs_an_allow_and_no_deny() {
         let permissions =
             Permissions { publish: rules(Some(&["a.>", "b"]), &["a.secret.*"]), ..Permissions::default() };
         for (subject, allowed) in [

@@ -31,7 +31,7 @@ impl ConnectionId {
     pub const NOBODY: ConnectionId = ConnectionId { slot: u32::MAX, generation: 0 };
 
     /// The publisher of dead letters, which is subject to backpressure like a client.
-    pub const LETTERS: ConnectionId = ConnectionId { slot: u32::MAX, generation: 1 };
+    pub const DEAD_LETTERS: ConnectionId = ConnectionId { slot: u32::MAX, generation: 1 };
 }
 
 /// A connection anywhere on this server.
@@ -49,8 +49,8 @@ impl PublisherId {
     }
 
     /// Whether this is a shard's dead-letter publisher.
-    pub fn is_of_letters(self) -> bool {
-        self.connection == ConnectionId::LETTERS
+    pub fn is_dead_letter_publisher(self) -> bool {
+        self.connection == ConnectionId::DEAD_LETTERS
     }
 }
 

@@ -21,25 +21,25 @@ pub const SERVICE_REPLIES: &str = "_R_.";
 /// Whether publishing to a subject is refused, or the server may listen there.
 #[inline]
 pub fn is_special(subject: &[u8]) -> bool {
-    let looks_so = matches!(subject, [b'_', b'G', ..] | [b'$', ..]);
-    debug_assert!(looks_so || !is_refused_or_heard(subject), "the fast check missed a subject");
-    looks_so && is_refused_or_heard(subject)
+    let may_match = matches!(subject, [b'_', b'G', ..] | [b'$', ..]);
+    debug_assert!(may_match || !is_refused_or_system(subject), "the fast check missed a subject");
+    may_match && is_refused_or_system(subject)
 }
 
 #[cold]
 #[inline(never)]
-fn is_refused_or_heard(subject: &[u8]) -> bool {
+fn is_refused_or_system(subject: &[u8]) -> bool {
     is_refused(subject) || is_below(subject, SYSTEM)
 }
 
 /// Whether publishing to a subject is refused.
 #[cold]
 pub fn is_refused(subject: &[u8]) -> bool {
-    KEPT.iter().any(|kept| is_below(subject, kept)) || is_servers(subject)
+    KEPT.iter().any(|kept| is_below(subject, kept)) || is_server_only(subject)
 }
 
 /// Whether the server alone publishes to a subject.
-pub fn is_servers(subject: &[u8]) -> bool {
+pub fn is_server_only(subject: &[u8]) -> bool {
     is_below(subject, DEAD_LETTERS.as_bytes())
         || is_below(subject, ringbolt_streams::GROUPS.as_bytes())
         || is_below(subject, EVENTS.as_bytes())
@@ -50,22 +50,22 @@ pub fn is_servers(subject: &[u8]) -> bool {
 /// Whether a subject is forbidden as a reply subject.
 #[inline]
 pub fn refuses_reply(reply: &[u8]) -> bool {
-    let looks_so = matches!(reply, [b'_', b'R' | b'G', ..] | [b'$', ..]);
-    debug_assert!(looks_so || !is_refused_reply(reply), "the fast check missed a subject");
-    looks_so && is_refused_reply(reply)
+    let may_match = matches!(reply, [b'_', b'R' | b'G', ..] | [b'$', ..]);
+    debug_assert!(may_match || !is_refused_reply(reply), "the fast check missed a subject");
+    may_match && is_refused_reply(reply)
 }
 
 #[cold]
 fn is_refused_reply(reply: &[u8]) -> bool {
-    is_refused_or_heard(reply)
+    is_refused_or_system(reply)
         || is_below(reply, ACKNOWLEDGEMENTS)
         || reply.starts_with(SERVICE_REPLIES.as_bytes())
 }
 
 /// Whether interning a subject is forbidden, because publishes to it must be recognised by their text.
 #[cold]
-pub fn refuses_number(subject: &[u8]) -> bool {
-    is_refused_or_heard(subject) || is_below(subject, ACKNOWLEDGEMENTS)
+pub fn refuses_interning(subject: &[u8]) -> bool {
+    is_refused_or_system(subject) || is_below(subject, ACKNOWLEDGEMENTS)
 }
 
 fn is_below(subject: &[u8], prefix: &[u8]) -> bool {

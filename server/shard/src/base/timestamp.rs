@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn timestamps_round_trip() {
         let nanos = 1_794_139_200_250_000_000;
         assert_eq!(text(nanos), "2026-11-08T12:00:00.250Z");
         assert_eq!(parse(text(nanos).as_bytes()), Some(nanos));

@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MemoryKind {
     /// Partly received small messages.
-    Begun,
+    Partial,
     /// Client input that waits for a later turn or for memory.
     Deferred,
     /// Partly received large messages, at their full size.
-    Gathered,
+    Reassembly,
     /// Local subscriptions and the interest of other shards.
     Interest,
     /// Per-connection state.
     Connections,
     /// Queued large fan-outs and their subscriber lists.
-    Wide,
+    FanOuts,
     /// Dead letters, message ids and tracked requests, as of the last tick. These grow slowly and have their
     /// own limits.
     Others,
@@ -27,12 +27,12 @@ pub enum MemoryKind {
 
 impl MemoryKind {
     pub const ALL: [MemoryKind; 8] = [
-        MemoryKind::Begun,
+        MemoryKind::Partial,
         MemoryKind::Deferred,
-        MemoryKind::Gathered,
+        MemoryKind::Reassembly,
         MemoryKind::Interest,
         MemoryKind::Connections,
-        MemoryKind::Wide,
+        MemoryKind::FanOuts,
         MemoryKind::Others,
         MemoryKind::Streams,
     ];
@@ -55,11 +55,11 @@ pub struct MemoryAccounting {
     bytes: [usize; MemoryKind::ALL.len()],
     total: usize,
     /// Waiting connections and their message sizes, in arrival order.
-    line: BTreeMap<Ticket, (ConnectionId, usize)>,
+    queue: BTreeMap<Ticket, (ConnectionId, usize)>,
     tickets: Ticket,
     /// Reservations for connections that have left the queue but not resumed yet.
-    called: BTreeMap<Ticket, usize>,
-    called_bytes: usize,
+    reserved: BTreeMap<Ticket, usize>,
+    reserved_bytes: usize,
     /// Memory to be granted to the newest waiters first.
     overtaking_bytes: usize,
 }
@@ -93,7 +93,7 @@ impl MemoryAccounting {
 
     /// Whether a message of this size may be reassembled now. One message is always allowed. Otherwise the
     /// client gets a ticket, which it holds until it is admitted or leaves the queue.
-    pub fn may_gather(
+    pub fn may_reassemble(
         &mut self,
         ticket: &mut Option<Ticket>,
         id: ConnectionId,
@@ -101,45 +101,45 @@ impl MemoryAccounting {
         bytes_max: usize,
     ) -> bool {
         if let Some(number) = *ticket {
-            let called = self.called.contains_key(&number);
-            if called {
-                self.leave_line(ticket);
+            let reserved = self.reserved.contains_key(&number);
+            if reserved {
+                self.cancel_ticket(ticket);
             }
-            return called;
+            return reserved;
         }
-        if self.line.is_empty() {
+        if self.queue.is_empty() {
             // A new queue starts without credit for overtaking.
             self.overtaking_bytes = 0;
             if self.has_room_for(bytes, bytes_max) {
                 return true;
             }
         }
-        self.line.insert(self.tickets, (id, bytes));
+        self.queue.insert(self.tickets, (id, bytes));
         *ticket = Some(self.tickets);
         self.tickets += 1;
         false
     }
 
     #[inline]
-    pub fn is_waited_for(&self) -> bool {
-        !self.line.is_empty()
+    pub fn has_waiters(&self) -> bool {
+        !self.queue.is_empty()
     }
 
-    pub fn uncalled(&self) -> usize {
-        self.line.len()
+    pub fn waiter_count(&self) -> usize {
+        self.queue.len()
     }
 
     /// Reserves memory for the next waiter, if it fits. The caller must schedule that connection.
-    pub fn call(&mut self, bytes_max: usize) -> Option<ConnectionId> {
-        let last = self.line.last_key_value().filter(|&(_, &(_, bytes))| bytes <= self.overtaking_bytes);
-        let (&number, &(id, bytes)) = last.or(self.line.first_key_value())?;
+    pub fn admit_next(&mut self, bytes_max: usize) -> Option<ConnectionId> {
+        let last = self.queue.last_key_value().filter(|&(_, &(_, bytes))| bytes <= self.overtaking_bytes);
+        let (&number, &(id, bytes)) = last.or(self.queue.first_key_value())?;
         if !self.has_room_for(bytes, bytes_max) {
             return None;
         }
         self.overtaking_bytes -= if last.is_some() { bytes } else { 0 };
-        self.line.remove(&number);
-        self.called.insert(number, bytes);
-        self.called_bytes += bytes;
+        self.queue.remove(&number);
+        self.reserved.insert(number, bytes);
+        self.reserved_bytes += bytes;
         Some(id)
     }
 
@@ -150,18 +150,18 @@ impl MemoryAccounting {
     }
 
     /// Cancels a ticket and its reservation.
-    pub fn leave_line(&mut self, ticket: &mut Option<Ticket>) {
+    pub fn cancel_ticket(&mut self, ticket: &mut Option<Ticket>) {
         let Some(number) = ticket.take() else { return };
-        self.line.remove(&number);
-        self.called_bytes -= self.called.remove(&number).unwrap_or(0);
+        self.queue.remove(&number);
+        self.reserved_bytes -= self.reserved.remove(&number).unwrap_or(0);
     }
 
     pub fn waiting(&self) -> impl Iterator<Item = ConnectionId> {
-        self.line.values().map(|&(id, _)| id)
+        self.queue.values().map(|&(id, _)| id)
     }
 
     fn has_room_for(&self, bytes: usize, bytes_max: usize) -> bool {
-        let taken = self.of(MemoryKind::Gathered) + self.called_bytes;
+        let taken = self.of(MemoryKind::Reassembly) + self.reserved_bytes;
         taken == 0 || taken + bytes <= bytes_max
     }
 
@@ -169,8 +169,8 @@ impl MemoryAccounting {
     pub fn check(&self, counted: [usize; MemoryKind::ALL.len()]) {
         assert_eq!(self.bytes, counted, "memory by kind: {:?}", MemoryKind::ALL);
         assert_eq!(self.total, counted.iter().sum::<usize>(), "memory of all kinds");
-        let called = self.called.values().sum::<usize>();
-        assert_eq!(self.called_bytes, called, "reserved bytes");
+        let reserved = self.reserved.values().sum::<usize>();
+        assert_eq!(self.reserved_bytes, reserved, "reserved bytes");
     }
 }
 
@@ -188,15 +188,15 @@ mod tests {
 
     impl Crowd {
         fn gather(&mut self, slot: u32, bytes: usize) -> bool {
-            let may = self.0.may_gather(&mut self.1[slot as usize], id(slot), bytes, 100);
+            let may = self.0.may_reassemble(&mut self.1[slot as usize], id(slot), bytes, 100);
             if may {
-                self.0.add(MemoryKind::Gathered, bytes);
+                self.0.add(MemoryKind::Reassembly, bytes);
             }
             may
         }
 
-        fn call(&mut self) -> Option<ConnectionId> {
-            self.0.call(100)
+        fn admit_next(&mut self) -> Option<ConnectionId> {
+            self.0.admit_next(100)
         }
     }
 
@@ -206,27 +206,30 @@ mod tests {
         assert!(crowd.gather(1, 60) && crowd.gather(2, 30));
         assert!(!crowd.gather(3, 70) && !crowd.gather(4, 1), "a small message must not overtake");
         assert!(!crowd.gather(3, 70), "queued only once");
-        assert_eq!(crowd.call(), None);
-        crowd.0.subtract(MemoryKind::Gathered, 30);
-        assert_eq!(crowd.call(), None, "60 and 70 are more than 100");
-        crowd.0.subtract(MemoryKind::Gathered, 60);
-        assert_eq!((crowd.call(), crowd.call(), crowd.call()), (Some(id(3)), Some(id(4)), None));
+        assert_eq!(crowd.admit_next(), None);
+        crowd.0.subtract(MemoryKind::Reassembly, 30);
+        assert_eq!(crowd.admit_next(), None, "60 and 70 are more than 100");
+        crowd.0.subtract(MemoryKind::Reassembly, 60);
+        assert_eq!(
+            (crowd.admit_next(), crowd.admit_next(), crowd.admit_next()),
+            (Some(id(3)), Some(id(4)), None)
+        );
         assert!(crowd.gather(5, 29) && !crowd.gather(6, 1), "reservations stay free");
         assert!(crowd.gather(3, 70));
-        crowd.0.leave_line(&mut crowd.1[4]);
-        assert_eq!((crowd.call(), crowd.call()), (Some(id(6)), None));
+        crowd.0.cancel_ticket(&mut crowd.1[4]);
+        assert_eq!((crowd.admit_next(), crowd.admit_next()), (Some(id(6)), None));
         crowd.0.check([0, 0, 99, 0, 0, 0, 0, 0]);
     }
 
     #[test]
-    fn who_leaves_the_line_is_in_nobodys_way() {
+    fn a_cancelled_ticket_blocks_no_other() {
         let mut crowd = Crowd::default();
         assert!(crowd.gather(1, 100) && !crowd.gather(2, 100) && !crowd.gather(3, 50));
-        crowd.0.leave_line(&mut crowd.1[2]);
-        crowd.0.subtract(MemoryKind::Gathered, 100);
-        assert_eq!((crowd.call(), crowd.call()), (Some(id(3)), None));
-        crowd.0.leave_line(&mut crowd.1[3]);
-        assert!(!crowd.0.is_waited_for() && crowd.0.line.is_empty());
+        crowd.0.cancel_ticket(&mut crowd.1[2]);
+        crowd.0.subtract(MemoryKind::Reassembly, 100);
+        assert_eq!((crowd.admit_next(), crowd.admit_next()), (Some(id(3)), None));
+        crowd.0.cancel_ticket(&mut crowd.1[3]);
+        assert!(!crowd.0.has_waiters() && crowd.0.queue.is_empty());
         crowd.0.check([0; MemoryKind::ALL.len()]);
     }
 
@@ -234,12 +237,12 @@ mod tests {
     fn one_message_is_gathered_whatever_its_length() {
         let mut crowd = Crowd::default();
         assert!(crowd.gather(1, 1000) && !crowd.gather(2, 1000));
-        crowd.0.subtract(MemoryKind::Gathered, 1000);
-        assert_eq!(crowd.call(), Some(id(2)));
+        crowd.0.subtract(MemoryKind::Reassembly, 1000);
+        assert_eq!(crowd.admit_next(), Some(id(2)));
     }
 
     #[test]
-    fn nobody_may_have_more_than_is_left_to_the_others() {
+    fn a_client_uses_no_more_than_remains_free() {
         let (mut own, most) = (0, 1 << 20);
         while may_have(own, 1 << 10, own, most) {
             own += 1 << 10;

@@ -14,7 +14,7 @@ thread_local! {
 }
 
 /// The tolerated ratio of work to charges, since some work takes less than a step's 50 ns.
-const DONE_A_STEP_MAX: usize = 8;
+const WORK_PER_STEP_MAX: usize = 8;
 
 /// Uncharged steps allowed per event. Clients wait this long for one increment anyway.
 const PIECE: usize = 1 << 13;
@@ -30,7 +30,7 @@ pub fn be_strict() {
 /// Records work that was done.
 #[inline(always)]
 #[cfg_attr(debug_assertions, track_caller)]
-pub fn did(steps: usize) {
+pub fn record(steps: usize) {
     if cfg!(debug_assertions) {
         let place = Location::caller();
         DONE.with_borrow_mut(|done| match done.iter_mut().find(|(other, _)| std::ptr::eq(*other, place)) {
@@ -64,7 +64,7 @@ pub fn end() {
         DONE.with_borrow(|done| {
             let (all, charged) = (done.iter().map(|(_, steps)| steps).sum::<usize>(), CHARGED.get());
             assert!(
-                all <= DONE_A_STEP_MAX * charged + FREE.get(),
+                all <= WORK_PER_STEP_MAX * charged + FREE.get(),
                 "an event did {all} steps of work but was charged {charged}: {done:?}"
             );
         });

@@ -46,10 +46,10 @@ impl TurnLength {
 const SHORT_BATCH_BYTES_MAX: usize = 4 << 10;
 
 /// The size of an interactive request in a mesh link, which is too small to pause its publisher for.
-pub const LITTLE_BYTES: usize = 2304;
+pub const SMALL_REQUEST_BYTES: usize = 2304;
 
 /// Bytes copied per step.
-pub const BYTES_A_STEP: usize = 512;
+pub const BYTES_PER_STEP: usize = 512;
 
 /// The cost of writing to fresh memory, where each page fault takes microseconds.
 #[inline]
@@ -60,20 +60,20 @@ pub fn steps_of_filling(bytes: usize) -> usize {
 /// The cost of parsing an operation and delivering it to a few subscribers.
 #[inline]
 pub fn steps_of(bytes: usize) -> usize {
-    4 + bytes / BYTES_A_STEP
+    4 + bytes / BYTES_PER_STEP
 }
 
 /// Bytes of control lines, subjects and headers per step. They are scanned more than once.
-const TEXT_BYTES_A_STEP: usize = 32;
+const TEXT_BYTES_PER_STEP: usize = 32;
 
 /// The additional cost of scanning such text.
 #[inline]
 pub fn steps_of_text(bytes: usize) -> usize {
-    bytes / TEXT_BYTES_A_STEP
+    bytes / TEXT_BYTES_PER_STEP
 }
 
 /// One connection's share of the reserve: enough for a request and its reply subscription.
-pub const BRIEF_STEPS: usize = 128;
+pub const RESERVE_SHARE_STEPS: usize = 128;
 
 /// Admitting a client.
 pub const CONNECT_STEPS: usize = 128;
@@ -85,7 +85,7 @@ pub const REFUSAL_STEPS: usize = 24;
 pub const INFO_STEPS: usize = 128;
 
 /// Rechecking the permissions of one subscription.
-pub const JUDGE_STEPS: usize = 8;
+pub const RECHECK_STEPS: usize = 8;
 
 /// Closing a connection, excluding its subscriptions and messages.
 pub const CLOSE_STEPS: usize = 64;
@@ -110,22 +110,22 @@ pub const RING_STEPS: usize = 256;
 pub const MEMBER_STEPS: usize = 16;
 
 /// Members examined per step.
-pub const MEMBERS_A_STEP: usize = 4;
+pub const MEMBERS_PER_STEP: usize = 4;
 
 /// Retaining, delivering and releasing an ack group message.
-pub const KEEP_STEPS: usize = 32;
+pub const RETAIN_STEPS: usize = 32;
 
 /// Building and storing a dead letter.
-pub const LETTER_STEPS: usize = 96;
+pub const DEAD_LETTER_STEPS: usize = 96;
 
 /// Dropping a retained message.
-pub const FORGET_STEPS: usize = 16;
+pub const EVICT_STEPS: usize = 16;
 
 /// Tracking a request and removing it again.
-pub const WATCH_STEPS: usize = 64;
+pub const TRACK_STEPS: usize = 64;
 
 /// Adding a message to a deadline queue, or dropping it from one.
-pub const TIMED_STEPS: usize = 48;
+pub const DEADLINE_STEPS: usize = 48;
 
 /// The cost of matching a text against permission or import rules.
 pub fn steps_of_rules(rules: usize, bytes: usize) -> usize {
@@ -134,6 +134,6 @@ pub fn steps_of_rules(rules: usize, bytes: usize) -> usize {
 
 /// Whether to defer work: it is expensive, and the event has already used many steps.
 #[inline]
-pub fn is_put_off(steps: usize, taken: i64) -> bool {
+pub fn should_defer_work(steps: usize, taken: i64) -> bool {
     steps > 128 && taken > 1024
 }

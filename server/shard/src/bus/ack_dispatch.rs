@@ -9,7 +9,7 @@ use crate::ack_groups::redelivery::DUE_AT_ONCE;
 use crate::base::ids::{ConnectionId, PublisherId};
 use crate::base::lanes::Lane;
 use crate::base::reserved;
-use crate::budget::steps::{FORGET_STEPS, GROUP_STEPS, KEEP_STEPS, is_put_off};
+use crate::budget::steps::{EVICT_STEPS, GROUP_STEPS, RETAIN_STEPS, should_defer_work};
 use crate::collections::slot_map::Key;
 use crate::delivery::Delivery;
 use crate::event::follow_up::{FollowUp, ServerReply};
@@ -20,7 +20,7 @@ use crate::message::mesh_batch::Record;
 use crate::message::retained::{Envelope, State, Task, TaskId};
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
-use crate::queue_groups::options::own_name;
+use crate::queue_groups::options::base_name;
 use crate::router::Target;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -45,48 +45,49 @@ impl Sinks {
         turn: &mut Turn<'_>,
     ) -> bool {
         let envelope = Envelope::of(message, may_be_foreign);
-        let known = self.work.groups.get(group);
+        let known = self.ack_groups.groups.get(group);
         let wanted = known.is_some_and(|group| group.is_wanted_for(envelope, &self.delivery, turn));
         turn.counters.add(Counter::DropsNativeLimits, u64::from(!wanted && envelope.foreign));
         wanted
     }
 
     /// Adds a message to an ack group. Returns whether it was accepted.
-    pub fn work_off(&mut self, group: Key, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
-        debug_assert!(self.work.groups.get(group).is_some(), "the member's group exists");
-        turn.charge(KEEP_STEPS);
-        let marks = message.publication.marks;
+    pub fn add_to_ack_group(&mut self, group: Key, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        debug_assert!(self.ack_groups.groups.get(group).is_some(), "the member's group exists");
+        turn.charge(RETAIN_STEPS);
+        let header_options = message.publication.header_options;
         let mut task = Task::of(message, group, turn.now);
-        let reply = task.reply.take_if(|_| marks.confirm.is_some());
-        let confirm = reply.zip(self.confirming(group, marks));
-        let known = marks.message_id.and_then(|id| self.work.seen.find(group, id, turn.now));
+        let reply = task.reply.take_if(|_| header_options.confirm.is_some());
+        let confirm = reply.zip(self.confirming(group, header_options));
+        let known = header_options.message_id.and_then(|id| self.ack_groups.seen.find(group, id, turn.now));
         if let Some(first) = known {
             turn.counters.add(Counter::Duplicates, 1);
             self.confirm(message.publication, confirm, Some(first), true, turn);
             return true;
         }
-        if self.delivery.emergency.sheds(task.lane()) {
+        if self.delivery.pressure.sheds(task.lane()) {
             turn.counters.add(Counter::DropsEmergency, 1);
             self.confirm(message.publication, confirm, None, false, turn);
             return false;
         }
         // Many groups may each have to rewrite this message.
-        let waits = delivery_headers::is_needed(&task) && is_put_off(task.rewriting_steps(), turn.taken());
-        if self.work.has_put_off && !self.work.has_room_for(&task, self.limits.work_bytes_max) {
+        let waits =
+            delivery_headers::is_needed(&task) && should_defer_work(task.rewriting_steps(), turn.taken());
+        if self.ack_groups.has_deferred && !self.ack_groups.has_room_for(&task, self.limits.work_bytes_max) {
             // Deliver the deferred messages first, so that they do not cause an eviction.
             self.serve(group, &mut { SERVED_AT_ONCE }, turn);
         }
-        let groups = self.work.groups.len();
-        let (kept, shed) = self.work.add(task, self.limits.work_bytes_max);
+        let groups = self.ack_groups.groups.len();
+        let (kept, shed) = self.ack_groups.add(task, self.limits.work_bytes_max);
         if shed > 0 {
             self.count_shed(shed, groups, turn);
         }
-        if let (Some(id), Some(task)) = (marks.message_id, kept) {
-            self.work.seen.note(group, id, task, turn.now);
+        if let (Some(id), Some(task)) = (header_options.message_id, kept) {
+            self.ack_groups.seen.note(group, id, task, turn.now);
         }
         self.confirm(message.publication, confirm, kept, false, turn);
         if waits {
-            self.work.has_put_off = true;
+            self.ack_groups.has_deferred = true;
         } else {
             self.serve(group, &mut { SERVED_AT_ONCE }, turn);
         }
@@ -98,7 +99,7 @@ impl Sinks {
     #[cold]
     fn count_shed(&self, shed: u64, groups: usize, turn: &mut Turn<'_>) {
         turn.counters.add(Counter::DropsWorkFull, shed);
-        turn.charge(shed as usize * FORGET_STEPS + (groups - self.work.groups.len()) * GROUP_STEPS);
+        turn.charge(shed as usize * EVICT_STEPS + (groups - self.ack_groups.groups.len()) * GROUP_STEPS);
     }
 
     /// Accepts a message that another shard has confirmed and deduplicated, and returns its new id. The
@@ -106,18 +107,21 @@ impl Sinks {
     #[cold]
     pub(super) fn take_over(&mut self, task: Task, turn: &mut Turn<'_>) -> Option<TaskId> {
         let group = task.group;
-        debug_assert!(self.work.groups.get(group).is_some(), "the member's group exists");
-        turn.charge(KEEP_STEPS);
-        let (bytes_max, groups) = (self.limits.work_bytes_max, self.work.groups.len());
-        if self.work.unpublished.leave_room(bytes_max) {
-            let shed = self.work.make_room_for_idle(&task, bytes_max);
+        debug_assert!(self.ack_groups.groups.get(group).is_some(), "the member's group exists");
+        turn.charge(RETAIN_STEPS);
+        let (bytes_max, groups) = (self.limits.work_bytes_max, self.ack_groups.groups.len());
+        if self.ack_groups.unpublished.leave_room(bytes_max) {
+            let shed = self.ack_groups.make_room_for_idle(&task, bytes_max);
             self.count_shed(shed, groups, turn);
         }
-        let before = self.work.tasks.len();
-        let kept =
-            if self.work.has_room_for(&task, bytes_max) { self.work.add(task, bytes_max).0 } else { None };
+        let before = self.ack_groups.tasks.len();
+        let kept = if self.ack_groups.has_room_for(&task, bytes_max) {
+            self.ack_groups.add(task, bytes_max).0
+        } else {
+            None
+        };
         debug_assert_eq!(
-            self.work.tasks.len(),
+            self.ack_groups.tasks.len(),
             before + usize::from(kept.is_some()),
             "no message was evicted"
         );
@@ -128,9 +132,9 @@ impl Sinks {
     }
 
     /// The group's name, if it must confirm the message.
-    fn confirming(&self, group: Key, marks: &HeaderOptions<'_>) -> Option<String> {
-        let wanted = marks.confirm?;
-        let name = own_name(self.work.group_of(group)?.1);
+    fn confirming(&self, group: Key, header_options: &HeaderOptions<'_>) -> Option<String> {
+        let wanted = header_options.confirm?;
+        let name = base_name(self.ack_groups.group_of(group)?.1);
         (wanted.is_empty() || wanted == name.as_bytes()).then(|| name.to_owned())
     }
 
@@ -159,7 +163,7 @@ impl Sinks {
         let PublisherId { shard, connection: client } = publication.publisher;
         if shard == self.own {
             let words = words.into_bytes().into();
-            return turn.outcomes.push(FollowUp::Answer(ServerReply { client, account, reply, words }));
+            return turn.follow_ups.push(FollowUp::Answer(ServerReply { client, account, reply, words }));
         }
         if self.mesh.is_overfull(shard) {
             // Dropped like a server message, because there is no publisher to pause.
@@ -170,9 +174,9 @@ impl Sinks {
     }
 
     /// Pauses a client that causes dead letters faster than they can be published.
-    pub fn hold_back_for_letters(&mut self, connection: ConnectionId, turn: &mut Turn<'_>) {
-        if self.work.unpublished.hold_back(connection) {
-            self.delivery.hold_back_and_end(connection, turn);
+    pub fn pause_for_dead_letters(&mut self, connection: ConnectionId, turn: &mut Turn<'_>) {
+        if self.ack_groups.unpublished.pause(connection) {
+            self.delivery.pause_and_yield(connection, turn);
         }
     }
 
@@ -180,7 +184,7 @@ impl Sinks {
     #[inline]
     pub fn sent(&mut self, connection: ConnectionId, turn: &mut Turn<'_>) {
         self.delivery.sent(connection, turn);
-        self.work.room_of(connection);
+        self.ack_groups.on_outbox_space(connection);
     }
 
     /// Continues dropping expired messages. Emptied outboxes are announced, because the I/O layer may be
@@ -198,12 +202,12 @@ impl Sinks {
     /// Serves the groups that may have something to deliver.
     #[cold]
     pub fn serve_ready(&mut self, turn: &mut Turn<'_>) {
-        (self.work.unsettled, self.work.has_put_off) = (false, false);
+        (self.ack_groups.unsettled, self.ack_groups.has_deferred) = (false, false);
         let mut left = SERVED_AT_ONCE;
-        for connection in self.work.rooms.take_freed() {
-            self.offer_room(connection, &mut left, turn);
+        for connection in self.ack_groups.outbox_waits.take_freed() {
+            self.refill_outbox(connection, &mut left, turn);
         }
-        let mut ready = std::mem::take(&mut self.work.ready);
+        let mut ready = std::mem::take(&mut self.ack_groups.ready);
         ready.sort_unstable();
         ready.dedup();
         if ready.len() > 1 {
@@ -217,30 +221,30 @@ impl Sinks {
     /// Serves groups in rotation, so that a large backlog cannot starve the others.
     #[inline(never)]
     fn serve_in_turn(&mut self, mut groups: Vec<Key>, mut left: usize, turn: &mut Turn<'_>) {
-        let had_their_turn = groups.partition_point(|&group| group <= self.work.served_last);
+        let had_their_turn = groups.partition_point(|&group| group <= self.ack_groups.served_last);
         groups.rotate_left(had_their_turn);
         for group in groups {
             let is_served = left > 0;
             self.serve(group, &mut left, turn);
             if is_served && left == 0 {
-                self.work.served_last = group;
+                self.ack_groups.served_last = group;
             }
         }
     }
 
     /// Serves the groups that wait for an outbox, until it is full again.
-    fn offer_room(&mut self, connection: ConnectionId, left: &mut usize, turn: &mut Turn<'_>) {
-        let last = self.work.rooms.last();
-        while let Some((_, group)) = self.work.rooms.first(connection, last) {
+    fn refill_outbox(&mut self, connection: ConnectionId, left: &mut usize, turn: &mut Turn<'_>) {
+        let last = self.ack_groups.outbox_waits.last();
+        while let Some((_, group)) = self.ack_groups.outbox_waits.first(connection, last) {
             if *left == 0 {
-                self.work.rooms_later.push(connection);
+                self.ack_groups.outboxes_later.push(connection);
                 break;
             }
             *left -= 1;
-            let waited = self.work.ask_again(group, connection);
+            let waited = self.ack_groups.ask_again(group, connection);
             assert!(waited, "outbox waits match refusals");
             self.serve(group, left, turn);
-            let members = self.work.groups.get(group).map(|group| &group.members);
+            let members = self.ack_groups.groups.get(group).map(|group| &group.members);
             if members.is_some_and(|members| members.refused_by(connection).is_some()) {
                 break;
             }
@@ -251,51 +255,52 @@ impl Sinks {
     fn serve(&mut self, group: Key, left: &mut usize, turn: &mut Turn<'_>) {
         loop {
             if *left == 0 {
-                return self.work.ready_later.push(group);
+                return self.ack_groups.ready_later.push(group);
             }
-            let Sinks { work: book, delivery, limits, .. } = self;
-            let Some(waiting) = book.groups.get_mut(group) else { return };
-            let Some(given) = waiting.next(&book.tasks, delivery, turn) else { return };
-            let Some(task) = book.tasks.get(&given.id) else { return };
+            let Sinks { ack_groups, delivery, limits, .. } = self;
+            let Some(waiting) = ack_groups.groups.get_mut(group) else { return };
+            let Some(assignment) = waiting.next(&ack_groups.tasks, delivery, turn) else { return };
+            let Some(task) = ack_groups.tasks.get(&assignment.id) else { return };
             *left -= 1;
             if task.deadline.is_some_and(|deadline| deadline <= turn.now) {
-                book.not_given(given);
-                book.die(given.id, DeadLetterReason::Expired, turn);
+                ack_groups.undo_assignment(assignment);
+                ack_groups.give_up(assignment.id, DeadLetterReason::Expired, turn);
                 continue;
             }
             // A message that does not fit waits, regardless of the slow-consumer policy.
             let (lane, bytes) = (task.lane(), task.weight());
-            let target = Target { subscription: given.subscription.index(), slot: given.connection.slot };
+            let target =
+                Target { subscription: assignment.subscription.index(), slot: assignment.connection.slot };
             let room = delivery.has_room(target, bytes);
             let mut shared = None;
             if room && delivery_headers::is_needed(task) {
                 let is_large = task.payload.len() >= limits.shared_payload_bytes_min;
-                if !is_large || !book.rewritten.as_ref().is_some_and(|last| last.is_of(task)) {
+                if !is_large || !ack_groups.rewritten.as_ref().is_some_and(|last| last.is_of(task)) {
                     // Count the rewrite as the equivalent number of deliveries.
                     let steps = task.rewriting_steps();
-                    *left = left.saturating_sub(steps / KEEP_STEPS);
+                    *left = left.saturating_sub(steps / RETAIN_STEPS);
                     turn.charge(steps);
                     if is_large {
-                        book.rewritten = Some(Rewritten::of(task));
+                        ack_groups.rewritten = Some(Rewritten::of(task));
                     }
                 }
-                shared = book.rewritten.as_ref().filter(|_| is_large).map(|last| &last.whole);
+                shared = ack_groups.rewritten.as_ref().filter(|_| is_large).map(|last| &last.whole);
             }
             let taken =
-                room && deliver_task((given.id, task, shared), waiting, target, limits, delivery, turn);
+                room && deliver_task((assignment.id, task, shared), waiting, target, limits, delivery, turn);
             match (room, taken) {
-                (_, true) => self.work.given(given, turn.now),
-                (false, false) => self.work.refused(given, (lane, bytes), false),
+                (_, true) => self.ack_groups.record_delivery(assignment, turn.now),
+                (false, false) => self.ack_groups.refused(assignment, (lane, bytes), false),
                 // The subscription or connection is ending, or the lane is shed.
-                (true, false) => self.work.refused(given, (Lane::Critical, 0), true),
+                (true, false) => self.ack_groups.refused(assignment, (Lane::Critical, 0), true),
             }
         }
     }
 
     /// Whether a waiting message has no eligible local member, so that it may move to another shard.
     pub(super) fn is_stranded(&self, id: TaskId, turn: &mut Turn<'_>) -> bool {
-        let task = self.work.tasks.get(&id).filter(|task| task.state == State::Waiting);
-        task.is_some_and(|task| self.work.groups[task.group].is_stranded(task, &self.delivery, turn))
+        let task = self.ack_groups.tasks.get(&id).filter(|task| task.state == State::Waiting);
+        task.is_some_and(|task| self.ack_groups.groups[task.group].is_stranded(task, &self.delivery, turn))
     }
 
     /// Handles a publish to an ack subject. Returns false for any other subject.
@@ -309,18 +314,18 @@ impl Sinks {
         turn: &mut Turn<'_>,
     ) -> bool {
         let Some(task) = ack_format::task_of(subject) else { return false };
-        let before = self.work.unpublished.bytes();
-        let known = self.work.settle(task, client, payload, self.limits.work_bytes_max, turn);
+        let before = self.ack_groups.unpublished.bytes();
+        let known = self.ack_groups.settle(task, client, payload, self.limits.work_bytes_max, turn);
         let known = known.or_else(|| self.settle_moved(task, client, payload, turn));
         let (client, account, _) = client;
         turn.counters.add(known.map_or(Counter::AcknowledgementsStray, Verb::counter), 1);
         // Stray acks get no reply.
         if let Some(reply) = reply.filter(|reply| known.is_some() && !reserved::refuses_reply(reply)) {
             let (reply, words) = (reply.into(), Box::default());
-            turn.outcomes.push(FollowUp::Answer(ServerReply { client, account, reply, words }));
+            turn.follow_ups.push(FollowUp::Answer(ServerReply { client, account, reply, words }));
         }
-        if self.work.unpublished.bytes() > before {
-            self.hold_back_for_letters(client, turn);
+        if self.ack_groups.unpublished.bytes() > before {
+            self.pause_for_dead_letters(client, turn);
         }
         true
     }
@@ -330,55 +335,56 @@ impl Sinks {
     fn settle_moved(
         &mut self,
         id: TaskId,
-        (connection, account, rights): AckSender<'_>,
+        (connection, account, permissions): AckSender<'_>,
         payload: &[u8],
         turn: &mut Turn<'_>,
     ) -> Option<Verb> {
-        let moved = self.work.relocations.find_move(id).filter(|moved| moved.tried.contains(&connection))?;
-        if !self.work.groups.get(moved.group)?.is_for(account, rights, &moved.subject) {
+        let moved =
+            self.ack_groups.relocations.find_move(id).filter(|moved| moved.tried.contains(&connection))?;
+        if !self.ack_groups.groups.get(moved.group)?.is_for(account, permissions, &moved.subject) {
             return None;
         }
         let (verb, _) = ack_format::read(payload)?;
         if verb == Verb::Ack {
-            let to = self.work.relocations.take_move(id)?;
+            let to = self.ack_groups.relocations.take_move(id)?;
             self.forward_ack(to, turn);
         }
         Some(verb)
     }
 
     /// Handles the timer tick for ack groups.
-    pub fn pass_time(&mut self, turn: &mut Turn<'_>) {
+    pub fn tick(&mut self, turn: &mut Turn<'_>) {
         // Finish the current rechecks first, in case a client changes its permissions repeatedly.
-        if self.work.changing.is_empty() {
-            for connection in std::mem::take(&mut self.work.changed) {
+        if self.ack_groups.changing.is_empty() {
+            for connection in std::mem::take(&mut self.ack_groups.changed) {
                 let receiver = self.delivery.receivers.get(connection);
                 let keys = receiver.iter().flat_map(|own| own.subscriptions.some_keys(usize::MAX));
-                self.work.changing.extend(keys);
+                self.ack_groups.changing.extend(keys);
             }
-            turn.charge(self.work.changing.len());
+            turn.charge(self.ack_groups.changing.len());
         }
-        self.work.pass_time();
+        self.ack_groups.tick();
         if self.limits.shards > 1 {
-            self.work.schedule_probes();
+            self.ack_groups.schedule_probes();
         }
-        self.do_what_is_due(turn);
+        self.run_due_work(turn);
     }
 
     /// Handles a bounded amount of due work, since much may be due together.
     #[cold]
-    pub fn do_what_is_due(&mut self, turn: &mut Turn<'_>) {
-        let first = self.work.changing.len().saturating_sub(DUE_AT_ONCE);
+    pub fn run_due_work(&mut self, turn: &mut Turn<'_>) {
+        let first = self.ack_groups.changing.len().saturating_sub(DUE_AT_ONCE);
         let mut groups = BTreeSet::new();
-        for key in self.work.changing.drain(first..).collect::<Vec<Key>>() {
+        for key in self.ack_groups.changing.drain(first..).collect::<Vec<Key>>() {
             let Some(own) = self.delivery.subscriptions.get(key) else { continue };
-            own.work().into_iter().for_each(|group| self.work.rights_changed_in(group));
+            own.ack_group().into_iter().for_each(|group| self.ack_groups.recheck_group(group));
             groups.extend(own.details.group.as_deref().map(|name| (own.details.account, name)));
         }
-        turn.charge(groups.len() * KEEP_STEPS);
+        turn.charge(groups.len() * RETAIN_STEPS);
         for (account, group) in groups {
             self.mesh.broadcast(&Record::MembersChanged { account, group }, turn);
         }
-        self.work.do_what_is_due(turn);
+        self.ack_groups.run_due_work(turn);
     }
 }
 
@@ -403,8 +409,9 @@ fn deliver_task(
     } else {
         (task.content(limits), task.header_bytes)
     };
-    let marks = task.marks();
-    let publication = Publication { reply: Some(&reply), ..task.publication(&marks, payload, header_bytes) };
+    let header_options = task.header_options();
+    let publication =
+        Publication { reply: Some(&reply), ..task.publication(&header_options, payload, header_bytes) };
     let message = Message { subject: &task.subject, publication: &publication };
     // Ignore memory pressure: the message is already retained, and delivering it leads to its release.
     let taken = delivery.deliver_within(limits.outbox_bytes_max, target, &message, turn);

@@ -9,7 +9,7 @@ use super::sinks::Sinks;
 use crate::ack_groups::hand_over::{STEPS_AT_ONCE, Taker};
 use crate::ack_groups::members::Member;
 use crate::base::ids::{ConnectionId, Nanos, ShardId, TICK_NANOS};
-use crate::budget::steps::KEEP_STEPS;
+use crate::budget::steps::RETAIN_STEPS;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::{
     Forward, Kind, MeshPublish, OfferAnswer, Reader, Recipient, Record, Routing,
@@ -56,16 +56,16 @@ impl Bus {
     /// Offers due retries and backlogs to other shards. Must run before the local members are served.
     #[cold]
     pub fn relocate(&mut self, turn: &mut Turn<'_>) {
-        let relocations = &mut self.outlets.work.relocations;
+        let relocations = &mut self.sinks.ack_groups.relocations;
         let (due, probes) = (std::mem::take(&mut relocations.due), std::mem::take(&mut relocations.probes));
-        let steps = (due.len() + probes.len()) * KEEP_STEPS + self.outlets.delivery.turns.of(STEPS_AT_ONCE);
+        let steps = (due.len() + probes.len()) * RETAIN_STEPS + self.sinks.delivery.turns.of(STEPS_AT_ONCE);
         let until = turn.left() - steps as i64;
         for id in due {
             self.relocate_task(id, until, turn);
         }
         for key in probes {
             if turn.left() > until
-                && let Some(id) = self.outlets.work.mark_backlog_head(key, turn)
+                && let Some(id) = self.sinks.ack_groups.mark_backlog_head(key, turn)
             {
                 self.relocate_task(id, until, turn);
             }
@@ -73,11 +73,14 @@ impl Bus {
     }
 
     fn relocate_task(&mut self, id: TaskId, until: i64, turn: &mut Turn<'_>) {
-        let book = &mut self.outlets.work;
-        let waiting = book.tasks.get(&id).filter(|task| task.state == State::Waiting);
+        let ack_groups = &mut self.sinks.ack_groups;
+        let waiting = ack_groups.tasks.get(&id).filter(|task| task.state == State::Waiting);
         let Some(cause) = waiting.and_then(|task| task.relocation) else { return };
-        let mut task = book.tasks.remove(&id).expect("the task was just found");
-        let taker = if !book.hears || self.outlets.limits.shards == 1 || !self.accounts.has(task.account) {
+        let mut task = ack_groups.tasks.remove(&id).expect("the task was just found");
+        let taker = if !ack_groups.accepts_acks
+            || self.sinks.limits.shards == 1
+            || !self.accounts.has(task.account)
+        {
             Taker::Nobody
         } else if turn.left() > until {
             self.offer_relocation(id, &task, cause, turn)
@@ -91,20 +94,20 @@ impl Bus {
         } else if !matches!(taker, Taker::Shard(_)) {
             task.set_relocation(None);
         }
-        let book = &mut self.outlets.work;
-        book.tasks.insert(id, task);
+        let ack_groups = &mut self.sinks.ack_groups;
+        ack_groups.tasks.insert(id, task);
         if let Taker::Shard(shard) = taker {
-            book.offered(id, shard);
+            ack_groups.offered(id, shard);
         } else if is_postponed {
-            book.take_back(id);
-            book.rest(id, Nanos(turn.now.0 + TICK_NANOS));
+            ack_groups.detach(id);
+            ack_groups.rest(id, Nanos(turn.now.0 + TICK_NANOS));
         }
     }
 
     fn offer_relocation(&mut self, id: TaskId, task: &Task, cause: Cause, turn: &mut Turn<'_>) -> Taker {
-        turn.charge(KEEP_STEPS);
-        let Sinks { work: book, delivery, mesh, limits, own, .. } = &mut self.outlets;
-        let group = &book.groups[task.group];
+        turn.charge(RETAIN_STEPS);
+        let Sinks { ack_groups, delivery, mesh, limits, own, .. } = &mut self.sinks;
+        let group = &ack_groups.groups[task.group];
         let is_suitable = |member: &Member| {
             !member.is_failing() && (cause == Cause::Backlog || !task.tried.contains(&member.connection))
         };
@@ -114,19 +117,19 @@ impl Bus {
         {
             return Taker::Nobody;
         }
-        let space = self.accounts.space(task.account);
-        let subject = space.subjects.resolve(Subject::trusted(&task.subject));
-        let (_, subject_hash, route) = space.route(subject);
-        turn.charge(route.walk_steps());
-        let Some(members) = route.group(&group.name) else { return Taker::Nobody };
+        let namespace = self.accounts.namespace(task.account);
+        let subject = namespace.subjects.resolve(Subject::trusted(&task.subject));
+        let (_, subject_hash, match_set) = namespace.match_set(subject);
+        turn.charge(match_set.walk_steps());
+        let Some(members) = match_set.group(&group.name) else { return Taker::Nobody };
         let is_untried = |shard| task.tried_elsewhere.iter().all(|&(other, _)| other != shard);
-        let taker = book.taker(members, (task, group.changes_elsewhere), is_untried, turn);
+        let taker = ack_groups.taker(members, (task, group.changes_elsewhere), is_untried, turn);
         let Taker::Shard(shard) = taker else { return taker };
         let tried_here = task.tried.iter().map(|&connection| (*own, connection));
         let tried = tried_here.chain(task.tried_elsewhere.iter().copied()).collect();
         let record = Record::Relocation { bytes: &Request::Offer { id, cause, tried }.encode() };
-        let marks = task.marks();
-        let publication = task.publication(&marks, task.content(limits), task.header_bytes);
+        let header_options = task.header_options();
+        let publication = task.publication(&header_options, task.content(limits), task.header_bytes);
         let publication = &Publication { deliveries: task.attempts, ..publication };
         let way =
             Routing { subject_hash, plain: false, recipient: Some(Recipient::Group(&group.name)), hops: 0 };
@@ -144,30 +147,30 @@ impl Bus {
         reader: &mut Reader<'_>,
         turn: &mut Turn<'_>,
     ) {
-        turn.charge(KEEP_STEPS);
+        turn.charge(RETAIN_STEPS);
         match postcard::from_bytes(bytes).expect("another shard encoded the request") {
             Request::Offer { id, cause, tried } => {
                 debug_assert_eq!(reader.kind(), Some(Kind::Message));
                 match self.adopt(reader.message(), cause, tried, turn) {
-                    Ok(new_id) => self.outlets.send_request(from, &Request::Taken { id, new_id }, turn),
+                    Ok(new_id) => self.sinks.send_request(from, &Request::Taken { id, new_id }, turn),
                     Err(answer) => {
-                        self.outlets.mesh.push(from, &Record::OfferAnswered { number: id, answer }, turn);
+                        self.sinks.mesh.push(from, &Record::OfferAnswered { number: id, answer }, turn);
                     }
                 }
             }
             Request::Taken { id, new_id } => {
-                let Sinks { work: book, limits, .. } = &mut self.outlets;
-                match book.tasks.get(&id) {
-                    Some(task) => book.relocations.record_move(id, task, (from, new_id), limits),
-                    None => self.outlets.forward_ack((from, new_id), turn),
+                let Sinks { ack_groups, limits, .. } = &mut self.sinks;
+                match ack_groups.tasks.get(&id) {
+                    Some(task) => ack_groups.relocations.record_move(id, task, (from, new_id), limits),
+                    None => self.sinks.forward_ack((from, new_id), turn),
                 }
-                self.outlets.work.offer_answered(from, id, OfferAnswer::Taken);
+                self.sinks.ack_groups.offer_answered(from, id, OfferAnswer::Taken);
             }
             Request::Acknowledged { id } => {
-                if self.outlets.work.finish(id).is_none()
-                    && let Some(next) = self.outlets.work.relocations.take_move(id)
+                if self.sinks.ack_groups.finish(id).is_none()
+                    && let Some(next) = self.sinks.ack_groups.relocations.take_move(id)
                 {
-                    self.outlets.forward_ack(next, turn);
+                    self.sinks.forward_ack(next, turn);
                 }
             }
         }
@@ -181,18 +184,20 @@ impl Bus {
         tried: Tried,
         turn: &mut Turn<'_>,
     ) -> Result<TaskId, OfferAnswer> {
-        let Sinks { work: book, delivery, own, .. } = &self.outlets;
+        let Sinks { ack_groups, delivery, own, .. } = &self.sinks;
         let account = offer.publication.account;
-        let key = offer.way.group().and_then(|name| book.names.get(&(account, name.into())));
-        let &key = key.filter(|_| book.hears && self.accounts.has(account)).ok_or(OfferAnswer::Unwanted)?;
+        let key = offer.way.group().and_then(|name| ack_groups.names.get(&(account, name.into())));
+        let &key = key
+            .filter(|_| ack_groups.accepts_acks && self.accounts.has(account))
+            .ok_or(OfferAnswer::Unwanted)?;
         let headers = &offer.publication.payload.bytes()[..offer.publication.header_bytes as usize];
-        let marks = &HeaderOptions::read(headers, self.identity.unix_epoch_nanos);
+        let header_options = &HeaderOptions::read(headers, self.identity.unix_epoch_nanos);
         let subject = str::from_utf8(offer.subject).expect("another shard validated the subject");
-        let message = Message { subject, publication: &Publication { marks, ..offer.publication } };
+        let message = Message { subject, publication: &Publication { header_options, ..offer.publication } };
         let is_suitable = |member: &Member| {
             !member.is_failing() || cause == Cause::Retry && !tried.contains(&(*own, member.connection))
         };
-        let group = &book.groups[key];
+        let group = &ack_groups.groups[key];
         if !group.has_member(Envelope::of(&message, true), is_suitable, delivery, turn)
             || cause == Cause::Backlog && group.waiting() >= BACKLOG_MAX
         {
@@ -202,7 +207,7 @@ impl Bus {
         let mut task = Task::of(&message, key, turn.now);
         task.tried = here.into_iter().map(|(_, connection)| connection).collect();
         task.tried_elsewhere = elsewhere.into();
-        self.outlets.take_over(task, turn).ok_or(OfferAnswer::Full)
+        self.sinks.take_over(task, turn).ok_or(OfferAnswer::Full)
     }
 }
 

@@ -14,32 +14,32 @@ const EMERGENCY: &str = "$EVENTS.emergency";
 impl Bus {
     /// Changes the memory pressure level and publishes the change.
     #[cold]
-    pub fn turn_emergency(&mut self, bytes: usize, turn: &mut Turn<'_>) {
-        let delivery = &mut self.outlets.delivery;
-        let before = delivery.emergency.level();
-        delivery.emergency.turn(bytes);
-        delivery.heed_emergency();
-        if delivery.emergency.level() == before {
+    pub fn change_pressure_level(&mut self, bytes: usize, turn: &mut Turn<'_>) {
+        let delivery = &mut self.sinks.delivery;
+        let before = delivery.pressure.level();
+        delivery.pressure.turn(bytes);
+        delivery.apply_pressure_level();
+        if delivery.pressure.level() == before {
             // Only throttling changed, not the lanes that are shed.
             return;
         }
         let event = json!({
-            "shard": self.outlets.own,
-            "lanes_shed": delivery.emergency.level(),
+            "shard": self.sinks.own,
+            "lanes_shed": delivery.pressure.level(),
             "bytes": bytes,
-            "bytes_max": delivery.emergency.bytes_max(),
+            "bytes_max": delivery.pressure.bytes_max(),
         });
         let payload = event.to_string();
         // The advisory must be the last message to be shed.
         let flags = Flags::new(Priority::Critical, Compression::None);
         let payload = Payload::Copied(payload.as_bytes());
-        self.say(EMERGENCY, &Publication { flags, payload, ..Publication::EMPTY }, turn);
+        self.publish_as_server(EMERGENCY, &Publication { flags, payload, ..Publication::EMPTY }, turn);
     }
 
     /// Sends the end-of-gather marker, with the reply count, after the last reply.
     #[cold]
-    pub fn tell_gathered(&mut self, gathered: &Gathered, turn: &mut Turn<'_>) {
-        if !self.outlets.delivery.is_open(gathered.requester) {
+    pub fn send_gather_end(&mut self, gathered: &Gathered, turn: &mut Turn<'_>) {
+        if !self.sinks.delivery.is_open(gathered.requester) {
             return;
         }
         let mut block = Vec::new();
@@ -51,6 +51,6 @@ impl Bus {
             payload: Payload::Copied(&block),
             ..Publication::EMPTY
         };
-        self.tell(gathered.requester, &gathered.reply, &end, turn);
+        self.send_to_client(gathered.requester, &gathered.reply, &end, turn);
     }
 }

@@ -22,7 +22,7 @@ impl FanOut<'_> {
     #[inline(never)]
     pub fn plain_many(
         &mut self,
-        route: &MatchSet,
+        match_set: &MatchSet,
         writing: BulkWrite,
         message: &Message<'_>,
         turn: &mut Turn<'_>,
@@ -33,13 +33,13 @@ impl FanOut<'_> {
                 let payload = message.publication.payload.bytes();
                 let spans = [Span { start: 0, payload: 0, end: payload.len() as u32 }];
                 let run = Run::new(Form::Alone, payload, &spans);
-                self.outlets.delivery.deliver_run(&route.plain, &run, message, turn);
+                self.sinks.delivery.deliver_run(&match_set.plain, &run, message, turn);
                 true
             }
             BulkWrite::Filling => {
-                let before = self.outlets.delivery.outbox_bytes();
-                let taken = self.plain(route, message, turn);
-                turn.charge(steps_of_filling(self.outlets.delivery.outbox_bytes().saturating_sub(before)));
+                let before = self.sinks.delivery.outbox_bytes();
+                let taken = self.plain(match_set, message, turn);
+                turn.charge(steps_of_filling(self.sinks.delivery.outbox_bytes().saturating_sub(before)));
                 taken
             }
         }

@@ -4,7 +4,7 @@ use super::Bus;
 use crate::ack_groups::dead_letters::{DeadLetter, DeadLetterReport};
 use crate::base::ids::{ConnectionId, PublisherId};
 use crate::base::reserved::DEAD_LETTERS;
-use crate::budget::steps::{FORGET_STEPS, KEEP_STEPS, LETTER_STEPS, is_put_off};
+use crate::budget::steps::{DEAD_LETTER_STEPS, EVICT_STEPS, RETAIN_STEPS, should_defer_work};
 use crate::collections::slot_map::Key;
 use crate::event::DeadLettersDone;
 use crate::event::turn::Turn;
@@ -12,7 +12,7 @@ use crate::message::dead_letter_reason::DeadLetterReason;
 use crate::message::retained::Task;
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
-use crate::queue_groups::options::own_name;
+use crate::queue_groups::options::base_name;
 use ringbolt_protocol::headers;
 use serde_json::json;
 use smallvec::SmallVec;
@@ -23,53 +23,56 @@ pub const POISON: &str = "$EVENTS.poison";
 
 impl Bus {
     /// Queues a message for publishing as a dead letter.
-    pub fn bury(&mut self, death: DeadLetterReason, task: Box<Task>, turn: &mut Turn<'_>) {
-        turn.counters.add(death.counter(), 1);
-        if death == DeadLetterReason::Poison {
+    pub fn dead_letter(&mut self, reason: DeadLetterReason, task: Box<Task>, turn: &mut Turn<'_>) {
+        turn.counters.add(reason.counter(), 1);
+        if reason == DeadLetterReason::Poison {
             self.warn_of_poison(&task, turn);
         }
-        let unpublished = &mut self.outlets.work.unpublished;
+        let unpublished = &mut self.sinks.ack_groups.unpublished;
         // A failed dead letter is not dead-lettered again.
         if task.subject.starts_with(DEAD_LETTERS) {
             unpublished.done(&task);
         } else {
-            unpublished.push(DeadLetter { death, buried: turn.now, task });
+            unpublished.push(DeadLetter { reason, buried: turn.now, task });
         }
         // Many messages may fail in one event.
-        if !unpublished.first().is_some_and(|next| is_put_off(next.task.rewriting_steps(), turn.taken())) {
-            self.publish_letters(1, turn);
+        if !unpublished
+            .first()
+            .is_some_and(|next| should_defer_work(next.task.rewriting_steps(), turn.taken()))
+        {
+            self.publish_dead_letters(1, turn);
         }
     }
 
     #[inline]
-    pub fn has_letters_to_publish(&self) -> bool {
-        !self.outlets.work.unpublished.is_empty() && !self.letters_wait()
+    pub fn has_dead_letters_to_publish(&self) -> bool {
+        !self.sinks.ack_groups.unpublished.is_empty() && !self.dead_letters_paused()
     }
 
     /// Backpressure does not apply while draining.
-    fn letters_wait(&self) -> bool {
-        self.outlets.delivery.letters_wait() && !self.draining
+    fn dead_letters_paused(&self) -> bool {
+        self.sinks.delivery.dead_letters_paused() && !self.draining
     }
 
     /// Publishes up to `most` dead letters, subject to backpressure and one increment's budget.
     #[cold]
-    pub fn publish_letters(&mut self, most: usize, turn: &mut Turn<'_>) {
+    pub fn publish_dead_letters(&mut self, most: usize, turn: &mut Turn<'_>) {
         let until = turn.left().saturating_sub(self.piece_steps());
         for _ in 0..most {
-            if turn.left() < until || self.letters_wait() {
+            if turn.left() < until || self.dead_letters_paused() {
                 break;
             }
-            let Some(letter) = self.outlets.work.unpublished.pop() else { break };
-            self.publish_letter(letter, turn);
+            let Some(letter) = self.sinks.ack_groups.unpublished.pop() else { break };
+            self.publish_dead_letter(letter, turn);
         }
-        for connection in self.outlets.work.unpublished.let_go() {
-            self.outlets.delivery.let_go(connection, turn);
+        for connection in self.sinks.ack_groups.unpublished.resume() {
+            self.sinks.delivery.resume(connection, turn);
         }
     }
 
     /// The subject and headers of a dead letter.
-    pub fn head_of_letter(&self, DeadLetter { death, task, .. }: &DeadLetter) -> (String, Vec<u8>) {
-        let subject = format!("{DEAD_LETTERS}{}.{}", death.name(), task.subject);
+    pub fn dead_letter_head(&self, DeadLetter { reason, task, .. }: &DeadLetter) -> (String, Vec<u8>) {
+        let subject = format!("{DEAD_LETTERS}{}.{}", reason.name(), task.subject);
         let attempts = task.attempts.to_string();
         let (accepted, delivered) =
             (self.identity.time_text(task.accepted), self.identity.time_text(task.delivered));
@@ -78,8 +81,8 @@ impl Bus {
         // A dead letter must outlive the message's deadline.
         lines.push((headers::DEADLINE, b""));
         lines.push((headers::SUBJECT, task.subject.as_bytes()));
-        lines.push((headers::REASON, death.name().as_bytes()));
-        lines.push((headers::CLASS, death.class(task.overload).as_bytes()));
+        lines.push((headers::REASON, reason.name().as_bytes()));
+        lines.push((headers::CLASS, reason.class(task.overload).as_bytes()));
         lines.push((headers::DELIVERIES, attempts.as_bytes()));
         lines.push((headers::ACCEPTED, accepted.as_bytes()));
         lines.push((headers::DELIVERED, delivered.as_bytes()));
@@ -91,57 +94,64 @@ impl Bus {
     }
 
     /// Publishes and stores one dead letter.
-    fn publish_letter(&mut self, letter: DeadLetter, turn: &mut Turn<'_>) {
-        let DeadLetter { death, ref task, .. } = letter;
-        let unroutable = death == DeadLetterReason::Unroutable;
+    fn publish_dead_letter(&mut self, letter: DeadLetter, turn: &mut Turn<'_>) {
+        let DeadLetter { reason, ref task, .. } = letter;
+        let unroutable = reason == DeadLetterReason::Unroutable;
         debug_assert_eq!(unroutable, task.group == Key::NOTHING, "only unroutable messages lack a group");
-        let ((subject, mut payload), (_, rest)) = (self.head_of_letter(&letter), task.parts());
+        let ((subject, mut payload), (_, rest)) = (self.dead_letter_head(&letter), task.parts());
         let header_bytes = payload.len() as u32;
-        turn.charge(LETTER_STEPS + task.rewriting_steps());
+        turn.charge(DEAD_LETTER_STEPS + task.rewriting_steps());
         payload.extend_from_slice(rest);
-        let marks = HeaderOptions::read(&payload[..header_bytes as usize], self.identity.unix_epoch_nanos);
-        let publication = task.publication(&marks, Payload::Copied(&payload), header_bytes);
-        let publisher = PublisherId { shard: self.outlets.own, connection: ConnectionId::LETTERS };
-        self.say_as(publisher, &subject, &Publication { reply: None, ..publication }, turn);
-        self.outlets.work.unpublished.done(task);
-        let most = self.outlets.limits.dead_letters_bytes_max;
-        let forgotten = self.outlets.work.letters.keep(letter, most);
-        turn.charge(forgotten as usize * FORGET_STEPS);
+        let header_options =
+            HeaderOptions::read(&payload[..header_bytes as usize], self.identity.unix_epoch_nanos);
+        let publication = task.publication(&header_options, Payload::Copied(&payload), header_bytes);
+        let publisher = PublisherId { shard: self.sinks.own, connection: ConnectionId::DEAD_LETTERS };
+        self.publish_as(publisher, &subject, &Publication { reply: None, ..publication }, turn);
+        self.sinks.ack_groups.unpublished.done(task);
+        let most = self.sinks.limits.dead_letters_bytes_max;
+        let forgotten = self.sinks.ack_groups.dead_letters.keep(letter, most);
+        turn.charge(forgotten as usize * EVICT_STEPS);
         turn.counters.add(Counter::DeadLettersForgotten, forgotten);
     }
 
     /// Publishes the advisory for a poison message. It is not redelivered, so this happens once.
     fn warn_of_poison(&mut self, task: &Task, turn: &mut Turn<'_>) {
-        let group = self.outlets.work.name_of(task.group).map(own_name);
+        let group = self.sinks.ack_groups.name_of(task.group).map(base_name);
         let event = json!({
             "group": group,
             "subject": task.subject,
             "deliveries": task.attempts,
             "error": task.error,
-            "shard": self.outlets.own,
+            "shard": self.sinks.own,
         });
         let payload = event.to_string();
         let payload = Payload::Copied(payload.as_bytes());
-        self.say(POISON, &Publication { account: task.account, payload, ..Publication::EMPTY }, turn);
+        self.publish_as_server(
+            POISON,
+            &Publication { account: task.account, payload, ..Publication::EMPTY },
+            turn,
+        );
     }
 
     /// Applies `act` to a range of dead letters, for one increment. Those added meanwhile are excluded.
     #[cold]
     #[inline(never)]
-    pub fn each_letter(
+    pub fn for_each_dead_letter(
         &mut self,
         numbers: RangeInclusive<u64>,
         act: impl Fn(&mut Bus, u64, &mut Turn<'_>) -> bool,
         turn: &mut Turn<'_>,
     ) {
-        let (mut next, last) = (*numbers.start(), self.outlets.work.letters.last().min(*numbers.end()));
+        let (mut next, last) =
+            (*numbers.start(), self.sinks.ack_groups.dead_letters.last().min(*numbers.end()));
         let mut count = 0;
         turn.allow(self.piece_steps());
         let left = loop {
             // The range may be exhausted.
-            let first = if next <= last { self.outlets.work.letters.first_of(next..=last) } else { None };
+            let first =
+                if next <= last { self.sinks.ack_groups.dead_letters.first_of(next..=last) } else { None };
             let Some(number) = first else { break None };
-            if !turn.may_go_on() {
+            if !turn.has_budget() {
                 break Some(number..=last);
             }
             count += u64::from(act(self, number, turn));
@@ -151,10 +161,10 @@ impl Bus {
     }
 
     /// Republishes the original message. Returns false, and keeps the dead letter, if it has no recipient.
-    pub fn replay_letter(&mut self, number: u64, turn: &mut Turn<'_>) -> bool {
-        let Some(letter) = self.outlets.work.letters.take(number) else { return false };
+    pub fn replay_dead_letter(&mut self, number: u64, turn: &mut Turn<'_>) -> bool {
+        let Some(letter) = self.sinks.ack_groups.dead_letters.take(number) else { return false };
         let (block, rest) = letter.task.parts();
-        turn.charge(KEEP_STEPS + letter.task.rewriting_steps());
+        turn.charge(RETAIN_STEPS + letter.task.rewriting_steps());
         // Remove the headers that would make it expire again or count as a duplicate.
         let left_out = [headers::DEADLINE, headers::MESSAGE_ID].map(|name| (name, &b""[..]));
         let mut payload = Vec::new();
@@ -163,34 +173,35 @@ impl Bus {
         }
         let header_bytes = payload.len() as u32;
         payload.extend_from_slice(rest);
-        let marks = HeaderOptions::read(&payload[..header_bytes as usize], self.identity.unix_epoch_nanos);
-        let publication = letter.task.publication(&marks, Payload::Copied(&payload), header_bytes);
-        let taken = self.say(&letter.task.subject, &publication, turn);
+        let header_options =
+            HeaderOptions::read(&payload[..header_bytes as usize], self.identity.unix_epoch_nanos);
+        let publication = letter.task.publication(&header_options, Payload::Copied(&payload), header_bytes);
+        let taken = self.publish_as_server(&letter.task.subject, &publication, turn);
         if taken {
             turn.counters.add(Counter::DeadLettersReplayed, 1);
         } else {
-            self.outlets.work.letters.put_back(number, letter);
+            self.sinks.ack_groups.dead_letters.put_back(number, letter);
         }
         taken
     }
 
     /// Deletes a dead letter. Returns whether it existed.
-    pub fn purge_letter(&mut self, number: u64, turn: &mut Turn<'_>) -> bool {
-        turn.charge(FORGET_STEPS);
-        self.outlets.work.letters.take(number).is_some()
+    pub fn purge_dead_letter(&mut self, number: u64, turn: &mut Turn<'_>) -> bool {
+        turn.charge(EVICT_STEPS);
+        self.sinks.ack_groups.dead_letters.take(number).is_some()
     }
 
     /// Lists up to `most` dead letters starting at number `from`, optionally with their contents.
     pub fn letters(&self, from: u64, most: usize, contents: bool) -> Vec<DeadLetterReport> {
-        self.outlets.work.letters.report(from, most, contents, self.identity.unix_epoch_nanos)
+        self.sinks.ack_groups.dead_letters.report(from, most, contents, self.identity.unix_epoch_nanos)
     }
 
     /// Dead-letters a message that had no recipient.
     #[cold]
-    pub fn bury_unroutable(&mut self, message: &Message<'_>, turn: &mut Turn<'_>) {
+    pub fn dead_letter_unroutable(&mut self, message: &Message<'_>, turn: &mut Turn<'_>) {
         let task = Task::of(message, Key::NOTHING, turn.now);
-        self.outlets.work.unpublished.expect(&task);
-        self.bury(DeadLetterReason::Unroutable, Box::new(task), turn);
-        self.outlets.hold_back_for_letters(message.publication.publisher.connection, turn);
+        self.sinks.ack_groups.unpublished.expect(&task);
+        self.dead_letter(DeadLetterReason::Unroutable, Box::new(task), turn);
+        self.sinks.pause_for_dead_letters(message.publication.publisher.connection, turn);
     }
 }

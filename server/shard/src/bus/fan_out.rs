@@ -2,12 +2,12 @@
 
 use super::sinks::Sinks;
 use crate::base::ids::{ConnectionId, ShardId};
-use crate::budget::steps::{MEMBER_STEPS, MEMBERS_A_STEP};
+use crate::budget::steps::{MEMBER_STEPS, MEMBERS_PER_STEP};
 use crate::delivery::run::Run;
 use crate::event::turn::Turn;
 use crate::mesh::Forwarded;
 use crate::message::mesh_batch::{Forward, Recipient, Routing};
-use crate::message::{Message, Publication, heeded, steps_of_heeding};
+use crate::message::{Message, Publication, parsed_prefix, steps_of_header_parsing};
 use crate::metrics::Counter;
 use crate::queue_groups::options::key_header;
 use crate::router::{GroupMatch, MatchSet, Target};
@@ -30,7 +30,7 @@ pub enum PlainMember {
 }
 
 pub struct FanOut<'s> {
-    pub outlets: &'s mut Sinks,
+    pub sinks: &'s mut Sinks,
     pub subject_hash: u64,
     pub hops: u8,
     /// The subject or reply is not valid for native clients, so they are skipped.
@@ -64,7 +64,7 @@ impl Deliverable for Message<'_> {
 
     #[inline(always)]
     fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool {
-        !fan_out.spares(target, turn) && fan_out.outlets.delivery.deliver(target, self, turn)
+        !fan_out.skips(target, turn) && fan_out.sinks.delivery.deliver(target, self, turn)
     }
 
     fn forward(
@@ -77,9 +77,9 @@ impl Deliverable for Message<'_> {
         let FanOut { subject_hash, hops, .. } = *fan_out;
         let way =
             Routing { subject_hash, plain: group.is_none(), recipient: group.map(Recipient::Group), hops };
-        match fan_out.outlets.mesh.forward(shard, &Forward { message: self, way }, turn) {
+        match fan_out.sinks.mesh.forward(shard, &Forward { message: self, way }, turn) {
             Forwarded::Taken => true,
-            forwarded => fan_out.heed_forwarded(forwarded, self.publication, turn),
+            forwarded => fan_out.apply_mesh_backpressure(forwarded, self.publication, turn),
         }
     }
 }
@@ -87,9 +87,9 @@ impl Deliverable for Message<'_> {
 impl FanOut<'_> {
     /// Sends to the whole match set. Returns whether any recipient took the message.
     #[inline]
-    pub fn everyone(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
-        let taken = self.plain(route, message, turn);
-        taken | self.elsewhere(route, message, turn)
+    pub fn everyone(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        let taken = self.plain(match_set, message, turn);
+        taken | self.elsewhere(match_set, message, turn)
     }
 
     /// Sends to the whole match set, except the plain subscriptions of one connection.
@@ -97,25 +97,25 @@ impl FanOut<'_> {
     pub fn everyone_but(
         &mut self,
         connection: ConnectionId,
-        route: &MatchSet,
+        match_set: &MatchSet,
         message: &Message<'_>,
         turn: &mut Turn<'_>,
     ) {
-        self.plain_but(connection, route, message, turn);
-        self.elsewhere(route, message, turn);
+        self.plain_but(connection, match_set, message, turn);
+        self.elsewhere(match_set, message, turn);
     }
 
     /// Sends to other shards, streams and one member of each queue group.
     #[inline]
-    pub fn elsewhere(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
-        let mut taken = self.other_shards(route, message, turn);
-        if route.by_receiver {
+    pub fn elsewhere(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        let mut taken = self.other_shards(match_set, message, turn);
+        if match_set.by_receiver {
             return taken;
         }
-        if !route.streams().is_empty() {
-            taken |= self.streams(route, message, turn);
+        if !match_set.streams().is_empty() {
+            taken |= self.streams(match_set, message, turn);
         }
-        for group in &route.groups {
+        for group in &match_set.groups {
             taken |= self.member(group, message, turn);
         }
         taken
@@ -125,12 +125,12 @@ impl FanOut<'_> {
     #[inline]
     pub fn other_shards(
         &mut self,
-        route: &MatchSet,
+        match_set: &MatchSet,
         message: &impl Deliverable,
         turn: &mut Turn<'_>,
     ) -> bool {
         let mut taken = false;
-        for shard in route.remote.iter() {
+        for shard in match_set.remote.iter() {
             taken |= message.forward(self, shard, None, turn);
         }
         taken
@@ -146,12 +146,12 @@ impl FanOut<'_> {
         turn: &mut Turn<'_>,
     ) {
         for &target in targets {
-            let subscription = self.outlets.delivery.subscriptions.now_at(target.subscription);
+            let subscription = self.sinks.delivery.subscriptions.now_at(target.subscription);
             // A subscription that reused a target's slot is newer.
             let is_there = subscription.is_some_and(|subscription| subscription.made < made);
-            let is_spared = except.is_some_and(|connection| connection.slot == target.slot);
-            if is_there && !is_spared && !self.spares(target, turn) {
-                self.outlets.delivery.deliver(target, message, turn);
+            let is_skipped = except.is_some_and(|connection| connection.slot == target.slot);
+            if is_there && !is_skipped && !self.skips(target, turn) {
+                self.sinks.delivery.deliver(target, message, turn);
             }
         }
     }
@@ -161,41 +161,37 @@ impl FanOut<'_> {
     pub fn plain_but(
         &mut self,
         connection: ConnectionId,
-        route: &MatchSet,
+        match_set: &MatchSet,
         message: &Message<'_>,
         turn: &mut Turn<'_>,
     ) {
-        for &target in route.plain.iter().filter(|target| target.slot != connection.slot) {
-            if !self.spares(target, turn) {
-                self.outlets.delivery.deliver(target, message, turn);
+        for &target in match_set.plain.iter().filter(|target| target.slot != connection.slot) {
+            if !self.skips(target, turn) {
+                self.sinks.delivery.deliver(target, message, turn);
             }
         }
     }
 
     /// Whether to skip a native subscription because the subject is not valid for it.
     #[inline]
-    fn spares(&mut self, target: Target, turn: &mut Turn<'_>) -> bool {
-        self.foreign && self.spares_native(target, turn)
+    fn skips(&mut self, target: Target, turn: &mut Turn<'_>) -> bool {
+        self.foreign && self.skips_native(target, turn)
     }
 
     #[cold]
-    fn spares_native(&mut self, target: Target, turn: &mut Turn<'_>) -> bool {
-        let spared = self.outlets.delivery.is_native(target);
+    fn skips_native(&mut self, target: Target, turn: &mut Turn<'_>) -> bool {
+        let spared = self.sinks.delivery.is_native(target);
         turn.counters.add(Counter::DropsNativeLimits, u64::from(spared));
         spared
     }
 
     /// Sends a run to plain subscriptions on all shards. The match set must have no queue groups.
-    pub fn run(&mut self, route: &MatchSet, run: &Run<'_>, common: &Message<'_>, turn: &mut Turn<'_>) {
-        debug_assert!(route.by_receiver && route.groups.is_empty(), "the match set allows runs");
-        self.outlets.delivery.deliver_run(&route.plain, run, common, turn);
-        for shard in route.remote.iter() {
-            if self.outlets.mesh.is_slowed(shard, common.publication.publisher, turn.now) {
-                self.outlets.delivery.hold_back_briefly(
-                    common.publication.publisher,
-                    run.payload_bytes,
-                    turn,
-                );
+    pub fn run(&mut self, match_set: &MatchSet, run: &Run<'_>, common: &Message<'_>, turn: &mut Turn<'_>) {
+        debug_assert!(match_set.by_receiver && match_set.groups.is_empty(), "the match set allows runs");
+        self.sinks.delivery.deliver_run(&match_set.plain, run, common, turn);
+        for shard in match_set.remote.iter() {
+            if self.sinks.mesh.is_throttled(shard, common.publication.publisher, turn.now) {
+                self.sinks.delivery.throttle(common.publication.publisher, run.payload_bytes, turn);
             }
             run.each(common.publication, |publication| {
                 Message { publication, ..*common }.forward(self, shard, None, turn);
@@ -205,25 +201,25 @@ impl FanOut<'_> {
 
     /// Delivers to local plain subscriptions.
     #[inline]
-    pub fn plain(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
-        if message.publication.marks.is_past(turn.now) && !route.plain.is_empty() {
+    pub fn plain(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        if message.publication.header_options.is_expired(turn.now) && !match_set.plain.is_empty() {
             turn.counters.add(Counter::DropsExpired, 1);
             return true;
         }
         if self.foreign {
-            return self.plain_foreign(route, message, turn);
+            return self.plain_foreign(match_set, message, turn);
         }
         let mut taken = false;
-        for &target in &route.plain {
-            taken |= self.outlets.delivery.deliver(target, message, turn);
+        for &target in &match_set.plain {
+            taken |= self.sinks.delivery.deliver(target, message, turn);
         }
         taken
     }
 
     #[cold]
-    fn plain_foreign(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+    fn plain_foreign(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let mut taken = false;
-        for &target in &route.plain {
+        for &target in &match_set.plain {
             taken |= message.deliver(self, target, turn);
         }
         taken
@@ -242,7 +238,7 @@ impl FanOut<'_> {
             home = self.home(group, message.publication, turn);
         }
         let (choice, shard) = match home {
-            Some(home) if home != self.outlets.own => (0, Some(home)),
+            Some(home) if home != self.sinks.own => (0, Some(home)),
             Some(_) => (turn.random.below(group.local.len().max(1) as u32), None),
             None => {
                 let choice = turn.random.below(group.members());
@@ -275,12 +271,12 @@ impl FanOut<'_> {
         publication: &Publication<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let is_past = publication.marks.is_past(turn.now);
-        turn.charge(if is_past { group.local.len() / MEMBERS_A_STEP } else { 0 });
-        let subscriptions = &self.outlets.delivery.subscriptions;
-        let acknowledges = |target: &Target| subscriptions.at(target.subscription).work().is_some();
+        let is_expired = publication.header_options.is_expired(turn.now);
+        turn.charge(if is_expired { group.local.len() / MEMBERS_PER_STEP } else { 0 });
+        let subscriptions = &self.sinks.delivery.subscriptions;
+        let acknowledges = |target: &Target| subscriptions.at(target.subscription).ack_group().is_some();
         // Without local members, the receiving shard decides.
-        let drops = is_past && !group.local.is_empty() && !group.local.iter().any(acknowledges);
+        let drops = is_expired && !group.local.is_empty() && !group.local.iter().any(acknowledges);
         turn.counters.add(Counter::DropsExpired, u64::from(drops));
         drops
     }
@@ -294,12 +290,12 @@ impl FanOut<'_> {
         turn: &mut Turn<'_>,
     ) -> Option<ShardId> {
         let key = key_header(&group.name).and_then(|header| {
-            turn.charge(steps_of_heeding(publication.header_bytes));
-            headers::find(heeded(publication.parts().0), header)
+            turn.charge(steps_of_header_parsing(publication.header_bytes));
+            headers::find(parsed_prefix(publication.parts().0), header)
         });
-        let id = key.or(publication.marks.message_id)?;
-        let state = self.outlets.seed.digest();
-        Some(group.home(self.outlets.own, &state, state.hash_one(id)))
+        let id = key.or(publication.header_options.message_id)?;
+        let state = self.sinks.seed.digest();
+        Some(group.home(self.sinks.own, &state, state.hash_one(id)))
     }
 
     /// Tries local members starting at `choice`. If none takes the message, forwards it to another shard.
@@ -313,34 +309,36 @@ impl FanOut<'_> {
         let (local, members) = (&group.local[..], group.local.len());
         debug_assert!(members == 0 || (choice as usize) < members, "member out of range");
         debug_assert!(self.hops <= HOPS_MAX, "too many hops");
-        let (mut refused, mut deaf) = (None, u32::MAX);
+        let (mut refused, mut rejecting) = (None, u32::MAX);
         for step in 0..members {
             let place = choice as usize + step;
             let target = *local.get(place).unwrap_or_else(|| &local[place - members]);
             if let Some(message) = message.published()
-                && let Some(work) = self.outlets.delivery.subscriptions.at(target.subscription).work()
+                && let Some(ack_group) = self.sinks.delivery.subscriptions.at(target.subscription).ack_group()
             {
-                if refused != Some(work) && self.outlets.has_member_for(work, message, self.foreign, turn) {
-                    return self.outlets.work_off(work, message, turn);
+                if refused != Some(ack_group)
+                    && self.sinks.has_member_for(ack_group, message, self.foreign, turn)
+                {
+                    return self.sinks.add_to_ack_group(ack_group, message, turn);
                 }
-                refused = Some(work);
+                refused = Some(ack_group);
                 continue;
             }
-            if target.slot == deaf {
+            if target.slot == rejecting {
                 continue;
             }
             if message.deliver(self, target, turn) {
-                turn.charge(step / MEMBERS_A_STEP);
+                turn.charge(step / MEMBERS_PER_STEP);
                 return true;
             }
             // One connection may have tens of thousands of members.
             let publisher =
                 message.published().map_or(Publication::EMPTY.publisher, |own| own.publication.publisher);
-            if self.outlets.delivery.takes_nothing_of(target.slot, publisher) {
-                deaf = target.slot;
+            if self.sinks.delivery.takes_nothing_of(target.slot, publisher) {
+                rejecting = target.slot;
             }
         }
-        turn.charge(members / MEMBERS_A_STEP);
+        turn.charge(members / MEMBERS_PER_STEP);
         self.pass_on(group, message, turn)
     }
 
@@ -353,13 +351,13 @@ impl FanOut<'_> {
         turn: &mut Turn<'_>,
     ) -> PlainMember {
         let members = group.local.len();
-        turn.charge(members.min(PLAIN_MEMBERS_MAX) / MEMBERS_A_STEP);
+        turn.charge(members.min(PLAIN_MEMBERS_MAX) / MEMBERS_PER_STEP);
         let first = if members > 0 { turn.random.below(members as u32) as usize } else { 0 };
         let mut found = if members > PLAIN_MEMBERS_MAX { PlainMember::Later } else { PlainMember::Nobody };
         for step in 0..members.min(PLAIN_MEMBERS_MAX) {
             let target = group.local[(first + step) % members];
-            let delivery = &mut self.outlets.delivery;
-            if delivery.subscriptions.at(target.subscription).work().is_some()
+            let delivery = &mut self.sinks.delivery;
+            if delivery.subscriptions.at(target.subscription).ack_group().is_some()
                 || self.foreign && delivery.is_native(target)
                 || !delivery.target_may_have(target, message)
             {
@@ -386,20 +384,20 @@ impl FanOut<'_> {
         }
         let number = members as u32 + turn.random.below(remote);
         let shard = group.remote_shard(number).expect("the remote members come after the local ones");
-        let on = &mut FanOut { outlets: self.outlets, hops: self.hops + 1, ..*self };
+        let on = &mut FanOut { sinks: self.sinks, hops: self.hops + 1, ..*self };
         message.forward(on, shard, Some(&group.name), turn)
     }
 
     /// Sends to every stream that stores the subject, and to the JetStream API.
     #[inline(never)]
-    pub fn streams(&mut self, route: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+    pub fn streams(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let mut taken = false;
-        for &target in route.streams() {
+        for &target in match_set.streams() {
             turn.charge(MEMBER_STEPS);
             let recipient = Some(Recipient::Streams(target));
             let way = Routing { subject_hash: self.subject_hash, plain: false, recipient, hops: 0 };
-            let forwarded = self.outlets.mesh.forward_to_streams(&Forward { message, way }, turn);
-            taken |= self.heed_forwarded(forwarded, message.publication, turn);
+            let forwarded = self.sinks.mesh.forward_to_streams(&Forward { message, way }, turn);
+            taken |= self.apply_mesh_backpressure(forwarded, message.publication, turn);
         }
         taken
     }
@@ -407,23 +405,23 @@ impl FanOut<'_> {
     /// Applies mesh backpressure to the publisher. Returns whether the message was accepted.
     #[cold]
     #[inline(never)]
-    fn heed_forwarded(
+    fn apply_mesh_backpressure(
         &mut self,
         forwarded: Forwarded,
         publication: &Publication<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let delivery = &mut self.outlets.delivery;
+        let delivery = &mut self.sinks.delivery;
         match forwarded {
             Forwarded::Taken => {}
-            Forwarded::TakenHoldingBack(publisher) => delivery.hold_back_and_end(publisher, turn),
-            Forwarded::TakenOutrunning => {
+            Forwarded::QueuedAndPause(publisher) => delivery.pause_and_yield(publisher, turn),
+            Forwarded::QueuedAndThrottle => {
                 let bytes = publication.payload.bytes().len();
-                delivery.hold_back_briefly(publication.publisher, bytes, turn);
+                delivery.throttle(publication.publisher, bytes, turn);
             }
             Forwarded::Dropped => return false,
-            Forwarded::DroppedHoldingBack(publisher) => {
-                delivery.hold_back_and_end(publisher, turn);
+            Forwarded::DroppedAndPause(publisher) => {
+                delivery.pause_and_yield(publisher, turn);
                 return false;
             }
         }

@@ -17,31 +17,31 @@ use std::ops::{Add, Sub};
 use std::rc::Rc;
 
 /// Limit on active fan-outs.
-const BEGUN_MAX: usize = 8;
+const ACTIVE_MAX: usize = 8;
 
 /// A subscriber list of at least this length is kept for reuse, for this long.
 const SPARE_TARGETS_MIN: usize = 1 << 13;
 const SPARE_NANOS: u64 = 1_000_000_000;
 
 /// List entries prefaulted per increment. A page fault takes up to 10 µs.
-const TOUCHED_AT_ONCE: usize = 1 << 13;
+const PREFAULTED_AT_ONCE: usize = 1 << 13;
 
 /// Subscribers copied per increment. A longer list is moved out of its match set instead. Recomputing that
 /// for the next message is mostly a copy too, but no increment makes two copies.
-const COPIED_MAX: usize = 4 * TOUCHED_AT_ONCE;
+const COPIED_MAX: usize = 4 * PREFAULTED_AT_ONCE;
 
 /// Memory per job, excluding subjects and payload.
-const PART_BYTES: usize = size_of::<FanOutJob>() + 64;
+const JOB_BYTES: usize = size_of::<FanOutJob>() + 64;
 
 #[derive(Debug, Default)]
 pub struct FanOutQueue {
     /// Each publisher's messages in order; only the first can be active. Boxed, because spare queue capacity
     /// is not accounted for.
     of: BTreeMap<PublisherId, VecDeque<Box<FanOutJob>>>,
-    unbegun: Unstarted,
+    unstarted: Unstarted,
     /// Publishers with an active fan-out, in rotation, and publishers that wait to start one.
-    begun: VecDeque<PublisherId>,
-    line: VecDeque<PublisherId>,
+    active: VecDeque<PublisherId>,
+    waiting: VecDeque<PublisherId>,
     /// Increments so far. They alternate between the two queues.
     pieces: u64,
     pub spare: SpareList,
@@ -57,18 +57,18 @@ struct Unstarted {
 
 impl Unstarted {
     /// Adds or subtracts a message, depending on `sum`.
-    fn count(&mut self, part: &FanOutJob, sum: fn(usize, usize) -> usize) {
-        if !part.may_be_dropped() {
+    fn count(&mut self, job: &FanOutJob, sum: fn(usize, usize) -> usize) {
+        if !job.may_be_dropped() {
             return;
         }
-        let before = self.of.remove(&part.publisher).unwrap_or(0);
-        self.by_bytes.remove(&(before, part.publisher));
-        let after = sum(before, part.bytes());
+        let before = self.of.remove(&job.publisher).unwrap_or(0);
+        self.by_bytes.remove(&(before, job.publisher));
+        let after = sum(before, job.bytes());
         if after > 0 {
-            self.of.insert(part.publisher, after);
-            self.by_bytes.insert((after, part.publisher));
+            self.of.insert(job.publisher, after);
+            self.by_bytes.insert((after, job.publisher));
         }
-        self.bytes = sum(self.bytes, part.bytes());
+        self.bytes = sum(self.bytes, job.bytes());
     }
 }
 
@@ -82,12 +82,12 @@ pub struct SpareList {
 
 impl SpareList {
     /// Returns a list with this capacity and, if it is very long, the number of entries to prefault.
-    fn room_for(&mut self, count: usize, ledger: &mut MemoryAccounting) -> (Vec<Target>, usize) {
+    fn room_for(&mut self, count: usize, memory: &mut MemoryAccounting) -> (Vec<Target>, usize) {
         if count < SPARE_TARGETS_MIN {
             return (Vec::with_capacity(count), 0);
         }
         if count <= self.list.capacity() {
-            return (self.take(ledger), 0);
+            return (self.take(memory), 0);
         }
         // Leave headroom for subscribers that join before the next message.
         (Vec::with_capacity(count * 9 / 8), if count > COPIED_MAX { count } else { 0 })
@@ -98,19 +98,19 @@ impl SpareList {
         &mut self,
         Progress { mut targets, .. }: Progress,
         now: Nanos,
-        ledger: &mut MemoryAccounting,
+        memory: &mut MemoryAccounting,
     ) {
         if targets.len() >= SPARE_TARGETS_MIN && targets.capacity() > self.list.capacity() {
-            self.take(ledger);
+            self.take(memory);
             targets.clear();
             *self = SpareList { list: targets, since: now };
-            ledger.add(MemoryKind::Wide, self.bytes());
+            memory.add(MemoryKind::FanOuts, self.bytes());
         }
     }
 
-    pub fn pass_time(&mut self, now: Nanos, ledger: &mut MemoryAccounting) {
+    pub fn tick(&mut self, now: Nanos, memory: &mut MemoryAccounting) {
         if now.since(self.since) >= SPARE_NANOS {
-            self.take(ledger);
+            self.take(memory);
         }
     }
 
@@ -118,8 +118,8 @@ impl SpareList {
         self.list.capacity() * size_of::<Target>()
     }
 
-    fn take(&mut self, ledger: &mut MemoryAccounting) -> Vec<Target> {
-        ledger.subtract(MemoryKind::Wide, self.bytes());
+    fn take(&mut self, memory: &mut MemoryAccounting) -> Vec<Target> {
+        memory.subtract(MemoryKind::FanOuts, self.bytes());
         std::mem::take(&mut self.list)
     }
 }
@@ -130,7 +130,7 @@ pub enum Audience {
     /// Local plain subscriptions except those of one connection, and one member of each group on any shard.
     Everyone(Option<ConnectionId>),
     /// The recipients that another shard selected.
-    OfShard { plain: bool, group: Option<Box<str>>, hops: u8 },
+    FromShard { plain: bool, group: Option<Box<str>>, hops: u8 },
     /// The message was dropped. The job remains to hold its publisher's position.
     Nobody,
 }
@@ -161,7 +161,7 @@ pub struct FanOutJob {
 #[derive(Debug, Default)]
 pub struct Progress {
     /// Entries of `targets` still to prefault, so that the copy takes no page faults.
-    untouched: usize,
+    to_prefault: usize,
     pub is_listed: bool,
     pub targets: Vec<Target>,
     pub next_target: usize,
@@ -180,7 +180,7 @@ impl FanOutQueue {
     /// Whether new messages of this publisher must queue behind earlier ones.
     #[cold]
     #[inline(never)]
-    pub fn concerns(&self, publisher: PublisherId) -> bool {
+    pub fn has_queued(&self, publisher: PublisherId) -> bool {
         self.of.contains_key(&publisher)
     }
 
@@ -188,62 +188,62 @@ impl FanOutQueue {
     pub fn next(&mut self) -> Option<PublisherId> {
         self.pieces += 1;
         let may_begin =
-            self.begun.len() < BEGUN_MAX && (self.pieces.is_multiple_of(2) || self.begun.is_empty());
-        let fresh = if may_begin { self.line.pop_front() } else { None };
-        fresh.or_else(|| self.begun.pop_front())
+            self.active.len() < ACTIVE_MAX && (self.pieces.is_multiple_of(2) || self.active.is_empty());
+        let fresh = if may_begin { self.waiting.pop_front() } else { None };
+        fresh.or_else(|| self.active.pop_front())
     }
 
     /// Queues a message. Returns whether it is the publisher's only one.
-    pub fn push(&mut self, part: FanOutJob) -> bool {
-        let publisher = part.publisher;
-        self.unbegun.count(&part, usize::add);
-        let parts = self.of.entry(publisher).or_default();
-        parts.push_back(Box::new(part));
-        let is_only = parts.len() == 1;
+    pub fn push(&mut self, job: FanOutJob) -> bool {
+        let publisher = job.publisher;
+        self.unstarted.count(&job, usize::add);
+        let jobs = self.of.entry(publisher).or_default();
+        jobs.push_back(Box::new(job));
+        let is_only = jobs.len() == 1;
         if is_only {
-            self.line.push_back(publisher);
+            self.waiting.push_back(publisher);
         }
         is_only
     }
 
     /// Takes the first message of a dequeued publisher.
     pub fn take(&mut self, publisher: PublisherId) -> Option<Box<FanOutJob>> {
-        let parts = self.of.get_mut(&publisher)?;
-        let part = parts.pop_front()?;
-        shrink_queue(parts);
-        self.unbegun.count(&part, usize::sub);
-        Some(part)
+        let jobs = self.of.get_mut(&publisher)?;
+        let job = jobs.pop_front()?;
+        shrink_queue(jobs);
+        self.unstarted.count(&job, usize::sub);
+        Some(job)
     }
 
     /// If unstarted messages exceed `bytes_max`, drops the newest of the largest backlog. Returns the bytes
     /// freed.
     pub fn drop_beyond(&mut self, bytes_max: usize) -> Option<usize> {
-        let &(_, publisher) = self.unbegun.by_bytes.last().filter(|_| self.unbegun.bytes > bytes_max)?;
-        let parts = self.of.get_mut(&publisher).expect("the publisher has a queued message");
-        let mut part = parts.pop_back().expect("the publisher has a queued message");
-        debug_assert!(part.may_be_dropped(), "only the first job can be active or dropped");
-        self.unbegun.count(&part, usize::sub);
-        let bytes = part.bytes();
-        if !parts.is_empty() {
-            shrink_queue(parts);
+        let &(_, publisher) = self.unstarted.by_bytes.last().filter(|_| self.unstarted.bytes > bytes_max)?;
+        let jobs = self.of.get_mut(&publisher).expect("the publisher has a queued message");
+        let mut job = jobs.pop_back().expect("the publisher has a queued message");
+        debug_assert!(job.may_be_dropped(), "only the first job can be active or dropped");
+        self.unstarted.count(&job, usize::sub);
+        let bytes = job.bytes();
+        if !jobs.is_empty() {
+            shrink_queue(jobs);
             return Some(bytes);
         }
-        part.to = Audience::Nobody;
-        (part.subject, part.reply, part.header_bytes, part.payload) = Default::default();
-        parts.push_back(part);
-        Some(bytes - PART_BYTES)
+        job.to = Audience::Nobody;
+        (job.subject, job.reply, job.header_bytes, job.payload) = Default::default();
+        jobs.push_back(job);
+        Some(bytes - JOB_BYTES)
     }
 
     /// Whether a dequeued publisher has another message.
     pub fn has_more_of(&self, publisher: PublisherId) -> bool {
-        self.of.get(&publisher).is_some_and(|parts| !parts.is_empty())
+        self.of.get(&publisher).is_some_and(|jobs| !jobs.is_empty())
     }
 
     /// Requeues an active fan-out.
-    pub fn give_back(&mut self, part: Box<FanOutJob>) {
-        debug_assert!(part.rest.is_some(), "the job is active");
-        self.begun.push_back(part.publisher);
-        self.of.entry(part.publisher).or_default().push_front(part);
+    pub fn give_back(&mut self, job: Box<FanOutJob>) {
+        debug_assert!(job.rest.is_some(), "the job is active");
+        self.active.push_back(job.publisher);
+        self.of.entry(job.publisher).or_default().push_front(job);
     }
 
     /// Completes a message. Returns whether it was the publisher's last.
@@ -252,35 +252,36 @@ impl FanOutQueue {
         if over {
             self.of.remove(&publisher);
         } else {
-            self.line.push_back(publisher);
+            self.waiting.push_back(publisher);
         }
         over
     }
 
     /// Memory of the few subscriber lists.
     pub fn lists_bytes(&self) -> usize {
-        let begun = self.begun.iter().filter_map(|publisher| self.of.get(publisher)?.front()?.rest.as_ref());
-        begun.map(Progress::bytes).sum::<usize>() + self.spare.bytes()
+        let active =
+            self.active.iter().filter_map(|publisher| self.of.get(publisher)?.front()?.rest.as_ref());
+        active.map(Progress::bytes).sum::<usize>() + self.spare.bytes()
     }
 
     /// Approximate memory use.
     fn bytes(&self) -> usize {
-        self.of.values().flatten().map(|part| part.bytes()).sum::<usize>() + self.spare.bytes()
+        self.of.values().flatten().map(|job| job.bytes()).sum::<usize>() + self.spare.bytes()
     }
 
     /// Verifies the queues and returns their memory use.
     pub fn check(&self) -> usize {
-        let mut waiting: Vec<PublisherId> = self.begun.iter().chain(&self.line).copied().collect();
+        let mut waiting: Vec<PublisherId> = self.active.iter().chain(&self.waiting).copied().collect();
         waiting.sort_unstable();
         assert!(waiting.iter().eq(self.of.keys()), "each publisher is queued once");
-        assert!(self.of.values().all(|parts| !parts.is_empty()), "empty queues are removed");
-        let begun =
-            |publisher| self.of[publisher].iter().map(|part| usize::from(part.rest.is_some())).sum::<usize>();
-        assert!(self.begun.iter().all(|publisher| begun(publisher) == 1), "one active job per publisher");
-        assert!(self.line.iter().all(|publisher| begun(publisher) == 0), "waiting jobs are not active");
-        let mut unbegun = Unstarted::default();
-        self.of.values().flatten().for_each(|part| unbegun.count(part, usize::add));
-        assert_eq!(unbegun, self.unbegun, "droppable bytes");
+        assert!(self.of.values().all(|jobs| !jobs.is_empty()), "empty queues are removed");
+        let active =
+            |publisher| self.of[publisher].iter().map(|job| usize::from(job.rest.is_some())).sum::<usize>();
+        assert!(self.active.iter().all(|publisher| active(publisher) == 1), "one active job per publisher");
+        assert!(self.waiting.iter().all(|publisher| active(publisher) == 0), "waiting jobs are not active");
+        let mut unstarted = Unstarted::default();
+        self.of.values().flatten().for_each(|job| unstarted.count(job, usize::add));
+        assert_eq!(unstarted, self.unstarted, "droppable bytes");
         self.bytes()
     }
 }
@@ -315,19 +316,19 @@ impl FanOutJob {
     fn may_be_dropped(&self) -> bool {
         match self.to {
             Audience::Everyone(_) => self.rest.is_none() && !self.publisher.is_server(),
-            Audience::OfShard { .. } => self.rest.is_none(),
+            Audience::FromShard { .. } => self.rest.is_none(),
             Audience::Nobody => false,
         }
     }
 
-    pub fn marks(&self, unix_epoch_nanos: u64) -> HeaderOptions<'_> {
+    pub fn header_options(&self, unix_epoch_nanos: u64) -> HeaderOptions<'_> {
         let block = &self.payload[..self.header_bytes as usize];
         if block.is_empty() { HeaderOptions::PLAIN } else { HeaderOptions::read(block, unix_epoch_nanos) }
     }
 
     pub fn publication<'p>(
         &'p self,
-        marks: &'p HeaderOptions<'p>,
+        header_options: &'p HeaderOptions<'p>,
         shared_bytes_min: usize,
     ) -> Publication<'p> {
         let payload = if self.payload.len() >= shared_bytes_min {
@@ -343,7 +344,7 @@ impl FanOutJob {
             correlation_id: self.correlation_id,
             reply: self.reply.as_deref(),
             foreign: self.foreign,
-            marks,
+            header_options,
             header_bytes: self.header_bytes,
             deliveries: self.deliveries,
             payload,
@@ -354,30 +355,35 @@ impl FanOutJob {
     pub fn hops(&self) -> u8 {
         match self.to {
             Audience::Everyone(_) | Audience::Nobody => 0,
-            Audience::OfShard { hops, .. } => hops,
+            Audience::FromShard { hops, .. } => hops,
         }
     }
 
-    fn plain_of<'r>(&self, route: &'r MatchSet) -> &'r [Target] {
-        if matches!(self.to, Audience::OfShard { plain: false, .. }) { &[] } else { &route.plain }
+    fn plain_of<'r>(&self, match_set: &'r MatchSet) -> &'r [Target] {
+        if matches!(self.to, Audience::FromShard { plain: false, .. }) { &[] } else { &match_set.plain }
     }
 
     /// Allocates the subscriber list.
-    pub fn begin(&self, route: &MatchSet, spare: &mut SpareList, ledger: &mut MemoryAccounting) -> Progress {
-        let (targets, untouched) = spare.room_for(self.plain_of(route).len(), ledger);
-        Progress { targets, untouched, ..Progress::default() }
+    pub fn begin(
+        &self,
+        match_set: &MatchSet,
+        spare: &mut SpareList,
+        memory: &mut MemoryAccounting,
+    ) -> Progress {
+        let (targets, to_prefault) = spare.room_for(self.plain_of(match_set).len(), memory);
+        Progress { targets, to_prefault, ..Progress::default() }
     }
 
     /// Lists the recipients. Returns true if the plain subscriptions are too many to copy and must be moved.
-    pub fn list(&self, route: &MatchSet, rest: &mut Progress) -> bool {
+    pub fn list(&self, match_set: &MatchSet, rest: &mut Progress) -> bool {
         rest.groups = match &self.to {
-            Audience::Everyone(_) => route.groups.iter().map(|group| Rc::clone(&group.name)).collect(),
-            Audience::OfShard { group, .. } => group.iter().map(|name| Rc::from(&**name)).collect(),
+            Audience::Everyone(_) => match_set.groups.iter().map(|group| Rc::clone(&group.name)).collect(),
+            Audience::FromShard { group, .. } => group.iter().map(|name| Rc::from(&**name)).collect(),
             Audience::Nobody => Box::default(),
         };
         rest.targets.clear();
-        (rest.is_listed, rest.foreign) = (true, route.foreign);
-        let plain = self.plain_of(route);
+        (rest.is_listed, rest.foreign) = (true, match_set.foreign);
+        let plain = self.plain_of(match_set);
         let are_too_many = plain.len() > COPIED_MAX;
         if !are_too_many {
             rest.targets.extend_from_slice(plain);
@@ -387,7 +393,7 @@ impl FanOutJob {
 
     pub fn bytes(&self) -> usize {
         let reply = self.reply.as_ref().map_or(0, |reply| reply.len());
-        PART_BYTES
+        JOB_BYTES
             + self.subject.len()
             + reply
             + self.payload.len()
@@ -401,17 +407,17 @@ impl Progress {
     }
 
     /// Prefaults one increment of a new list. Returns whether any was left.
-    pub fn touch_some(&mut self) -> bool {
-        let some = self.untouched.min(TOUCHED_AT_ONCE);
-        self.untouched -= some;
+    pub fn prefault(&mut self) -> bool {
+        let some = self.to_prefault.min(PREFAULTED_AT_ONCE);
+        self.to_prefault -= some;
         self.targets.resize(self.targets.len() + some, Target { subscription: u32::MAX, slot: u32::MAX });
         some > 0
     }
 
     /// Whether the next increment builds the list or may reach the groups, whose members must be current.
-    pub fn needs_route(&self, targets: usize) -> bool {
+    pub fn needs_match_set(&self, targets: usize) -> bool {
         if !self.is_listed {
-            return self.untouched == 0;
+            return self.to_prefault == 0;
         }
         self.next_group < self.groups.len() && self.targets.len() - self.next_target <= targets
     }
@@ -425,7 +431,7 @@ impl Progress {
 mod tests {
     use super::*;
 
-    fn part(slot: u32, number: u64, bytes: usize) -> FanOutJob {
+    fn job(slot: u32, number: u64, bytes: usize) -> FanOutJob {
         let publisher = PublisherId { shard: 0, connection: ConnectionId { slot, generation: 1 } };
         let payload = vec![0; bytes];
         let (payload, correlation_id) = (Payload::Copied(&payload), number);
@@ -434,24 +440,24 @@ mod tests {
     }
 
     #[test]
-    fn who_has_most_loses_its_last_messages_and_keeps_its_place() {
-        let mut wide = FanOutQueue::default();
+    fn the_largest_backlog_loses_its_newest_messages_and_keeps_its_position() {
+        let mut fan_outs = FanOutQueue::default();
         let said = [(1, 1000), (2, 10), (1, 1000), (3, 9000), (1, 1000), (2, 10)];
-        (0..).zip(said).for_each(|(number, (slot, bytes))| _ = wide.push(part(slot, number, bytes)));
-        let before = wide.check();
-        let freed: Vec<usize> = std::iter::from_fn(|| wide.drop_beyond(2500 + 4 * PART_BYTES)).collect();
-        assert_eq!(freed, [9001, 1001 + PART_BYTES]);
-        assert_eq!(wide.check(), before - freed.iter().sum::<usize>());
+        (0..).zip(said).for_each(|(number, (slot, bytes))| _ = fan_outs.push(job(slot, number, bytes)));
+        let before = fan_outs.check();
+        let freed: Vec<usize> = std::iter::from_fn(|| fan_outs.drop_beyond(2500 + 4 * JOB_BYTES)).collect();
+        assert_eq!(freed, [9001, 1001 + JOB_BYTES]);
+        assert_eq!(fan_outs.check(), before - freed.iter().sum::<usize>());
         let mut left = Vec::new();
-        while let Some(publisher) = wide.next() {
-            let part = wide.take(publisher).expect("the job is queued");
-            left.push((part.to != Audience::Nobody).then_some(part.correlation_id));
-            wide.finish(publisher);
+        while let Some(publisher) = fan_outs.next() {
+            let job = fan_outs.take(publisher).expect("the job is queued");
+            left.push((job.to != Audience::Nobody).then_some(job.correlation_id));
+            fan_outs.finish(publisher);
         }
         assert_eq!(left, [Some(0), Some(1), None, Some(2), Some(5)]);
-        assert_eq!(wide.check(), 0);
+        assert_eq!(fan_outs.check(), 0);
         let publisher = PublisherId { shard: 0, connection: ConnectionId::NOBODY };
-        wide.push(FanOutJob { publisher, ..part(0, 6, 9000) });
-        assert_eq!(wide.drop_beyond(0), None, "accepted server messages are not dropped");
+        fan_outs.push(FanOutJob { publisher, ..job(0, 6, 9000) });
+        assert_eq!(fan_outs.drop_beyond(0), None, "accepted server messages are not dropped");
     }
 }

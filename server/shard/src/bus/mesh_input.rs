@@ -2,7 +2,7 @@
 
 use super::Bus;
 use crate::base::ids::ShardId;
-use crate::budget::steps::{KEEP_STEPS, MEMBER_STEPS, steps_of};
+use crate::budget::steps::{MEMBER_STEPS, RETAIN_STEPS, steps_of};
 use crate::event::follow_up::{FollowUp, ServerReply};
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::MeshBatch;
@@ -16,7 +16,7 @@ pub struct Fenced(pub ShardId);
 impl Bus {
     /// Handles a batch. Returns the sender if the batch contains its fence.
     pub fn receive_batch(&mut self, from: ShardId, batch: &MeshBatch, turn: &mut Turn<'_>) -> Option<Fenced> {
-        debug_assert_ne!(from, self.outlets.own, "expected another shard");
+        debug_assert_ne!(from, self.sinks.own, "expected another shard");
         debug_assert!(!batch.is_empty(), "empty batch");
         turn.counters.add(Counter::MeshMessagesIn, u64::from(batch.messages()));
         let (mut interest, mut fenced) = (None, None);
@@ -28,16 +28,16 @@ impl Bus {
                 let subject = publish.subject.as_ptr();
                 // Defer if the budget is spent or the publisher has earlier messages queued.
                 let waits = turn.left() < until
-                    || !self.wide.is_empty() && self.wide.concerns(publish.publication.publisher);
+                    || !self.fan_outs.is_empty() && self.fan_outs.has_queued(publish.publication.publisher);
                 if waits || self.publish_from_shard(publish, false, turn) {
-                    self.keep_of_shard(batch.again(&reader, subject), turn);
+                    self.defer_mesh_message(batch.again(&reader, subject), turn);
                 }
                 continue;
             }
             match reader.control() {
                 Record::Fence => fenced = Some(Fenced(from)),
                 Record::Offer { number } => {
-                    turn.charge(KEEP_STEPS);
+                    turn.charge(RETAIN_STEPS);
                     self.offered(from, number, &mut reader, turn);
                 }
                 Record::Relocation { bytes } => self.receive_relocation(from, bytes, &mut reader, turn),
@@ -45,7 +45,7 @@ impl Bus {
             }
         }
         if let Some(sequence) = interest {
-            self.outlets.mesh.push(from, &Record::InterestInForce { sequence }, turn);
+            self.sinks.mesh.push(from, &Record::InterestInForce { sequence }, turn);
         }
         fenced
     }
@@ -65,24 +65,26 @@ impl Bus {
                 unreachable!("the caller handles them")
             }
             Record::Interest { sequence, account, count, pattern, group } => {
-                self.interest_of_shard(from, account, (pattern, group), count, turn);
+                self.apply_remote_interest(from, account, (pattern, group), count, turn);
                 debug_assert!(interest.is_none_or(|before| before < sequence), "sequences increase");
                 *interest = Some(sequence);
             }
             Record::InterestInForce { sequence } => {
-                self.outlets.mesh.interest.confirm(from, sequence);
-                self.release_answers(turn);
-                for client in self.outlets.mesh.interest.let_go() {
-                    self.outlets.delivery.let_go(client, turn);
+                self.sinks.mesh.interest.confirm(from, sequence);
+                self.release_replies(turn);
+                for client in self.sinks.mesh.interest.resume() {
+                    self.sinks.delivery.resume(client, turn);
                 }
             }
             Record::OfferAnswered { number, answer } => {
-                turn.charge(KEEP_STEPS);
-                self.outlets.work.offer_answered(from, number, answer);
+                turn.charge(RETAIN_STEPS);
+                self.sinks.ack_groups.offer_answered(from, number, answer);
             }
-            Record::MembersChanged { account, group } => self.outlets.work.members_elsewhere(account, group),
+            Record::MembersChanged { account, group } => {
+                self.sinks.ack_groups.members_elsewhere(account, group);
+            }
             Record::Streams { bytes, droppable } => {
-                let (own, mesh) = (self.outlets.own, &mut self.outlets.mesh);
+                let (own, mesh) = (self.sinks.own, &mut self.sinks.mesh);
                 // Charge more than streams need to process the record, so that their backlog does not grow.
                 turn.charge(MEMBER_STEPS + 4 * steps_of(bytes.len()));
                 if droppable && !mesh.has_room_for(own, bytes.len()) {
@@ -91,20 +93,20 @@ impl Bus {
                     mesh.push(own, record, turn);
                 }
             }
-            Record::Pause { publisher } => self.outlets.delivery.hold_back(publisher, turn),
-            Record::Resume { publisher } => self.outlets.delivery.let_go(publisher, turn),
-            Record::Outruns { publisher } => self.outlets.mesh.slow_down(from, publisher, turn.now),
+            Record::Pause { publisher } => self.sinks.delivery.pause(publisher, turn),
+            Record::Resume { publisher } => self.sinks.delivery.resume(publisher, turn),
+            Record::Outruns { publisher } => self.sinks.mesh.slow_down(from, publisher, turn.now),
             Record::Answer { client, account, reply, words } => {
                 let (reply, words) = (reply.into(), words.into());
-                turn.outcomes.push(FollowUp::Answer(ServerReply { client, account, reply, words }));
+                turn.follow_ups.push(FollowUp::Answer(ServerReply { client, account, reply, words }));
             }
         }
     }
 
     /// Resumes publishers when a link has space again.
     pub fn mesh_room(&mut self, shard: ShardId, turn: &mut Turn<'_>) {
-        for publisher in self.outlets.mesh.room(shard, turn) {
-            self.outlets.delivery.let_go(publisher, turn);
+        for publisher in self.sinks.mesh.room(shard, turn) {
+            self.sinks.delivery.resume(publisher, turn);
         }
     }
 }

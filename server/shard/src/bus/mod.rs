@@ -43,7 +43,7 @@ use std::rc::Rc;
 use stream_hooks::StreamHooks;
 
 /// Limit on protocol replies, over all connections, that wait for other shards.
-pub const WAITING_ANSWERS_MAX: usize = 1 << 16;
+pub const PENDING_REPLIES_MAX: usize = 1 << 16;
 
 /// With more accounts, subject gauges are updated once per second instead of before each sleep.
 const FEW_ACCOUNTS: usize = 64;
@@ -77,12 +77,12 @@ pub struct Bus {
     pub accounts: Accounts,
     pub requests: Requests,
     /// Messages that are delivered incrementally.
-    pub wide: FanOutQueue,
-    pub outlets: Sinks,
+    pub fan_outs: FanOutQueue,
+    pub sinks: Sinks,
     /// The shard is shutting down and refuses new work.
     pub draining: bool,
     /// The drain deadline is near: publishers no longer wait for slow consumers or for memory.
-    pub hurries: bool,
+    pub ignores_backpressure: bool,
     /// The last subject checked does not accept runs.
     pub refuses_runs: bool,
     pub incidents: IncidentLog,
@@ -94,7 +94,7 @@ pub struct Bus {
     /// Bytes buffered for unauthenticated clients.
     pub unadmitted_bytes: usize,
     /// Set if streams are enabled.
-    pub for_streams: Option<StreamHooks>,
+    pub stream_hooks: Option<StreamHooks>,
 }
 
 impl Bus {
@@ -108,144 +108,144 @@ impl Bus {
         Bus {
             accounts: Accounts::new(access, identity.reply_key, seed, &limits),
             requests: Requests::new(seed),
-            wide: FanOutQueue::default(),
-            outlets: Sinks::new(own, limits, seed),
+            fan_outs: FanOutQueue::default(),
+            sinks: Sinks::new(own, limits, seed),
             identity,
             draining: false,
-            hurries: false,
+            ignores_backpressure: false,
             refuses_runs: false,
             incidents: IncidentLog::default(),
             expiries: BTreeSet::new(),
             buckets: Buckets::default(),
             interned_subjects: 0,
             unadmitted_bytes: 0,
-            for_streams: None,
+            stream_hooks: None,
         }
     }
 
     pub fn limits(&self) -> &Limits {
-        &self.outlets.limits
+        &self.sinks.limits
     }
 
     /// Memory held on behalf of clients.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
-        let Sinks { delivery, work, ledger, .. } = &self.outlets;
-        delivery.memory_bytes() + work.bytes() + ledger.total()
+        let Sinks { delivery, ack_groups, memory, .. } = &self.sinks;
+        delivery.memory_bytes() + ack_groups.bytes() + memory.total()
     }
 
     /// Updates the memory pressure level, which starts or stops shedding lanes.
     #[inline]
-    pub fn look_at_memory(&mut self, turn: &mut Turn<'_>) {
-        self.outlets.delivery.look_at_outboxes();
+    pub fn update_memory_pressure(&mut self, turn: &mut Turn<'_>) {
+        self.sinks.delivery.update_pool_mode();
         let bytes = self.memory_bytes();
-        if self.outlets.delivery.emergency.turns_at(bytes) {
-            self.turn_emergency(bytes, turn);
+        if self.sinks.delivery.pressure.needs_change(bytes) {
+            self.change_pressure_level(bytes, turn);
         }
     }
 
     /// Whether timer work is left over from an earlier turn.
     #[inline]
     pub fn is_behind(&self) -> bool {
-        self.outlets.work.is_behind()
+        self.sinks.ack_groups.is_behind()
             || self.requests.is_behind()
-            || !self.outlets.delivery.expiring.is_empty()
-            || self.has_letters_to_publish()
+            || !self.sinks.delivery.expiring.is_empty()
+            || self.has_dead_letters_to_publish()
     }
 
     /// Continues the leftover timer work.
     pub fn catch_up(&mut self, turn: &mut Turn<'_>) {
-        if self.has_letters_to_publish() {
-            self.publish_letters(usize::MAX, turn);
+        if self.has_dead_letters_to_publish() {
+            self.publish_dead_letters(usize::MAX, turn);
         }
-        if self.outlets.work.is_behind() {
-            self.outlets.do_what_is_due(turn);
+        if self.sinks.ack_groups.is_behind() {
+            self.sinks.run_due_work(turn);
         }
         if self.requests.is_behind() {
-            self.requests.pass_time(turn);
+            self.requests.tick(turn);
         }
-        self.outlets.expire_further(turn);
+        self.sinks.expire_further(turn);
     }
 
     /// The budget for one increment of work that spans turns.
     pub fn piece_steps(&self) -> i64 {
-        self.outlets.delivery.turns.of_bulk(self.limits().piece_steps as usize) as i64
+        self.sinks.delivery.turns.of_bulk(self.limits().piece_steps as usize) as i64
     }
 
     /// Accounts for memory that grows slowly and has its own limits.
-    pub fn weigh_others(&mut self, closed_bytes: usize) {
-        let subjects = self.accounts.spaces().map(|space| space.subjects.bytes()).sum::<usize>();
-        let work = &self.outlets.work;
-        let bytes = work.other_bytes() + work.groups_bytes() + self.requests.bytes() + subjects;
+    pub fn account_other_memory(&mut self, closed_bytes: usize) {
+        let subjects = self.accounts.namespaces().map(|namespace| namespace.subjects.bytes()).sum::<usize>();
+        let ack_groups = &self.sinks.ack_groups;
+        let bytes = ack_groups.other_bytes() + ack_groups.groups_bytes() + self.requests.bytes() + subjects;
         let bytes = bytes + closed_bytes;
-        self.outlets.ledger.set(MemoryKind::Others, bytes);
+        self.sinks.memory.set(MemoryKind::Others, bytes);
     }
 
     /// Whether the limit on replies that wait for other shards is reached.
-    pub fn has_no_room_for_answers(&self) -> bool {
-        self.outlets.mesh.interest.waiting() >= WAITING_ANSWERS_MAX
+    pub fn has_too_many_pending_replies(&self) -> bool {
+        self.sinks.mesh.interest.waiting() >= PENDING_REPLIES_MAX
     }
 
     /// Sends a reply after the client's pending ones. A reply that confirms earlier subscriptions waits until
     /// they are active on all shards.
-    pub fn answer_in_order(
+    pub fn reply_in_order(
         &mut self,
         id: ConnectionId,
         answer: Cow<'static, [u8]>,
         promises: bool,
         turn: &mut Turn<'_>,
     ) {
-        let interest = &self.outlets.mesh.interest;
-        let (in_force, full) = (interest.is_in_force(), self.has_no_room_for_answers());
-        let Some(receiver) = self.outlets.delivery.receivers.get(id) else { return };
-        if receiver.answers.is_empty() && (in_force || !promises) {
-            return self.outlets.delivery.send_words(id, &answer, turn);
+        let interest = &self.sinks.mesh.interest;
+        let (confirmed, full) = (interest.is_confirmed(), self.has_too_many_pending_replies());
+        let Some(receiver) = self.sinks.delivery.receivers.get(id) else { return };
+        if receiver.answers.is_empty() && (confirmed || !promises) {
+            return self.sinks.delivery.send_reply(id, &answer, turn);
         }
         if full {
             // The protocol has no error for this, so treat the client as one that does not read its replies.
-            return self.outlets.delivery.cut(id, SlowConsumerCause::Answers, turn);
+            return self.sinks.delivery.disconnect(id, SlowConsumerCause::Answers, turn);
         }
-        self.hold_answer(id, answer);
+        self.hold_reply(id, answer);
     }
 
     /// Holds a reply until all shards have confirmed the interest announced so far.
-    pub fn hold_answer(&mut self, id: ConnectionId, answer: Cow<'static, [u8]>) {
-        let Some(receiver) = self.outlets.delivery.receivers.get_mut(id) else { return };
-        assert!(self.outlets.mesh.interest.waiting() < WAITING_ANSWERS_MAX, "too many pending replies");
-        receiver.answers.push(self.outlets.mesh.interest.hold(id), answer);
+    pub fn hold_reply(&mut self, id: ConnectionId, answer: Cow<'static, [u8]>) {
+        let Some(receiver) = self.sinks.delivery.receivers.get_mut(id) else { return };
+        assert!(self.sinks.mesh.interest.waiting() < PENDING_REPLIES_MAX, "too many pending replies");
+        receiver.answers.push(self.sinks.mesh.interest.hold(id), answer);
     }
 
     /// Sends the replies whose interest is now confirmed.
-    pub fn release_answers(&mut self, turn: &mut Turn<'_>) {
-        while let Some((sequence, id)) = self.outlets.mesh.interest.release() {
-            let receiver = self.outlets.delivery.receivers.get_mut(id);
+    pub fn release_replies(&mut self, turn: &mut Turn<'_>) {
+        while let Some((sequence, id)) = self.sinks.mesh.interest.release() {
+            let receiver = self.sinks.delivery.receivers.get_mut(id);
             let next = receiver.and_then(|own| own.answers.pop_of(sequence));
             if let Some(answer) = next {
-                self.outlets.delivery.send_words(id, &answer, turn);
+                self.sinks.delivery.send_reply(id, &answer, turn);
             }
         }
     }
 
     /// Sends all pending replies of a client that is closing.
-    pub fn release_answers_of(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
-        let Some(receiver) = self.outlets.delivery.receivers.get_mut(id) else { return };
+    pub fn release_replies_of(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        let Some(receiver) = self.sinks.delivery.receivers.get_mut(id) else { return };
         for answer in receiver.answers.take() {
-            self.outlets.delivery.send_words(id, &answer, turn);
+            self.sinks.delivery.send_reply(id, &answer, turn);
         }
     }
 
     /// Closes a connection after flushing its outbox. Further input and output are ignored.
     pub fn end(&mut self, id: ConnectionId, reason: CloseReason, turn: &mut Turn<'_>) {
-        let Some(receiver) = self.outlets.delivery.receivers.get_mut(id) else { return };
+        let Some(receiver) = self.sinks.delivery.receivers.get_mut(id) else { return };
         if std::mem::take(&mut receiver.open) {
-            self.have_closed(id, Close::Flush, reason, turn);
+            self.request_close(id, Close::Flush, reason, turn);
         }
     }
 
     /// Closes a connection and discards its outbox.
-    pub fn end_at_once(&mut self, id: ConnectionId, reason: CloseReason, turn: &mut Turn<'_>) {
-        if self.outlets.delivery.take_out(id) {
-            self.have_closed(id, Close::Now, reason, turn);
+    pub fn close_now(&mut self, id: ConnectionId, reason: CloseReason, turn: &mut Turn<'_>) {
+        if self.sinks.delivery.discard_output(id) {
+            self.request_close(id, Close::Now, reason, turn);
         }
     }
 
@@ -256,9 +256,9 @@ impl Bus {
 
     /// Emits a connection event if it has a consumer.
     #[cold]
-    pub fn record(&self, id: ConnectionId, happening: ConnectionEvent, turn: &mut Turn<'_>) {
+    pub fn record(&self, id: ConnectionId, event: ConnectionEvent, turn: &mut Turn<'_>) {
         if self.is_observed() {
-            turn.outcomes.push(FollowUp::Happened(id, Box::new(happening)));
+            turn.follow_ups.push(FollowUp::Happened(id, Box::new(event)));
         }
     }
 
@@ -268,21 +268,21 @@ impl Bus {
         self.expiries.first().map(|&(at, id)| (Nanos(at.saturating_sub(self.identity.unix_epoch_nanos)), id))
     }
 
-    fn have_closed(&mut self, id: ConnectionId, how: Close, reason: CloseReason, turn: &mut Turn<'_>) {
-        debug_assert!(!self.outlets.delivery.is_open(id), "the connection must be closed");
+    fn request_close(&mut self, id: ConnectionId, how: Close, reason: CloseReason, turn: &mut Turn<'_>) {
+        debug_assert!(!self.sinks.delivery.is_open(id), "the connection must be closed");
         if let Some((severity, words)) = incidents::ending(reason) {
             self.incidents.report(id, severity, true, || words.to_owned(), turn);
         }
-        turn.outcomes.push(FollowUp::Leave(id, reason));
+        turn.follow_ups.push(FollowUp::Teardown(id, reason));
         turn.effects.close.push((id, how, reason));
     }
 
     pub fn refresh_gauges(&self, counters: &mut Counters) {
-        let (delivery, work) = (&self.outlets.delivery, &self.outlets.work);
+        let (delivery, ack_groups) = (&self.sinks.delivery, &self.sinks.ack_groups);
         counters.set(Counter::Connections, delivery.receivers.len() as u64);
         counters.set(Counter::Subscriptions, delivery.subscriptions.len() as u64);
         counters.set(Counter::InternedSubjects, self.interned_subjects);
-        let paused = delivery.paused_publishers() + u64::from(delivery.letters_wait());
+        let paused = delivery.paused_publishers() + u64::from(delivery.dead_letters_paused());
         counters.set(Counter::PublishersPaused, paused);
         counters.set(Counter::SubscriptionsMade, delivery.subscriptions_made);
         if self.accounts.access().account_numbers() <= FEW_ACCOUNTS {
@@ -291,34 +291,35 @@ impl Bus {
         counters.set(Counter::BufferPoolHits, delivery.pool.hits);
         counters.set(Counter::BufferPoolMisses, delivery.pool.misses);
         counters.set(Counter::BufferPoolFree, delivery.pool.free() as u64);
-        let (kept, in_flight) = work.counts();
+        let (kept, in_flight) = ack_groups.counts();
         counters.set(Counter::WorkMessages, kept);
         counters.set(Counter::WorkInFlight, in_flight);
-        counters.set(Counter::WorkBytes, work.bounded_bytes() as u64);
-        let (letters, bytes) = work.letters_kept();
+        counters.set(Counter::WorkBytes, ack_groups.bounded_bytes() as u64);
+        let (letters, bytes) = ack_groups.dead_letters_stored();
         counters.set(Counter::DeadLettersKept, letters);
         counters.set(Counter::DeadLettersBytes, bytes);
         counters.set(Counter::RequestsWatched, self.requests.count() as u64);
-        let ledger = &self.outlets.ledger;
+        let memory = &self.sinks.memory;
         for (gauge, bytes) in [
             (Counter::OutboxQueuedBytes, delivery.outbox_bytes()),
             (Counter::OutboxBytes, delivery.memory_bytes()),
             (
                 Counter::MemoryWork,
-                work.bytes() + work.other_bytes() + work.groups_bytes() - work.interest_bytes(),
+                ack_groups.bytes() + ack_groups.other_bytes() + ack_groups.groups_bytes()
+                    - ack_groups.interest_bytes(),
             ),
-            (Counter::MemoryBegun, ledger.of(MemoryKind::Begun)),
-            (Counter::MemoryDeferred, ledger.of(MemoryKind::Deferred) + ledger.of(MemoryKind::Wide)),
-            (Counter::MemoryGathered, ledger.of(MemoryKind::Gathered)),
+            (Counter::MemoryBegun, memory.of(MemoryKind::Partial)),
+            (Counter::MemoryDeferred, memory.of(MemoryKind::Deferred) + memory.of(MemoryKind::FanOuts)),
+            (Counter::MemoryGathered, memory.of(MemoryKind::Reassembly)),
             (Counter::MemoryInterest, self.interest_taken()),
             (Counter::MemoryRequests, self.requests.bytes()),
-            (Counter::MemoryConnections, ledger.of(MemoryKind::Connections)),
+            (Counter::MemoryConnections, memory.of(MemoryKind::Connections)),
         ] {
             counters.set(gauge, bytes as u64);
         }
-        counters.set(Counter::MessagesWaiting, ledger.uncalled() as u64);
-        counters.set(Counter::EmergencyLevel, delivery.emergency.level() as u64);
-        let (bytes, batches) = self.outlets.mesh.pending();
+        counters.set(Counter::MessagesWaiting, memory.waiter_count() as u64);
+        counters.set(Counter::EmergencyLevel, delivery.pressure.level() as u64);
+        let (bytes, batches) = self.sinks.mesh.pending();
         counters.set(Counter::MeshPendingBytes, bytes as u64);
         counters.set(Counter::MeshDepthBatches, batches as u64);
     }
@@ -326,14 +327,14 @@ impl Bus {
     /// Updates the gauges that are sums over all accounts.
     pub fn count_subjects(&self, counters: &mut Counters) {
         let (mut cached, mut hits, mut misses, mut receivers, mut widest) = (0, 0, 0, 0, 0);
-        let (mut routes_bytes, mut bytes) = (0, 0);
-        for subjects in self.accounts.spaces().map(|space| &space.subjects) {
+        let (mut match_sets_bytes, mut bytes) = (0, 0);
+        for subjects in self.accounts.namespaces().map(|namespace| &namespace.subjects) {
             cached += subjects.len();
             hits += subjects.hits;
             misses += subjects.misses;
             receivers += subjects.receivers;
             widest = subjects.receivers_max.max(widest);
-            routes_bytes += subjects.routes_bytes();
+            match_sets_bytes += subjects.match_sets_bytes();
             bytes += subjects.bytes();
         }
         counters.set(Counter::SubjectsCached, cached as u64);
@@ -341,20 +342,20 @@ impl Bus {
         counters.set(Counter::RouteCacheMisses, misses);
         counters.set(Counter::RouteReceivers, receivers);
         counters.set(Counter::RouteReceiversMax, widest);
-        counters.set(Counter::RoutesBytes, routes_bytes as u64);
+        counters.set(Counter::RoutesBytes, match_sets_bytes as u64);
         counters.set(Counter::MemorySubjects, bytes as u64);
     }
 
     /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
-        self.outlets.check();
+        self.sinks.check();
         self.requests.check();
         assert_eq!(self.accounts.check(), self.interned_subjects, "pinned subjects");
         assert!(self.unadmitted_bytes <= UNADMITTED_BYTES_MAX, "unauthenticated input exceeds its limit");
-        let receivers = &self.outlets.delivery.receivers;
+        let receivers = &self.sinks.delivery.receivers;
         // Entries of replies that were sent early stay in the queue and are skipped when due.
         let mut held: BTreeMap<ConnectionId, Vec<u64>> = BTreeMap::new();
-        for (sequence, id) in self.outlets.mesh.interest.held() {
+        for (sequence, id) in self.sinks.mesh.interest.held() {
             held.entry(id).or_default().push(sequence);
         }
         for receiver in receivers.iter().filter(|receiver| !receiver.answers.is_empty()) {

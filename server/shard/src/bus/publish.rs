@@ -9,13 +9,13 @@ use crate::accounts::imports::Hop;
 use crate::base::ids::{AccountId, ConnectionId, PublisherId};
 use crate::budget::memory_accounting::MemoryKind;
 use crate::budget::steps::{
-    BRIEF_STEPS, RUN_STEPS, steps_of, steps_of_filling, steps_of_rules, steps_of_text,
+    RESERVE_SHARE_STEPS, RUN_STEPS, steps_of, steps_of_filling, steps_of_rules, steps_of_text,
 };
 use crate::delivery::buffer_pool::is_loose;
 use crate::delivery::run::{COMMON_BYTES_MIN, Run};
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::{MeshPublish, TEXT_BYTES_MAX};
-use crate::message::{HeaderOptions, Message, Payload, Publication, steps_of_heeding};
+use crate::message::{HeaderOptions, Message, Payload, Publication, steps_of_header_parsing};
 use crate::metrics::Counter;
 use crate::router::subjects::SubjectId;
 use crate::router::{MatchSet, Size};
@@ -26,11 +26,11 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 /// Limit on the subscribers searched for those of one client.
-const TOLD_AMONG_MAX: usize = 1 << 10;
+const SEARCHED_SUBSCRIBERS_MAX: usize = 1 << 10;
 /// Limit on the services that forward one request, since each may import many others.
-const PASSED_ON_MAX: usize = 16;
+const FORWARDING_SERVICES_MAX: usize = 16;
 /// Messages are deferred by choice only below this fraction of shard memory, far below the drop limit.
-const PUT_OFF_OF_MEMORY: usize = 16;
+const DEFERRED_MEMORY_DIVISOR: usize = 16;
 
 impl Bus {
     /// Delivers a message to all subscribers. Returns whether one took it or it became a dead letter.
@@ -41,56 +41,61 @@ impl Bus {
             publication.header_bytes as usize <= publication.payload.bytes().len(),
             "headers exceed the payload"
         );
-        if publication.header_bytes > 0 || self.accounts.links.concern(account) || !self.requests.is_idle() {
-            return self.publish_with_care(publication, turn);
+        if publication.header_bytes > 0 || self.accounts.imports.involves(account) || !self.requests.is_idle()
+        {
+            return self.publish_slow_path(publication, turn);
         }
-        self.publish_within(publication, None, turn)
+        self.publish_in_account(publication, None, turn)
     }
 
     /// The slow path of [`Bus::publish`], for headers, imports and tracked requests.
     #[cold]
     #[inline(never)]
-    fn publish_with_care(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
-        if publication.marks.is_trace {
+    fn publish_slow_path(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
+        if publication.header_options.is_trace {
             return true;
         }
-        let shared = worth_sharing(publication, self.outlets.limits.shared_payload_bytes_min);
+        let shared = worth_sharing(publication, self.sinks.limits.shared_payload_bytes_min);
         let publication = &with_payload(publication, shared.as_ref());
-        let late = self.late_for(publication, turn);
-        let mut taken = self.publish_within(publication, late, turn);
-        let goes_on = self.accounts.links.concern(publication.account);
-        if goes_on || publication.marks.unroutable_dies {
-            let (subject, _, _) = self.accounts.space(publication.account).route(publication.subject);
+        let late = self.late_reply_requester(publication, turn);
+        let mut taken = self.publish_in_account(publication, late, turn);
+        let goes_on = self.accounts.imports.involves(publication.account);
+        if goes_on || publication.header_options.dead_letter_if_unroutable {
+            let (subject, _, _) = self.accounts.namespace(publication.account).match_set(publication.subject);
             // Further lookups may reuse the subject's id.
             let subject = subject.to_owned();
             if goes_on {
                 let hop = Hop::first(publication.account, &subject, publication.reply);
-                taken |= self.publish_beyond(self.next_hops(&hop, turn), publication, turn);
+                taken |= self.publish_across_accounts(self.next_hops(&hop, turn), publication, turn);
             }
-            if !taken && publication.marks.unroutable_dies {
-                self.bury_unroutable(&Message { subject: &subject, publication }, turn);
+            if !taken && publication.header_options.dead_letter_if_unroutable {
+                self.dead_letter_unroutable(&Message { subject: &subject, publication }, turn);
                 return true;
             }
         }
         if taken && publication.header_bytes > 0 {
-            let most = self.outlets.limits.requests_bytes_max();
-            self.requests.watch_asked(publication, most, turn);
+            let most = self.sinks.limits.requests_bytes_max();
+            self.requests.track_if_requested(publication, most, turn);
         }
         taken
     }
 
     /// If the message is a late reply, returns the requester, which is skipped but counts as a recipient.
-    fn late_for(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> Option<ConnectionId> {
+    fn late_reply_requester(
+        &mut self,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Option<ConnectionId> {
         if self.requests.is_idle() {
             return None;
         }
         let account = publication.account;
-        let (subject, _, route) = self.accounts.space(account).route(publication.subject);
-        if !self.requests.concern(account, subject) {
+        let (subject, _, match_set) = self.accounts.namespace(account).match_set(publication.subject);
+        if !self.requests.tracks(account, subject) {
             return None;
         }
         // An incrementally delivered reply would arrive after the end-of-gather marker.
-        if self.outlets.delivery.is_wide(route, publication.size(subject), turn) {
+        if self.sinks.delivery.is_large_fan_out(match_set, publication.size(subject), turn) {
             return None;
         }
         self.requests.late(account, subject, publication.correlation_id, turn)
@@ -98,51 +103,53 @@ impl Bus {
 
     /// Delivers within the publisher's account, but not to `except`.
     #[inline]
-    fn publish_within(
+    fn publish_in_account(
         &mut self,
         publication: &Publication<'_>,
         except: Option<ConnectionId>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let space = self.accounts.space(publication.account);
-        let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
-        if route.is_costly() {
-            turn.charge(route.walk_steps());
+        let namespace = self.accounts.namespace(publication.account);
+        let (subject, subject_hash, match_set) =
+            namespace.subjects.match_set(publication.subject, &namespace.router);
+        if match_set.is_costly() {
+            turn.charge(match_set.walk_steps());
             let size = publication.size(subject);
             // Once a message has overspent the event's budget, later ones are queued in order.
-            let waits = turn.overdrawn() > self.outlets.limits.piece_steps.into()
-                || !self.wide.is_empty() && self.wide.concerns(publication.publisher)
-                || is_late_for_many(route, size, &self.outlets)
-                    && !self.requests.concern(publication.account, subject);
-            if self.outlets.delivery.is_wide(route, size, turn) || waits && !publication.publisher.is_server()
+            let waits = turn.overspent() > self.sinks.limits.piece_steps.into()
+                || !self.fan_outs.is_empty() && self.fan_outs.has_queued(publication.publisher)
+                || is_late_fan_out(match_set, size, &self.sinks)
+                    && !self.requests.tracks(publication.account, subject);
+            if self.sinks.delivery.is_large_fan_out(match_set, size, turn)
+                || waits && !publication.publisher.is_server()
             {
-                return self.publish_wide(publication, except, turn);
+                return self.publish_incrementally(publication, except, turn);
             }
-            turn.charge(route.steps(size.sent_bytes()));
+            turn.charge(match_set.steps(size.sent_bytes()));
             if except.is_none()
-                && let Some(writing) = writing_for(route, publication, &self.outlets)
+                && let Some(writing) = bulk_write_for(match_set, publication, &self.sinks)
             {
                 return self.publish_to_many(publication, writing, turn);
             }
         }
-        if route.is_empty() {
+        if match_set.is_empty() {
             return except.is_some();
         }
         let (shared, with_shared);
         let mut publication = publication;
-        let min = self.outlets.limits.shared_payload_bytes_min;
+        let min = self.sinks.limits.shared_payload_bytes_min;
         if let Some(bytes) = worth_sharing(publication, min) {
             shared = bytes;
             with_shared = Publication { payload: Payload::Shared(&shared), ..*publication };
             publication = &with_shared;
         }
         let message = Message { subject, publication };
-        let foreign = route.foreign || publication.foreign;
-        let mut fan_out = FanOut { outlets: &mut self.outlets, subject_hash, hops: 0, foreign };
+        let foreign = match_set.foreign || publication.foreign;
+        let mut fan_out = FanOut { sinks: &mut self.sinks, subject_hash, hops: 0, foreign };
         match except {
-            None => fan_out.everyone(route, &message, turn),
+            None => fan_out.everyone(match_set, &message, turn),
             Some(requester) => {
-                fan_out.everyone_but(requester, route, &message, turn);
+                fan_out.everyone_but(requester, match_set, &message, turn);
                 true
             }
         }
@@ -158,14 +165,15 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) -> bool {
         // Needed by the subscribers that cannot share one encoding.
-        let shared = worth_sharing(publication, self.outlets.limits.shared_payload_bytes_min);
+        let shared = worth_sharing(publication, self.sinks.limits.shared_payload_bytes_min);
         let publication = &with_payload(publication, shared.as_ref());
-        let space = self.accounts.space(publication.account);
-        let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
+        let namespace = self.accounts.namespace(publication.account);
+        let (subject, subject_hash, match_set) =
+            namespace.subjects.match_set(publication.subject, &namespace.router);
         let message = Message { subject, publication };
-        let foreign = route.foreign || publication.foreign;
-        let mut fan_out = FanOut { outlets: &mut self.outlets, subject_hash, hops: 0, foreign };
-        fan_out.plain_many(route, writing, &message, turn) | fan_out.elsewhere(route, &message, turn)
+        let foreign = match_set.foreign || publication.foreign;
+        let mut fan_out = FanOut { sinks: &mut self.sinks, subject_hash, hops: 0, foreign };
+        fan_out.plain_many(match_set, writing, &message, turn) | fan_out.elsewhere(match_set, &message, turn)
     }
 
     /// Whether to scan for a run. After a refusal the match set is checked first, or each message to a queue
@@ -177,10 +185,10 @@ impl Bus {
 
     #[inline(never)]
     fn takes_runs_again(&mut self, account: AccountId, subject: SubjectId) -> bool {
-        let is_linked = self.accounts.links.concern(account);
-        let (subject, _, route) = self.accounts.space(account).route(subject);
+        let is_linked = self.accounts.imports.involves(account);
+        let (subject, _, match_set) = self.accounts.namespace(account).match_set(subject);
         self.refuses_runs =
-            is_linked || refuses_runs(route, (account, subject), &self.requests, &self.outlets);
+            is_linked || refuses_runs(match_set, (account, subject), &self.requests, &self.sinks);
         !self.refuses_runs
     }
 
@@ -198,62 +206,69 @@ impl Bus {
         );
         debug_assert!(run.messages() > 0, "empty run");
         let account = common.account;
-        let is_linked = self.accounts.links.concern(account);
-        let space = self.accounts.space(account);
-        let (subject, subject_hash, route) = space.subjects.route(common.subject, &space.router);
-        if is_linked || refuses_runs(route, (account, subject), &self.requests, &self.outlets) {
+        let is_linked = self.accounts.imports.involves(account);
+        let namespace = self.accounts.namespace(account);
+        let (subject, subject_hash, match_set) =
+            namespace.subjects.match_set(common.subject, &namespace.router);
+        if is_linked || refuses_runs(match_set, (account, subject), &self.requests, &self.sinks) {
             self.refuses_runs = true;
             return run.first(0);
         }
         let mut steps_each = 1;
-        if self.outlets.delivery.has_long_ids {
+        if self.sinks.delivery.has_long_ids {
             let steps_of_ids;
-            (run, steps_of_ids) = self.outlets.delivery.within_long_ids(&route.plain, run, turn.left());
+            (run, steps_of_ids) = self.sinks.delivery.within_long_ids(&match_set.plain, run, turn.left());
             steps_each += steps_of_ids;
         }
-        if route.is_costly() {
+        if match_set.is_costly() {
             // Under memory pressure each receiver is checked per message, and a large message shares its
             // encoding only when published alone.
             let is_large = run.payload_bytes >= COMMON_BYTES_MIN * run.messages() as usize;
-            let alone = is_large && route.has_many_alike() && self.outlets.delivery.emergency.is_tight();
+            let alone =
+                is_large && match_set.has_many_alike() && self.sinks.delivery.pressure.is_throttling();
             let size = Size::default();
             if alone
-                || is_late_for_many(route, size, &self.outlets)
-                || self.outlets.delivery.is_wide(route, size, turn)
+                || is_late_fan_out(match_set, size, &self.sinks)
+                || self.sinks.delivery.is_large_fan_out(match_set, size, turn)
             {
                 return run.first(0);
             }
-            let steps = self.outlets.delivery.turns.of(RUN_STEPS) as i64;
-            let bytes_max = route.bytes_within(turn.left().max(steps));
+            let steps = self.sinks.delivery.turns.of(RUN_STEPS) as i64;
+            let bytes_max = match_set.bytes_within(turn.left().max(steps));
             if run.bytes_to(subject) > bytes_max
-                && !self.outlets.delivery.share_batch(
-                    &route.plain,
+                && !self.sinks.delivery.share_batch(
+                    &match_set.plain,
                     &run,
                     &Message { subject, publication: common },
                 )
             {
                 run = run.at_most(run.messages() as usize * bytes_max / run.bytes_to(subject));
             }
-            turn.charge(route.steps(run.bytes_to(subject)));
+            turn.charge(match_set.steps(run.bytes_to(subject)));
         }
         turn.charge(run.messages() as usize * steps_each);
         if run.messages() > 0 {
-            let outlets = &mut self.outlets;
+            let sinks = &mut self.sinks;
             let message = Message { subject, publication: common };
-            FanOut { outlets, subject_hash, hops: 0, foreign: false }.run(route, &run, &message, turn);
+            FanOut { sinks, subject_hash, hops: 0, foreign: false }.run(match_set, &run, &message, turn);
         }
         run
     }
 
     /// Publishes on behalf of the server. Returns whether a subscriber took the message.
     #[cold]
-    pub fn say(&mut self, subject: &str, publication: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
-        let publisher = PublisherId { shard: self.outlets.own, connection: ConnectionId::NOBODY };
-        self.say_as(publisher, subject, publication, turn)
+    pub fn publish_as_server(
+        &mut self,
+        subject: &str,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let publisher = PublisherId { shard: self.sinks.own, connection: ConnectionId::NOBODY };
+        self.publish_as(publisher, subject, publication, turn)
     }
 
     /// Publishes on behalf of `publisher`. Returns whether a subscriber took the message.
-    pub fn say_as(
+    pub fn publish_as(
         &mut self,
         publisher: PublisherId,
         subject: &str,
@@ -262,13 +277,13 @@ impl Bus {
     ) -> bool {
         let said = Publication { publisher, ..*publication };
         let hop = Hop::first(said.account, subject, said.reply);
-        self.publish_beyond(vec![hop], &said, turn)
+        self.publish_across_accounts(vec![hop], &said, turn)
     }
 
     /// Delivers to each account in `hops` and to its importers. Returns whether a subscriber took the
     /// message.
     #[cold]
-    fn publish_beyond(
+    fn publish_across_accounts(
         &mut self,
         mut hops: Vec<Hop>,
         publication: &Publication<'_>,
@@ -284,18 +299,18 @@ impl Bus {
                 continue;
             }
             let Ok(subject) = Subject::relaxed(hop.subject.as_bytes()) else { continue };
-            let Some(space) = self.accounts.known_space(hop.account) else { continue };
-            let subject = space.subjects.resolve(subject);
+            let Some(namespace) = self.accounts.known_namespace(hop.account) else { continue };
+            let subject = namespace.subjects.resolve(subject);
             let reply = hop.reply.as_deref();
-            let foreign = self.outlets.delivery.is_foreign(reply);
+            let foreign = self.sinks.delivery.is_foreign(reply);
             let mut there = Publication { account: hop.account, subject, reply, foreign, ..*publication };
-            let marks;
+            let header_options;
             if hop.is_request {
                 let asker = (publication.publisher.connection, hop.account);
                 // A responder must not be paused for a system request that another account's reply subject
                 // causes.
                 taken |= hop.asker == publication.account
-                    && system_requests::ask(
+                    && system_requests::submit(
                         self,
                         asker,
                         hop.subject.as_bytes(),
@@ -305,20 +320,21 @@ impl Bus {
                     );
                 let (whole, header_bytes) = requests
                     .entry(hop.asker.0)
-                    .or_insert_with(|| self.with_asker(hop.asker, publication, turn));
+                    .or_insert_with(|| self.with_request_info(hop.asker, publication, turn));
                 // Parse again, as other shards will: the added header may push others past the parse limit.
-                turn.charge(steps_of_heeding(*header_bytes));
-                marks = HeaderOptions::read(&whole[..*header_bytes as usize], self.identity.unix_epoch_nanos);
+                turn.charge(steps_of_header_parsing(*header_bytes));
+                header_options =
+                    HeaderOptions::read(&whole[..*header_bytes as usize], self.identity.unix_epoch_nanos);
                 there = Publication {
-                    marks: &marks,
+                    header_options: &header_options,
                     payload: Payload::Copied(whole),
                     backing: Some(whole),
                     header_bytes: *header_bytes,
                     ..there
                 };
             }
-            taken |= self.publish_within(&there, None, turn);
-            if passed_on == PASSED_ON_MAX {
+            taken |= self.publish_in_account(&there, None, turn);
+            if passed_on == FORWARDING_SERVICES_MAX {
                 continue;
             }
             let next = self.next_hops(&hop, turn);
@@ -330,7 +346,7 @@ impl Bus {
 
     /// Returns the message as a service receives it, and its header length. The request info header names the
     /// requesting account and replaces any that the client set.
-    fn with_asker(
+    fn with_request_info(
         &self,
         asker: AccountId,
         publication: &Publication<'_>,
@@ -349,16 +365,16 @@ impl Bus {
 
     /// The accounts that a message reaches next.
     pub fn next_hops(&self, from: &Hop, turn: &mut Turn<'_>) -> Vec<Hop> {
-        turn.charge(steps_of_rules(self.accounts.links.after(from).len(), from.subject.len()));
+        turn.charge(steps_of_rules(self.accounts.imports.after(from).len(), from.subject.len()));
         // The service must fit the reply subject on a control line, with other arguments.
-        let hops = self.accounts.links.next(from, self.limits().control_line_bytes_max / 2);
+        let hops = self.accounts.imports.next(from, self.limits().control_line_bytes_max / 2);
         turn.charge(hops.len() * steps_of(from.subject.len()));
         hops
     }
 
     /// Delivers a server message only to the plain subscriptions of one client.
     #[cold]
-    pub fn tell(
+    pub fn send_to_client(
         &mut self,
         client: ConnectionId,
         subject: &str,
@@ -366,15 +382,17 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) {
         let Ok(subject) = Subject::relaxed(subject.as_bytes()) else { return };
-        let space = self.accounts.space(publication.account);
-        let subject_id = space.subjects.resolve(subject);
-        let (subject, _, route) = space.route(subject_id);
+        let namespace = self.accounts.namespace(publication.account);
+        let subject_id = namespace.subjects.resolve(subject);
+        let (subject, _, match_set) = namespace.match_set(subject_id);
         let publication = Publication { subject: subject_id, ..*publication };
         let message = Message { subject, publication: &publication };
         // Reply subjects have few subscribers.
-        turn.charge(route.plain.len().min(TOLD_AMONG_MAX));
-        for &target in route.plain.iter().take(TOLD_AMONG_MAX).filter(|target| target.slot == client.slot) {
-            self.outlets.delivery.deliver(target, &message, turn);
+        turn.charge(match_set.plain.len().min(SEARCHED_SUBSCRIBERS_MAX));
+        for &target in
+            match_set.plain.iter().take(SEARCHED_SUBSCRIBERS_MAX).filter(|target| target.slot == client.slot)
+        {
+            self.sinks.delivery.deliver(target, &message, turn);
         }
     }
 
@@ -388,48 +406,49 @@ impl Bus {
             payload = publication.payload;
             let block = &payload.bytes()[..publication.header_bytes as usize];
             read = HeaderOptions::read(block, self.identity.unix_epoch_nanos);
-            publication.marks = &read;
+            publication.header_options = &read;
             turn.charge(steps_of_text(block.len()));
         }
         // The settings that add the account have not arrived yet, so it has no local clients.
-        let Some(space) = self.accounts.known_space(publication.account) else { return false };
-        publication.subject = space.subjects.resolve_of_shard(subject, way.subject_hash);
-        let (subject, subject_hash, route) = space.subjects.route(publication.subject, &space.router);
+        let Some(namespace) = self.accounts.known_namespace(publication.account) else { return false };
+        publication.subject = namespace.subjects.resolve_of_shard(subject, way.subject_hash);
+        let (subject, subject_hash, match_set) =
+            namespace.subjects.match_set(publication.subject, &namespace.router);
         turn.charge(steps_of(0));
-        if route.is_costly() {
-            if is_too_dear(route, publication.size(subject), !now, &self.outlets, turn) {
+        if match_set.is_costly() {
+            if should_defer(match_set, publication.size(subject), !now, &self.sinks, turn) {
                 return true;
             }
-            if let Some(writing) = writing_for(route, &publication, &self.outlets)
+            if let Some(writing) = bulk_write_for(match_set, &publication, &self.sinks)
                 && way.plain
-                && !self.requests.concern(publication.account, subject)
+                && !self.requests.tracks(publication.account, subject)
             {
-                let foreign = route.foreign || self.outlets.delivery.is_foreign(publication.reply);
-                let (message, outlets) = (Message { subject, publication: &publication }, &mut self.outlets);
-                let mut fan_out = FanOut { outlets, subject_hash, hops: way.hops, foreign };
-                fan_out.plain_many(route, writing, &message, turn);
+                let foreign = match_set.foreign || self.sinks.delivery.is_foreign(publication.reply);
+                let (message, sinks) = (Message { subject, publication: &publication }, &mut self.sinks);
+                let mut fan_out = FanOut { sinks, subject_hash, hops: way.hops, foreign };
+                fan_out.plain_many(match_set, writing, &message, turn);
                 way.plain = false;
             }
         }
-        let late = if way.plain && self.requests.concern(publication.account, subject) {
+        let late = if way.plain && self.requests.tracks(publication.account, subject) {
             self.requests.late(publication.account, subject, publication.correlation_id, turn)
         } else {
             None
         };
-        let foreign = route.foreign || self.outlets.delivery.is_foreign(publication.reply);
+        let foreign = match_set.foreign || self.sinks.delivery.is_foreign(publication.reply);
         let message = Message { subject, publication: &publication };
-        let outlets = &mut self.outlets;
-        let mut fan_out = FanOut { outlets, subject_hash, hops: way.hops, foreign };
+        let sinks = &mut self.sinks;
+        let mut fan_out = FanOut { sinks, subject_hash, hops: way.hops, foreign };
         match late {
-            Some(requester) if way.plain => fan_out.plain_but(requester, route, &message, turn),
+            Some(requester) if way.plain => fan_out.plain_but(requester, match_set, &message, turn),
             None if way.plain => {
-                fan_out.plain(route, &message, turn);
+                fan_out.plain(match_set, &message, turn);
             }
             _ => {}
         }
         let Some(name) = way.group() else { return false };
-        turn.charge(route.search_steps());
-        match route.group(name) {
+        turn.charge(match_set.search_steps());
+        match match_set.group(name) {
             Some(group) => fan_out.chosen(group, &message, turn),
             None => turn.counters.add(Counter::DropsNoQueueMember, 1),
         }
@@ -440,67 +459,75 @@ impl Bus {
 /// Whether messages must be published individually, even in an account without imports.
 #[inline]
 fn refuses_runs(
-    route: &MatchSet,
+    match_set: &MatchSet,
     (account, subject): (AccountId, &str),
     requests: &Requests,
-    outlets: &Sinks,
+    sinks: &Sinks,
 ) -> bool {
     // A run enters a mesh link whole, so the runs of many publishers would overflow it.
-    let is_jammed = !route.remote.is_empty() && outlets.mesh.is_any_half_full(route.remote);
-    is_jammed || !route.by_receiver || requests.concern(account, subject)
+    let is_jammed = !match_set.remote.is_empty() && sinks.mesh.is_any_half_full(match_set.remote);
+    is_jammed || !match_set.by_receiver || requests.tracks(account, subject)
 }
 
 /// Whether to defer a mesh message because its fan-out is large or the budget is spent. If not, charges it.
 #[cold]
 #[inline(never)]
-fn is_too_dear(route: &MatchSet, size: Size, may_wait: bool, outlets: &Sinks, turn: &mut Turn<'_>) -> bool {
-    turn.charge(route.walk_steps());
-    let (delivery, mut steps) = (&outlets.delivery, outlets.limits.turn_steps as usize);
+fn should_defer(
+    match_set: &MatchSet,
+    size: Size,
+    may_wait: bool,
+    sinks: &Sinks,
+    turn: &mut Turn<'_>,
+) -> bool {
+    turn.charge(match_set.walk_steps());
+    let (delivery, mut steps) = (&sinks.delivery, sinks.limits.turn_steps as usize);
     // Deferring has a cost, so the short budget applies only while outboxes are filling.
-    if delivery.pool.is_thrifty() {
-        steps = if may_put_off(outlets) { delivery.turns.of_bulk(steps) } else { delivery.turns.of(steps) };
+    if delivery.pool.is_compact() {
+        steps = if may_defer(sinks) { delivery.turns.of_bulk(steps) } else { delivery.turns.of(steps) };
     }
     let over = turn.taken() > steps as i64;
-    let waits =
-        may_wait && (over || is_late_for_many(route, size, outlets) || delivery.is_wide(route, size, turn));
+    let waits = may_wait
+        && (over
+            || is_late_fan_out(match_set, size, sinks)
+            || delivery.is_large_fan_out(match_set, size, turn));
     if !waits {
-        turn.charge(route.steps(size.sent_bytes()));
+        turn.charge(match_set.steps(size.sent_bytes()));
     }
     waits
 }
 
 /// How to write a message for many local subscribers. `None` selects the ordinary path.
 #[inline]
-fn writing_for(route: &MatchSet, publication: &Publication<'_>, outlets: &Sinks) -> Option<BulkWrite> {
-    let is_plain = publication.header_bytes == 0 && publication.reply.is_none() && !route.foreign;
-    let (bytes, limits) = (publication.payload.bytes().len(), &outlets.limits);
-    if !route.has_many_plain() {
+fn bulk_write_for(match_set: &MatchSet, publication: &Publication<'_>, sinks: &Sinks) -> Option<BulkWrite> {
+    let is_plain = publication.header_bytes == 0 && publication.reply.is_none() && !match_set.foreign;
+    let (bytes, limits) = (publication.payload.bytes().len(), &sinks.limits);
+    if !match_set.has_many_plain() {
         None
     } else if is_plain && (COMMON_BYTES_MIN..=limits.outbox_segment_bytes).contains(&bytes) {
         Some(BulkWrite::Once)
     } else {
         let is_copied = bytes < limits.shared_payload_bytes_min;
-        (is_copied && outlets.delivery.pool.is_thrifty()).then_some(BulkWrite::Filling)
+        (is_copied && sinks.delivery.pool.is_compact()).then_some(BulkWrite::Filling)
     }
 }
 
 /// Whether to defer a fan-out that arrives after a short turn's budget is spent. It would use up the reserve
 /// or the mesh time meant for the small messages behind it.
 #[inline]
-fn is_late_for_many(route: &MatchSet, size: Size, outlets: &Sinks) -> bool {
-    let Sinks { delivery, limits, .. } = outlets;
-    let filling = || if delivery.pool.is_thrifty() { steps_of_filling(size.copied_bytes(limits)) } else { 0 };
+fn is_late_fan_out(match_set: &MatchSet, size: Size, sinks: &Sinks) -> bool {
+    let Sinks { delivery, limits, .. } = sinks;
+    let filling = || if delivery.pool.is_compact() { steps_of_filling(size.copied_bytes(limits)) } else { 0 };
     delivery.is_late
         && delivery.turns.is_short()
-        && route.has_many_plain()
-        && route.plain.len() * (1 + filling()) > BRIEF_STEPS
-        && may_put_off(outlets)
+        && match_set.has_many_plain()
+        && match_set.plain.len() * (1 + filling()) > RESERVE_SHARE_STEPS
+        && may_defer(sinks)
 }
 
 /// Whether there is memory to defer messages that could be delivered now.
 #[inline]
-fn may_put_off(outlets: &Sinks) -> bool {
-    outlets.ledger.of(MemoryKind::Wide) < outlets.limits.memory_bytes_max / PUT_OFF_OF_MEMORY
+fn may_defer(sinks: &Sinks) -> bool {
+    sinks.memory.of(MemoryKind::FanOuts) < sinks.limits.memory_bytes_max / DEFERRED_MEMORY_DIVISOR
 }
 
 /// The publication with the shared payload, if there is one.

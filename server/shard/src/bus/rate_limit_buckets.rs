@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 /// One lease per shard adds up to this fraction of a burst.
-pub const LEASES_A_BURST: u64 = 32;
+pub const LEASES_PER_BURST: u64 = 32;
 /// Clients resumed per turn, and buckets swept per tick.
 const AT_ONCE: usize = 256;
 
@@ -101,7 +101,7 @@ impl Buckets {
         debug_assert!(budget.per_second > 0, "an unlimited rate needs no bucket");
         Rc::clone(self.all.entry(budget.clone()).or_insert_with(|| {
             self.round.push_back(budget.clone());
-            let lease_nanos = (budget.burst_nanos / LEASES_A_BURST / shards as u64).max(1) as i64;
+            let lease_nanos = (budget.burst_nanos / LEASES_PER_BURST / shards as u64).max(1) as i64;
             let (next, used_at, waiting) = (Next::Unasked, Nanos(0), VecDeque::new());
             Rc::new(RefCell::new(Bucket { budget, lease_nanos, credit_nanos: 0, next, used_at, waiting }))
         }))
@@ -144,14 +144,14 @@ impl Buckets {
 
     fn hold(&mut self, id: ConnectionId, delivery: &mut Delivery, turn: &mut Turn<'_>) {
         if self.held.insert(id) {
-            delivery.hold_back(id, turn);
+            delivery.pause(id, turn);
         }
         turn.end();
     }
 
-    pub fn let_go(&mut self, id: ConnectionId, delivery: &mut Delivery, turn: &mut Turn<'_>) {
+    pub fn resume(&mut self, id: ConnectionId, delivery: &mut Delivery, turn: &mut Turn<'_>) {
         if self.held.remove(&id) {
-            delivery.let_go(id, turn);
+            delivery.resume(id, turn);
         }
     }
 
@@ -171,7 +171,7 @@ impl Buckets {
                 Alarm::Client(id) => Some(id),
                 Alarm::Bucket(budget) => self.next_at(&budget, turn),
             };
-            next.into_iter().for_each(|id| self.let_go(id, delivery, turn));
+            next.into_iter().for_each(|id| self.resume(id, delivery, turn));
         }
     }
 

@@ -6,7 +6,7 @@
 use crate::base::ids::{AccountId, ConnectionId, HashSeed, Nanos};
 use crate::budget::memory_accounting::may_have;
 use crate::budget::step_check;
-use crate::budget::steps::WATCH_STEPS;
+use crate::budget::steps::TRACK_STEPS;
 use crate::collections::segmented_map::SegmentedMap;
 use crate::event::follow_up::{FollowUp, Gathered};
 use crate::event::turn::Turn;
@@ -101,12 +101,12 @@ impl Requests {
 
     /// Whether a tracked request has this reply subject.
     #[inline]
-    pub fn concern(&self, account: AccountId, subject: &str) -> bool {
-        !self.is_idle() && self.concern_subject(account, subject)
+    pub fn tracks(&self, account: AccountId, subject: &str) -> bool {
+        !self.is_idle() && self.tracks_subject(account, subject)
     }
 
     #[cold]
-    fn concern_subject(&self, account: AccountId, subject: &str) -> bool {
+    fn tracks_subject(&self, account: AccountId, subject: &str) -> bool {
         self.subjects.contains_key(&self.hash(account, subject))
     }
 
@@ -125,7 +125,7 @@ impl Requests {
     }
 
     /// Starts tracking a request. Returns false at a limit or for a duplicate.
-    fn watch(
+    fn track(
         &mut self,
         key: Key,
         requester: ConnectionId,
@@ -151,7 +151,7 @@ impl Requests {
     }
 
     fn forget(&mut self, key: &Key) {
-        step_check::did(4);
+        step_check::record(4);
         let Some(request) = self.open.remove(key) else { return };
         let was_due = self.due.remove(&(due_at(&request), key.clone()));
         debug_assert!(was_due, "every request has a timer");
@@ -178,17 +178,26 @@ impl Requests {
 
     /// Tracks a request if its headers set a deadline or a gather count.
     #[cold]
-    pub fn watch_asked(&mut self, publication: &Publication<'_>, bytes_max: usize, turn: &mut Turn<'_>) {
-        let marks = publication.marks;
+    pub fn track_if_requested(
+        &mut self,
+        publication: &Publication<'_>,
+        bytes_max: usize,
+        turn: &mut Turn<'_>,
+    ) {
+        let header_options = publication.header_options;
         let reply = publication.reply.and_then(|reply| Subject::relaxed(reply).ok());
-        let (Some(reply), true) = (reply, marks.deadline.is_some() || marks.gather > 0) else { return };
+        let (Some(reply), true) = (reply, header_options.deadline.is_some() || header_options.gather > 0)
+        else {
+            return;
+        };
         debug_assert!(publication.header_bytes > 0, "request options need headers");
-        turn.charge(WATCH_STEPS);
+        turn.charge(TRACK_STEPS);
         let within = |nanos: u64| Nanos(turn.now.0.saturating_add(nanos));
-        let deadline = marks.deadline.unwrap_or(within(GATHER_NANOS_MAX)).min(within(DEADLINE_NANOS_MAX));
+        let deadline =
+            header_options.deadline.unwrap_or(within(GATHER_NANOS_MAX)).min(within(DEADLINE_NANOS_MAX));
         let key = (publication.account, Rc::from(reply.as_str()), publication.correlation_id);
-        let (requester, wanted) = (publication.publisher.connection, marks.gather.min(GATHER_MAX));
-        if !self.watch(key, requester, deadline, wanted, bytes_max) {
+        let (requester, wanted) = (publication.publisher.connection, header_options.gather.min(GATHER_MAX));
+        if !self.track(key, requester, deadline, wanted, bytes_max) {
             turn.counters.add(Counter::RequestsUnwatched, 1);
         }
     }
@@ -231,7 +240,7 @@ impl Requests {
         debug_assert!(was_due, "every request has a timer");
         request.over = true;
         if request.wanted > 0 {
-            turn.outcomes.push(FollowUp::Gathered(Gathered {
+            turn.follow_ups.push(FollowUp::Gathered(Gathered {
                 requester: request.requester,
                 account: key.0,
                 reply: Rc::clone(&key.1),
@@ -244,13 +253,13 @@ impl Requests {
     }
 
     /// Removes up to `most` requests of a closed connection and returns their number.
-    pub fn forget_those_of(&mut self, requester: ConnectionId, most: usize, turn: &mut Turn<'_>) -> usize {
+    pub fn remove_requests_of(&mut self, requester: ConnectionId, most: usize, turn: &mut Turn<'_>) -> usize {
         let mut forgotten = 0;
         while forgotten < most
             && let Some(own) = self.by_requester.get(&requester)
             && let Some(key) = own.keys.first().cloned()
         {
-            turn.charge(WATCH_STEPS);
+            turn.charge(TRACK_STEPS);
             self.forget(&key);
             forgotten += 1;
         }
@@ -277,10 +286,10 @@ impl Requests {
     }
 
     /// Ends or removes a bounded number of due requests, since many may be due together.
-    pub fn pass_time(&mut self, turn: &mut Turn<'_>) {
+    pub fn tick(&mut self, turn: &mut Turn<'_>) {
         let done = (0..DUE_AT_ONCE).take_while(|_| self.do_next(turn)).count();
         self.is_behind = done == DUE_AT_ONCE;
-        turn.charge(done * WATCH_STEPS);
+        turn.charge(done * TRACK_STEPS);
     }
 
     #[inline]
@@ -322,8 +331,8 @@ mod tests {
     const OTHER: ConnectionId = ConnectionId { slot: 8, generation: 1 };
 
     /// A memory limit that is never reached.
-    fn watch(requests: &mut Requests, key: Key, from: ConnectionId, deadline: Nanos, wanted: u32) -> bool {
-        requests.watch(key, from, deadline, wanted, usize::MAX)
+    fn track(requests: &mut Requests, key: Key, from: ConnectionId, deadline: Nanos, wanted: u32) -> bool {
+        requests.track(key, from, deadline, wanted, usize::MAX)
     }
 
     fn key(correlation_id: u64) -> Key {
@@ -333,10 +342,10 @@ mod tests {
     /// Acts on the requests at one point in time. Returns the finished gathers.
     fn at<R>(now: u64, act: impl FnOnce(&mut Turn<'_>) -> R) -> (R, Vec<Gathered>) {
         let (mut effects, mut counters) = (Effects::default(), Counters::default());
-        let (mut random, mut outcomes) = (Random::new(1), FollowUps::default());
-        let turn = &mut Turn::new(Nanos(now), &mut effects, &mut counters, &mut random, &mut outcomes);
+        let (mut random, mut follow_ups) = (Random::new(1), FollowUps::default());
+        let turn = &mut Turn::new(Nanos(now), &mut effects, &mut counters, &mut random, &mut follow_ups);
         let result = act(turn);
-        let gathered = std::iter::from_fn(|| outcomes.pop()).filter_map(|outcome| match outcome {
+        let gathered = std::iter::from_fn(|| follow_ups.pop()).filter_map(|follow_up| match follow_up {
             FollowUp::Gathered(gathered) => Some(gathered),
             _ => None,
         });
@@ -352,16 +361,16 @@ mod tests {
     fn a_reply_is_wanted_until_the_deadline_and_forgotten_a_while_after() {
         let mut requests = Requests::new(HashSeed::new(1));
         assert!(
-            watch(&mut requests, key(1), REQUESTER, Nanos(100), 0)
-                && watch(&mut requests, key(2), REQUESTER, Nanos(100), 0)
+            track(&mut requests, key(1), REQUESTER, Nanos(100), 0)
+                && track(&mut requests, key(2), REQUESTER, Nanos(100), 0)
         );
-        assert!(!watch(&mut requests, key(2), REQUESTER, Nanos(100), 0), "already tracked");
+        assert!(!track(&mut requests, key(2), REQUESTER, Nanos(100), 0), "already tracked");
         assert_eq!(at(99, |turn| requests.take_reply(&key(1), turn)).0, None, "in time");
-        assert_eq!(at(100, |turn| requests.pass_time(turn)).1, [], "nothing was gathered");
+        assert_eq!(at(100, |turn| requests.tick(turn)).1, [], "nothing was gathered");
         requests.check();
         assert_eq!(at(101, |turn| requests.take_reply(&key(2), turn)).0, Some(REQUESTER), "late");
-        assert!(requests.concern(AccountId::GLOBAL, "inbox.1"));
-        at(100 + LATE_NANOS_MAX, |turn| requests.pass_time(turn));
+        assert!(requests.tracks(AccountId::GLOBAL, "inbox.1"));
+        at(100 + LATE_NANOS_MAX, |turn| requests.tick(turn));
         let late = at(200 + LATE_NANOS_MAX, |turn| requests.take_reply(&key(2), turn)).0;
         assert_eq!(late, None, "forgotten");
         assert_eq!((requests.count(), requests.subjects.len(), requests.due.len()), (0, 0, 0));
@@ -370,38 +379,38 @@ mod tests {
     #[test]
     fn a_request_gathers_so_many_replies_or_until_its_deadline() {
         let mut requests = Requests::new(HashSeed::new(1));
-        watch(&mut requests, key(1), REQUESTER, Nanos(100), 2);
-        watch(&mut requests, key(2), REQUESTER, Nanos(100), 2);
+        track(&mut requests, key(1), REQUESTER, Nanos(100), 2);
+        track(&mut requests, key(2), REQUESTER, Nanos(100), 2);
         let came = [1, 2, 3].map(|now| at(now, |turn| requests.take_reply(&key(1), turn)));
         assert_eq!(came.each_ref().map(|(late, _)| *late), [None, None, Some(REQUESTER)], "the limit is two");
         assert_eq!(came.map(|(_, gathered)| gathered), [vec![], vec![gathered(1, 2)], vec![]]);
         assert_eq!(at(4, |turn| requests.take_reply(&key(2), turn)).0, None);
-        assert_eq!(at(100, |turn| requests.pass_time(turn)).1, [gathered(2, 1)]);
+        assert_eq!(at(100, |turn| requests.tick(turn)).1, [gathered(2, 1)]);
         requests.check();
-        at(u64::MAX, |turn| requests.pass_time(turn));
+        at(u64::MAX, |turn| requests.tick(turn));
         assert_eq!((requests.count(), requests.due.len()), (0, 0));
     }
 
     #[test]
-    fn one_client_has_half_of_the_requests_looked_after_at_most() {
+    fn one_client_gets_at_most_half_of_the_tracked_requests() {
         let mut requests = Requests::new(HashSeed::new(1));
         let half = REQUESTS_MAX as u64 / 2;
-        (0..half).for_each(|number| assert!(watch(&mut requests, key(number), REQUESTER, Nanos(1), 0)));
-        assert!(!watch(&mut requests, key(half), REQUESTER, Nanos(1), 0));
-        assert!(watch(&mut requests, key(half), OTHER, Nanos(1), 0), "other clients have capacity");
+        (0..half).for_each(|number| assert!(track(&mut requests, key(number), REQUESTER, Nanos(1), 0)));
+        assert!(!track(&mut requests, key(half), REQUESTER, Nanos(1), 0));
+        assert!(track(&mut requests, key(half), OTHER, Nanos(1), 0), "other clients have capacity");
     }
 
     #[test]
-    fn requests_are_looked_after_as_far_as_memory_goes() {
+    fn tracked_requests_are_limited_by_memory() {
         let mut requests = Requests::new(HashSeed::new(1));
         let most = 100 * bytes_of(&key(1));
         let watched = |requests: &mut Requests, from, requester| {
-            (from..).take_while(|&number| requests.watch(key(number), requester, Nanos(1), 0, most)).count()
+            (from..).take_while(|&number| requests.track(key(number), requester, Nanos(1), 0, most)).count()
         };
         assert_eq!(watched(&mut requests, 0, REQUESTER), 50);
         assert_eq!(watched(&mut requests, 1000, OTHER), 25);
-        assert_eq!(at(1, |turn| requests.forget_those_of(REQUESTER, 10, turn)).0, 10);
-        at(1, |turn| requests.forget_those_of(REQUESTER, usize::MAX, turn));
+        assert_eq!(at(1, |turn| requests.remove_requests_of(REQUESTER, 10, turn)).0, 10);
+        at(1, |turn| requests.remove_requests_of(REQUESTER, usize::MAX, turn));
         requests.check();
         assert_eq!(requests.bytes(), 25 * bytes_of(&key(1)));
     }
@@ -410,11 +419,11 @@ mod tests {
     fn a_request_ends_with_its_client_and_leaves_room_for_others() {
         let mut requests = Requests::new(HashSeed::new(1));
         for number in 0..1000 {
-            assert!(watch(&mut requests, key(number), REQUESTER, Nanos(number), 0));
+            assert!(track(&mut requests, key(number), REQUESTER, Nanos(number), 0));
         }
-        assert!(watch(&mut requests, key(u64::MAX), OTHER, Nanos(1), 0));
-        assert_eq!(at(1, |turn| requests.forget_those_of(REQUESTER, 10, turn)).0, 10);
-        at(1, |turn| requests.forget_those_of(REQUESTER, usize::MAX, turn));
+        assert!(track(&mut requests, key(u64::MAX), OTHER, Nanos(1), 0));
+        assert_eq!(at(1, |turn| requests.remove_requests_of(REQUESTER, 10, turn)).0, 10);
+        at(1, |turn| requests.remove_requests_of(REQUESTER, usize::MAX, turn));
         requests.check();
         assert_eq!((requests.count(), requests.due.len(), requests.subjects.len()), (1, 1, 1));
         assert_eq!(at(2, |turn| requests.take_reply(&key(u64::MAX), turn)).0, Some(OTHER));

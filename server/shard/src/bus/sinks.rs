@@ -15,21 +15,21 @@ pub struct Sinks {
     pub seed: HashSeed,
     pub delivery: Delivery,
     pub mesh: Mesh,
-    pub work: AckGroups,
-    pub ledger: MemoryAccounting,
+    pub ack_groups: AckGroups,
+    pub memory: MemoryAccounting,
 }
 
 impl Sinks {
     pub fn new(own: ShardId, limits: Rc<Limits>, seed: HashSeed) -> Sinks {
-        let mut work = AckGroups::new(seed);
-        work.unpublished.bytes_max = limits.mesh_pending_bytes_max;
+        let mut ack_groups = AckGroups::new(seed);
+        ack_groups.unpublished.bytes_max = limits.mesh_pending_bytes_max;
         Sinks {
             own,
             seed,
             delivery: Delivery::new(own, Rc::clone(&limits), seed),
             mesh: Mesh::new(own, Rc::clone(&limits)),
-            work,
-            ledger: MemoryAccounting::default(),
+            ack_groups,
+            memory: MemoryAccounting::default(),
             limits,
         }
     }
@@ -37,7 +37,7 @@ impl Sinks {
     pub fn change_limits(&mut self, limits: Rc<Limits>) {
         self.delivery.change_limits(Rc::clone(&limits));
         self.mesh.change_limits(Rc::clone(&limits));
-        self.work.unpublished.bytes_max = limits.mesh_pending_bytes_max;
+        self.ack_groups.unpublished.bytes_max = limits.mesh_pending_bytes_max;
         self.limits = limits;
     }
 
@@ -45,6 +45,6 @@ impl Sinks {
     pub fn check(&self) {
         self.delivery.check();
         self.mesh.check();
-        self.work.check(&self.delivery);
+        self.ack_groups.check(&self.delivery);
     }
 }

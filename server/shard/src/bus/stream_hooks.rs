@@ -15,7 +15,7 @@ pub struct StreamHooks {
     pub domain: String,
     /// Patterns whose interest changed since the last stream turn.
     pub interest: Vec<(AccountId, Box<str>)>,
-    pub applications: Vec<DurableJoin>,
+    pub durable_joins: Vec<DurableJoin>,
     /// Members of durable groups: connection slot, base name of the group and subscription index.
     pub members: BTreeSet<(u32, String, u32)>,
     /// Subscriptions that receive typed answers, by index, with the lane for pushed messages.
@@ -44,7 +44,7 @@ pub struct DurableJoin {
     /// The name by which the group is routed.
     pub group: String,
     pub options: AckOptions,
-    pub said: SubscribeArgs,
+    pub args: SubscribeArgs,
 }
 
 /// The dialect-specific arguments of the subscription.

@@ -31,66 +31,66 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) -> Option<Key> {
         let NewSubscription { account, client_id, sid, pattern, group, .. } = wanted;
-        let work = wanted.work.take();
-        let delivery = &mut self.outlets.delivery;
+        let ack_options = wanted.ack_options.take();
+        let delivery = &mut self.sinks.delivery;
         let receiver = delivery.receivers.get_mut(id)?;
         debug_assert!(receiver.open, "the connection must be open");
         debug_assert_eq!(sid.is_empty(), client_id > 0, "exactly one kind of id is set");
-        debug_assert!(work.is_none() || group.is_some(), "ack options need a group");
+        debug_assert!(ack_options.is_none() || group.is_some(), "ack options need a group");
         let durable = group.and_then(durable_name);
         let subscription = Subscription::new(wanted, id.slot, delivery.subscriptions_made);
         delivery.has_long_ids |= subscription.id_steps() > 0;
         let key = delivery.subscriptions.insert(subscription);
         delivery.subscriptions_made += 1;
-        receiver.subscriptions.insert((client_id, sid), key, self.outlets.seed);
+        receiver.subscriptions.insert((client_id, sid), key, self.sinks.seed);
         let mut member_bytes = 0;
-        if let (Some(options), Some(name), None) = (work, group, durable) {
+        if let (Some(options), Some(name), None) = (ack_options, group, durable) {
             let member = (key, id, sid.is_empty());
-            let before = self.outlets.work.interest_bytes();
-            let group = self.outlets.work.join(account, name, options, pattern.as_str(), member);
-            member_bytes = self.outlets.work.interest_bytes() - before;
-            turn.charge(self.outlets.work.membership_steps(group));
-            self.outlets.delivery.subscriptions[key].join(group);
+            let before = self.sinks.ack_groups.interest_bytes();
+            let group = self.sinks.ack_groups.join(account, name, options, pattern.as_str(), member);
+            member_bytes = self.sinks.ack_groups.interest_bytes() - before;
+            turn.charge(self.sinks.ack_groups.membership_steps(group));
+            self.sinks.delivery.subscriptions[key].join(group);
         }
-        if let (Some(streams), Some(name)) = (&mut self.for_streams, durable) {
+        if let (Some(streams), Some(name)) = (&mut self.stream_hooks, durable) {
             let is_new = streams.members.insert((id.slot, name.to_owned(), key.index()));
             debug_assert!(is_new, "duplicate durable member");
         }
-        debug_assert!(durable.is_none() || self.for_streams.is_some(), "durable groups need streams");
+        debug_assert!(durable.is_none() || self.stream_hooks.is_some(), "durable groups need streams");
         let address = durable.map(address_of);
         let pattern = address.as_ref().map_or(pattern, |address| Pattern::trusted(address, false));
         let target = Target { subscription: key.index(), slot: id.slot };
-        let router = &mut self.accounts.space(account).router;
+        let router = &mut self.accounts.namespace(account).router;
         let before = router.bytes();
         let count = router.subscribe(pattern, group, target);
         let after = router.bytes();
         debug_assert!(count > 0, "the subscription was added");
-        self.patterns_take(before, after);
-        let subscription = &mut self.outlets.delivery.subscriptions[key];
+        self.account_router_memory(before, after);
+        let subscription = &mut self.sinks.delivery.subscriptions[key];
         let own_bytes = subscription.own_bytes();
         subscription.details.bytes = own_bytes + member_bytes + after.saturating_sub(before);
         let bytes = subscription.details.bytes;
-        self.outlets.ledger.add(MemoryKind::Interest, own_bytes);
-        if let Some(receiver) = self.outlets.delivery.receivers.get_mut(id) {
+        self.sinks.memory.add(MemoryKind::Interest, own_bytes);
+        if let Some(receiver) = self.sinks.delivery.receivers.get_mut(id) {
             receiver.interest_bytes += bytes;
         }
         self.interest_changed(account, pattern, group, (count, count == 1), turn);
-        self.hold_back_who_floods(id, turn);
+        self.pause_on_interest_backlog(id, turn);
         Some(key)
     }
 
     /// Pauses a client and asks streams for the durable group that it wants to join.
     #[cold]
-    pub fn apply(
+    pub fn request_durable_join(
         &mut self,
         client: ConnectionId,
         wanted: NewSubscription<'_>,
-        said: SubscribeArgs,
+        args: SubscribeArgs,
         turn: &mut Turn<'_>,
     ) -> Result<(), &'static str> {
         debug_assert!(wanted.is_durable(), "the group must be durable");
-        let streams = self.for_streams.as_mut().ok_or("streams are not enabled on this server")?;
-        let (group, options) = wanted.group.zip(wanted.work).expect("a durable group has ack options");
+        let streams = self.stream_hooks.as_mut().ok_or("streams are not enabled on this server")?;
+        let (group, options) = wanted.group.zip(wanted.ack_options).expect("a durable group has ack options");
         if !durable_name(group).is_some_and(ringbolt_streams::is_name) {
             return Err("a durable group name must be one token without *, > or slashes");
         }
@@ -98,14 +98,14 @@ impl Bus {
             return Err("a durable group member needs permission for all of the group's subjects");
         }
         let (pattern, group) = (wanted.pattern.as_str().to_owned(), group.to_owned());
-        streams.applications.push(DurableJoin { client, pattern, group, options, said });
-        self.outlets.delivery.hold_back_and_end(client, turn);
+        streams.durable_joins.push(DurableJoin { client, pattern, group, options, args });
+        self.sinks.delivery.pause_and_yield(client, turn);
         Ok(())
     }
 
     /// Ends a subscription after `deliveries_max` deliveries in total, or now if it has reached them.
     pub fn end_subscription_after(&mut self, key: Key, deliveries_max: u64, turn: &mut Turn<'_>) {
-        let Some(subscription) = self.outlets.delivery.subscriptions.get_mut(key) else { return };
+        let Some(subscription) = self.sinks.delivery.subscriptions.get_mut(key) else { return };
         if deliveries_max > subscription.delivered() {
             subscription.end_after(deliveries_max);
         } else {
@@ -115,23 +115,23 @@ impl Bus {
 
     /// `gone` means that the connection closed or lost the permission.
     pub fn remove_subscription(&mut self, key: Key, gone: bool, turn: &mut Turn<'_>) {
-        let Some(subscription) = self.outlets.delivery.subscriptions.remove(key) else { return };
-        if let Some(group) = subscription.work() {
-            turn.charge(self.outlets.work.membership_steps(group));
-            self.outlets.work.leave(group, key);
+        let Some(subscription) = self.sinks.delivery.subscriptions.remove(key) else { return };
+        if let Some(group) = subscription.ack_group() {
+            turn.charge(self.sinks.ack_groups.membership_steps(group));
+            self.sinks.ack_groups.leave(group, key);
         }
         debug_assert!(
-            self.outlets.delivery.receivers.has(subscription.details.slot),
+            self.sinks.delivery.receivers.has(subscription.details.slot),
             "a subscription outlived its connection"
         );
-        if let Some(receiver) = self.outlets.delivery.receivers.at(subscription.details.slot) {
+        if let Some(receiver) = self.sinks.delivery.receivers.at(subscription.details.slot) {
             receiver.subscriptions.remove((subscription.client_id(), subscription.sid()), key);
             debug_assert!(receiver.interest_bytes >= subscription.details.bytes, "accounting underflow");
             receiver.interest_bytes -= subscription.details.bytes;
         }
-        self.outlets.ledger.subtract(MemoryKind::Interest, subscription.own_bytes());
+        self.sinks.memory.subtract(MemoryKind::Interest, subscription.own_bytes());
         let durable = subscription.details.group.as_deref().and_then(durable_name);
-        if let Some(streams) = &mut self.for_streams {
+        if let Some(streams) = &mut self.stream_hooks {
             streams.inboxes.remove(&key.index());
             streams.members.remove(&(
                 subscription.details.slot,
@@ -149,30 +149,30 @@ impl Bus {
         }
         let group = subscription.details.group.as_deref();
         let target = Target { subscription: key.index(), slot: subscription.details.slot };
-        let router = &mut self.accounts.space(account).router;
+        let router = &mut self.accounts.namespace(account).router;
         let before = router.bytes();
         let left = router.unsubscribe(pattern, group, target);
         let after = router.bytes();
-        self.patterns_take(before, after);
+        self.account_router_memory(before, after);
         self.interest_changed(account, pattern, group, (left, left == 0), turn);
-        if !gone && let Some(receiver) = self.outlets.delivery.receivers.at(subscription.details.slot) {
+        if !gone && let Some(receiver) = self.sinks.delivery.receivers.at(subscription.details.slot) {
             let id = receiver.id;
-            self.hold_back_who_floods(id, turn);
+            self.pause_on_interest_backlog(id, turn);
         }
     }
 
     /// Pauses a client that changes interest faster than other shards confirm it.
-    fn hold_back_who_floods(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
-        let mesh = &mut self.outlets.mesh;
-        if mesh.is_flooded_with_interest() && mesh.interest.hold_back(id) {
-            self.outlets.delivery.hold_back_and_end(id, turn);
+    fn pause_on_interest_backlog(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        let mesh = &mut self.sinks.mesh;
+        if mesh.is_flooded_with_interest() && mesh.interest.pause(id) {
+            self.sinks.delivery.pause_and_yield(id, turn);
         }
     }
 
     /// Removes subscriptions that had their last delivery, so that the next operation can reuse their ids.
     #[inline]
     pub fn remove_expired(&mut self, turn: &mut Turn<'_>) {
-        while let Some(key) = self.outlets.delivery.next_expired() {
+        while let Some(key) = self.sinks.delivery.next_expired() {
             self.remove_subscription(key, false, turn);
         }
     }
@@ -180,13 +180,13 @@ impl Bus {
     /// Removes all subscriptions of an open connection, unless they are many or involve ack groups. Returns
     /// whether it did.
     pub fn remove_few_subscriptions_of(&mut self, id: ConnectionId, turn: &mut Turn<'_>) -> bool {
-        let Some(receiver) = self.outlets.delivery.receivers.get(id) else { return false };
+        let Some(receiver) = self.sinks.delivery.receivers.get(id) else { return false };
         if receiver.subscriptions.count() > FEW {
             return false;
         }
         let keys = receiver.subscriptions.keys();
-        let works = |&key: &Key| self.outlets.delivery.subscriptions[key].work().is_some();
-        if keys.iter().any(works) || self.outlets.work.has_left_with_something(id) {
+        let works = |&key: &Key| self.sinks.delivery.subscriptions[key].ack_group().is_some();
+        if keys.iter().any(works) || self.sinks.ack_groups.has_departed_members(id) {
             return false;
         }
         keys.into_iter().for_each(|key| self.remove_subscription(key, true, turn));
@@ -194,7 +194,7 @@ impl Bus {
     }
 
     /// Applies interest that another shard announced.
-    pub fn interest_of_shard(
+    pub fn apply_remote_interest(
         &mut self,
         shard: ShardId,
         account: AccountId,
@@ -202,13 +202,13 @@ impl Bus {
         count: u32,
         turn: &mut Turn<'_>,
     ) {
-        debug_assert_ne!(shard, self.outlets.own, "local subscriptions are added by `subscribe`");
+        debug_assert_ne!(shard, self.sinks.own, "local subscriptions are added by `subscribe`");
         self.edit_router(account, pattern, turn, |router, pattern| {
             router.set_remote(pattern, group, shard, count);
         });
         if let Some(group) = group.filter(|_| count > 0) {
             // Messages that lacked a member may now have one.
-            self.outlets.work.members_elsewhere(account, group);
+            self.sinks.ack_groups.members_elsewhere(account, group);
         }
     }
 
@@ -220,15 +220,15 @@ impl Bus {
         turn: &mut Turn<'_>,
         edit: impl FnOnce(&mut Router, Pattern<'_>),
     ) {
-        self.tell_streams(account, pattern);
+        self.notify_streams(account, pattern);
         let pattern = Pattern::relaxed(pattern.as_bytes()).expect("the pattern was validated");
         turn.charge(interest_steps(pattern));
-        let Some(space) = self.accounts.space_of_other(account) else { return };
-        let before = space.router.bytes();
-        edit(&mut space.router, pattern);
-        let after = space.router.bytes();
-        space.invalidate(pattern);
-        self.patterns_take(before, after);
+        let Some(namespace) = self.accounts.remote_namespace(account) else { return };
+        let before = namespace.router.bytes();
+        edit(&mut namespace.router, pattern);
+        let after = namespace.router.bytes();
+        namespace.invalidate(pattern);
+        self.account_router_memory(before, after);
     }
 
     /// Whether a new subscription fits the limits on memory and matching cost.
@@ -240,15 +240,15 @@ impl Bus {
     ) -> bool {
         let NewSubscription { account, sid, pattern, group, .. } = *wanted;
         turn.charge(interest_steps(pattern));
-        let receiver = self.outlets.delivery.receivers.get(id);
+        let receiver = self.sinks.delivery.receivers.get(id);
         let (own, count) =
             receiver.map_or((0, 0), |receiver| (receiver.interest_bytes, receiver.subscriptions.count()));
         let texts = 2 * pattern.as_str().len() + 2 * sid.len();
         let more = SUBSCRIPTION_BYTES + texts + Router::bytes_of(pattern);
-        let width = self.accounts.space(account).router.widened_by(pattern, group);
+        let width = self.accounts.namespace(account).router.widened_by(pattern, group);
         // A client leaves as much headroom to others as it has subscriptions, up to half.
         let width_max = WIDTH_MAX - count.min(WIDTH_MAX / 2);
-        let kept = self.outlets.work.kept_for(id);
+        let kept = self.sinks.ack_groups.kept_for(id);
         let own = own + kept.leaving_bytes;
         // A client that uses almost nothing cannot have grown a member table.
         let own = if own + more > OWN_BYTES_MIN { own + kept.places_bytes } else { own };
@@ -258,27 +258,27 @@ impl Bus {
 
     /// Memory of all subscriptions, patterns and groups.
     pub fn interest_taken(&self) -> usize {
-        self.outlets.ledger.of(MemoryKind::Interest) + self.outlets.work.interest_bytes()
+        self.sinks.memory.of(MemoryKind::Interest) + self.sinks.ack_groups.interest_bytes()
     }
 
     /// Recounts the memory of all subscriptions and patterns.
     pub fn interest_bytes(&self) -> usize {
-        let subscriptions = self.outlets.delivery.subscriptions.iter();
+        let subscriptions = self.sinks.delivery.subscriptions.iter();
         let own = subscriptions.map(|(_, subscription)| subscription.own_bytes()).sum::<usize>();
-        own + self.accounts.spaces().map(|space| space.router.bytes()).sum::<usize>()
+        own + self.accounts.namespaces().map(|namespace| namespace.router.bytes()).sum::<usize>()
     }
 
-    fn tell_streams(&mut self, account: AccountId, pattern: &str) {
-        if let Some(news) = &mut self.for_streams {
-            news.interest.push((account, pattern.into()));
+    fn notify_streams(&mut self, account: AccountId, pattern: &str) {
+        if let Some(hooks) = &mut self.stream_hooks {
+            hooks.interest.push((account, pattern.into()));
         }
     }
 
     /// Accounts for a change in a router's memory.
-    fn patterns_take(&mut self, before: usize, after: usize) {
-        let ledger = &mut self.outlets.ledger;
-        ledger.add(MemoryKind::Interest, after);
-        ledger.subtract(MemoryKind::Interest, before);
+    fn account_router_memory(&mut self, before: usize, after: usize) {
+        let memory = &mut self.sinks.memory;
+        memory.add(MemoryKind::Interest, after);
+        memory.subtract(MemoryKind::Interest, before);
     }
 
     /// Plain interest is announced when it begins and ends, a queue group's whenever its size changes,
@@ -292,14 +292,14 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) {
         debug_assert!(turned || count > 0, "the last unsubscribe must end the interest");
-        self.accounts.space(account).invalidate(pattern);
-        self.tell_streams(account, pattern.as_str());
+        self.accounts.namespace(account).invalidate(pattern);
+        self.notify_streams(account, pattern.as_str());
         if self.limits().shards == 1 || (group.is_none() && !turned) {
             return;
         }
-        let sequence = self.outlets.mesh.interest.announce();
+        let sequence = self.sinks.mesh.interest.announce();
         let record = Record::Interest { sequence, account, count, pattern: pattern.as_str(), group };
-        self.outlets.mesh.broadcast(&record, turn);
+        self.sinks.mesh.broadcast(&record, turn);
     }
 }
 

@@ -45,7 +45,7 @@ pub fn service(bus: &Bus, account: AccountId, subject: &[u8]) -> Option<Service>
 
 /// Passes a message to the control plane if it serves the subject. Returns whether it does.
 #[cold]
-pub fn ask(
+pub fn submit(
     bus: &mut Bus,
     (client, account): (ConnectionId, AccountId),
     subject: &[u8],
@@ -53,7 +53,7 @@ pub fn ask(
     payload: &[u8],
     turn: &mut Turn<'_>,
 ) -> bool {
-    let service = service(bus, account, subject).filter(|_| bus.outlets.delivery.is_open(client));
+    let service = service(bus, account, subject).filter(|_| bus.sinks.delivery.is_open(client));
     let Some(service) = service else { return false };
     turn.counters.add(Counter::SystemRequests, 1);
     let bytes_max = match service {
@@ -61,7 +61,7 @@ pub fn ask(
         Service::Inbox => 64 << 10,
         Service::Server | Service::Own => 4 << 10,
     };
-    let pauses = bus.outlets.delivery.receivers.get(client).map_or(0, |receiver| receiver.pauses);
+    let pauses = bus.sinks.delivery.receivers.get(client).map_or(0, |receiver| receiver.pauses);
     if payload.len() > bytes_max || pauses >= UNDER_WAY_MAX || bus.draining {
         turn.counters.add(Counter::SystemRequestsDropped, 1);
         return true;
@@ -70,7 +70,7 @@ pub fn ask(
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let (subject, reply) = (text(subject), reply.map(text));
     let message = SystemMessage { account, subject, reply, headers: Vec::new(), payload: payload.to_vec() };
-    turn.outcomes.push(FollowUp::Request(client, service, Box::new(message)));
-    bus.outlets.delivery.hold_back_and_end(client, turn);
+    turn.follow_ups.push(FollowUp::Request(client, service, Box::new(message)));
+    bus.sinks.delivery.pause_and_yield(client, turn);
     true
 }

@@ -42,14 +42,14 @@ pub type AuthResult<'a> = Result<Identity<'a>, Denial>;
 
 impl Sender {
     /// Checks a login. `None` means that the result will come from another thread.
-    pub fn identify(
+    pub fn authenticate(
         &mut self,
-        plea: &AuthRequest<'_>,
+        request: &AuthRequest<'_>,
         bus: &Bus,
         turn: &mut Turn<'_>,
     ) -> Option<AuthResult<'static>> {
-        debug_assert!(self.principal.attempt.is_none(), "a login is already pending");
-        let (access, shown) = (bus.accounts.access(), plea.credentials);
+        debug_assert!(self.principal.pending_auth.is_none(), "a login is already pending");
+        let (access, shown) = (bus.accounts.access(), request.credentials);
         let method =
             if access.by_certificate.has(self.transport) { Method::Certificate } else { Method::of(shown) };
         if !access.required(self.transport) {
@@ -58,31 +58,32 @@ impl Sender {
         }
         let name = shown.name();
         let name = name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
-        let attempt = self.principal.attempt.insert(Box::new(PendingAuth { method, name, user: None }));
+        let pending_auth =
+            self.principal.pending_auth.insert(Box::new(PendingAuth { method, name, user: None }));
         let is_in_clear = self.secured.is_none() && self.peer.is_some_and(|peer| !peer.ip().is_loopback());
         if self.dialect == Dialect::Native && is_in_clear && shown.are_replayable() && !access.auth_plaintext
         {
             return Some(Err("a secret was sent without TLS: see auth_plaintext".into()));
         }
         let names = self.secured.as_ref().and_then(|secured| secured.names.as_ref());
-        let claim = access.claim(shown, plea.challenge, names, self.transport);
+        let claim = access.claim(shown, request.challenge, names, self.transport);
         // A capture blanks the secrets of a PROOF, so its replay needs the verdict as an event.
         let verification = match if self.dialect == Dialect::Nats { claim.compared() } else { claim } {
             UserMatch::Nobody(why) => return Some(Err(why.into())),
             UserMatch::User(user) => return Some(Ok(Identity::Listed(user))),
             UserMatch::Unproven(user, verification) => {
-                attempt.user = Some(user);
+                pending_auth.user = Some(user);
                 verification
             }
             UserMatch::Delegated => Verification::Login(Box::new(Login {
-                at: PublisherId { shard: bus.outlets.own, connection: self.id },
+                at: PublisherId { shard: bus.sinks.own, connection: self.id },
                 number: self.number,
                 peer: self.peer,
                 transport: self.transport,
                 secured: self.secured.as_deref().cloned(),
                 credentials: shown.clone(),
-                challenge: plea.challenge.to_vec(),
-                program: (plea.program)(),
+                challenge: request.challenge.to_vec(),
+                program: (request.program)(),
             })),
         };
         turn.effects.verify.push((self.id, verification));
@@ -90,49 +91,50 @@ impl Sender {
     }
 
     /// Pauses the client until the auth result arrives.
-    pub fn await_finding(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+    pub fn await_auth_result(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         assert!(self.partial().is_empty(), "partial input is accounted for by stage");
         if self.stage == Stage::Ready {
             // A client that authenticates again gets a new login timeout.
             self.admitting_since = turn.now;
         }
-        (self.stage, self.is_swift) = (Stage::Verifying, false);
-        bus.outlets.delivery.hold_back(self.id, turn);
+        (self.stage, self.is_fast_path) = (Stage::Verifying, false);
+        bus.sinks.delivery.pause(self.id, turn);
     }
 
     /// Applies an auth result. An error is the reason to close the connection.
-    pub fn conclude(
+    pub fn finish_auth(
         &mut self,
-        finding: AuthResult<'_>,
+        auth_result: AuthResult<'_>,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Result<(), CloseReason> {
-        let attempt = self.principal.attempt.take();
-        if let Some(attempt) = &attempt {
-            self.principal.method = attempt.method;
+        let pending_auth = self.principal.pending_auth.take();
+        if let Some(pending_auth) = &pending_auth {
+            self.principal.method = pending_auth.method;
         }
-        if let Err(mut denial) = finding.and_then(|identity| self.become_user(&identity, bus, turn)) {
-            let (name, reason) = (denial.user.get_or_insert(attempt.unwrap_or_default().name), denial.reason);
+        if let Err(mut denial) = auth_result.and_then(|identity| self.apply_identity(&identity, bus, turn)) {
+            let (name, reason) =
+                (denial.user.get_or_insert(pending_auth.unwrap_or_default().name), denial.reason);
             turn.counters.add(Counter::LoginsRefused, 1);
             if reason == CloseReason::Authorization {
-                self.report_refusal(name, bus, turn);
+                self.log_auth_failure(name, bus, turn);
             }
             bus.record(self.id, ConnectionEvent::Refused(denial), turn);
             return Err(reason);
         }
-        turn.counters.add(Counter::LoginsAccepted, u64::from(attempt.is_some()));
+        turn.counters.add(Counter::LoginsAccepted, u64::from(pending_auth.is_some()));
         self.admit(bus);
         self.change_rates(bus, turn);
         if !std::mem::replace(&mut self.principal.is_announced, true) {
             bus.record(self.id, ConnectionEvent::Admitted, turn);
-        } else if attempt.is_some() {
+        } else if pending_auth.is_some() {
             bus.record(self.id, ConnectionEvent::Renewed, turn);
             // Each renewal adds to the event queue that all clients share.
             if bus.is_observed() && !self.lines.take_one(turn.now) {
                 bus.buckets.wait_until(
                     self.id,
                     Nanos(turn.now.0 + RENEWAL_NANOS),
-                    &mut bus.outlets.delivery,
+                    &mut bus.sinks.delivery,
                     turn,
                 );
             }
@@ -141,18 +143,18 @@ impl Sender {
     }
 
     /// Logs a failed login without its secrets.
-    pub fn report_refusal(&self, name: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let words = || match self.principal.method {
+    pub fn log_auth_failure(&self, name: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let log_line = || match self.principal.method {
             Method::Token if name.is_empty() => "authentication error - Token \"[REDACTED]\"".to_owned(),
             _ if name.is_empty() => "authentication error".to_owned(),
             Method::Nkey => format!("authentication error - Nkey {}", quoted(name.as_bytes())),
             _ => format!("authentication error - User {}", quoted(name.as_bytes())),
         };
-        bus.incidents.report(self.id, Severity::Error, true, words, turn);
+        bus.incidents.report(self.id, Severity::Error, true, log_line, turn);
     }
 
     /// Applies an identity. All clients pass through here, including anonymous ones.
-    fn become_user(
+    fn apply_identity(
         &mut self,
         identity: &Identity<'_>,
         bus: &mut Bus,
@@ -163,13 +165,13 @@ impl Sender {
             Identity::Listed(number) => {
                 let (account, permissions) =
                     bus.accounts.user(number).ok_or("the user was changed during the login")?;
-                if !self.comes_as_allowed(number, bus) {
+                if !self.is_transport_allowed(number, bus) {
                     return Err("the user may not use this connection type".into());
                 }
                 self.enter(account, self.principal.user == Some(number), bus, turn)?;
-                self.give_grant_back(bus, turn);
+                self.release_grant(bus, turn);
                 (self.principal.user, self.principal.grant) = (Some(number), None);
-                self.take_rights(permissions, bus, turn);
+                self.apply_permissions(permissions, bus, turn);
             }
             Identity::Granted(grant) => {
                 let now = bus.identity.unix_epoch_nanos + turn.now.0;
@@ -183,7 +185,7 @@ impl Sender {
                     .grant()
                     .is_some_and(|had| (had.account, &had.user) == (grant.account, &grant.user));
                 self.enter(AccountId(grant.account), is_same, bus, turn)?;
-                self.take_grant(grant, bus, turn)?;
+                self.apply_grant(grant, bus, turn)?;
             }
         }
         Ok(())
@@ -210,21 +212,21 @@ impl Sender {
         if !renews && !bus.remove_few_subscriptions_of(self.id, turn) {
             return Err("cannot change user with many subscriptions or with ack groups".into());
         }
-        self.watch_by(None, bus);
+        self.update_delivery_checks(None, bus);
         self.account = account;
         Ok(())
     }
 
     /// Applies a grant for the client's current account.
-    pub fn take_grant(&mut self, grant: &Grant, bus: &mut Bus, turn: &mut Turn<'_>) -> Result<(), Denial> {
+    pub fn apply_grant(&mut self, grant: &Grant, bus: &mut Bus, turn: &mut Turn<'_>) -> Result<(), Denial> {
         assert_eq!(grant.account, self.account.0, "a grant cannot change the account");
         let bytes = grant.own_bytes();
         turn.charge(steps_of_text(bytes));
-        let others = bus.outlets.ledger.of(MemoryKind::Connections) - self.principal.bytes;
+        let others = bus.sinks.memory.of(MemoryKind::Connections) - self.principal.bytes;
         if !may_have(0, bytes, others, bus.limits().numbers_bytes_max()) {
             return Err(Denial::new(CloseReason::Memory, "not enough memory for the user's permissions"));
         }
-        let receiver = bus.outlets.delivery.receivers.get(self.id);
+        let receiver = bus.sinks.delivery.receivers.get(self.id);
         if receiver.is_some_and(|receiver| receiver.subscriptions.count() > grant.subscriptions_max) {
             return Err(Denial::new(CloseReason::SubscriptionsMax, "the subscription limit is exceeded"));
         }
@@ -234,7 +236,7 @@ impl Sender {
         let permissions = grant.permissions.take().map(|permissions| self.shared(permissions));
         (self.principal.user, self.principal.method) = (None, grant.method);
         self.principal.grant = Some(Box::new((grant, bytes)));
-        self.take_rights(permissions, bus, turn);
+        self.apply_permissions(permissions, bus, turn);
         Ok(())
     }
 
@@ -245,7 +247,7 @@ impl Sender {
     }
 
     /// Releases the grant, but keeps its names for the log.
-    pub fn give_grant_back(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+    pub fn release_grant(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         self.forget_expiry(bus);
         if let Some((grant, _)) = self.principal.grant.as_deref_mut() {
             grant.expiry = None;

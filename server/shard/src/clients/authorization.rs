@@ -26,7 +26,7 @@ impl Sender {
     #[inline(always)]
     pub fn may_publish(&mut self, subject: SubjectId, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         let Some(rights) = &mut self.principal.rights else { return true };
-        rights.allow(&bus.accounts.space(self.account).subjects, subject, turn)
+        rights.allow(&bus.accounts.namespace(self.account).subjects, subject, turn)
     }
 
     /// Checks publish permission by text, which need not be a valid subject.
@@ -45,12 +45,12 @@ impl Sender {
 
     /// Whether a response permission allows the publish. Uses up one response.
     #[cold]
-    pub fn may_answer(&self, subject: &[u8], bus: &mut Bus, turn: &Turn<'_>) -> bool {
-        if bus.for_streams.as_ref().is_some_and(|streams| streams.acknowledges_at(self.id.slot, subject)) {
+    pub fn may_respond(&self, subject: &[u8], bus: &mut Bus, turn: &Turn<'_>) -> bool {
+        if bus.stream_hooks.as_ref().is_some_and(|streams| streams.acknowledges_at(self.id.slot, subject)) {
             return true;
         }
-        let receiver = bus.outlets.delivery.receivers.get_mut(self.id);
-        let replies = receiver.and_then(|receiver| receiver.watch.as_mut()?.replies.as_mut());
+        let receiver = bus.sinks.delivery.receivers.get_mut(self.id);
+        let replies = receiver.and_then(|receiver| receiver.checks.as_mut()?.replies.as_mut());
         replies.is_some_and(|replies| replies.take(turn.now, subject))
     }
 
@@ -67,7 +67,7 @@ impl Sender {
         let may = !reserved::is_refused(subject);
         if may && !publish.reply.is_some_and(reserved::refuses_reply) {
             let payload = &publish.payload[publish.header_bytes as usize..];
-            system_requests::ask(bus, (self.id, self.account), subject, publish.reply, payload, turn);
+            system_requests::submit(bus, (self.id, self.account), subject, publish.reply, payload, turn);
         }
         may
     }
@@ -94,8 +94,8 @@ impl Sender {
     /// Counts and logs a publish violation. `what` is `Subject` or `Reply`.
     #[cold]
     pub fn deny_publish(&mut self, what: &str, subject: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
-        let words = || format!("Publish Violation - {what} {}", incidents::quoted(subject));
-        self.deny(Action::Publish, subject, words, bus, turn);
+        let log_line = || format!("Publish Violation - {what} {}", incidents::quoted(subject));
+        self.deny(Action::Publish, subject, log_line, bus, turn);
     }
 
     /// Counts and logs a subscription violation.
@@ -108,26 +108,26 @@ impl Sender {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        let words = || {
+        let log_line = || {
             let group =
                 group.map(|group| format!(", Queue: {}", incidents::quoted(group))).unwrap_or_default();
             let (pattern, sid) = (incidents::quoted(pattern), incidents::bare(sid));
             format!("Subscription Violation - Subject {pattern}{group}, SID {sid}")
         };
-        self.deny(Action::Subscribe, pattern, words, bus, turn);
+        self.deny(Action::Subscribe, pattern, log_line, bus, turn);
     }
 
     fn deny(
         &mut self,
         action: Action,
         subject: &[u8],
-        words: impl FnOnce() -> String,
+        log_line: impl FnOnce() -> String,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
         turn.counters.add(Counter::PermissionViolations, 1);
         let may = self.lines.take_one(turn.now);
-        bus.incidents.report(self.id, Severity::Error, may, words, turn);
+        bus.incidents.report(self.id, Severity::Error, may, log_line, turn);
         if may {
             bus.record(self.id, ConnectionEvent::Denied(action, incidents::bare(subject)), turn);
         }
@@ -136,7 +136,7 @@ impl Sender {
     /// Applies rate limits, except near the drain deadline, when all received input is processed.
     pub fn meter(&mut self, load: Load, bus: &mut Bus, turn: &mut Turn<'_>) -> Metered {
         debug_assert_eq!(self.stage, Stage::Ready, "the client is authenticated");
-        let meter = self.principal.meter.as_mut().filter(|_| !bus.hurries);
+        let meter = self.principal.meter.as_mut().filter(|_| !bus.ignores_backpressure);
         meter.map_or(Metered::Pass, |meter| meter.take(self.id, load, bus, turn))
     }
 
@@ -153,8 +153,8 @@ impl Sender {
         let user = self.user_name(bus).map(str::to_owned);
         self.principal.meter =
             Meter::renewed(self.principal.meter.take(), self.account, user.as_deref(), bus);
-        self.is_swift = self.principal.meter.is_none();
-        bus.buckets.let_go(self.id, &mut bus.outlets.delivery, turn);
+        self.is_fast_path = self.principal.meter.is_none();
+        bus.buckets.resume(self.id, &mut bus.sinks.delivery, turn);
         self.weigh(bus);
     }
 
@@ -167,9 +167,9 @@ impl Sender {
             if self.principal.method == Method::Anonymous
                 && !bus.accounts.access().by_certificate.has(self.transport)
             {
-                self.stay_unnamed(bus);
+                self.update_anonymous_user(bus);
             }
-            bus.accounts.rights_of(self.principal.user, self.transport)
+            bus.accounts.permissions_of(self.principal.user, self.transport)
         } else if self.may_stay(bus) {
             self.principal.permissions()
         } else {
@@ -178,8 +178,8 @@ impl Sender {
         if permissions.map(Rc::as_ptr) != self.principal.permissions().map(Rc::as_ptr) {
             let permissions = permissions.cloned();
             // The reload's sweep rechecks the subscriptions.
-            self.principal.judged = Rechecked::Nothing;
-            self.take_rights(permissions, bus, turn);
+            self.principal.rechecked = Rechecked::Nothing;
+            self.apply_permissions(permissions, bus, turn);
         }
     }
 
@@ -191,8 +191,13 @@ impl Sender {
     }
 
     /// Enforces new permissions on publishes and deliveries now. Subscriptions are rechecked later.
-    pub fn take_rights(&mut self, permissions: Option<Rc<Permissions>>, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let Some(receiver) = bus.outlets.delivery.receivers.get(self.id) else { return };
+    pub fn apply_permissions(
+        &mut self,
+        permissions: Option<Rc<Permissions>>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        let Some(receiver) = bus.sinks.delivery.receivers.get(self.id) else { return };
         let before = self.principal.permissions();
         if permissions.as_ref().map(Rc::as_ptr) != before.map(Rc::as_ptr) {
             let everything = Rules::default();
@@ -201,53 +206,55 @@ impl Sender {
             };
             // Queued output is already encoded, so newly denied messages cannot be removed from it.
             let lags = receiver.outbox.queued_bytes() > 0 && !receiver.outbox.keeps_up(turn.now);
-            let is_cut = lags && receiver.messages_out > 0 && permissions.as_ref().is_some_and(narrows);
+            let must_disconnect =
+                lags && receiver.messages_out > 0 && permissions.as_ref().is_some_and(narrows);
             if receiver.subscriptions.count() > 0
-                && std::mem::replace(&mut self.principal.judged, Rechecked::Nothing) == Rechecked::All
+                && std::mem::replace(&mut self.principal.rechecked, Rechecked::Nothing) == Rechecked::All
             {
-                turn.outcomes.push(FollowUp::Judge(self.id));
+                turn.follow_ups.push(FollowUp::RecheckPermissions(self.id));
             }
-            if is_cut {
-                bus.end_at_once(self.id, CloseReason::Disowned, turn);
+            if must_disconnect {
+                bus.close_now(self.id, CloseReason::Disowned, turn);
             }
         }
-        self.watch_by(permissions.as_ref(), bus);
+        self.update_delivery_checks(permissions.as_ref(), bus);
         self.principal.rights = permissions.map(PermissionCache::new);
         self.weigh(bus);
     }
 
     /// Updates the delivery checks. Outstanding response permissions lapse if their rule is gone.
-    pub fn watch_by(&mut self, permissions: Option<&Rc<Permissions>>, bus: &mut Bus) {
-        let seed = bus.outlets.seed;
-        let Some(receiver) = bus.outlets.delivery.receivers.get_mut(self.id) else { return };
-        let mut watch = receiver.take_watch();
-        watch.replies = permissions.and_then(|permissions| permissions.responses).map(|rule| {
-            let replies = watch.replies.take();
+    pub fn update_delivery_checks(&mut self, permissions: Option<&Rc<Permissions>>, bus: &mut Bus) {
+        let seed = bus.sinks.seed;
+        let Some(receiver) = bus.sinks.delivery.receivers.get_mut(self.id) else { return };
+        let mut checks = receiver.take_checks();
+        checks.replies = permissions.and_then(|permissions| permissions.responses).map(|rule| {
+            let replies = checks.replies.take();
             replies.map_or_else(|| ResponsePermissions::new(rule, seed), |replies| replies.ruled_by(rule))
         });
-        watch.rights = permissions.filter(|_| self.principal.judged != Rechecked::All).map(Rc::clone);
-        receiver.set_watch(watch);
+        checks.rights = permissions.filter(|_| self.principal.rechecked != Rechecked::All).map(Rc::clone);
+        receiver.set_checks(checks);
     }
 
     /// Whether the user may use this client's transport.
-    pub fn comes_as_allowed(&self, number: u32, bus: &Bus) -> bool {
+    pub fn is_transport_allowed(&self, number: u32, bus: &Bus) -> bool {
         let ways = bus.accounts.access().user(number).map(|user| user.ways);
         ways.is_some_and(|ways| ways.has(self.transport))
     }
 
     /// Moves an anonymous client to the new no-auth user, if account and transport allow it.
-    fn stay_unnamed(&mut self, bus: &Bus) {
+    fn update_anonymous_user(&mut self, bus: &Bus) {
         let user = bus.accounts.access().unnamed(self.transport);
         let account = user.map_or(Some(AccountId::GLOBAL), |user| Some(bus.accounts.user(user)?.0));
-        let stays = account == Some(self.account) && user.is_none_or(|user| self.comes_as_allowed(user, bus));
+        let stays =
+            account == Some(self.account) && user.is_none_or(|user| self.is_transport_allowed(user, bus));
         self.principal.user = if stays { user } else { Some(NO_USER) };
     }
 
     fn weigh(&mut self, bus: &mut Bus) {
         let bytes = self.principal.weigh();
-        bus.outlets.ledger.add(MemoryKind::Connections, bytes);
-        bus.outlets
-            .ledger
+        bus.sinks.memory.add(MemoryKind::Connections, bytes);
+        bus.sinks
+            .memory
             .subtract(MemoryKind::Connections, std::mem::replace(&mut self.principal.bytes, bytes));
     }
 }

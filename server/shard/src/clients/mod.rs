@@ -91,9 +91,9 @@ impl Client {
     }
 
     /// Releases partial input and interned subjects.
-    pub fn let_go(&mut self, bus: &mut Bus) {
+    pub fn release_input(&mut self, bus: &mut Bus) {
         let partial = self.sender_mut().take_partial(bus);
-        bus.outlets.delivery.pool.give_partial(partial);
+        bus.sinks.delivery.pool.give_partial(partial);
         if let Client::Native(client) = self {
             client.unpin_subjects(bus);
         }

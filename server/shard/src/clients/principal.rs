@@ -9,7 +9,7 @@ use crate::router::subjects::{SubjectId, Subjects};
 use std::rc::Rc;
 
 /// Entries in a client's publish permission cache.
-const REMEMBERED: usize = 32;
+const CACHE_ENTRIES: usize = 32;
 
 #[derive(Default, Debug)]
 pub struct Principal {
@@ -19,10 +19,10 @@ pub struct Principal {
     pub grant: Option<Box<(Grant, usize)>>,
     pub method: Method,
     /// The login that is being verified.
-    pub attempt: Option<Box<PendingAuth>>,
+    pub pending_auth: Option<Box<PendingAuth>>,
     /// `None` allows everything.
     pub rights: Option<Box<PermissionCache>>,
-    pub judged: Rechecked,
+    pub rechecked: Rechecked,
     pub meter: Option<Box<Meter>>,
     /// A connect event was emitted, so a disconnect event must follow.
     pub is_announced: bool,
@@ -55,19 +55,19 @@ pub enum Rechecked {
 pub struct PermissionCache {
     pub permissions: Rc<Permissions>,
     /// A direct-mapped cache of the stamps of permitted subjects.
-    allowed: [u64; REMEMBERED],
+    allowed: [u64; CACHE_ENTRIES],
 }
 
 impl PermissionCache {
     pub fn new(permissions: Rc<Permissions>) -> Box<PermissionCache> {
-        Box::new(PermissionCache { permissions, allowed: [u64::MAX; REMEMBERED] })
+        Box::new(PermissionCache { permissions, allowed: [u64::MAX; CACHE_ENTRIES] })
     }
 
     /// Whether the client may publish to a subject.
     #[inline]
     pub fn allow(&mut self, subjects: &Subjects, subject: SubjectId, turn: &mut Turn<'_>) -> bool {
         let stamp = subjects.stamp(subject);
-        let is_known = self.allowed[stamp as usize % REMEMBERED] == stamp;
+        let is_known = self.allowed[stamp as usize % CACHE_ENTRIES] == stamp;
         debug_assert!(
             !is_known || self.permissions.may_publish(subjects.text(subject)),
             "stale permission cache"
@@ -82,7 +82,7 @@ impl PermissionCache {
         turn.charge(steps_of_rules(self.permissions.publish.count(), text.len()));
         let may = self.permissions.may_publish(text);
         if may {
-            self.allowed[stamp as usize % REMEMBERED] = stamp;
+            self.allowed[stamp as usize % CACHE_ENTRIES] = stamp;
         }
         may
     }

@@ -2,7 +2,7 @@
 
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::bus::Bus;
-use crate::bus::rate_limit_buckets::{Bucket, LEASES_A_BURST};
+use crate::bus::rate_limit_buckets::{Bucket, LEASES_PER_BURST};
 use crate::control::ConnectionEvent;
 use crate::control::shared_rate_limiter::{Budget, Scope, Unit};
 use crate::event::turn::Turn;
@@ -61,7 +61,7 @@ impl Meter {
         user: Option<&str>,
         bus: &mut Bus,
     ) -> Option<Box<Meter>> {
-        let (limits, access) = (&bus.outlets.limits, bus.accounts.access());
+        let (limits, access) = (&bus.sinks.limits, bus.accounts.access());
         // The system account is exempt, so that a busy server can be monitored.
         let name = &access.account(account.0).filter(|_| access.system_account != Some(account.0))?.name;
         let (rates, mut shared) = (&limits.rates, Vec::new());
@@ -94,15 +94,15 @@ impl Meter {
         turn.charge(1 + self.shared.len());
         let (burst_nanos, now) = (bus.limits().rates.burst_nanos, turn.now);
         let dues = self.own.iter().zip(load.0).filter(|&(_, amount)| amount > 0);
-        let owed = dues.map(|((_, due), _)| due.since(now)).max().unwrap_or(0);
-        if owed >= burst_nanos {
+        let debt = dues.map(|((_, due), _)| due.since(now)).max().unwrap_or(0);
+        if debt >= burst_nanos {
             let metered = self.exceed(id, (Counter::RateConnection, load), bus, turn);
             if metered == Metered::Wait {
                 // Wait long enough to be worth a turn, but do not let the alarm outlive the connection by
                 // much.
                 let until =
-                    Nanos(now.0 + (owed - burst_nanos + burst_nanos / LEASES_A_BURST).clamp(1, SECOND));
-                bus.buckets.wait_until(id, until, &mut bus.outlets.delivery, turn);
+                    Nanos(now.0 + (debt - burst_nanos + burst_nanos / LEASES_PER_BURST).clamp(1, SECOND));
+                bus.buckets.wait_until(id, until, &mut bus.sinks.delivery, turn);
             }
             return metered;
         }
@@ -154,7 +154,7 @@ impl Meter {
         let metered =
             if bucket.has_asked() { Metered::Wait } else { self.exceed(id, (counter, load), bus, turn) };
         if metered == Metered::Wait {
-            bus.buckets.wait_for(id, bucket, &mut bus.outlets.delivery, turn);
+            bus.buckets.wait_for(id, bucket, &mut bus.sinks.delivery, turn);
         }
         metered
     }

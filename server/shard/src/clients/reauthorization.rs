@@ -5,7 +5,7 @@ use super::authentication::AuthResult;
 use super::principal::Rechecked;
 use super::sender::Stage;
 use crate::base::close_reason::CloseReason;
-use crate::budget::steps::{CLOSE_STEPS, JUDGE_STEPS};
+use crate::budget::steps::{CLOSE_STEPS, RECHECK_STEPS};
 use crate::bus::Bus;
 use crate::bus::stream_hooks::{DurableJoin, SubscribeArgs};
 use crate::collections::slot_map::Key;
@@ -17,17 +17,22 @@ use ringbolt_protocol::subject::Pattern;
 
 impl Client {
     /// Applies an auth result. Returns the input buffered meanwhile, which the caller must process.
-    pub fn found(&mut self, finding: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Vec<u8> {
-        debug_assert!(self.sender().principal.attempt.is_some(), "a login is pending");
+    pub fn apply_auth_result(
+        &mut self,
+        auth_result: AuthResult<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Vec<u8> {
+        debug_assert!(self.sender().principal.pending_auth.is_some(), "a login is pending");
         let has_waited = self.sender().stage == Stage::Verifying;
         if has_waited {
-            bus.outlets.delivery.let_go(self.id(), turn);
+            bus.sinks.delivery.resume(self.id(), turn);
         }
         match self {
-            Client::Native(client) => client.conclude(finding, bus, turn),
-            Client::Nats(client) => client.finish_connect(finding, bus, turn),
+            Client::Native(client) => client.finish_auth(auth_result, bus, turn),
+            Client::Nats(client) => client.finish_connect(auth_result, bus, turn),
         }
-        if has_waited && bus.outlets.delivery.is_open(self.id()) {
+        if has_waited && bus.sinks.delivery.is_open(self.id()) {
             self.sender_mut().take_partial(bus)
         } else {
             Vec::new()
@@ -37,18 +42,18 @@ impl Client {
     /// Completes or refuses a subscription to a durable group. Permissions are checked again.
     pub fn join(
         &mut self,
-        application: &DurableJoin,
+        durable_join: &DurableJoin,
         verdict: Result<(), String>,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        debug_assert_eq!(application.client, self.id(), "the request belongs to this client");
-        let DurableJoin { pattern, group, said, .. } = application;
-        bus.outlets.delivery.let_go(self.id(), turn);
-        if bus.draining || !bus.outlets.delivery.is_open(self.id()) {
+        debug_assert_eq!(durable_join.client, self.id(), "the request belongs to this client");
+        let DurableJoin { pattern, group, args, .. } = durable_join;
+        bus.sinks.delivery.resume(self.id(), turn);
+        if bus.draining || !bus.sinks.delivery.is_open(self.id()) {
             return;
         }
-        match (self, said, verdict) {
+        match (self, args, verdict) {
             (Client::Nats(client), SubscribeArgs::Nats { sid }, Ok(())) => {
                 client.subscribe(pattern.as_bytes(), Some(group.as_bytes()), (sid, true), bus, turn);
             }
@@ -74,60 +79,60 @@ impl Client {
     /// because the last send may have ended inside a message.
     pub fn dismiss(&mut self, reason: CloseReason, bus: &mut Bus, turn: &mut Turn<'_>) {
         let id = self.id();
-        let Some(receiver) = bus.outlets.delivery.receivers.get(id) else { return };
+        let Some(receiver) = bus.sinks.delivery.receivers.get(id) else { return };
         turn.charge(CLOSE_STEPS + receiver.subscriptions.count());
         self.sender_mut().principal.is_dismissed = true;
         if receiver.outbox.queued_bytes() > 0 && receiver.messages_out > 0 {
-            bus.end_at_once(id, reason, turn);
+            bus.close_now(id, reason, turn);
         } else {
             self.close(reason, bus, turn);
         }
-        debug_assert!(!bus.outlets.delivery.is_open(id), "the connection must be closed");
+        debug_assert!(!bus.sinks.delivery.is_open(id), "the connection must be closed");
     }
 
     /// Removes subscriptions that are no longer permitted, or disconnects a client that lost access. Returns
     /// false if the budget ran out first.
-    pub fn judge(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+    pub fn recheck_permissions(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         let sender = self.sender_mut();
-        let receiver = bus.outlets.delivery.receivers.get(sender.id).filter(|receiver| receiver.open);
-        let Some(receiver) = receiver.filter(|_| sender.principal.judged != Rechecked::All) else {
+        let receiver = bus.sinks.delivery.receivers.get(sender.id).filter(|receiver| receiver.open);
+        let Some(receiver) = receiver.filter(|_| sender.principal.rechecked != Rechecked::All) else {
             return true;
         };
         if sender.stage == Stage::Ready && !sender.may_stay(bus) {
             let name =
                 if let Client::Nats(client) = &*self { client.options.credentials().name() } else { "" };
-            self.sender().report_refusal(name, bus, turn);
+            self.sender().log_auth_failure(name, bus, turn);
             self.dismiss(CloseReason::Authorization, bus, turn);
             return true;
         }
-        let mut left = match std::mem::replace(&mut sender.principal.judged, Rechecked::Nothing) {
+        let mut left = match std::mem::replace(&mut sender.principal.rechecked, Rechecked::Nothing) {
             Rechecked::AllBut(left) => left,
             Rechecked::All | Rechecked::Nothing => {
                 turn.charge(receiver.subscriptions.count());
                 receiver.subscriptions.keys().into_iter().rev().collect()
             }
         };
-        while turn.may_go_on()
-            && !bus.outlets.mesh.is_flooded_with_interest()
+        while turn.has_budget()
+            && !bus.sinks.mesh.is_flooded_with_interest()
             && let Some(key) = left.pop()
         {
-            self.judge_subscription(key, bus, turn);
+            self.recheck_subscription(key, bus, turn);
         }
         let sender = self.sender_mut();
         if !left.is_empty() {
-            sender.principal.judged = Rechecked::AllBut(left);
+            sender.principal.rechecked = Rechecked::AllBut(left);
             return false;
         }
-        sender.principal.judged = Rechecked::All;
-        sender.watch_by(sender.principal.permissions().cloned().as_ref(), bus);
-        bus.outlets.work.rights_changed_of(sender.id);
+        sender.principal.rechecked = Rechecked::All;
+        sender.update_delivery_checks(sender.principal.permissions().cloned().as_ref(), bus);
+        bus.sinks.ack_groups.recheck_connection(sender.id);
         true
     }
 
     /// A member that loses a subscription may still acknowledge the messages that it holds.
-    fn judge_subscription(&mut self, key: Key, bus: &mut Bus, turn: &mut Turn<'_>) {
-        turn.charge(JUDGE_STEPS);
-        let Some(subscription) = bus.outlets.delivery.subscriptions.get_mut(key) else { return };
+    fn recheck_subscription(&mut self, key: Key, bus: &mut Bus, turn: &mut Turn<'_>) {
+        turn.charge(RECHECK_STEPS);
+        let Some(subscription) = bus.sinks.delivery.subscriptions.get_mut(key) else { return };
         debug_assert_eq!(subscription.details.slot, self.id().slot, "the client owns the subscription");
         let pattern =
             Pattern::relaxed(subscription.details.pattern.as_bytes()).expect("validated when subscribed");

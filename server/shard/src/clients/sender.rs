@@ -54,7 +54,7 @@ pub struct Sender {
     /// Changed only by [`Sender::admit`], or while no partial input is buffered.
     pub stage: Stage,
     /// The client is authenticated and has no rate limits, so its operations are not screened.
-    pub is_swift: bool,
+    pub is_fast_path: bool,
     pub principal: Principal,
     /// Limits log lines about this connection.
     pub lines: LogLimiter,
@@ -71,13 +71,13 @@ pub struct Sender {
     pub pings_outstanding: u8,
     pub pinged_at: Nanos,
     /// Input was discarded, so later input cannot be parsed.
-    pub missed: bool,
+    pub has_lost_input: bool,
     pub messages_in: u64,
     pub bytes_in: u64,
     /// The beginning of a frame or operation whose rest has not arrived.
     partial: Vec<u8>,
     /// When reassembly of the current large message started.
-    gathering_since: Option<Nanos>,
+    reassembly_start: Option<Nanos>,
     /// The position in the queue for reassembly memory.
     ticket: Option<Ticket>,
     /// Allocated when input is first deferred.
@@ -89,7 +89,7 @@ pub struct Sender {
 struct Deferred {
     pieces: VecDeque<Bytes>,
     /// Steps spent beyond the budget.
-    owed: i64,
+    debt: i64,
     /// The client is paused and in no queue.
     parked: bool,
 }
@@ -101,7 +101,7 @@ impl Sender {
             stage,
             number,
             dialect: opening.dialect,
-            is_swift: false,
+            is_fast_path: false,
             principal: Principal::default(),
             lines: LogLimiter::default(),
             account: AccountId::GLOBAL,
@@ -114,11 +114,11 @@ impl Sender {
             received_at: now,
             pings_outstanding: 0,
             pinged_at: now,
-            missed: false,
+            has_lost_input: false,
             messages_in: 0,
             bytes_in: 0,
             partial: Vec::new(),
-            gathering_since: None,
+            reassembly_start: None,
             ticket: None,
             deferred: None,
         }
@@ -141,7 +141,7 @@ impl Sender {
 
     /// Any received byte proves the client alive.
     #[inline]
-    pub fn heard(&mut self, now: Nanos) {
+    pub fn record_input(&mut self, now: Nanos) {
         debug_assert!(self.received_at <= now, "time went backwards");
         self.received_at = now;
         self.pings_outstanding = 0;
@@ -153,7 +153,7 @@ impl Sender {
         debug_assert!(!rest.is_empty(), "empty input");
         let mut partial = self.take_partial(bus);
         if partial.capacity() == 0 {
-            partial = bus.outlets.delivery.pool.take_partial();
+            partial = bus.sinks.delivery.pool.take_partial();
         }
         partial.extend_from_slice(rest);
         self.put_back(partial, bus)
@@ -178,9 +178,9 @@ impl Sender {
         bus: &mut Bus,
     ) -> Option<&'i [u8]> {
         debug_assert!(screened != Screened::Pass && left < input.len(), "this input completed it");
-        let is_open = bus.outlets.delivery.is_open(self.id);
+        let is_open = bus.sinks.delivery.is_open(self.id);
         if screened != Screened::Wait || !is_open {
-            self.has_gathered();
+            self.finish_reassembly();
             return is_open.then(|| &input[input.len() - left..]);
         }
         whole.pop();
@@ -204,56 +204,57 @@ impl Sender {
     pub fn has_room_for(&mut self, bytes_needed: usize, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         let limits = bus.limits();
         let most = limits.gathered_bytes_max;
-        if bytes_needed < limits.gathered_bytes_min || self.stage != Stage::Ready || bus.hurries {
+        if bytes_needed < limits.gathered_bytes_min || self.stage != Stage::Ready || bus.ignores_backpressure
+        {
             return true;
         }
-        let has_room = bus.outlets.ledger.may_gather(&mut self.ticket, self.id, bytes_needed, most);
+        let has_room = bus.sinks.memory.may_reassemble(&mut self.ticket, self.id, bytes_needed, most);
         if has_room {
-            self.gathering_since = Some(turn.now);
+            self.reassembly_start = Some(turn.now);
         } else {
-            turn.end_for_want_of_room();
+            turn.stop_for_memory();
         }
         has_room
     }
 
-    pub fn gathers_since(&self) -> Option<Nanos> {
-        self.gathering_since
+    pub fn reassembly_start(&self) -> Option<Nanos> {
+        self.reassembly_start
     }
 
-    pub fn has_gathered(&mut self) {
+    pub fn finish_reassembly(&mut self) {
         debug_assert!(self.partial.is_empty(), "unexpected partial input");
-        self.gathering_since = None;
+        self.reassembly_start = None;
     }
 
     /// Whether the client has deferred input or debt.
     #[inline]
-    pub fn waits(&self) -> bool {
+    pub fn is_deferred(&self) -> bool {
         self.deferred.is_some()
     }
 
     /// Appends to the deferred input.
-    pub fn defer(&mut self, piece: Bytes, ledger: &mut MemoryAccounting) {
+    pub fn defer(&mut self, piece: Bytes, memory: &mut MemoryAccounting) {
         debug_assert!(!piece.is_empty(), "empty input");
-        ledger.add(MemoryKind::Deferred, piece.len());
+        memory.add(MemoryKind::Deferred, piece.len());
         self.deferred.get_or_insert_default().pieces.push_back(piece);
     }
 
     /// Prepends to the deferred input.
-    pub fn defer_again(&mut self, piece: Bytes, ledger: &mut MemoryAccounting) {
-        ledger.add(MemoryKind::Deferred, piece.len());
+    pub fn defer_again(&mut self, piece: Bytes, memory: &mut MemoryAccounting) {
+        memory.add(MemoryKind::Deferred, piece.len());
         self.deferred.get_or_insert_default().pieces.push_front(piece);
     }
 
     /// Takes the next chunk of deferred input.
-    pub fn deferred(&mut self, ledger: &mut MemoryAccounting) -> Option<Bytes> {
+    pub fn deferred(&mut self, memory: &mut MemoryAccounting) -> Option<Bytes> {
         let piece = self.deferred.as_mut()?.pieces.pop_front()?;
-        ledger.subtract(MemoryKind::Deferred, piece.len());
+        memory.subtract(MemoryKind::Deferred, piece.len());
         Some(piece)
     }
 
     /// Holds deferred input until the client is resumed, giving up its queue position.
-    pub fn park(&mut self, ledger: &mut MemoryAccounting) {
-        ledger.leave_line(&mut self.ticket);
+    pub fn park(&mut self, memory: &mut MemoryAccounting) {
+        memory.cancel_ticket(&mut self.ticket);
         if let Some(deferred) = &mut self.deferred {
             deferred.parked = true;
         }
@@ -269,13 +270,13 @@ impl Sender {
     }
 
     /// Whether the client waits for memory rather than for a turn.
-    pub fn is_in_line(&self) -> bool {
+    pub fn waits_for_memory(&self) -> bool {
         self.ticket.is_some()
     }
 
     /// Stops waiting for anything but a turn.
-    pub fn come_back(&mut self, ledger: &mut MemoryAccounting) {
-        ledger.leave_line(&mut self.ticket);
+    pub fn cancel_waits(&mut self, memory: &mut MemoryAccounting) {
+        memory.cancel_ticket(&mut self.ticket);
         self.unpark();
     }
 
@@ -284,10 +285,10 @@ impl Sender {
         pieces.map(Bytes::len).sum()
     }
 
-    pub fn owe(&mut self, steps: i64) {
+    pub fn add_debt(&mut self, steps: i64) {
         if steps > 0 {
             let deferred = self.deferred.get_or_insert_default();
-            deferred.owed += steps;
+            deferred.debt += steps;
         } else if self.deferred.as_ref().is_some_and(|deferred| deferred.pieces.is_empty()) {
             self.deferred = None;
         }
@@ -296,13 +297,13 @@ impl Sender {
     /// Reduces the debt and returns the remainder.
     pub fn pay(&mut self, steps: i64) -> i64 {
         let Some(deferred) = &mut self.deferred else { return 0 };
-        deferred.owed = (deferred.owed - steps).max(0);
-        deferred.owed
+        deferred.debt = (deferred.debt - steps).max(0);
+        deferred.debt
     }
 
-    pub fn forget_deferred(&mut self, ledger: &mut MemoryAccounting) {
-        ledger.leave_line(&mut self.ticket);
-        ledger.subtract(MemoryKind::Deferred, self.deferred_bytes());
+    pub fn discard_deferred(&mut self, memory: &mut MemoryAccounting) {
+        memory.cancel_ticket(&mut self.ticket);
+        memory.subtract(MemoryKind::Deferred, self.deferred_bytes());
         self.deferred = None;
     }
 
@@ -318,7 +319,7 @@ impl Sender {
 
     /// The accounting category of the partial input.
     pub fn kind(&self) -> MemoryKind {
-        if self.gathering_since.is_some() { MemoryKind::Gathered } else { MemoryKind::Begun }
+        if self.reassembly_start.is_some() { MemoryKind::Reassembly } else { MemoryKind::Partial }
     }
 
     /// Takes the partial input out of the sender and its accounting.
@@ -326,7 +327,7 @@ impl Sender {
         if self.partial.capacity() == 0 {
             return Vec::new();
         }
-        bus.outlets.ledger.subtract(self.kind(), self.partial.capacity());
+        bus.sinks.memory.subtract(self.kind(), self.partial.capacity());
         let partial = std::mem::take(&mut self.partial);
         self.uncount(partial.len(), bus);
         partial
@@ -345,7 +346,7 @@ impl Sender {
             bus.unadmitted_bytes = bytes;
         }
         self.partial = partial;
-        bus.outlets.ledger.add(self.kind(), self.partial.capacity());
+        bus.sinks.memory.add(self.kind(), self.partial.capacity());
         true
     }
 

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_round_meets_every_member_once() {
+    fn the_ring_yields_every_member_once() {
         let ring = ring(&[(1, 1), (1, 2), (2, 3), (3, 4)]);
         let mut met: Vec<u32> = ring.from(ring.hash(b"key")).collect();
         met.sort_unstable();
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_stays_and_only_the_keys_of_who_leaves_move() {
+    fn only_the_keys_of_a_departing_member_move() {
         let mut ring = ring(&[(1, 1), (2, 2), (3, 3), (4, 4), (5, 5)]);
         let before = owners(&ring);
         ring.leave(connection(3), 3, 3);

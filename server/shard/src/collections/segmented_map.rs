@@ -7,17 +7,17 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, Hash};
 
 /// A power of two.
-const PARTS: usize = 64;
+const SEGMENTS: usize = 64;
 
 /// Selects the segment from the middle bits of a hash. The segment itself uses the low and high bits.
-const PART_SHIFT: u32 = 40;
+const SEGMENT_SHIFT: u32 = 40;
 
 /// A segment with this few buckets is not worth shrinking.
-const SMALL_PLACES: usize = 64;
+const SMALL_BUCKETS: usize = 64;
 
 /// Raw segments, for callers that hash their own keys.
 #[derive(Debug)]
-pub struct SegmentedTable<T>(Box<[HashTable<T>; PARTS]>);
+pub struct SegmentedTable<T>(Box<[HashTable<T>; SEGMENTS]>);
 
 impl<T> Default for SegmentedTable<T> {
     fn default() -> SegmentedTable<T> {
@@ -28,12 +28,12 @@ impl<T> Default for SegmentedTable<T> {
 impl<T> SegmentedTable<T> {
     #[inline]
     pub fn of(&self, hash: u64) -> &HashTable<T> {
-        &self.0[part_of(hash)]
+        &self.0[segment_of(hash)]
     }
 
     #[inline]
     pub fn of_mut(&mut self, hash: u64) -> &mut HashTable<T> {
-        &mut self.0[part_of(hash)]
+        &mut self.0[segment_of(hash)]
     }
 
     /// Recounts the entries.
@@ -44,9 +44,9 @@ impl<T> SegmentedTable<T> {
 
 /// Shrinks a nearly empty segment. The cost is amortised over the removals since it grew.
 #[inline]
-pub fn shrink<T>(part: &mut HashTable<T>, hasher: impl Fn(&T) -> u64) {
-    if part.num_buckets() > SMALL_PLACES && part.len() < part.num_buckets() / 16 {
-        part.shrink_to(2 * part.len(), hasher);
+pub fn shrink<T>(segment: &mut HashTable<T>, hasher: impl Fn(&T) -> u64) {
+    if segment.num_buckets() > SMALL_BUCKETS && segment.len() < segment.num_buckets() / 16 {
+        segment.shrink_to(2 * segment.len(), hasher);
     }
 }
 
@@ -67,24 +67,24 @@ pub fn shrink_queue<T>(queue: &mut VecDeque<T>) {
 }
 
 #[inline]
-fn part_of(hash: u64) -> usize {
-    (hash >> PART_SHIFT) as usize % PARTS
+fn segment_of(hash: u64) -> usize {
+    (hash >> SEGMENT_SHIFT) as usize % SEGMENTS
 }
 
 /// The segments of a [`SegmentedMap`]. The fullest holds as much as one of [`SEGMENTS`] even ones.
-const UNEVEN_PARTS: usize = 96;
+const UNEVEN_SEGMENTS: usize = 96;
 
 /// Spreads hashes unevenly, by up to 2:1, because even segments would all grow at once. Squares a number
 /// between 1 and 2, with 32 segments per unit of the result.
 #[inline]
-fn uneven_part_of(hash: u64) -> usize {
-    let number = usize::from((hash >> PART_SHIFT) as u16) + (1 << 16);
+fn uneven_segment_of(hash: u64) -> usize {
+    let number = usize::from((hash >> SEGMENT_SHIFT) as u16) + (1 << 16);
     ((number * number) >> 27) - 32
 }
 
 #[derive(Debug)]
 pub struct SegmentedMap<K, V> {
-    tables: Box<[HashTable<(K, V)>; UNEVEN_PARTS]>,
+    tables: Box<[HashTable<(K, V)>; UNEVEN_SEGMENTS]>,
     state: FixedState,
     count: usize,
 }
@@ -97,14 +97,14 @@ impl<K: Eq + Hash, V> SegmentedMap<K, V> {
     #[inline]
     pub fn get<Q: Hash + Equivalent<K> + ?Sized>(&self, key: &Q) -> Option<&V> {
         let hash = self.state.hash_one(key);
-        let found = self.tables[uneven_part_of(hash)].find(hash, |(own, _)| key.equivalent(own));
+        let found = self.tables[uneven_segment_of(hash)].find(hash, |(own, _)| key.equivalent(own));
         found.map(|(_, value)| value)
     }
 
     #[inline]
     pub fn get_mut<Q: Hash + Equivalent<K> + ?Sized>(&mut self, key: &Q) -> Option<&mut V> {
         let hash = self.state.hash_one(key);
-        let found = self.tables[uneven_part_of(hash)].find_mut(hash, |(own, _)| key.equivalent(own));
+        let found = self.tables[uneven_segment_of(hash)].find_mut(hash, |(own, _)| key.equivalent(own));
         found.map(|(_, value)| value)
     }
 
@@ -117,7 +117,7 @@ impl<K: Eq + Hash, V> SegmentedMap<K, V> {
         let SegmentedMap { tables, state, count } = self;
         let hash = state.hash_one(&key);
         let is_same = |(own, _): &(K, V)| *own == key;
-        match tables[uneven_part_of(hash)].entry(hash, is_same, |(own, _)| state.hash_one(own)) {
+        match tables[uneven_segment_of(hash)].entry(hash, is_same, |(own, _)| state.hash_one(own)) {
             Entry::Occupied(mut own) => Some(std::mem::replace(&mut own.get_mut().1, value)),
             Entry::Vacant(place) => {
                 place.insert((key, value));
@@ -129,9 +129,9 @@ impl<K: Eq + Hash, V> SegmentedMap<K, V> {
 
     pub fn remove<Q: Hash + Equivalent<K> + ?Sized>(&mut self, key: &Q) -> Option<V> {
         let hash = self.state.hash_one(key);
-        let part = &mut self.tables[uneven_part_of(hash)];
-        let ((_, value), _) = part.find_entry(hash, |(own, _)| key.equivalent(own)).ok()?.remove();
-        shrink(part, |(own, _)| self.state.hash_one(own));
+        let segment = &mut self.tables[uneven_segment_of(hash)];
+        let ((_, value), _) = segment.find_entry(hash, |(own, _)| key.equivalent(own)).ok()?.remove();
+        shrink(segment, |(own, _)| self.state.hash_one(own));
         self.count -= 1;
         Some(value)
     }
@@ -161,7 +161,7 @@ impl<K: Eq + Hash, V> SegmentedMap<K, V> {
 /// Iterates in arbitrary order, without scanning the remaining entries.
 impl<K, V> IntoIterator for SegmentedMap<K, V> {
     type Item = (K, V);
-    type IntoIter = std::iter::Flatten<std::array::IntoIter<HashTable<(K, V)>, UNEVEN_PARTS>>;
+    type IntoIter = std::iter::Flatten<std::array::IntoIter<HashTable<(K, V)>, UNEVEN_SEGMENTS>>;
 
     fn into_iter(self) -> Self::IntoIter {
         (*self.tables).into_iter().flatten()
@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_spilled_is_found_and_the_first_table_grows_no_further() {
+    fn spilled_entries_are_found_and_the_first_table_stops_growing() {
         let mut table = SpillMap::new(FixedState::with_seed(7));
         (0..10_000u64).for_each(|number| table.add(number, number));
         assert_eq!((table.count(), table.first.capacity()), (10_000, FIRST_MAX));
@@ -240,30 +240,35 @@ mod tests {
     }
 
     #[test]
-    fn one_that_grows_moves_a_part_of_what_it_has() {
+    fn growing_moves_only_a_fraction_of_the_entries() {
         let mut parts = SegmentedMap::new(FixedState::with_seed(7));
         for number in 0..100_000u64 {
             let before: Vec<usize> = parts.tables.iter().map(HashTable::capacity).collect();
             assert_eq!(parts.insert(number, number), None);
-            let grown = parts.tables.iter().zip(before).filter(|(part, before)| part.capacity() != *before);
-            let moved: usize = grown.map(|(part, _)| part.len()).sum();
-            assert!(moved <= 2 * (number as usize / PARTS) + 64, "{moved} of {number}");
+            let grown =
+                parts.tables.iter().zip(before).filter(|(segment, before)| segment.capacity() != *before);
+            let moved: usize = grown.map(|(segment, _)| segment.len()).sum();
+            assert!(moved <= 2 * (number as usize / SEGMENTS) + 64, "{moved} of {number}");
         }
         assert_eq!((parts.len(), parts.keys().count()), (100_000, 100_000));
         assert!((0..100_000).all(|number| parts.get(&number) == Some(&number)));
         assert!((0..100_000).all(|number| parts.remove(&number) == Some(number)) && parts.is_empty());
-        assert!(parts.tables.iter().all(|part| part.num_buckets() <= SMALL_PLACES), "the map has shrunk");
+        assert!(
+            parts.tables.iter().all(|segment| segment.num_buckets() <= SMALL_BUCKETS),
+            "the map has shrunk"
+        );
         assert!(parts.remove(&1).is_none() && parts.get(&1).is_none());
     }
 
     #[test]
-    fn parts_do_not_all_grow_at_the_same_time() {
+    fn segments_grow_at_different_times() {
         const AT_ONCE: u64 = 4000;
         let mut parts = SegmentedMap::new(FixedState::with_seed(7));
         for first in (0..300_000).step_by(AT_ONCE as usize) {
             let before: Vec<usize> = parts.tables.iter().map(HashTable::capacity).collect();
             (first..first + AT_ONCE).for_each(|number| assert_eq!(parts.insert(number, ()), None));
-            let grown = parts.tables.iter().zip(before).filter(|(part, before)| part.capacity() != *before);
+            let grown =
+                parts.tables.iter().zip(before).filter(|(segment, before)| segment.capacity() != *before);
             let moved: usize = grown.map(|(_, before)| before).sum();
             assert!(moved as u64 <= 6 * AT_ONCE, "{moved} behind the first {first}");
         }

@@ -52,7 +52,7 @@ impl<T, const N: usize> SlotMap<T, N> {
     pub const BYTES: usize = size_of::<Option<T>>() + size_of::<Chunk<T, N>>() * 3 / 2 / N;
 
     pub fn insert(&mut self, value: T) -> Key {
-        step_check::did(1);
+        step_check::record(1);
         let index = self.free.pop().unwrap_or_else(|| {
             let end = u32::try_from(self.places() + N).expect("fewer than 2^32 slots");
             let first = end - N as u32;
@@ -60,20 +60,20 @@ impl<T, const N: usize> SlotMap<T, N> {
             self.free.extend((first + 1..end).rev());
             first
         });
-        let (chunk, place) = (&mut self.chunks[index as usize / N], index as usize % N);
+        let (chunk, slot) = (&mut self.chunks[index as usize / N], index as usize % N);
         let values = chunk.values.get_or_insert_with(|| Box::new([const { None }; N]));
-        debug_assert!(values[place].is_none(), "a free slot is occupied");
-        values[place] = Some(value);
+        debug_assert!(values[slot].is_none(), "a free slot is occupied");
+        values[slot] = Some(value);
         chunk.used += 1;
         // Skip generation 0 on wraparound.
-        chunk.generations[place] = chunk.generations[place].wrapping_add(1).max(1);
-        Key { index, generation: chunk.generations[place] }
+        chunk.generations[slot] = chunk.generations[slot].wrapping_add(1).max(1);
+        Key { index, generation: chunk.generations[slot] }
     }
 
     pub fn remove(&mut self, key: Key) -> Option<T> {
-        step_check::did(1);
-        let (chunk, place) = (self.chunks.get_mut(key.index as usize / N)?, key.index as usize % N);
-        let value = chunk.values.as_mut()?[place].take_if(|_| chunk.generations[place] == key.generation)?;
+        step_check::record(1);
+        let (chunk, slot) = (self.chunks.get_mut(key.index as usize / N)?, key.index as usize % N);
+        let value = chunk.values.as_mut()?[slot].take_if(|_| chunk.generations[slot] == key.generation)?;
         chunk.used -= 1;
         if chunk.used == 0 {
             chunk.values = None;
@@ -85,14 +85,14 @@ impl<T, const N: usize> SlotMap<T, N> {
 
     #[inline]
     pub fn get(&self, key: Key) -> Option<&T> {
-        let (chunk, place) = (self.chunks.get(key.index as usize / N)?, key.index as usize % N);
-        chunk.values.as_ref()?[place].as_ref().filter(|_| chunk.generations[place] == key.generation)
+        let (chunk, slot) = (self.chunks.get(key.index as usize / N)?, key.index as usize % N);
+        chunk.values.as_ref()?[slot].as_ref().filter(|_| chunk.generations[slot] == key.generation)
     }
 
     #[inline]
     pub fn get_mut(&mut self, key: Key) -> Option<&mut T> {
-        let (chunk, place) = (self.chunks.get_mut(key.index as usize / N)?, key.index as usize % N);
-        chunk.values.as_mut()?[place].as_mut().filter(|_| chunk.generations[place] == key.generation)
+        let (chunk, slot) = (self.chunks.get_mut(key.index as usize / N)?, key.index as usize % N);
+        chunk.values.as_mut()?[slot].as_mut().filter(|_| chunk.generations[slot] == key.generation)
     }
 
     /// The current value in a slot, regardless of generation.
@@ -157,8 +157,8 @@ impl<T, const N: usize> SlotMap<T, N> {
     pub fn part(&self, from: usize, most: usize) -> (impl Iterator<Item = (Key, &T)>, Option<usize>) {
         let end = from.saturating_add(most).min(self.places());
         let indices = (from..end).map(|index| index as u32);
-        let things = indices.filter_map(|index| self.now_at(index).map(|value| (self.key_at(index), value)));
-        (things, Some(end).filter(|&end| end < self.places()))
+        let values = indices.filter_map(|index| self.now_at(index).map(|value| (self.key_at(index), value)));
+        (values, Some(end).filter(|&end| end < self.places()))
     }
 
     /// Verifies the running totals and indexes by recounting.
@@ -200,7 +200,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_key_names_nothing_once_its_thing_is_gone() {
+    fn a_key_is_stale_after_removal() {
         let mut table = SlotMap::<_>::default();
         let first = table.insert("first");
         assert_eq!(table.remove(first), Some("first"));
@@ -215,17 +215,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_holds_what_a_list_of_pairs_holds(
+        fn the_map_agrees_with_a_list_of_pairs(
             steps in prop::collection::vec((any::<bool>(), 0usize..8), 0..200),
         ) {
             let mut table = SlotMap::<_, 4>::default();
             let mut known: Vec<(Key, usize)> = Vec::new();
             let mut gone: Vec<Key> = Vec::new();
-            for (number, (inserts, place)) in steps.into_iter().enumerate() {
+            for (number, (inserts, slot)) in steps.into_iter().enumerate() {
                 if inserts || known.is_empty() {
                     known.push((table.insert(number), number));
                 } else {
-                    let (key, value) = known.swap_remove(place % known.len());
+                    let (key, value) = known.swap_remove(slot % known.len());
                     prop_assert_eq!(table.remove(key), Some(value));
                     gone.push(key);
                     table.shrink();

@@ -50,7 +50,7 @@ impl Timers {
     }
 
     pub fn stop(&mut self, Timer(node): Timer) {
-        step_check::did(1);
+        step_check::record(1);
         let Node { tick, before, behind, .. } = self.nodes.remove(node as usize);
         if let Some(node) = self.nodes.get_mut(before as usize) {
             node.behind = behind;

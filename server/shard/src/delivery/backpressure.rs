@@ -12,7 +12,7 @@ use ringbolt_protocol::native::control::{Control, Flow};
 use std::collections::BTreeSet;
 
 /// Publishers are not throttled for a subscriber that has read nothing for this long.
-const DEAF_AFTER_NANOS: u64 = 500_000_000;
+const STALLED_AFTER_NANOS: u64 = 500_000_000;
 
 impl Delivery {
     /// Stops reading while a client has deferred input. The wait is short, so no FLOW frame is sent.
@@ -35,20 +35,20 @@ impl Delivery {
 
     /// Pauses a publisher and defers the rest of its input. Otherwise many publishers in one turn could far
     /// exceed a limit.
-    pub fn hold_back_and_end(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
-        self.hold_back(id, turn);
-        if id != ConnectionId::LETTERS {
+    pub fn pause_and_yield(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        self.pause(id, turn);
+        if id != ConnectionId::DEAD_LETTERS {
             turn.end();
         }
     }
 
-    pub fn holds_back(&self, id: ConnectionId) -> bool {
+    pub fn is_paused(&self, id: ConnectionId) -> bool {
         self.receivers.get(id).is_some_and(|receiver| receiver.pauses > 0)
     }
 
     /// Adds a reason not to read from a local publisher.
-    pub fn hold_back(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
-        self.letters_pauses += u32::from(id == ConnectionId::LETTERS);
+    pub fn pause(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        self.dead_letter_pauses += u32::from(id == ConnectionId::DEAD_LETTERS);
         let Some(receiver) = self.receivers.get_mut(id) else { return };
         receiver.pauses += 1;
         if receiver.pauses == 1 {
@@ -61,10 +61,10 @@ impl Delivery {
     }
 
     /// Removes one reason, and resumes reading if it was the last.
-    pub fn let_go(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
-        if id == ConnectionId::LETTERS {
-            assert!(self.letters_pauses > 0, "resume without pause");
-            self.letters_pauses -= 1;
+    pub fn resume(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        if id == ConnectionId::DEAD_LETTERS {
+            assert!(self.dead_letter_pauses > 0, "resume without pause");
+            self.dead_letter_pauses -= 1;
         }
         let Some(receiver) = self.receivers.get_mut(id) else { return };
         if receiver.pauses == 0 {
@@ -76,7 +76,7 @@ impl Delivery {
             self.paused_publishers -= 1;
             if receiver.open {
                 if receiver.deferred {
-                    turn.outcomes.push(FollowUp::GoOn(id));
+                    turn.follow_ups.push(FollowUp::Reschedule(id));
                 } else {
                     receiver.received_since = turn.now;
                     turn.effects.receive.push((id, Receive::Resume));
@@ -95,16 +95,16 @@ impl Delivery {
 
     /// Whether dead-letter publishing is paused.
     #[inline]
-    pub fn letters_wait(&self) -> bool {
-        self.letters_pauses > 0
+    pub fn dead_letters_paused(&self) -> bool {
+        self.dead_letter_pauses > 0
     }
 
     pub(super) fn resume_publishers(&mut self, publishers: BTreeSet<PublisherId>, turn: &mut Turn<'_>) {
         for publisher in publishers {
             if publisher.shard == self.own {
-                self.let_go(publisher.connection, turn);
+                self.resume(publisher.connection, turn);
             } else {
-                turn.outcomes.push(FollowUp::Resume(publisher));
+                turn.follow_ups.push(FollowUp::Resume(publisher));
             }
         }
     }
@@ -112,7 +112,7 @@ impl Delivery {
     /// Throttles the publisher of a message or run to a filling outbox, if the policy calls for it and the
     /// subscriber is reading.
     #[cold]
-    pub(super) fn heed_half_full(
+    pub(super) fn throttle_if_filling(
         &mut self,
         (slot, queued_bytes): (u32, usize),
         policy: Option<SlowConsumerPolicy>,
@@ -120,58 +120,58 @@ impl Delivery {
         bytes: usize,
         turn: &mut Turn<'_>,
     ) {
-        if queued_bytes <= self.hold_from_bytes() || message.publication.publisher.is_server() {
+        if queued_bytes <= self.throttle_from_bytes() || message.publication.publisher.is_server() {
             return;
         }
-        let holds = match policy.unwrap_or_else(|| self.limits.slow_consumer_for(message.subject)) {
+        let should_throttle = match policy.unwrap_or_else(|| self.limits.slow_consumer_for(message.subject)) {
             SlowConsumerPolicy::Hold => true,
             // Memory may run short before the outbox is full.
-            SlowConsumerPolicy::PausePublisher => self.emergency.is_tight(),
+            SlowConsumerPolicy::PausePublisher => self.pressure.is_throttling(),
             _ => false,
         };
-        if holds {
-            self.hold_back_for(slot, message.publication.publisher, bytes, turn);
+        if should_throttle {
+            self.throttle_for(slot, message.publication.publisher, bytes, turn);
         }
     }
 
     /// Throttles a publisher, unless the subscriber has stalled.
-    fn hold_back_for(&mut self, slot: u32, publisher: PublisherId, bytes: usize, turn: &mut Turn<'_>) {
+    fn throttle_for(&mut self, slot: u32, publisher: PublisherId, bytes: usize, turn: &mut Turn<'_>) {
         let stuck_nanos = self.receivers.at(slot).map(|receiver| receiver.outbox.stuck_nanos(turn.now));
-        if stuck_nanos.is_none_or(|nanos| nanos < DEAF_AFTER_NANOS) {
-            self.hold_back_briefly(publisher, bytes, turn);
+        if stuck_nanos.is_none_or(|nanos| nanos < STALLED_AFTER_NANOS) {
+            self.throttle(publisher, bytes, turn);
         }
     }
 
     /// The outbox size at which throttling starts. It is lower under memory pressure.
-    fn hold_from_bytes(&self) -> usize {
-        let half = slow_consumer::hold_from_bytes(&self.limits);
-        if self.emergency.is_tight() { half.min(self.fair_bytes()) } else { half }
+    fn throttle_from_bytes(&self) -> usize {
+        let half = slow_consumer::throttle_from_bytes(&self.limits);
+        if self.pressure.is_throttling() { half.min(self.fair_bytes()) } else { half }
     }
 
     /// Counts bytes sent to a lagging subscriber, and pauses the publisher when its allowance is spent.
     #[cold]
-    pub fn hold_back_briefly(&mut self, publisher: PublisherId, bytes: usize, turn: &mut Turn<'_>) {
-        if !self.holds.outruns(publisher, (turn.now, turn.left()), bytes) {
+    pub fn throttle(&mut self, publisher: PublisherId, bytes: usize, turn: &mut Turn<'_>) {
+        if !self.throttles.count(publisher, (turn.now, turn.left()), bytes) {
             return;
         }
         if publisher.shard == self.own {
-            self.hold_back_and_end(publisher.connection, turn);
+            self.pause_and_yield(publisher.connection, turn);
         } else {
-            turn.outcomes.push(FollowUp::Outruns(publisher));
+            turn.follow_ups.push(FollowUp::Outruns(publisher));
         }
     }
 
     /// When the next throttled publisher resumes.
-    pub fn holds_due(&self) -> Option<Nanos> {
-        self.holds.due()
+    pub fn throttles_due(&self) -> Option<Nanos> {
+        self.throttles.due()
     }
 
     /// Resumes the throttled publishers whose pause has ended.
-    pub fn let_go_in_time(&mut self, turn: &mut Turn<'_>) {
-        while let Some(publisher) = self.holds.let_go(turn.now, self.limits.outbox_bytes_max) {
+    pub fn resume_throttled(&mut self, turn: &mut Turn<'_>) {
+        while let Some(publisher) = self.throttles.resume(turn.now, self.limits.outbox_bytes_max) {
             // A remote publisher is resumed by its own shard.
             if publisher.shard == self.own {
-                self.let_go(publisher.connection, turn);
+                self.resume(publisher.connection, turn);
             }
         }
     }
@@ -180,17 +180,17 @@ impl Delivery {
     /// only throttled.
     pub(super) fn pause_for(&mut self, slot: u32, publication: &Publication<'_>, turn: &mut Turn<'_>) {
         let publisher = publication.publisher;
-        if publisher.is_of_letters() {
-            return self.hold_back_for(slot, publisher, publication.payload.bytes().len(), turn);
+        if publisher.is_dead_letter_publisher() {
+            return self.throttle_for(slot, publisher, publication.payload.bytes().len(), turn);
         }
         let Some(receiver) = self.receivers.at(slot).filter(|receiver| receiver.open) else { return };
         if !receiver.outbox.paused.insert(publisher) {
             return;
         }
         if publisher.shard == self.own {
-            self.hold_back_and_end(publisher.connection, turn);
+            self.pause_and_yield(publisher.connection, turn);
         } else {
-            turn.outcomes.push(FollowUp::Pause(publisher));
+            turn.follow_ups.push(FollowUp::Pause(publisher));
         }
     }
 }

@@ -17,7 +17,7 @@ const FRESH_BYTES: usize = 2048;
 
 /// The segment size in compact mode. A fan-out's buffers fill in step, so growing them to full segments would
 /// make one message move megabytes to new pages.
-const THRIFTY_SEGMENT_BYTES: usize = 8 << 10;
+const COMPACT_SEGMENT_BYTES: usize = 8 << 10;
 
 const LENT_BYTES: usize = FRESH_BYTES + 4 * size_of::<Segment>();
 
@@ -67,11 +67,11 @@ pub struct BufferPool {
     lent_bytes: usize,
     /// The last value of the sequence that staggers queue growth.
     lot: u32,
-    is_thrifty: bool,
+    is_compact: bool,
     /// Outbox bytes above which compact mode applies.
-    thrifty_beyond: usize,
+    compact_above: usize,
     /// Outbox bytes from which the mode is re-evaluated; 0 in compact mode.
-    heeds_from: usize,
+    update_from: usize,
     /// The size to which deliveries fill a buffer.
     pub segment_bytes: usize,
     lent_bytes_for_large_max: usize,
@@ -97,10 +97,10 @@ impl BufferPool {
             misses: 0,
             lent_bytes: 0,
             lot: 0,
-            is_thrifty: false,
+            is_compact: false,
             segment_bytes,
-            thrifty_beyond: usize::MAX,
-            heeds_from: usize::MAX,
+            compact_above: usize::MAX,
+            update_from: usize::MAX,
             lent_bytes_for_large_max: usize::MAX,
             without_headers: PayloadCache::default(),
             with_headers: PayloadCache::default(),
@@ -110,44 +110,44 @@ impl BufferPool {
     /// Derives the thresholds from the shard's memory limit.
     pub fn limit(&mut self, memory_bytes_max: usize) {
         let queues = memory_bytes_max / FIRST_BUFFERS_OF_MEMORY / self.capacity_max;
-        self.thrifty_beyond = memory_bytes_max / QUEUED_OF_MEMORY;
-        self.heeds_from = 0;
+        self.compact_above = memory_bytes_max / QUEUED_OF_MEMORY;
+        self.update_from = 0;
         self.lent_bytes_for_large_max = queues * LENT_BYTES;
     }
 
     /// Updates the mode from the total size of the outboxes.
     #[inline]
-    pub fn heed(&mut self, queued_bytes: usize) {
-        if queued_bytes >= self.heeds_from {
-            self.be_thrifty(queued_bytes > self.thrifty_beyond);
+    pub fn update_mode(&mut self, queued_bytes: usize) {
+        if queued_bytes >= self.update_from {
+            self.set_compact(queued_bytes > self.compact_above);
         }
     }
 
     #[cold]
     #[inline(never)]
-    fn be_thrifty(&mut self, is_thrifty: bool) {
+    fn set_compact(&mut self, is_compact: bool) {
         let whole = self.capacity_max / 2;
-        self.is_thrifty = is_thrifty;
-        self.heeds_from = if is_thrifty { 0 } else { self.thrifty_beyond + 1 };
-        self.segment_bytes = if is_thrifty { whole.min(THRIFTY_SEGMENT_BYTES) } else { whole };
-        if is_thrifty {
-            self.forget_remade();
+        self.is_compact = is_compact;
+        self.update_from = if is_compact { 0 } else { self.compact_above + 1 };
+        self.segment_bytes = if is_compact { whole.min(COMPACT_SEGMENT_BYTES) } else { whole };
+        if is_compact {
+            self.clear_payload_caches();
         }
     }
 
     #[inline]
-    pub fn is_thrifty(&self) -> bool {
-        self.is_thrifty
+    pub fn is_compact(&self) -> bool {
+        self.is_compact
     }
 
-    fn forget_remade(&mut self) {
+    fn clear_payload_caches(&mut self) {
         (self.without_headers, self.with_headers) = Default::default();
     }
 
     /// Marks a queue's last segment as finished.
     #[inline]
     pub fn seal(&mut self, queue: &mut VecDeque<Segment>) {
-        if self.is_thrifty {
+        if self.is_compact {
             self.fit_last(queue);
         }
     }
@@ -162,7 +162,7 @@ impl BufferPool {
     /// Shrinks a possibly long-lived buffer that has too much spare capacity.
     #[inline]
     pub fn fit(&mut self, buffer: &mut Vec<u8>) {
-        if self.is_thrifty { self.fit_closer(buffer) } else { self.fit_roughly(buffer) }
+        if self.is_compact { self.fit_closer(buffer) } else { self.fit_roughly(buffer) }
     }
 
     /// Shrinks a buffer that may still grow, if it is mostly empty.
@@ -178,7 +178,7 @@ impl BufferPool {
         if is_loose(buffer.len(), buffer.capacity()) {
             // Outside compact mode, allocate a size that the pool can reuse.
             let mut fitting =
-                Vec::with_capacity(buffer.len().max(if self.is_thrifty { 0 } else { FRESH_BYTES }));
+                Vec::with_capacity(buffer.len().max(if self.is_compact { 0 } else { FRESH_BYTES }));
             fitting.extend_from_slice(buffer);
             self.give(std::mem::replace(buffer, fitting));
         }
@@ -206,7 +206,7 @@ impl BufferPool {
     /// shrinking them for a whole fan-out would copy them all at once.
     #[cold]
     pub fn has_room_left(&self, buffer: &Vec<u8>, bytes: usize) -> bool {
-        self.is_thrifty && buffer.len() + bytes <= buffer.capacity().min(self.capacity_max / 2)
+        self.is_compact && buffer.len() + bytes <= buffer.capacity().min(self.capacity_max / 2)
     }
 
     /// Finishes `last` and returns its successor, for frames of about `bytes` each.
@@ -214,7 +214,7 @@ impl BufferPool {
     pub fn take_behind(&mut self, last: &mut Vec<u8>, bytes: usize, segment_bytes: usize) -> Vec<u8> {
         self.fit(last);
         // The backlog filled a buffer, so start the next at full size.
-        match (last.len() > segment_bytes / 2, self.is_thrifty) {
+        match (last.len() > segment_bytes / 2, self.is_compact) {
             (true, true) => {
                 self.misses += 1;
                 Vec::with_capacity(bytes.max(self.segment_bytes - self.segment_bytes % bytes.max(1)))
@@ -228,7 +228,7 @@ impl BufferPool {
     /// `bytes`.
     #[inline(never)]
     fn take_whole(&mut self, bytes: usize) -> Vec<u8> {
-        if self.is_thrifty || self.lent_bytes > self.lent_bytes_for_large_max {
+        if self.is_compact || self.lent_bytes > self.lent_bytes_for_large_max {
             return self.take_small();
         }
         self.take_large(bytes)
@@ -315,7 +315,7 @@ impl BufferPool {
     /// message would otherwise reallocate them all.
     #[cold]
     #[inline(never)]
-    pub fn grow_in_time(&mut self, queue: &mut VecDeque<Segment>) {
+    pub fn grow_staggered(&mut self, queue: &mut VecDeque<Segment>) {
         let (capacity, room) = (queue.capacity(), queue.capacity() - queue.len());
         if room <= capacity / 4 {
             self.lot = self.lot.wrapping_add(GOLDEN_STRIDE);
@@ -358,8 +358,8 @@ impl BufferPool {
     }
 
     /// Frees some buffers that have been idle for long.
-    pub fn pass_time(&mut self, now: Nanos) {
-        self.forget_remade();
+    pub fn tick(&mut self, now: Nanos) {
+        self.clear_payload_caches();
         if now.since(self.aged_at) < UNUSED_NANOS {
             return;
         }
@@ -432,7 +432,7 @@ mod tests {
             let (mut pool, payload) = (BufferPool::new(2, 4096), Bytes::from(vec![0; bytes]));
             pool.limit(1 << 20);
             pool.without_headers.of(&payload, 0, Vec::new);
-            pool.heed(bytes);
+            pool.update_mode(bytes);
             assert_eq!(payload.is_unique(), !is_remembered);
         }
     }
@@ -443,7 +443,7 @@ mod tests {
         (0..1000).for_each(|_| pool.give(vec![1; 4096]));
         for tick in 1..=40 {
             let before = pool.free();
-            pool.pass_time(Nanos(tick * UNUSED_NANOS / 10));
+            pool.tick(Nanos(tick * UNUSED_NANOS / 10));
             assert!(before - pool.free() <= FREED_AT_ONCE);
             let needed = [(); 3].map(|()| pool.take());
             needed.into_iter().for_each(|buffer| pool.give(buffer));

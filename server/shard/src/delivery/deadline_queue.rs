@@ -17,7 +17,7 @@ struct Queued {
     frame: Frame,
     bytes: usize,
     deadline: Nanos,
-    stream: Flow,
+    flow: Flow,
 }
 
 /// Messages that must stay in order: the same publisher, lane and subject hash.
@@ -44,7 +44,7 @@ pub struct DeadlineQueue {
     waiting: BTreeMap<u64, (Lane, Nanos)>,
     /// Ordered by each message's own deadline, since it can expire while waiting behind its flow.
     due: BTreeSet<Position>,
-    streams: BTreeMap<Flow, FlowState>,
+    flows: BTreeMap<Flow, FlowState>,
 }
 
 impl DeadlineQueue {
@@ -52,20 +52,20 @@ impl DeadlineQueue {
         self.waiting.is_empty()
     }
 
-    /// Queues a message behind earlier ones of its flow. `stream` is the publisher and subject hash.
-    pub fn push(&mut self, lane: Lane, deadline: Nanos, stream: (PublisherId, u64), frame: Frame) {
-        let stream = (stream.0, lane, stream.1);
-        let streamed = self.streams.entry(stream).or_insert(FlowState { latest: deadline, messages: 0 });
-        streamed.latest = deadline.max(streamed.latest);
-        streamed.messages += 1;
+    /// Queues a message behind earlier ones of its flow. `flow` is the publisher and subject hash.
+    pub fn push(&mut self, lane: Lane, deadline: Nanos, flow: (PublisherId, u64), frame: Frame) {
+        let flow = (flow.0, lane, flow.1);
+        let flow_state = self.flows.entry(flow).or_insert(FlowState { latest: deadline, messages: 0 });
+        flow_state.latest = deadline.max(flow_state.latest);
+        flow_state.messages += 1;
         self.arrivals += 1;
         let number = self.arrivals;
         let bytes = frame.iter().map(|segment| segment.bytes().len()).sum();
-        let late = Queued { frame, bytes, deadline, stream };
-        debug_assert!(late.bytes > 0, "the size must not be zero");
-        self.waiting.insert(number, (lane, streamed.latest));
+        let queued = Queued { frame, bytes, deadline, flow };
+        debug_assert!(queued.bytes > 0, "the size must not be zero");
+        self.waiting.insert(number, (lane, flow_state.latest));
         self.due.insert((deadline, number));
-        let other = self.lanes[lane as usize].insert((streamed.latest, number), late);
+        let other = self.lanes[lane as usize].insert((flow_state.latest, number), queued);
         debug_assert!(other.is_none(), "duplicate id");
     }
 
@@ -86,15 +86,15 @@ impl DeadlineQueue {
 
     /// The size of a lane's next message, or 0.
     pub fn head(&self, lane: usize) -> usize {
-        self.lanes[lane].first_key_value().map_or(0, |(_, late)| late.bytes)
+        self.lanes[lane].first_key_value().map_or(0, |(_, queued)| queued.bytes)
     }
 
     /// Takes the next message of a lane. Returns its bytes.
     pub fn take(&mut self, lane: Lane, into: &mut Vec<Segment>) -> usize {
-        let Some(((_, number), late)) = self.lanes[lane as usize].pop_first() else { return 0 };
-        self.forget(number, &late);
-        into.extend(late.frame);
-        late.bytes
+        let Some(((_, number), queued)) = self.lanes[lane as usize].pop_first() else { return 0 };
+        self.forget(number, &queued);
+        into.extend(queued.frame);
+        queued.bytes
     }
 
     /// Drops up to `most` expired messages. Returns their count and bytes.
@@ -105,35 +105,35 @@ impl DeadlineQueue {
             && deadline <= now
         {
             let &(lane, latest) = self.waiting.get(&number).expect("the indexes agree");
-            let late = self.lanes[lane as usize].remove(&(latest, number)).expect("the indexes agree");
-            dropped = (dropped.0 + 1, dropped.1 + late.bytes);
-            self.drop(number, late, pool);
+            let queued = self.lanes[lane as usize].remove(&(latest, number)).expect("the indexes agree");
+            dropped = (dropped.0 + 1, dropped.1 + queued.bytes);
+            self.drop(number, queued, pool);
         }
         dropped
     }
 
     /// Drops the lane's message with the latest deadline. Returns the count and bytes dropped.
     pub fn drop_last(&mut self, lane: Lane, pool: &mut BufferPool) -> (u64, usize) {
-        let Some(((_, number), late)) = self.lanes[lane as usize].pop_last() else { return (0, 0) };
-        let bytes = late.bytes;
-        self.drop(number, late, pool);
+        let Some(((_, number), queued)) = self.lanes[lane as usize].pop_last() else { return (0, 0) };
+        let bytes = queued.bytes;
+        self.drop(number, queued, pool);
         (1, bytes)
     }
 
-    fn drop(&mut self, number: u64, late: Queued, pool: &mut BufferPool) {
-        self.forget(number, &late);
-        late.frame.into_iter().for_each(|segment| pool.give_segment(segment));
+    fn drop(&mut self, number: u64, queued: Queued, pool: &mut BufferPool) {
+        self.forget(number, &queued);
+        queued.frame.into_iter().for_each(|segment| pool.give_segment(segment));
     }
 
-    fn forget(&mut self, number: u64, late: &Queued) {
-        step_check::did(4);
+    fn forget(&mut self, number: u64, queued: &Queued) {
+        step_check::record(4);
         let waited = self.waiting.remove(&number).is_some();
-        let due = self.due.remove(&(late.deadline, number));
+        let due = self.due.remove(&(queued.deadline, number));
         debug_assert!(waited && due, "the indexes agree");
-        if let Some(streamed) = self.streams.get_mut(&late.stream) {
-            streamed.messages -= 1;
-            if streamed.messages == 0 {
-                self.streams.remove(&late.stream);
+        if let Some(flow_state) = self.flows.get_mut(&queued.flow) {
+            flow_state.messages -= 1;
+            if flow_state.messages == 0 {
+                self.flows.remove(&queued.flow);
             }
         }
     }
@@ -142,21 +142,21 @@ impl DeadlineQueue {
     pub fn check(&self) -> usize {
         let all = || self.lanes.iter().flat_map(BTreeMap::values);
         let places = self.lanes.iter().flat_map(BTreeMap::iter);
-        for (&(latest, number), late) in places {
-            assert_eq!(self.waiting.get(&number), Some(&(late.stream.1, latest)), "the indexes agree");
-            assert!(self.due.contains(&(late.deadline, number)), "the indexes agree");
+        for (&(latest, number), queued) in places {
+            assert_eq!(self.waiting.get(&number), Some(&(queued.flow.1, latest)), "the indexes agree");
+            assert!(self.due.contains(&(queued.deadline, number)), "the indexes agree");
         }
         assert_eq!((all().count(), all().count()), (self.waiting.len(), self.due.len()), "the indexes agree");
-        let streamed = self.streams.values().map(|streamed| streamed.messages as usize).sum::<usize>();
-        assert_eq!(streamed, self.waiting.len(), "messages of all flows");
+        let flow_state = self.flows.values().map(|flow_state| flow_state.messages as usize).sum::<usize>();
+        assert_eq!(flow_state, self.waiting.len(), "messages of all flows");
         let frame_bytes =
-            |late: &Queued| late.frame.iter().map(|segment| segment.bytes().len()).sum::<usize>();
-        assert!(all().all(|late| late.bytes == frame_bytes(late)), "bytes of messages with deadlines");
-        all().map(|late| late.bytes).sum()
+            |queued: &Queued| queued.frame.iter().map(|segment| segment.bytes().len()).sum::<usize>();
+        assert!(all().all(|queued| queued.bytes == frame_bytes(queued)), "bytes of messages with deadlines");
+        all().map(|queued| queued.bytes).sum()
     }
 
     /// All segments, in arbitrary order.
     pub fn into_segments(self) -> impl Iterator<Item = Segment> {
-        self.lanes.into_iter().flatten().flat_map(|(_, late)| late.frame)
+        self.lanes.into_iter().flatten().flat_map(|(_, queued)| queued.frame)
     }
 }

@@ -6,7 +6,7 @@ use super::{Delivery, write_native, write_nats};
 use crate::base::ids::{PublisherId, ShardId};
 use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind};
 use crate::budget::step_check;
-use crate::budget::steps::TIMED_STEPS;
+use crate::budget::steps::DEADLINE_STEPS;
 use crate::event::Dialect;
 use crate::event::turn::Turn;
 use crate::message::Message;
@@ -38,7 +38,7 @@ impl Delivery {
         target: Target,
         message: &Message<'_>,
         names_subject: bool,
-        ledger: &mut MemoryAccounting,
+        memory: &mut MemoryAccounting,
         turn: &mut Turn<'_>,
     ) -> bool {
         let subscription = self.subscriptions.at_mut(target.subscription);
@@ -46,7 +46,7 @@ impl Delivery {
         let stays_exact = subscription.exact && subscription.is_native();
         if subscription.exact && names_subject {
             let line = Subscription::nats_line("", false, subscription.sid());
-            ledger.subtract(MemoryKind::Interest, subscription.line.len() - line.len());
+            memory.subtract(MemoryKind::Interest, subscription.line.len() - line.len());
             (subscription.line, subscription.exact) = (line, false);
         }
         let is_taken = self.deliver(target, message, turn);
@@ -63,7 +63,7 @@ impl Delivery {
         message: &Message<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        step_check::did(1);
+        step_check::record(1);
         let publication = message.publication;
         let subscription = self.subscriptions.at_mut(target.subscription);
         let Some(receiver) = self.receivers.at(target.slot) else { return false };
@@ -71,10 +71,10 @@ impl Delivery {
         if !receiver.open || subscription.left == 0 {
             return false;
         }
-        if receiver.watch.is_some() && declines(receiver, subscription, message, self.own) {
+        if receiver.checks.is_some() && declines(receiver, subscription, message, self.own) {
             return false;
         }
-        if subscription.is_dear() && !subscription.passes(message.permission_subject(), turn) {
+        if subscription.needs_check() && !subscription.passes(message.permission_subject(), turn) {
             return false;
         }
         let payload_bytes = publication.payload.bytes().len();
@@ -83,7 +83,10 @@ impl Delivery {
             return self.admit_over_limit(slot, policy, message, turn)
                 && self.deliver_within(usize::MAX, target, message, turn);
         }
-        let deadline = publication.marks.deadline.filter(|_| receiver.outbox.begin_timed(publication.lane()));
+        let deadline = publication
+            .header_options
+            .deadline
+            .filter(|_| receiver.outbox.prepare_deadline(publication.lane()));
         let pool = &mut self.pool;
         let written = if subscription.is_native() {
             write_native::write_frame(receiver, subscription, message, pool.segment_bytes, pool)
@@ -92,22 +95,23 @@ impl Delivery {
         };
         debug_assert!(written > payload_bytes || receiver.outbox.dialect() == Dialect::Nats);
         self.outbox_bytes += written;
-        let tell = match deadline {
+        let notify = match deadline {
             None => receiver.outbox.wrote_in(publication.lane(), written),
             Some(deadline) => {
-                turn.charge(TIMED_STEPS + receiver.outbox.steps_of_moving(publication.lane(), written));
+                turn.charge(DEADLINE_STEPS + receiver.outbox.steps_of_moving(publication.lane(), written));
                 let stream = (publication.publisher, self.seed.digest().hash_one(message.subject));
                 let before = receiver.outbox.held_bytes();
-                let tell = receiver.outbox.wrote_timed(publication.lane(), written, deadline, stream, pool);
+                let notify =
+                    receiver.outbox.wrote_with_deadline(publication.lane(), written, deadline, stream, pool);
                 self.outbox_bytes += receiver.outbox.held_bytes() - before - written;
-                tell
+                notify
             }
         };
-        if tell {
+        if notify {
             turn.effects.send.push(receiver.id);
         }
-        if let Some(watch) = &mut receiver.watch
-            && let Some(replies) = &mut watch.replies
+        if let Some(checks) = &mut receiver.checks
+            && let Some(replies) = &mut checks.replies
             && let Some(reply) = publication.reply
         {
             replies.expect(turn.now, reply);

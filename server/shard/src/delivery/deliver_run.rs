@@ -5,7 +5,7 @@ use super::run::{HEAD_BYTES_MAX, Run, Shape};
 use super::subscription::Subscription;
 use crate::base::lanes::Lane;
 use crate::budget::step_check;
-use crate::budget::steps::BYTES_A_STEP;
+use crate::budget::steps::BYTES_PER_STEP;
 use crate::event::turn::Turn;
 use crate::message::Message;
 use crate::metrics::Counter;
@@ -18,8 +18,9 @@ impl Delivery {
         let mut shapes = targets.iter().map(|target| {
             let subscription = self.subscriptions.at(target.subscription);
             let receiver = self.receivers.at(target.slot)?;
-            let is_plain =
-                !subscription.is_dear() && run.messages() < subscription.left && receiver.watch.is_none();
+            let is_plain = !subscription.needs_check()
+                && run.messages() < subscription.left
+                && receiver.checks.is_none();
             let bytes = bytes_for(subscription, run, common.subject);
             let has_room = bytes <= 2 * self.limits.outbox_segment_bytes
                 && receiver.outbox.queued_bytes() + bytes <= self.outbox_room;
@@ -55,16 +56,16 @@ impl Delivery {
         common: &Message<'_>,
         turn: &mut Turn<'_>,
     ) {
-        step_check::did(1 + run.bytes() / BYTES_A_STEP);
+        step_check::record(1 + run.bytes() / BYTES_PER_STEP);
         let subscription = self.subscriptions.at_mut(target.subscription);
         let Some(receiver) = self.receivers.at(target.slot) else { return };
         debug_assert_eq!(subscription.details.slot, target.slot, "the target's slot is stale");
         let run_bytes = bytes_for(subscription, run, common.subject);
         let plain = common.publication.lane() == Lane::Normal
-            && (!subscription.is_dear() || subscription.passes(common.subject, turn))
+            && (!subscription.needs_check() || subscription.passes(common.subject, turn))
             && run.messages() < subscription.left
             && receiver.open
-            && receiver.watch.is_none()
+            && receiver.checks.is_none()
             && run_bytes <= 2 * self.limits.outbox_segment_bytes;
         let queued = receiver.outbox.queued_bytes() + run_bytes;
         let shape = if plain { Shape::of(receiver, subscription, run, common.publication) } else { None };
@@ -81,7 +82,7 @@ impl Delivery {
             _ => {
                 if queued > room && !receiver.outbox.is_empty() && !run.is_alone() {
                     let policy = subscription.policy;
-                    self.heed_half_full((target.slot, queued), policy, common, run_bytes, turn);
+                    self.throttle_if_filling((target.slot, queued), policy, common, run_bytes, turn);
                 }
                 turn.charge(run.messages() as usize);
                 return run.each(common.publication, |publication| {
@@ -90,7 +91,7 @@ impl Delivery {
             }
         };
         self.encoded.fill(shape, subscription, run, common);
-        let written = self.encoded.put(&mut receiver.outbox, last, &self.doubled, &mut self.pool);
+        let written = self.encoded.put(&mut receiver.outbox, last, &self.overcount, &mut self.pool);
         debug_assert!(written <= run_bytes, "the size estimate was too low");
         self.outbox_bytes += written;
         if receiver.outbox.wrote(written) {

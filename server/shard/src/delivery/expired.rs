@@ -2,7 +2,7 @@
 
 use super::buffer_pool::BufferPool;
 use super::receiver::Receiver;
-use crate::budget::steps::TIMED_STEPS;
+use crate::budget::steps::DEADLINE_STEPS;
 use crate::event::turn::Turn;
 use crate::metrics::Counter;
 
@@ -15,6 +15,6 @@ pub fn drop_expired(receiver: &mut Receiver, pool: &mut BufferPool, turn: &mut T
     let held = receiver.outbox.held_bytes();
     let expired = receiver.outbox.drop_expired(turn.now, EXPIRED_AT_ONCE, pool);
     turn.counters.add(Counter::DropsExpired, expired as u64);
-    turn.charge(expired * TIMED_STEPS);
+    turn.charge(expired * DEADLINE_STEPS);
     (held - receiver.outbox.held_bytes(), expired == EXPIRED_AT_ONCE)
 }

@@ -3,14 +3,14 @@
 use super::buffer_pool::BufferPool;
 use super::segment::Segment;
 use crate::budget::step_check;
-use crate::budget::steps::BYTES_A_STEP;
+use crate::budget::steps::BYTES_PER_STEP;
 use crate::event::Dialect;
 use ringbolt_protocol::native;
 use ringbolt_protocol::nats;
 use std::collections::VecDeque;
 
 /// Frames scanned per step. A reply can be as short as six bytes.
-const FRAMES_A_STEP: usize = 2;
+const FRAMES_PER_STEP: usize = 2;
 
 /// The contents of a lane's first segment.
 pub struct First {
@@ -74,7 +74,7 @@ pub fn count_deliveries(dialect: Dialect, frames: &[u8]) -> (u64, usize) {
 
 /// The cost of scanning this many frames.
 fn steps_of_frames(looked_at: usize, frames: &[u8]) -> usize {
-    let steps = 1 + looked_at / FRAMES_A_STEP + frames.len() / BYTES_A_STEP;
-    step_check::did(steps);
+    let steps = 1 + looked_at / FRAMES_PER_STEP + frames.len() / BYTES_PER_STEP;
+    step_check::record(steps);
     steps
 }

@@ -5,21 +5,21 @@ use super::Delivery;
 use super::run::Run;
 use super::subscription::Subscription;
 use crate::budget::step_check;
-use crate::budget::steps::MEMBERS_A_STEP;
+use crate::budget::steps::MEMBERS_PER_STEP;
 use crate::event::turn::Turn;
 use crate::router::{MatchSet, Size, Target};
 
 impl Delivery {
     /// Whether a fan-out, including its subscription ids, exceeds one increment.
     #[cold]
-    pub fn is_wide(&self, route: &MatchSet, size: Size, turn: &mut Turn<'_>) -> bool {
-        let is_wide = route.is_wide(size, &self.limits);
-        if is_wide || !self.has_long_ids || !route.has_many_plain() {
-            return is_wide;
+    pub fn is_large_fan_out(&self, match_set: &MatchSet, size: Size, turn: &mut Turn<'_>) -> bool {
+        let is_large_fan_out = match_set.is_large_fan_out(size, &self.limits);
+        if is_large_fan_out || !self.has_long_ids || !match_set.has_many_plain() {
+            return is_large_fan_out;
         }
-        turn.charge(route.plain.len() / MEMBERS_A_STEP);
-        step_check::did(route.plain.len() / MEMBERS_A_STEP);
-        self.steps_of_ids(&route.plain) > self.limits.piece_steps as usize
+        turn.charge(match_set.plain.len() / MEMBERS_PER_STEP);
+        step_check::record(match_set.plain.len() / MEMBERS_PER_STEP);
+        self.steps_of_ids(&match_set.plain) > self.limits.piece_steps as usize
     }
 
     /// Shortens a run to the budget, keeping at least one message unless it is a batch. Also returns the cost

@@ -4,18 +4,18 @@
 use crate::base::lanes::{LANES, Lane};
 
 /// Memory use at which publishers are throttled.
-const TIGHT_PERCENT: usize = 50;
+const THROTTLE_PERCENT: usize = 50;
 /// Memory use at which the first lane is shed, and the increase for each further lane.
 const FIRST_PERCENT: usize = 80;
 const STEP_PERCENT: usize = 5;
 /// Memory use from which subscribers that keep up also lose messages.
 const ALMOST_PERCENT: usize = 95;
 /// A level ends this far below the point at which it began.
-const BACK_PERCENT: usize = 20;
+const HYSTERESIS_PERCENT: usize = 20;
 
 const _: () = assert!(FIRST_PERCENT + STEP_PERCENT * (LANES - 1) <= 100, "all lanes are shed by 100 %");
-const _: () = assert!(STEP_PERCENT < BACK_PERCENT && BACK_PERCENT < TIGHT_PERCENT);
-const _: () = assert!(TIGHT_PERCENT < FIRST_PERCENT, "throttling precedes shedding");
+const _: () = assert!(STEP_PERCENT < HYSTERESIS_PERCENT && HYSTERESIS_PERCENT < THROTTLE_PERCENT);
+const _: () = assert!(THROTTLE_PERCENT < FIRST_PERCENT, "throttling precedes shedding");
 
 #[derive(Debug)]
 pub struct MemoryPressure {
@@ -23,7 +23,7 @@ pub struct MemoryPressure {
     /// Memory use at the last update.
     bytes: usize,
     /// 0 is no pressure and 1 is throttling. Each further stage sheds a lane.
-    rung: usize,
+    stage: usize,
     /// The bounds of the current stage.
     lower: usize,
     upper: usize,
@@ -32,9 +32,9 @@ pub struct MemoryPressure {
 
 impl MemoryPressure {
     pub fn new(bytes_max: usize) -> MemoryPressure {
-        let mut emergency = MemoryPressure { bytes_max, bytes: 0, rung: 0, lower: 0, upper: 0, span: 0 };
-        emergency.bound();
-        emergency
+        let mut pressure = MemoryPressure { bytes_max, bytes: 0, stage: 0, lower: 0, upper: 0, span: 0 };
+        pressure.bound();
+        pressure
     }
 
     pub fn limit(&mut self, bytes_max: usize) {
@@ -44,12 +44,12 @@ impl MemoryPressure {
 
     /// The number of lanes that are shed.
     pub fn level(&self) -> usize {
-        self.rung.saturating_sub(1)
+        self.stage.saturating_sub(1)
     }
 
     /// Whether publishers to large outboxes are throttled.
-    pub fn is_tight(&self) -> bool {
-        self.rung > 0
+    pub fn is_throttling(&self) -> bool {
+        self.stage > 0
     }
 
     /// Whether all lanes are shed.
@@ -83,7 +83,7 @@ impl MemoryPressure {
 
     /// Records memory use. Returns whether the stage must change.
     #[inline]
-    pub fn turns_at(&mut self, bytes: usize) -> bool {
+    pub fn needs_change(&mut self, bytes: usize) -> bool {
         self.bytes = bytes;
         // One comparison suffices, because the subtraction wraps below the lower bound.
         bytes.wrapping_sub(self.lower) >= self.span
@@ -93,25 +93,26 @@ impl MemoryPressure {
     #[cold]
     pub fn turn(&mut self, bytes: usize) {
         while bytes >= self.upper {
-            self.rung += 1;
+            self.stage += 1;
             self.bound();
         }
         while bytes < self.lower {
-            debug_assert!(self.rung > 0, "stage out of range");
-            self.rung -= 1;
+            debug_assert!(self.stage > 0, "stage out of range");
+            self.stage -= 1;
             self.bound();
         }
-        debug_assert!(!self.turns_at(bytes), "the stage is stable");
+        debug_assert!(!self.needs_change(bytes), "the stage is stable");
     }
 
     fn bound(&mut self) {
         assert!(self.level() <= LANES, "stage out of range");
-        let from = |rung: usize| {
-            let percent = if rung == 1 { TIGHT_PERCENT } else { FIRST_PERCENT + STEP_PERCENT * (rung - 2) };
-            (self.bytes_max / 100 * percent, self.bytes_max / 100 * (percent - BACK_PERCENT))
+        let from = |stage: usize| {
+            let percent =
+                if stage == 1 { THROTTLE_PERCENT } else { FIRST_PERCENT + STEP_PERCENT * (stage - 2) };
+            (self.bytes_max / 100 * percent, self.bytes_max / 100 * (percent - HYSTERESIS_PERCENT))
         };
-        self.upper = if self.level() == LANES { usize::MAX } else { from(self.rung + 1).0 };
-        self.lower = if self.rung == 0 { 0 } else { from(self.rung).1 };
+        self.upper = if self.level() == LANES { usize::MAX } else { from(self.stage + 1).0 };
+        self.lower = if self.stage == 0 { 0 } else { from(self.stage).1 };
         assert!(self.lower <= self.upper, "inverted bounds");
         self.span = self.upper - self.lower;
     }
@@ -122,23 +123,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_tight_before_anything_is_shed_and_for_as_long() {
-        let mut emergency = MemoryPressure::new(1000);
+    fn throttling_starts_before_shedding_and_outlasts_it() {
+        let mut pressure = MemoryPressure::new(1000);
         for (bytes, tight) in [(499, false), (500, true), (300, true), (299, false), (800, true), (599, true)]
         {
-            if emergency.turns_at(bytes) {
-                emergency.turn(bytes);
+            if pressure.needs_change(bytes) {
+                pressure.turn(bytes);
             }
-            assert_eq!(emergency.is_tight(), tight, "at {bytes}");
+            assert_eq!(pressure.is_throttling(), tight, "at {bytes}");
         }
-        assert_eq!(emergency.level(), 0);
+        assert_eq!(pressure.level(), 0);
     }
 
     #[test]
     fn lanes_are_shed_by_importance_and_come_back_late() {
-        let mut emergency = MemoryPressure::new(1000);
+        let mut pressure = MemoryPressure::new(1000);
         let shed =
-            |emergency: &MemoryPressure| Lane::ALL.into_iter().filter(|&lane| emergency.sheds(lane)).count();
+            |pressure: &MemoryPressure| Lane::ALL.into_iter().filter(|&lane| pressure.sheds(lane)).count();
         for (bytes, lanes) in [
             (799, 0),
             (800, 1),
@@ -154,14 +155,14 @@ mod tests {
             (781, 4),
             (0, 0),
         ] {
-            if emergency.turns_at(bytes) {
-                emergency.turn(bytes);
+            if pressure.needs_change(bytes) {
+                pressure.turn(bytes);
             }
-            assert_eq!((emergency.level(), shed(&emergency)), (lanes, lanes), "at {bytes}");
+            assert_eq!((pressure.level(), shed(&pressure)), (lanes, lanes), "at {bytes}");
         }
-        emergency.turn(800);
-        assert!(emergency.sheds(Lane::Background) && !emergency.sheds(Lane::Low));
-        emergency.limit(10_000);
-        assert!(emergency.turns_at(800), "the limit was raised");
+        pressure.turn(800);
+        assert!(pressure.sheds(Lane::Background) && !pressure.sheds(Lane::Low));
+        pressure.limit(10_000);
+        assert!(pressure.needs_change(800), "the limit was raised");
     }
 }

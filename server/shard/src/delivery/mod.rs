@@ -83,19 +83,19 @@ pub(crate) struct Delivery {
     pub pool: BufferPool,
     /// The sum over all outboxes, and the part of it that is counted repeatedly.
     outbox_bytes: usize,
-    doubled: Overcount,
+    overcount: Overcount,
     /// The outbox size at which the slow path starts: half of the limit, or 0 under memory pressure.
     outbox_room: usize,
-    holds: Throttles,
-    pub emergency: MemoryPressure,
+    throttles: Throttles,
+    pub pressure: MemoryPressure,
     /// Unsent output of closed connections.
-    pub remains: Discarded,
+    pub discarded: Discarded,
     /// Connections whose next send waits until their expired messages are dropped.
     pub expiring: VecDeque<ConnectionId>,
     /// Local publishers that are currently paused.
     paused_publishers: u64,
     /// The number of reasons for which dead-letter publishing is paused.
-    letters_pauses: u32,
+    dead_letter_pauses: u32,
     /// Subscriptions that had their last delivery, to be removed before their client's next operation.
     expired: Vec<Key>,
     /// Scratch space for one run: message positions and encoded deliveries.
@@ -118,14 +118,14 @@ impl Delivery {
             is_late: false,
             pool,
             outbox_bytes: 0,
-            doubled: Overcount::default(),
-            outbox_room: slow_consumer::hold_from_bytes(&limits),
-            holds: Throttles::default(),
-            emergency: MemoryPressure::new(limits.memory_bytes_max),
-            remains: Discarded::default(),
+            overcount: Overcount::default(),
+            outbox_room: slow_consumer::throttle_from_bytes(&limits),
+            throttles: Throttles::default(),
+            pressure: MemoryPressure::new(limits.memory_bytes_max),
+            discarded: Discarded::default(),
             expiring: VecDeque::new(),
             paused_publishers: 0,
-            letters_pauses: 0,
+            dead_letter_pauses: 0,
             expired: Vec::new(),
             spans: Vec::new(),
             encoded: Encoded::default(),
@@ -140,14 +140,14 @@ impl Delivery {
     pub fn change_limits(&mut self, limits: Rc<Limits>) {
         self.pool.limit(limits.memory_bytes_max);
         self.limits = limits;
-        self.heed_emergency();
+        self.apply_pressure_level();
     }
 
     /// Must be called when the memory pressure level changes.
-    pub fn heed_emergency(&mut self) {
-        self.emergency.limit(self.limits.memory_bytes_max);
-        let half = slow_consumer::hold_from_bytes(&self.limits);
-        self.outbox_room = if self.emergency.is_tight() { 0 } else { half };
+    pub fn apply_pressure_level(&mut self) {
+        self.pressure.limit(self.limits.memory_bytes_max);
+        let half = slow_consumer::throttle_from_bytes(&self.limits);
+        self.outbox_room = if self.pressure.is_throttling() { 0 } else { half };
     }
 
     /// Whether a connection's input is still processed.
@@ -158,7 +158,7 @@ impl Delivery {
 
     /// Each connection's allowance under memory pressure. The allowances add up to a tenth of the memory.
     fn fair_bytes(&self) -> usize {
-        (self.emergency.bytes_max() / (10 * self.receivers.len().max(1))).max(FAIR_BYTES_MIN)
+        (self.pressure.bytes_max() / (10 * self.receivers.len().max(1))).max(FAIR_BYTES_MIN)
     }
 
     pub fn outbox_bytes(&self) -> usize {
@@ -168,15 +168,15 @@ impl Delivery {
     /// Memory of queued output, including that of closed connections.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
-        let held = self.outbox_bytes + self.remains.bytes();
-        debug_assert!(self.doubled.bytes() <= held, "accounting underflow");
-        held.saturating_sub(self.doubled.bytes()) + self.pool.lent_bytes()
+        let held = self.outbox_bytes + self.discarded.bytes();
+        debug_assert!(self.overcount.bytes() <= held, "accounting underflow");
+        held.saturating_sub(self.overcount.bytes()) + self.pool.lent_bytes()
     }
 
     /// Must be called after outboxes have changed size.
     #[inline]
-    pub fn look_at_outboxes(&mut self) {
-        self.pool.heed(self.outbox_bytes);
+    pub fn update_pool_mode(&mut self) {
+        self.pool.update_mode(self.outbox_bytes);
     }
 
     pub fn paused_publishers(&self) -> u64 {
@@ -215,8 +215,8 @@ impl Delivery {
     }
 
     /// Whether permissions or the echo setting may reject some deliveries.
-    pub fn is_choosy(&self, subscription: Key, client: ConnectionId) -> bool {
-        self.receivers.get(client).is_some_and(|receiver| receiver.watch.is_some())
+    pub fn filters_deliveries(&self, subscription: Key, client: ConnectionId) -> bool {
+        self.receivers.get(client).is_some_and(|receiver| receiver.checks.is_some())
             || self.subscriptions.get(subscription).is_some_and(|own| own.is_filtered())
     }
 
@@ -238,21 +238,21 @@ impl Delivery {
     }
 
     pub fn send_control(&mut self, id: ConnectionId, frame: &Control<'_>, turn: &mut Turn<'_>) {
-        self.send_answer(id, |out| encode_control(frame, out), turn);
+        self.write_reply(id, |out| encode_control(frame, out), turn);
     }
 
     /// Queues a protocol reply.
-    pub fn send_words(&mut self, id: ConnectionId, words: &[u8], turn: &mut Turn<'_>) {
-        self.send_answer_of(id, words.len(), |out| out.extend_from_slice(words), turn);
+    pub fn send_reply(&mut self, id: ConnectionId, text: &[u8], turn: &mut Turn<'_>) {
+        self.write_reply_sized(id, text.len(), |out| out.extend_from_slice(text), turn);
     }
 
     /// Queues a protocol reply that `write` encodes in place.
-    pub fn send_answer(&mut self, id: ConnectionId, write: impl FnOnce(&mut Vec<u8>), turn: &mut Turn<'_>) {
-        self.send_answer_of(id, ANSWER_BYTES_TYPICAL, write, turn);
+    pub fn write_reply(&mut self, id: ConnectionId, write: impl FnOnce(&mut Vec<u8>), turn: &mut Turn<'_>) {
+        self.write_reply_sized(id, ANSWER_BYTES_TYPICAL, write, turn);
     }
 
     /// Queues a protocol reply of about `bytes` bytes.
-    fn send_answer_of(
+    fn write_reply_sized(
         &mut self,
         id: ConnectionId,
         bytes: usize,
@@ -260,7 +260,7 @@ impl Delivery {
         turn: &mut Turn<'_>,
     ) {
         // The fair share applies only when memory is exhausted.
-        let fair_bytes = if self.emergency.is_full() { self.fair_bytes() } else { usize::MAX };
+        let fair_bytes = if self.pressure.is_full() { self.fair_bytes() } else { usize::MAX };
         let Some(receiver) = self.receivers.get_mut(id) else { return };
         if !receiver.open {
             return;
@@ -268,18 +268,18 @@ impl Delivery {
         // Unread replies are bounded like unread deliveries.
         let is_full = receiver.outbox.queued_bytes() > self.limits.outbox_bytes_max + ANSWERS_SLACK_BYTES;
         if is_full {
-            return self.cut(
+            return self.disconnect(
                 id,
                 SlowConsumerCause::Pending { bytes_max: self.limits.outbox_bytes_max },
                 turn,
             );
         }
         if receiver.outbox.held_bytes() > fair_bytes {
-            return self.cut(id, SlowConsumerCause::Memory, turn);
+            return self.disconnect(id, SlowConsumerCause::Memory, turn);
         }
         let segment_bytes = self.limits.outbox_segment_bytes;
         let held = receiver.outbox.held_bytes();
-        let tail = receiver.outbox.answer_tail(bytes, segment_bytes, &mut self.pool);
+        let tail = receiver.outbox.reply_tail(bytes, segment_bytes, &mut self.pool);
         let before = tail.len();
         write(tail);
         let written = tail.len() - before;
@@ -315,10 +315,10 @@ impl Delivery {
                 return self.expiring.push_back(id);
             }
         }
-        let (bytes, tell) = receiver.outbox.sent(turn.now, &mut self.pool);
+        let (bytes, notify) = receiver.outbox.sent(turn.now, &mut self.pool);
         debug_assert!(bytes <= self.outbox_bytes, "accounting underflow");
         self.outbox_bytes -= bytes;
-        if tell {
+        if notify {
             turn.effects.send.push(id);
         }
         let half = self.limits.outbox_bytes_max / 2;
@@ -330,8 +330,8 @@ impl Delivery {
 
     /// Estimates the real memory behind `bytes` of outbox data, discounting shared frames.
     pub fn own_part(&self, bytes: usize) -> usize {
-        let held = (self.outbox_bytes + self.remains.bytes()).max(1) as u128;
-        (bytes as u128 * held.saturating_sub(self.doubled.bytes() as u128) / held) as usize
+        let held = (self.outbox_bytes + self.discarded.bytes()).max(1) as u128;
+        (bytes as u128 * held.saturating_sub(self.overcount.bytes() as u128) / held) as usize
     }
 
     /// Records progress of the send in flight.
@@ -347,14 +347,14 @@ impl Delivery {
         assert_eq!(receiver.subscriptions.count(), 0, "subscriptions are removed first");
         assert!(receiver.outbox.held_bytes() <= self.outbox_bytes, "accounting underflow");
         self.outbox_bytes -= receiver.outbox.held_bytes();
-        self.remains.add(&mut receiver.outbox, &mut self.pool);
+        self.discarded.add(&mut receiver.outbox, &mut self.pool);
         assert!(receiver.pauses == 0 || self.paused_publishers > 0, "resume without pause");
         self.paused_publishers -= u64::from(receiver.pauses > 0);
         debug_assert!(receiver.outbox.paused.is_empty(), "publishers were resumed at the close");
     }
 
     /// Resumes the publishers that wait for a closing connection.
-    pub fn let_publishers_go_of(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+    pub fn resume_publishers_of(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let Some(receiver) = self.receivers.get_mut(id) else { return };
         debug_assert!(!receiver.open, "the connection must be closed");
         let publishers = std::mem::take(&mut receiver.outbox.paused);
@@ -362,29 +362,29 @@ impl Delivery {
     }
 
     /// Disconnects a slow consumer. Teardown follows after the event.
-    pub fn cut(&mut self, id: ConnectionId, why: SlowConsumerCause, turn: &mut Turn<'_>) {
-        if self.take_out(id) {
-            turn.outcomes.push(FollowUp::Cut(id, why));
+    pub fn disconnect(&mut self, id: ConnectionId, why: SlowConsumerCause, turn: &mut Turn<'_>) {
+        if self.discard_output(id) {
+            turn.follow_ups.push(FollowUp::Disconnect(id, why));
         }
     }
 
     /// Discards a connection's output and stops queueing more. Returns whether it was open.
-    pub fn take_out(&mut self, id: ConnectionId) -> bool {
+    pub fn discard_output(&mut self, id: ConnectionId) -> bool {
         let Some(receiver) = self.receivers.get_mut(id).filter(|receiver| receiver.open) else {
             return false;
         };
         receiver.open = false;
         let held = receiver.outbox.held_bytes();
         assert!(held <= self.outbox_bytes, "accounting underflow");
-        self.remains.add(&mut receiver.outbox, &mut self.pool);
+        self.discarded.add(&mut receiver.outbox, &mut self.pool);
         self.outbox_bytes -= held - receiver.outbox.held_bytes();
         debug_assert_eq!(receiver.outbox.queued_bytes(), 0, "the outbox is empty");
         true
     }
 
     /// Counts and frees the output of closed connections, within `steps_max`.
-    pub fn give_remains_back(&mut self, steps_max: usize, turn: &mut Turn<'_>) {
-        let (dropped, steps) = self.remains.give_back(steps_max, &mut self.pool);
+    pub fn free_discarded(&mut self, steps_max: usize, turn: &mut Turn<'_>) {
+        let (dropped, steps) = self.discarded.give_back(steps_max, &mut self.pool);
         turn.charge(steps);
         turn.counters.add(Counter::DropsConnectionEnded, dropped);
     }
@@ -405,10 +405,10 @@ impl Delivery {
         // A reading subscriber holds little and is not shed, however many others lag. At the memory limit the
         // new message counts too, because very many outboxes may still be empty.
         let bytes = message.publication.payload.bytes().len();
-        let more = if self.emergency.is_over() { bytes } else { 0 };
-        let is_greedy = receiver.outbox.held_bytes() + more > fair_bytes;
+        let more = if self.pressure.is_over() { bytes } else { 0 };
+        let exceeds_share = receiver.outbox.held_bytes() + more > fair_bytes;
         let (lane, keeps_up) = (message.publication.lane(), receiver.outbox.keeps_up(turn.now));
-        if is_greedy && self.emergency.sheds_of(lane, keeps_up) {
+        if exceeds_share && self.pressure.sheds_of(lane, keeps_up) {
             turn.counters.add(Counter::DropsEmergency, 1);
             return false;
         }
@@ -425,12 +425,12 @@ impl Delivery {
             }
         }
         // The message may exceed a limit that was lowered after its publisher connected.
-        if receiver.outbox.is_empty() && !self.emergency.is_tight() {
+        if receiver.outbox.is_empty() && !self.pressure.is_throttling() {
             return true;
         }
         let queued = receiver.outbox.queued_bytes() + bytes;
         if queued <= most {
-            self.heed_half_full((slot, queued), policy, message, bytes, turn);
+            self.throttle_if_filling((slot, queued), policy, message, bytes, turn);
             return true;
         }
         if receiver.outbox.is_empty() {
@@ -438,8 +438,8 @@ impl Delivery {
         }
         let policy = policy.unwrap_or_else(|| self.limits.slow_consumer_for(message.subject));
         match slow_consumer::decide(policy, queued, &self.limits) {
-            Admission::Cut => {
-                self.cut(id, SlowConsumerCause::Pending { bytes_max: most }, turn);
+            Admission::Disconnect => {
+                self.disconnect(id, SlowConsumerCause::Pending { bytes_max: most }, turn);
                 false
             }
             Admission::DropNewest => self.make_room(slot, false, message, turn),
@@ -461,8 +461,8 @@ impl Delivery {
     fn make_room(&mut self, slot: u32, own: bool, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let Some(receiver) = self.receivers.at(slot) else { return false };
         let payload_bytes = message.publication.payload.bytes().len();
-        let (held, mut taken, mut in_vain) = (receiver.outbox.held_bytes(), 0, 0);
-        let in_vain_max = if self.turns.is_short() { PASSING_STEPS_MAX } else { ROOM_STEPS_MAX };
+        let (held, mut taken, mut wasted) = (receiver.outbox.held_bytes(), 0, 0);
+        let wasted_max = if self.turns.is_short() { PASSING_STEPS_MAX } else { ROOM_STEPS_MAX };
         let fits = loop {
             if receiver.outbox.queued_bytes() + payload_bytes <= self.limits.outbox_bytes_max {
                 break true;
@@ -471,8 +471,8 @@ impl Delivery {
                 receiver.outbox.drop_oldest(message.publication.lane(), own, &mut self.pool);
             turn.counters.add(Counter::DropsSlowConsumerOldest, dropped);
             taken += steps;
-            in_vain += if dropped == 0 { steps } else { 0 };
-            if steps == 0 || taken > ROOM_STEPS_MAX || in_vain > in_vain_max {
+            wasted += if dropped == 0 { steps } else { 0 };
+            if steps == 0 || taken > ROOM_STEPS_MAX || wasted > wasted_max {
                 break false;
             }
         };
@@ -494,7 +494,7 @@ impl Delivery {
     /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         self.receivers.check();
-        self.holds.check();
+        self.throttles.check();
         let receivers = || self.receivers.iter();
         receivers().for_each(|receiver| receiver.outbox.check());
         let held: usize = receivers().map(|receiver| receiver.outbox.held_bytes()).sum();

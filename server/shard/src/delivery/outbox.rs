@@ -8,11 +8,11 @@ use super::buffer_pool::{BufferPool, LONG_QUEUE_SEGMENTS, lent_bytes_of};
 use super::deadline_queue::Frame;
 use super::frame_scan::take_first;
 use super::priority_queues::PriorityQueues;
-use super::segment::{BYTES_A_SEND_MAX, SEGMENTS_A_SEND_MAX, Segment};
+use super::segment::{SEND_BYTES_MAX, SEND_SEGMENTS_MAX, Segment};
 use super::shared_frames::SharedFrames;
 use crate::base::ids::{Nanos, PublisherId};
 use crate::base::lanes::Lane;
-use crate::budget::steps::BYTES_A_STEP;
+use crate::budget::steps::BYTES_PER_STEP;
 use crate::collections::segmented_map::shrink_queue;
 use crate::event::Dialect;
 use crate::limits::Shares;
@@ -31,7 +31,7 @@ pub struct Outbox {
     dialect: Dialect,
     queue: VecDeque<Segment>,
     /// The other lanes. Kept until they and the normal lane are empty.
-    beside: Option<Box<PriorityQueues>>,
+    priority_queues: Option<Box<PriorityQueues>>,
     queued_bytes: usize,
     flight_bytes: usize,
     /// The shared frames in the send in flight.
@@ -52,7 +52,7 @@ impl Outbox {
         Outbox {
             dialect,
             queue: VecDeque::new(),
-            beside: None,
+            priority_queues: None,
             queued_bytes: 0,
             flight_bytes: 0,
             common: SmallVec::new(),
@@ -88,7 +88,7 @@ impl Outbox {
     ) -> &mut Vec<u8> {
         let queue = match lane {
             Lane::Normal => &mut self.queue,
-            _ => self.beside().queue_for(lane, bytes, segment_bytes),
+            _ => self.priority_queues().queue_for(lane, bytes, segment_bytes),
         };
         tail_of(queue, bytes, segment_bytes, pool)
     }
@@ -97,17 +97,17 @@ impl Outbox {
     #[inline]
     #[must_use = "the edge sends only what it is told of"]
     pub fn wrote_in(&mut self, lane: Lane, bytes: usize) -> bool {
-        debug_assert!(lane == Lane::Normal || self.beside.is_some(), "the lane's queue exists");
-        if let Some(beside) = &mut self.beside {
-            beside.entered(lane, bytes);
+        debug_assert!(lane == Lane::Normal || self.priority_queues.is_some(), "the lane's queue exists");
+        if let Some(priority_queues) = &mut self.priority_queues {
+            priority_queues.entered(lane, bytes);
         }
-        self.tell_of(bytes)
+        self.add_queued(bytes)
     }
 
     /// The buffer for a reply, which is sent after everything queued before it.
-    pub fn answer_tail(&mut self, bytes: usize, segment_bytes: usize, pool: &mut BufferPool) -> &mut Vec<u8> {
-        match &mut self.beside {
-            Some(beside) => beside.answer_tail(bytes, segment_bytes),
+    pub fn reply_tail(&mut self, bytes: usize, segment_bytes: usize, pool: &mut BufferPool) -> &mut Vec<u8> {
+        match &mut self.priority_queues {
+            Some(priority_queues) => priority_queues.reply_tail(bytes, segment_bytes),
             None => tail_of(&mut self.queue, bytes, segment_bytes, pool),
         }
     }
@@ -115,11 +115,11 @@ impl Outbox {
     /// Accounts for a reply, like [`Outbox::wrote`].
     #[must_use = "the edge sends only what it is told of"]
     pub fn answered(&mut self, bytes: usize) -> bool {
-        self.tell_of(bytes)
+        self.add_queued(bytes)
     }
 
     #[inline]
-    fn tell_of(&mut self, bytes: usize) -> bool {
+    fn add_queued(&mut self, bytes: usize) -> bool {
         debug_assert!(bytes > 0, "the size must not be zero");
         self.queued_bytes += bytes;
         if self.announced || self.flight_bytes > 0 {
@@ -132,10 +132,10 @@ impl Outbox {
     /// Call before writing a message with a deadline. Returns whether there is anything to overtake. If not,
     /// the message is written normally and stays first.
     #[cold]
-    pub fn begin_timed(&mut self, lane: Lane) -> bool {
-        let (busy, beside) = (!self.is_empty(), self.beside());
+    pub fn prepare_deadline(&mut self, lane: Lane) -> bool {
+        let (busy, priority_queues) = (!self.is_empty(), self.priority_queues());
         if !busy {
-            beside.lead(lane);
+            priority_queues.lead(lane);
         }
         busy
     }
@@ -150,7 +150,7 @@ impl Outbox {
             passed > bytes
         });
         match before {
-            Some((1.., Segment::Copied(buffer))) => 2 * buffer.len() / BYTES_A_STEP,
+            Some((1.., Segment::Copied(buffer))) => 2 * buffer.len() / BYTES_PER_STEP,
             _ => 0,
         }
     }
@@ -159,7 +159,7 @@ impl Outbox {
     fn queue_of(&mut self, lane: Lane) -> &mut VecDeque<Segment> {
         match lane {
             Lane::Normal => &mut self.queue,
-            _ => self.beside().queue(lane),
+            _ => self.priority_queues().queue(lane),
         }
     }
 
@@ -167,7 +167,7 @@ impl Outbox {
     /// subject hash.
     #[cold]
     #[must_use = "the edge sends only what it is told of"]
-    pub fn wrote_timed(
+    pub fn wrote_with_deadline(
         &mut self,
         lane: Lane,
         bytes: usize,
@@ -202,15 +202,15 @@ impl Outbox {
         }
         debug_assert_eq!(left, 0, "the message is last in its lane");
         frame.reverse();
-        self.beside().timed().push(lane, deadline, stream, frame);
-        self.tell_of(bytes)
+        self.priority_queues().deadline_queue().push(lane, deadline, stream, frame);
+        self.add_queued(bytes)
     }
 
     /// Drops up to `most` expired deliveries and returns their number.
     #[cold]
     pub fn drop_expired(&mut self, now: Nanos, most: usize, pool: &mut BufferPool) -> usize {
-        let Some(beside) = &mut self.beside else { return 0 };
-        let (dropped, bytes) = beside.drop_expired(now, most, pool);
+        let Some(priority_queues) = &mut self.priority_queues else { return 0 };
+        let (dropped, bytes) = priority_queues.drop_expired(now, most, pool);
         debug_assert!(bytes <= self.queued_bytes, "accounting underflow");
         self.queued_bytes -= bytes;
         dropped
@@ -224,7 +224,7 @@ impl Outbox {
         if self.queue.capacity() == 0 {
             self.queue = pool.take_queue();
         } else if self.queue.len() >= LONG_QUEUE_SEGMENTS {
-            pool.grow_in_time(&mut self.queue);
+            pool.grow_staggered(&mut self.queue);
         }
         self.queue.push_back(frames);
     }
@@ -239,13 +239,13 @@ impl Outbox {
 
     /// Whether new output can be overtaken.
     pub fn has_lanes(&self) -> bool {
-        self.beside.is_some()
+        self.priority_queues.is_some()
     }
 
     #[cold]
-    fn beside(&mut self) -> &mut PriorityQueues {
+    fn priority_queues(&mut self) -> &mut PriorityQueues {
         let queued = self.queued_bytes;
-        self.beside.get_or_insert_with(|| Box::new(PriorityQueues::new(queued)))
+        self.priority_queues.get_or_insert_with(|| Box::new(PriorityQueues::new(queued)))
     }
 
     /// Moves the next send out; empty if one is in flight or nothing is queued.
@@ -255,8 +255,8 @@ impl Outbox {
         if self.flight_bytes > 0 {
             return 0;
         }
-        let bytes = match self.beside {
-            Some(_) => self.take_beside(shares, into),
+        let bytes = match self.priority_queues {
+            Some(_) => self.take_by_priority(shares, into),
             None => take_from(&mut self.queue, &mut self.common, into),
         };
         debug_assert!(bytes <= self.queued_bytes, "accounting underflow");
@@ -268,9 +268,9 @@ impl Outbox {
     }
 
     #[cold]
-    fn take_beside(&mut self, shares: &Shares, into: &mut Vec<Segment>) -> usize {
-        let Some(beside) = &mut self.beside else { return 0 };
-        let bytes = beside.take(&mut self.queue, *shares, into);
+    fn take_by_priority(&mut self, shares: &Shares, into: &mut Vec<Segment>) -> usize {
+        let Some(priority_queues) = &mut self.priority_queues else { return 0 };
+        let bytes = priority_queues.take(&mut self.queue, *shares, into);
         for segment in into {
             if let Segment::Common(common) = segment {
                 let bytes = common.bytes().clone();
@@ -280,8 +280,8 @@ impl Outbox {
                 self.common.push(common);
             }
         }
-        if self.queue.is_empty() && beside.is_empty() {
-            self.beside = None;
+        if self.queue.is_empty() && priority_queues.is_empty() {
+            self.priority_queues = None;
         }
         bytes
     }
@@ -295,21 +295,24 @@ impl Outbox {
         self.common.clear();
         if self.queued_bytes == 0 {
             pool.give_queue(std::mem::take(&mut self.queue));
-            debug_assert!(self.beside.as_ref().is_none_or(|beside| beside.is_empty()), "uncounted output");
-            self.beside = None;
+            debug_assert!(
+                self.priority_queues.as_ref().is_none_or(|priority_queues| priority_queues.is_empty()),
+                "uncounted output"
+            );
+            self.priority_queues = None;
             return (bytes, false);
         }
         self.shrink();
-        let tell = !self.announced;
+        let notify = !self.announced;
         self.announced = true;
-        (bytes, tell)
+        (bytes, notify)
     }
 
     /// Frees the capacity of a past backlog, since the queue may never become empty.
     #[inline(never)]
     fn shrink(&mut self) {
         shrink_queue(&mut self.queue);
-        self.beside.iter_mut().for_each(|beside| beside.shrink());
+        self.priority_queues.iter_mut().for_each(|priority_queues| priority_queues.shrink());
     }
 
     /// Records progress of the send in flight.
@@ -321,9 +324,13 @@ impl Outbox {
     /// Removes and returns the queued segments. The I/O layer keeps the send in flight.
     pub fn discard(&mut self, pool: &mut BufferPool) -> impl Iterator<Item = Segment> + use<> {
         pool.is_back(&self.queue);
-        let beside = self.beside.take().into_iter().flat_map(|beside| beside.into_segments());
+        let priority_queues = self
+            .priority_queues
+            .take()
+            .into_iter()
+            .flat_map(|priority_queues| priority_queues.into_segments());
         self.queued_bytes = 0;
-        std::mem::take(&mut self.queue).into_iter().chain(beside)
+        std::mem::take(&mut self.queue).into_iter().chain(priority_queues)
     }
 
     /// Drops the oldest segment of the lowest lane below `lane`, or of `lane` itself if `own`. Its replies
@@ -332,23 +339,23 @@ impl Outbox {
     pub fn drop_oldest(&mut self, lane: Lane, own: bool, pool: &mut BufferPool) -> (u64, usize) {
         let below = |other: &Lane| *other > lane || own && *other == lane;
         for other in Lane::ALL.into_iter().rev().filter(below) {
-            let queue = match (other, &mut self.beside) {
+            let queue = match (other, &mut self.priority_queues) {
                 (Lane::Normal, _) => &mut self.queue,
-                (_, Some(beside)) => beside.queue(other),
+                (_, Some(priority_queues)) => priority_queues.queue(other),
                 (_, None) => continue,
             };
             if let Some(first) = take_first(queue, self.dialect, pool) {
-                let beside = self.beside();
-                beside.left(other, first.bytes);
+                let priority_queues = self.priority_queues();
+                priority_queues.left(other, first.bytes);
                 let dropped_bytes = first.bytes - first.answers.len();
-                beside.keep(first.answers, pool);
+                priority_queues.keep(first.answers, pool);
                 debug_assert_eq!(first.deliveries > 0, dropped_bytes > 0, "deliveries have bytes");
                 debug_assert!(dropped_bytes <= self.queued_bytes, "accounting underflow");
                 self.queued_bytes -= dropped_bytes;
                 return (first.deliveries, first.steps);
             }
-            let Some(beside) = &mut self.beside else { continue };
-            let (dropped, bytes) = beside.drop_last(other, pool);
+            let Some(priority_queues) = &mut self.priority_queues else { continue };
+            let (dropped, bytes) = priority_queues.drop_last(other, pool);
             debug_assert!(bytes <= self.queued_bytes, "accounting underflow");
             self.queued_bytes -= bytes;
             if dropped > 0 {
@@ -360,9 +367,9 @@ impl Outbox {
 
     /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
-        let waits = match &self.beside {
+        let waits = match &self.priority_queues {
             None => self.queue.iter().map(|segment| segment.bytes().len()).sum(),
-            Some(beside) => beside.check(&self.queue),
+            Some(priority_queues) => priority_queues.check(&self.queue),
         };
         assert_eq!(self.queued_bytes, waits, "bytes of an outbox");
         let is_due = self.announced || self.flight_bytes > 0;
@@ -390,8 +397,9 @@ impl Outbox {
     /// Memory of queued and in-flight output.
     #[inline]
     pub fn held_bytes(&self) -> usize {
-        let beside = self.beside.as_ref().map_or(0, |beside| beside.extra_bytes());
-        self.queued_bytes + self.flight_bytes + beside
+        let priority_queues =
+            self.priority_queues.as_ref().map_or(0, |priority_queues| priority_queues.extra_bytes());
+        self.queued_bytes + self.flight_bytes + priority_queues
     }
 
     /// Whether neither the previous nor the current send was slow.
@@ -414,7 +422,7 @@ fn tail_of<'q>(
 ) -> &'q mut Vec<u8> {
     match queue.back() {
         Some(Segment::Copied(last)) if last.len() + bytes <= segment_bytes => {}
-        Some(_) => go_on_behind(queue, bytes, segment_bytes, pool),
+        Some(_) => append_segment(queue, bytes, segment_bytes, pool),
         None => {
             if queue.capacity() == 0 {
                 // The old queue has no allocation, so skip the check that dropping it would make.
@@ -431,14 +439,14 @@ fn tail_of<'q>(
 
 /// Makes space for `bytes` in a queue whose last segment is full or shared.
 #[inline(never)]
-fn go_on_behind(queue: &mut VecDeque<Segment>, bytes: usize, segment_bytes: usize, pool: &mut BufferPool) {
+fn append_segment(queue: &mut VecDeque<Segment>, bytes: usize, segment_bytes: usize, pool: &mut BufferPool) {
     let next = match queue.back_mut() {
         Some(Segment::Copied(last)) if pool.has_room_left(last, bytes) => return,
         Some(Segment::Copied(last)) => pool.take_behind(last, bytes, segment_bytes),
         _ => pool.take_small(),
     };
     if queue.len() >= LONG_QUEUE_SEGMENTS {
-        pool.grow_in_time(queue);
+        pool.grow_staggered(queue);
     }
     queue.push_back(Segment::Copied(next));
 }
@@ -450,7 +458,7 @@ fn take_from(
     into: &mut Vec<Segment>,
 ) -> usize {
     let mut bytes = 0;
-    while into.len() < SEGMENTS_A_SEND_MAX && bytes < BYTES_A_SEND_MAX {
+    while into.len() < SEND_SEGMENTS_MAX && bytes < SEND_BYTES_MAX {
         let Some(segment) = queue.pop_front() else { break };
         bytes += segment.bytes().len();
         into.push(match segment {

@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_made_anew_for_another_payload_or_form_and_only_then() {
+    fn the_cache_misses_only_for_another_payload_or_key() {
         let (mut remade, [one, other]) = (PayloadCache::default(), [(); 2].map(|()| Bytes::from(vec![0; 9])));
         let asked = [(&one, 1), (&one, 1), (&other, 1), (&other, 2), (&other.slice(..4), 2)];
         let made =

@@ -5,7 +5,7 @@
 
 use super::buffer_pool::BufferPool;
 use super::deadline_queue::DeadlineQueue;
-use super::segment::{self, SEGMENTS_A_SEND_MAX, Segment};
+use super::segment::{self, SEND_SEGMENTS_MAX, Segment};
 use crate::base::ids::Nanos;
 #[cfg(debug_assertions)]
 use crate::base::lanes::ShareCheck;
@@ -15,8 +15,8 @@ use crate::limits::Shares;
 use std::collections::VecDeque;
 
 /// A send takes no more frames beyond this size, because bytes in the kernel cannot be overtaken.
-const BYTES_A_SEND_MAX: usize = 64 << 10;
-const _: () = assert!(BYTES_A_SEND_MAX <= segment::BYTES_A_SEND_MAX);
+const SEND_BYTES_MAX: usize = 64 << 10;
+const _: () = assert!(SEND_BYTES_MAX <= segment::SEND_BYTES_MAX);
 
 /// Overhead per reply, in a queue that may be half empty.
 const ANSWER_BYTES: usize = 192;
@@ -42,7 +42,7 @@ pub(super) struct PriorityQueues {
     kept: VecDeque<Vec<u8>>,
     scheduler: Scheduler,
     /// Allocated for the first message with a deadline.
-    timed: Option<Box<DeadlineQueue>>,
+    deadline_queue: Option<Box<DeadlineQueue>>,
     /// The lane headed by a message with a deadline that found the outbox empty. It precedes the deadline
     /// queue.
     leading: Option<Lane>,
@@ -63,7 +63,7 @@ impl PriorityQueues {
             answers: VecDeque::new(),
             kept: VecDeque::new(),
             scheduler: Scheduler::default(),
-            timed: None,
+            deadline_queue: None,
             leading: None,
             #[cfg(debug_assertions)]
             watch: ShareCheck::default(),
@@ -122,13 +122,17 @@ impl PriorityQueues {
 
     /// The overhead of replies and of messages with deadlines.
     pub(super) fn extra_bytes(&self) -> usize {
-        let timed = self.timed.as_ref().map_or(0, |timed| timed.extra_bytes());
-        self.answers.len() * ANSWER_BYTES + timed
+        let deadline_queue =
+            self.deadline_queue.as_ref().map_or(0, |deadline_queue| deadline_queue.extra_bytes());
+        self.answers.len() * ANSWER_BYTES + deadline_queue
     }
 
     /// The buffer for a reply. Consecutive replies share one, up to a segment.
-    pub(super) fn answer_tail(&mut self, bytes: usize, segment_bytes: usize) -> &mut Vec<u8> {
-        let (behind, arrivals) = (self.entered, self.timed.as_ref().map_or(0, |timed| timed.arrivals()));
+    pub(super) fn reply_tail(&mut self, bytes: usize, segment_bytes: usize) -> &mut Vec<u8> {
+        let (behind, arrivals) = (
+            self.entered,
+            self.deadline_queue.as_ref().map_or(0, |deadline_queue| deadline_queue.arrivals()),
+        );
         let joins = |last: &Reply| {
             let fits = last.frames.len() + bytes <= segment_bytes;
             fits && last.behind == behind && last.arrivals == arrivals
@@ -156,7 +160,7 @@ impl PriorityQueues {
     }
 
     /// The next replies, if everything queued before them was sent.
-    fn next_answers(&mut self) -> Option<Vec<u8>> {
+    fn next_replies(&mut self) -> Option<Vec<u8>> {
         let due = |answers: &Self| answers.answers.front().is_some_and(|answer| answers.is_due(answer));
         match self.kept.pop_front() {
             None if due(self) => self.answers.pop_front().map(|answer| answer.frames),
@@ -168,14 +172,15 @@ impl PriorityQueues {
         self.answers.is_empty()
             && self.kept.is_empty()
             && self.queues.iter().all(VecDeque::is_empty)
-            && self.timed.as_ref().is_none_or(|timed| timed.is_empty())
+            && self.deadline_queue.as_ref().is_none_or(|deadline_queue| deadline_queue.is_empty())
     }
 
     /// All segments, in arbitrary order.
     pub(super) fn into_segments(self) -> impl Iterator<Item = Segment> {
         let answers = self.kept.into_iter().chain(self.answers.into_iter().map(|answer| answer.frames));
-        let timed = self.timed.into_iter().flat_map(|timed| timed.into_segments());
-        self.queues.into_iter().flatten().chain(answers.map(Segment::Copied)).chain(timed)
+        let deadline_queue =
+            self.deadline_queue.into_iter().flat_map(|deadline_queue| deadline_queue.into_segments());
+        self.queues.into_iter().flatten().chain(answers.map(Segment::Copied)).chain(deadline_queue)
     }
 
     /// Takes the next send from the lanes. `normal` is the normal lane's queue.
@@ -185,8 +190,8 @@ impl PriorityQueues {
         if matches!(normal.front(), Some(Segment::Shared(_))) {
             bytes += self.take_frames(Lane::Normal, normal, into);
         }
-        while into.len() < SEGMENTS_A_SEND_MAX && bytes < BYTES_A_SEND_MAX {
-            if let Some(answers) = self.next_answers() {
+        while into.len() < SEND_SEGMENTS_MAX && bytes < SEND_BYTES_MAX {
+            if let Some(answers) = self.next_replies() {
                 bytes += answers.len();
                 into.push(Segment::Copied(answers));
                 continue;
@@ -217,26 +222,31 @@ impl PriorityQueues {
         }
         let answers = self.answers.iter().map(|answer| &answer.frames);
         bytes += self.kept.iter().chain(answers).map(Vec::len).sum::<usize>();
-        bytes + self.timed.as_ref().map_or(0, |timed| timed.check())
+        bytes + self.deadline_queue.as_ref().map_or(0, |deadline_queue| deadline_queue.check())
     }
 
     fn is_due(&self, answer: &Reply) -> bool {
         answer.behind.iter().zip(&self.left).all(|(behind, left)| behind <= left)
-            && self.timed.as_ref().is_none_or(|timed| timed.has_left(answer.arrivals))
+            && self
+                .deadline_queue
+                .as_ref()
+                .is_none_or(|deadline_queue| deadline_queue.has_left(answer.arrivals))
     }
 
-    pub(super) fn timed(&mut self) -> &mut DeadlineQueue {
-        self.timed.get_or_insert_default()
+    pub(super) fn deadline_queue(&mut self) -> &mut DeadlineQueue {
+        self.deadline_queue.get_or_insert_default()
     }
 
     /// Drops up to `most` expired messages. Returns their count and bytes.
     pub(super) fn drop_expired(&mut self, now: Nanos, most: usize, pool: &mut BufferPool) -> (usize, usize) {
-        self.timed.as_mut().map_or((0, 0), |timed| timed.drop_expired(now, most, pool))
+        self.deadline_queue
+            .as_mut()
+            .map_or((0, 0), |deadline_queue| deadline_queue.drop_expired(now, most, pool))
     }
 
     /// Drops the lane's message with the latest deadline. Returns the count and bytes dropped.
     pub(super) fn drop_last(&mut self, lane: Lane, pool: &mut BufferPool) -> (u64, usize) {
-        self.timed.as_mut().map_or((0, 0), |timed| timed.drop_last(lane, pool))
+        self.deadline_queue.as_mut().map_or((0, 0), |deadline_queue| deadline_queue.drop_last(lane, pool))
     }
 
     /// The size of each lane's next item, as `take_frames` takes it.
@@ -251,9 +261,9 @@ impl PriorityQueues {
             heads[place] = head(queue);
         }
         heads[Lane::Normal as usize] = head(normal);
-        if let Some(timed) = &self.timed {
+        if let Some(deadline_queue) = &self.deadline_queue {
             for lane in Lane::ALL.into_iter().filter(|&lane| self.leading != Some(lane)) {
-                match timed.head(lane as usize) {
+                match deadline_queue.head(lane as usize) {
                     0 => {}
                     bytes => heads[lane as usize] = bytes,
                 }
@@ -264,8 +274,8 @@ impl PriorityQueues {
 
     /// Takes a lane's next item. Messages with deadlines go first.
     fn take_next(&mut self, lane: Lane, normal: &mut VecDeque<Segment>, into: &mut Vec<Segment>) -> usize {
-        let timed = self.timed.as_mut().filter(|_| self.leading != Some(lane));
-        match timed.map_or(0, |timed| timed.take(lane, into)) {
+        let deadline_queue = self.deadline_queue.as_mut().filter(|_| self.leading != Some(lane));
+        match deadline_queue.map_or(0, |deadline_queue| deadline_queue.take(lane, into)) {
             0 => self.take_frames(lane, normal, into),
             bytes => bytes,
         }
@@ -293,12 +303,12 @@ mod tests {
 
     #[test]
     fn answers_that_nobody_reads_take_buffers_of_a_segment_each() {
-        let mut beside = PriorityQueues::new(0);
+        let mut priority_queues = PriorityQueues::new(0);
         for number in 1..=1000 {
-            let tail = beside.answer_tail(100, 4096);
+            let tail = priority_queues.reply_tail(100, 4096);
             tail.extend_from_slice(&[b'x'; 100]);
             assert!(tail.len() <= 4096, "after {number}");
         }
-        assert_eq!(beside.answers.len(), 25);
+        assert_eq!(priority_queues.answers.len(), 25);
     }
 }

@@ -28,7 +28,7 @@ pub struct Receiver {
     /// The client receives FLOW frames.
     pub flow: bool,
     /// Set if each delivery needs checking.
-    pub watch: Option<Box<DeliveryChecks>>,
+    pub checks: Option<Box<DeliveryChecks>>,
     pub messages_out: u64,
     pub bytes_out: u64,
     /// The number of reasons for which reading is paused, such as full outboxes and mesh links.
@@ -156,7 +156,7 @@ impl Subscriptions {
     /// Up to `most` keys in arbitrary order, at one step each.
     pub fn some_keys(&self, most: usize) -> Vec<Key> {
         let mut keys = Vec::with_capacity(self.count().min(most));
-        step_check::did(keys.capacity());
+        step_check::record(keys.capacity());
         match self {
             Subscriptions::Native(Some(map)) => keys.extend(map.values().take(most)),
             Subscriptions::Nats(Some(map)) => keys.extend(map.values().take(most)),
@@ -175,7 +175,7 @@ impl Receiver {
             headers: native,
             batches: false,
             flow: false,
-            watch: None,
+            checks: None,
             messages_out: 0,
             bytes_out: 0,
             pauses: 0,
@@ -204,28 +204,28 @@ impl Receiver {
         subject: &str,
         (publisher, own): (PublisherId, ShardId),
     ) -> bool {
-        let Some(watch) = &self.watch else { return false };
+        let Some(checks) = &self.checks else { return false };
         let may_have = |rights: &Rc<Permissions>| {
             subscription.is_allowed(rights) && subscription.reaches(subject, rights)
         };
-        self.declines_echo(publisher, own) || !watch.rights.as_ref().is_none_or(may_have)
+        self.declines_echo(publisher, own) || !checks.rights.as_ref().is_none_or(may_have)
     }
 
     /// Whether this client is the publisher and has echo off.
     #[inline]
     pub fn declines_echo(&self, publisher: PublisherId, own: ShardId) -> bool {
         let is_itself = publisher == PublisherId { shard: own, connection: self.id };
-        is_itself && self.watch.as_ref().is_some_and(|watch| watch.no_echo)
+        is_itself && self.checks.as_ref().is_some_and(|checks| checks.no_echo)
     }
 
     /// Sets the delivery checks, or clears them if none is active.
-    pub fn set_watch(&mut self, watch: DeliveryChecks) {
-        let looks = watch.no_echo || watch.replies.is_some() || watch.rights.is_some();
-        self.watch = looks.then(|| Box::new(watch));
+    pub fn set_checks(&mut self, checks: DeliveryChecks) {
+        let looks = checks.no_echo || checks.replies.is_some() || checks.rights.is_some();
+        self.checks = looks.then(|| Box::new(checks));
     }
 
-    pub fn take_watch(&mut self) -> DeliveryChecks {
-        self.watch.take().map(|watch| *watch).unwrap_or_default()
+    pub fn take_checks(&mut self) -> DeliveryChecks {
+        self.checks.take().map(|checks| *checks).unwrap_or_default()
     }
 }
 

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_is_not_remembered_beside_one_that_never_is() {
+    fn used_entries_are_swept_behind_an_unused_one() {
         let mut replies = replies(Some(1), None);
         replies.expect(Nanos(0), b"never");
         for number in 0..10 * REPLIES_MAX {
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_again_on_a_subject_may_be_answered_by_the_newer_time() {
+    fn a_repeated_request_extends_the_expiry() {
         let mut replies = replies(Some(2), Some(10));
         replies.expect(Nanos(0), b"a");
         replies.expect(Nanos(5), b"a");

@@ -192,12 +192,12 @@ impl Encoded {
         let known = self.shape == Some(shape)
             && (shape != Shape::Lines || subscription.begins(common.subject, &self.line));
         if !known {
-            self.fill_anew(shape, subscription, run, common);
+            self.encode(shape, subscription, run, common);
         }
     }
 
     #[inline(never)]
-    fn fill_anew(&mut self, shape: Shape, subscription: &Subscription, run: &Run<'_>, common: &Message<'_>) {
+    fn encode(&mut self, shape: Shape, subscription: &Subscription, run: &Run<'_>, common: &Message<'_>) {
         self.forget();
         self.shape = Some(shape);
         self.bytes.clear();
@@ -232,7 +232,7 @@ impl Encoded {
         &mut self,
         outbox: &mut Outbox,
         last: bool,
-        doubled: &Overcount,
+        overcount: &Overcount,
         pool: &mut BufferPool,
     ) -> usize {
         let length = self.common.as_ref().map_or(self.bytes.len(), |common| common.bytes().len());
@@ -249,7 +249,7 @@ impl Encoded {
             let bytes = &mut self.bytes;
             let common = self.common.get_or_insert_with(|| {
                 // Use an exact-size copy, because it may be long-lived.
-                let common = SharedFrames::new(bytes, doubled);
+                let common = SharedFrames::new(bytes, overcount);
                 bytes.clear();
                 common
             });

@@ -3,13 +3,13 @@
 use super::shared_frames::{REFERENCE_BYTES, SharedFrames};
 use bytes::Bytes;
 
-pub const SEGMENTS_A_SEND_MAX: usize = 64;
+pub const SEND_SEGMENTS_MAX: usize = 64;
 /// A send takes no more segments beyond this size, so that it does not last much longer than a turn.
-pub const BYTES_A_SEND_MAX: usize = 1 << 20;
+pub const SEND_BYTES_MAX: usize = 1 << 20;
 
 /// The kernel's `UIO_MAXIOV`.
 const SEGMENTS_OF_KERNEL_MAX: usize = 1024;
-const _: () = assert!(SEGMENTS_A_SEND_MAX <= SEGMENTS_OF_KERNEL_MAX);
+const _: () = assert!(SEND_SEGMENTS_MAX <= SEGMENTS_OF_KERNEL_MAX);
 const _: () = assert!(2 * size_of::<Segment>() <= REFERENCE_BYTES);
 
 /// Contiguous bytes to send.

@@ -20,7 +20,7 @@ impl Overcount {
 #[derive(Debug)]
 struct Block {
     bytes: Bytes,
-    doubled: Overcount,
+    overcount: Overcount,
 }
 
 impl Block {
@@ -35,8 +35,8 @@ impl Block {
 pub struct SharedFrames(Rc<Block>);
 
 impl SharedFrames {
-    pub fn new(bytes: &[u8], doubled: &Overcount) -> SharedFrames {
-        SharedFrames(Rc::new(Block { bytes: Bytes::copy_from_slice(bytes), doubled: doubled.clone() }))
+    pub fn new(bytes: &[u8], overcount: &Overcount) -> SharedFrames {
+        SharedFrames(Rc::new(Block { bytes: Bytes::copy_from_slice(bytes), overcount: overcount.clone() }))
     }
 
     pub fn bytes(&self) -> &Bytes {
@@ -45,8 +45,8 @@ impl SharedFrames {
 
     /// Adds a reference.
     pub fn again(&self) -> SharedFrames {
-        let Overcount(doubled) = &self.0.doubled;
-        doubled.set(doubled.get() + self.0.spared());
+        let Overcount(overcount) = &self.0.overcount;
+        overcount.set(overcount.get() + self.0.spared());
         SharedFrames(Rc::clone(&self.0))
     }
 }
@@ -54,9 +54,9 @@ impl SharedFrames {
 impl Drop for SharedFrames {
     fn drop(&mut self) {
         if Rc::strong_count(&self.0) > 1 {
-            let Overcount(doubled) = &self.0.doubled;
-            debug_assert!(doubled.get() >= self.0.spared(), "accounting underflow");
-            doubled.set(doubled.get() - self.0.spared());
+            let Overcount(overcount) = &self.0.overcount;
+            debug_assert!(overcount.get() >= self.0.spared(), "accounting underflow");
+            overcount.set(overcount.get() - self.0.spared());
         }
     }
 }
@@ -66,15 +66,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_many_hold_is_counted_once_however_they_let_go() {
-        let doubled = Overcount::default();
-        let first = SharedFrames::new(&[0; 100 + REFERENCE_BYTES], &doubled);
+    fn shared_frames_are_counted_once_in_any_drop_order() {
+        let overcount = Overcount::default();
+        let first = SharedFrames::new(&[0; 100 + REFERENCE_BYTES], &overcount);
         let others = [first.again(), first.again()];
-        let alone = SharedFrames::new(&[0; 7], &doubled);
-        assert_eq!(doubled.bytes(), 200);
+        let alone = SharedFrames::new(&[0; 7], &overcount);
+        assert_eq!(overcount.bytes(), 200);
         drop(first);
-        assert_eq!(doubled.bytes(), 100);
+        assert_eq!(overcount.bytes(), 100);
         drop((others, alone));
-        assert_eq!(doubled.bytes(), 0);
+        assert_eq!(overcount.bytes(), 0);
     }
 }

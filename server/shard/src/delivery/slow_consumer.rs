@@ -5,7 +5,7 @@ use crate::limits::{Limits, SlowConsumerPolicy};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Admission {
     /// Disconnect the consumer.
-    Cut,
+    Disconnect,
     /// Drop the oldest messages, then queue this one.
     DropOldest,
     /// Drop this message.
@@ -20,7 +20,7 @@ pub enum Admission {
 pub fn decide(policy: SlowConsumerPolicy, queued_bytes: usize, limits: &Limits) -> Admission {
     debug_assert!(queued_bytes > limits.outbox_bytes_max, "the outbox is not full");
     match policy {
-        SlowConsumerPolicy::Hold | SlowConsumerPolicy::Disconnect => Admission::Cut,
+        SlowConsumerPolicy::Hold | SlowConsumerPolicy::Disconnect => Admission::Disconnect,
         SlowConsumerPolicy::DropOldest => Admission::DropOldest,
         SlowConsumerPolicy::DropNewest => Admission::DropNewest,
         SlowConsumerPolicy::PausePublisher if queued_bytes <= hard_limit_bytes(limits) => {
@@ -31,7 +31,7 @@ pub fn decide(policy: SlowConsumerPolicy, queued_bytes: usize, limits: &Limits) 
 }
 
 /// The outbox size at which publishers are throttled.
-pub fn hold_from_bytes(limits: &Limits) -> usize {
+pub fn throttle_from_bytes(limits: &Limits) -> usize {
     limits.outbox_bytes_max / 2
 }
 

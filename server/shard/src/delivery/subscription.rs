@@ -6,7 +6,7 @@ use crate::budget::steps::{steps_of_filling, steps_of_rules};
 use crate::collections::slot_map::{Key, SlotMap};
 use crate::event::turn::Turn;
 use crate::limits::SlowConsumerPolicy;
-use crate::queue_groups::options::{AckOptions, durable_name, group_name, own_name};
+use crate::queue_groups::options::{AckOptions, base_name, durable_name, group_name};
 use ringbolt_protocol::subject::Pattern;
 use ringbolt_protocol::swar;
 use std::rc::Rc;
@@ -22,7 +22,7 @@ pub struct Subscription {
     /// The fixed part of a `MSG` line. Empty for a native client.
     pub line: Box<[u8]>,
     /// Whether `details` has a filter or a long id, and whether it has an ack group.
-    is_dear: bool,
+    needs_check: bool,
     acknowledges: bool,
     /// No wildcard: every delivery has the pattern as its subject.
     pub exact: bool,
@@ -49,7 +49,7 @@ pub struct Details {
     sid_bytes: u32,
     /// Permissions to check per delivery, if the wildcard overlaps a deny rule.
     filter: Option<Rc<Permissions>>,
-    work: Option<Key>,
+    ack_group: Option<Key>,
     /// Past plus remaining deliveries.
     deliveries_max: u64,
     pub pattern: Box<str>,
@@ -69,7 +69,7 @@ pub struct NewSubscription<'a> {
     pub pattern: Pattern<'a>,
     pub group: Option<&'a str>,
     /// Set for a member of an ack group.
-    pub work: Option<AckOptions>,
+    pub ack_options: Option<AckOptions>,
     /// The slow-consumer policy that the client chose.
     pub policy: Option<SlowConsumerPolicy>,
 }
@@ -97,7 +97,7 @@ impl Subscription {
                 _ => std::array::from_fn(|place| sid.get(place).copied().unwrap_or(b' ')),
             },
             line: Subscription::nats_line(pattern.as_str(), exact, sid),
-            is_dear: filter.is_some() || sid.len() > PLAIN_SID_BYTES_MAX,
+            needs_check: filter.is_some() || sid.len() > PLAIN_SID_BYTES_MAX,
             acknowledges: false,
             exact,
             policy,
@@ -108,7 +108,7 @@ impl Subscription {
                 account,
                 sid_bytes: sid.len() as u32,
                 filter,
-                work: None,
+                ack_group: None,
                 deliveries_max: u64::MAX,
                 pattern: pattern.as_str().into(),
                 group: group.map(Into::into),
@@ -135,42 +135,42 @@ impl Subscription {
 
     /// The subscription's ack group.
     #[inline]
-    pub fn work(&self) -> Option<Key> {
-        if self.acknowledges { self.details.work } else { None }
+    pub fn ack_group(&self) -> Option<Key> {
+        if self.acknowledges { self.details.ack_group } else { None }
     }
 
     pub fn join(&mut self, group: Key) {
-        (self.acknowledges, self.details.work) = (true, Some(group));
+        (self.acknowledges, self.details.ack_group) = (true, Some(group));
     }
 
     /// Whether permissions may reject matching messages.
     pub fn is_filtered(&self) -> bool {
-        self.is_dear && self.details.filter.is_some()
+        self.needs_check && self.details.filter.is_some()
     }
 
     /// Whether each delivery must call [`Subscription::passes`].
     #[inline]
-    pub fn is_dear(&self) -> bool {
-        self.is_dear
+    pub fn needs_check(&self) -> bool {
+        self.needs_check
     }
 
     /// The extra cost per delivery of a long id, which lets tiny publishes fill pages.
     #[inline]
     pub fn id_steps(&self) -> usize {
-        let bytes = if self.is_dear { self.details.sid_bytes as usize } else { 0 };
+        let bytes = if self.needs_check { self.details.sid_bytes as usize } else { 0 };
         if bytes > PLAIN_SID_BYTES_MAX { steps_of_filling(bytes) } else { 0 }
     }
 
     /// Sets the delivery filter and returns the previous one.
     pub fn replace_filter(&mut self, filter: Option<Rc<Permissions>>) -> Option<Rc<Permissions>> {
-        self.is_dear = filter.is_some() || self.id_steps() > 0;
+        self.needs_check = filter.is_some() || self.id_steps() > 0;
         std::mem::replace(&mut self.details.filter, filter)
     }
 
     /// Whether the filter allows a matching subject.
     #[inline(never)]
     pub fn may_have(&self, subject: &str) -> bool {
-        !self.is_dear || self.details.filter.as_ref().is_none_or(|filter| self.reaches(subject, filter))
+        !self.needs_check || self.details.filter.as_ref().is_none_or(|filter| self.reaches(subject, filter))
     }
 
     /// Applies the filter, and charges for it and for a long id.
@@ -187,15 +187,15 @@ impl Subscription {
     }
 
     /// Whether these permissions allow receiving a matching subject.
-    pub fn reaches(&self, subject: &str, rights: &Permissions) -> bool {
-        rights.may_receive(subject, self.details.group.as_deref().map(own_name))
+    pub fn reaches(&self, subject: &str, permissions: &Permissions) -> bool {
+        permissions.may_receive(subject, self.details.group.as_deref().map(base_name))
     }
 
     /// Whether these permissions allow the subscription.
-    pub fn is_allowed(&self, rights: &Permissions) -> bool {
+    pub fn is_allowed(&self, permissions: &Permissions) -> bool {
         let names = self.details.group.as_deref().map(group_name);
         let name = names.as_ref().map(|(own, whole)| GroupName { own, whole });
-        rights.may_subscribe(&self.details.pattern, name)
+        permissions.may_subscribe(&self.details.pattern, name)
     }
 
     /// Approximate memory use.
@@ -290,7 +290,7 @@ mod tests {
                 filter: None,
                 pattern: Pattern::new(b"a.*").expect("a pattern"),
                 group: None,
-                work: None,
+                ack_options: None,
                 policy: None,
             };
             let mut line = Vec::new();

@@ -31,25 +31,25 @@ struct Throttle {
 pub struct Throttles {
     of: BTreeMap<PublisherId, Throttle>,
     held: VecDeque<(Nanos, PublisherId)>,
-    let_go: VecDeque<(Nanos, PublisherId)>,
+    resume: VecDeque<(Nanos, PublisherId)>,
 }
 
 impl Throttles {
     /// Counts bytes sent to a lagging subscriber. Returns whether to pause the publisher.
-    pub fn outruns(&mut self, publisher: PublisherId, at: MessageStamp, bytes: usize) -> bool {
+    pub fn count(&mut self, publisher: PublisherId, at: MessageStamp, bytes: usize) -> bool {
         let new = Throttle { is_held: false, grace_bytes: 0, counted: None, until: at.0 };
-        let hold = self.of.entry(publisher).or_insert(new);
-        if hold.is_held || hold.counted == Some(at) && hold.grace_bytes > 0 {
+        let throttle = self.of.entry(publisher).or_insert(new);
+        if throttle.is_held || throttle.counted == Some(at) && throttle.grace_bytes > 0 {
             return false;
         }
-        hold.counted = Some(at);
-        hold.grace_bytes = hold.grace_bytes.saturating_sub(bytes + MESSAGE_BYTES);
-        hold.is_held = hold.grace_bytes == 0;
-        if hold.is_held {
-            hold.until = Nanos(at.0.0 + HOLD_NANOS);
-            self.held.push_back((hold.until, publisher));
+        throttle.counted = Some(at);
+        throttle.grace_bytes = throttle.grace_bytes.saturating_sub(bytes + MESSAGE_BYTES);
+        throttle.is_held = throttle.grace_bytes == 0;
+        if throttle.is_held {
+            throttle.until = Nanos(at.0.0 + HOLD_NANOS);
+            self.held.push_back((throttle.until, publisher));
         }
-        hold.is_held
+        throttle.is_held
     }
 
     /// When the next throttled publisher resumes.
@@ -58,23 +58,23 @@ impl Throttles {
     }
 
     /// Resumes the next publisher whose pause has ended, with a new allowance.
-    pub fn let_go(&mut self, now: Nanos, outbox_bytes_max: usize) -> Option<PublisherId> {
+    pub fn resume(&mut self, now: Nanos, outbox_bytes_max: usize) -> Option<PublisherId> {
         self.forget_old(now);
         let &(_, publisher) = self.held.front().filter(|(until, _)| *until <= now)?;
         self.held.pop_front();
-        let hold = self.of.get_mut(&publisher)?;
+        let throttle = self.of.get_mut(&publisher)?;
         let grace_bytes = (outbox_bytes_max / GRACE_OF_OUTBOX).min(GRACE_BYTES_MAX);
-        (hold.is_held, hold.grace_bytes, hold.until) = (false, grace_bytes, now);
-        self.let_go.push_back((now, publisher));
+        (throttle.is_held, throttle.grace_bytes, throttle.until) = (false, grace_bytes, now);
+        self.resume.push_back((now, publisher));
         Some(publisher)
     }
 
     fn forget_old(&mut self, now: Nanos) {
-        while let Some(&(since, publisher)) = self.let_go.front()
+        while let Some(&(since, publisher)) = self.resume.front()
             && now.since(since) >= REMEMBERED_NANOS
         {
-            self.let_go.pop_front();
-            if self.of.get(&publisher).is_some_and(|hold| !hold.is_held && hold.until == since) {
+            self.resume.pop_front();
+            if self.of.get(&publisher).is_some_and(|throttle| !throttle.is_held && throttle.until == since) {
                 self.of.remove(&publisher);
             }
         }
@@ -83,7 +83,7 @@ impl Throttles {
     /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         let held: Vec<PublisherId> = self.held.iter().map(|&(_, publisher)| publisher).collect();
-        let known = self.of.iter().filter(|(_, hold)| hold.is_held).count();
+        let known = self.of.iter().filter(|(_, throttle)| throttle.is_held).count();
         assert_eq!(held.len(), known, "each paused publisher is queued once");
         assert!(self.held.iter().is_sorted_by_key(|&(until, _)| until), "pauses are sorted");
     }
@@ -101,42 +101,44 @@ mod tests {
     }
 
     #[test]
-    fn who_outruns_is_heard_a_little_between_two_holds() {
-        let (mut holds, one) = (Throttles::default(), publisher(1));
-        assert!(holds.outruns(one, (Nanos(0), 9), 100), "no initial allowance");
-        assert!(!holds.outruns(one, (Nanos(0), 8), 100), "already paused");
+    fn a_throttled_publisher_may_send_a_little_between_pauses() {
+        let (mut throttles, one) = (Throttles::default(), publisher(1));
+        assert!(throttles.count(one, (Nanos(0), 9), 100), "no initial allowance");
+        assert!(!throttles.count(one, (Nanos(0), 8), 100), "already paused");
         assert_eq!(
-            (holds.due(), holds.let_go(Nanos(HOLD_NANOS - 1), OUTBOX)),
+            (throttles.due(), throttles.resume(Nanos(HOLD_NANOS - 1), OUTBOX)),
             (Some(Nanos(HOLD_NANOS)), None)
         );
-        assert_eq!(holds.let_go(Nanos(HOLD_NANOS), OUTBOX), Some(one));
-        holds.check();
+        assert_eq!(throttles.resume(Nanos(HOLD_NANOS), OUTBOX), Some(one));
+        throttles.check();
         let messages = GRACE_BYTES_MAX / (1000 + MESSAGE_BYTES);
         let later = Nanos(HOLD_NANOS + 1);
         for number in 0..messages as i64 {
-            assert!(!holds.outruns(one, (later, number), 1000), "message {number}");
-            assert!(!holds.outruns(one, (later, number), 1000), "a fan-out counts once");
+            assert!(!throttles.count(one, (later, number), 1000), "message {number}");
+            assert!(!throttles.count(one, (later, number), 1000), "a fan-out counts once");
         }
-        assert!(holds.outruns(one, (later, -1), 1000));
-        assert_eq!(holds.let_go(Nanos(2 * HOLD_NANOS), OUTBOX), None);
+        assert!(throttles.count(one, (later, -1), 1000));
+        assert_eq!(throttles.resume(Nanos(2 * HOLD_NANOS), OUTBOX), None);
     }
 
     #[test]
     fn a_message_larger_than_the_grace_is_sent_and_the_next_one_waits() {
-        let (mut holds, one) = (Throttles::default(), publisher(1));
-        assert!(holds.outruns(one, (Nanos(0), 1), 1) && holds.let_go(Nanos(HOLD_NANOS), OUTBOX).is_some());
-        assert!(holds.outruns(one, (Nanos(HOLD_NANOS), 1), 1 << 20));
+        let (mut throttles, one) = (Throttles::default(), publisher(1));
+        assert!(
+            throttles.count(one, (Nanos(0), 1), 1) && throttles.resume(Nanos(HOLD_NANOS), OUTBOX).is_some()
+        );
+        assert!(throttles.count(one, (Nanos(HOLD_NANOS), 1), 1 << 20));
     }
 
     #[test]
-    fn who_outruns_nobody_any_more_is_forgotten() {
-        let mut holds = Throttles::default();
-        (0..3).for_each(|slot| assert!(holds.outruns(publisher(slot), (Nanos(0), slot.into()), 1)));
-        while holds.let_go(Nanos(HOLD_NANOS), OUTBOX).is_some() {}
-        assert!(holds.outruns(publisher(1), (Nanos(HOLD_NANOS), 1), 1 << 20));
-        assert_eq!(holds.let_go(Nanos(HOLD_NANOS + REMEMBERED_NANOS), OUTBOX), Some(publisher(1)));
-        assert!(holds.of.keys().eq(&[publisher(1)]), "{:?}", holds.of);
-        assert_eq!(holds.let_go(Nanos(3 * REMEMBERED_NANOS), OUTBOX), None);
-        assert!(holds.of.is_empty() && holds.let_go.is_empty() && holds.held.is_empty());
+    fn idle_throttles_expire() {
+        let mut throttles = Throttles::default();
+        (0..3).for_each(|slot| assert!(throttles.count(publisher(slot), (Nanos(0), slot.into()), 1)));
+        while throttles.resume(Nanos(HOLD_NANOS), OUTBOX).is_some() {}
+        assert!(throttles.count(publisher(1), (Nanos(HOLD_NANOS), 1), 1 << 20));
+        assert_eq!(throttles.resume(Nanos(HOLD_NANOS + REMEMBERED_NANOS), OUTBOX), Some(publisher(1)));
+        assert!(throttles.of.keys().eq(&[publisher(1)]), "{:?}", throttles.of);
+        assert_eq!(throttles.resume(Nanos(3 * REMEMBERED_NANOS), OUTBOX), None);
+        assert!(throttles.of.is_empty() && throttles.resume.is_empty() && throttles.held.is_empty());
     }
 }

@@ -34,7 +34,7 @@ pub fn write_line(
     let needed = headers && headers::needed(publication.flags, publication.correlation_id);
     let place = Destination { receiver, subscription, segment_bytes, pool };
     if needed {
-        let said = (publication.marks.flags, publication.marks.correlation_id);
+        let said = (publication.header_options.flags, publication.header_options.correlation_id);
         if said != (publication.flags.without_layout_bits(), publication.correlation_id) {
             return write_with_headers(place, message);
         }

@@ -13,25 +13,25 @@ use std::rc::Rc;
 #[derive(Debug)]
 pub enum FollowUp {
     /// A slow consumer was disconnected and must be torn down.
-    Cut(ConnectionId, SlowConsumerCause),
+    Disconnect(ConnectionId, SlowConsumerCause),
     /// Pauses or resumes a publisher on another shard.
     Pause(PublisherId),
     Resume(PublisherId),
     /// A publisher on another shard is too fast for a local subscriber.
     Outruns(PublisherId),
     /// A connection is closing and must be torn down.
-    Leave(ConnectionId, CloseReason),
+    Teardown(ConnectionId, CloseReason),
     /// The I/O layer has released the connection.
     Gone(ConnectionId),
     /// A local publisher with deferred input was resumed.
-    GoOn(ConnectionId),
+    Reschedule(ConnectionId),
     /// A message becomes a dead letter.
-    Dead(DeadLetterReason, Box<Task>),
+    DeadLetter(DeadLetterReason, Box<Task>),
     Breaker(BreakerChange),
     Answer(ServerReply),
     Gathered(Gathered),
     /// A client's permissions changed, so its subscriptions must be rechecked.
-    Judge(ConnectionId),
+    RecheckPermissions(ConnectionId),
     /// A client sent a `$SYS` request.
     Request(ConnectionId, Service, Box<SystemMessage>),
     Happened(ConnectionId, Box<ConnectionEvent>),
@@ -69,8 +69,8 @@ pub struct Gathered {
 pub struct FollowUps(VecDeque<FollowUp>);
 
 impl FollowUps {
-    pub fn push(&mut self, outcome: FollowUp) {
-        self.0.push_back(outcome);
+    pub fn push(&mut self, follow_up: FollowUp) {
+        self.0.push_back(follow_up);
     }
 
     pub fn pop(&mut self) -> Option<FollowUp> {

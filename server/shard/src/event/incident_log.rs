@@ -6,7 +6,7 @@ use crate::monitoring::incidents::{Incident, LINES_MAX, LogLimiter, Severity};
 
 #[derive(Default, Debug)]
 pub struct IncidentLog {
-    ration: LogLimiter,
+    limiter: LogLimiter,
     left_out: u64,
     /// The second in which suppressed lines were last reported.
     caught_up: u64,
@@ -23,7 +23,7 @@ impl IncidentLog {
         words: impl FnOnce() -> String,
         turn: &mut Turn<'_>,
     ) {
-        if may && self.ration.take(turn.now, LINES_MAX) {
+        if may && self.limiter.take(turn.now, LINES_MAX) {
             let words = words();
             turn.effects.incidents.push(Incident { connection: Some(connection), severity, words });
         } else {

@@ -18,12 +18,12 @@ pub struct Turn<'a> {
     pub effects: &'a mut Effects,
     pub counters: &'a mut Counters,
     pub random: &'a mut Random,
-    pub outcomes: &'a mut FollowUps,
+    pub follow_ups: &'a mut FollowUps,
     /// Remaining steps (negative if overspent), and the total allowance.
     left: i64,
     allowed: i64,
     /// The current client stopped to wait for memory.
-    lacks_room: bool,
+    lacks_memory: bool,
 }
 
 /// The allowance of an event that cannot be deferred.
@@ -35,17 +35,17 @@ impl<'a> Turn<'a> {
         effects: &'a mut Effects,
         counters: &'a mut Counters,
         random: &'a mut Random,
-        outcomes: &'a mut FollowUps,
+        follow_ups: &'a mut FollowUps,
     ) -> Turn<'a> {
         Turn {
             now,
             effects,
             counters,
             random,
-            outcomes,
+            follow_ups,
             left: UNBOUNDED,
             allowed: UNBOUNDED,
-            lacks_room: false,
+            lacks_memory: false,
         }
     }
 
@@ -58,13 +58,13 @@ impl<'a> Turn<'a> {
     /// Starts a new allowance.
     #[inline]
     pub fn allow(&mut self, steps: i64) {
-        (self.left, self.allowed, self.lacks_room) = (steps, steps, false);
+        (self.left, self.allowed, self.lacks_memory) = (steps, steps, false);
     }
 
     /// Stops the current client until memory is available.
-    pub fn end_for_want_of_room(&mut self) {
+    pub fn stop_for_memory(&mut self) {
         self.give_back();
-        self.lacks_room = true;
+        self.lacks_memory = true;
     }
 
     /// Stops the current client for this turn.
@@ -83,8 +83,8 @@ impl<'a> Turn<'a> {
     }
 
     /// Whether the work stopped for lack of memory.
-    pub fn lacks_room(&self) -> bool {
-        self.lacks_room
+    pub fn lacks_memory(&self) -> bool {
+        self.lacks_memory
     }
 
     /// Whether the current work cannot be deferred.
@@ -104,13 +104,13 @@ impl<'a> Turn<'a> {
     }
 
     /// Steps used beyond the allowance.
-    pub fn overdrawn(&self) -> i64 {
+    pub fn overspent(&self) -> i64 {
         (-self.left).max(0)
     }
 
     /// Whether another operation may start.
     #[inline]
-    pub fn may_go_on(&self) -> bool {
+    pub fn has_budget(&self) -> bool {
         self.left > 0
     }
 }

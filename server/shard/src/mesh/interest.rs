@@ -8,11 +8,11 @@ use std::collections::{BTreeSet, VecDeque};
 pub struct Interest {
     announced: u64,
     /// The confirmed sequence per shard. This shard's entry is always current.
-    in_force: Vec<u64>,
+    confirmed: Vec<u64>,
     /// The order of pending replies, which their receivers store. Closed connections are skipped.
     waiting: VecDeque<(u64, ConnectionId)>,
     /// Clients that are paused until more interest is confirmed.
-    held_back: BTreeSet<ConnectionId>,
+    paused: BTreeSet<ConnectionId>,
 }
 
 /// Unconfirmed announcements at which a subscribing client is paused, and at which it resumes.
@@ -21,9 +21,9 @@ const UNCONFIRMED_AGAIN: u64 = UNCONFIRMED_MAX / 2;
 
 impl Interest {
     pub fn new(shards: usize, own: ShardId) -> Interest {
-        let mut in_force = vec![0; shards];
-        in_force[usize::from(own)] = u64::MAX;
-        Interest { announced: 0, in_force, waiting: VecDeque::new(), held_back: BTreeSet::new() }
+        let mut confirmed = vec![0; shards];
+        confirmed[usize::from(own)] = u64::MAX;
+        Interest { announced: 0, confirmed, waiting: VecDeque::new(), paused: BTreeSet::new() }
     }
 
     /// The sequence number of the next announcement.
@@ -34,13 +34,13 @@ impl Interest {
 
     pub fn confirm(&mut self, shard: ShardId, sequence: u64) {
         assert!(sequence <= self.announced, "confirmed interest was not announced");
-        let known = &mut self.in_force[usize::from(shard)];
+        let known = &mut self.confirmed[usize::from(shard)];
         debug_assert!(sequence >= *known, "a link is first in, first out");
         *known = sequence;
     }
 
     /// Whether all announced interest is confirmed.
-    pub fn is_in_force(&self) -> bool {
+    pub fn is_confirmed(&self) -> bool {
         self.settled() >= self.announced
     }
 
@@ -50,16 +50,16 @@ impl Interest {
     }
 
     /// Registers a paused client. Returns whether it is new.
-    pub fn hold_back(&mut self, connection: ConnectionId) -> bool {
-        self.held_back.insert(connection)
+    pub fn pause(&mut self, connection: ConnectionId) -> bool {
+        self.paused.insert(connection)
     }
 
     /// Takes the clients that may resume.
-    pub fn let_go(&mut self) -> BTreeSet<ConnectionId> {
+    pub fn resume(&mut self) -> BTreeSet<ConnectionId> {
         if self.unconfirmed() > UNCONFIRMED_AGAIN {
             BTreeSet::new()
         } else {
-            std::mem::take(&mut self.held_back)
+            std::mem::take(&mut self.paused)
         }
     }
 
@@ -93,7 +93,7 @@ impl Interest {
     }
 
     fn settled(&self) -> u64 {
-        self.in_force.iter().copied().min().unwrap_or(u64::MAX)
+        self.confirmed.iter().copied().min().unwrap_or(u64::MAX)
     }
 }
 
@@ -104,24 +104,24 @@ mod tests {
     const CLIENT: ConnectionId = ConnectionId { slot: 1, generation: 1 };
 
     #[test]
-    fn who_announces_too_much_goes_on_once_half_of_it_is_confirmed() {
+    fn a_paused_subscriber_resumes_when_half_is_confirmed() {
         let mut interest = Interest::new(2, 0);
         assert!((0..UNCONFIRMED_MAX).all(|_| !interest.is_far_behind() && interest.announce() > 0));
         assert!(interest.is_far_behind());
-        assert!(interest.hold_back(CLIENT) && !interest.hold_back(CLIENT), "paused only once");
+        assert!(interest.pause(CLIENT) && !interest.pause(CLIENT), "paused only once");
         interest.confirm(1, UNCONFIRMED_MAX - UNCONFIRMED_AGAIN - 1);
-        assert!(interest.let_go().is_empty());
+        assert!(interest.resume().is_empty());
         interest.confirm(1, UNCONFIRMED_MAX - UNCONFIRMED_AGAIN);
-        assert!(interest.let_go().into_iter().eq([CLIENT]) && !interest.is_far_behind());
-        assert!(interest.let_go().is_empty());
+        assert!(interest.resume().into_iter().eq([CLIENT]) && !interest.is_far_behind());
+        assert!(interest.resume().is_empty());
     }
 
     #[test]
     fn answers_wait_for_every_shard_and_keep_their_order() {
         let mut interest = Interest::new(3, 1);
-        assert!(interest.is_in_force(), "nothing announced, nothing to wait for");
+        assert!(interest.is_confirmed(), "nothing announced, nothing to wait for");
         assert_eq!(interest.announce(), 1);
-        assert!(!interest.is_in_force());
+        assert!(!interest.is_confirmed());
         assert_eq!(interest.hold(CLIENT), 1);
         assert_eq!(interest.announce(), 2);
         assert_eq!(interest.hold(CLIENT), 2);

@@ -6,7 +6,7 @@ use crate::base::ids::{ConnectionId, Nanos, PublisherId, ShardId, ShardSet};
 use crate::base::lanes::{LANES, Lane, Scheduler};
 use crate::budget::memory_accounting::OWN_BYTES_MIN;
 use crate::budget::step_check;
-use crate::budget::steps::{LITTLE_BYTES, TurnLength};
+use crate::budget::steps::{SMALL_REQUEST_BYTES, TurnLength};
 use crate::event::turn::Turn;
 use crate::limits::{Limits, Shares};
 use crate::message::Message;
@@ -19,7 +19,7 @@ use std::rc::Rc;
 const FIRST_OF_EACH_TIMES: usize = 4;
 
 /// How long a remote throttle request lasts. The other shard renews it as needed.
-const SLOWED_NANOS: u64 = 20_000_000;
+const THROTTLE_NANOS: u64 = 20_000_000;
 
 /// The control backlog of a link at which subscribing clients are paused.
 const CONTROL_BYTES_MAX: usize = 32 << 10;
@@ -40,20 +40,20 @@ pub struct Mesh {
 pub enum Forwarded {
     Taken,
     /// Queued. Pause the publisher until the link has space.
-    TakenHoldingBack(ConnectionId),
+    QueuedAndPause(ConnectionId),
     /// Queued. Throttle the publisher for a remote subscriber.
-    TakenOutrunning,
+    QueuedAndThrottle,
     Dropped,
     /// Dropped. Pause the publisher until the link has space.
-    DroppedHoldingBack(ConnectionId),
+    DroppedAndPause(ConnectionId),
 }
 
 impl Mesh {
     pub fn new(own: ShardId, limits: Rc<Limits>) -> Mesh {
-        let careful_from = careful_from(limits.mesh_batch_bytes, &limits);
+        let slow_path_from = slow_path_from(limits.mesh_batch_bytes, &limits);
         // The link to the shard itself feeds its streams and is never announced to the I/O layer.
         let links = (0..limits.shards)
-            .map(|shard| Link { careful_from, announced: shard == usize::from(own), ..Link::default() })
+            .map(|shard| Link { slow_path_from, announced: shard == usize::from(own), ..Link::default() })
             .collect();
         Mesh {
             own,
@@ -72,7 +72,7 @@ impl Mesh {
     pub fn change_turns(&mut self, length: TurnLength) {
         self.batch_bytes = length.of_batch(self.limits.mesh_batch_bytes);
         // The next message recomputes the threshold.
-        self.links.iter_mut().for_each(|link| link.careful_from = 0);
+        self.links.iter_mut().for_each(|link| link.slow_path_from = 0);
     }
 
     /// Hands one message to a link.
@@ -80,8 +80,8 @@ impl Mesh {
     pub fn forward(&mut self, shard: ShardId, forward: &Forward<'_>, turn: &mut Turn<'_>) -> Forwarded {
         debug_assert_ne!(shard, self.own, "expected another shard");
         let link = &self.links[usize::from(shard)];
-        if link.pending_bytes() >= link.careful_from {
-            return self.forward_with_care(shard, forward, turn);
+        if link.pending_bytes() >= link.slow_path_from {
+            return self.forward_slow_path(shard, forward, turn);
         }
         self.push_message(shard, forward, turn);
         Forwarded::Taken
@@ -89,7 +89,7 @@ impl Mesh {
 
     /// Queues a message for the next turn of this shard's streams, with the backpressure of any other link.
     pub fn forward_to_streams(&mut self, forward: &Forward<'_>, turn: &mut Turn<'_>) -> Forwarded {
-        self.forward_with_care(self.own, forward, turn)
+        self.forward_slow_path(self.own, forward, turn)
     }
 
     #[inline]
@@ -103,26 +103,26 @@ impl Mesh {
     /// The slow path, for a link with a backlog or throttled publishers.
     #[cold]
     #[inline(never)]
-    fn forward_with_care(&mut self, shard: ShardId, forward: &Forward<'_>, turn: &mut Turn<'_>) -> Forwarded {
-        let forwarded = self.look_at_link(shard, forward, turn);
-        if !matches!(forwarded, Forwarded::Dropped | Forwarded::DroppedHoldingBack(_)) {
+    fn forward_slow_path(&mut self, shard: ShardId, forward: &Forward<'_>, turn: &mut Turn<'_>) -> Forwarded {
+        let forwarded = self.check_backlog(shard, forward, turn);
+        if !matches!(forwarded, Forwarded::Dropped | Forwarded::DroppedAndPause(_)) {
             self.push_message(shard, forward, turn);
         }
         forwarded
     }
 
     /// Decides whether the link accepts a message, and which backpressure applies.
-    fn look_at_link(&mut self, shard: ShardId, forward: &Forward<'_>, turn: &mut Turn<'_>) -> Forwarded {
+    fn check_backlog(&mut self, shard: ShardId, forward: &Forward<'_>, turn: &mut Turn<'_>) -> Forwarded {
         let link = &mut self.links[usize::from(shard)];
         let publisher = forward.message.publication.publisher;
         let PublisherId { shard: from, connection } = publisher;
         let is_full = link.pending_bytes() > self.limits.mesh_pending_bytes_max;
         // Pausing defers the publisher's further input. Only local publishers can be paused here.
         let may_wait = from == self.own && !publisher.is_server();
-        let is_long = link.message_bytes() >= careful_from(self.batch_bytes, &self.limits);
-        let sizes = (self.batch_bytes, LITTLE_BYTES.min(self.limits.mesh_batch_bytes / 16));
+        let is_long = link.message_bytes() >= slow_path_from(self.batch_bytes, &self.limits);
+        let sizes = (self.batch_bytes, SMALL_REQUEST_BYTES.min(self.limits.mesh_batch_bytes / 16));
         let is_new = may_wait
-            && (is_full || is_long && link.has_added_enough(forward, sizes, turn.now))
+            && (is_full || is_long && link.exceeds_quota(forward, sizes, turn.now))
             && link.paused.insert(connection);
         // The server cannot be paused, so it may not use the headroom meant for paused publishers.
         if is_full && publisher.is_server() {
@@ -140,38 +140,38 @@ impl Mesh {
             let shed = link.shed_below(forward.message.publication.lane());
             turn.counters.add(Counter::DropsMeshFull, shed.max(1));
             if shed == 0 && is_new {
-                return Forwarded::DroppedHoldingBack(connection);
+                return Forwarded::DroppedAndPause(connection);
             } else if shed == 0 {
                 return Forwarded::Dropped;
             }
         }
         if is_new {
             debug_assert!(link.announced, "the I/O layer was not notified");
-            return Forwarded::TakenHoldingBack(connection);
+            return Forwarded::QueuedAndPause(connection);
         }
         if is_full || !may_wait {
             return Forwarded::Taken;
         }
-        link.forget_slowed(turn.now);
-        if link.slowed.is_empty() {
-            link.careful_from = careful_from(self.batch_bytes, &self.limits);
+        link.expire_throttles(turn.now);
+        if link.throttled.is_empty() {
+            link.slow_path_from = slow_path_from(self.batch_bytes, &self.limits);
         }
-        if link.is_slowed(connection, turn.now) { Forwarded::TakenOutrunning } else { Forwarded::Taken }
+        if link.is_throttled(connection, turn.now) { Forwarded::QueuedAndThrottle } else { Forwarded::Taken }
     }
 
     /// Throttles a local publisher for a subscriber on `shard`. Doing it here avoids the delay of the link's
     /// backlog.
     pub fn slow_down(&mut self, shard: ShardId, publisher: ConnectionId, now: Nanos) {
         let link = &mut self.links[usize::from(shard)];
-        let until = Nanos(now.0 + SLOWED_NANOS);
-        link.slowed.insert(publisher, until);
-        link.slowed_until.push_back((until, publisher));
-        link.careful_from = 0;
+        let until = Nanos(now.0 + THROTTLE_NANOS);
+        link.throttled.insert(publisher, until);
+        link.throttled_until.push_back((until, publisher));
+        link.slow_path_from = 0;
     }
 
     /// Whether a publisher is throttled for a subscriber on `shard`.
-    pub fn is_slowed(&self, shard: ShardId, publisher: PublisherId, now: Nanos) -> bool {
-        publisher.shard == self.own && self.links[usize::from(shard)].is_slowed(publisher.connection, now)
+    pub fn is_throttled(&self, shard: ShardId, publisher: PublisherId, now: Nanos) -> bool {
+        publisher.shard == self.own && self.links[usize::from(shard)].is_throttled(publisher.connection, now)
     }
 
     /// Offers a retained message. Returns whether the link had space.
@@ -214,7 +214,7 @@ impl Mesh {
     }
 
     /// Registers a client for pausing if the link is half full. Returns whether the caller must pause it.
-    pub fn holds_back(&mut self, shard: ShardId, client: ConnectionId) -> bool {
+    pub fn should_pause(&mut self, shard: ShardId, client: ConnectionId) -> bool {
         self.is_half_full(shard) && self.links[usize::from(shard)].paused.insert(client)
     }
 
@@ -256,12 +256,12 @@ impl Mesh {
         if shard != self.own && link.room() {
             turn.effects.mesh.push(shard);
         }
-        let is_over = link.added.as_ref().is_none_or(|added| added.is_over(turn.now));
+        let is_over = link.quota.as_ref().is_none_or(|quota| quota.is_over(turn.now));
         let has_room = is_over && link.pending_bytes() <= self.limits.mesh_pending_bytes_max / 2;
-        if !has_room && link.message_bytes() >= careful_from(self.batch_bytes, &self.limits) {
+        if !has_room && link.message_bytes() >= slow_path_from(self.batch_bytes, &self.limits) {
             return BTreeSet::new();
         }
-        link.added = None;
+        link.quota = None;
         std::mem::take(&mut link.paused)
     }
 
@@ -274,7 +274,7 @@ impl Mesh {
     /// Whether clients that change interest must be paused. A later confirmation resumes them.
     pub fn is_flooded_with_interest(&self) -> bool {
         let is_long = |link: &Link| link.control_bytes() > CONTROL_BYTES_MAX;
-        self.interest.is_far_behind() || !self.interest.is_in_force() && self.links.iter().any(is_long)
+        self.interest.is_far_behind() || !self.interest.is_confirmed() && self.links.iter().any(is_long)
     }
 
     /// Verifies the running totals and indexes by recounting.
@@ -285,7 +285,7 @@ impl Mesh {
 }
 
 /// The backlog from which publisher quotas apply.
-fn careful_from(batch_bytes: usize, limits: &Limits) -> usize {
+fn slow_path_from(batch_bytes: usize, limits: &Limits) -> usize {
     batch_bytes.min(limits.mesh_pending_bytes_max)
 }
 
@@ -297,22 +297,22 @@ pub struct Link {
     /// Full batches, and behind them the one being filled.
     pending: VecDeque<MeshBatch>,
     /// Batches of the other lanes, while there are some.
-    beside: Option<Box<PriorityQueues>>,
+    priority_queues: Option<Box<PriorityQueues>>,
     pending_bytes: usize,
     /// The size of the last batch, as a capacity hint for the next.
     last_bytes: usize,
     /// The I/O layer was notified and has not taken the data yet.
     announced: bool,
     /// Allocated when a message is added to a backlog.
-    added: Option<Box<PublisherQuota>>,
+    quota: Option<Box<PublisherQuota>>,
     /// Local publishers that are paused until the backlog shrinks.
     paused: BTreeSet<ConnectionId>,
     /// Local publishers that are throttled for a remote subscriber, with their expiry.
-    slowed: BTreeMap<ConnectionId, Nanos>,
+    throttled: BTreeMap<ConnectionId, Nanos>,
     /// The same publishers in expiry order. A renewal adds a duplicate.
-    slowed_until: VecDeque<(Nanos, ConnectionId)>,
+    throttled_until: VecDeque<(Nanos, ConnectionId)>,
     /// The backlog at which the slow path starts; 0 while publishers are throttled.
-    careful_from: usize,
+    slow_path_from: usize,
 }
 
 /// The lanes other than the normal one. Each batch belongs to one lane.
@@ -331,32 +331,27 @@ enum Queue {
 impl Link {
     /// Counts a message against its publisher's quota: a quarter of a batch, but at least `little`. Returns
     /// whether to pause the publisher.
-    fn has_added_enough(
-        &mut self,
-        forward: &Forward<'_>,
-        (batch, little): (usize, usize),
-        now: Nanos,
-    ) -> bool {
+    fn exceeds_quota(&mut self, forward: &Forward<'_>, (batch, little): (usize, usize), now: Nanos) -> bool {
         let Message { subject, publication } = forward.message;
         let bytes = HEAD_BYTES + subject.len() + publication.payload.bytes().len();
-        let added = self.added.get_or_insert_with(|| Box::new(PublisherQuota::since(now)));
+        let quota = self.quota.get_or_insert_with(|| Box::new(PublisherQuota::since(now)));
         let slot = publication.publisher.connection.slot;
         // Other publishers may have used up the shared counter.
-        added.is_used_up(slot, bytes, (batch / 4).max(little))
-            && (bytes > little || !added.is_its_only(slot, self.pending_bytes + bytes))
+        quota.is_used_up(slot, bytes, (batch / 4).max(little))
+            && (bytes > little || !quota.is_only_queued(slot, self.pending_bytes + bytes))
     }
 
-    fn is_slowed(&self, publisher: ConnectionId, now: Nanos) -> bool {
-        self.slowed.get(&publisher).is_some_and(|until| *until > now)
+    fn is_throttled(&self, publisher: ConnectionId, now: Nanos) -> bool {
+        self.throttled.get(&publisher).is_some_and(|until| *until > now)
     }
 
-    fn forget_slowed(&mut self, now: Nanos) {
-        while let Some(&(until, publisher)) = self.slowed_until.front()
+    fn expire_throttles(&mut self, now: Nanos) {
+        while let Some(&(until, publisher)) = self.throttled_until.front()
             && until <= now
         {
-            self.slowed_until.pop_front();
-            if self.slowed.get(&publisher) == Some(&until) {
-                self.slowed.remove(&publisher);
+            self.throttled_until.pop_front();
+            if self.throttled.get(&publisher) == Some(&until) {
+                self.throttled.remove(&publisher);
             }
         }
     }
@@ -367,7 +362,7 @@ impl Link {
         if matches!(record, Record::Fence) {
             self.merge();
         }
-        if record.leaves_first() {
+        if record.overtakes_messages() {
             return self.append(Queue::Control, batch_bytes, |batch| batch.push(record));
         }
         self.append(Queue::Lane(Lane::Normal), batch_bytes, |batch| batch.push(record))
@@ -394,10 +389,10 @@ impl Link {
 
     #[inline(always)]
     fn append(&mut self, queue: Queue, batch_bytes: usize, write: impl FnOnce(&mut MeshBatch)) -> bool {
-        step_check::did(1);
+        step_check::record(1);
         let queue = match queue {
             Queue::Lane(Lane::Normal) => &mut self.pending,
-            Queue::Lane(lane) => &mut self.beside.get_or_insert_default().queues[lane as usize],
+            Queue::Lane(lane) => &mut self.priority_queues.get_or_insert_default().queues[lane as usize],
             Queue::Control => &mut self.control,
         };
         let batch = match queue.back_mut() {
@@ -417,19 +412,19 @@ impl Link {
     /// Takes the next batch. The I/O layer sends `Event::MeshRoom` once it has passed the batch on.
     pub fn take(&mut self, shares: Shares) -> Option<MeshBatch> {
         let control = self.control.pop_front();
-        let batch = match (control, &mut self.beside) {
+        let batch = match (control, &mut self.priority_queues) {
             (Some(batch), _) => batch,
             (None, None) => self.pending.pop_front()?,
-            (None, Some(beside)) => {
-                let batch = beside.take(&mut self.pending, shares)?;
-                if beside.queues.iter().all(VecDeque::is_empty) {
-                    self.beside = None;
+            (None, Some(priority_queues)) => {
+                let batch = priority_queues.take(&mut self.pending, shares)?;
+                if priority_queues.queues.iter().all(VecDeque::is_empty) {
+                    self.priority_queues = None;
                 }
                 batch
             }
         };
-        if let Some(added) = &mut self.added {
-            added.left += batch.size_bytes();
+        if let Some(quota) = &mut self.quota {
+            quota.left += batch.size_bytes();
         }
         debug_assert!(self.announced, "the I/O layer was not notified");
         debug_assert!(batch.size_bytes() <= self.pending_bytes, "accounting underflow");
@@ -441,10 +436,10 @@ impl Link {
 
     /// Drops the oldest batch of the lowest lane below `lane`. Returns its message count, or 0.
     pub fn shed_below(&mut self, lane: Lane) -> u64 {
-        let Some(beside) = &mut self.beside else { return 0 };
+        let Some(priority_queues) = &mut self.priority_queues else { return 0 };
         let lower = Lane::ALL.into_iter().rev().filter(|other| *other > lane && *other != Lane::Normal);
         for other in lower {
-            if let Some(batch) = beside.queues[other as usize].pop_front() {
+            if let Some(batch) = priority_queues.queues[other as usize].pop_front() {
                 debug_assert!(batch.messages() > 0, "priority lanes hold only messages");
                 debug_assert!(batch.size_bytes() <= self.pending_bytes, "accounting underflow");
                 self.pending_bytes -= batch.size_bytes();
@@ -475,8 +470,8 @@ impl Link {
     }
 
     fn queues(&self) -> impl Iterator<Item = &VecDeque<MeshBatch>> {
-        let beside = self.beside.iter().flat_map(|beside| &beside.queues);
-        beside.chain([&self.pending, &self.control])
+        let priority_queues = self.priority_queues.iter().flat_map(|priority_queues| &priority_queues.queues);
+        priority_queues.chain([&self.pending, &self.control])
     }
 
     pub fn pending_bytes(&self) -> usize {
@@ -498,10 +493,13 @@ impl Link {
 
     /// Merges the lanes in priority order, so that the next record is sent last.
     fn merge(&mut self) {
-        let Some(mut beside) = self.beside.take() else { return };
-        debug_assert!(beside.queues[Lane::Normal as usize].is_empty(), "the normal lane has its own queue");
-        beside.queues[Lane::Normal as usize] = std::mem::take(&mut self.pending);
-        self.pending = beside.queues.into_iter().flatten().collect();
+        let Some(mut priority_queues) = self.priority_queues.take() else { return };
+        debug_assert!(
+            priority_queues.queues[Lane::Normal as usize].is_empty(),
+            "the normal lane has its own queue"
+        );
+        priority_queues.queues[Lane::Normal as usize] = std::mem::take(&mut self.pending);
+        self.pending = priority_queues.queues.into_iter().flatten().collect();
     }
 }
 

@@ -44,7 +44,7 @@ impl PublisherQuota {
 
     /// Records a message's position. Returns whether the publisher's previous one was sent, as it is for a
     /// client that waits for replies.
-    pub fn is_its_only(&mut self, slot: u32, pending_bytes: usize) -> bool {
+    pub fn is_only_queued(&mut self, slot: u32, pending_bytes: usize) -> bool {
         self.last.insert(slot, self.left + pending_bytes).is_none_or(|before| before <= self.left)
     }
 }

@@ -129,7 +129,7 @@ pub enum Record<'a> {
 impl Record<'_> {
     /// Whether the record overtakes queued messages, because they depend on it or a publisher or retained
     /// message waits for it. Replies stay in order with messages.
-    pub fn leaves_first(&self) -> bool {
+    pub fn overtakes_messages(&self) -> bool {
         match self {
             Record::Interest { .. }
             | Record::InterestInForce { .. }
@@ -496,7 +496,7 @@ impl<'a> Reader<'a> {
             subject: SubjectId::NONE,
             reply,
             foreign: false,
-            marks: &HeaderOptions::PLAIN,
+            header_options: &HeaderOptions::PLAIN,
             header_bytes: u32_at(40),
             deliveries: u16_at(44),
             payload,

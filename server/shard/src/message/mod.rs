@@ -47,7 +47,7 @@ pub struct HeaderOptions<'a> {
     /// The ack group that must confirm the message to its publisher. Empty selects every group.
     pub confirm: Option<&'a [u8]>,
     /// The message becomes a dead letter if it has no subscriber.
-    pub unroutable_dies: bool,
+    pub dead_letter_if_unroutable: bool,
     /// A nats-server trace-only message, which is not delivered.
     pub is_trace: bool,
     /// The subject that subscribe permissions apply to, if receivers see another one. Streams set this: a
@@ -64,7 +64,7 @@ impl HeaderOptions<'static> {
         message_id: None,
         gather: 0,
         confirm: None,
-        unroutable_dies: false,
+        dead_letter_if_unroutable: false,
         is_trace: false,
         permission_subject: None,
     };
@@ -74,26 +74,26 @@ impl<'a> HeaderOptions<'a> {
     /// `unix_epoch_nanos` is the Unix time at which the shards' clock started.
     #[cold]
     pub fn read(block: &'a [u8], unix_epoch_nanos: u64) -> HeaderOptions<'a> {
-        let said = ServerHeaders::read(heeded(block));
-        let deadline = said.deadline.and_then(timestamp::parse);
+        let parsed = ServerHeaders::read(parsed_prefix(block));
+        let deadline = parsed.deadline.and_then(timestamp::parse);
         let only = |word: &[u8]| [&b"true"[..], b"1", b"on"].iter().any(|yes| word.eq_ignore_ascii_case(yes));
-        let gather = said.gather.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
+        let gather = parsed.gather.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
         HeaderOptions {
-            flags: said.flags,
-            correlation_id: said.correlation_id,
+            flags: parsed.flags,
+            correlation_id: parsed.correlation_id,
             deadline: deadline.map(|unix_nanos| Nanos(unix_nanos.saturating_sub(unix_epoch_nanos))),
-            message_id: said.message_id.filter(|id| !id.is_empty()),
+            message_id: parsed.message_id.filter(|id| !id.is_empty()),
             gather: gather.unwrap_or(0),
-            confirm: said.expected_stream.and_then(confirming_group),
-            unroutable_dies: said.unroutable == Some(DEAD_LETTER),
-            is_trace: said.trace_destination.is_some() && said.trace_only.is_some_and(only),
+            confirm: parsed.expected_stream.and_then(confirming_group),
+            dead_letter_if_unroutable: parsed.unroutable == Some(DEAD_LETTER),
+            is_trace: parsed.trace_destination.is_some() && parsed.trace_only.is_some_and(only),
             permission_subject: None,
         }
     }
 
     /// Whether the deadline has passed.
     #[inline]
-    pub fn is_past(&self, now: Nanos) -> bool {
+    pub fn is_expired(&self, now: Nanos) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now)
     }
 }
@@ -119,7 +119,7 @@ pub struct Publication<'a> {
     pub reply: Option<&'a [u8]>,
     /// The reply subject is not valid for native clients.
     pub foreign: bool,
-    pub marks: &'a HeaderOptions<'a>,
+    pub header_options: &'a HeaderOptions<'a>,
     pub header_bytes: u32,
     /// Deliveries that an ack group made before the message moved here.
     pub deliveries: u16,
@@ -139,7 +139,7 @@ impl Publication<'_> {
         subject: SubjectId::NONE,
         reply: None,
         foreign: false,
-        marks: &HeaderOptions::PLAIN,
+        header_options: &HeaderOptions::PLAIN,
         header_bytes: 0,
         deliveries: 0,
         payload: Payload::Copied(b""),
@@ -156,7 +156,7 @@ impl Publication<'_> {
         Size {
             bytes: self.payload.bytes().len(),
             text_bytes,
-            heeding_steps: steps_of_heeding(self.header_bytes),
+            header_steps: steps_of_header_parsing(self.header_bytes),
         }
     }
 
@@ -187,36 +187,40 @@ impl<'a> SanitizedMessage<'a> {
         }
     }
 
-    pub fn marks(&self, unix_epoch_nanos: u64) -> HeaderOptions<'_> {
+    pub fn header_options(&self, unix_epoch_nanos: u64) -> HeaderOptions<'_> {
         HeaderOptions::read(&self.whole[..self.header_bytes as usize], unix_epoch_nanos)
     }
 
     /// The publication with this message as its payload.
-    pub fn of<'p>(&'p self, publication: &Publication<'p>, marks: &'p HeaderOptions<'p>) -> Publication<'p> {
+    pub fn of<'p>(
+        &'p self,
+        publication: &Publication<'p>,
+        header_options: &'p HeaderOptions<'p>,
+    ) -> Publication<'p> {
         let backing = match self.whole {
             Cow::Borrowed(_) => publication.backing,
             Cow::Owned(_) => None,
         };
         let (header_bytes, payload) = (self.header_bytes, Payload::Copied(&self.whole));
-        Publication { marks, header_bytes, payload, backing, ..*publication }
+        Publication { header_options, header_bytes, payload, backing, ..*publication }
     }
 }
 
-const HEEDED_BYTES_MAX: usize = 64 << 10;
+const PARSED_HEADER_BYTES_MAX: usize = 64 << 10;
 
 /// The cost of parsing a header block of this size.
 #[inline]
-pub fn steps_of_heeding(header_bytes: u32) -> usize {
-    steps_of_text((header_bytes as usize).min(HEEDED_BYTES_MAX))
+pub fn steps_of_header_parsing(header_bytes: u32) -> usize {
+    steps_of_text((header_bytes as usize).min(PARSED_HEADER_BYTES_MAX))
 }
 
 /// The prefix of a header block that the server parses. A megabyte of short lines would take 2 ms.
 #[inline]
-pub fn heeded(block: &[u8]) -> &[u8] {
-    if block.len() <= HEEDED_BYTES_MAX {
+pub fn parsed_prefix(block: &[u8]) -> &[u8] {
+    if block.len() <= PARSED_HEADER_BYTES_MAX {
         return block;
     }
-    let end = block[..HEEDED_BYTES_MAX].iter().rposition(|&byte| byte == b'\n');
+    let end = block[..PARSED_HEADER_BYTES_MAX].iter().rposition(|&byte| byte == b'\n');
     &block[..end.map_or(0, |end| end + 1)]
 }
 
@@ -231,7 +235,7 @@ impl Message<'_> {
     /// See [`HeaderOptions::permission_subject`].
     #[inline]
     pub fn permission_subject(&self) -> &str {
-        self.publication.marks.permission_subject.unwrap_or(self.subject)
+        self.publication.header_options.permission_subject.unwrap_or(self.subject)
     }
 }
 
@@ -240,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_lines_of_the_first_64_kib_ask_for_something() {
+    fn only_whole_lines_in_the_first_64_kib_are_parsed() {
         let (first, id) = ("NATS/1.0\r\nA: \r\n", "Nats-Msg-Id: 1234\r\n");
         for (beyond, expected) in [(0, Some(&b"1234"[..])), (1, None), (4, None)] {
             let long = "x".repeat((64 << 10) + beyond - first.len() - id.len());
@@ -250,20 +254,22 @@ mod tests {
     }
 
     #[test]
-    fn headers_ask_for_what_they_say_and_nonsense_for_nothing() {
+    fn valid_headers_are_parsed_and_invalid_ones_ignored() {
         let block = b"NATS/1.0\r\nRingbolt-Deadline: 2026-11-08T12:00:00Z\r\nNats-Msg-Id: 7\r\n\
             Ringbolt-Gather: 3\r\nNats-Expected-Stream: ringbolt\r\nRingbolt-Unroutable: dead-letter\r\n\r\n";
-        let marks = HeaderOptions::read(block, 1_794_139_199_000_000_000);
+        let header_options = HeaderOptions::read(block, 1_794_139_199_000_000_000);
         let asked = HeaderOptions {
             deadline: Some(Nanos(1_000_000_000)),
             message_id: Some(b"7"),
             gather: 3,
             confirm: Some(b""),
-            unroutable_dies: true,
+            dead_letter_if_unroutable: true,
             ..HeaderOptions::PLAIN
         };
-        assert_eq!(marks, asked);
-        assert!(!marks.is_past(Nanos(999_999_999)) && marks.is_past(Nanos(1_000_000_000)));
+        assert_eq!(header_options, asked);
+        assert!(
+            !header_options.is_expired(Nanos(999_999_999)) && header_options.is_expired(Nanos(1_000_000_000))
+        );
         let nonsense = b"NATS/1.0\r\nRingbolt-Deadline: soon\r\nRingbolt-Gather: all\r\n\
             Nats-Expected-Stream: other\r\nRingbolt-Unroutable: no\r\n\r\n";
         assert_eq!(HeaderOptions::read(nonsense, 0), HeaderOptions::PLAIN);

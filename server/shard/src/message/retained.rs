@@ -25,7 +25,7 @@ pub enum State {
     /// Waits for a free member.
     Waiting,
     /// Waits for its retry delay.
-    Resting(Timer),
+    Backoff(Timer),
     /// Offered to another shard, which has not answered.
     Offered(ShardId),
     /// Delivered and unacknowledged. The timer is `None` once it has fired.
@@ -89,7 +89,7 @@ pub struct Task {
     pub timestamp_nanos: u64,
     pub correlation_id: u64,
     /// Lane, compression and correlation id as given in the headers.
-    said: (Flags, u64),
+    header_values: (Flags, u64),
     pub subject: Box<str>,
     /// The subject is not valid for native clients.
     pub foreign: bool,
@@ -116,7 +116,7 @@ impl Task {
             postponements: 0,
             accepted: now,
             delivered: now,
-            deadline: publication.marks.deadline,
+            deadline: publication.header_options.deadline,
             declined: SmallVec::new(),
             declined_at: 0,
             error: None,
@@ -126,7 +126,7 @@ impl Task {
             flags: publication.flags,
             timestamp_nanos: publication.timestamp_nanos,
             correlation_id: publication.correlation_id,
-            said: (publication.marks.flags, publication.marks.correlation_id),
+            header_values: (publication.header_options.flags, publication.header_options.correlation_id),
             subject: message.subject.into(),
             foreign: Subject::new(message.subject.as_bytes()).is_err(),
             reply: publication.reply.map(Into::into),
@@ -182,15 +182,15 @@ impl Task {
     }
 
     /// The header options that apply to every delivery.
-    pub fn marks(&self) -> HeaderOptions<'static> {
-        let (flags, correlation_id) = self.said;
+    pub fn header_options(&self) -> HeaderOptions<'static> {
+        let (flags, correlation_id) = self.header_values;
         HeaderOptions { flags, correlation_id, deadline: self.deadline, ..HeaderOptions::PLAIN }
     }
 
     /// The original publication with a different payload.
     pub fn publication<'m>(
         &'m self,
-        marks: &'m HeaderOptions<'m>,
+        header_options: &'m HeaderOptions<'m>,
         payload: Payload<'m>,
         header_bytes: u32,
     ) -> Publication<'m> {
@@ -203,7 +203,7 @@ impl Task {
             subject: SubjectId::NONE,
             reply: self.reply.as_deref(),
             foreign: self.foreign,
-            marks,
+            header_options,
             header_bytes,
             deliveries: 0,
             payload,

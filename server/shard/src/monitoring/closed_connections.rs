@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_ones_are_kept_and_weighed() {
+    fn the_newest_entries_are_kept_and_accounted_for() {
         let mut closed = ClosedConnections::default();
         for number in 0..10 {
             closed.keep(report(number), 4);

@@ -67,11 +67,11 @@ const DURABLE: &str = ";ack;durable";
 
 /// The base name, if the routed name is that of a durable group.
 pub fn durable_name(routed_name: &str) -> Option<&str> {
-    routed_name.strip_suffix(DURABLE).filter(|&name| name == own_name(routed_name))
+    routed_name.strip_suffix(DURABLE).filter(|&name| name == base_name(routed_name))
 }
 
 /// A group's name without its options.
-pub fn own_name(text: &str) -> &str {
+pub fn base_name(text: &str) -> &str {
     match text.split_once(';') {
         Some((name, "ack")) if !name.is_empty() => name,
         Some((name, rest)) if !name.is_empty() && rest.starts_with("ack;") => name,
@@ -81,7 +81,7 @@ pub fn own_name(text: &str) -> &str {
 
 /// The base name and the routed name. Keyed and durable members form separate groups.
 pub fn group_name(text: &str) -> (&str, Cow<'_, str>) {
-    let own = own_name(text);
+    let own = base_name(text);
     if text[own.len()..].split(';').any(|option| option == "durable") {
         return (own, Cow::Owned(format!("{own}{DURABLE}")));
     }
@@ -97,7 +97,7 @@ pub fn key_header(routed_name: &str) -> Option<&str> {
 /// Returns the routed name and any options. The key header stays in the name, because every shard needs it to
 /// choose the destination.
 pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), OptionError> {
-    let name = own_name(text);
+    let name = base_name(text);
     if name.len() == text.len() {
         return Ok((Cow::Borrowed(text), None));
     }
@@ -138,7 +138,7 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
         }
     }
     let (_, name) = group_name(text);
-    debug_assert_eq!(own_name(&name), own_name(text), "the base name is preserved");
+    debug_assert_eq!(base_name(&name), base_name(text), "the base name is preserved");
     debug_assert!(options.backoff_nanos.0 <= options.backoff_nanos.1, "inverted backoff range");
     Ok((name, Some(options)))
 }
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_stand_behind_the_name() {
+    fn options_follow_the_name() {
         let options = AckOptions::default();
         assert_eq!(parse_group("workers;ack"), Ok(("workers".into(), Some(options))));
         let options = AckOptions {
@@ -203,15 +203,15 @@ mod tests {
         assert_eq!(parse_group(text), Ok(("w".into(), Some(options))));
         let (name, options) = parse_group("w;ack;wait=1s;key=User").expect("valid");
         assert_eq!(options.map(|options| options.balance), Some(Balance::Key("User".into())));
-        assert_eq!((own_name(&name), key_header(&name)), ("w", Some("User")));
-        assert_eq!((own_name("w;acknowledge"), key_header("w;ack")), ("w;acknowledge", None));
+        assert_eq!((base_name(&name), key_header(&name)), ("w", Some("User")));
+        assert_eq!((base_name("w;acknowledge"), key_header("w;ack")), ("w;acknowledge", None));
         for plain in ["workers", "a;b", "a;", ";ack", "", "a;acknowledge"] {
             assert_eq!(parse_group(plain), Ok((plain.into(), None)), "{plain}");
         }
     }
 
     #[test]
-    fn what_cannot_be_is_named() {
+    fn errors_name_the_invalid_option() {
         for (text, part) in [
             ("w;ack;wait=soon", "wait=soon"),
             ("w;ack;max=0", "max=0"),

@@ -3,7 +3,7 @@
 use super::subscribers::{Subscribers, Target, spilled_bytes};
 use crate::base::ids::{ShardId, ShardSet, StreamTarget};
 use crate::budget::step_check;
-use crate::budget::steps::{BYTES_A_STEP, MEMBER_STEPS};
+use crate::budget::steps::{BYTES_PER_STEP, MEMBER_STEPS};
 use crate::limits::Limits;
 use foldhash::quality::FixedState;
 use smallvec::SmallVec;
@@ -230,7 +230,7 @@ pub struct MatchSet {
     /// Groups came from several patterns and are not merged yet.
     mixed: bool,
     /// Every message costs more than the charge for its bytes.
-    dear: bool,
+    always_costly: bool,
     /// The next message costs more than the charge for its bytes.
     costly: Cell<bool>,
     /// Where the search among many groups begins.
@@ -243,7 +243,7 @@ pub struct MatchSet {
 const BY_RECEIVER_MAX: usize = 1 << 13;
 
 /// Subscribers copied into a match set per step.
-const COPIED_A_STEP: usize = 16;
+const COPIED_PER_STEP: usize = 16;
 
 /// The charge for a message's bytes covers this many recipients.
 const FEW: usize = 4;
@@ -253,7 +253,7 @@ const FEW: usize = 4;
 const COPIES_IN_PIECES: usize = 8;
 
 /// The charge for a message's bytes covers trying this many group members.
-const ASKED_FOR_NOTHING: usize = 64;
+const FREE_MEMBER_VISITS: usize = 64;
 
 /// Groups scanned linearly before a binary search.
 const NEAR: usize = 8;
@@ -265,7 +265,7 @@ pub struct Size {
     /// Subject and reply, which are always copied.
     pub text_bytes: usize,
     /// Each group may look for its key among the headers.
-    pub heeding_steps: usize,
+    pub header_steps: usize,
 }
 
 impl Size {
@@ -295,7 +295,7 @@ impl GroupMatch {
     }
 
     /// Merges `other` if it has the same name. Returns whether it did.
-    fn takes_in(&mut self, other: &GroupMatch) -> bool {
+    fn merge(&mut self, other: &GroupMatch) -> bool {
         let same = self.name == other.name;
         if same {
             self.local.extend_from_slice(&other.local);
@@ -357,9 +357,9 @@ impl MatchSet {
     /// The cost of a message or run, excluding parsing and member selection.
     #[cold]
     pub fn steps(&self, bytes: usize) -> usize {
-        self.costly.set(self.dear);
+        self.costly.set(self.always_costly);
         let (copies, walked) = (self.copies(), self.walk_steps());
-        if copies > FEW { walked + copies * (1 + bytes / BYTES_A_STEP) } else { walked }
+        if copies > FEW { walked + copies * (1 + bytes / BYTES_PER_STEP) } else { walked }
     }
 
     /// The cost of matching, returned only once.
@@ -380,9 +380,9 @@ impl MatchSet {
 
     /// Whether the local fan-out exceeds one increment.
     #[cold]
-    pub fn is_wide(&self, size: Size, limits: &Limits) -> bool {
-        let steps = self.plain.len() + self.groups.len() * (MEMBER_STEPS + size.heeding_steps);
-        let copies = (self.plain.len() + self.groups.len()) * size.copied_bytes(limits) / BYTES_A_STEP;
+    pub fn is_large_fan_out(&self, size: Size, limits: &Limits) -> bool {
+        let steps = self.plain.len() + self.groups.len() * (MEMBER_STEPS + size.header_steps);
+        let copies = (self.plain.len() + self.groups.len()) * size.copied_bytes(limits) / BYTES_PER_STEP;
         let most = limits.piece_steps as usize;
         (steps > most || steps + copies > COPIES_IN_PIECES * most)
             && self.plain.len() + self.groups.len() > FEW
@@ -392,7 +392,7 @@ impl MatchSet {
     #[cold]
     pub fn bytes_within(&self, steps: i64) -> usize {
         let each = steps / self.copies().max(1) as i64 - 1;
-        each.max(0) as usize * BYTES_A_STEP
+        each.max(0) as usize * BYTES_PER_STEP
     }
 
     fn copies(&self) -> usize {
@@ -401,11 +401,11 @@ impl MatchSet {
 
     /// The cost of [`MatchSet::group`]. Among many groups, each comparison is a cache miss.
     pub fn search_steps(&self) -> usize {
-        if self.groups.len() > ASKED_FOR_NOTHING { 3 * self.groups.len().ilog2() as usize } else { 0 }
+        if self.groups.len() > FREE_MEMBER_VISITS { 3 * self.groups.len().ilog2() as usize } else { 0 }
     }
 
     pub fn group(&self, name: &str) -> Option<&GroupMatch> {
-        let is_among_many = self.groups.len() > ASKED_FOR_NOTHING;
+        let is_among_many = self.groups.len() > FREE_MEMBER_VISITS;
         let place = if is_among_many { self.place_among_many(name) } else { self.place_of(name) };
         Some(&self.groups[place?])
     }
@@ -435,17 +435,17 @@ impl MatchSet {
     pub(super) fn settle(&mut self, nodes: usize) {
         let members = |group: &GroupMatch| 1 + group.local.len() + group.remote.len();
         // Shorter lists cost more per entry because they are also sorted.
-        let plain = self.plain.len() / if self.plain.len() > BY_RECEIVER_MAX { COPIED_A_STEP } else { 1 };
+        let plain = self.plain.len() / if self.plain.len() > BY_RECEIVER_MAX { COPIED_PER_STEP } else { 1 };
         let merged = plain + self.groups.iter().map(members).sum::<usize>();
         self.unpaid.set((nodes + merged) as u32);
         self.costly.set(true);
         if std::mem::take(&mut self.mixed) {
             self.groups.sort_by(|one, other| one.name.cmp(&other.name));
-            self.groups.dedup_by(|more, kept| kept.takes_in(more));
+            self.groups.dedup_by(|more, kept| kept.merge(more));
         }
         debug_assert!(self.groups.iter().all(|group| group.members() > 0), "group without members");
-        let asks_many = self.groups.iter().any(|group| group.local.len() > ASKED_FOR_NOTHING);
-        self.dear = self.copies() > FEW || self.groups.len() > FEW || asks_many;
+        let asks_many = self.groups.iter().any(|group| group.local.len() > FREE_MEMBER_VISITS);
+        self.always_costly = self.copies() > FEW || self.groups.len() > FEW || asks_many;
         self.by_receiver = self.groups.is_empty()
             && self.streams.is_none()
             && match &self.plain[..] {
@@ -485,7 +485,7 @@ impl MatchSet {
     }
 
     fn merge_many(&mut self, interest: &Interest) {
-        step_check::did(interest.plain.len() / COPIED_A_STEP + interest.groups.len());
+        step_check::record(interest.plain.len() / COPIED_PER_STEP + interest.groups.len());
         interest.plain.append_to(&mut self.plain);
         self.remote = self.remote.union(interest.remote);
         if let Some(streams) = &interest.streams {
@@ -523,19 +523,19 @@ mod tests {
 
     #[test]
     fn each_of_many_groups_is_found_in_whatever_order_they_are_asked_for() {
-        let (mut route, mut entries) = (MatchSet::default(), [Entry::default(), Entry::default()]);
+        let (mut match_set, mut entries) = (MatchSet::default(), [Entry::default(), Entry::default()]);
         for number in 0..300 {
             let target = Target { subscription: number, slot: 0 };
             entries[number as usize % 2].add_local(Some(&format!("g{:03}", number % 199)), target);
         }
-        entries.iter().for_each(|entry| route.merge(entry));
-        route.settle(0);
+        entries.iter().for_each(|entry| match_set.merge(entry));
+        match_set.settle(0);
         for stride in [1, 3, NEAR, NEAR + 1, 198] {
             for number in (0..400).map(|step| step * stride % 199) {
-                let group = route.group(&format!("g{number:03}")).expect("the entry exists");
+                let group = match_set.group(&format!("g{number:03}")).expect("the entry exists");
                 assert!(group.local.iter().all(|target| target.subscription as usize % 199 == number));
                 assert_eq!(group.members(), if number <= 100 { 2 } else { 1 });
-                assert!(route.group(&format!("g{number:03}x")).is_none());
+                assert!(match_set.group(&format!("g{number:03}x")).is_none());
             }
         }
     }

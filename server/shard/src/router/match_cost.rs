@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn no_subject_meets_more_than_the_width_whoever_comes_and_goes() {
+    fn matching_never_exceeds_the_width() {
         for seed in 0..6 {
             let random = &mut Random::new(seed);
             let mut trie = Trie::new(FixedState::with_seed(seed));

@@ -86,14 +86,14 @@ impl Router {
     }
 
     /// Computes a subject's match set, replacing the previous contents.
-    pub fn match_into(&self, subject: Subject<'_>, route: &mut MatchSet) {
-        route.clear();
+    pub fn match_into(&self, subject: Subject<'_>, match_set: &mut MatchSet) {
+        match_set.clear();
         if let Some(entry) = self.exact.get(subject.as_str()) {
             debug_assert!(!entry.is_empty(), "empty entries are removed");
-            route.merge(entry);
+            match_set.merge(entry);
         }
-        let nodes = self.wildcards.matches(subject, |entry| route.merge(entry));
-        route.settle(nodes);
+        let nodes = self.wildcards.matches(subject, |entry| match_set.merge(entry));
+        match_set.settle(nodes);
     }
 
     /// The current generation of a subject bucket.

@@ -93,7 +93,7 @@ impl Subscribers {
     }
 
     pub fn push(&mut self, target: Target) {
-        step_check::did(1);
+        step_check::record(1);
         debug_assert_ne!(target, NOBODY, "the tombstone is not a valid target");
         let place = self.list.len() as u32;
         self.list.push(target);
@@ -106,7 +106,7 @@ impl Subscribers {
     }
 
     pub fn remove(&mut self, target: Target) {
-        step_check::did(1);
+        step_check::record(1);
         let Some(places) = &mut self.places else {
             let place = self.list.iter().position(|&other| other == target);
             self.list.remove(place.expect("the subscription was added"));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn they_keep_their_order_whoever_leaves() {
+    fn removal_preserves_the_order() {
         for count in [1, 2, 3, 31, 32, 33, 34, 100, 1000] {
             let (mut subscribers, mut expected) = (Subscribers::default(), Vec::new());
             for number in 0..count {
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_stay_are_appended_in_order_wherever_others_left() {
+    fn appending_skips_tombstones_and_keeps_the_order() {
         let stays = |number: &u32| !(300..900).contains(number) && (*number < 1500 || number % 5 < 4);
         let mut subscribers = Subscribers::default();
         (0..2000).for_each(|number| subscribers.push(target(number)));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn of_very_many_each_leaves_without_a_look_at_the_others() {
+    fn removal_does_not_scan_a_long_list() {
         let mut subscribers = Subscribers::default();
         (0..1 << 20).for_each(|number| subscribers.push(target(number)));
         // Newest first: a linear search would take 2^39 steps.

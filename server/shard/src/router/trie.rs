@@ -106,7 +106,7 @@ impl Trie {
                 rest = true;
                 break;
             }
-            step_check::did(1);
+            step_check::record(1);
             path.push((node, token));
             node = self.child_or_new(node, token);
         }
@@ -165,7 +165,7 @@ impl Trie {
             std::hint::black_box(tables().map(HashMap::len).sum::<usize>());
             below.extend(tables().filter_map(|table| table.get(token).copied()));
             for node in level.drain(..) {
-                step_check::did(1);
+                step_check::record(1);
                 found(&node.rest);
                 below.extend(node.star.map(NonZero::get));
             }
@@ -174,7 +174,7 @@ impl Trie {
             }
             level.extend(below.drain(..).map(|id| &*self.nodes[id as usize]));
         }
-        step_check::did(level.len());
+        step_check::record(level.len());
         level.iter().for_each(|node| found(&node.here));
         nodes + level.len()
     }
@@ -304,10 +304,10 @@ mod tests {
     }
 
     fn matched(trie: &Trie, subject: &str) -> Vec<u32> {
-        let mut route = MatchSet::default();
+        let mut match_set = MatchSet::default();
         let subject = Subject::new(subject.as_bytes()).expect("a subject");
-        trie.matches(subject, |entry| route.merge(entry));
-        let mut found: Vec<u32> = route.plain.iter().map(|target| target.subscription).collect();
+        trie.matches(subject, |entry| match_set.merge(entry));
+        let mut found: Vec<u32> = match_set.plain.iter().map(|target| target.subscription).collect();
         found.sort_unstable();
         found
     }

@@ -11,30 +11,30 @@ use crate::monitoring::incidents::quoted;
 impl Shard {
     /// Whether the connection exists and is not closing.
     pub fn is_open(&self, id: ConnectionId) -> bool {
-        self.members.bus.outlets.delivery.is_open(id)
+        self.state.bus.sinks.delivery.is_open(id)
     }
 
     /// Whether the connection has completed any required TLS handshake and login.
     pub fn is_admitted(&self, id: ConnectionId) -> bool {
-        let sender = self.members.clients.get(id).map(Client::sender);
+        let sender = self.state.clients.get(id).map(Client::sender);
         sender.is_some_and(|sender| sender.stage == Stage::Ready && !sender.awaits_tls())
     }
 
     /// Whether the connection's credentials are being verified.
     pub fn is_authenticating(&self, id: ConnectionId) -> bool {
-        self.members.clients.get(id).is_some_and(|client| client.sender().principal.attempt.is_some())
+        self.state.clients.get(id).is_some_and(|client| client.sender().principal.pending_auth.is_some())
     }
 
     /// Whether the server withdrew the connection's access, as opposed to refusing a login.
     pub fn is_dismissed(&self, id: ConnectionId) -> bool {
-        self.members.clients.get(id).is_some_and(|client| client.sender().principal.is_dismissed)
+        self.state.clients.get(id).is_some_and(|client| client.sender().principal.is_dismissed)
     }
 
     /// The connection's name in the log, in the format of nats-server:
     ///
     /// `192.0.2.1:4711 - cid:5 - "v2.1:python3:orders" - "$G/user:joe"`
     pub fn who(&self, id: ConnectionId) -> String {
-        let Some(client) = self.members.clients.get(id) else {
+        let Some(client) = self.state.clients.get(id) else {
             return "closed connection".to_owned();
         };
         let peer = client.sender().peer.map_or_else(|| "unix".to_owned(), |peer| peer.to_string());
@@ -50,7 +50,7 @@ impl Shard {
     }
 
     fn user_of(&self, sender: &Sender) -> Option<String> {
-        let access = self.members.bus.accounts.access();
+        let access = self.state.bus.accounts.access();
         let account = &access.account(sender.account.0)?.name;
         if let Some(grant) = sender.principal.grant() {
             return Some(format!("{account}/jwt:{}", grant.user));

@@ -17,25 +17,25 @@ pub struct ClientSweep {
 
 impl ClientSweep {
     /// Checks some ack groups for removed accounts. Returns whether they were the last.
-    pub fn reach_groups(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+    pub fn visit_groups(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         turn.charge(PLACES_AT_ONCE);
-        let next = bus.outlets.work.look_for_removed(self.next_group, &bus.accounts);
+        let next = bus.sinks.ack_groups.look_for_removed(self.next_group, &bus.accounts);
         self.next_group = next.unwrap_or(self.next_group);
         next.is_none()
     }
 
     /// Updates one client. Returns whether it is done.
-    pub fn reach(&self, client: &mut Client, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+    pub fn visit_client(&self, client: &mut Client, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         turn.charge(1);
         client.change_limits(bus, turn);
         client.sender_mut().change_rates(bus, turn);
-        let is_judged = client.judge(bus, turn);
-        if is_judged
+        let is_rechecked = client.recheck_permissions(bus, turn);
+        if is_rechecked
             && self.leaving
             && let Client::Nats(client) = client
         {
             client.send_info_again(true, bus, turn);
         }
-        is_judged
+        is_rechecked
     }
 }

@@ -14,18 +14,18 @@ use crate::message::{Payload, Publication};
 /// A client and the input buffered during its verification, to be processed now.
 pub type BufferedInput = Option<(ConnectionId, Vec<u8>)>;
 
-pub fn obey(
-    decree: &ControlCommand,
+pub fn apply(
+    command: &ControlCommand,
     clients: &mut Clients,
     bus: &mut Bus,
     turn: &mut Turn<'_>,
 ) -> BufferedInput {
     turn.charge(steps_of(0));
-    match *decree {
+    match *command {
         ControlCommand::Verdict(id, ref verdict) => {
-            let finding = verdict.as_ref().map(|grant| Identity::Granted(grant)).map_err(Clone::clone);
-            let waited = found(id, finding, clients, bus, turn);
-            if verdict.is_ok() && !bus.outlets.delivery.is_open(id) {
+            let auth_result = verdict.as_ref().map(|grant| Identity::Granted(grant)).map_err(Clone::clone);
+            let waited = apply_auth_result(id, auth_result, clients, bus, turn);
+            if verdict.is_ok() && !bus.sinks.delivery.is_open(id) {
                 turn.effects.notices.push(ControlEvent::Left(id));
             }
             return waited;
@@ -42,7 +42,7 @@ pub fn obey(
             bus.accounts.add(number, name);
         }
         ControlCommand::Imports(account, ref links) => {
-            turn.charge(bus.accounts.links.replace(account, links));
+            turn.charge(bus.accounts.imports.replace(account, links));
         }
         ControlCommand::Streams(account, limits) => bus.accounts.allow_streams(account, limits),
         ControlCommand::Barrier(number) => turn.effects.notices.push(ControlEvent::Reached(number)),
@@ -54,14 +54,14 @@ pub fn obey(
         ControlCommand::Answer(client, ref message) => {
             turn.charge(steps_of(message.payload.len()));
             let (reply, words) = (message.subject.as_bytes().into(), message.payload.as_slice().into());
-            turn.outcomes.push(FollowUp::Answer(ServerReply {
+            turn.follow_ups.push(FollowUp::Answer(ServerReply {
                 client,
                 account: message.account,
                 reply,
                 words,
             }));
         }
-        ControlCommand::Served(id) => bus.outlets.delivery.let_go(id, turn),
+        ControlCommand::Served(id) => bus.sinks.delivery.resume(id, turn),
         ControlCommand::Lease(ref lease) => bus.buckets.leased(lease, turn.now),
     }
     None
@@ -75,28 +75,28 @@ pub fn verified(
     bus: &mut Bus,
     turn: &mut Turn<'_>,
 ) -> BufferedInput {
-    let user = clients.get(id)?.sender().principal.attempt.as_ref()?.user;
-    let finding = user.filter(|_| verdict == Verdict::Proven).map(Identity::Listed);
-    found(id, finding.ok_or_else(|| UserMatch::WRONG.into()), clients, bus, turn)
+    let user = clients.get(id)?.sender().principal.pending_auth.as_ref()?.user;
+    let auth_result = user.filter(|_| verdict == Verdict::Proven).map(Identity::Listed);
+    apply_auth_result(id, auth_result.ok_or_else(|| UserMatch::WRONG.into()), clients, bus, turn)
 }
 
-fn found(
+fn apply_auth_result(
     id: ConnectionId,
-    finding: AuthResult<'_>,
+    auth_result: AuthResult<'_>,
     clients: &mut Clients,
     bus: &mut Bus,
     turn: &mut Turn<'_>,
 ) -> BufferedInput {
     turn.charge(CONNECT_STEPS);
-    let client = clients.get_mut(id).filter(|_| bus.outlets.delivery.is_open(id))?;
-    Some((id, client.found(finding, bus, turn)))
+    let client = clients.get_mut(id).filter(|_| bus.sinks.delivery.is_open(id))?;
+    Some((id, client.apply_auth_result(auth_result, bus, turn)))
 }
 
 fn amend(client: &mut Client, grant: &Grant, bus: &mut Bus, turn: &mut Turn<'_>) {
-    if client.sender().principal.grant.is_none() || !bus.outlets.delivery.is_open(client.id()) {
+    if client.sender().principal.grant.is_none() || !bus.sinks.delivery.is_open(client.id()) {
         return;
     }
-    if let Err(denial) = client.sender_mut().take_grant(grant, bus, turn) {
+    if let Err(denial) = client.sender_mut().apply_grant(grant, bus, turn) {
         return client.dismiss(denial.reason, bus, turn);
     }
     match client {
@@ -118,12 +118,12 @@ fn publish(message: &SystemMessage, bus: &mut Bus, turn: &mut Turn<'_>) {
         payload: Payload::Copied(&whole),
         ..Publication::EMPTY
     };
-    bus.say(&message.subject, &publication, turn);
+    bus.publish_as_server(&message.subject, &publication, turn);
 }
 
 /// Disconnects clients with expired grants, within the budget.
 pub fn expire(clients: &mut Clients, bus: &mut Bus, turn: &mut Turn<'_>) {
-    while turn.may_go_on()
+    while turn.has_budget()
         && let Some((_, id)) = bus.next_expiry().filter(|&(at, _)| at <= turn.now)
     {
         bus.expiries.pop_first();

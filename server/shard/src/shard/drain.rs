@@ -16,8 +16,8 @@ pub struct Drain {
 /// The deadlines for processing input with backpressure, and for processing it at all.
 #[derive(Clone, Copy, Debug)]
 pub struct Finishing {
-    pub as_taken: Nanos,
-    pub at_all: Nanos,
+    pub backpressure_until: Nanos,
+    pub input_until: Nanos,
     pub is_over: bool,
 }
 

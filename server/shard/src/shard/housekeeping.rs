@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Each connection is checked at this interval, spread over the ticks.
 const SCAN_NANOS: u64 = 1_000_000_000;
 /// With a short ping interval, the checks per interval and the cap on connections per tick.
-const SCANS_A_PING: u64 = 4;
+const SCANS_PER_PING: u64 = 4;
 const SCANNED_FOR_PINGS_MAX: u64 = 1024;
 /// Cached subjects are evicted after one to two such idle periods.
 const UNUSED_NANOS: u64 = 2_000_000_000;
@@ -28,44 +28,44 @@ enum Liveness {
 
 impl ShardState {
     pub(super) fn tick(&mut self, turn: &mut Turn<'_>) {
-        self.bus.outlets.pass_time(turn);
-        self.bus.requests.pass_time(turn);
-        self.bus.weigh_others(self.closed.bytes());
+        self.bus.sinks.tick(turn);
+        self.bus.requests.tick(turn);
+        self.bus.account_other_memory(self.closed.bytes());
         self.bus.buckets.sweep(turn);
-        self.shed_holders(turn);
-        self.shed_gatherers(turn);
+        self.shed_stalled_clients(turn);
+        self.shed_stalled_reassemblies(turn);
         debug_assert!(self.scanned_at <= turn.now, "time went backwards");
         let elapsed = turn.now.since(self.scanned_at).min(SCAN_NANOS);
         if turn.now.0 / SCAN_NANOS != self.scanned_at.0 / SCAN_NANOS {
             self.bus.count_subjects(turn.counters);
         }
         if turn.now.0 / UNUSED_NANOS != self.scanned_at.0 / UNUSED_NANOS {
-            self.bus.accounts.begin_forgetting();
+            self.bus.accounts.begin_eviction();
         }
-        self.bus.outlets.delivery.pool.pass_time(turn.now);
-        self.bus.wide.spare.pass_time(turn.now, &mut self.bus.outlets.ledger);
+        self.bus.sinks.delivery.pool.tick(turn.now);
+        self.bus.fan_outs.spare.tick(turn.now, &mut self.bus.sinks.memory);
         self.scanned_at = turn.now;
         self.bus.incidents.catch_up(turn);
-        self.leave_further(turn);
+        self.continue_lame_duck(turn);
         let due = self.slots_due(elapsed);
         let clients = self.clients.around(self.scanned, due);
-        let found = clients.filter_map(|client| Some((client.id(), self.finding(client, turn)?)));
+        let found = clients.filter_map(|client| Some((client.id(), self.liveness(client, turn)?)));
         let found: Vec<(ConnectionId, Liveness)> = found.collect();
         self.scanned = (self.scanned + due) % self.clients.slots().max(1);
-        found.into_iter().for_each(|(id, finding)| self.act_on(id, &finding, turn));
+        found.into_iter().for_each(|(id, liveness)| self.act_on(id, &liveness, turn));
     }
 
     /// The number of connections to check after this much time.
     fn slots_due(&self, elapsed_nanos: u64) -> usize {
         let slots = self.clients.slots() as u64;
         let all_within = |nanos: u64| (slots * elapsed_nanos).div_ceil(nanos.max(1)).min(slots);
-        let for_pings = all_within(self.bus.limits().ping_interval_nanos / SCANS_A_PING);
+        let for_pings = all_within(self.bus.limits().ping_interval_nanos / SCANS_PER_PING);
         all_within(SCAN_NANOS).max(for_pings.min(SCANNED_FOR_PINGS_MAX)) as usize
     }
 
-    fn finding(&self, client: &Client, turn: &Turn<'_>) -> Option<Liveness> {
+    fn liveness(&self, client: &Client, turn: &Turn<'_>) -> Option<Liveness> {
         let (limits, sender) = (self.bus.limits(), client.sender());
-        let receiver = self.bus.outlets.delivery.receivers.get(sender.id).filter(|receiver| receiver.open)?;
+        let receiver = self.bus.sinks.delivery.receivers.get(sender.id).filter(|receiver| receiver.open)?;
         if receiver.outbox.stuck_nanos(turn.now) > limits.send_stall_nanos_max {
             let time_max = Duration::from_nanos(limits.send_stall_nanos_max);
             let pending_bytes = receiver.outbox.held_bytes();
@@ -81,13 +81,13 @@ impl ShardState {
         if sender.stage != Stage::Ready {
             let late = turn.now.since(sender.admitting_since) > hello_timeout;
             // Deferred input may contain the login.
-            return (late && !sender.waits()).then_some(Liveness::Over(CloseReason::AdmissionTimeout));
+            return (late && !sender.is_deferred()).then_some(Liveness::Over(CloseReason::AdmissionTimeout));
         }
         // A further ping is due an interval after the last.
         let ping_due = ping_interval * (u64::from(sender.pings_outstanding) + 1);
         // Round to the nearest tick, because the last pong arrived just after one.
         let silent = turn.now.since(sender.received_at) + TICK_NANOS.min(ping_interval) / 2;
-        if silent < ping_due || receiver.pauses > 0 || sender.waits() {
+        if silent < ping_due || receiver.pauses > 0 || sender.is_deferred() {
             return None;
         }
         // After a stall, backpressure or a reload, several pings are overdue. Each needs time for its reply.
@@ -98,9 +98,9 @@ impl ShardState {
         Some(if unanswered { Liveness::Over(CloseReason::Stale) } else { Liveness::Silent })
     }
 
-    fn act_on(&mut self, id: ConnectionId, finding: &Liveness, turn: &mut Turn<'_>) {
-        match finding {
-            Liveness::Stalled(cut) => self.bus.outlets.delivery.cut(id, *cut, turn),
+    fn act_on(&mut self, id: ConnectionId, liveness: &Liveness, turn: &mut Turn<'_>) {
+        match liveness {
+            Liveness::Stalled(disconnect) => self.bus.sinks.delivery.disconnect(id, *disconnect, turn),
             Liveness::Over(reason) => self.close_client(id, *reason, turn),
             Liveness::Silent => {
                 if let Some(client) = self.clients.get_mut(id) {

@@ -25,17 +25,17 @@ const SHED_AT_ONCE: usize = 1024;
 /// While others wait for memory, a large message must arrive within this time and, after the first second, at
 /// this rate.
 const GATHER_NANOS_MAX: u64 = 10_000_000_000;
-const GATHER_BYTES_A_SECOND: u64 = 64 << 10;
+const REASSEMBLY_BYTES_PER_SECOND: u64 = 64 << 10;
 
 const _: () = assert!(ENOUGH_PERCENT < SHORT_PERCENT);
 
 impl ShardState {
     /// Disconnects clients that have stopped reading or stalled inside a message, largest first.
-    pub(super) fn shed_holders(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn shed_stalled_clients(&mut self, turn: &mut Turn<'_>) {
         let most = self.bus.limits().memory_bytes_max / 100;
         // The output of closed connections will be freed soon.
-        let delivery = &self.bus.outlets.delivery;
-        let mut left = self.bus.memory_bytes().saturating_sub(delivery.own_part(delivery.remains.bytes()));
+        let delivery = &self.bus.sinks.delivery;
+        let mut left = self.bus.memory_bytes().saturating_sub(delivery.own_part(delivery.discarded.bytes()));
         if left < most * SHORT_PERCENT {
             return;
         }
@@ -48,20 +48,20 @@ impl ShardState {
             if left < most * ENOUGH_PERCENT {
                 break;
             }
-            left = left.saturating_sub(self.bus.outlets.delivery.own_part(bytes));
+            left = left.saturating_sub(self.bus.sinks.delivery.own_part(bytes));
             self.shed(id, unread, turn);
         }
     }
 
     /// Disconnects clients that stall inside a large message while others wait for its memory.
-    pub(super) fn shed_gatherers(&mut self, turn: &mut Turn<'_>) {
-        if !self.bus.outlets.ledger.is_waited_for() {
+    pub(super) fn shed_stalled_reassemblies(&mut self, turn: &mut Turn<'_>) {
+        if !self.bus.sinks.memory.has_waiters() {
             return;
         }
-        let idle = self.clients.iter().filter(|client| self.gathers_in_vain(client, turn.now));
+        let idle = self.clients.iter().filter(|client| self.is_reassembly_stalled(client, turn.now));
         let idle = idle.map(|client| (client.id(), client.sender().partial_bytes())).take(SHED_AT_ONCE);
         for (id, bytes) in idle.collect::<Vec<_>>() {
-            self.bus.outlets.ledger.note_stalled(bytes);
+            self.bus.sinks.memory.note_stalled(bytes);
             self.shed(id, false, turn);
         }
     }
@@ -71,7 +71,7 @@ impl ShardState {
     #[inline]
     pub(super) fn shed_deferred(&mut self, turn: &mut Turn<'_>) {
         let most = self.bus.limits().deferred_bytes_max;
-        if self.bus.outlets.ledger.of(MemoryKind::Deferred) > most {
+        if self.bus.sinks.memory.of(MemoryKind::Deferred) > most {
             self.shed_deferred_to(most / 2, turn);
         }
     }
@@ -79,12 +79,12 @@ impl ShardState {
     #[cold]
     fn shed_deferred_to(&mut self, most: usize, turn: &mut Turn<'_>) {
         // Prefer clients that wait for memory, since waits for a turn are short.
-        let waits = |sender: &Sender| (sender.is_in_line(), sender.deferred_bytes(), sender.id);
-        let open = |sender: &&Sender| self.bus.outlets.delivery.is_open(sender.id);
+        let waits = |sender: &Sender| (sender.waits_for_memory(), sender.deferred_bytes(), sender.id);
+        let open = |sender: &&Sender| self.bus.sinks.delivery.is_open(sender.id);
         let mut waiting: Vec<_> = self.clients.iter().map(Client::sender).filter(open).map(waits).collect();
         waiting.retain(|&(_, bytes, _)| bytes > 0);
         waiting.sort_unstable();
-        while self.bus.outlets.ledger.of(MemoryKind::Deferred) > most
+        while self.bus.sinks.memory.of(MemoryKind::Deferred) > most
             && let Some((_, _, id)) = waiting.pop()
         {
             self.close_client(id, CloseReason::Memory, turn);
@@ -93,7 +93,7 @@ impl ShardState {
 
     fn shed(&mut self, id: ConnectionId, unread: bool, turn: &mut Turn<'_>) {
         if unread {
-            self.bus.outlets.delivery.cut(id, SlowConsumerCause::Memory, turn);
+            self.bus.sinks.delivery.disconnect(id, SlowConsumerCause::Memory, turn);
         } else {
             self.close_client(id, CloseReason::Memory, turn);
         }
@@ -102,26 +102,26 @@ impl ShardState {
     /// The memory of a stalled client, and whether most of it is unread output.
     fn idle_bytes(&self, client: &Client, now: Nanos) -> Option<(usize, bool)> {
         let sender = client.sender();
-        let receiver = self.bus.outlets.delivery.receivers.get(sender.id).filter(|receiver| receiver.open)?;
+        let receiver = self.bus.sinks.delivery.receivers.get(sender.id).filter(|receiver| receiver.open)?;
         let (begun, unread) = (sender.held_bytes(), receiver.outbox.held_bytes());
         if unread >= begun {
             return (receiver.outbox.stuck_nanos(now) >= IDLE_NANOS).then_some((unread + begun, true));
         }
         let is_silent = now.since(sender.received_at) >= IDLE_NANOS;
         // A client that the server does not read from has not stalled.
-        let is_heard = receiver.pauses == 0 && !sender.waits() && sender.stage == Stage::Ready;
-        (is_silent && is_heard).then_some((unread + begun, false))
+        let is_read = receiver.pauses == 0 && !sender.is_deferred() && sender.stage == Stage::Ready;
+        (is_silent && is_read).then_some((unread + begun, false))
     }
 
-    fn gathers_in_vain(&self, client: &Client, now: Nanos) -> bool {
+    fn is_reassembly_stalled(&self, client: &Client, now: Nanos) -> bool {
         let sender = client.sender();
-        let Some(since) = sender.gathers_since() else { return false };
-        let Some(receiver) = self.bus.outlets.delivery.receivers.get(sender.id) else { return false };
+        let Some(since) = sender.reassembly_start() else { return false };
+        let Some(receiver) = self.bus.sinks.delivery.receivers.get(sender.id) else { return false };
         // Time during which reading was paused does not count.
         let could = now.since(since.max(receiver.received_since));
-        let due = could.saturating_sub(IDLE_NANOS) * GATHER_BYTES_A_SECOND / 1_000_000_000;
+        let due = could.saturating_sub(IDLE_NANOS) * REASSEMBLY_BYTES_PER_SECOND / 1_000_000_000;
         let silent = now.since(sender.received_at.max(receiver.received_since));
         let is_slow = due > sender.partial().len() as u64 || silent >= IDLE_NANOS;
-        now.since(since) >= GATHER_NANOS_MAX || is_slow && receiver.pauses == 0 && !sender.waits()
+        now.since(since) >= GATHER_NANOS_MAX || is_slow && receiver.pauses == 0 && !sender.is_deferred()
     }
 }

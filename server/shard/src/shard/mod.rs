@@ -49,10 +49,10 @@ use turn_budget::TurnBudget;
 /// The state machine of one shard.
 #[derive(Debug)]
 pub struct Shard {
-    members: ShardState,
+    state: ShardState,
     counters: Counters,
     random: Random,
-    outcomes: FollowUps,
+    follow_ups: FollowUps,
 }
 
 /// The part of a shard that a [`Turn`] does not borrow.
@@ -64,14 +64,14 @@ pub(crate) struct ShardState {
     /// Connections opened so far.
     opened: u64,
     pub drain: Drain,
-    pace: TurnBudget,
+    budget: TurnBudget,
     teardowns: BTreeMap<ConnectionId, Teardown>,
-    news: Option<ClientSweep>,
+    sweep: Option<ClientSweep>,
     /// Clients whose subscriptions must be rechecked after a permission change.
-    unjudged: VecDeque<ConnectionId>,
+    pending_rechecks: VecDeque<ConnectionId>,
     closed: ClosedConnections,
     /// Most handshakes have equal results, which their connections share.
-    last_secured: Rc<TlsInfo>,
+    last_tls: Rc<TlsInfo>,
     /// The time of the last liveness scan, and the next slot to scan.
     pub scanned_at: Nanos,
     scanned: usize,
@@ -91,127 +91,138 @@ impl Shard {
         limits.check();
         let seed = HashSeed::new(hash_seed);
         Shard {
-            members: ShardState {
+            state: ShardState {
                 clients: Clients::default(),
                 bus: Bus::new(id, Rc::new(limits.clone()), access, identity, seed),
                 opened: 0,
                 streams: None,
                 drain: Drain::new(limits.shards, id),
-                pace: TurnBudget::new(limits),
+                budget: TurnBudget::new(limits),
                 teardowns: BTreeMap::new(),
-                news: None,
-                unjudged: VecDeque::new(),
+                sweep: None,
+                pending_rechecks: VecDeque::new(),
                 closed: ClosedConnections::default(),
-                last_secured: Rc::default(),
+                last_tls: Rc::default(),
                 scanned_at: Nanos(0),
                 scanned: 0,
             },
             counters: Counters::default(),
             random: Random::new(random_seed),
-            outcomes: FollowUps::default(),
+            follow_ups: FollowUps::default(),
         }
     }
 
     /// Enables streams. Must be called before any event.
     pub fn start_streams(&mut self, streams: ringbolt_streams::Streams) {
-        let Shard { members, counters, random, outcomes } = self;
+        let Shard { state, counters, random, follow_ups } = self;
         assert!(
-            members.streams.is_none() && members.opened == 0,
+            state.streams.is_none() && state.opened == 0,
             "streams start once, before the first connection"
         );
-        members.bus.for_streams =
+        state.bus.stream_hooks =
             Some(StreamHooks { domain: streams.domain().to_owned(), ..StreamHooks::default() });
-        members.streams = Some(Box::new(Bridge::new(streams)));
-        members.meet_accounts(&mut Turn::new(Nanos(0), &mut Effects::default(), counters, random, outcomes));
+        state.streams = Some(Box::new(Bridge::new(streams)));
+        state.register_accounts(&mut Turn::new(
+            Nanos(0),
+            &mut Effects::default(),
+            counters,
+            random,
+            follow_ups,
+        ));
     }
 
     /// When the next [`StreamsEvent::Turn`] is due.
     #[inline]
     pub fn streams_due(&self) -> Option<Nanos> {
-        self.members.streams.as_ref()?.due(&self.members.bus)
+        self.state.streams.as_ref()?.due(&self.state.bus)
     }
 
     /// Handles one event. `effects` must be empty, and must be applied in full before the next call.
     pub fn handle(&mut self, now: Nanos, event: Event<'_>, effects: &mut Effects) {
         debug_assert!(effects.is_empty(), "the previous event's effects were not applied");
-        debug_assert!(self.outcomes.is_empty(), "follow-ups remain");
+        debug_assert!(self.follow_ups.is_empty(), "follow-ups remain");
         step_check::begin();
-        let Shard { members, counters, random, outcomes } = self;
-        let turn = &mut Turn::new(now, effects, counters, random, outcomes);
+        let Shard { state, counters, random, follow_ups } = self;
+        let turn = &mut Turn::new(now, effects, counters, random, follow_ups);
         match event {
             Event::Bytes(id, bytes) => {
-                members.hear(id, bytes, turn);
-                members.look_at_memory(turn);
+                state.on_input(id, bytes, turn);
+                state.update_memory_pressure(turn);
             }
             Event::Continue => {
-                members.go_on(turn);
-                members.finish_further(turn);
-                members.look_at_memory(turn);
+                state.advance(turn);
+                state.continue_shutdown(turn);
+                state.update_memory_pressure(turn);
             }
-            Event::Verified(id, verdict) => members.carry_on(turn, |clients, bus, turn| {
+            Event::Verified(id, verdict) => state.apply_and_resume(turn, |clients, bus, turn| {
                 control_commands::verified(id, verdict, clients, bus, turn)
             }),
-            Event::Decree(decree) => {
-                members
-                    .carry_on(turn, |clients, bus, turn| control_commands::obey(decree, clients, bus, turn));
+            Event::Decree(command) => {
+                state.apply_and_resume(turn, |clients, bus, turn| {
+                    control_commands::apply(command, clients, bus, turn)
+                });
             }
-            Event::Sent(id) => members.bus.outlets.sent(id, turn),
-            Event::SentPart(id) => members.bus.outlets.delivery.sent_part(id, now),
-            Event::Mesh(from, batch) => members.hear_shard(from, batch, turn),
-            Event::MeshRoom(shard) => members.bus.mesh_room(shard, turn),
-            Event::Opened(id, opening) => members.open(id, &opening, turn),
-            Event::Secured(id, secured) => members.secured(id, secured, turn),
+            Event::Sent(id) => state.bus.sinks.sent(id, turn),
+            Event::SentPart(id) => state.bus.sinks.delivery.sent_part(id, now),
+            Event::Mesh(from, batch) => state.on_mesh_batch(from, batch, turn),
+            Event::MeshRoom(shard) => state.bus.mesh_room(shard, turn),
+            Event::Opened(id, opening) => state.open(id, &opening, turn),
+            Event::Secured(id, secured) => state.secured(id, secured, turn),
             Event::Left(id, reason) => {
-                members.close_client(id, reason, turn);
-                members.pace.spend_at(now, turn.taken());
+                state.close_client(id, reason, turn);
+                state.budget.spend_at(now, turn.taken());
             }
             Event::Closed(id, departure) => {
-                members.closed(id, departure, turn);
-                members.look_at_memory(turn);
-                members.pace.spend_at(now, turn.taken());
+                state.closed(id, departure, turn);
+                state.update_memory_pressure(turn);
+                state.budget.spend_at(now, turn.taken());
             }
             Event::Tick => {
-                members.tick(turn);
-                members.finish_further(turn);
-                members.look_at_memory(turn);
+                state.tick(turn);
+                state.continue_shutdown(turn);
+                state.update_memory_pressure(turn);
             }
             Event::Excess(id) => {
-                members.close_client(id, CloseReason::ConnectionsMax, turn);
-                members.pace.spend_at(now, turn.taken());
+                state.close_client(id, CloseReason::ConnectionsMax, turn);
+                state.budget.spend_at(now, turn.taken());
             }
-            Event::Settings(access, limits) => members.change_settings(access, limits, turn),
-            Event::ReplayLetters(numbers) => members.bus.each_letter(numbers, Bus::replay_letter, turn),
-            Event::PurgeLetters(numbers) => members.bus.each_letter(numbers, Bus::purge_letter, turn),
-            Event::ClockSet(unix_epoch_nanos) => members.bus.identity.unix_epoch_nanos = unix_epoch_nanos,
-            Event::Turns(length) => members.change_turns(length),
-            Event::Brief(id) => members.pace.expect_brief(now, id),
-            Event::Streams(event) => members.serve_streams(event, turn),
-            Event::LameDuck => members.begin_leaving(turn),
+            Event::Settings(access, limits) => state.change_settings(access, limits, turn),
+            Event::ReplayLetters(numbers) => {
+                state.bus.for_each_dead_letter(numbers, Bus::replay_dead_letter, turn);
+            }
+            Event::PurgeLetters(numbers) => {
+                state.bus.for_each_dead_letter(numbers, Bus::purge_dead_letter, turn);
+            }
+            Event::ClockSet(unix_epoch_nanos) => state.bus.identity.unix_epoch_nanos = unix_epoch_nanos,
+            Event::Turns(length) => state.change_turns(length),
+            Event::Brief(id) => state.budget.expect_brief(now, id),
+            Event::Streams(event) => state.serve_streams(event, turn),
+            Event::LameDuck => state.begin_lame_duck(turn),
             Event::Drain => {
-                members.bus.outlets.work.hears = false;
-                members.finish(turn);
+                state.bus.sinks.ack_groups.accepts_acks = false;
+                state.finish(turn);
             }
         }
-        members.settle(turn);
+        state.run_follow_ups(turn);
         step_check::end();
     }
 
     /// The next send of a connection, as segments appended to `into`. Returns its bytes; zero if
     /// there is nothing to send or a send is in flight.
     pub fn take_segments(&mut self, now: Nanos, id: ConnectionId, into: &mut Vec<Segment>) -> usize {
-        self.members.bus.outlets.delivery.take_segments(now, id, into)
+        self.state.bus.sinks.delivery.take_segments(now, id, into)
     }
 
     /// The next batch for another shard.
     pub fn take_batch(&mut self, shard: ShardId) -> Option<MeshBatch> {
-        let batch = self.members.bus.outlets.mesh.take(shard)?;
+        let batch = self.state.bus.sinks.mesh.take(shard)?;
         self.counters.add(Counter::MeshBatchesOut, 1);
         Some(batch)
     }
 
     /// Returns a sent segment's buffer to the pool.
     pub fn recycle(&mut self, segment: Segment) {
-        self.members.bus.outlets.delivery.pool.give_segment(segment);
+        self.state.bus.sinks.delivery.pool.give_segment(segment);
     }
 
     /// Whether all of a connection's output was sent.
@@ -222,58 +233,59 @@ impl Shard {
     /// Whether deferred work needs an [`Event::Continue`].
     #[inline]
     pub fn is_behind(&self) -> bool {
-        self.members.is_behind() || !self.members.bus.outlets.delivery.remains.is_empty()
+        self.state.is_behind() || !self.state.bus.sinks.delivery.discarded.is_empty()
     }
 
     /// When the next timer needs an [`Event::Continue`].
     #[inline]
     pub fn due(&self) -> Option<Nanos> {
-        let bus = &self.members.bus;
-        let dues = [bus.outlets.delivery.holds_due(), bus.buckets.due(), bus.next_expiry().map(|(at, _)| at)];
+        let bus = &self.state.bus;
+        let dues =
+            [bus.sinks.delivery.throttles_due(), bus.buckets.due(), bus.next_expiry().map(|(at, _)| at)];
         dues.into_iter().flatten().min()
     }
 
     /// Whether the turn at `now` has started and spent its budget.
     pub fn is_spent(&self, now: Nanos) -> bool {
-        self.members.pace.is_spent_at(now)
+        self.state.budget.is_spent_at(now)
     }
 
     /// Whether a connection has unprocessed input, which must be handled before its close.
     pub fn has_more_of(&self, id: ConnectionId) -> bool {
-        let sender = self.members.clients.get(id).map(Client::sender);
+        let sender = self.state.clients.get(id).map(Client::sender);
         sender.is_some_and(|sender| {
-            sender.waits() || sender.stage == Stage::Verifying && !sender.partial().is_empty()
+            sender.is_deferred() || sender.stage == Stage::Verifying && !sender.partial().is_empty()
         })
     }
 
     /// How long a send may stall before its connection is closed.
     pub fn send_stall_nanos_max(&self) -> u64 {
-        self.members.bus.limits().send_stall_nanos_max
+        self.state.bus.limits().send_stall_nanos_max
     }
 
     /// The limit on deferred input of all connections.
     pub fn deferred_bytes_max(&self) -> usize {
-        self.members.bus.limits().deferred_bytes_max
+        self.state.bus.limits().deferred_bytes_max
     }
 
     /// The deferred input of all connections.
     #[inline]
     pub fn all_deferred_bytes(&self) -> usize {
-        self.members.bus.outlets.ledger.of(MemoryKind::Deferred)
+        self.state.bus.sinks.memory.of(MemoryKind::Deferred)
     }
 
     /// Additional memory for TLS and WebSocket layers, used only if there are such connections.
     pub fn layers_bytes_max(&self) -> usize {
-        self.members.bus.limits().layers_bytes_max()
+        self.state.bus.limits().layers_bytes_max()
     }
 
     /// The peer address, if known.
     pub fn peer(&self, id: ConnectionId) -> Option<SocketAddr> {
-        self.members.clients.get(id)?.sender().peer
+        self.state.clients.get(id)?.sender().peer
     }
 
     pub fn id(&self) -> ShardId {
-        self.members.bus.outlets.own
+        self.state.bus.sinks.own
     }
 
     /// The counters, which the I/O layer also updates and publishes.
@@ -287,8 +299,8 @@ impl Shard {
 
     /// Updates the gauges. The I/O layer calls this before it publishes the counters.
     pub fn refresh_gauges(&mut self) {
-        self.members.bus.refresh_gauges(&mut self.counters);
-        if let Some(bridge) = &self.members.streams {
+        self.state.bus.refresh_gauges(&mut self.counters);
+        if let Some(bridge) = &self.state.streams {
             bridge.refresh_gauges(&mut self.counters);
         }
     }
@@ -300,7 +312,7 @@ impl Shard {
 
     /// Memory held on behalf of clients.
     pub fn memory_bytes(&self) -> usize {
-        self.members.bus.memory_bytes()
+        self.state.bus.memory_bytes()
     }
 
     /// The memory of one outbox, for the simulator's checks.
@@ -310,112 +322,112 @@ impl Shard {
 
     /// The unfreed output of closed connections, for the simulator's checks.
     pub fn remaining_bytes(&self) -> usize {
-        self.members.bus.outlets.delivery.remains.bytes()
+        self.state.bus.sinks.delivery.discarded.bytes()
     }
 
     /// The Unix time at which the shards' clock started.
     pub fn unix_epoch_nanos(&self) -> u64 {
-        self.members.bus.identity.unix_epoch_nanos
+        self.state.bus.identity.unix_epoch_nanos
     }
 
     /// The deferred input of one connection, for the simulator's checks.
     pub fn deferred_bytes(&self, id: ConnectionId) -> usize {
-        self.members.clients.get(id).map_or(0, |client| client.sender().deferred_bytes())
+        self.state.clients.get(id).map_or(0, |client| client.sender().deferred_bytes())
     }
 
     /// Lists up to `most` dead letters starting at number `from`, optionally with their contents.
     pub fn letters(&self, from: u64, most: usize, contents: bool) -> Vec<DeadLetterReport> {
-        self.members.bus.letters(from, most, contents)
+        self.state.bus.letters(from, most, contents)
     }
 
     /// Recounts all running totals and panics on a mismatch.
     pub fn check(&self) {
-        self.members.check();
+        self.state.check();
     }
 
     fn receiver(&self, id: ConnectionId) -> Option<&Receiver> {
-        self.members.bus.outlets.delivery.receivers.get(id)
+        self.state.bus.sinks.delivery.receivers.get(id)
     }
 }
 
 impl ShardState {
     /// Processes input within the budget, or queues it behind the client's deferred input.
     #[inline]
-    fn hear(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
-        let Some(receiver) = self.bus.outlets.delivery.receivers.get(id) else { return };
+    fn on_input(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
+        let Some(receiver) = self.bus.sinks.delivery.receivers.get(id) else { return };
         if !receiver.open {
             return;
         }
-        let is_held_back = receiver.pauses > 0 || self.drain.finishing.is_some();
+        let is_paused = receiver.pauses > 0 || self.drain.finishing.is_some();
         turn.counters.add(Counter::BytesIn, input.len() as u64);
-        if is_held_back {
-            self.hear_held_back(id, input, turn);
+        if is_paused {
+            self.on_paused_input(id, input, turn);
         } else {
-            self.take_in(id, input, turn);
+            self.process_input(id, input, turn);
         }
     }
 
     #[inline(always)]
-    fn take_in(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
+    fn process_input(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
         let Some(client) = self.clients.get_mut(id) else { return };
-        let goes_on = self.pace.has_left(turn.now);
-        let share = self.pace.share();
+        let goes_on = self.budget.has_left(turn.now);
+        let share = self.budget.share();
         turn.allow(share);
         let left = match client {
-            Client::Native(speaker) => {
-                speaker.sender.heard(turn.now);
-                if speaker.sender.waits() || !goes_on {
-                    return self.hear_late(id, input, turn);
+            Client::Native(client) => {
+                client.sender.record_input(turn.now);
+                if client.sender.is_deferred() || !goes_on {
+                    return self.on_late_input(id, input, turn);
                 }
-                speaker.receive(input, &mut self.bus, turn)
+                client.receive(input, &mut self.bus, turn)
             }
-            Client::Nats(speaker) => {
-                speaker.sender.heard(turn.now);
-                if speaker.sender.waits() || !goes_on {
-                    return self.hear_late(id, input, turn);
+            Client::Nats(client) => {
+                client.sender.record_input(turn.now);
+                if client.sender.is_deferred() || !goes_on {
+                    return self.on_late_input(id, input, turn);
                 }
-                speaker.receive(input, &mut self.bus, turn)
+                client.receive(input, &mut self.bus, turn)
             }
         };
-        self.pace.spend(turn.taken());
-        debug_assert!(left == 0 || !turn.may_go_on(), "input remains despite budget");
-        if !turn.may_go_on() {
-            self.fall_behind(id, &input[input.len() - left..], turn);
+        self.budget.spend(turn.taken());
+        debug_assert!(left == 0 || !turn.has_budget(), "input remains despite budget");
+        if !turn.has_budget() {
+            self.defer_remainder(id, &input[input.len() - left..], turn);
         }
     }
 
     #[inline]
-    fn hear_shard(&mut self, from: ShardId, batch: &MeshBatch, turn: &mut Turn<'_>) {
-        self.bus.outlets.delivery.is_late = self.pace.is_spent_at(turn.now);
+    fn on_mesh_batch(&mut self, from: ShardId, batch: &MeshBatch, turn: &mut Turn<'_>) {
+        self.bus.sinks.delivery.is_late = self.budget.is_spent_at(turn.now);
         let fenced = self.bus.receive_batch(from, batch, turn);
-        self.bus.outlets.delivery.is_late = false;
+        self.bus.sinks.delivery.is_late = false;
         if let Some(fenced) = fenced {
             // Finish the batch's follow-ups before the last clients are closed.
-            self.settle(turn);
+            self.run_follow_ups(turn);
             self.fence(fenced, turn);
         }
-        self.pace.spend_at(turn.now, turn.taken());
-        self.look_at_memory(turn);
+        self.budget.spend_at(turn.now, turn.taken());
+        self.update_memory_pressure(turn);
     }
 
     /// Applies a result from another thread, then processes the input that waited for it.
     #[cold]
     #[inline(never)]
-    fn carry_on(
+    fn apply_and_resume(
         &mut self,
         turn: &mut Turn<'_>,
         decided: impl FnOnce(&mut Clients, &mut Bus, &mut Turn<'_>) -> control_commands::BufferedInput,
     ) {
         let waited = decided(&mut self.clients, &mut self.bus, turn);
-        self.meet_accounts(turn);
+        self.register_accounts(turn);
         let steps = turn.taken();
         if let Some((id, waited)) = waited {
             if !waited.is_empty() {
-                self.hear_what_waited(id, &waited, turn);
+                self.process_buffered_input(id, &waited, turn);
             }
-            self.bus.outlets.delivery.pool.give(waited);
+            self.bus.sinks.delivery.pool.give(waited);
         }
-        self.pace.spend_at(turn.now, steps);
+        self.budget.spend_at(turn.now, steps);
     }
 
     #[cold]
@@ -427,25 +439,25 @@ impl ShardState {
             &mut self.bus,
             turn,
         );
-        self.look_at_memory(turn);
-        self.finish_further(turn);
+        self.update_memory_pressure(turn);
+        self.continue_shutdown(turn);
         self.check_drained(turn);
     }
 
-    fn meet_accounts(&mut self, turn: &mut Turn<'_>) {
+    fn register_accounts(&mut self, turn: &mut Turn<'_>) {
         if let Some(bridge) = &mut self.streams {
             bridge.register_accounts(&mut self.bus, turn);
         }
     }
 
     fn open(&mut self, id: ConnectionId, opening: &Opening, turn: &mut Turn<'_>) {
-        let limits = Rc::clone(&self.bus.outlets.limits);
+        let limits = Rc::clone(&self.bus.sinks.limits);
         let bus = &mut self.bus;
         let full =
-            opening.room == Capacity::Full || bus.outlets.delivery.receivers.len() >= limits.connections_max;
+            opening.room == Capacity::Full || bus.sinks.delivery.receivers.len() >= limits.connections_max;
         let receiver = Receiver::new(id, opening.dialect);
-        bus.outlets.delivery.receivers.insert(receiver);
-        let number = self.opened * limits.shards as u64 + u64::from(bus.outlets.own) + 1;
+        bus.sinks.delivery.receivers.insert(receiver);
+        let number = self.opened * limits.shards as u64 + u64::from(bus.sinks.own) + 1;
         self.opened += 1;
         // The login timeout runs from the accept.
         let accepted = Nanos(turn.now.0.saturating_sub(opening.age_nanos));
@@ -468,7 +480,7 @@ impl ShardState {
             client.close(reason, bus, turn);
         }
         debug_assert_eq!(client.dialect(), opening.dialect, "wrong dialect");
-        self.bus.outlets.ledger.add(MemoryKind::Connections, client.own_bytes());
+        self.bus.sinks.memory.add(MemoryKind::Connections, client.own_bytes());
         client.sender_mut().change_rates(&mut self.bus, turn);
         self.clients.insert(client);
     }
@@ -479,12 +491,12 @@ impl ShardState {
         let before = client.own_bytes();
         let sender = client.sender_mut();
         sender.admitting_since = turn.now;
-        if *self.last_secured != *secured {
-            self.last_secured = Rc::new(secured.clone());
+        if *self.last_tls != *secured {
+            self.last_tls = Rc::new(secured.clone());
         }
-        sender.secured = Some(Rc::clone(&self.last_secured));
-        self.bus.outlets.ledger.add(MemoryKind::Connections, client.own_bytes());
-        self.bus.outlets.ledger.subtract(MemoryKind::Connections, before);
+        sender.secured = Some(Rc::clone(&self.last_tls));
+        self.bus.sinks.memory.add(MemoryKind::Connections, client.own_bytes());
+        self.bus.sinks.memory.subtract(MemoryKind::Connections, before);
         turn.counters.add(Counter::TlsHandshakes, 1);
         if let Client::Nats(client) = client {
             client.begin_round_trip(turn.now);
@@ -493,14 +505,14 @@ impl ShardState {
 
     fn closed(&mut self, id: ConnectionId, departure: Departure, turn: &mut Turn<'_>) {
         let Some(client) = self.clients.get_mut(id) else { return };
-        if let Some(receiver) = self.bus.outlets.delivery.receivers.get_mut(id)
+        if let Some(receiver) = self.bus.sinks.delivery.receivers.get_mut(id)
             && std::mem::take(&mut receiver.open)
         {
-            turn.outcomes.push(FollowUp::Leave(id, departure.reason()));
+            turn.follow_ups.push(FollowUp::Teardown(id, departure.reason()));
         }
-        client.let_go(&mut self.bus);
-        client.sender_mut().forget_deferred(&mut self.bus.outlets.ledger);
-        turn.outcomes.push(FollowUp::Gone(id));
+        client.release_input(&mut self.bus);
+        client.sender_mut().discard_deferred(&mut self.bus.sinks.memory);
+        turn.follow_ups.push(FollowUp::Gone(id));
     }
 
     /// Closes a connection gracefully.
@@ -511,10 +523,10 @@ impl ShardState {
     }
 
     #[inline]
-    fn look_at_memory(&mut self, turn: &mut Turn<'_>) {
-        self.bus.look_at_memory(turn);
-        if self.bus.outlets.ledger.is_waited_for() {
-            self.call_for_messages();
+    fn update_memory_pressure(&mut self, turn: &mut Turn<'_>) {
+        self.bus.update_memory_pressure(turn);
+        if self.bus.sinks.memory.has_waiters() {
+            self.schedule_memory_waiters();
         }
     }
 
@@ -522,7 +534,7 @@ impl ShardState {
         self.bus.check();
         self.closed.check();
         self.streams.iter().for_each(|bridge| bridge.streams.check());
-        self.check_pace();
+        self.check_deferred();
         self.check_teardowns();
         let natives = self.clients.iter().filter_map(|client| match client {
             Client::Native(client) => Some(client),
@@ -535,21 +547,21 @@ impl ShardState {
         let senders = || self.clients.iter().map(Client::sender);
         let expiring = senders().filter(|sender| sender.principal.expires().is_some());
         assert_eq!(self.bus.expiries.len(), expiring.count(), "expiring grants");
-        let is_swift = |sender: &Sender| sender.stage == Stage::Ready && sender.principal.meter.is_none();
-        assert!(senders().all(|sender| sender.is_swift == is_swift(sender)), "fast path flag");
+        let is_fast_path = |sender: &Sender| sender.stage == Stage::Ready && sender.principal.meter.is_none();
+        assert!(senders().all(|sender| sender.is_fast_path == is_fast_path(sender)), "fast path flag");
         let begun = |kind| senders().filter(move |sender| sender.kind() == kind).map(Sender::partial_bytes);
         let waits = senders().map(Sender::deferred_bytes).sum::<usize>();
-        self.bus.outlets.ledger.check([
-            begun(MemoryKind::Begun).sum(),
+        self.bus.sinks.memory.check([
+            begun(MemoryKind::Partial).sum(),
             waits,
-            begun(MemoryKind::Gathered).sum(),
+            begun(MemoryKind::Reassembly).sum(),
             self.bus.interest_bytes(),
             self.clients.iter().map(Client::own_bytes).sum(),
-            self.bus.wide.check(),
-            self.bus.outlets.ledger.of(MemoryKind::Others),
-            self.bus.outlets.ledger.of(MemoryKind::Streams),
+            self.bus.fan_outs.check(),
+            self.bus.sinks.memory.of(MemoryKind::Others),
+            self.bus.sinks.memory.of(MemoryKind::Streams),
         ]);
-        let both = self.clients.ids().filter(|id| self.bus.outlets.delivery.receivers.get(*id).is_some());
-        assert_eq!(both.count(), self.bus.outlets.delivery.receivers.len(), "every client has a receiver");
+        let both = self.clients.ids().filter(|id| self.bus.sinks.delivery.receivers.get(*id).is_some());
+        assert_eq!(both.count(), self.bus.sinks.delivery.receivers.len(), "every client has a receiver");
     }
 }

@@ -16,20 +16,20 @@ impl ShardState {
     pub(super) fn change_settings(&mut self, access: &Access, limits: &Limits, turn: &mut Turn<'_>) {
         self.change_limits(limits);
         self.change_access(access, turn);
-        self.meet_accounts(turn);
-        self.begin_news(false, turn);
+        self.register_accounts(turn);
+        self.begin_sweep(false, turn);
     }
 
     /// Applies the reloadable limits.
     fn change_limits(&mut self, limits: &Limits) {
-        let mut changed = (*self.bus.outlets.limits).clone();
+        let mut changed = (*self.bus.sinks.limits).clone();
         changed.take_over(limits);
         debug_assert!(
             changed.payload_bytes_max <= changed.outbox_bytes_max,
             "the largest payload must fit an outbox"
         );
         self.closed.forget(changed.closed_connections_max);
-        self.bus.outlets.change_limits(Rc::new(changed));
+        self.bus.sinks.change_limits(Rc::new(changed));
     }
 
     /// Applies new users and permissions to the connected clients.
@@ -46,60 +46,61 @@ impl ShardState {
             }
         }
         let bytes = self.bus.accounts.empty_removed(&before);
-        self.bus.outlets.ledger.subtract(MemoryKind::Interest, bytes);
+        self.bus.sinks.memory.subtract(MemoryKind::Interest, bytes);
     }
 
     /// Starts or restarts the sweep over all clients. `leaving` announces lame duck mode.
     #[cold]
     #[inline(never)]
-    pub(super) fn begin_news(&mut self, leaving: bool, turn: &mut Turn<'_>) {
-        let leaving = leaving || self.news.as_ref().is_some_and(|news| news.leaving);
-        self.news = Some(ClientSweep { leaving, ..ClientSweep::default() });
-        self.spread_news(self.bus.piece_steps(), turn);
+    pub(super) fn begin_sweep(&mut self, leaving: bool, turn: &mut Turn<'_>) {
+        let leaving = leaving || self.sweep.as_ref().is_some_and(|sweep| sweep.leaving);
+        self.sweep = Some(ClientSweep { leaving, ..ClientSweep::default() });
+        self.run_sweep(self.bus.piece_steps(), turn);
     }
 
     /// Continues the sweep for part of the turn.
-    pub(super) fn go_on_with_news(&mut self, turn: &mut Turn<'_>) {
-        self.spread_news(self.pace.min_share(), turn);
+    pub(super) fn continue_sweep(&mut self, turn: &mut Turn<'_>) {
+        self.run_sweep(self.budget.min_share(), turn);
     }
 
     /// Expires grants and rechecks subscriptions for part of the turn.
-    pub(super) fn go_on_with_grants(&mut self, turn: &mut Turn<'_>) {
-        turn.allow(self.pace.min_share());
+    pub(super) fn recheck_grants(&mut self, turn: &mut Turn<'_>) {
+        turn.allow(self.budget.min_share());
         control_commands::expire(&mut self.clients, &mut self.bus, turn);
-        while turn.may_go_on()
-            && let Some(id) = self.unjudged.pop_front()
+        while turn.has_budget()
+            && let Some(id) = self.pending_rechecks.pop_front()
         {
             turn.charge(1);
-            if self.clients.get_mut(id).is_some_and(|client| !client.judge(&mut self.bus, turn)) {
-                self.unjudged.push_back(id);
+            if self.clients.get_mut(id).is_some_and(|client| !client.recheck_permissions(&mut self.bus, turn))
+            {
+                self.pending_rechecks.push_back(id);
                 break;
             }
         }
-        self.pace.spend(turn.taken());
+        self.budget.spend(turn.taken());
         turn.allow(UNBOUNDED);
     }
 
-    fn spread_news(&mut self, steps: i64, turn: &mut Turn<'_>) {
-        let Some(mut news) = self.news.take() else { return };
+    fn run_sweep(&mut self, steps: i64, turn: &mut Turn<'_>) {
+        let Some(mut sweep) = self.sweep.take() else { return };
         turn.allow(steps);
-        if !self.reach_everyone(&mut news, turn) {
-            self.news = Some(news);
+        if !self.sweep_clients(&mut sweep, turn) {
+            self.sweep = Some(sweep);
         }
-        self.pace.spend_at(turn.now, turn.taken());
+        self.budget.spend_at(turn.now, turn.taken());
     }
 
     /// Sweeps within the budget. Returns whether the sweep is complete.
-    fn reach_everyone(&mut self, news: &mut ClientSweep, turn: &mut Turn<'_>) -> bool {
-        for client in self.clients.iter_mut_from(news.next_slot) {
-            news.next_slot = client.id().slot;
-            if !turn.may_go_on() || !news.reach(client, &mut self.bus, turn) {
+    fn sweep_clients(&mut self, sweep: &mut ClientSweep, turn: &mut Turn<'_>) -> bool {
+        for client in self.clients.iter_mut_from(sweep.next_slot) {
+            sweep.next_slot = client.id().slot;
+            if !turn.has_budget() || !sweep.visit_client(client, &mut self.bus, turn) {
                 return false;
             }
         }
-        news.next_slot = u32::MAX;
-        while turn.may_go_on() {
-            if news.reach_groups(&mut self.bus, turn) {
+        sweep.next_slot = u32::MAX;
+        while turn.has_budget() {
+            if sweep.visit_groups(&mut self.bus, turn) {
                 return true;
             }
         }

@@ -20,22 +20,22 @@ use crate::monitoring::connections::{ConnectionReport, Ended, PatternReport, Tra
 impl Shard {
     /// Up to `most` connections starting at slot `from`, and the cursor for the next page.
     pub fn report(&self, from: u32, most: usize) -> (Vec<ConnectionReport>, Option<u32>) {
-        let mut ids = self.members.clients.iter_from(from).map(Client::id);
+        let mut ids = self.state.clients.iter_from(from).map(Client::id);
         let taken: Vec<ConnectionId> = ids.by_ref().take(most).collect();
         let next = ids.next().map(|id| id.slot);
-        (taken.into_iter().filter_map(|id| self.members.report_of(id)).collect(), next)
+        (taken.into_iter().filter_map(|id| self.state.report_of(id)).collect(), next)
     }
 
     /// Up to `most` recently closed connections starting at `from`, and the cursor for the next page.
     pub fn report_closed(&self, from: u64, most: usize) -> (Vec<ConnectionReport>, Option<u64>) {
-        self.members.closed.part(from, most)
+        self.state.closed.part(from, most)
     }
 
     /// Traffic totals of closed connections, by account.
     pub fn report_past(&self) -> Vec<(String, ClosedTotals)> {
-        let access = self.members.bus.accounts.access();
+        let access = self.state.bus.accounts.access();
         let name = |number: u16| access.account(number).map(|account| account.name.clone());
-        self.members.closed.past().filter_map(|(account, past)| Some((name(account.0)?, past))).collect()
+        self.state.closed.past().filter_map(|(account, past)| Some((name(account.0)?, past))).collect()
     }
 
     /// The NATS subscriptions in `most` slots starting at `from`, and the cursor for the next page.
@@ -45,14 +45,10 @@ impl Shard {
         from: usize,
         most: usize,
     ) -> (Vec<PatternReport>, Option<usize>) {
-        let delivery = &self.members.bus.outlets.delivery;
+        let delivery = &self.state.bus.sinks.delivery;
         let report = |(_, subscription): (Key, &Subscription)| {
             let connection = delivery.receivers.id_at(subscription.details.slot)?;
-            if is_wanted(connection) {
-                self.members.report_of_pattern(connection, subscription)
-            } else {
-                None
-            }
+            if is_wanted(connection) { self.state.report_of_pattern(connection, subscription) } else { None }
         };
         let (places, next) = delivery.subscriptions.part(from, most);
         (places.filter_map(report).collect(), next)
@@ -81,7 +77,7 @@ impl ShardState {
 
     pub(super) fn report_of(&self, id: ConnectionId) -> Option<ConnectionReport> {
         let client = self.clients.get(id)?;
-        let receiver = self.bus.outlets.delivery.receivers.get(id)?;
+        let receiver = self.bus.sinks.delivery.receivers.get(id)?;
         let (sender, access) = (client.sender(), self.bus.accounts.access());
         let epoch = self.bus.identity.unix_epoch_nanos;
         let nats = match client {
@@ -89,7 +85,7 @@ impl ShardState {
             Client::Nats(client) => Some(&**client),
         };
         let [name, lang, version, claimed] = match client {
-            Client::Native(client) => [&*client.greeting.name, &client.greeting.library, "", ""],
+            Client::Native(client) => [&*client.handshake.name, &client.handshake.library, "", ""],
             Client::Nats(client) => {
                 let options = &client.options;
                 [&*options.name, &options.lang, &options.version, options.credentials().name()]
@@ -102,7 +98,7 @@ impl ShardState {
             .account(sender.account.0)
             .filter(|_| sender.stage == Stage::Ready || principal.is_announced);
         Some(ConnectionReport {
-            at: PublisherId { shard: self.bus.outlets.own, connection: id },
+            at: PublisherId { shard: self.bus.sinks.own, connection: id },
             number: sender.number,
             dialect: client.dialect(),
             transport: sender.transport,
@@ -132,11 +128,16 @@ impl ShardState {
         })
     }
 
-    pub(super) fn tell_of(&self, id: ConnectionId, happening: ConnectionEvent, turn: &mut Turn<'_>) {
+    pub(super) fn emit_connection_event(
+        &self,
+        id: ConnectionId,
+        event: ConnectionEvent,
+        turn: &mut Turn<'_>,
+    ) {
         turn.charge(CLOSE_STEPS);
         let Some(mut report) = self.report_of(id) else { return };
         report.shorten();
-        turn.effects.notices.push(ControlEvent::Happened(Box::new(report), happening));
+        turn.effects.notices.push(ControlEvent::Happened(Box::new(report), event));
     }
 
     /// Passes a request and its client's details to the control plane.
@@ -161,13 +162,7 @@ impl ShardState {
     }
 
     /// Records a closing connection before its teardown.
-    pub(super) fn remember(
-        &mut self,
-        id: ConnectionId,
-        reason: CloseReason,
-        words: &'static str,
-        now: Nanos,
-    ) {
+    pub(super) fn remember(&mut self, id: ConnectionId, reason: CloseReason, text: &'static str, now: Nanos) {
         let Some(mut report) = self.report_of(id) else { return };
 
         if let Some(client) = self.clients.get(id) {
@@ -179,7 +174,7 @@ impl ShardState {
             return;
         }
         let unix_nanos = self.bus.identity.unix_epoch_nanos + now.0;
-        report.ended = Some(Ended { unix_nanos, reason: words });
+        report.ended = Some(Ended { unix_nanos, reason: text });
         self.closed.keep(Box::new(report), most);
     }
 }

@@ -25,7 +25,7 @@ impl Teardown {
     /// Refills `keys` if needed. Returns whether a subscription remains.
     fn has_more(&mut self, id: ConnectionId, bus: &Bus) -> bool {
         if self.keys.is_empty()
-            && let Some(receiver) = bus.outlets.delivery.receivers.get(id)
+            && let Some(receiver) = bus.sinks.delivery.receivers.get(id)
         {
             debug_assert!(!receiver.open, "the connection must be closed");
             self.keys = receiver.subscriptions.some_keys(LISTED_AT_ONCE);
@@ -34,12 +34,12 @@ impl Teardown {
     }
 
     /// Releases at least one item, for about `steps`. Returns whether the teardown is complete.
-    pub fn go_on(&mut self, id: ConnectionId, steps: i64, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+    pub fn advance(&mut self, id: ConnectionId, steps: i64, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         let (from, until) = (turn.left(), turn.left() - steps);
         while self.has_more(id, bus)
             && (turn.left() == from || turn.left() > until)
             // Stopped shards no longer confirm interest.
-            && (bus.draining || !bus.outlets.mesh.is_flooded_with_interest())
+            && (bus.draining || !bus.sinks.mesh.is_flooded_with_interest())
             && let Some(key) = self.keys.pop()
         {
             bus.remove_subscription(key, true, turn);
@@ -50,10 +50,10 @@ impl Teardown {
         let mut most = (turn.left() - until).max(0) as usize / INTEREST_STEPS;
         most = most.max(usize::from(turn.left() == from));
         if most > 0 {
-            most -= bus.outlets.work.connection_gone(id, most, turn);
+            most -= bus.sinks.ack_groups.connection_gone(id, most, turn);
         }
         if most > 0 {
-            most -= bus.requests.forget_those_of(id, most, turn);
+            most -= bus.requests.remove_requests_of(id, most, turn);
         }
         most > 0
     }

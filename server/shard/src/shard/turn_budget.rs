@@ -5,7 +5,7 @@
 //! that it cannot delay the others.
 
 use crate::base::ids::{ConnectionId, Nanos};
-use crate::budget::steps::{BRIEF_STEPS, TurnLength};
+use crate::budget::steps::{RESERVE_SHARE_STEPS, TurnLength};
 use crate::limits::Limits;
 use std::collections::VecDeque;
 
@@ -28,7 +28,7 @@ pub struct TurnBudget {
     /// Deferred clients that are within their budget.
     fresh: VecDeque<ConnectionId>,
     /// Clients that are over budget.
-    debtors: VecDeque<ConnectionId>,
+    over_budget: VecDeque<ConnectionId>,
     /// Connections with unfinished teardown.
     leaving: VecDeque<ConnectionId>,
     /// The number of turns that started with deferred work.
@@ -36,12 +36,12 @@ pub struct TurnBudget {
 }
 
 /// At this interval, clients over budget go first so that they cannot starve.
-const DEBTORS_FIRST_EVERY: u64 = 4;
+const OVER_BUDGET_FIRST_EVERY: u64 = 4;
 
 impl TurnBudget {
     pub fn new(limits: &Limits) -> TurnBudget {
         let (turn_steps, client_steps) = (limits.turn_steps.into(), limits.client_steps.into());
-        let (fresh, debtors, leaving) = (VecDeque::new(), VecDeque::new(), VecDeque::new());
+        let (fresh, over_budget, leaving) = (VecDeque::new(), VecDeque::new(), VecDeque::new());
         TurnBudget {
             turn_steps,
             client_steps,
@@ -52,7 +52,7 @@ impl TurnBudget {
             reserve_steps: turn_steps,
             reserve: (Nanos(0), 0),
             fresh,
-            debtors,
+            over_budget,
             leaving,
             turns: 0,
         }
@@ -77,7 +77,7 @@ impl TurnBudget {
         }
         self.left = if self.reserve.0 == self.began { self.reserve.1 } else { self.reserve_steps };
         if !self.is_spent() {
-            self.withheld = (self.client_steps - BRIEF_STEPS as i64).max(0);
+            self.withheld = (self.client_steps - RESERVE_SHARE_STEPS as i64).max(0);
             self.client_steps -= self.withheld;
         }
         !self.is_spent()
@@ -89,8 +89,8 @@ impl TurnBudget {
     }
 
     /// The debt for overspending, measured against the normal budget even while the reserve is in use.
-    pub fn debt(&self, overdrawn: i64) -> i64 {
-        (overdrawn - self.withheld).max(0)
+    pub fn debt(&self, overspent: i64) -> i64 {
+        (overspent - self.withheld).max(0)
     }
 
     #[inline]
@@ -99,8 +99,8 @@ impl TurnBudget {
     }
 
     /// Queues a connection for a later turn, behind the others if it is over budget.
-    pub fn line_up(&mut self, id: ConnectionId, owes: bool) {
-        let queue = if owes { &mut self.debtors } else { &mut self.fresh };
+    pub fn schedule(&mut self, id: ConnectionId, is_over_budget: bool) {
+        let queue = if is_over_budget { &mut self.over_budget } else { &mut self.fresh };
         queue.push_back(id);
     }
 
@@ -113,11 +113,11 @@ impl TurnBudget {
         !self.is_spent()
     }
 
-    pub fn line_up_to_leave(&mut self, id: ConnectionId) {
+    pub fn queue_teardown(&mut self, id: ConnectionId) {
         self.leaving.push_back(id);
     }
 
-    pub fn next_to_leave(&mut self) -> Option<ConnectionId> {
+    pub fn next_teardown(&mut self) -> Option<ConnectionId> {
         self.leaving.pop_front()
     }
 
@@ -138,11 +138,11 @@ impl TurnBudget {
     pub fn begin_with_waiting(&mut self, now: Nanos) -> (usize, usize) {
         self.begin(now);
         self.turns += 1;
-        (self.fresh.len(), self.debtors.len())
+        (self.fresh.len(), self.over_budget.len())
     }
 
-    pub fn debtors(&self) -> impl Iterator<Item = ConnectionId> {
-        self.debtors.iter().copied()
+    pub fn over_budget(&self) -> impl Iterator<Item = ConnectionId> {
+        self.over_budget.iter().copied()
     }
 
     /// The budget of one connection.
@@ -157,7 +157,7 @@ impl TurnBudget {
     }
 
     /// Restores the guaranteed fraction of the turn, regardless of earlier work.
-    pub fn leave_a_part(&mut self) {
+    pub fn restore_min_share(&mut self) {
         self.left = self.left.max(self.min_share());
     }
 
@@ -170,7 +170,7 @@ impl TurnBudget {
     /// Whether any connection waits for a turn.
     #[inline]
     pub fn is_behind(&self) -> bool {
-        !self.fresh.is_empty() || !self.debtors.is_empty() || !self.leaving.is_empty()
+        !self.fresh.is_empty() || !self.over_budget.is_empty() || !self.leaving.is_empty()
     }
 
     pub fn is_spent(&self) -> bool {
@@ -183,17 +183,20 @@ impl TurnBudget {
     }
 
     /// The next deferred client. Those within budget usually go first.
-    pub fn next(&mut self, fresh_left: &mut usize, debtors_left: &mut usize) -> Option<ConnectionId> {
-        let debtors_first = self.turns.is_multiple_of(DEBTORS_FIRST_EVERY);
-        let debtor = *fresh_left == 0 || (debtors_first && *debtors_left > 0);
-        let (queue, left) =
-            if debtor { (&mut self.debtors, debtors_left) } else { (&mut self.fresh, fresh_left) };
+    pub fn next(&mut self, fresh_left: &mut usize, over_budget_left: &mut usize) -> Option<ConnectionId> {
+        let over_budget_first = self.turns.is_multiple_of(OVER_BUDGET_FIRST_EVERY);
+        let is_over_budget = *fresh_left == 0 || (over_budget_first && *over_budget_left > 0);
+        let (queue, left) = if is_over_budget {
+            (&mut self.over_budget, over_budget_left)
+        } else {
+            (&mut self.fresh, fresh_left)
+        };
         *left = left.checked_sub(1)?;
         queue.pop_front()
     }
 
     /// All queued clients, for verification.
     pub fn waiting(&self) -> impl Iterator<Item = ConnectionId> {
-        self.fresh.iter().chain(&self.debtors).copied()
+        self.fresh.iter().chain(&self.over_budget).copied()
     }
 }

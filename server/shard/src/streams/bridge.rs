@@ -49,11 +49,11 @@ impl Bridge {
     }
 
     pub fn has_input(&self, bus: &Bus) -> bool {
-        self.unfinished.is_some() || !self.state.answers.is_empty() || bus.outlets.mesh.has_own()
+        self.unfinished.is_some() || !self.state.answers.is_empty() || bus.sinks.mesh.has_own()
     }
 
     pub fn due(&self, bus: &Bus) -> Option<Nanos> {
-        if self.has_input(bus) || bus.for_streams.as_ref().is_some_and(|news| !news.interest.is_empty()) {
+        if self.has_input(bus) || bus.stream_hooks.as_ref().is_some_and(|hooks| !hooks.interest.is_empty()) {
             return Some(Nanos(0));
         }
         self.streams
@@ -114,7 +114,7 @@ impl Bridge {
             internal_client: &mut self.internal_client,
             clock,
         });
-        bus.outlets.ledger.set(MemoryKind::Streams, self.streams.memory_bytes());
+        bus.sinks.memory.set(MemoryKind::Streams, self.streams.memory_bytes());
     }
 
     pub fn handle(
@@ -157,9 +157,9 @@ impl Bridge {
             }
         });
         self.unfinished = unfinished;
-        for (application, verdict) in self.internal_client.verdicts.drain(..) {
-            if let Some(client) = clients.get_mut(application.client) {
-                client.join(&application, verdict, bus, turn);
+        for (durable_join, verdict) in self.internal_client.verdicts.drain(..) {
+            if let Some(client) = clients.get_mut(durable_join.client) {
+                client.join(&durable_join, verdict, bus, turn);
             }
         }
     }
@@ -212,7 +212,7 @@ impl Dispatcher<'_, '_> {
     }
 
     fn administrator(&self, ticket: u64) -> Asker {
-        let sender = PublisherId { shard: self.host.bus.outlets.own, connection: ADMINISTRATOR };
+        let sender = PublisherId { shard: self.host.bus.sinks.own, connection: ADMINISTRATOR };
         Asker { correlation_id: ticket, ..asker_of(sender) }
     }
 
@@ -230,9 +230,9 @@ impl Dispatcher<'_, '_> {
     }
 
     fn take_turn(&mut self, unfinished: &mut Option<(MeshBatch, usize)>) {
-        let (own, steps) = (self.host.bus.outlets.own, i64::from(self.host.bus.limits().turn_steps));
-        let news = self.host.bus.for_streams.as_mut().expect("streams are enabled");
-        for (account, pattern) in std::mem::take(&mut news.interest) {
+        let (own, steps) = (self.host.bus.sinks.own, i64::from(self.host.bus.limits().turn_steps));
+        let hooks = self.host.bus.stream_hooks.as_mut().expect("streams are enabled");
+        for (account, pattern) in std::mem::take(&mut hooks.interest) {
             self.names
                 .get(usize::from(account.0))
                 .into_iter()
@@ -243,7 +243,7 @@ impl Dispatcher<'_, '_> {
         }
         while self.host.turn.taken() < steps
             && let Some((batch, done)) =
-                unfinished.take().or_else(|| Some((self.host.bus.outlets.mesh.take(own)?, 0)))
+                unfinished.take().or_else(|| Some((self.host.bus.sinks.mesh.take(own)?, 0)))
         {
             let left = batch.records().skip(done).position(|record| {
                 match record {
@@ -297,7 +297,7 @@ impl Dispatcher<'_, '_> {
         };
         let (account, reply) = (&self.names[usize::from(publication.account.0)], reply.unwrap_or_default());
         // Dead letters of ack groups stay in memory until the internal client stores them.
-        if publication.publisher.is_of_letters()
+        if publication.publisher.is_dead_letter_publisher()
             && Some(target) == self.streams.find(account, DEAD_LETTERS_STREAM).map(StreamTarget::Stream)
         {
             return;
@@ -321,27 +321,27 @@ impl Dispatcher<'_, '_> {
             return None;
         }
         if !is_request {
-            self.host.bus.say_as(publication.publisher, &mapped, publication, self.host.turn);
+            self.host.bus.publish_as(publication.publisher, &mapped, publication, self.host.turn);
         }
         is_request.then_some(mapped)
     }
 
     fn dispatch(&mut self, target: StreamTarget, incoming: Incoming<'_>) {
-        let (outlets, bytes) = (&self.host.bus.outlets, incoming.payload.len());
+        let (sinks, bytes) = (&self.host.bus.sinks, incoming.payload.len());
         let shard = match target {
             StreamTarget::Api => self.streams.shard_of(incoming.account, incoming.subject),
-            StreamTarget::Stream(id) => id.shard(outlets.limits.shards as u16),
+            StreamTarget::Stream(id) => id.shard(sinks.limits.shards as u16),
         };
-        if shard == outlets.own {
+        if shard == sinks.own {
             return self.submit(target, incoming);
         }
-        if outlets.mesh.is_slowed(shard, publisher_of(incoming.asker), self.host.turn.now) {
+        if sinks.mesh.is_throttled(shard, publisher_of(incoming.asker), self.host.turn.now) {
             self.host.slow_down(incoming.asker, bytes);
         }
         // As for any forwarded message, pause the publisher instead of dropping.
-        let (outlets, client) = (&mut self.host.bus.outlets, publisher_of(incoming.asker).connection);
-        if outlets.mesh.holds_back(shard, client) {
-            outlets.delivery.hold_back(client, self.host.turn);
+        let (sinks, client) = (&mut self.host.bus.sinks, publisher_of(incoming.asker).connection);
+        if sinks.mesh.should_pause(shard, client) {
+            sinks.delivery.pause(client, self.host.turn);
         }
         self.host.send_envelope(shard, &Envelope::Incoming(target, incoming));
     }
@@ -362,7 +362,7 @@ impl Dispatcher<'_, '_> {
         self.host.turn.charge(steps_of(bytes.len()));
         match postcard::from_bytes(bytes).expect("a shard wrote the envelope") {
             Envelope::Incoming(target, incoming) => {
-                if self.host.bus.outlets.mesh.is_half_full(self.host.bus.outlets.own) {
+                if self.host.bus.sinks.mesh.is_half_full(self.host.bus.sinks.own) {
                     self.host.slow_down(incoming.asker, bytes.len());
                 }
                 self.submit(target, incoming);
@@ -380,7 +380,7 @@ impl Dispatcher<'_, '_> {
             stored @ Envelope::DeadLetterStored { account, reply } => {
                 let Some(account) = self.names.get(usize::from(account.0)) else { return };
                 match self.streams.shard_of(account, reply) {
-                    shard if shard != self.host.bus.outlets.own => self.host.send_envelope(shard, &stored),
+                    shard if shard != self.host.bus.sinks.own => self.host.send_envelope(shard, &stored),
                     _ => self.call(|streams, host, clock| {
                         streams.confirm_dead_letter(account, reply, host, clock)
                     }),
@@ -396,7 +396,7 @@ impl Dispatcher<'_, '_> {
 
     /// Reports to the stream's shard if all local subscribers of the address have full outboxes.
     fn watch(&mut self, from: ShardId, to: Address<'_>) {
-        debug_assert_ne!(from, self.host.bus.outlets.own, "expected another shard");
+        debug_assert_ne!(from, self.host.bus.sinks.own, "expected another shard");
         let Some(found) = self.host.resolve(Address { asker: None, ..to }) else { return };
         if self.host.reach_of(&found, to.group).0 == Reach::Full
             && self.host.state.watched.len() < WATCHED_MAX
@@ -414,7 +414,7 @@ impl Dispatcher<'_, '_> {
     fn report_congestion(&mut self, to: ShardId, account: AccountId, subject: &str, is_full: bool) {
         self.host.send_envelope(
             to,
-            &Envelope::Congested { shard: self.host.bus.outlets.own, account, subject, is_full },
+            &Envelope::Congested { shard: self.host.bus.sinks.own, account, subject, is_full },
         );
     }
 

@@ -30,32 +30,32 @@ pub fn creation(limits: &Limits) -> (String, Value) {
 pub fn replay(letter: &Value, account: AccountId, ticket: u64, host: &mut ShardHost<'_, '_>) -> Option<bool> {
     let subject = letter["subject"].as_str()?.splitn(3, '.').nth(2)?;
     let is_for_server = reserved::is_special(subject.as_bytes()) || subject.starts_with("$JS.");
-    if is_for_server || !host.find_route(account, subject) {
+    if is_for_server || !host.match_subject(account, subject) {
         return None;
     }
-    let is_stored = !host.state.route.streams().is_empty();
+    let is_stored = !host.state.match_set.streams().is_empty();
     let part = |name: &str| BASE64_STANDARD.decode(letter[name].as_str().unwrap_or_default()).ok();
     let block = part("hdrs")?;
     let own = headers::without_owned(&block)?;
     let own = without_headers(&own, &[MESSAGE_ID, UNROUTABLE]);
     let whole = [&own[..], &part("data")?].concat();
-    let marks = HeaderOptions::read(&own, host.bus.identity.unix_epoch_nanos);
+    let header_options = HeaderOptions::read(&own, host.bus.identity.unix_epoch_nanos);
     let reply = headers::find(&block, REPLY).filter(|reply| !reserved::refuses_reply(reply));
     let publication = Publication {
         account,
-        flags: marks.flags,
-        correlation_id: if is_stored { ticket } else { marks.correlation_id },
+        flags: header_options.flags,
+        correlation_id: if is_stored { ticket } else { header_options.correlation_id },
         reply: if is_stored { Some(INTERNAL_INBOX.as_bytes()) } else { reply },
-        marks: &marks,
+        header_options: &header_options,
         header_bytes: own.len() as u32,
         payload: Payload::Copied(&whole),
         ..Publication::EMPTY
     };
-    let operator = PublisherId { shard: host.bus.outlets.own, connection: ADMINISTRATOR };
+    let operator = PublisherId { shard: host.bus.sinks.own, connection: ADMINISTRATOR };
     let is_taken = if is_stored {
-        host.bus.say_as(operator, subject, &publication, host.turn)
+        host.bus.publish_as(operator, subject, &publication, host.turn)
     } else {
-        host.bus.say(subject, &publication, host.turn)
+        host.bus.publish_as_server(subject, &publication, host.turn)
     };
     is_taken.then_some(is_stored)
 }

@@ -4,7 +4,7 @@ use super::dead_letters;
 use crate::bus::stream_hooks::{DurableJoin, GROUP_CONSUMER, GROUP_STREAM};
 use crate::bus::subscriptions::address_of;
 use crate::limits::Limits;
-use crate::queue_groups::options::own_name;
+use crate::queue_groups::options::base_name;
 use serde_json::{Value, json};
 
 /// JetStream error codes.
@@ -25,9 +25,9 @@ pub enum Stage {
 
 impl Stage {
     /// The subject and body of this stage's request.
-    pub fn request(self, application: &DurableJoin, limits: &Limits) -> (String, Value) {
-        let DurableJoin { pattern, group, options, .. } = application;
-        let stream = format!("{GROUP_STREAM}{}", own_name(group));
+    pub fn request(self, durable_join: &DurableJoin, limits: &Limits) -> (String, Value) {
+        let DurableJoin { pattern, group, options, .. } = durable_join;
+        let stream = format!("{GROUP_STREAM}{}", base_name(group));
         match self {
             Stage::Look => (format!("$JS.API.CONSUMER.INFO.{stream}.{GROUP_CONSUMER}"), json!({})),
             Stage::Letters => dead_letters::creation(limits),
@@ -44,12 +44,12 @@ impl Stage {
                     |doublings: u16| options.wait_nanos + least.saturating_mul(1 << doublings).min(most);
                 let config = json!({
                     "durable_name": GROUP_CONSUMER, "filter_subject": pattern, "ack_policy": "explicit",
-                    "deliver_subject": address_of(own_name(group)), "deliver_group": group,
+                    "deliver_subject": address_of(base_name(group)), "deliver_group": group,
                     "max_deliver": options.deliveries_max, "max_ack_pending": options.in_flight_max,
                     "backoff": Vec::from_iter((0..options.deliveries_max.min(32)).map(wait)),
                 });
-                let words = json!({ "stream_name": stream, "config": config, "action": "create" });
-                (format!("$JS.API.CONSUMER.CREATE.{stream}.{GROUP_CONSUMER}"), words)
+                let text = json!({ "stream_name": stream, "config": config, "action": "create" });
+                (format!("$JS.API.CONSUMER.CREATE.{stream}.{GROUP_CONSUMER}"), text)
             }
         }
     }
@@ -57,13 +57,13 @@ impl Stage {
     /// The next stage after a response, or `None` if the client may join.
     pub fn next(
         self,
-        application: &DurableJoin,
+        durable_join: &DurableJoin,
         answer: &Value,
         may_create: bool,
     ) -> Result<Option<Stage>, String> {
         let (config, error) = (&answer["config"], &answer["error"]);
         let is_same =
-            config["filter_subject"] == application.pattern && config["deliver_group"] == application.group;
+            config["filter_subject"] == durable_join.pattern && config["deliver_group"] == durable_join.group;
         match (self, error["err_code"].as_u64()) {
             _ if answer.is_null() => Err("the JetStream API request timed out".to_owned()),
             (Stage::Look | Stage::Consumer, None) if is_same => Ok(None),

@@ -53,13 +53,13 @@ impl EnvelopeWriter {
         &self,
         shard: ShardId,
         envelope: &Envelope<'_>,
-        outlets: &mut Sinks,
+        sinks: &mut Sinks,
         turn: &mut Turn<'_>,
     ) -> bool {
         let fits = match envelope {
             Envelope::Note(_) | Envelope::Congested { .. } => true,
-            Envelope::Incoming(_, incoming) => outlets.mesh.has_room_for(shard, incoming.payload.len()),
-            _ => !outlets.mesh.is_overfull(shard),
+            Envelope::Incoming(_, incoming) => sinks.mesh.has_room_for(shard, incoming.payload.len()),
+            _ => !sinks.mesh.is_overfull(shard),
         };
         if !fits {
             turn.counters.add(Counter::DropsMeshFull, 1);
@@ -69,7 +69,7 @@ impl EnvelopeWriter {
         postcard::to_io(envelope, &mut *bytes).expect("writing to a vector cannot fail");
         turn.charge(steps_of(bytes.len()));
         let droppable = matches!(envelope, Envelope::Incoming(..) | Envelope::DeadLetterStored { .. });
-        outlets.mesh.push(shard, &Record::Streams { bytes, droppable }, turn);
+        sinks.mesh.push(shard, &Record::Streams { bytes, droppable }, turn);
         bytes.clear();
         bytes.shrink_to(BUFFER_BYTES_MAX);
         true

@@ -36,7 +36,7 @@ pub struct HostState {
     /// Streams refer to accounts by name, because account numbers change at a restart.
     pub accounts: BTreeMap<String, AccountId>,
     /// The last route looked up, and its key. Reply subjects are used once and would flush the subject cache.
-    pub route: MatchSet,
+    pub match_set: MatchSet,
     pub routed: (Option<AccountId>, String),
     /// Subjects that other shards have reported as congested.
     pub congested: BTreeSet<(ShardId, AccountId, String)>,
@@ -82,22 +82,22 @@ impl<'a> Destination<'a> {
 
 impl ShardHost<'_, '_> {
     pub fn send_envelope(&mut self, shard: ShardId, envelope: &Envelope<'_>) {
-        self.state.envelopes.send(shard, envelope, &mut self.bus.outlets, self.turn);
+        self.state.envelopes.send(shard, envelope, &mut self.bus.sinks, self.turn);
     }
 
-    /// Looks up a subject into [`HostState::route`]. Returns false if the subject or account is invalid.
-    pub fn find_route(&mut self, account: AccountId, subject: &str) -> bool {
-        let HostState { route, routed, .. } = self.state;
+    /// Looks up a subject into [`HostState::match_set`]. Returns false if the subject or account is invalid.
+    pub fn match_subject(&mut self, account: AccountId, subject: &str) -> bool {
+        let HostState { match_set, routed, .. } = self.state;
         if routed.0 == Some(account) && routed.1 == subject {
             return true;
         }
-        let (Ok(valid), Some(space)) =
-            (Subject::relaxed(subject.as_bytes()), self.bus.accounts.known_space(account))
+        let (Ok(valid), Some(namespace)) =
+            (Subject::relaxed(subject.as_bytes()), self.bus.accounts.known_namespace(account))
         else {
             return false;
         };
-        space.router.match_into(valid, route);
-        self.turn.charge(route.walk_steps() + steps_of_text(subject.len()));
+        namespace.router.match_into(valid, match_set);
+        self.turn.charge(match_set.walk_steps() + steps_of_text(subject.len()));
         routed.0 = Some(account);
         subject.clone_into(&mut routed.1);
         true
@@ -108,13 +108,11 @@ impl ShardHost<'_, '_> {
         let mut found = Destination::new(*self.state.accounts.get(to.account)?, to.subject);
         while found.subject.starts_with(SERVICE_REPLIES) {
             self.turn.charge(MEMBER_STEPS + steps_of_text(found.subject.len()));
-            let (account, subject) = self.bus.accounts.links.answered(&found.subject, found.account)?;
+            let (account, subject) = self.bus.accounts.imports.answered(&found.subject, found.account)?;
             (found.account, found.subject) = (account, subject.into());
         }
-        if let Some(asker) = to
-            .asker
-            .map(publisher_of)
-            .filter(|asker| asker.shard == self.bus.outlets.own && !asker.is_server())
+        if let Some(asker) =
+            to.asker.map(publisher_of).filter(|asker| asker.shard == self.bus.sinks.own && !asker.is_server())
         {
             let sender = self.clients.get(asker.connection)?.sender();
             if sender.account != found.account {
@@ -128,7 +126,7 @@ impl ShardHost<'_, '_> {
     /// The same subject in the accounts that import it as a stream.
     fn importers(&mut self, found: &Destination<'_>) -> Vec<Destination<'static>> {
         if found.only.is_some()
-            || !self.bus.accounts.links.concern(found.account)
+            || !self.bus.accounts.imports.involves(found.account)
             || found.subject.starts_with(GROUPS)
         {
             return Vec::new();
@@ -142,37 +140,41 @@ impl ShardHost<'_, '_> {
 
     /// The state of the readiest subscriber on this shard, and on other shards.
     pub fn reach_of(&mut self, found: &Destination<'_>, group: &str) -> (Reach, Reach) {
-        if !self.find_route(found.account, &found.subject) {
+        if !self.match_subject(found.account, &found.subject) {
             return (Reach::Nobody, Reach::Nobody);
         }
-        let (route, outlets) = (&self.state.route, &mut self.bus.outlets);
-        let most = if outlets.delivery.emergency.is_tight() {
+        let (match_set, sinks) = (&self.state.match_set, &mut self.bus.sinks);
+        let most = if sinks.delivery.pressure.is_throttling() {
             0
         } else {
-            QUEUED_BYTES_MAX.min(outlets.limits.outbox_bytes_max / 4)
+            QUEUED_BYTES_MAX.min(sinks.limits.outbox_bytes_max / 4)
         };
         // Streams store advisories, but not the deliveries of consumers.
-        let streams = (group == ADVISED && !route.streams().is_empty()).then_some(outlets.own);
+        let streams = (group == ADVISED && !match_set.streams().is_empty()).then_some(sinks.own);
         let group = if group == ADVISED { "" } else { group };
-        let groups = route.groups.iter().filter(|own| group.is_empty() || *own.name == *group);
-        let plain = if group.is_empty() { &route.plain[..] } else { &[] };
+        let groups = match_set.groups.iter().filter(|own| group.is_empty() || *own.name == *group);
+        let plain = if group.is_empty() { &match_set.plain[..] } else { &[] };
         let (mut here, mut elsewhere) = (Reach::Nobody, Reach::Nobody);
         for target in plain.iter().chain(groups.clone().flat_map(|group| &group.local)) {
             self.turn.charge(1);
-            let subscription = outlets.delivery.subscriptions.at(target.subscription);
+            let subscription = sinks.delivery.subscriptions.at(target.subscription);
             let listens = subscription.left > 0 && found.only.is_none_or(|only| only.slot == target.slot);
-            match outlets.delivery.receivers.at(target.slot).filter(|receiver| listens && receiver.open) {
+            match sinks.delivery.receivers.at(target.slot).filter(|receiver| listens && receiver.open) {
                 Some(receiver) if receiver.outbox.queued_bytes() <= most => return (Reach::Ready, elsewhere),
                 Some(_) => here = Reach::Full,
                 None => {}
             }
         }
         let members = groups.flat_map(|group| &group.remote).map(|&(shard, _)| shard).chain(streams);
-        for shard in
-            route.remote.iter().filter(|_| group.is_empty()).chain(members).filter(|_| found.only.is_none())
+        for shard in match_set
+            .remote
+            .iter()
+            .filter(|_| group.is_empty())
+            .chain(members)
+            .filter(|_| found.only.is_none())
         {
             let congested = &self.state.congested;
-            let is_full = outlets.mesh.is_half_full(shard)
+            let is_full = sinks.mesh.is_half_full(shard)
                 || !congested.is_empty()
                     && congested.contains(&(shard, found.account, found.subject.to_string()));
             elsewhere = elsewhere.max(if is_full { Reach::Full } else { Reach::Ready });
@@ -180,14 +182,14 @@ impl ShardHost<'_, '_> {
         (here, elsewhere)
     }
 
-    fn route(&mut self, mut found: Destination<'_>, output: &Output<'_>) {
+    fn route_output(&mut self, mut found: Destination<'_>, output: &Output<'_>) {
         let Output { to, content, .. } = *output;
         let is_delivery = matches!(content, Content::Delivery(_));
         // Clients choose reply and deliver subjects, and must not reach reserved subjects that way.
         let may_be_reserved = matches!(content, Content::DeadLetter)
             || is_delivery && to.subject.starts_with(GROUPS) && durable_name(to.group).is_some();
         if reserved::is_special(found.subject.as_bytes()) && !may_be_reserved
-            || !self.find_route(found.account, &found.subject)
+            || !self.match_subject(found.account, &found.subject)
         {
             return;
         }
@@ -203,12 +205,16 @@ impl ShardHost<'_, '_> {
             // Only a dead letter has such a reply subject: clients may not use one.
             (Content::PubAck { .. }, _) if found.subject.as_bytes().starts_with(ACKNOWLEDGEMENTS) => {
                 let stored = Envelope::DeadLetterStored { account: found.account, reply: &found.subject };
-                self.send_envelope(self.bus.outlets.own, &stored);
+                self.send_envelope(self.bus.sinks.own, &stored);
             }
             _ => {}
         }
         if !is_delivery && found.only.is_none() && self.needs_publish(found.account, to.asker) {
-            self.bus.say(&found.subject, &output.publication(found.account, &output.marks(true)), self.turn);
+            self.bus.publish_as_server(
+                &found.subject,
+                &output.publication(found.account, &output.header_options(true)),
+                self.turn,
+            );
             return;
         }
         let shared = OnceCell::new();
@@ -220,17 +226,18 @@ impl ShardHost<'_, '_> {
     /// Whether the current route needs what only a regular publish does: storing in streams, ack groups,
     /// service imports or a large fan-out. A regular publish cannot serve a native inbox.
     fn needs_publish(&self, account: AccountId, asker: Option<Asker>) -> bool {
-        let route = &self.state.route;
+        let match_set = &self.state.match_set;
         let is_inbox = |target: &Target| {
             asker.is_some_and(|asker| asker.slot == target.slot)
                 && self
                     .bus
-                    .for_streams
+                    .stream_hooks
                     .as_ref()
                     .is_some_and(|all| all.inboxes.contains_key(&target.subscription))
         };
-        let is_simple = route.groups.is_empty() && route.streams().is_empty() && !route.has_many_alike();
-        (!is_simple || self.bus.accounts.links.concern(account)) && !route.plain.iter().any(is_inbox)
+        let is_simple =
+            match_set.groups.is_empty() && match_set.streams().is_empty() && !match_set.has_many_alike();
+        (!is_simple || self.bus.accounts.imports.involves(account)) && !match_set.plain.iter().any(is_inbox)
     }
 
     pub fn fan_out(
@@ -240,20 +247,20 @@ impl ShardHost<'_, '_> {
         shared: &OnceCell<Bytes>,
         scope: Scope,
     ) {
-        if !self.find_route(found.account, &found.subject) {
+        if !self.match_subject(found.account, &found.subject) {
             return;
         }
-        let (HostState { route, envelopes, .. }, turn) = (&*self.state, &mut *self.turn);
+        let (HostState { match_set, envelopes, .. }, turn) = (&*self.state, &mut *self.turn);
         let Some(account) = self.bus.accounts.access().account(found.account.0) else { return };
         let to = Address { account: &account.name, subject: &found.subject, ..output.to };
-        let inboxes = &self.bus.for_streams.as_ref().expect("streams are enabled").inboxes;
+        let inboxes = &self.bus.stream_hooks.as_ref().expect("streams are enabled").inboxes;
         let output = Output { to, ..*output };
         let message = &StreamMessage { account: found.account, output, shared, inboxes, envelopes };
         // No further hops: if no member takes a message, its consumer redelivers it.
         let fan_out =
-            &mut FanOut { outlets: &mut self.bus.outlets, subject_hash: 0, hops: HOPS_MAX, foreign: false };
+            &mut FanOut { sinks: &mut self.bus.sinks, subject_hash: 0, hops: HOPS_MAX, foreign: false };
         if to.subject.starts_with(GROUPS) || scope == Scope::ThisShard && !to.group.is_empty() {
-            match (route.group(to.group), scope) {
+            match (match_set.group(to.group), scope) {
                 (Some(group), Scope::AllShards) => _ = fan_out.member(group, message, turn),
                 (Some(group), Scope::ThisShard) => fan_out.chosen(group, message, turn),
                 (None, _) => turn.counters.add(Counter::DropsNoQueueMember, 1),
@@ -261,10 +268,10 @@ impl ShardHost<'_, '_> {
             return;
         }
         // The requester's subscriptions are counted apart, so that other subscribers cannot crowd it out.
-        let requester = to.asker.filter(|asker| asker.shard == fan_out.outlets.own).map(|asker| asker.slot);
+        let requester = to.asker.filter(|asker| asker.shard == fan_out.sinks.own).map(|asker| asker.slot);
         let mut served = [0, 0];
-        turn.charge(route.plain.len() / 16);
-        for &target in &route.plain {
+        turn.charge(match_set.plain.len() / 16);
+        for &target in &match_set.plain {
             let is_requester = requester == Some(target.slot);
             served[usize::from(is_requester)] += 1;
             if served[usize::from(is_requester)] > RECEIVERS_MAX {
@@ -274,8 +281,8 @@ impl ShardHost<'_, '_> {
             }
         }
         if scope == Scope::AllShards && found.only.is_none() {
-            fan_out.other_shards(route, message, turn);
-            for group in route.groups.iter().take(RECEIVERS_MAX) {
+            fan_out.other_shards(match_set, message, turn);
+            for group in match_set.groups.iter().take(RECEIVERS_MAX) {
                 fan_out.member(group, message, turn);
             }
         }
@@ -288,7 +295,7 @@ impl Host for ShardHost<'_, '_> {
     }
 
     fn send_typed(&mut self, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
-        let (from, output) = (self.bus.outlets.own, Output { to, message, content });
+        let (from, output) = (self.bus.sinks.own, Output { to, message, content });
         match to.asker {
             Some(asker) if asker.shard != from => {
                 self.send_envelope(asker.shard, &Envelope::Reply { from, output });
@@ -301,7 +308,7 @@ impl Host for ShardHost<'_, '_> {
                     self.turn.effects.stream_answers.push(answer);
                 }
             }
-            _ => self.resolve(to).into_iter().for_each(|found| self.route(found, &output)),
+            _ => self.resolve(to).into_iter().for_each(|found| self.route_output(found, &output)),
         }
     }
 
@@ -313,7 +320,7 @@ impl Host for ShardHost<'_, '_> {
         match to.asker {
             Some(asker) if publisher_of(asker).connection == ADMINISTRATOR => return Reach::Ready,
             Some(asker)
-                if asker.shard != self.bus.outlets.own && self.bus.outlets.mesh.is_half_full(asker.shard) =>
+                if asker.shard != self.bus.sinks.own && self.bus.sinks.mesh.is_half_full(asker.shard) =>
             {
                 return Reach::Full;
             }
@@ -351,7 +358,7 @@ impl Host for ShardHost<'_, '_> {
     fn slow_down(&mut self, asker: Asker, bytes: usize) {
         if asker.slot != ADMINISTRATOR.slot {
             self.turn.charge(1);
-            self.bus.outlets.delivery.hold_back_briefly(publisher_of(asker), bytes, self.turn);
+            self.bus.sinks.delivery.throttle(publisher_of(asker), bytes, self.turn);
         }
     }
 

@@ -59,16 +59,16 @@ pub struct InternalClient {
 
 impl InternalClient {
     pub fn due(&self, bus: &Bus, streams: &Streams) -> Option<Nanos> {
-        let is_applied_to = bus.for_streams.as_ref().is_some_and(|news| !news.applications.is_empty());
-        if is_applied_to || self.next_letter(bus, streams).is_some() {
+        let has_joins = bus.stream_hooks.as_ref().is_some_and(|hooks| !hooks.durable_joins.is_empty());
+        if has_joins || self.next_dead_letter(bus, streams).is_some() {
             return Some(Nanos(0));
         }
         self.outstanding.first_key_value().map(|(_, &(until, ..))| until)
     }
 
-    fn next_letter(&self, bus: &Bus, streams: &Streams) -> Option<u64> {
+    fn next_dead_letter(&self, bus: &Bus, streams: &Streams) -> Option<u64> {
         let may = streams.keeps_letters() && self.outstanding.len() < FILING_MAX && !bus.draining;
-        may.then(|| bus.outlets.work.letters.first_of(self.filed + 1..=u64::MAX)).flatten()
+        may.then(|| bus.sinks.ack_groups.dead_letters.first_of(self.filed + 1..=u64::MAX)).flatten()
     }
 
     /// Handles one response, timeout, subscription or dead letter. Returns false if there is none.
@@ -88,11 +88,11 @@ impl InternalClient {
                     host,
                 );
             }
-        } else if let Some(application) =
-            host.bus.for_streams.as_mut().and_then(|news| news.applications.pop())
+        } else if let Some(durable_join) =
+            host.bus.stream_hooks.as_mut().and_then(|hooks| hooks.durable_joins.pop())
         {
-            self.join(application, None, host);
-        } else if let Some(number) = self.next_letter(host.bus, streams) {
+            self.join(durable_join, None, host);
+        } else if let Some(number) = self.next_dead_letter(host.bus, streams) {
             self.filed = number;
             self.file(number, true, streams, host);
         } else {
@@ -135,9 +135,9 @@ impl InternalClient {
     ) {
         let is_done = answer.is_object() && answer["error"].is_null();
         match pending {
-            Pending::Join(application, stage) => self.join(application, Some((stage, answer)), host),
+            Pending::Join(durable_join, stage) => self.join(durable_join, Some((stage, answer)), host),
             Pending::Prepare(number) => self.file(number, false, streams, host),
-            Pending::File(number) if is_done => drop(host.bus.outlets.work.letters.take(number)),
+            Pending::File(number) if is_done => drop(host.bus.sinks.ack_groups.dead_letters.take(number)),
             // Storing failed, so the dead letter stays in memory.
             Pending::File(_) => {}
             Pending::Read(replay) => {
@@ -165,27 +165,27 @@ impl InternalClient {
 
     fn join(
         &mut self,
-        application: DurableJoin,
+        durable_join: DurableJoin,
         answered: Option<(Stage, &Value)>,
         host: &mut ShardHost<'_, '_>,
     ) {
-        let Some(client) = host.clients.get(application.client) else { return };
+        let Some(client) = host.clients.get(durable_join.client) else { return };
         let next = answered.map_or(Ok(Some(Stage::Look)), |(stage, answer)| {
-            let (creation, _) = Stage::Stream.request(&application, host.bus.limits());
-            stage.next(&application, answer, client.sender().may_publish_to(creation.as_bytes(), host.turn))
+            let (creation, _) = Stage::Stream.request(&durable_join, host.bus.limits());
+            stage.next(&durable_join, answer, client.sender().may_publish_to(creation.as_bytes(), host.turn))
         });
         match next {
             Ok(Some(stage)) => {
-                let request = stage.request(&application, host.bus.limits());
-                self.ask(client.sender().account, request, Pending::Join(application, stage), host);
+                let request = stage.request(&durable_join, host.bus.limits());
+                self.ask(client.sender().account, request, Pending::Join(durable_join, stage), host);
             }
-            verdict => self.verdicts.push((application, verdict.map(drop))),
+            verdict => self.verdicts.push((durable_join, verdict.map(drop))),
         }
     }
 
     fn file(&mut self, number: u64, prepares: bool, streams: &Streams, host: &ShardHost<'_, '_>) {
         debug_assert!(number <= self.filed, "the dead letter would be stored twice");
-        let Some(letter) = host.bus.outlets.work.letters.get(number) else { return };
+        let Some(letter) = host.bus.sinks.ack_groups.dead_letters.get(number) else { return };
         let (task, account) = (&letter.task, letter.task.account);
         let stream = host
             .bus
@@ -194,7 +194,7 @@ impl InternalClient {
             .account(account.0)
             .and_then(|own| streams.find(&own.name, DEAD_LETTERS_STREAM));
         if stream.is_some() {
-            let ((subject, block), mut headers) = (host.bus.head_of_letter(letter), Vec::new());
+            let ((subject, block), mut headers) = (host.bus.dead_letter_head(letter), Vec::new());
             // The message's JetStream headers were meant for another stream.
             headers::write(
                 task.flags,

@@ -35,19 +35,20 @@ impl Deliverable for StreamMessage<'_> {
     }
 
     fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool {
-        let Sinks { delivery, ledger, limits, .. } = &mut *fan_out.outlets;
+        let Sinks { delivery, memory, limits, .. } = &mut *fan_out.sinks;
         let Output { to, message, .. } = self.output;
         turn.charge(steps_of(self.shared.get().map_or(message.whole.len(), |_| message.header_bytes)));
         let subscription = delivery.subscriptions.at(target.subscription);
-        let (mut marks, lane) =
-            (self.output.marks(subscription.is_native()), self.inboxes.get(&target.subscription));
+        let (mut header_options, lane) =
+            (self.output.header_options(subscription.is_native()), self.inboxes.get(&target.subscription));
         if let (Some(&lane), None) = (lane, to.asker) {
-            marks.flags = Flags::new(lane, marks.flags.compression());
+            header_options.flags = Flags::new(lane, header_options.flags.compression());
         }
         // Members of a durable group subscribed to the stored subjects, other clients to the address.
         let is_durable = to.subject.starts_with(GROUPS);
-        marks.permission_subject = (!is_durable).then_some(to.subject);
-        let (mut shown, mut publication) = (message.shown, self.output.publication(self.account, &marks));
+        header_options.permission_subject = (!is_durable).then_some(to.subject);
+        let (mut shown, mut publication) =
+            (message.shown, self.output.publication(self.account, &header_options));
         let answer;
         if lane.is_some() {
             turn.charge(MEMBER_STEPS + steps_of_text(message.whole.len()));
@@ -68,7 +69,7 @@ impl Deliverable for StreamMessage<'_> {
             return false;
         }
         let message = Message { subject, publication: &publication };
-        delivery.deliver_from_stream(target, &message, lane.is_some() || subject != to.subject, ledger, turn)
+        delivery.deliver_from_stream(target, &message, lane.is_some() || subject != to.subject, memory, turn)
     }
 
     fn forward(
@@ -79,14 +80,14 @@ impl Deliverable for StreamMessage<'_> {
         turn: &mut Turn<'_>,
     ) -> bool {
         let to = Address { group: group.unwrap_or_default(), ..self.output.to };
-        let envelope = Envelope::Routed { from: fan_out.outlets.own, output: Output { to, ..self.output } };
-        self.envelopes.send(shard, &envelope, fan_out.outlets, turn)
+        let envelope = Envelope::Routed { from: fan_out.sinks.own, output: Output { to, ..self.output } };
+        self.envelopes.send(shard, &envelope, fan_out.sinks, turn)
     }
 }
 
 impl<'a> Output<'a> {
     /// Output takes the lane and correlation id of its request. The stored lanes would reorder a stream.
-    pub fn marks(&self, with_compression: bool) -> HeaderOptions<'a> {
+    pub fn header_options(&self, with_compression: bool) -> HeaderOptions<'a> {
         let (asker, block) =
             (self.to.asker.unwrap_or_default(), &self.message.whole[..self.message.header_bytes]);
         let stored = if with_compression { ServerHeaders::read(block).flags } else { Flags::default() };
@@ -94,13 +95,13 @@ impl<'a> Output<'a> {
         HeaderOptions { flags, correlation_id: asker.correlation_id, ..HeaderOptions::PLAIN }
     }
 
-    pub fn publication(&self, account: AccountId, marks: &'a HeaderOptions<'a>) -> Publication<'a> {
+    pub fn publication(&self, account: AccountId, header_options: &'a HeaderOptions<'a>) -> Publication<'a> {
         Publication {
             account,
-            flags: marks.flags,
-            correlation_id: marks.correlation_id,
+            flags: header_options.flags,
+            correlation_id: header_options.correlation_id,
             reply: Some(self.message.reply).filter(|reply| !reply.is_empty()),
-            marks,
+            header_options,
             header_bytes: self.message.header_bytes as u32,
             payload: Payload::Copied(self.message.whole),
             ..Publication::EMPTY

@@ -36,11 +36,11 @@ impl NativeClient {
             Control::Intern(intern) => self.intern(intern, bus, turn),
             Control::Ping(ping) => {
                 let correlation_id = ping.correlation_id;
-                if bus.has_no_room_for_answers() {
+                if bus.has_too_many_pending_replies() {
                     let refusal = (RefusalCode::Overloaded, OVERLOADED);
                     return self.refuse(FrameType::Ping, (correlation_id, 0), refusal, bus, turn);
                 }
-                self.answer_in_force(&Control::Pong(Pong { correlation_id }), bus, turn);
+                self.reply_when_confirmed(&Control::Pong(Pong { correlation_id }), bus, turn);
             }
             // Any received byte already proved the client alive.
             Control::Pong(_) => {}
@@ -61,37 +61,37 @@ impl NativeClient {
     }
 
     /// Sends a reply once the client's earlier subscriptions are active on all shards.
-    fn answer_in_force(&mut self, answer: &Control<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+    fn reply_when_confirmed(&mut self, answer: &Control<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         let id = self.sender.id;
-        if bus.outlets.mesh.interest.is_in_force() {
-            return bus.outlets.delivery.send_control(id, answer, turn);
+        if bus.sinks.mesh.interest.is_confirmed() {
+            return bus.sinks.delivery.send_control(id, answer, turn);
         }
         let mut frame = Vec::new();
         encode_control(answer, &mut frame);
-        bus.hold_answer(id, Cow::Owned(frame));
+        bus.hold_reply(id, Cow::Owned(frame));
     }
 
-    /// `is_kept` means that streams have confirmed that the durable group exists.
+    /// `group_exists` means that streams have confirmed that the durable group exists.
     pub fn subscribe_command(
         &mut self,
         subscribe: &Subscribe<'_>,
-        is_kept: bool,
+        group_exists: bool,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
         let about = (subscribe.correlation_id, subscribe.id);
-        if bus.has_no_room_for_answers() {
+        if bus.has_too_many_pending_replies() {
             let refusal = (RefusalCode::Overloaded, OVERLOADED);
             return self.refuse(FrameType::Subscribe, about, refusal, bus, turn);
         }
         if !self.sender.may_subscribe(subscribe.pattern, subscribe.queue_group, turn) {
             return self.refuse_subscription_to(subscribe.pattern, subscribe.queue_group, about, bus, turn);
         }
-        match self.subscribe(subscribe, is_kept, bus, turn) {
+        match self.subscribe(subscribe, group_exists, bus, turn) {
             Ok(false) => {}
             Ok(true) => {
                 let (correlation_id, id) = about;
-                self.answer_in_force(&Control::Subscribed(Subscribed { correlation_id, id }), bus, turn);
+                self.reply_when_confirmed(&Control::Subscribed(Subscribed { correlation_id, id }), bus, turn);
             }
             Err((code, message)) => {
                 self.refuse(FrameType::Subscribe, about, (code, &message), bus, turn);
@@ -118,17 +118,17 @@ impl NativeClient {
     fn subscribe(
         &mut self,
         subscribe: &Subscribe<'_>,
-        is_kept: bool,
+        group_exists: bool,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Result<bool, Refusal> {
         let invalid = |error: &dyn std::fmt::Display| (RefusalCode::InvalidPattern, error.to_string());
         let pattern = Pattern::new(subscribe.pattern.as_bytes()).map_err(|error| invalid(&error))?;
-        let (group, work): (Option<Cow<'_, str>>, Option<AckOptions>) = match subscribe.queue_group {
+        let (group, ack_options): (Option<Cow<'_, str>>, Option<AckOptions>) = match subscribe.queue_group {
             Some(name) => {
-                let (name, work) = parse_group(name).map_err(|error| invalid(&error))?;
+                let (name, ack_options) = parse_group(name).map_err(|error| invalid(&error))?;
                 check_group_name(&name)?;
-                (Some(name), work)
+                (Some(name), ack_options)
             }
             None => (None, None),
         };
@@ -152,18 +152,18 @@ impl NativeClient {
             filter: self.sender.filter_of(pattern),
             pattern,
             group: group.as_deref(),
-            work,
+            ack_options,
             policy,
         };
         if !bus.has_room_for(self.sender.id, &wanted, turn) {
             let message = "the server's subscription memory or matching limit is reached".to_owned();
             return Err((RefusalCode::SubscriptionLimit, message));
         }
-        if wanted.is_durable() && !is_kept {
+        if wanted.is_durable() && !group_exists {
             let Subscribe { correlation_id, id, slow_consumer, .. } = *subscribe;
-            let said = SubscribeArgs::Native { correlation_id, id, slow_consumer };
+            let args = SubscribeArgs::Native { correlation_id, id, slow_consumer };
             return bus
-                .apply(self.sender.id, wanted, said, turn)
+                .request_durable_join(self.sender.id, wanted, args, turn)
                 .map(|()| false)
                 .map_err(|why| invalid(&why));
         }
@@ -177,12 +177,12 @@ impl NativeClient {
             let message = "subscription ids start at 1".to_owned();
             return Err((RefusalCode::UnknownSubscription, message));
         }
-        let Some(receiver) = bus.outlets.delivery.receivers.get(self.sender.id) else { return Ok(()) };
+        let Some(receiver) = bus.sinks.delivery.receivers.get(self.sender.id) else { return Ok(()) };
         if receiver.subscriptions.by_number(number).is_some() {
             let message = format!("subscription {number} already exists on this connection");
             return Err((RefusalCode::DuplicateSubscription, message));
         }
-        let limit = self.promise.subscriptions_max as usize;
+        let limit = self.advertised.subscriptions_max as usize;
         if receiver.subscriptions.count() >= limit {
             let message = format!("this connection has reached its limit of {limit} subscriptions");
             return Err((RefusalCode::SubscriptionLimit, message));
@@ -192,7 +192,7 @@ impl NativeClient {
 
     fn unsubscribe_command(&mut self, unsubscribe: &Unsubscribe, bus: &mut Bus, turn: &mut Turn<'_>) {
         let (correlation_id, id) = (unsubscribe.correlation_id, unsubscribe.id);
-        let receiver = bus.outlets.delivery.receivers.get(self.sender.id);
+        let receiver = bus.sinks.delivery.receivers.get(self.sender.id);
         let Some(key) = receiver.and_then(|receiver| receiver.subscriptions.by_number(id)) else {
             let message = format!("this connection has no subscription {id}");
             let refusal = (RefusalCode::UnknownSubscription, &*message);
@@ -200,7 +200,7 @@ impl NativeClient {
         };
         bus.end_subscription_after(key, unsubscribe.deliveries_max, turn);
         let answer = Control::Unsubscribed(Unsubscribed { correlation_id, id });
-        bus.outlets.delivery.send_control(self.sender.id, &answer, turn);
+        bus.sinks.delivery.send_control(self.sender.id, &answer, turn);
     }
 
     fn intern(&mut self, intern: &Intern<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
@@ -208,7 +208,7 @@ impl NativeClient {
         match self.define(intern, bus, turn) {
             Ok(()) => {
                 let answer = Control::Interned(Interned { correlation_id, id });
-                bus.outlets.delivery.send_control(self.sender.id, &answer, turn);
+                bus.sinks.delivery.send_control(self.sender.id, &answer, turn);
             }
             Err((code, message)) => {
                 self.refuse(FrameType::Intern, (correlation_id, id), (code, &message), bus, turn);
@@ -220,7 +220,7 @@ impl NativeClient {
     fn define(&mut self, intern: &Intern<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Result<(), Refusal> {
         let subject = Subject::new(intern.subject.as_bytes())
             .map_err(|error| (RefusalCode::InvalidSubject, error.to_string()))?;
-        if reserved::refuses_number(subject.as_bytes()) {
+        if reserved::refuses_interning(subject.as_bytes()) {
             let message = "a reserved subject cannot be interned".to_owned();
             return Err((RefusalCode::InvalidSubject, message));
         }
@@ -236,7 +236,7 @@ impl NativeClient {
         let limit = bus.limits().interned_subjects_max;
         let place = intern.id as usize;
         let in_range = place >= 1 && place <= limit && self.has_room_for_number(place, bus);
-        let subjects = &mut bus.accounts.space(self.sender.account).subjects;
+        let subjects = &mut bus.accounts.namespace(self.sender.account).subjects;
         let Some(pinned) = in_range.then(|| subjects.pin(subject)).flatten() else {
             let message = format!("the id is not between 1 and {limit}, or the subject cache is full");
             return Err((RefusalCode::InternLimit, message));
@@ -244,7 +244,7 @@ impl NativeClient {
         if self.subjects.len() <= place {
             let before = self.own_bytes();
             self.subjects.resize(place + 1, None);
-            bus.outlets.ledger.add(MemoryKind::Connections, self.own_bytes() - before);
+            bus.sinks.memory.add(MemoryKind::Connections, self.own_bytes() - before);
         }
         let before = self.subjects[place].replace(pinned);
         match before {
@@ -260,13 +260,13 @@ impl NativeClient {
         let more = (place + 1).saturating_sub(self.subjects.len()) * NUMBER_BYTES;
         let own = self.subjects.capacity() * NUMBER_BYTES;
         let most = bus.limits().numbers_bytes_max();
-        more == 0 || may_have(own, more, bus.outlets.ledger.of(MemoryKind::Connections), most)
+        more == 0 || may_have(own, more, bus.sinks.memory.of(MemoryKind::Connections), most)
     }
 
     /// Makes deliveries use `number` for `subject` instead of for `before`.
     fn name(&self, subject: SubjectId, before: Option<SubjectId>, number: u32, bus: &mut Bus) {
-        let seed = bus.outlets.seed;
-        let Some(receiver) = bus.outlets.delivery.receivers.get_mut(self.sender.id) else { return };
+        let seed = bus.sinks.seed;
+        let Some(receiver) = bus.sinks.delivery.receivers.get_mut(self.sender.id) else { return };
         let names = receiver.names.get_or_insert_with(|| Box::new(HashMap::with_hasher(seed.table())));
         if let Some(before) = before
             && names.get(&before) == Some(&number)

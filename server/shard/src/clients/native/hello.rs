@@ -20,7 +20,7 @@ const _: () = assert!(SUBJECT_BYTES_MAX <= u16::MAX as usize, "the limit must fi
 
 impl NativeClient {
     pub(super) fn hello(&mut self, hello: &Hello<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
-        if self.greeting.step != Step::Silent {
+        if self.handshake.step != Step::Silent {
             return self.violation("HELLO was already sent", bus, turn);
         }
         let Hello { version_min, version_max, .. } = *hello;
@@ -32,85 +32,86 @@ impl NativeClient {
             self.refuse(FrameType::Hello, (hello.correlation_id, 0), refusal, bus, turn);
             return self.violation(&message, bus, turn);
         }
-        let greeting = &mut self.greeting;
-        (greeting.name, greeting.library) = (hello.name.into(), hello.library.into());
-        (greeting.batches, greeting.flow, greeting.correlation_id) =
+        let handshake = &mut self.handshake;
+        (handshake.name, handshake.library) = (hello.name.into(), hello.library.into());
+        (handshake.batches, handshake.flow, handshake.correlation_id) =
             (hello.batches, hello.flow, hello.correlation_id);
-        bus.outlets.ledger.add(MemoryKind::Connections, hello.name.len() + hello.library.len());
+        bus.sinks.memory.add(MemoryKind::Connections, hello.name.len() + hello.library.len());
         if hello.authenticate {
             self.challenge(bus, turn);
         } else {
-            self.plead(&Credentials::default(), b"", bus, turn);
+            self.log_in(&Credentials::default(), b"", bus, turn);
         }
     }
 
     /// The client keeps its current identity until the renewal completes.
     pub(super) fn renew(&mut self, correlation_id: u64, bus: &mut Bus, turn: &mut Turn<'_>) {
-        if self.greeting.step != Step::Welcomed {
-            return self.violation(self.greeting.awaited(), bus, turn);
+        if self.handshake.step != Step::Welcomed {
+            return self.violation(self.handshake.awaited(), bus, turn);
         }
         debug_assert_eq!(self.sender.stage, Stage::Ready, "the client is authenticated");
-        self.greeting.correlation_id = correlation_id;
+        self.handshake.correlation_id = correlation_id;
         self.challenge(bus, turn);
     }
 
     fn challenge(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         turn.charge(CONNECT_STEPS);
-        (self.greeting.step, self.greeting.nonce) = (Step::Challenged, self.greeting.nonce.wrapping_add(1));
+        (self.handshake.step, self.handshake.nonce) =
+            (Step::Challenged, self.handshake.nonce.wrapping_add(1));
         self.limits.body_bytes_max = self.limits.body_bytes_max.max(PROOF_BODY_BYTES_MAX);
         self.with_challenge(&bus.identity.server_id, |challenge| {
-            bus.outlets.delivery.send_control(self.sender.id, &Control::Challenge(challenge), turn);
+            bus.sinks.delivery.send_control(self.sender.id, &Control::Challenge(challenge), turn);
         });
     }
 
     fn with_challenge<T>(&self, server_id: &str, take: impl FnOnce(Challenge<'_>) -> T) -> T {
-        let nonce = &format!("{:032x}", self.greeting.nonce);
-        take(Challenge { correlation_id: self.greeting.correlation_id, server_id, nonce })
+        let nonce = &format!("{:032x}", self.handshake.nonce);
+        take(Challenge { correlation_id: self.handshake.correlation_id, server_id, nonce })
     }
 
     pub(super) fn proof(&mut self, proof: &Proof<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
-        if self.greeting.step != Step::Challenged {
-            return self.violation(self.greeting.awaited(), bus, turn);
+        if self.handshake.step != Step::Challenged {
+            return self.violation(self.handshake.awaited(), bus, turn);
         }
         let texts = [proof.user, proof.password, proof.token, proof.nkey, proof.jwt, proof.signature];
         let [user, pass, auth_token, nkey, jwt, sig] = texts.map(str::to_owned);
         let credentials = Credentials { user, pass, auth_token, nkey, sig, jwt, account: String::new() };
         let challenge = self.with_challenge(&bus.identity.server_id, |challenge| challenge.message());
-        self.plead(&credentials, &challenge, bus, turn);
+        self.log_in(&credentials, &challenge, bus, turn);
     }
 
-    fn plead(&mut self, credentials: &Credentials, challenge: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
-        self.greeting.step = Step::Checked;
-        let (name, library) = (&self.greeting.name, &self.greeting.library);
+    fn log_in(&mut self, credentials: &Credentials, challenge: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.handshake.step = Step::Checked;
+        let (name, library) = (&self.handshake.name, &self.handshake.library);
         let program =
             &|| ClientInfo { name: name.to_string(), lang: library.to_string(), ..ClientInfo::default() };
-        match self.sender.identify(&AuthRequest { credentials, challenge, program }, bus, turn) {
-            Some(finding) => self.conclude(finding, bus, turn),
+        match self.sender.authenticate(&AuthRequest { credentials, challenge, program }, bus, turn) {
+            Some(auth_result) => self.finish_auth(auth_result, bus, turn),
             None if self.sender.stage == Stage::Ready => {}
-            None => self.sender.await_finding(bus, turn),
+            None => self.sender.await_auth_result(bus, turn),
         }
     }
 
     /// Welcomes or closes the client.
-    pub fn conclude(&mut self, finding: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
-        debug_assert_eq!(self.greeting.step, Step::Checked, "a login is pending");
+    pub fn finish_auth(&mut self, auth_result: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        debug_assert_eq!(self.handshake.step, Step::Checked, "a login is pending");
         if self.sender.stage != Stage::Ready {
-            (self.promise, self.limits.body_bytes_max) = (AdvertisedLimits::default(), 0);
+            (self.advertised, self.limits.body_bytes_max) = (AdvertisedLimits::default(), 0);
         }
-        if let Err(reason) = self.sender.conclude(finding, bus, turn) {
+        if let Err(reason) = self.sender.finish_auth(auth_result, bus, turn) {
             return self.close(reason, reason.native().1, bus, turn);
         }
-        self.greeting.step = Step::Welcomed;
+        self.handshake.step = Step::Welcomed;
         self.take_limits(bus.limits());
-        self.welcome(self.greeting.correlation_id, bus, turn);
-        if let Some(receiver) = bus.outlets.delivery.receivers.get_mut(self.sender.id) {
-            (receiver.batches, receiver.flow) = (self.greeting.batches, self.greeting.flow);
+        self.welcome(self.handshake.correlation_id, bus, turn);
+        if let Some(receiver) = bus.sinks.delivery.receivers.get_mut(self.sender.id) {
+            (receiver.batches, receiver.flow) = (self.handshake.batches, self.handshake.flow);
         }
     }
 
     /// Sends the client its identity and limits.
     pub fn welcome(&self, correlation_id: u64, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let (id, shard, limits) = (self.sender.id, bus.outlets.own, bus.limits());
+        let (id, shard, limits) = (self.sender.id, bus.sinks.own, bus.limits());
         debug_assert!(id.slot < 1 << 24, "the slot must fit 24 bits of a connection id");
         let user = self.sender.user_name(bus).map(str::to_owned);
         let account = bus.accounts.access().account(self.sender.account.0).filter(|_| user.is_some());
@@ -123,16 +124,16 @@ impl NativeClient {
             shard,
             connection_id: u64::from(shard) << 56 | u64::from(id.generation) << 24 | u64::from(id.slot),
             frame_bytes_max: decode_limits(limits, limits.payload_bytes_max).body_bytes_max,
-            payload_bytes_max: self.promise.payload_bytes_max,
+            payload_bytes_max: self.advertised.payload_bytes_max,
             subject_bytes_max: SUBJECT_BYTES_MAX as u16,
-            subscriptions_max: self.promise.subscriptions_max,
+            subscriptions_max: self.advertised.subscriptions_max,
             interned_subjects_max: limits.interned_subjects_max as u32,
             ping_interval_millis: (limits.ping_interval_nanos / 1_000_000) as u32,
             account: account.map_or("", |account| &account.name),
             user: user.as_deref().unwrap_or_default(),
-            streams: bus.for_streams.is_some(),
+            streams: bus.stream_hooks.is_some(),
             expires_unix_millis: self.sender.principal.expires().unwrap_or_default() / 1_000_000,
         };
-        bus.outlets.delivery.send_control(id, &Control::Welcome(welcome), turn);
+        bus.sinks.delivery.send_control(id, &Control::Welcome(welcome), turn);
     }
 }

@@ -35,9 +35,9 @@ pub struct AdvertisedLimits {
 #[derive(Debug)]
 pub struct NativeClient {
     pub sender: Sender,
-    pub greeting: Handshake,
+    pub handshake: Handshake,
     /// The limits in the WELCOME, or higher ones since.
-    promise: AdvertisedLimits,
+    advertised: AdvertisedLimits,
     /// The frame limit, which is never lowered below the advertised one.
     limits: DecodeLimits,
     /// Messages already published from an interrupted batch.
@@ -55,8 +55,8 @@ impl NativeClient {
     pub fn new(id: ConnectionId, number: u64, opening: &Opening, now: Nanos) -> NativeClient {
         NativeClient {
             sender: Sender::new(id, number, Stage::AwaitingHello, opening, now),
-            greeting: Handshake { nonce: opening.nonce, ..Handshake::default() },
-            promise: AdvertisedLimits::default(),
+            handshake: Handshake { nonce: opening.nonce, ..Handshake::default() },
+            advertised: AdvertisedLimits::default(),
             // Nothing but a HELLO may come first.
             limits: DecodeLimits { body_bytes_max: CONTROL_BODY_BYTES_MAX },
             batch_done: 0,
@@ -69,8 +69,8 @@ impl NativeClient {
         CONNECTION_BYTES
             + self.subjects.capacity() * NUMBER_BYTES
             + self.sender.own_bytes()
-            + self.greeting.name.len()
-            + self.greeting.library.len()
+            + self.handshake.name.len()
+            + self.handshake.library.len()
     }
 
     #[inline]
@@ -84,7 +84,7 @@ impl NativeClient {
 
     /// Applies raised limits. Lowered limits do not affect a connected client.
     pub fn change_limits(&mut self, limits: &Limits) {
-        if self.sender.waits() {
+        if self.sender.is_deferred() {
             // Deferred input is checked against the old limits. This is called again afterwards.
             return;
         }
@@ -93,11 +93,11 @@ impl NativeClient {
 
     /// Applies raised limits and the grant's limits immediately.
     pub fn take_limits(&mut self, limits: &Limits) {
-        let (promise, principal) = (&mut self.promise, &self.sender.principal);
-        let payload_bytes_max = limits.payload_bytes_max.max(promise.payload_bytes_max as usize);
-        let subscriptions_max = limits.subscriptions_max.max(promise.subscriptions_max as usize);
-        promise.payload_bytes_max = principal.payload_bytes_max(payload_bytes_max) as u32;
-        promise.subscriptions_max = principal.subscriptions_max(subscriptions_max) as u32;
+        let (advertised, principal) = (&mut self.advertised, &self.sender.principal);
+        let payload_bytes_max = limits.payload_bytes_max.max(advertised.payload_bytes_max as usize);
+        let subscriptions_max = limits.subscriptions_max.max(advertised.subscriptions_max as usize);
+        advertised.payload_bytes_max = principal.payload_bytes_max(payload_bytes_max) as u32;
+        advertised.subscriptions_max = principal.subscriptions_max(subscriptions_max) as u32;
         if self.sender.stage == Stage::Ready {
             let limits = decode_limits(limits, payload_bytes_max);
             self.limits.body_bytes_max = self.limits.body_bytes_max.max(limits.body_bytes_max);
@@ -107,27 +107,27 @@ impl NativeClient {
     /// Closes gracefully, ending with a CLOSE frame.
     pub fn close(&mut self, reason: CloseReason, message: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
         let id = self.sender.id;
-        if !bus.outlets.delivery.is_open(id) {
+        if !bus.sinks.delivery.is_open(id) {
             return;
         }
         let partial = self.sender.take_partial(bus);
-        bus.outlets.delivery.pool.give_partial(partial);
-        self.sender.forget_deferred(&mut bus.outlets.ledger);
+        bus.sinks.delivery.pool.give_partial(partial);
+        self.sender.discard_deferred(&mut bus.sinks.memory);
         self.unpin_subjects(bus);
         if reason == CloseReason::Client {
-            bus.release_answers_of(id, turn);
+            bus.release_replies_of(id, turn);
         }
         let frame = Control::Close(Close { correlation_id: 0, code: reason.native().0, message });
-        bus.outlets.delivery.send_control(id, &frame, turn);
+        bus.sinks.delivery.send_control(id, &frame, turn);
         bus.end(id, reason, turn);
     }
 
     /// Releases all interned subjects.
     pub fn unpin_subjects(&mut self, bus: &mut Bus) {
-        let space = bus.accounts.space(self.sender.account);
-        bus.outlets.ledger.subtract(MemoryKind::Connections, self.subjects.capacity() * NUMBER_BYTES);
+        let namespace = bus.accounts.namespace(self.sender.account);
+        bus.sinks.memory.subtract(MemoryKind::Connections, self.subjects.capacity() * NUMBER_BYTES);
         for subject in std::mem::take(&mut self.subjects).into_iter().flatten() {
-            space.subjects.unpin(subject);
+            namespace.subjects.unpin(subject);
             assert!(bus.interned_subjects > 0, "accounting underflow");
             bus.interned_subjects -= 1;
         }
@@ -135,12 +135,12 @@ impl NativeClient {
 
     pub fn ping(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         let ping = Control::Ping(Ping { correlation_id: 0 });
-        bus.outlets.delivery.send_control(self.sender.id, &ping, turn);
+        bus.sinks.delivery.send_control(self.sender.id, &ping, turn);
     }
 
     fn violation(&mut self, message: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let words = || format!("Client parser ERROR: {message}");
-        bus.incidents.report(self.sender.id, Severity::Error, true, words, turn);
+        let log_line = || format!("Client parser ERROR: {message}");
+        bus.incidents.report(self.sender.id, Severity::Error, true, log_line, turn);
         self.close(CloseReason::ProtocolError, message, bus, turn);
     }
 
@@ -155,7 +155,7 @@ impl NativeClient {
     ) {
         let (correlation_id, id) = about;
         let refusal = Refusal { correlation_id, code, frame_type, id, message };
-        bus.outlets.delivery.send_control(self.sender.id, &Control::Refusal(refusal), turn);
+        bus.sinks.delivery.send_control(self.sender.id, &Control::Refusal(refusal), turn);
     }
 }
 

@@ -37,7 +37,7 @@ impl NativeClient {
         {
             return;
         }
-        let subject = match self.acceptable(publish, (FrameType::Publish, publish.payload.len()), bus, turn) {
+        let subject = match self.validate(publish, (FrameType::Publish, publish.payload.len()), bus, turn) {
             Ok(subject) => subject,
             Err(refusal) => return self.refuse_publish(publish, FrameType::Publish, refusal, bus, turn),
         };
@@ -65,7 +65,7 @@ impl NativeClient {
     ) -> Publication<'a> {
         debug_assert_eq!(self.sender.stage, Stage::Ready, "the client is authenticated");
         Publication {
-            publisher: PublisherId { shard: bus.outlets.own, connection: self.sender.id },
+            publisher: PublisherId { shard: bus.sinks.own, connection: self.sender.id },
             account: self.sender.account,
             flags: publish.flags.without_layout_bits(),
             timestamp_nanos: publish.timestamp_nanos,
@@ -74,7 +74,7 @@ impl NativeClient {
             reply: publish.reply,
             // The reply subject was validated on arrival.
             foreign: false,
-            marks: &HeaderOptions::PLAIN,
+            header_options: &HeaderOptions::PLAIN,
             header_bytes: publish.header_bytes,
             deliveries: 0,
             payload: Payload::Copied(publish.payload),
@@ -90,18 +90,18 @@ impl NativeClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let words = &publish.payload[publish.header_bytes as usize..];
+        let body = &publish.payload[publish.header_bytes as usize..];
         let client = (
             self.sender.id,
             self.sender.account,
             self.sender.principal.permissions().map(|rights| &**rights),
         );
-        bus.outlets.acknowledge(client, subject, words, publish.reply, turn)
+        bus.sinks.acknowledge(client, subject, body, publish.reply, turn)
     }
 
     /// Validates a publish and returns its subject.
     #[inline(always)]
-    fn acceptable(
+    fn validate(
         &mut self,
         publish: &Publish<'_>,
         (kind, payload_bytes): (FrameType, usize),
@@ -112,7 +112,7 @@ impl NativeClient {
             turn.counters.add(Counter::DropsDraining, 1);
             return Err((RefusalCode::ShuttingDown, "the server is shutting down"));
         }
-        if payload_bytes > self.promise.payload_bytes_max as usize {
+        if payload_bytes > self.advertised.payload_bytes_max as usize {
             return Err((RefusalCode::PayloadTooLarge, "the payload exceeds payload_bytes_max"));
         }
         if let Some(reply) = publish.reply {
@@ -131,7 +131,7 @@ impl NativeClient {
                 let subject = Subject::new(text)
                     .map_err(|_| (RefusalCode::InvalidSubject, "the subject is not valid"))?;
                 turn.charge(steps_of_text(text.len()));
-                let subject = bus.accounts.space(self.sender.account).subjects.resolve(subject);
+                let subject = bus.accounts.namespace(self.sender.account).subjects.resolve(subject);
                 if reserved::is_special(text) {
                     return self.special(subject, text, publish, bus, turn);
                 }
@@ -141,7 +141,7 @@ impl NativeClient {
         if self.sender.may_publish(subject, bus, turn) {
             Ok(subject)
         } else {
-            self.as_answer(subject, kind, bus, turn)
+            self.check_response(subject, kind, bus, turn)
         }
     }
 
@@ -157,7 +157,7 @@ impl NativeClient {
         turn: &mut Turn<'_>,
     ) -> Result<SubjectId, (RefusalCode, &'static str)> {
         if !self.sender.may_publish(subject, bus, turn) {
-            self.as_answer(subject, FrameType::Publish, bus, turn)?;
+            self.check_response(subject, FrameType::Publish, bus, turn)?;
         }
         let refusal = (RefusalCode::InvalidSubject, "the subject is reserved for the server");
         self.sender.publish_special(text, publish, bus, turn).then_some(subject).ok_or(refusal)
@@ -166,15 +166,15 @@ impl NativeClient {
     /// Validates a publish that only response permissions can allow. They do not cover batches.
     #[cold]
     #[inline(never)]
-    fn as_answer(
+    fn check_response(
         &mut self,
         subject: SubjectId,
         kind: FrameType,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Result<SubjectId, (RefusalCode, &'static str)> {
-        let text = bus.accounts.space(self.sender.account).subjects.text(subject).to_owned();
-        if kind == FrameType::Publish && self.sender.may_answer(text.as_bytes(), bus, turn) {
+        let text = bus.accounts.namespace(self.sender.account).subjects.text(subject).to_owned();
+        if kind == FrameType::Publish && self.sender.may_respond(text.as_bytes(), bus, turn) {
             return Ok(subject);
         }
         self.sender.deny_publish("Subject", text.as_bytes(), bus, turn);
@@ -205,7 +205,7 @@ impl NativeClient {
     ) -> usize {
         let SubjectRef::Interned(number) = publish.subject else { return 0 };
         let alike = input.first_chunk::<4>() == first.first_chunk::<4>();
-        let goes_on = self.sender.is_swift && turn.may_go_on() && !bus.draining;
+        let goes_on = self.sender.is_fast_path && turn.has_budget() && !bus.draining;
         if !alike || publish.reply.is_some() || publish.header_bytes > 0 || !goes_on {
             return 0;
         }
@@ -215,10 +215,10 @@ impl NativeClient {
         }
         let number_bytes = varint::length(number);
         let shared_min = bus.limits().shared_payload_bytes_min;
-        let payload_bytes_max = shared_min.saturating_sub(1).min(self.promise.payload_bytes_max as usize);
+        let payload_bytes_max = shared_min.saturating_sub(1).min(self.advertised.payload_bytes_max as usize);
         let body_bytes_max = (self.limits.body_bytes_max as usize).saturating_sub(number_bytes);
-        let input_bytes_max = bus.outlets.delivery.turns.of(bus.limits().outbox_segment_bytes / 2);
-        let mut spans = std::mem::take(&mut bus.outlets.delivery.spans);
+        let input_bytes_max = bus.sinks.delivery.turns.of(bus.limits().outbox_segment_bytes / 2);
+        let mut spans = std::mem::take(&mut bus.sinks.delivery.spans);
         let most = payload_bytes_max.min(body_bytes_max);
         scan_run(input, first, number_bytes, most, input_bytes_max, &mut spans);
         let run = Run::new(Form::Native, input, &spans);
@@ -228,13 +228,13 @@ impl NativeClient {
         if end.is_some() {
             self.sender.count(routed.messages(), routed.payload_bytes, turn);
         }
-        bus.outlets.delivery.spans = spans;
+        bus.sinks.delivery.spans = spans;
         end.unwrap_or(0)
     }
 
     /// Whether a publish to this subject will be refused.
     pub(super) fn is_denied(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
-        let subjects = &bus.accounts.space(self.sender.account).subjects;
+        let subjects = &bus.accounts.namespace(self.sender.account).subjects;
         match subject {
             SubjectRef::Literal(text) => self.sender.is_denied(text, turn),
             SubjectRef::Interned(number) => self
@@ -266,7 +266,7 @@ impl NativeClient {
         let messages = u64::from(batch.messages.count()) - done as u64;
         let payload_bytes = || batch.messages.payloads().skip(done).map(<[u8]>::len).sum();
         if let SubjectRef::Literal(text @ [b'$', ..]) = batch.subject
-            && reserved::refuses_number(text)
+            && reserved::refuses_interning(text)
         {
             self.sender.count(messages, payload_bytes(), turn);
             let message = "batches cannot be published to a reserved subject";
@@ -274,7 +274,7 @@ impl NativeClient {
             return self.refuse_publish(&about, FrameType::PublishBatch, refusal, bus, turn);
         }
         let largest = batch.messages.largest_bytes();
-        let subject = match self.acceptable(&about, (FrameType::PublishBatch, largest), bus, turn) {
+        let subject = match self.validate(&about, (FrameType::PublishBatch, largest), bus, turn) {
             Ok(subject) => subject,
             Err(refusal) => {
                 self.sender.count(messages, payload_bytes(), turn);
@@ -289,7 +289,7 @@ impl NativeClient {
         let small = largest < bus.limits().shared_payload_bytes_min
             && batch.messages.bytes().len() + HEADER_BYTES <= bus.limits().outbox_segment_bytes;
         if small && done == 0 {
-            let mut spans = std::mem::take(&mut bus.outlets.delivery.spans);
+            let mut spans = std::mem::take(&mut bus.sinks.delivery.spans);
             refill(&mut spans, batch.messages.spans());
             debug_assert_eq!(spans.len() as u64, messages, "one span per message");
             let run = Run::new(Form::Batch(batch.messages), batch.messages.bytes(), &spans);
@@ -297,7 +297,7 @@ impl NativeClient {
             if routed {
                 self.sender.count(messages, run.payload_bytes, turn);
             }
-            bus.outlets.delivery.spans = spans;
+            bus.sinks.delivery.spans = spans;
             if routed {
                 return;
             }
@@ -316,17 +316,17 @@ impl NativeClient {
         turn: &mut Turn<'_>,
     ) {
         let until =
-            turn.taken() + bus.outlets.delivery.turns.of_bulk(bus.limits().client_steps as usize) as i64;
+            turn.taken() + bus.sinks.delivery.turns.of_bulk(bus.limits().client_steps as usize) as i64;
         for (number, payload) in batch.messages.payloads().enumerate().skip(done) {
-            if !turn.may_go_on()
+            if !turn.has_budget()
                 && number > done
-                && (turn.taken() >= until || bus.outlets.delivery.holds_back(self.sender.id))
+                && (turn.taken() >= until || bus.sinks.delivery.is_paused(self.sender.id))
             {
                 self.batch_done = u16::try_from(number).expect("a batch has at most 1024 messages");
                 return;
             }
             // Other lookups may have reused the subject's id.
-            let Ok(subject) = self.acceptable(about, (FrameType::PublishBatch, payload.len()), bus, turn)
+            let Ok(subject) = self.validate(about, (FrameType::PublishBatch, payload.len()), bus, turn)
             else {
                 return;
             };
@@ -346,9 +346,9 @@ fn publish_with_headers(
     bus: &mut Bus,
     turn: &mut Turn<'_>,
 ) -> bool {
-    let headed = SanitizedMessage::new(payload, publication.header_bytes);
-    let marks = headed.marks(bus.identity.unix_epoch_nanos);
-    bus.publish(&headed.of(publication, &marks), turn)
+    let sanitized = SanitizedMessage::new(payload, publication.header_bytes);
+    let header_options = sanitized.header_options(bus.identity.unix_epoch_nanos);
+    bus.publish(&sanitized.of(publication, &header_options), turn)
 }
 
 /// Out of line so that the loop has all registers.

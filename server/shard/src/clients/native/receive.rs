@@ -22,14 +22,14 @@ impl NativeClient {
             self.finish_partial(input, bus, turn)
         };
         let rest = match whole {
-            Ok(Some(rest)) if !turn.may_go_on() => Ok(rest),
+            Ok(Some(rest)) if !turn.has_budget() => Ok(rest),
             Ok(Some(whole)) => self.whole_frames(whole, bus, turn),
             Ok(None) => return 0,
             Err(error) => Err(error),
         };
         match rest {
             Ok([]) => {}
-            Ok(rest) if !turn.may_go_on() => return rest.len(),
+            Ok(rest) if !turn.has_budget() => return rest.len(),
             Ok(rest) => return self.begin(rest, bus, turn),
             Err(error) => self.violation(&error.to_string(), bus, turn),
         }
@@ -72,11 +72,11 @@ impl NativeClient {
         turn: &mut Turn<'_>,
     ) -> Result<&'i [u8], DecodeError> {
         while !input.is_empty() {
-            if !self.sender.is_swift {
+            if !self.sender.is_fast_path {
                 match self.screen(input, bus, turn) {
                     Screened::Pass => {}
                     Screened::Wait => break,
-                    Screened::Skip(bytes) if turn.may_go_on() => {
+                    Screened::Skip(bytes) if turn.has_budget() => {
                         input = &input[bytes..];
                         continue;
                     }
@@ -97,12 +97,12 @@ impl NativeClient {
                     if let (Frame::Publish(publish), false) = (&frame, rest.is_empty()) {
                         let ran = self.run(publish, first, input, bus, turn);
                         debug_assert!(ran <= input.len(), "invalid consumed length");
-                        if ran > 0 && !bus.outlets.delivery.is_open(self.sender.id) {
+                        if ran > 0 && !bus.sinks.delivery.is_open(self.sender.id) {
                             return Ok(&[]);
                         }
                         input = &input[ran..];
                     }
-                    if !turn.may_go_on() {
+                    if !turn.has_budget() {
                         break;
                     }
                 }
@@ -153,26 +153,26 @@ impl NativeClient {
             partial.extend_from_slice(more);
             input = rest;
         }
-        if !self.sender.is_swift
+        if !self.sender.is_fast_path
             && let screened @ (Screened::Wait | Screened::Skip(_)) = self.screen(&partial, bus, turn)
         {
             return Ok(self.sender.set_aside(partial, screened, (received, input.len()), bus));
         }
-        let go_on;
+        let proceed;
         if partial.len() >= bus.limits().shared_payload_bytes_min {
             // Share the reassembly buffer instead of copying the payload again.
-            let backing = bus.outlets.delivery.pool.share(partial);
-            go_on = self.gathered_frame(&backing, Some(&backing), bus, turn)?;
+            let backing = bus.sinks.delivery.pool.share(partial);
+            proceed = self.reassembled_frame(&backing, Some(&backing), bus, turn)?;
             partial = if self.batch_done > 0 { backing.into() } else { Vec::new() };
         } else {
-            go_on = self.gathered_frame(&partial, None, bus, turn)?;
+            proceed = self.reassembled_frame(&partial, None, bus, turn)?;
         }
         if self.batch_done > 0 {
             return Ok(self.sender.set_aside(partial, Screened::Wait, (received, input.len()), bus));
         }
-        self.sender.has_gathered();
-        bus.outlets.delivery.pool.give_partial(partial);
-        Ok(go_on.then_some(input))
+        self.sender.finish_reassembly();
+        bus.sinks.delivery.pool.give_partial(partial);
+        Ok(proceed.then_some(input))
     }
 
     /// Screens the next operation of an unauthenticated or rate-limited client.
@@ -191,7 +191,7 @@ impl NativeClient {
         let (load, kind, correlation_id) = match frame {
             Frame::Control(Control::Hello(_) | Control::Proof(_)) => return Screened::Pass,
             _ if self.sender.stage == Stage::AwaitingHello => {
-                self.violation(self.greeting.awaited(), bus, turn);
+                self.violation(self.handshake.awaited(), bus, turn);
                 return all;
             }
             // The whole batch was metered when it started.
@@ -205,11 +205,11 @@ impl NativeClient {
                 let bytes = batch.messages.payloads().map(<[u8]>::len).sum();
                 (Load::of(batch.messages.count(), bytes), FrameType::PublishBatch, batch.correlation_id)
             }
-            Frame::Control(Control::Stream(stream)) if bus.for_streams.is_some() => {
+            Frame::Control(Control::Stream(stream)) if bus.stream_hooks.is_some() => {
                 let publish = super::streams::read(&stream)
                     .and_then(|request| self.translate(&request, stream.correlation_id, bus, turn).ok());
                 return match self.screen(&publish.unwrap_or_default(), bus, turn) {
-                    Screened::Skip(_) if bus.outlets.delivery.is_open(self.sender.id) => {
+                    Screened::Skip(_) if bus.sinks.delivery.is_open(self.sender.id) => {
                         Screened::Skip(consumed)
                     }
                     Screened::Skip(_) => all,
@@ -221,20 +221,20 @@ impl NativeClient {
             }
             _ => return Screened::Pass,
         };
-        let words = CloseReason::Rate.native().1;
+        let text = CloseReason::Rate.native().1;
         match self.sender.meter(load, bus, turn) {
             Metered::Pass => return Screened::Pass,
             Metered::Wait => return Screened::Wait,
-            Metered::Close => self.close(CloseReason::Rate, words, bus, turn),
+            Metered::Close => self.close(CloseReason::Rate, text, bus, turn),
             Metered::Drop(_) => {
-                self.refuse(kind, (correlation_id, 0), (RefusalCode::RateLimited, words), bus, turn);
+                self.refuse(kind, (correlation_id, 0), (RefusalCode::RateLimited, text), bus, turn);
             }
         }
         turn.charge(REFUSAL_STEPS + steps_of(consumed));
-        if bus.outlets.delivery.is_open(self.sender.id) { Screened::Skip(consumed) } else { all }
+        if bus.sinks.delivery.is_open(self.sender.id) { Screened::Skip(consumed) } else { all }
     }
 
-    pub(super) fn gathered_frame(
+    pub(super) fn reassembled_frame(
         &mut self,
         bytes: &[u8],
         backing: Option<&Bytes>,
@@ -271,6 +271,6 @@ impl NativeClient {
                 self.violation("only the server may send deliveries", bus, turn);
             }
         }
-        bus.outlets.delivery.is_open(self.sender.id)
+        bus.sinks.delivery.is_open(self.sender.id)
     }
 }

@@ -18,7 +18,7 @@ impl NativeClient {
     #[cold]
     #[inline(never)]
     pub(super) fn stream(&mut self, stream: &Stream<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
-        if bus.for_streams.is_none() {
+        if bus.stream_hooks.is_none() {
             return self.violation("streams are not enabled on this server", bus, turn);
         }
         let Some(request) = read(stream) else {
@@ -26,7 +26,7 @@ impl NativeClient {
         };
         let handled = self
             .translate(&request, stream.correlation_id, bus, turn)
-            .and_then(|frame| self.gathered_frame(&frame, None, bus, turn).or(Err(TOO_LARGE)));
+            .and_then(|frame| self.reassembled_frame(&frame, None, bus, turn).or(Err(TOO_LARGE)));
         if let Err(refusal) = handled {
             self.refuse(FrameType::Stream, (stream.correlation_id, 0), refusal, bus, turn);
         }
@@ -41,8 +41,8 @@ impl NativeClient {
         turn: &mut Turn<'_>,
     ) -> Result<Vec<u8>, (RefusalCode, &'static str)> {
         turn.charge(REFUSAL_STEPS + steps_of_text(request.headers.len() + request.subject.len()));
-        let streams = bus.for_streams.as_mut().expect("streams are enabled");
-        let (delivery, flags) = (&bus.outlets.delivery, Flags(request.flags));
+        let streams = bus.stream_hooks.as_mut().expect("streams are enabled");
+        let (delivery, flags) = (&bus.sinks.delivery, Flags(request.flags));
         let key =
             delivery.receivers.get(self.sender.id).and_then(|own| own.subscriptions.by_number(request.inbox));
         let inbox = key
@@ -56,8 +56,8 @@ impl NativeClient {
         }
         let reply = inbox.map(|inbox| &*inbox.details.pattern);
         let ApiRequest { subject, header_bytes, whole } =
-            api_request(request, reply).map_err(|words| (RefusalCode::InvalidSubject, words))?;
-        if whole.len() > self.promise.payload_bytes_max as usize {
+            api_request(request, reply).map_err(|text| (RefusalCode::InvalidSubject, text))?;
+        if whole.len() > self.advertised.payload_bytes_max as usize {
             return Err(TOO_LARGE);
         }
         if let Some(key) = key {

@@ -22,8 +22,8 @@ impl NatsClient {
         self.end_round_trip(turn.now);
         let before = self.own_bytes();
         let merged = self.options.merge(options);
-        bus.outlets.ledger.add(MemoryKind::Connections, self.own_bytes());
-        bus.outlets.ledger.subtract(MemoryKind::Connections, before);
+        bus.sinks.memory.add(MemoryKind::Connections, self.own_bytes());
+        bus.sinks.memory.subtract(MemoryKind::Connections, before);
         if merged.is_err() {
             self.report(
                 || "CONNECT options are not a JSON object or have a wrong type".to_owned(),
@@ -44,39 +44,40 @@ impl NatsClient {
         };
         let is_checked = bus.accounts.access().required(self.sender.transport);
         let nonce = if is_checked { self.nonce() } else { String::new() };
-        let plea = AuthRequest { credentials: options.credentials(), challenge: nonce.as_bytes(), program };
-        match self.sender.identify(&plea, bus, turn) {
-            Some(finding) => self.finish_connect(finding, bus, turn),
-            None => self.sender.await_finding(bus, turn),
+        let request =
+            AuthRequest { credentials: options.credentials(), challenge: nonce.as_bytes(), program };
+        match self.sender.authenticate(&request, bus, turn) {
+            Some(auth_result) => self.finish_connect(auth_result, bus, turn),
+            None => self.sender.await_auth_result(bus, turn),
         }
     }
 
     /// Admits a client that skips `CONNECT` as the no-auth user, if there is one. Returns whether it did.
-    pub(super) fn admit_unnamed(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+    pub(super) fn admit_anonymous(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         debug_assert!(self.options.credentials().name_nobody(), "no CONNECT was received");
-        let finding =
+        let auth_result =
             match bus.accounts.access().claim(self.options.credentials(), b"", None, self.sender.transport) {
                 UserMatch::User(user) => Ok(Identity::Listed(user)),
                 _ => Err("the first operation was not CONNECT".into()),
             };
-        self.conclude(finding, bus, turn)
+        self.finish_auth(auth_result, bus, turn)
     }
 
-    fn conclude(&mut self, finding: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
-        (self.last_subject, self.begun_under) = (SubjectId::NONE, None);
+    fn finish_auth(&mut self, auth_result: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        (self.last_subject, self.previous_limits) = (SubjectId::NONE, None);
         let had_grant = self.sender.principal.grant.is_some();
-        if let Err(reason) = self.sender.conclude(finding, bus, turn) {
+        if let Err(reason) = self.sender.finish_auth(auth_result, bus, turn) {
             self.close(reason, reason.nats(), bus, turn);
         }
         if had_grant || self.sender.principal.grant.is_some() {
-            self.owes_info |= self.take_payload_limit(bus);
+            self.needs_info |= self.take_payload_limit(bus);
         }
-        bus.outlets.delivery.is_open(self.sender.id)
+        bus.sinks.delivery.is_open(self.sender.id)
     }
 
     /// Completes a `CONNECT` once the auth result is known.
-    pub fn finish_connect(&mut self, finding: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
-        if !self.conclude(finding, bus, turn) {
+    pub fn finish_connect(&mut self, auth_result: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if !self.finish_auth(auth_result, bus, turn) {
             return;
         }
         let options = &self.options;
@@ -92,24 +93,24 @@ impl NatsClient {
         }
         self.limits.headers = options.headers;
 
-        if let Some(receiver) = bus.outlets.delivery.receivers.get_mut(self.sender.id) {
+        if let Some(receiver) = bus.sinks.delivery.receivers.get_mut(self.sender.id) {
             receiver.headers = options.headers;
-            let mut watch = receiver.take_watch();
-            let before = std::mem::replace(&mut watch.no_echo, !options.echo);
-            receiver.set_watch(watch);
+            let mut checks = receiver.take_checks();
+            let before = std::mem::replace(&mut checks.no_echo, !options.echo);
+            receiver.set_checks(checks);
             if before == options.echo {
-                bus.outlets.work.rights_changed_of(self.sender.id);
+                bus.sinks.ack_groups.recheck_connection(self.sender.id);
             }
         }
         self.answer_ok(bus, turn);
     }
 
-    /// `is_kept` means that streams have confirmed that the durable group exists.
+    /// `group_exists` means that streams have confirmed that the durable group exists.
     pub fn subscribe(
         &mut self,
         pattern: &[u8],
         group: Option<&[u8]>,
-        (sid, is_kept): (&[u8], bool),
+        (sid, group_exists): (&[u8], bool),
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
@@ -120,7 +121,7 @@ impl NatsClient {
         if pattern.split(|&letter| letter == b'.').count() > bus.limits().nats_pattern_tokens_max {
             return self.refuse_long_pattern(pattern, sid, bus, turn);
         }
-        let Some(receiver) = bus.outlets.delivery.receivers.get(self.sender.id) else { return };
+        let Some(receiver) = bus.sinks.delivery.receivers.get(self.sender.id) else { return };
         if receiver.subscriptions.count()
             >= self.sender.principal.subscriptions_max(bus.limits().subscriptions_max)
         {
@@ -133,20 +134,25 @@ impl NatsClient {
         let (Ok(pattern), Ok(group)) = (Pattern::relaxed(pattern), group) else {
             return self.error("Invalid Subject", bus, turn);
         };
-        let Ok((group, work)) =
-            group.map_or(Ok((None, None)), |name| parse_group(name).map(|(name, work)| (Some(name), work)))
-        else {
+        let Ok((group, ack_options)) = group.map_or(Ok((None, None)), |name| {
+            parse_group(name).map(|(name, ack_options)| (Some(name), ack_options))
+        }) else {
             return self.error("Invalid Queue Group Options", bus, turn);
         };
         let filter = self.sender.filter_of(pattern);
         let (account, group) = (self.sender.account, group.as_deref());
         let wanted =
-            NewSubscription { account, client_id: 0, sid, filter, pattern, group, work, policy: None };
+            NewSubscription { account, client_id: 0, sid, filter, pattern, group, ack_options, policy: None };
         if !bus.has_room_for(self.sender.id, &wanted, turn) {
             return self.refuse_more_subscriptions(bus, turn);
         }
-        if wanted.is_durable() && !is_kept {
-            let applied = bus.apply(self.sender.id, wanted, SubscribeArgs::Nats { sid: sid.to_vec() }, turn);
+        if wanted.is_durable() && !group_exists {
+            let applied = bus.request_durable_join(
+                self.sender.id,
+                wanted,
+                SubscribeArgs::Nats { sid: sid.to_vec() },
+                turn,
+            );
             return applied.unwrap_or_else(|why| self.refuse_group(why, bus, turn));
         }
         bus.subscribe(self.sender.id, wanted, turn);
@@ -154,9 +160,9 @@ impl NatsClient {
     }
 
     pub fn refuse_group(&mut self, why: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let words = format!("Invalid Durable Group: {}", one_line(why));
-        self.report(|| words.clone(), bus, turn);
-        self.error(&words, bus, turn);
+        let text = format!("Invalid Durable Group: {}", one_line(why));
+        self.report(|| text.clone(), bus, turn);
+        self.error(&text, bus, turn);
     }
 
     fn refuse_more_subscriptions(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
@@ -172,7 +178,7 @@ impl NatsClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        let receiver = bus.outlets.delivery.receivers.get(self.sender.id);
+        let receiver = bus.sinks.delivery.receivers.get(self.sender.id);
         if let Some(key) = receiver.and_then(|receiver| receiver.subscriptions.by_sid(sid)) {
             bus.end_subscription_after(key, deliveries_max.unwrap_or(0), turn);
         }

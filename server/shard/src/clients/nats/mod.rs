@@ -23,11 +23,11 @@ pub struct NatsClient {
     pub options: Connect,
     limits: ParseLimits,
     /// The previous limits, if they changed during an incomplete operation.
-    begun_under: Option<Box<ParseLimits>>,
+    previous_limits: Option<Box<ParseLimits>>,
     /// The subject last published to: most clients stay with one.
     last_subject: SubjectId,
     /// Announce the client's payload limit after the next `PONG`. Clients expect no `INFO` before the first.
-    owes_info: bool,
+    needs_info: bool,
     /// For the client to sign, in hexadecimal.
     nonce: u128,
     round_trip: RoundTrip,
@@ -67,9 +67,9 @@ impl NatsClient {
                 payload_bytes_max: limits.payload_bytes_max,
                 headers: false,
             },
-            begun_under: None,
+            previous_limits: None,
             last_subject: SubjectId::NONE,
-            owes_info: false,
+            needs_info: false,
             nonce: opening.nonce,
             round_trip: RoundTrip { began: Some(now), nanos: 0 },
         }
@@ -77,13 +77,13 @@ impl NatsClient {
 
     /// Applies new limits from the next operation on.
     pub fn change_limits(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
-        if self.sender.waits() {
+        if self.sender.is_deferred() {
             // Deferred input is checked against the old limits. This is called again afterwards.
             return;
         }
 
         if !self.sender.partial().is_empty() {
-            self.begun_under.get_or_insert_with(|| Box::new(self.limits));
+            self.previous_limits.get_or_insert_with(|| Box::new(self.limits));
         }
         self.limits.line_bytes_max = bus.limits().control_line_bytes_max;
         if self.take_payload_limit(bus) {
@@ -114,7 +114,7 @@ impl NatsClient {
         }
     }
 
-    fn comes_by_websocket(&self) -> bool {
+    fn is_websocket(&self) -> bool {
         self.sender.transport == Transport::WebSocket
     }
 

@@ -39,7 +39,7 @@ impl NatsClient {
         let allowed = match subject {
             Some(subject) => self.sender.may_publish(subject, bus, turn),
             None => self.sender.may_publish_to(text, turn),
-        } || self.sender.may_answer(text, bus, turn);
+        } || self.sender.may_respond(text, bus, turn);
         if self.options.pedantic && !Subject::relaxed(text).is_ok_and(is_literal) {
             self.error("Invalid Publish Subject", bus, turn);
         }
@@ -73,7 +73,7 @@ impl NatsClient {
             return Some(self.last_subject);
         }
         turn.charge(steps_of_text(text.len()));
-        let found = bus.accounts.space(self.sender.account).subjects.resolve_relaxed(text);
+        let found = bus.accounts.namespace(self.sender.account).subjects.resolve_relaxed(text);
         self.last_subject = found.unwrap_or(SubjectId::NONE);
         found
     }
@@ -81,7 +81,7 @@ impl NatsClient {
     /// Whether this is the client's last subject and its cached id is still valid.
     #[inline]
     fn is_last(&self, text: &[u8], bus: &mut Bus) -> bool {
-        bus.accounts.space(self.sender.account).subjects.is(self.last_subject, text)
+        bus.accounts.namespace(self.sender.account).subjects.is(self.last_subject, text)
     }
 
     #[cold]
@@ -92,13 +92,13 @@ impl NatsClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let words = &publish.payload[publish.header_bytes as usize..];
+        let body = &publish.payload[publish.header_bytes as usize..];
         let client = (
             self.sender.id,
             self.sender.account,
             self.sender.principal.permissions().map(|rights| &**rights),
         );
-        let is = bus.outlets.acknowledge(client, subject, words, publish.reply, turn);
+        let is = bus.sinks.acknowledge(client, subject, body, publish.reply, turn);
         if is {
             self.answer_ok(bus, turn);
         }
@@ -116,7 +116,7 @@ impl NatsClient {
     ) -> bool {
         let publication = Publication {
             reply: publish.reply,
-            foreign: bus.outlets.delivery.is_foreign(publish.reply),
+            foreign: bus.sinks.delivery.is_foreign(publish.reply),
             header_bytes: publish.header_bytes,
             payload: Payload::Copied(publish.payload),
             backing,
@@ -134,7 +134,7 @@ impl NatsClient {
     fn publication(&self, subject: SubjectId, bus: &Bus) -> Publication<'static> {
         debug_assert_eq!(self.sender.stage, Stage::Ready, "the client is authenticated");
         Publication {
-            publisher: PublisherId { shard: bus.outlets.own, connection: self.sender.id },
+            publisher: PublisherId { shard: bus.sinks.own, connection: self.sender.id },
             account: self.sender.account,
             subject,
             ..Publication::EMPTY
@@ -154,16 +154,18 @@ impl NatsClient {
         let (Ok(subject), SubjectRef::Literal(asked)) = (Subject::relaxed(reply), publish.subject) else {
             return;
         };
-        let space = bus.accounts.space(self.sender.account);
-        let reply_id = space.subjects.resolve(subject);
-        let (_, _, route) = space.route(reply_id);
-        let Some(own) = route.plain.iter().find(|target| target.slot == self.sender.id.slot) else { return };
+        let namespace = bus.accounts.namespace(self.sender.account);
+        let reply_id = namespace.subjects.resolve(subject);
+        let (_, _, match_set) = namespace.match_set(reply_id);
+        let Some(own) = match_set.plain.iter().find(|target| target.slot == self.sender.id.slot) else {
+            return;
+        };
         let mut block = b"NATS/1.0 503\r\n".to_vec();
         headers::put("Nats-Subject", asked, &mut block);
         block.extend_from_slice(encode::CRLF);
         let line = MessageLine {
             subject: reply,
-            sid: bus.outlets.delivery.subscriptions.at(own.subscription).sid(),
+            sid: bus.sinks.delivery.subscriptions.at(own.subscription).sid(),
             reply: None,
             header_bytes: block.len(),
             payload_bytes: block.len(),
@@ -172,7 +174,7 @@ impl NatsClient {
         encode::message_line(&mut answer, &line);
         answer.extend_from_slice(&block);
         answer.extend_from_slice(encode::CRLF);
-        bus.outlets.delivery.send_words(self.sender.id, &answer, turn);
+        bus.sinks.delivery.send_reply(self.sender.id, &answer, turn);
     }
 
     /// Handles leading messages that start with `head`, like the previous one. Returns the bytes consumed, or
@@ -195,14 +197,14 @@ impl NatsClient {
             && self.sender.may_publish(self.last_subject, bus, turn);
         if !known
             || bus.draining
-            || !turn.may_go_on()
+            || !turn.has_budget()
             || !bus.may_take_run(self.sender.account, self.last_subject)
         {
             return None;
         }
         let payload_bytes_max = bus.limits().shared_payload_bytes_min.saturating_sub(1);
-        let input_bytes_max = bus.outlets.delivery.turns.of(bus.limits().outbox_segment_bytes / 2);
-        let mut spans = std::mem::take(&mut bus.outlets.delivery.spans);
+        let input_bytes_max = bus.sinks.delivery.turns.of(bus.limits().outbox_segment_bytes / 2);
+        let mut spans = std::mem::take(&mut bus.sinks.delivery.spans);
         scan_run(input, head, &self.limits, payload_bytes_max, input_bytes_max, &mut spans);
         let run = Run::new(Form::Nats, input, &spans);
         let common = self.publication(self.last_subject, bus);
@@ -211,7 +213,7 @@ impl NatsClient {
         if end.is_some() {
             self.sender.count(routed.messages(), routed.payload_bytes, turn);
         }
-        bus.outlets.delivery.spans = spans;
+        bus.sinks.delivery.spans = spans;
         end.map(|end| end + SPAN_END_BYTES)
     }
 }
@@ -224,10 +226,10 @@ fn publish_with_headers(
     bus: &mut Bus,
     turn: &mut Turn<'_>,
 ) -> bool {
-    let headed = SanitizedMessage::new(payload, publication.header_bytes);
-    let marks = headed.marks(bus.identity.unix_epoch_nanos);
-    let (flags, correlation_id) = (marks.flags, marks.correlation_id);
-    let publication = Publication { flags, correlation_id, ..headed.of(publication, &marks) };
+    let sanitized = SanitizedMessage::new(payload, publication.header_bytes);
+    let header_options = sanitized.header_options(bus.identity.unix_epoch_nanos);
+    let (flags, correlation_id) = (header_options.flags, header_options.correlation_id);
+    let publication = Publication { flags, correlation_id, ..sanitized.of(publication, &header_options) };
     bus.publish(&publication, turn)
 }
 

@@ -25,14 +25,14 @@ impl NatsClient {
             self.finish_operation(input, bus, turn)
         };
         let rest = match whole {
-            Ok(Some(rest)) if !turn.may_go_on() => Ok(rest),
+            Ok(Some(rest)) if !turn.has_budget() => Ok(rest),
             Ok(Some(whole)) => self.whole_operations(whole, bus, turn),
             Ok(None) => return 0,
             Err(error) => Err(error),
         };
         match rest {
             Ok([]) => {}
-            Ok(rest) if !turn.may_go_on() => return rest.len(),
+            Ok(rest) if !turn.has_budget() => return rest.len(),
             Ok(rest) => return self.begin(rest, bus, turn),
             Err(error) => {
                 let reason = match error {
@@ -49,8 +49,8 @@ impl NatsClient {
 
     /// Logs the parse error that closes a connection.
     #[cold]
-    fn report_unparsed(&self, error: ParseError, said: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
-        let words = || match error {
+    fn report_unparsed(&self, error: ParseError, input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
+        let log_line = || match error {
             ParseError::PayloadTooLarge => {
                 format!("maximum payload exceeded: more than {}", self.limits.payload_bytes_max)
             }
@@ -58,12 +58,12 @@ impl NatsClient {
             _ => {
                 // Stop before JSON, which may contain passwords.
                 let ends = |byte: &u8| matches!(byte, b'{' | b'\r' | b'\n');
-                let line = said.split(ends).next().unwrap_or_default();
+                let line = input.split(ends).next().unwrap_or_default();
                 let beginning = encode::quoted(&line[..line.len().min(SNIPPET_BYTES)]);
                 format!("Client parser ERROR: {error}, proto='{beginning}'")
             }
         };
-        bus.incidents.report(self.sender.id, Severity::Error, true, words, turn);
+        bus.incidents.report(self.sender.id, Severity::Error, true, log_line, turn);
     }
 
     fn close_unless(&mut self, kept: bool, bus: &mut Bus, turn: &mut Turn<'_>) {
@@ -103,12 +103,12 @@ impl NatsClient {
     ) -> Result<&'i [u8], ParseError> {
         let mut limits = self.limits;
         while !input.is_empty() {
-            if self.sender.is_swift
+            if self.sender.is_fast_path
                 && let Some((publish, consumed)) = fast_publish(input, &limits)
             {
                 turn.charge(steps_of(consumed));
                 self.publish(&publish, None, bus, turn);
-                if !bus.outlets.delivery.is_open(self.sender.id) {
+                if !bus.sinks.delivery.is_open(self.sender.id) {
                     return Ok(&[]);
                 }
                 let head_bytes = PUBLISH_BYTES + publish.subject.literal_bytes() + 1;
@@ -116,21 +116,21 @@ impl NatsClient {
                 debug_assert!(consumed <= input.len(), "invalid consumed length");
                 let (head, rest) = (&input[..head_bytes], &input[consumed..]);
                 let ran = self.run(head, rest, bus, turn);
-                if ran > 0 && !bus.outlets.delivery.is_open(self.sender.id) {
+                if ran > 0 && !bus.sinks.delivery.is_open(self.sender.id) {
                     return Ok(&[]);
                 }
                 debug_assert!(ran <= rest.len(), "invalid consumed length");
                 input = &rest[ran..];
-                if turn.may_go_on() {
+                if turn.has_budget() {
                     continue;
                 }
                 break;
             }
-            if !self.sender.is_swift {
+            if !self.sender.is_fast_path {
                 match self.screen(input, &limits, bus, turn) {
                     Screened::Pass => {}
                     Screened::Wait => break,
-                    Screened::Skip(bytes) if turn.may_go_on() => {
+                    Screened::Skip(bytes) if turn.has_budget() => {
                         input = &input[bytes..];
                         continue;
                     }
@@ -146,7 +146,7 @@ impl NatsClient {
             }
             limits = self.limits;
             input = &input[consumed..];
-            if !turn.may_go_on() {
+            if !turn.has_budget() {
                 break;
             }
         }
@@ -165,7 +165,7 @@ impl NatsClient {
             return Ok(Some(input));
         }
         let (mut partial, received) = (self.sender.take_partial(bus), input);
-        let limits = self.begun_under.as_deref().copied().unwrap_or(self.limits);
+        let limits = self.previous_limits.as_deref().copied().unwrap_or(self.limits);
         loop {
             let parsed = parse(&partial, &limits);
             let parsed = parsed.inspect_err(|error| self.report_unparsed(*error, &partial, bus, turn))?;
@@ -201,26 +201,26 @@ impl NatsClient {
             partial.extend_from_slice(more);
             input = rest;
         }
-        if !self.sender.is_swift
+        if !self.sender.is_fast_path
             && let screened @ (Screened::Wait | Screened::Skip(_)) = self.screen(&partial, &limits, bus, turn)
         {
             return Ok(self.sender.set_aside(partial, screened, (received, input.len()), bus));
         }
-        self.begun_under = None;
-        self.sender.has_gathered();
-        let go_on = if partial.len() >= bus.limits().shared_payload_bytes_min {
+        self.previous_limits = None;
+        self.sender.finish_reassembly();
+        let proceed = if partial.len() >= bus.limits().shared_payload_bytes_min {
             // Share the reassembly buffer instead of copying the payload again.
-            let backing = bus.outlets.delivery.pool.share(partial);
-            self.gathered_operation(&backing, Some(&backing), &limits, bus, turn)?
+            let backing = bus.sinks.delivery.pool.share(partial);
+            self.reassembled_operation(&backing, Some(&backing), &limits, bus, turn)?
         } else {
-            let go_on = self.gathered_operation(&partial, None, &limits, bus, turn)?;
-            bus.outlets.delivery.pool.give_partial(partial);
-            go_on
+            let proceed = self.reassembled_operation(&partial, None, &limits, bus, turn)?;
+            bus.sinks.delivery.pool.give_partial(partial);
+            proceed
         };
-        Ok(go_on.then_some(input))
+        Ok(proceed.then_some(input))
     }
 
-    fn gathered_operation(
+    fn reassembled_operation(
         &mut self,
         bytes: &[u8],
         backing: Option<&Bytes>,
@@ -250,7 +250,7 @@ impl NatsClient {
             }
             // With authentication, reject anything but `CONNECT` at its first byte.
             Stage::AwaitingHello if input[0].eq_ignore_ascii_case(&b'c') => return Screened::Pass,
-            Stage::AwaitingHello if !self.admit_unnamed(bus, turn) => return all,
+            Stage::AwaitingHello if !self.admit_anonymous(bus, turn) => return all,
             Stage::AwaitingHello | Stage::Ready => {}
         }
         let Ok(Parsed::Command { command, consumed }) = parse(input, limits) else { return Screened::Pass };
@@ -272,13 +272,13 @@ impl NatsClient {
                 if let Command::Publish(publish) = command
                     && let (SubjectRef::Literal(subject), true) = (publish.subject, is_first)
                 {
-                    self.tell_unpublished(subject, bus, turn);
+                    self.send_publish_violation(subject, bus, turn);
                 }
             }
         }
-        self.begun_under = None;
+        self.previous_limits = None;
         turn.charge(steps_of(0) + steps_of_text(consumed.min(limits.line_bytes_max)));
-        if bus.outlets.delivery.is_open(self.sender.id) { Screened::Skip(consumed) } else { all }
+        if bus.sinks.delivery.is_open(self.sender.id) { Screened::Skip(consumed) } else { all }
     }
 
     /// Handles one operation. Returns whether the connection is still open.
@@ -314,6 +314,6 @@ impl NatsClient {
             Command::Pong => self.end_round_trip(turn.now),
             Command::Ignored => {}
         }
-        bus.outlets.delivery.is_open(self.sender.id)
+        bus.sinks.delivery.is_open(self.sender.id)
     }
 }

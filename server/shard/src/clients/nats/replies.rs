@@ -23,13 +23,13 @@ const PROTOCOL_WITH_INFO: i64 = 1;
 impl NatsClient {
     pub fn send_info(&self, leaving: bool, bus: &mut Bus, turn: &mut Turn<'_>) {
         let line = self.info(leaving, bus);
-        bus.outlets.delivery.send_words(self.sender.id, &line, turn);
+        bus.sinks.delivery.send_reply(self.sender.id, &line, turn);
     }
 
     fn info(&self, leaving: bool, bus: &Bus) -> Vec<u8> {
         let identity = &bus.identity;
         let access = bus.accounts.access();
-        let address = if self.comes_by_websocket() { &identity.websocket } else { &identity.nats };
+        let address = if self.is_websocket() { &identity.websocket } else { &identity.nats };
         let (host, port) = address.as_ref().map_or(("", 0), |(host, port)| (host.as_str(), *port));
         let nonce = if access.wants_nonce() { self.nonce() } else { String::new() };
         let info = Info {
@@ -45,8 +45,8 @@ impl NatsClient {
             client_id: self.sender.number,
             client_ip: self.sender.peer.map(|peer| peer.ip()),
             api_lvl: COMPATIBLE_API_LEVEL,
-            jetstream: bus.for_streams.is_some(),
-            domain: bus.for_streams.as_ref().map_or("", |streams| &streams.domain),
+            jetstream: bus.stream_hooks.is_some(),
+            domain: bus.stream_hooks.as_ref().map_or("", |streams| &streams.domain),
             ldm: leaving,
             tls_required: matches!(self.sender.tls, Tls::Required(_)),
             tls_verify: matches!(
@@ -54,7 +54,7 @@ impl NatsClient {
                 Tls::Required(TlsAuth::Both) | Tls::Optional(TlsAuth::Both)
             ),
             tls_available: matches!(self.sender.tls, Tls::Optional(_))
-                || self.comes_by_websocket() && self.sender.tls != Tls::None,
+                || self.is_websocket() && self.sender.tls != Tls::None,
             auth_required: access.asks_everyone(self.sender.transport),
             nonce: &nonce,
             ringbolt: &identity.version,
@@ -75,13 +75,13 @@ impl NatsClient {
 
     pub fn ping(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         self.round_trip.began = Some(turn.now);
-        bus.outlets.delivery.send_words(self.sender.id, encode::PING, turn);
+        bus.sinks.delivery.send_reply(self.sender.id, encode::PING, turn);
     }
 
     #[inline]
     pub(super) fn answer_ok(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         if self.options.verbose {
-            bus.answer_in_order(self.sender.id, Cow::Borrowed(encode::OK), false, turn);
+            bus.reply_in_order(self.sender.id, Cow::Borrowed(encode::OK), false, turn);
         }
     }
 
@@ -90,36 +90,36 @@ impl NatsClient {
         turn.charge(REFUSAL_STEPS + 4 * steps_of_text(message.len()));
         let mut line = Vec::with_capacity(message.len() + ERROR_BYTES);
         encode::error(&mut line, message);
-        bus.answer_in_order(self.sender.id, Cow::Owned(line), false, turn);
+        bus.reply_in_order(self.sender.id, Cow::Owned(line), false, turn);
     }
 
     /// Logs a repeatable client error, within the connection's log limit.
-    pub(super) fn report(&mut self, words: impl FnOnce() -> String, bus: &mut Bus, turn: &mut Turn<'_>) {
+    pub(super) fn report(&mut self, log_line: impl FnOnce() -> String, bus: &mut Bus, turn: &mut Turn<'_>) {
         let may = self.sender.lines.take_one(turn.now);
-        bus.incidents.report(self.sender.id, Severity::Error, may, words, turn);
+        bus.incidents.report(self.sender.id, Severity::Error, may, log_line, turn);
     }
 
     /// A `PONG` confirms that all earlier operations have taken effect.
     pub(super) fn pong(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
-        bus.answer_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
-        if std::mem::take(&mut self.owes_info) && self.options.protocol >= PROTOCOL_WITH_INFO {
+        bus.reply_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
+        if std::mem::take(&mut self.needs_info) && self.options.protocol >= PROTOCOL_WITH_INFO {
             turn.charge(INFO_STEPS);
-            bus.answer_in_order(self.sender.id, Cow::Owned(self.info(false, bus)), false, turn);
+            bus.reply_in_order(self.sender.id, Cow::Owned(self.info(false, bus)), false, turn);
         }
     }
 
     /// Closes gracefully, ending with `error` if there is one.
     pub fn close(&mut self, reason: CloseReason, error: Option<&str>, bus: &mut Bus, turn: &mut Turn<'_>) {
         let id = self.sender.id;
-        if !bus.outlets.delivery.is_open(id) {
+        if !bus.sinks.delivery.is_open(id) {
             return;
         }
-        bus.release_answers_of(id, turn);
+        bus.release_replies_of(id, turn);
         let partial = self.sender.take_partial(bus);
-        bus.outlets.delivery.pool.give_partial(partial);
-        self.sender.forget_deferred(&mut bus.outlets.ledger);
+        bus.sinks.delivery.pool.give_partial(partial);
+        self.sender.discard_deferred(&mut bus.sinks.memory);
         if let Some(error) = error {
-            bus.outlets.delivery.send_answer(id, |out| encode::error(out, error), turn);
+            bus.sinks.delivery.write_reply(id, |out| encode::error(out, error), turn);
         }
         bus.end(id, reason, turn);
     }

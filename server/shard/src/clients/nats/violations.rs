@@ -10,11 +10,11 @@ impl NatsClient {
     #[cold]
     pub(super) fn refuse_publish_to(&mut self, subject: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
         self.sender.deny_publish("Subject", subject, bus, turn);
-        self.tell_unpublished(subject, bus, turn);
+        self.send_publish_violation(subject, bus, turn);
     }
 
     /// This is the only publish error after which client libraries stay connected.
-    pub(super) fn tell_unpublished(&mut self, subject: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
+    pub(super) fn send_publish_violation(&mut self, subject: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
         self.error(&format!("Permissions Violation for Publish to {}", quoted(subject)), bus, turn);
     }
 
@@ -33,11 +33,11 @@ impl NatsClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        let words = || {
+        let log_line = || {
             let (pattern, sid) = (incidents::quoted(pattern), incidents::bare(sid));
             format!("Subscription Violation Too Many Tokens - Subject {pattern}, SID {sid}")
         };
-        self.report(words, bus, turn);
+        self.report(log_line, bus, turn);
         let pattern = quoted(pattern);
         self.error(
             &format!("Permissions Violation for Subscription to {pattern}, too many tokens"),

@@ -30,7 +30,7 @@ fn push(outbox: &mut Outbox, pool: &mut BufferPool, write: impl Fn(&mut Vec<u8>)
 }
 
 #[test]
-fn who_takes_each_send_soon_keeps_up_and_who_did_not_does_not_until_it_does() {
+fn a_subscriber_keeps_up_only_while_its_sends_are_fast() {
     let (mut outbox, mut pool) = (Outbox::new(Dialect::Native), BufferPool::new(8, SEGMENT));
     let mut now = 0;
     for (nanos, keeps_up) in [(1, true), (1, true), (KEEPS_UP_NANOS, false), (1, true)] {
@@ -69,20 +69,20 @@ fn one_send_is_in_flight_and_the_next_gathers_behind_it() {
 #[test]
 fn dropping_the_oldest_keeps_control_frames_and_whole_frames() {
     let (mut outbox, mut pool) = (Outbox::new(Dialect::Native), BufferPool::new(8, SEGMENT));
-    let mut tell = push(&mut outbox, &mut pool, |out| encode::deliver(out, &deliver(&[1; 60])));
+    let mut notify = push(&mut outbox, &mut pool, |out| encode::deliver(out, &deliver(&[1; 60])));
     let pong = Control::Pong(Pong { correlation_id: 7 });
-    tell |= push(&mut outbox, &mut pool, |out| encode_control(&pong, out));
+    notify |= push(&mut outbox, &mut pool, |out| encode_control(&pong, out));
     let payload = Bytes::from(vec![9; 5000]);
     let mut head = Vec::new();
     encode::deliver_head(&mut head, &deliver(b""), payload.len());
-    tell |= {
+    notify |= {
         outbox.tail(head.len(), SEGMENT, &mut pool).extend_from_slice(&head);
         let bytes = head.len() + payload.len();
         outbox.share(Lane::Normal, payload, &mut pool);
         outbox.wrote(bytes)
     };
-    tell |= push(&mut outbox, &mut pool, |out| encode::deliver(out, &deliver(&[2; 60])));
-    assert!(tell);
+    notify |= push(&mut outbox, &mut pool, |out| encode::deliver(out, &deliver(&[2; 60])));
+    assert!(notify);
     assert_eq!(outbox.drop_oldest(Lane::Normal, true, &mut pool).0, 2, "the first and the shared one");
     let mut segments = Vec::new();
     let bytes = outbox.take(Nanos(0), &Shares::default(), &mut segments);
@@ -98,10 +98,10 @@ fn dropping_the_oldest_keeps_control_frames_and_whole_frames() {
 #[test]
 fn frames_that_others_get_too_are_dropped_and_counted_like_its_own() {
     let (mut outbox, mut pool) = (Outbox::new(Dialect::Nats), BufferPool::new(8, SEGMENT));
-    let doubled = Overcount::default();
+    let overcount = Overcount::default();
     let common = Bytes::from_static(b"MSG a 1 1\r\nx\r\nMSG a 1 1\r\ny\r\n");
     for _ in 0..2 {
-        outbox.push(Segment::Common(SharedFrames::new(&common, &doubled)), &mut pool);
+        outbox.push(Segment::Common(SharedFrames::new(&common, &overcount)), &mut pool);
         assert!(outbox.wrote(common.len()) || outbox.queued_bytes() > common.len());
     }
     assert_eq!(outbox.drop_oldest(Lane::Normal, true, &mut pool).0, 2);

@@ -6,7 +6,7 @@ use crate::message::{Message, Payload, Publication};
 use ringbolt_protocol::command::Flags;
 
 #[test]
-fn batches_leave_in_order_and_the_edge_is_told_once() {
+fn batches_leave_in_order_with_one_notification() {
     let mut link = Link::default();
     let record = |sequence| Record::InterestInForce { sequence };
     assert!(link.push(&record(1), 16));
@@ -82,7 +82,7 @@ fn lanes_overtake_each_other_and_a_fence_is_last() {
 }
 
 #[test]
-fn who_has_one_small_message_in_a_link_is_not_held_back_for_what_others_added() {
+fn a_single_small_message_is_not_paused_for_other_publishers() {
     let mut link = Link::default();
     let says = |link: &mut Link, nth: u32, bytes| {
         let publisher = PublisherId { shard: 0, connection: ConnectionId { slot: 64 * nth, generation: 1 } };
@@ -91,9 +91,9 @@ fn who_has_one_small_message_in_a_link_is_not_held_back_for_what_others_added() 
         let message = Message { subject: "a", publication: &publication };
         let way = Routing { subject_hash: 0, plain: true, recipient: None, hops: 0 };
         let forward = Forward { message: &message, way };
-        let is_held_back = link.has_added_enough(&forward, (4096, 1024), Nanos(0));
+        let is_paused = link.exceeds_quota(&forward, (4096, 1024), Nanos(0));
         let _told = link.push_message(&forward, 4096);
-        is_held_back
+        is_paused
     };
     assert!(says(&mut link, 0, 5000), "a flood");
     assert_eq!([says(&mut link, 1, 10), says(&mut link, 1, 10)], [false, true], "two at once");

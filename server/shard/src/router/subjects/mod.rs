@@ -1,9 +1,9 @@
 //! The subject cache, which maps text to an id and a match set.
 //!
 //! When the cache is full, the CLOCK algorithm evicts subjects that no connection has pinned by interning.
-//! A subject that finds no entry uses a scratch entry, which the next one overwrites. Match sets have a
-//! separate memory limit; the oldest are dropped and recomputed on demand. Periodic rounds evict unused
-//! entries.
+//! Unpinned subjects have a reserve that pins cannot take. If nothing can be evicted, a subject uses a
+//! scratch entry that the next one overwrites. Match sets have a separate memory limit; the oldest are
+//! dropped and recomputed on demand. Periodic rounds evict unused entries.
 
 mod quota;
 
@@ -12,7 +12,7 @@ pub use quota::Quota;
 use super::{MatchSet, Router, Target, kind_of};
 use crate::HashSeed;
 use crate::budget::step_check;
-use crate::budget::steps::{BYTES_A_STEP, FORGET_STEPS};
+use crate::budget::steps::{BYTES_PER_STEP, EVICT_STEPS};
 use crate::collections::segmented_map::{SegmentedTable, shrink};
 use compact_str::CompactString;
 use foldhash::fast::FixedState;
@@ -42,7 +42,7 @@ const KEYS_MAX: usize = 4096;
 /// An index slot and its hash byte, at two-thirds occupancy.
 const INDEX_BYTES: usize = (size_of::<u32>() + 1) * 3 / 2;
 /// Free ids scanned per step.
-const NUMBERS_A_STEP: usize = 32;
+const IDS_PER_STEP: usize = 32;
 /// The generation of a match set that is not computed.
 const NEVER: u64 = 0;
 
@@ -52,7 +52,7 @@ struct Entry {
     hash: u64,
     /// See [`Subjects::stamp`].
     stamp: u64,
-    route: MatchSet,
+    match_set: MatchSet,
     /// The bucket's generation when the match set was computed.
     generation: u64,
     kind: u8,
@@ -69,7 +69,7 @@ impl Entry {
             text: CompactString::default(),
             hash: 0,
             stamp: 0,
-            route: MatchSet::default(),
+            match_set: MatchSet::default(),
             generation: NEVER,
             kind: 0,
             heavy: false,
@@ -112,7 +112,7 @@ impl IndexMut<u32> for Entries {
 /// The remaining work of a round of [`Subjects::evict_unused`].
 #[derive(Clone, Copy, Debug)]
 pub struct Round {
-    routes: usize,
+    match_sets: usize,
     numbers: usize,
 }
 
@@ -131,7 +131,7 @@ pub struct Subjects {
     /// Heap memory of subject strings.
     texts_bytes: usize,
     /// Heap memory of match sets, and the entries that have some, oldest first.
-    routes_bytes: usize,
+    match_sets_bytes: usize,
     heavy: VecDeque<SubjectId>,
     state: FixedState,
     pub hits: u64,
@@ -146,7 +146,7 @@ impl Subjects {
     pub fn into_parts(self) -> impl Iterator<Item = ()> {
         self.quota.subjects.update(|all| all - self.len());
         self.quota.pinned.update(|all| all - self.pinned);
-        self.quota.routes_bytes.update(|all| all - self.routes_bytes);
+        self.quota.match_sets_bytes.update(|all| all - self.match_sets_bytes);
         self.entries.0.into_iter().map(drop)
     }
 
@@ -160,7 +160,7 @@ impl Subjects {
             stamps: 0,
             quota,
             texts_bytes: 0,
-            routes_bytes: 0,
+            match_sets_bytes: 0,
             heavy: VecDeque::new(),
             state: seed.table(),
             hits: 0,
@@ -290,7 +290,7 @@ impl Subjects {
 
     /// A subject's text, hash and match set, recomputed if interest has changed.
     #[inline]
-    pub fn route(&mut self, id: SubjectId, router: &Router) -> (&str, u64, &MatchSet) {
+    pub fn match_set(&mut self, id: SubjectId, router: &Router) -> (&str, u64, &MatchSet) {
         let entry = &self.entries[id.0];
         let entry = if entry.generation == router.generation(entry.kind) {
             self.hits += 1;
@@ -298,7 +298,7 @@ impl Subjects {
         } else {
             self.refresh(id, router)
         };
-        (&entry.text, entry.hash, &entry.route)
+        (&entry.text, entry.hash, &entry.match_set)
     }
 
     /// Invalidates the match set of one subject.
@@ -315,20 +315,20 @@ impl Subjects {
         assert_eq!(self.entries.iter().count(), 1 + self.len(), "every vacant slot is listed as free");
         assert_eq!(self.entries[0].pins, 1, "the scratch entry stays pinned");
         assert_eq!(1 + self.pinned, self.entries.iter().filter(|entry| entry.pins > 0).count(), "pinned");
-        let routes = self.entries.iter().map(|entry| entry.route.heap_bytes());
-        assert_eq!(self.routes_bytes, routes.sum::<usize>(), "bytes of match sets");
+        let match_sets = self.entries.iter().map(|entry| entry.match_set.heap_bytes());
+        assert_eq!(self.match_sets_bytes, match_sets.sum::<usize>(), "bytes of match sets");
         let texts = self.entries.iter().map(|entry| text_bytes(&entry.text));
         assert_eq!(self.texts_bytes, texts.sum::<usize>(), "bytes of subjects");
         let heavy = self.entries.iter().filter(|entry| entry.heavy);
         assert_eq!(self.heavy.len(), heavy.count(), "large match sets are queued for eviction");
-        let light = |entry: &Entry| entry.heavy || entry.route.heap_bytes() == 0;
+        let light = |entry: &Entry| entry.heavy || entry.match_set.heap_bytes() == 0;
         assert!(self.entries.iter().all(light), "large match sets are queued for eviction");
         self.entries.iter().skip(1).map(|entry| u64::from(entry.pins)).sum()
     }
 
     /// Heap memory of the match sets.
-    pub fn routes_bytes(&self) -> usize {
-        self.routes_bytes
+    pub fn match_sets_bytes(&self) -> usize {
+        self.match_sets_bytes
     }
 
     /// Total memory use.
@@ -336,7 +336,7 @@ impl Subjects {
         let numbers =
             self.entries.0.capacity() * size_of::<usize>() + self.free.capacity() * size_of::<u32>();
         let table = self.len() * (size_of::<Entry>() + INDEX_BYTES);
-        numbers + table + self.texts_bytes + self.routes_bytes
+        numbers + table + self.texts_bytes + self.match_sets_bytes
     }
 
     pub fn len(&self) -> usize {
@@ -403,15 +403,15 @@ impl Subjects {
         self.misses += 1;
         let entry = &mut self.entries[id.0];
         debug_assert_ne!(router.generation(entry.kind), NEVER, "invalid generation");
-        let before = entry.route.heap_bytes();
-        router.match_into(Subject::trusted(&entry.text), &mut entry.route);
-        entry.route.foreign = Subject::new(entry.text.as_bytes()).is_err();
-        entry.route.by_receiver &= !entry.route.foreign;
+        let before = entry.match_set.heap_bytes();
+        router.match_into(Subject::trusted(&entry.text), &mut entry.match_set);
+        entry.match_set.foreign = Subject::new(entry.text.as_bytes()).is_err();
+        entry.match_set.by_receiver &= !entry.match_set.foreign;
         entry.generation = router.generation(entry.kind);
-        let receivers = (entry.route.plain.len() + entry.route.groups.len()) as u64;
+        let receivers = (entry.match_set.plain.len() + entry.match_set.groups.len()) as u64;
         self.receivers += receivers;
         self.receivers_max = self.receivers_max.max(receivers);
-        self.weigh_route(id, before);
+        self.account_match_set(id, before);
         &self.entries[id.0]
     }
 
@@ -419,77 +419,77 @@ impl Subjects {
     pub fn exchange_plain(&mut self, id: SubjectId, list: &mut Vec<Target>) {
         let entry = &mut self.entries[id.0];
         debug_assert!(entry.generation != NEVER && list.is_empty(), "needs a fresh set and an empty list");
-        let before = entry.route.heap_bytes();
-        *list = std::mem::replace(&mut entry.route.plain, std::mem::take(list).into()).into_vec();
+        let before = entry.match_set.heap_bytes();
+        *list = std::mem::replace(&mut entry.match_set.plain, std::mem::take(list).into()).into_vec();
         entry.generation = NEVER;
-        self.weigh_route(id, before);
+        self.account_match_set(id, before);
     }
 
     /// Accounts for a match set whose size was `before`, and evicts others if needed.
-    fn weigh_route(&mut self, id: SubjectId, before: usize) {
+    fn account_match_set(&mut self, id: SubjectId, before: usize) {
         let entry = &mut self.entries[id.0];
-        let after = entry.route.heap_bytes();
+        let after = entry.match_set.heap_bytes();
         if after != before {
-            self.routes_bytes = self.routes_bytes - before + after;
-            self.quota.routes_bytes.update(|all| all - before + after);
+            self.match_sets_bytes = self.match_sets_bytes - before + after;
+            self.quota.match_sets_bytes.update(|all| all - before + after);
             if !std::mem::replace(&mut entry.heavy, true) {
                 self.heavy.push_back(id);
             }
             // Other accounts may have cut this one's quota sharply, so shrink gradually.
-            let enough = self.routes_bytes.saturating_sub(2 * after.saturating_sub(before));
-            while self.routes_bytes > enough
-                && !self.quota.holds_routes(self.routes_bytes)
-                && self.forget_oldest_route(id)
+            let enough = self.match_sets_bytes.saturating_sub(2 * after.saturating_sub(before));
+            while self.match_sets_bytes > enough
+                && !self.quota.fits_match_sets(self.match_sets_bytes)
+                && self.drop_oldest_match_set(id)
             {}
         }
     }
 
     /// Drops the oldest match set other than `kept`. Returns whether there was one.
-    fn forget_oldest_route(&mut self, kept: SubjectId) -> bool {
+    fn drop_oldest_match_set(&mut self, kept: SubjectId) -> bool {
         let Some(oldest) = self.heavy.pop_front() else { return false };
         if oldest == kept {
             self.heavy.push_back(kept);
             return self.heavy.len() > 1;
         }
-        self.forget_route(oldest);
+        self.drop_match_set(oldest);
         true
     }
 
     /// Drops a match set that was removed from the `heavy` queue.
-    fn forget_route(&mut self, id: SubjectId) {
+    fn drop_match_set(&mut self, id: SubjectId) {
         let entry = &mut self.entries[id.0];
         entry.heavy = false;
         entry.generation = NEVER;
-        let route = std::mem::take(&mut entry.route);
-        debug_assert!(route.heap_bytes() <= self.routes_bytes, "accounting underflow");
-        self.routes_bytes -= route.heap_bytes();
-        self.quota.routes_bytes.update(|all| all - route.heap_bytes());
+        let match_set = std::mem::take(&mut entry.match_set);
+        debug_assert!(match_set.heap_bytes() <= self.match_sets_bytes, "accounting underflow");
+        self.match_sets_bytes -= match_set.heap_bytes();
+        self.quota.match_sets_bytes.update(|all| all - match_set.heap_bytes());
     }
 
     /// Starts an eviction round over the current entries.
     pub fn round(&self) -> Round {
-        Round { routes: self.heavy.len(), numbers: self.entries.0.len() - 1 }
+        Round { match_sets: self.heavy.len(), numbers: self.entries.0.len() - 1 }
     }
 
     /// Evicts entries unused since the last round, for about `steps`. Returns the unused steps, which are 0
     /// unless the round is complete.
-    pub fn forget_unused(&mut self, round: &mut Round, mut steps: usize) -> usize {
-        while steps > 0 && round.routes > 0 {
-            round.routes -= 1;
-            steps = steps.saturating_sub(self.forget_unused_route());
+    pub fn evict_unused(&mut self, round: &mut Round, mut steps: usize) -> usize {
+        while steps > 0 && round.match_sets > 0 {
+            round.match_sets -= 1;
+            steps = steps.saturating_sub(self.drop_unused_match_set());
         }
         while steps > 0 && round.numbers > 0 {
-            steps = steps.saturating_sub(self.forget_unused_subject(round.numbers as u32));
+            steps = steps.saturating_sub(self.evict_unused_subject(round.numbers as u32));
             round.numbers -= 1;
             if round.numbers == 0 {
-                steps = steps.saturating_sub(self.forget_last_numbers());
+                steps = steps.saturating_sub(self.trim_ids());
             }
         }
         steps
     }
 
     /// Frees the trailing unused ids if they are the majority. Returns the cost.
-    fn forget_last_numbers(&mut self) -> usize {
+    fn trim_ids(&mut self) -> usize {
         let before = self.entries.0.len();
         if self.free.len() < before / 2 {
             return 0;
@@ -502,26 +502,27 @@ impl Subjects {
             self.free.shrink_to_fit();
             self.heavy.shrink_to_fit();
         }
-        (before - count) / NUMBERS_A_STEP
+        (before - count) / IDS_PER_STEP
     }
 
     /// Drops the oldest match set if it is unused. Returns the cost.
-    fn forget_unused_route(&mut self) -> usize {
-        step_check::did(1);
+    fn drop_unused_match_set(&mut self) -> usize {
+        step_check::record(1);
         let Some(oldest) = self.heavy.pop_front() else { return 1 };
         let entry = &self.entries[oldest.0];
         if !entry.is_unused() {
             self.heavy.push_back(oldest);
             return 1;
         }
-        let steps = FORGET_STEPS + entry.route.groups.len() + entry.route.heap_bytes() / BYTES_A_STEP;
-        self.forget_route(oldest);
+        let steps =
+            EVICT_STEPS + entry.match_set.groups.len() + entry.match_set.heap_bytes() / BYTES_PER_STEP;
+        self.drop_match_set(oldest);
         steps
     }
 
     /// Evicts a subject if it is unused. Returns the cost.
-    fn forget_unused_subject(&mut self, number: u32) -> usize {
-        step_check::did(1);
+    fn evict_unused_subject(&mut self, number: u32) -> usize {
+        step_check::record(1);
         let Some(entry) = &mut self.entries.0[number as usize] else { return 1 };
         if !entry.is_unused() || entry.heavy {
             entry.recent = false;
@@ -532,7 +533,7 @@ impl Subjects {
         self.entries.0[number as usize] = None;
         self.free.push(number);
         self.quota.subjects.update(|all| all - 1);
-        FORGET_STEPS
+        EVICT_STEPS
     }
 
     fn remove_from_index(&mut self, number: u32) {

@@ -18,14 +18,14 @@ pub struct Quota {
     /// Totals over all accounts. `subjects` includes the pinned ones.
     pub(super) subjects: Cell<usize>,
     pub(super) pinned: Cell<usize>,
-    pub(super) routes_bytes: Cell<usize>,
+    pub(super) match_sets_bytes: Cell<usize>,
 }
 
 impl Quota {
     pub fn new(subjects_max: usize, routes_bytes_max: usize) -> Rc<Quota> {
         assert!(subjects_max < u32::MAX as usize, "subjects_max is too large");
-        let [subjects, pinned, routes_bytes] = Default::default();
-        Rc::new(Quota { subjects_max, routes_bytes_max, subjects, pinned, routes_bytes })
+        let [subjects, pinned, match_sets_bytes] = Default::default();
+        Rc::new(Quota { subjects_max, routes_bytes_max, subjects, pinned, match_sets_bytes })
     }
 
     /// Whether an account with `own` subjects may add one. Pinned subjects cannot use the scratch entry, so
@@ -58,8 +58,8 @@ impl Quota {
     }
 
     /// Whether an account's match sets are within the quota.
-    pub(super) fn holds_routes(&self, own_bytes: usize) -> bool {
-        own_bytes + self.routes_bytes.get() <= self.routes_bytes_max.saturating_mul(2)
+    pub(super) fn fits_match_sets(&self, own_bytes: usize) -> bool {
+        own_bytes + self.match_sets_bytes.get() <= self.routes_bytes_max.saturating_mul(2)
     }
 
     /// Whether the caches are large enough for an eviction round.
@@ -69,6 +69,6 @@ impl Quota {
 
     /// The subject count and the bytes of match sets.
     pub fn taken(&self) -> (usize, usize) {
-        (self.subjects.get(), self.routes_bytes.get())
+        (self.subjects.get(), self.match_sets_bytes.get())
     }
 }

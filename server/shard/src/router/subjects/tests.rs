@@ -31,9 +31,9 @@ fn a_table_full_of_pins_still_routes_and_refuses_further_pins() {
     router.subscribe(pattern, None, Target { subscription: 9, slot: 0 });
     for text in ["other.a", "else", "other.b"] {
         let id = subjects.resolve(subject_of(text));
-        let (name, _, route) = subjects.route(id, &router);
+        let (name, _, match_set) = subjects.match_set(id, &router);
         assert_eq!(name, text);
-        assert_eq!(route.plain.len(), usize::from(text.starts_with("other")), "{text}");
+        assert_eq!(match_set.plain.len(), usize::from(text.starts_with("other")), "{text}");
     }
 }
 
@@ -42,18 +42,18 @@ fn a_cached_route_follows_changes_of_interest() {
     let mut subjects = Subjects::new(HashSeed::new(1), Quota::new(16, 1 << 20));
     let mut router = Router::new(HashSeed::new(1));
     let id = subjects.resolve(subject_of("a.b"));
-    assert!(subjects.route(id, &router).2.is_empty());
+    assert!(subjects.match_set(id, &router).2.is_empty());
     let target = Target { subscription: 1, slot: 1 };
     let exact = Pattern::new(b"a.b").expect("pattern");
     router.subscribe(exact, None, target);
     subjects.invalidate(subject_of("a.b"));
-    assert_eq!(subjects.route(id, &router).2.plain[..], [target]);
+    assert_eq!(subjects.match_set(id, &router).2.plain[..], [target]);
     let wild = Pattern::new(b"a.*").expect("pattern");
     router.set_remote(wild, None, 3, 1);
-    assert!(subjects.route(id, &router).2.remote.contains(3));
+    assert!(subjects.match_set(id, &router).2.remote.contains(3));
     router.unsubscribe(exact, None, target);
     subjects.invalidate(subject_of("a.b"));
-    assert!(subjects.route(id, &router).2.plain.is_empty());
+    assert!(subjects.match_set(id, &router).2.plain.is_empty());
 }
 
 #[test]
@@ -70,12 +70,12 @@ fn a_wildcard_outdates_routes_of_subjects_that_begin_like_it_and_no_others() {
         ("d.>", [false; 4], 0),
     ] {
         for id in ids {
-            subjects.route(id, &router);
+            subjects.match_set(id, &router);
         }
         let before = subjects.misses;
         let pattern = Pattern::new(pattern.as_bytes()).expect("pattern");
         router.subscribe(pattern, None, target);
-        let found = ids.map(|id| !subjects.route(id, &router).2.is_empty());
+        let found = ids.map(|id| !subjects.match_set(id, &router).2.is_empty());
         assert_eq!((found, subjects.misses - before), (matched, outdated), "{pattern:?}");
         router.unsubscribe(pattern, None, target);
     }
@@ -93,9 +93,9 @@ fn routes_take_a_bounded_amount_of_memory_and_stay_true() {
     let one_route = 8 * 1024;
     for number in 0..1000 {
         let id = subjects.resolve(subject_of(&format!("s.{}", number % 200)));
-        assert_eq!(subjects.route(id, &router).2.plain.len(), 1000);
+        assert_eq!(subjects.match_set(id, &router).2.plain.len(), 1000);
         subjects.check();
-        assert!(subjects.routes_bytes <= ROUTES_BYTES_MAX.max(one_route));
+        assert!(subjects.match_sets_bytes <= ROUTES_BYTES_MAX.max(one_route));
     }
     // A match set above the whole quota stays until another is needed.
     for number in 1000..20_000 {
@@ -103,7 +103,7 @@ fn routes_take_a_bounded_amount_of_memory_and_stay_true() {
     }
     for text in ["s.1", "s.2", "s.1"] {
         let id = subjects.resolve(subject_of(text));
-        assert_eq!(subjects.route(id, &router).2.plain.len(), 20_000);
+        assert_eq!(subjects.match_set(id, &router).2.plain.len(), 20_000);
         subjects.check();
         assert_eq!(subjects.heavy.len(), 1);
     }
@@ -111,40 +111,40 @@ fn routes_take_a_bounded_amount_of_memory_and_stay_true() {
 
 fn whole_round(subjects: &mut Subjects) {
     let mut round = subjects.round();
-    while subjects.forget_unused(&mut round, 100) == 0 {
+    while subjects.evict_unused(&mut round, 100) == 0 {
         subjects.check();
     }
 }
 
 #[test]
-fn what_was_not_used_for_a_round_is_forgotten_and_its_number_stands_for_nothing() {
+fn unused_subjects_are_evicted_and_their_ids_become_stale() {
     let mut subjects = Subjects::new(HashSeed::new(1), Quota::new(1024, 1 << 20));
     let mut router = Router::new(HashSeed::new(1));
     for number in 0..10 {
         let everything = Pattern::new(b">").expect("pattern");
         router.subscribe(everything, None, Target { subscription: number, slot: number });
     }
-    let route = |subjects: &mut Subjects, text: &str| {
+    let match_set = |subjects: &mut Subjects, text: &str| {
         let id = subjects.resolve(subject_of(text));
-        assert_eq!(subjects.route(id, &router).2.plain.len(), 10);
+        assert_eq!(subjects.match_set(id, &router).2.plain.len(), 10);
         id
     };
     // The second pass reuses ids, and the third fills the cache.
     for count in [500, 700, 2000] {
         let long = "s".repeat(100);
         let ids: Vec<_> =
-            (0..count).map(|number| route(&mut subjects, &format!("{long}.{number}"))).collect();
+            (0..count).map(|number| match_set(&mut subjects, &format!("{long}.{number}"))).collect();
         whole_round(&mut subjects);
         let pinned = subjects.pin(subject_of("pinned")).expect("the cache has capacity");
-        route(&mut subjects, "pinned");
-        let used = route(&mut subjects, "used");
+        match_set(&mut subjects, "pinned");
+        let used = match_set(&mut subjects, "used");
         let misses = subjects.misses;
         for _ in 0..2 {
             whole_round(&mut subjects);
-            assert_eq!(route(&mut subjects, "used"), used);
+            assert_eq!(match_set(&mut subjects, "used"), used);
         }
-        let routes = subjects.heavy.iter().filter(|&&id| id != SCRATCH).count();
-        assert_eq!((subjects.len(), routes, subjects.misses), (2, 2, misses));
+        let match_sets = subjects.heavy.iter().filter(|&&id| id != SCRATCH).count();
+        assert_eq!((subjects.len(), match_sets, subjects.misses), (2, 2, misses));
         let texts_bytes = subjects.texts_bytes - text_bytes(&subjects.entries[SCRATCH.0].text);
         assert_eq!((subjects.text(pinned), texts_bytes), ("pinned", 0));
         assert!(!subjects.is(ids[9], format!("{long}.9").as_bytes()));
@@ -171,7 +171,7 @@ fn accounts_together_have_twice_what_one_may_and_leave_room_for_another() {
     for number in 0..2000 {
         for subjects in &mut all {
             let id = subjects.resolve(subject_of(&format!("s.{number}")));
-            assert_eq!(subjects.route(id, &router).2.plain.len(), 100);
+            assert_eq!(subjects.match_set(id, &router).2.plain.len(), 100);
         }
     }
     assert!(matches!(quota.taken(), (1800..2000, 150_000..200_000)), "{:?}", quota.taken());
@@ -210,14 +210,14 @@ fn a_new_route_makes_few_others_be_forgotten_whatever_other_accounts_took_meanwh
         let everything = Pattern::new(b">").expect("pattern");
         router.subscribe(everything, None, Target { subscription: number, slot: number });
     }
-    let route = |subjects: &mut Subjects, number: usize| {
+    let match_set = |subjects: &mut Subjects, number: usize| {
         let id = subjects.resolve(subject_of(&format!("s.{number}")));
-        subjects.route(id, &router);
+        subjects.match_set(id, &router);
     };
     let mut all = [(); 4].map(|()| Subjects::new(HashSeed::new(1), Rc::clone(&quota)));
-    all.iter_mut().for_each(|subjects| (0..2000).for_each(|number| route(subjects, number)));
+    all.iter_mut().for_each(|subjects| (0..2000).for_each(|number| match_set(subjects, number)));
     let before = all[0].heavy.len();
-    route(&mut all[0], 2000);
+    match_set(&mut all[0], 2000);
     assert_eq!(all[0].heavy.len(), before - 1);
 }
 
@@ -230,7 +230,7 @@ fn pinned_subjects_leave_a_share_of_the_cache_to_other_publishers() {
         assert_eq!(pinned.count(), 1000);
         for number in 0..250 {
             let id = subjects.resolve(subject_of(&format!("other.{number}")));
-            subjects.route(id, &router);
+            subjects.match_set(id, &router);
         }
         assert_eq!((subjects.misses, subjects.hits), (250, 250 * round));
     }
