@@ -20,7 +20,7 @@ use clap::parser::ValueSource;
 use start::{Read, check_host, checked, config_errors, run, secured, sentence};
 use std::path::Path;
 use std::process::ExitCode;
-use words::{complain, printed, say, told};
+use words::{EXIT_CONFIG, complain, printed, say, told};
 
 pub use command::command;
 
@@ -35,6 +35,10 @@ pub fn main() -> ExitCode {
         // clap also returns --help and --version as errors.
         Err(words) => return printed(words.print(), ExitCode::from(words.exit_code() as u8)),
     };
+    if matches.subcommand_name() == Some("nats") {
+        complain("`nats` must be the first argument: put all flags after it (ringbolt-server nats FLAGS)");
+        return ExitCode::from(EXIT_CONFIG);
+    }
     if let Some(status) = matches.subcommand().and_then(|(name, matches)| run_tool(name, matches)) {
         return status;
     }
