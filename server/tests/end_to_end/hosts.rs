@@ -48,9 +48,11 @@ fn blocked_io_uring_falls_back_to_epoll_with_one_log_line() {
     }
     assert!(run(under("exec"), &["check-host"]).1.contains("I/O: io_uring\n"));
     assert!(run(under("exec"), &["check-host", "--io", "epoll"]).1.contains("I/O: epoll\n"));
+    assert!(log_of_a_start(under("exec")).contains("io=io_uring"));
     block_io_uring();
     let log = log_of_a_start(under("exec"));
-    let lines: Vec<&str> = log.lines().filter(|line| line.contains("epoll")).collect();
+    let lines: Vec<&str> = log.lines().filter(|line| line.contains("using epoll")).collect();
+    assert!(log.contains("io=epoll"), "{log}");
     assert!(
         matches!(lines[..], [line] if line.contains("seccomp") && line.contains("io_uring_setup")),
         "{log}"
@@ -199,6 +201,22 @@ fn open_file_limit_below_connections_max_is_logged_once() {
         let mut command = under("ulimit -n 400 && exec");
         command.env("RINGBOLT_IO", "epoll").env("RINGBOLT_CONNECTIONS_MAX", connections_max);
         let log = log_of_a_start(command);
-        assert_eq!(log.matches("`ulimit -n`").count(), lines, "{log}");
+        assert_eq!(log.matches("`ulimit -Hn`").count(), lines, "{log}");
     }
+}
+
+#[test]
+fn epoll_serves_as_many_clients_as_check_host_reports() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let (limited, flags) = (|| under("ulimit -n 1024 && exec"), ["--io", "epoll", "--shards", "1"]);
+    let check = |more: &[&str]| run(limited(), &[&["check-host"], &flags[..], more].concat()).1;
+    assert!(check(&[]).contains("allows 912 connections"));
+    let store = folder.path().display().to_string();
+    assert!(check(&["--streams-directory", &store]).contains("allows 688 connections"));
+    assert!(!check(&["--connections-max", "912"]).contains("open-file"));
+
+    ringbolt_ring::raise_descriptor_limit().expect("the soft limit can be raised");
+    let server = Server::start_in(folder, limited(), &flags);
+    let _clients: Vec<_> = (0..912).map(|_| server.connect()).collect();
+    server.await_metric("ringbolt_connections", |count| count == 912.0);
 }

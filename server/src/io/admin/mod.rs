@@ -28,6 +28,7 @@ pub use authorization::local_socket;
 pub use hosts::Hosts;
 pub use nats::websocket;
 pub use security_metrics::SecurityMetrics;
+pub(crate) use server::CONNECTIONS_MAX;
 pub use server::{AdminHandle, spawn, spawn_on};
 pub use server_info::ServerInfo;
 pub use state::{AdminState, QueryShards};

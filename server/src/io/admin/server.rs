@@ -27,7 +27,7 @@ use tokio::net::{TcpListener, UnixStream};
 use tokio::task::{JoinHandle, LocalSet, spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
-pub(super) const CONNECTIONS_MAX: usize = 64;
+pub(crate) const CONNECTIONS_MAX: usize = 64;
 /// A connection older than this is closed after its next response.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(300);
 const FAILURES_REPORTED_EVERY: Duration = Duration::from_secs(10);

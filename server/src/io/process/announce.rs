@@ -4,6 +4,7 @@ use crate::config::{Config, HandshakeFirst, Listener, LogFormat, WebSocket};
 use crate::io::transport::listeners::Bound;
 use crate::io::transport::sockets::is_abandoned;
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
+use ringbolt_ring::Backend;
 use ringbolt_shard::ServerIdentity;
 use std::io;
 use std::net::SocketAddr;
@@ -55,8 +56,8 @@ pub fn announce(config: &Config, bound: &Bound, identity: &ServerIdentity) -> Re
         LogFormat::Text | LogFormat::Json => {
             let [native, nats, websocket, admin] =
                 [bound.native, bound.nats, bound.websocket, bound.admin].map(or_off);
-            let (cores, wait) = (&config.cores, config.wait);
-            tracing::info!(%native, %nats, %websocket, %admin, ?cores, ?wait, "ready");
+            let (cores, wait, io) = (&config.cores, config.wait, Backend::current());
+            tracing::info!(%native, %nats, %websocket, %admin, ?cores, ?wait, %io, "ready");
         }
     }
     if let Some((WebSocket { demo: true, rules, .. }, address)) =

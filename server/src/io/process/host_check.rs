@@ -1,6 +1,7 @@
 //! Checks before a start: which I/O backend the host allows, and what prevents the server from running.
 //! `check-host` and a start use the same functions.
 
+use super::open_files::OpenFiles;
 use crate::config::{Config, Listener, Resources};
 use crate::io::platform::WorkKind;
 use crate::io::transport::sockets;
@@ -52,7 +53,7 @@ impl HostFacts {
         HostFacts {
             threads_missing: threads_missing(threads_needed(config)),
             uring_problem: uring_problem(config),
-            open_files_max: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
+            open_files_max: open_files_max(),
             cores_allowed: Resources::of_host().cores.clone(),
             unbindable,
         }
@@ -62,7 +63,8 @@ impl HostFacts {
 /// What a start with these settings does on this host, for `check-host`.
 pub fn describe(config: &Config) -> String {
     let fallback = uring_problem(config).map(|problem| format!(", because {problem}")).unwrap_or_default();
-    format!("I/O: {}{fallback}\n{}\n", backend(config), describe_shards(config))
+    let capacity = describe_capacity(config).map(|line| line + "\n").unwrap_or_default();
+    format!("I/O: {}{fallback}\n{}\n{capacity}", backend(config), describe_shards(config))
 }
 
 /// Selects the backend for the process, and logs where the host makes the server depart from its defaults.
@@ -74,6 +76,17 @@ pub fn apply(config: &Config) {
     if config.placement.limited_by.is_some() {
         tracing::info!("{}", describe_shards(config));
     }
+    if let Some(line) = describe_capacity(config) {
+        tracing::info!("{line}");
+    }
+}
+
+fn open_files_max() -> u64 {
+    getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)
+}
+
+fn describe_capacity(config: &Config) -> Option<String> {
+    OpenFiles::new(config).shortfall(backend(config), open_files_max())
 }
 
 fn describe_shards(config: &Config) -> String {
@@ -157,7 +170,7 @@ pub fn obstacles(facts: &HostFacts, config: &Config) -> Vec<String> {
         config.cores.iter().copied().filter(|core| !facts.cores_allowed.contains(core)).collect();
     if !missing.is_empty() {
         found.push(format!(
-            "core {} does not exist or is not allowed to this process: choose among {} with --cores",
+            "core {} does not exist or is outside the CPU affinity mask: choose --cores from {}",
             join(&missing),
             join(&facts.cores_allowed)
         ));

@@ -3,6 +3,7 @@
 mod announce;
 pub mod host_check;
 mod notify;
+mod open_files;
 pub mod runtime;
 mod shard_thread;
 pub mod signals;

@@ -1,5 +1,6 @@
 //! A shard's thread: its pinned executor, its ring, and the start of its event loop.
 
+use super::open_files::OpenFiles;
 use crate::capture::{Header, Payloads, Recorder};
 use crate::config::{Config, WaitMode};
 use crate::io::channels::commands::Commands;
@@ -39,9 +40,6 @@ const RECEIVE_BYTES_MAX: usize = 1 << 20;
 const RECEIVE_BUFFERS_MAX: usize = 32;
 /// The buffers that circulate under light load: enough for one full receive and a few others.
 const FAVOURED_BUFFERS: u16 = RECEIVE_BUFFERS_MAX as u16 + 8;
-/// With epoll every connection is a descriptor. This many per shard are kept for the store, the admin API
-/// and the log, so that clients cannot use them all up.
-const DESCRIPTORS_RESERVED: u32 = 384;
 /// Queued verifications per kind and shard.
 const VERIFICATIONS_WAITING_MAX: usize = 1024;
 
@@ -80,13 +78,15 @@ pub(super) struct ShardOptions {
     huge_pages: bool,
     /// Whether epoll may replace io_uring on this shard alone.
     may_fall_back: bool,
+    open_files: OpenFiles,
 }
 
 impl ShardOptions {
     pub fn new(config: &Config) -> ShardOptions {
         let &Config { wait, turns, traced_payload_bytes_max, huge_pages, .. } = config;
         let may_fall_back = config.placement.io.is_none();
-        ShardOptions { wait, turns, traced_payload_bytes_max, huge_pages, may_fall_back }
+        let open_files = OpenFiles::new(config);
+        ShardOptions { wait, turns, traced_payload_bytes_max, huge_pages, may_fall_back, open_files }
     }
 }
 
@@ -166,12 +166,9 @@ fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
         .map(|file| Box::new(Recorder::new(header, file.settings.bytes_max as u64, Box::new(file))));
     ringbolt_ring::ask_for_short_slices();
     // Build the ring on the pinned thread, so that first touch places its memory near this CPU.
-    let build = |backend| huge_pages::allow_huge(|| build_ring(&limits, setup.options.huge_pages, backend));
+    let build = |backend| huge_pages::allow_huge(|| build_ring(&limits, &setup.options, backend));
     let built = with_fallback(backend, setup.options.may_fall_back, build).and_then(|mut ring| {
         let memory = (ring.buffers_backing(), ring.buffers_locked());
-        if id == 0 && (ring.slots() as usize) < limits.connections_max {
-            log_descriptor_limit(&ring, &limits);
-        }
         let huge = memory.0 == RegionBacking::HugePages;
         shard.counters_mut().set(Counter::MemoryHugePages, u64::from(huge));
         ring.listen_to(&setup.mesh.wakers[usize::from(id)].doorbell)?;
@@ -214,24 +211,10 @@ fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
     }
 }
 
-fn log_descriptor_limit(ring: &Ring, limits: &Limits) {
-    tracing::info!(
-        "the open-file limit allows {} connections per shard, fewer than connections_max ({}): \
-         raise it with `ulimit -n` or LimitNOFILE=",
-        ring.slots(),
-        limits.connections_max
-    );
-}
-
-fn build_ring(limits: &Limits, huge_pages: bool, backend: Backend) -> io::Result<Ring> {
+fn build_ring(limits: &Limits, options: &ShardOptions, backend: Backend) -> io::Result<Ring> {
     let wanted = limits.connections_max as u32 + SLOTS_SPARE;
-    let slots = wanted.min(match backend {
-        Backend::Uring => descriptor_limit(),
-        Backend::Epoll => {
-            let share = descriptor_limit() / limits.shards as u32;
-            share - DESCRIPTORS_RESERVED.min(share / 4 * 3)
-        }
-    });
+    let (&ShardOptions { huge_pages, open_files, .. }, limit) = (options, descriptor_limit().into());
+    let slots = wanted.min(open_files.capacity(backend, limit) as u32);
     let (buffer_bytes, buffers) = (limits.receive_buffer_bytes, limits.receive_buffers);
     let config = RingConfig {
         entries: limits.ring_entries,

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::sync::Arc;
 
 /// Write-ahead logs and files with unsynced writes do not count.
-pub(super) const FILES_MAX: usize = 64;
+pub(crate) const FILES_MAX: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum OpenMode {

@@ -10,6 +10,7 @@ mod start;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use descriptors::FILES_MAX;
 pub use directory::{Directory, locate};
 pub use disk::Disk;
 pub use probe::measure;

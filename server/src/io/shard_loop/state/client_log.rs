@@ -32,7 +32,7 @@ impl ClientLog {
 
     pub fn accept_failed(&mut self, now: Nanos, error: &io::Error) {
         if let Some(times) = self.accept_failures.record(Duration::from_nanos(now.0)) {
-            tracing::warn!(%error, times, "accepting paused until the next tick");
+            tracing::warn!(%error, times, "accepting paused: check `ulimit -Hn` and connections_max");
         }
     }
 

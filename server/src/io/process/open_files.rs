@@ -1,0 +1,54 @@
+//! Divides the open-file limit between client connections and the server's own descriptors.
+
+use crate::config::Config;
+use crate::io::{admin, storage};
+use ringbolt_ring::Backend;
+
+/// Standard streams, log and audit files, signals, the admin listeners and outbound HTTP.
+const BASE: usize = 32;
+/// A shard's listeners, poller, doorbell and capture file.
+const PER_SHARD: usize = 16;
+/// Cached files in each of their three open modes, plus write-ahead logs and unsynced files.
+const STORE_PER_SHARD: usize = 3 * storage::FILES_MAX + 32;
+
+#[derive(Clone, Copy)]
+pub(super) struct OpenFiles {
+    shards: u64,
+    reserved: u64,
+    connections_max: u64,
+}
+
+impl OpenFiles {
+    pub fn new(config: &Config) -> OpenFiles {
+        let shards = config.cores.len();
+        let store = if config.streams.is_some() { STORE_PER_SHARD } else { 0 };
+        OpenFiles {
+            shards: shards as u64,
+            reserved: (BASE + admin::CONNECTIONS_MAX + shards * (PER_SHARD + store)) as u64,
+            connections_max: config.connections_max as u64,
+        }
+    }
+
+    /// The connections that one shard can hold under `limit`.
+    pub fn capacity(self, backend: Backend, limit: u64) -> u64 {
+        match backend {
+            // Each ring has its own table of direct descriptors.
+            Backend::Uring => limit,
+            // Clients get at least a quarter, since the reserve is rarely used in full.
+            Backend::Epoll => limit.saturating_sub(self.reserved).max(limit / 4) / self.shards,
+        }
+    }
+
+    /// Describes the capacity if it is below `connections_max`.
+    pub fn shortfall(self, backend: Backend, limit: u64) -> Option<String> {
+        let capacity = self.capacity(backend, limit);
+        (capacity < self.connections_max).then(|| {
+            format!(
+                "the open-file limit of {limit} allows {} connections ({capacity} per shard; connections_max \
+                 is {}): raise it with `ulimit -Hn` or LimitNOFILE=",
+                capacity * self.shards,
+                self.connections_max
+            )
+        })
+    }
+}
