@@ -70,13 +70,13 @@ fn verdict(run: &RunResult, out: &mut String) -> std::fmt::Result {
     };
     writeln!(
         out,
-        "      {} connections ({} + {}), {} subjects, {} B; {pacing}; {:.0} s after {:.0} s warm-up",
+        "      {} connections ({} + {}), {} subjects, {} B; {pacing}; {} s after {} s warm-up",
         workload.connections,
         workload.publishers,
         workload.subscribers,
         workload.subjects,
         workload.payload,
-        run.rates.seconds,
+        (run.rates.seconds * 1e3).round() / 1e3,
         workload.warm_up_seconds
     )?;
     for reason in &run.verdict.reasons {

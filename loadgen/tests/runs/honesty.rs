@@ -76,3 +76,9 @@ fn percentiles_that_the_samples_cannot_support_are_not_stated() {
     assert!(line.contains(" - "), "{line}");
     assert!(finished.stdout.contains("not reported"));
 }
+
+#[test]
+fn durations_below_a_second_are_not_rounded_to_zero() {
+    let stdout = loadgen(&["-r", "500", "-d", "300ms", "--warm-up", "100ms", "--quiet"]).stdout;
+    assert!(stdout.contains("after 0.1 s warm-up") && !stdout.contains("; 0 s after"), "{stdout}");
+}
