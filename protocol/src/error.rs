@@ -54,10 +54,12 @@ impl fmt::Display for DecodeError {
                 write!(formatter, "the {field} runs past the end of the frame")
             }
             DecodeError::InternedZero => formatter.write_str("interned subjects are numbered from 1"),
-            DecodeError::NoHeaders => formatter.write_str("headers are announced, and their length is 0"),
-            DecodeError::BatchCount => formatter.write_str("a batch has 1 to 1024 messages"),
+            DecodeError::NoHeaders => {
+                formatter.write_str("the headers flag is set, but the header length is 0")
+            }
+            DecodeError::BatchCount => formatter.write_str("a batch must have 1 to 1024 messages"),
             DecodeError::Control { frame_type } => {
-                write!(formatter, "the body of frame type {frame_type} is not its FlatBuffers table")
+                write!(formatter, "the body of frame type {frame_type} is not a valid FlatBuffers table")
             }
         }
     }

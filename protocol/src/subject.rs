@@ -52,11 +52,11 @@ impl fmt::Display for SubjectError {
             }
             SubjectError::EmptyToken => formatter.write_str("the subject has an empty token"),
             SubjectError::Character { byte } => {
-                write!(formatter, "the subject contains the byte 0x{byte:02x}: no blanks, no controls")
+                write!(formatter, "the subject contains a space or control character (0x{byte:02x})")
             }
             SubjectError::NotUtf8 => formatter.write_str("the subject is not UTF-8"),
             SubjectError::Wildcard => {
-                formatter.write_str("the subject contains a wildcard, which only a pattern may")
+                formatter.write_str("the subject contains a wildcard, which is only valid in a pattern")
             }
             SubjectError::RestNotLast => formatter.write_str("'>' is only allowed as the last token"),
         }

@@ -100,7 +100,7 @@ pub struct ConnectError;
 
 impl fmt::Display for ConnectError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("the options of CONNECT are not the JSON object they should be")
+        formatter.write_str("the CONNECT options are not a valid JSON object")
     }
 }
 

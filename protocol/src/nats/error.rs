@@ -35,8 +35,8 @@ impl fmt::Display for ParseError {
             ParseError::UnknownOperation => "unknown protocol operation",
             ParseError::LineTooLong => "maximum control line exceeded",
             ParseError::PayloadTooLarge => "maximum payload violation",
-            ParseError::Arguments => "wrong arguments of an operation",
-            ParseError::HeadersNotSupported => "headers from a client that did not announce them",
+            ParseError::Arguments => "invalid protocol operation arguments",
+            ParseError::HeadersNotSupported => "headers were not enabled in CONNECT",
             ParseError::ClientError => "the client reported an error",
         })
     }

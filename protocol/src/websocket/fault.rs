@@ -37,23 +37,23 @@ pub enum Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Fault::Masking => formatter.write_str("frames of a client are masked, those of a server are not"),
+            Fault::Masking => formatter.write_str("client frames must be masked and server frames must not"),
             Fault::ReservedBits => {
-                formatter.write_str("reserved bits are set, and no extension was agreed on")
+                formatter.write_str("reserved bits are set without a negotiated extension")
             }
             Fault::Opcode(bits) => write!(formatter, "opcode {bits} is not defined"),
-            Fault::ControlLength => formatter.write_str("a control frame has at most 125 bytes"),
-            Fault::ControlFragment => formatter.write_str("a control frame is one frame"),
-            Fault::MessageInside => formatter.write_str("a message begins before the last one ended"),
-            Fault::NoMessage => formatter.write_str("a continuation of no message"),
-            Fault::Length => formatter.write_str("a frame of 2^63 bytes or more"),
-            Fault::CloseLength => formatter.write_str("a close has a code of two bytes or nothing"),
-            Fault::CloseCode(code) => write!(formatter, "close code {code} is not one to send"),
-            Fault::CloseReason => formatter.write_str("the reason of a close is not UTF-8"),
-            Fault::Text => formatter.write_str("a message of text is not UTF-8"),
+            Fault::ControlLength => formatter.write_str("a control frame exceeds 125 bytes"),
+            Fault::ControlFragment => formatter.write_str("a control frame is fragmented"),
+            Fault::MessageInside => formatter.write_str("a new message started inside a fragmented one"),
+            Fault::NoMessage => formatter.write_str("unexpected continuation frame"),
+            Fault::Length => formatter.write_str("the frame length is 2^63 bytes or more"),
+            Fault::CloseLength => formatter.write_str("the close code is truncated"),
+            Fault::CloseCode(code) => write!(formatter, "close code {code} is not allowed"),
+            Fault::CloseReason => formatter.write_str("the close reason is not UTF-8"),
+            Fault::Text => formatter.write_str("a text message is not UTF-8"),
             Fault::Deflate => formatter.write_str("a compressed message is damaged"),
-            Fault::Ratio => formatter.write_str("too much is inflated before admission"),
-            Fault::Chatter => formatter.write_str("too many frames that say next to nothing"),
+            Fault::Ratio => formatter.write_str("too much decompressed data before login"),
+            Fault::Chatter => formatter.write_str("too many empty or tiny frames"),
         }
     }
 }

@@ -48,9 +48,9 @@ impl Origins {
     /// Judges a request from `origin` to `host`; says what is wrong with it.
     pub fn judge(&self, origin: Option<&str>, host: &str, secured: bool) -> Result<(), &'static str> {
         let Some(origin) = origin.filter(|_| self.are_restricted()) else { return Ok(()) };
-        let origin = Origin::parse(origin).ok_or("not a site")?;
+        let origin = Origin::parse(origin).ok_or("invalid origin")?;
         if self.same {
-            let (host, port) = host_and_port(host, secured).ok_or("no host to compare it with")?;
+            let (host, port) = host_and_port(host, secured).ok_or("missing or invalid Host header")?;
             let scheme = if secured { "https" } else { "http" };
             if origin != (Origin { scheme: scheme.to_owned(), host, port }) {
                 return Err("not same origin");

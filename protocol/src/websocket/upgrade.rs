@@ -292,8 +292,8 @@ impl Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Refusal::Malformed => "not a request of HTTP",
-            Refusal::HeadTooLong => "the head of the request is too long",
+            Refusal::Malformed => "invalid HTTP request",
+            Refusal::HeadTooLong => "the request headers are too large",
             Refusal::Method => "request method must be GET",
             Refusal::Path => "nothing is served at this path",
             Refusal::Host => "'Host' missing in request",

@@ -125,10 +125,10 @@ pub enum End {
 impl fmt::Display for End {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            End::Stopped => "the shard ended",
+            End::Stopped => "the shard stopped",
             End::Panicked => "the shard panicked",
             End::Full => "capture_bytes_max was reached",
-            End::Overrun => "the file could not be written as fast as the shard ran",
+            End::Overrun => "the disk could not keep up with the shard",
             End::Failed => "the file could not be written",
         })
     }
@@ -222,21 +222,22 @@ impl<'f> Capture<'f> {
             |offset, what: &str| Damage { place: Place { offset, record: 0 }, what: what.to_owned() };
         let begins = start();
         if file.get(..MAGIC.len()) != Some(MAGIC) {
-            return Err(damaged(0, "this is no capture"));
+            return Err(damaged(0, "the file is not a capture"));
         }
         if file.get(..START_BYTES) != Some(&begins) {
-            return Err(damaged(MAGIC.len(), "the capture is of another version of the format"));
+            return Err(damaged(MAGIC.len(), "the capture has another version of the format"));
         }
         let Block { kind, contents, .. } =
             read_block(file, START_BYTES).map_err(|what| damaged(START_BYTES, what))?;
         let header: Option<Header> = serde_json::from_slice(&file[contents.clone()]).ok();
         let header = header.filter(|_| kind == BlockKind::Header as u8);
-        let header = header.ok_or_else(|| damaged(START_BYTES, "the capture does not say what it is of"))?;
+        let header =
+            header.ok_or_else(|| damaged(START_BYTES, "the capture header is missing or unreadable"))?;
         if header.limits.fault().is_some()
             || usize::from(header.shard) >= header.limits.shards
             || header.access.account_numbers() > ACCOUNTS_MAX
         {
-            return Err(damaged(START_BYTES, "the capture is of a server that cannot be"));
+            return Err(damaged(START_BYTES, "the capture header has invalid settings"));
         }
         let (blocks, options) = (Vec::new(), HashMap::new());
         let mut capture =
@@ -255,7 +256,7 @@ impl<'f> Capture<'f> {
                 return Ok(());
             }
             if self.end.is_some() {
-                return Err(damaged("something follows the end of the capture"));
+                return Err(damaged("extra data follows the end of the capture"));
             }
             if offset == self.file.len() {
                 return Err(damaged("the file ends before the end of the capture"));
@@ -264,7 +265,8 @@ impl<'f> Capture<'f> {
             offset = block.contents.end;
             let contents = &self.file[block.contents.clone()];
             if block.kind == BlockKind::End as u8 {
-                let end = postcard::from_bytes(contents).map_err(|_| damaged("the end cannot be read"))?;
+                let end =
+                    postcard::from_bytes(contents).map_err(|_| damaged("the end record cannot be read"))?;
                 self.end = Some(end);
                 continue;
             }
@@ -281,26 +283,31 @@ impl<'f> Capture<'f> {
                 if let Entry::Settings(json) = entry
                     && !takes_over(&mut limits, json)
                 {
-                    return Err(Damage { place, what: "these are no settings of a server".to_owned() });
+                    return Err(Damage { place, what: "a reload record has invalid settings".to_owned() });
                 }
                 held.note(&entry, &mut self.options);
                 if let Entry::Bytes(_, pieces) = entry
                     && !is_one_receive(pieces)
                 {
-                    return Err(Damage { place, what: "a receive holds more than any buffer".to_owned() });
+                    return Err(Damage {
+                        place,
+                        what: "a receive record exceeds the buffer size".to_owned(),
+                    });
                 }
                 let Some(sum) = after.checked_add(nanos) else {
-                    return Err(Damage { place, what: "time runs over".to_owned() });
+                    return Err(Damage { place, what: "a timestamp overflows".to_owned() });
                 };
                 nanos = sum;
                 count += 1;
             }
             if count != block.records || block.kind != BlockKind::Records as u8 {
-                return Err(damaged("a block does not hold what it says"));
+                return Err(damaged("a block's records do not match its header"));
             }
             self.blocks.push((place, block.contents));
             self.records += u64::from(count);
-            let Some(sum) = self.nanos.checked_add(nanos) else { return Err(damaged("time runs over")) };
+            let Some(sum) = self.nanos.checked_add(nanos) else {
+                return Err(damaged("a timestamp overflows"));
+            };
             self.nanos = sum;
         }
     }
@@ -345,7 +352,7 @@ fn read_block(file: &[u8], offset: usize) -> Result<Block, &'static str> {
     let (described, told) = head.split_at(9);
     let bytes = file.get(contents.clone()).ok_or("a block is damaged, or the file ends inside it")?;
     if checksum(described, bytes).to_le_bytes() != told {
-        return Err("a block is damaged: its checksum is another");
+        return Err("a block is damaged: checksum mismatch");
     }
     Ok(Block { kind: head[0], records: u32_at(5), contents })
 }

@@ -73,7 +73,7 @@ pub fn replay(capture: &Capture<'_>, mut watch: impl FnMut(Place, Nanos, &Entry<
     match replay.asked {
         // The file may end between an event and what it asked for, unless the shard did.
         Some((place, at, _)) if capture.end == Some(End::Stopped) => {
-            Outcome::Differs(Difference { place, at, what: "the replay asks for more".to_owned() })
+            Outcome::Differs(Difference { place, at, what: "the replay has extra effects".to_owned() })
         }
         _ => Outcome::Same { events: replay.events },
     }
@@ -86,12 +86,12 @@ impl Replay<'_> {
         if let Entry::Effects(recorded) = entry {
             return match self.asked.take() {
                 Some((_, _, digest)) if digest == *recorded => Ok(()),
-                Some(_) => differs("the replay asks for something else".to_owned()),
-                None => differs("the replay asks for nothing".to_owned()),
+                Some(_) => differs("the replay has different effects".to_owned()),
+                None => differs("the replay has no effects".to_owned()),
             };
         }
         if let Some((place, at, _)) = self.asked.take() {
-            let what = "the server asked for nothing after this event, the replay does".to_owned();
+            let what = "this event has effects in the replay, but none in the capture".to_owned();
             return Err(Difference { place, at, what });
         }
         match entry {
@@ -101,7 +101,7 @@ impl Replay<'_> {
                 self.segments.drain(..).for_each(|segment| self.shard.recycle(segment));
                 match (taken, digest) == (*bytes, *recorded) {
                     true => Ok(()),
-                    false if taken == *bytes => differs("the replay sends other bytes".to_owned()),
+                    false if taken == *bytes => differs("the replay sends different bytes".to_owned()),
                     false => differs(format!("the replay sends {taken} bytes")),
                 }
             }
@@ -110,8 +110,8 @@ impl Replay<'_> {
                 let digest = batch.as_ref().map(|batch| self.answers.batch(batch));
                 match digest == *recorded {
                     true => Ok(()),
-                    false if digest.is_none() => differs("the replay has none".to_owned()),
-                    false => differs("the replay's holds something else".to_owned()),
+                    false if digest.is_none() => differs("the replay has no batch".to_owned()),
+                    false => differs("the replay's batch differs".to_owned()),
                 }
             }
             event => match self.event(at, event) {
@@ -189,12 +189,12 @@ fn plain_event(entry: &Entry<'_>) -> Option<Event<'static>> {
 pub fn describe(entry: &Entry<'_>) -> String {
     match entry {
         Entry::Bytes(id, pieces) => format!("{} bytes received by {id:?}, as recorded", pieces.len()),
-        Entry::Mesh(from, records) => format!("batch of shard {from}, {} bytes as recorded", records.len()),
-        Entry::Settings(_) => "settings were read again".to_owned(),
+        Entry::Mesh(from, records) => format!("batch from shard {from}, {} bytes as recorded", records.len()),
+        Entry::Settings(_) => "settings reloaded".to_owned(),
         Entry::Taken(id, bytes, _) => format!("{bytes} bytes sent to {id:?}"),
         Entry::Batch(to, Some(_)) => format!("batch taken for shard {to}"),
         Entry::Batch(to, None) => format!("no batch taken for shard {to}"),
-        Entry::Effects(_) => "what the event before asked for".to_owned(),
+        Entry::Effects(_) => "effects of the previous event".to_owned(),
         other => format!("{other:?}"),
     }
 }

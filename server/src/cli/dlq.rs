@@ -63,6 +63,17 @@ fn run(name: &str, matches: &ArgMatches, config: &Config) -> Result<String, Stri
         "show" => ask(config, "GET", &format!("/dead-letters?{}", which())).map(|letter| show(&letter)),
         _ => {
             let answer = ask(config, "POST", &format!("/dead-letters/{name}?{}", which()))?;
+            if let Some(id) = matches.get_one::<String>("id").filter(|_| answer["count"] == 0) {
+                match ask(config, "GET", &format!("/dead-letters?id={id}")) {
+                    Ok(_) if name == "replay" => {
+                        complain(format_args!(
+                            "dead letter {id} was kept: no subscriber or stream accepted it"
+                        ));
+                    }
+                    Ok(_) => complain(format_args!("dead letter {id} could not be deleted")),
+                    Err(error) => complain(format_args!("{error}; `dlq list` shows the IDs")),
+                }
+            }
             let word = if name == "replay" { "replayed" } else { "purged" };
             Ok(format!("{} {word}\n", answer["count"]))
         }
@@ -157,7 +168,7 @@ fn line(value: &Value) -> String {
 fn list(letters: &Value) -> String {
     let mut table = format!(
         "{:<12} {:<10} {:>10} {:>8}  {:<30}  subject\n",
-        "id", "reason", "deliveries", "bytes", "died"
+        "id", "reason", "deliveries", "bytes", "failed"
     );
     for letter in letters.as_array().into_iter().flatten() {
         let field = |name: &str| line(&letter[name]);
@@ -189,7 +200,8 @@ fn show(letter: &Value) -> String {
         "error",
         "reply",
     ] {
-        told += &format!("{name:<10}  {}\n", line(&letter[name]));
+        let label = if name == "buried" { "failed" } else { name };
+        told += &format!("{label:<10}  {}\n", line(&letter[name]));
     }
     told += &format!("\n{}", text(&letter["headers"]));
     let payload = STANDARD.decode(text(&letter["payload_base64"])).unwrap_or_default();

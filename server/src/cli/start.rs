@@ -67,10 +67,7 @@ pub(super) fn secured(
     if cfg!(feature = "fips")
         && (has_nkeys || !config.access.users().iter().all(|user| user.credential.is_plain()))
     {
-        return wrong(
-            "users",
-            "this build is for FIPS 140-3, and checks neither bcrypt nor nkeys: use certificates",
-        );
+        return wrong("users", "this FIPS 140-3 build supports neither bcrypt nor nkeys: use certificates");
     }
     if !listening.file.is_of_nats {
         config.check_exposure(listening)?;

@@ -10,11 +10,11 @@ pub fn parse_cores(text: &str) -> Result<Vec<usize>, String> {
         };
         let (first, last) = (number(first)?, number(last)?);
         if first > last || last - first >= 1024 {
-            return Err(format!("'{part}' is not a range of cores: write it upwards, like 0-3"));
+            return Err(format!("'{part}' is not a range of cores: put the lower one first, like 0-3"));
         }
         for core in first..=last {
             if cores.contains(&core) {
-                return Err(format!("core {core} is named twice: one shard runs on a core"));
+                return Err(format!("core {core} is named twice: each shard needs its own core"));
             }
             cores.push(core);
         }

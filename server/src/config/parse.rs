@@ -310,18 +310,20 @@ impl<'s> Reader<'s> {
         match (named, count) {
             (Some(cores), Some(count)) if cores.len() != count => {
                 let message =
-                    format!("{count} shards do not fit {} cores: name one core a shard", cores.len());
+                    format!("{count} shards do not fit {} cores: list one core per shard", cores.len());
                 self.fail("shards", message);
                 cores
             }
             (Some(cores), _) if cores.len() > 128 => {
-                self.fail("cores", "a server has at most 128 shards: name fewer cores".to_owned());
+                self.fail("cores", "at most 128 shards are supported: list fewer cores".to_owned());
                 cores
             }
             (Some(cores), _) => cores,
             (None, Some(count)) if count > allowed.len() => {
-                let message =
-                    format!("{count} shards want as many cores: this process may use {}", allowed.len());
+                let message = format!(
+                    "{count} shards need {count} cores, but this process can use only {}",
+                    allowed.len()
+                );
                 self.fail("shards", message);
                 allowed
             }

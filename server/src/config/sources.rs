@@ -110,7 +110,10 @@ impl Sources {
                 }
                 None => cause.message().to_owned(),
             };
-            let message = format!("is not valid TOML ({what}): correct line {line}");
+            let mut message = format!("is not valid TOML ({what}): correct line {line}");
+            if path.extension().is_some_and(|extension| extension == "conf") {
+                message += "; for a nats-server configuration, use `ringbolt-server nats -c FILE`";
+            }
             vec![ConfigError { key: path.display().to_string(), message }]
         })?;
         let mut errors = Vec::new();

@@ -343,7 +343,7 @@ impl Catalogue {
             is_over && own.storage == Storage::Memory => 10028, "insufficient memory resources available";
             is_over => 10047, "insufficient storage resources available";
             count > SUBJECTS_MAX || bytes > SUBJECTS_BYTES_MAX
-                => 10027, "the streams of an account have at most {SUBJECTS_MAX} subjects of 1MiB in all";
+                => 10027, "an account's streams are limited to {SUBJECTS_MAX} subjects totalling 1MiB";
         }
         let grows = before.is_none_or(|before| before.bytes() < own.bytes());
         SERVER_FULL.when(grows && directory.bytes + self.changing.bytes > settings.held_bytes_max() / 4)

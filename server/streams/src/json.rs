@@ -16,7 +16,7 @@ pub fn parse<T: DeserializeOwned>(text: &[u8], strict: bool) -> Result<T> {
     let invalid =
         |why: &dyn std::fmt::Display| Error::new(10025, format!("invalid JSON: {:.200}", why.to_string()));
     if text.len() > REQUEST_BYTES_MAX {
-        return Err(invalid(&"a request has at most 256KiB"));
+        return Err(invalid(&"the request exceeds 256KiB"));
     }
     let text = if text.is_empty() { b"{}" } else { text };
     let object = serde_json::from_slice(text).map_err(|error| invalid(&error))?;

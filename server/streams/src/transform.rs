@@ -22,7 +22,7 @@ impl Transform {
             return Err("invalid subject");
         }
         if [source, destination].iter().any(|text| text.split('.').count() > TOKENS_MAX) {
-            return Err("a transform has at most 32 tokens");
+            return Err("a transform is limited to 32 tokens");
         }
         if destination.is_empty() {
             return Ok(Transform { source: source.to_owned(), template: None });

@@ -244,7 +244,7 @@ fn a_server_under_load_is_replayed_to_the_same_bytes() {
         let bytes = std::fs::read(&file).expect("a capture");
         println!("{} bytes, replay {:?}\n{text}", bytes.len(), began.elapsed());
         assert!(status == 0 && text.contains("with identical output"), "{text}");
-        assert!(text.contains("the shard ended"), "{text}");
+        assert!(text.contains("the shard stopped"), "{text}");
         assert!(bytes.len() > 100_000 && contains(&bytes, b"load.nats"), "the load is there");
         assert!(contains(&bytes, b"\"subscriptions_max\":50"), "the reload is there");
         assert!(!contains(&bytes, &PAYLOAD[..8]), "a payload is in the file");
@@ -284,6 +284,6 @@ fn a_damaged_capture_is_told_by_its_position_and_that_of_a_killed_server_can_be_
     assert!(status == 2 && text.contains("a block is damaged"), "{text}");
     let (status, text) = replay(&file, &["--partial", "--verbose"]);
     assert!(status == 0 && text.contains("Opened(ConnectionId"), "{text}");
-    std::fs::write(&file, b"no capture").expect("writes");
+    std::fs::write(&file, b"not a capture").expect("writes");
     assert_eq!(replay(&file, &[]).0, 2);
 }

@@ -136,10 +136,13 @@ fn settings_that_contradict_each_other_are_refused() {
     for (flags, told) in [
         (&["--cores", "0", "--shards", "2"][..], "shards: 2 shards do not fit 1 cores"),
         (&["--native", "127.0.0.1:7", "--admin", "127.0.0.1:7"], "admin: 127.0.0.1:7 is also the native"),
-        (&["--outbox-bytes-max", "64KiB"], "outbox_bytes_max: must hold a payload: set it to 1048576"),
+        (
+            &["--outbox-bytes-max", "64KiB"],
+            "outbox_bytes_max: must fit the largest payload: set it to 1048576",
+        ),
         (
             &["--receive-buffers", "32768", "--receive-buffer-bytes", "1MiB"],
-            "receive_buffers: a shard's receive buffers may take 4GiB in all: set it to 4096 or less",
+            "receive_buffers: a shard's receive buffers must not exceed 4GiB in total: set it to 4096 or less",
         ),
     ] {
         let (code, _, stderr) = output(program().arg("check-config").args(flags));
@@ -185,5 +188,27 @@ fn an_obstacle_of_the_host_has_an_exit_code_of_its_own() {
     let (code, _, stderr) =
         output(program().args(["check-host", "--cores", "1023", "--nats", "off", "--admin", "off"]));
     assert_eq!(code, Some(EXIT_HOST), "{stderr}");
-    assert!(stderr.contains("core 1023 does not exist or is not allowed to this process"), "{stderr}");
+    assert!(stderr.contains("core 1023 does not exist or is outside the CPU affinity mask"), "{stderr}");
+}
+
+#[test]
+fn a_flag_before_nats_is_an_error() {
+    for flags in [&["--io", "epoll"][..], &["--shards=1"]] {
+        // The invalid variable stops a server that would otherwise start, with a different message.
+        let (code, _, stderr) =
+            output(program().env("RINGBOLT_WAIT", "invalid").args(flags).args(["nats", "-c", "users.conf"]));
+        assert_eq!(code, Some(EXIT_CONFIG));
+        assert!(stderr.contains("`nats` must be the first argument"), "{stderr}");
+    }
+}
+
+#[test]
+fn errors_in_a_conf_file_point_to_the_cause() {
+    let directory = directory();
+    let path = directory.path().join("nats.conf");
+    std::fs::write(&path, "authorization { user: a, password: b\n").expect("writes");
+    let errors = |flag| output(program().args(["check-config", flag]).arg(&path)).2;
+    assert!(errors("--config").contains("`ringbolt-server nats -c FILE`"));
+    let stderr = errors("--access-file");
+    assert!(stderr.contains("is missing") && !stderr.contains("no users"), "{stderr}");
 }

@@ -37,7 +37,11 @@ fn letters_are_listed_shown_replayed_and_purged() {
     }
 
     // Nobody takes it yet: it stays.
-    assert_eq!(dlq(&server, &["replay", id]).1, "0 replayed\n");
+    for (id, reason) in [(id, "no subscriber"), ("0-999", "`dlq list` shows the IDs")] {
+        let (code, stdout, stderr) = dlq(&server, &["replay", id]);
+        assert_eq!((code, stdout.as_str()), (Some(0), "0 replayed\n"));
+        assert!(stderr.contains(id) && stderr.contains(reason), "{stderr}");
+    }
     client.subscribe("orders.new", None);
     assert_eq!(dlq(&server, &["replay", "--all"]).1, "1 replayed\n");
     let replayed = client.delivery();
@@ -100,4 +104,15 @@ fn what_is_wrong_is_said() {
     let output = nobody.args(["dlq", "list", "--admin", "127.0.0.1:1"]).output().expect("it runs");
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("is the server running there?"));
+}
+
+#[test]
+fn dead_letters_in_memory_are_capped_by_shard_memory() {
+    let server = Server::start(&["--shards", "1", "--memory-bytes-max", "64MiB"]);
+    let (mut client, payload) = (server.connect(), "x".repeat(100_000));
+    for _ in 0..60 {
+        publish(&mut client, "jobs", "Ringbolt-Unroutable: dead-letter\r\n", &payload);
+    }
+    // A sixteenth of 64 MiB holds at most 41.
+    server.await_metric("ringbolt_dead_letters_forgotten_total", |count| count >= 19.0);
 }

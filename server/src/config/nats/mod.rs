@@ -86,6 +86,7 @@ pub fn read_access_file(config: &mut Config) -> Result<(), Vec<ConfigError>> {
         ..flags::Flags::default()
     };
     let (options, mut errors) = options::read(&flags, &ThisProcess);
+    let is_valid = errors.is_empty();
     let mut wrong = |message: &str| {
         errors.push(ConfigError { key: "access_file".to_owned(), message: message.to_owned() });
     };
@@ -93,7 +94,7 @@ pub fn read_access_file(config: &mut Config) -> Result<(), Vec<ConfigError>> {
         wrong("authorization.timeout is not allowed in this file: use the hello_timeout setting");
     }
     // It may be about to be written.
-    if flags.config.is_some() && !options.access.required(Transport::Tcp) {
+    if is_valid && flags.config.is_some() && !options.access.required(Transport::Tcp) {
         wrong("the file defines no users: add authorization, accounts, operator or oidc");
     }
     config.admit(options.access, options.trust);

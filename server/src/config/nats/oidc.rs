@@ -32,8 +32,8 @@ pub(super) fn oidc(section: &Entry, surroundings: &dyn Surroundings, context: &m
     } else if !oidc.is_remote() {
         let text = surroundings.file(oidc.jwks.as_ref()).map_err(|error| error.to_string());
         let keys = text.and_then(|text| Ok(Keys::read(&text)?));
-        if let Some(why) =
-            keys.map_or_else(Some, |keys| keys.is_empty().then(|| "it has no signing key".to_owned()))
+        if let Some(why) = keys
+            .map_or_else(Some, |keys| keys.is_empty().then(|| "the key set has no signing key".to_owned()))
         {
             context.wrong(&section.place, format!("jwks must be a JWKS file or an https:// URL: {why}"));
         }

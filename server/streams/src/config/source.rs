@@ -47,7 +47,7 @@ impl Source {
             is_filtered && !mappings.is_empty()
                 => both, "{role} with multiple subject transforms cannot also have a single subject filter";
             is_filtered && !filter::is_valid(&self.filter_subject) => 10052, "invalid subject";
-            mappings.len() > TRANSFORMS_MAX => 10052, "a {role} has at most {TRANSFORMS_MAX} transforms";
+            mappings.len() > TRANSFORMS_MAX => 10052, "a {role} is limited to {TRANSFORMS_MAX} transforms";
         }
         for (place, Mapping { src, dest }) in mappings.iter().enumerate() {
             Transform::new(src, dest)

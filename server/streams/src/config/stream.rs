@@ -137,11 +137,11 @@ impl StreamConfig {
     pub fn normalise(&mut self, settings: &Settings) -> Result<()> {
         let pedantic = std::mem::take(&mut self.pedantic);
         refuse! {
-            i32::try_from(self.max_msg_size).is_err() => 10025, "invalid JSON: max_msg_size has 32 bits";
+            i32::try_from(self.max_msg_size).is_err() => 10025, "invalid JSON: max_msg_size exceeds 32 bits";
             !shared::is_name(&self.name)
                 => 10052, "stream name is required and can not contain {NOT_IN_NAMES}";
             self.name.as_bytes() == ringbolt_protocol::headers::CONFIRMING
-                => 10052, "this stream name is reserved for groups that acknowledge";
+                => 10052, "this stream name is reserved for ack groups";
             self.name.len() > NAME_BYTES_MAX => 10052, "stream name is too long, maximum allowed is 255";
             self.description.len() > DESCRIPTION_BYTES_MAX
                 => 10052, "stream description is too long, maximum allowed is 4096";
@@ -240,9 +240,9 @@ impl StreamConfig {
                 self.subject_delete_marker_ttl > 0 => 10052, "subject delete markers forbidden on mirrors";
             }
         }
-        refuse! { self.sources.len() > SOURCES_MAX => 10052, "a stream has at most {SOURCES_MAX} sources"; }
+        refuse! { self.sources.len() > SOURCES_MAX => 10052, "a stream is limited to {SOURCES_MAX} sources"; }
         let transforms: usize = self.sources.iter().map(|source| source.subject_transforms.len()).sum();
-        refuse! { transforms > SOURCES_MAX => 10052, "a stream has at most {SOURCES_MAX} transforms"; }
+        refuse! { transforms > SOURCES_MAX => 10052, "a stream is limited to {SOURCES_MAX} transforms"; }
         let mut keys = BTreeSet::new();
         for origin in self.origins() {
             origin.check(self.mirror.is_some())?;
@@ -258,7 +258,7 @@ impl StreamConfig {
         let bytes: usize = self.subjects.iter().map(String::len).sum();
         refuse! {
             self.subjects.len() > SUBJECTS_MAX || bytes > SUBJECTS_BYTES_MAX
-                => 10052, "a stream has at most {SUBJECTS_MAX} subjects of {SUBJECTS_BYTES_MAX} bytes in all";
+                => 10052, "a stream is limited to {SUBJECTS_MAX} subjects totalling {SUBJECTS_BYTES_MAX} bytes";
         }
         for (place, subject) in self.subjects.iter().enumerate() {
             let answers = |api, but| !self.no_ack && overlap(subject, api) && !covers(but, subject);

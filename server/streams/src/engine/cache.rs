@@ -36,7 +36,7 @@ impl Engine {
             self.reads_rest_until = turn.clock.now + 10 * MILLISECOND;
             return self.wanted.push_back(chunk);
         }
-        let why = result.as_ref().map_or_else(Failure::to_string, |_| "it is damaged".to_owned());
+        let why = result.as_ref().map_or_else(Failure::to_string, |_| "the file is damaged".to_owned());
         let has_moved = self.rouse(id, |stream| {
             let messages = &mut stream.machine.messages;
             let before = messages.chunks.weight[1];

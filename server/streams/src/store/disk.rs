@@ -104,7 +104,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Failure::Full => "no space left on device",
-            Failure::Busy => "out of descriptors or memory",
+            Failure::Busy => "out of file descriptors (`ulimit -Hn`) or memory",
             Failure::Broken(words) => words,
         })
     }

@@ -121,7 +121,7 @@ impl Recovery<'_> {
         let [first, second] = STATE_KINDS.map(|kind| self.name(kind, number));
         let copies = [first, second].map(|file| self.read(file, 0, usize::MAX));
         if copies[0] != copies[1] {
-            self.find(format!("{first} and {second} differ: what is whole of each is used"));
+            self.find(format!("{first} and {second} differ: using the intact parts of each"));
             self.made.store.changed_since = Some(0);
         }
         let mut offset = 0;
@@ -253,7 +253,7 @@ impl Recovery<'_> {
             let content = self.read(name, offset, bytes);
             let flush =
                 flush::read(frame::seed(self.root.salt(FileKind::Wal), file as u64, offset), &content);
-            let (_, entries, _) = flush.ok_or_else(|| format!("{name} has changed while it was read"))?;
+            let (_, entries, _) = flush.ok_or_else(|| format!("{name} changed during recovery"))?;
             flush::entries(entries).for_each(|entry| self.apply(entry));
             let wal = &mut self.made.store.wal;
             (wal.lasts[file], wal.at, wal.bytes) =
@@ -285,7 +285,7 @@ impl Recovery<'_> {
         if (entry.index - 1, entry.anchor) != (machine.counters.index, machine.counters.last) {
             let (name, last, anchor) = (&machine.config.name, machine.counters.last, entry.anchor);
             let words =
-                format!("stream {name:?} lacks changes: it is at sequence {last}, and was at {anchor}");
+                format!("stream {name:?} has lost writes: its last sequence is {last}, expected {anchor}");
             if self.mode != Mode::Repair {
                 return if self.made.is_damaged() {
                 } else {
@@ -363,7 +363,7 @@ impl Recovery<'_> {
                 (true, _) => {}
                 (false, true) => store.tidying.push_back((file, Action::Remove)),
                 (false, false) => {
-                    self.made.findings.push(format!("{file} is no part of the store, and is not used"));
+                    self.made.findings.push(format!("{file} is not part of the store and is ignored"));
                 }
             }
         }

@@ -80,7 +80,7 @@ impl Root {
             let root = postcard::from_bytes::<Root>(content).ok().filter(|root| root.format == FORMAT);
             copies.push(Root {
                 older: 1 - copy,
-                ..root.ok_or_else(|| format!("{file} is of another version of ringbolt"))?
+                ..root.ok_or_else(|| format!("{file} was written by another version of ringbolt"))?
             });
         }
         match &mut copies[..] {
@@ -89,7 +89,7 @@ impl Root {
                 FileKind::Root.named(volume, only.older)
             )),
             [one, other] if one.store != other.store => {
-                return Err(format!("the roots of volume {volume} are of different stores"));
+                return Err(format!("the roots of volume {volume} belong to different stores"));
             }
             _ => {}
         }
@@ -117,7 +117,9 @@ pub fn open(files: &mut dyn Files, shards: u16, random: u64) -> Result<Vec<Root>
     let (store, volumes) = (found.values().next().map_or(random, |root| root.store), known.max(shards));
     let root_of = |volume| {
         let root = match found.remove(&volume) {
-            Some(root) if root.store != store => return Err(format!("volume {volume} is of another store")),
+            Some(root) if root.store != store => {
+                return Err(format!("volume {volume} belongs to another store"));
+            }
             Some(root) if volume < known => root,
             None if volume < known => return Err(format!("neither root of volume {volume} can be read")),
             begun => {

@@ -192,12 +192,12 @@ impl Volume {
         match failure {
             Failure::Broken(_) => self.has_failed = true,
             Failure::Full => (self.is_full, self.wants_room) = (true, true),
-            Failure::Busy => return format!("{failure}; it is tried again"),
+            Failure::Busy => return format!("{failure}; the store will retry"),
         }
         let until = if self.has_failed {
             "are read-only until a restart"
         } else {
-            "refuse messages until there is room"
+            "refuse messages until disk space is freed"
         };
         format!("{failure}; the streams of volume {} {until}", self.root.volume)
     }

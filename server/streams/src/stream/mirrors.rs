@@ -186,7 +186,7 @@ impl Copies {
             || machine.messages.get(sequence).is_some_and(|entry| entry.time != time);
         if sequence > 0 && if is_same { has_diverged } else { fetch.is_mirror } {
             return fetch
-                .answer(Err(Error::new(10029, "the origin no longer has what was copied of it")), turn);
+                .answer(Err(Error::new(10029, "the origin stream no longer has the copied messages")), turn);
         }
         fetch.from = if is_same {
             sequence + 1

@@ -60,7 +60,7 @@ impl Stream {
             if self.machine.has_stepped_back(time) {
                 turn.host.report(
                     Incident::Clock,
-                    format_args!("stream {:?}: the clock has gone back", self.machine.config.name),
+                    format_args!("stream {:?}: the system clock moved backwards", self.machine.config.name),
                 );
             }
             let outcome = self.machine.apply(time, &command, &mut turn.budget);
