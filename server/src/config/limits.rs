@@ -51,11 +51,14 @@ impl Config {
     pub fn limits(&self) -> Result<Limits, ConfigError> {
         let error = |key: &str, message: String| Err(ConfigError { key: key.to_owned(), message });
         if self.cores.is_empty() || self.cores.len() > SHARDS_MAX {
-            return error("cores", format!("a server has 1 to {SHARDS_MAX} shards"));
+            return error("cores", format!("the shard count must be 1 to {SHARDS_MAX}"));
         }
         if self.outbox_bytes_max < self.payload_bytes_max {
             let least = self.payload_bytes_max;
-            return error("outbox_bytes_max", format!("must hold a payload: set it to {least} or more"));
+            return error(
+                "outbox_bytes_max",
+                format!("must fit the largest payload: set it to {least} or more"),
+            );
         }
         let two_payloads = 2 * self.payload_bytes_max;
         let receive_bytes = self.receive_buffers * self.receive_buffer_bytes;
@@ -63,7 +66,7 @@ impl Config {
             let most = RECEIVE_BYTES_MAX / self.receive_buffer_bytes;
             return error(
                 "receive_buffers",
-                format!("a shard's receive buffers may take 4GiB in all: set it to {most} or less"),
+                format!("a shard's receive buffers must not exceed 4GiB in total: set it to {most} or less"),
             );
         }
         let memory_bytes_max = self.memory_bytes_max_of_shard();
@@ -109,7 +112,7 @@ impl Config {
             rates: self.rates.clone(),
             work_bytes_max: self.work_bytes_max.min(memory_bytes_max / 8 * 3),
             memory_bytes_max,
-            dead_letters_bytes_max: self.dead_letters_bytes_max.min(memory_bytes_max / 16),
+            dead_letters_bytes_max: self.dead_letters_bytes_max,
             deferred_bytes_max: self.deferred_bytes_max(memory_bytes_max),
             gathered_bytes_max: memory_bytes_max / 8,
             gathered_bytes_min: GATHERED_BYTES_MIN,

@@ -108,7 +108,7 @@ impl Bus {
         let publisher = PublisherId { shard: self.sinks.own, connection: ConnectionId::DEAD_LETTERS };
         self.publish_as(publisher, &subject, &Publication { reply: None, ..publication }, turn);
         self.sinks.ack_groups.unpublished.done(task);
-        let most = self.sinks.limits.dead_letters_bytes_max;
+        let most = self.sinks.limits.dead_letters_memory_bytes_max();
         let forgotten = self.sinks.ack_groups.dead_letters.keep(letter, most);
         turn.charge(forgotten as usize * EVICT_STEPS);
         turn.counters.add(Counter::DeadLettersForgotten, forgotten);

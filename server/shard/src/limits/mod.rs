@@ -247,6 +247,11 @@ impl Limits {
         2 * self.mesh_pending_bytes_max + if is_small { self.mesh_pending_bytes_max / 2 } else { 0 }
     }
 
+    /// Memory for dead letters. The stream of dead letters is on disk, so this cap does not apply to it.
+    pub(crate) fn dead_letters_memory_bytes_max(&self) -> usize {
+        self.dead_letters_bytes_max.min(self.memory_bytes_max / 16)
+    }
+
     /// Memory for tracked requests.
     pub fn requests_bytes_max(&self) -> usize {
         self.memory_bytes_max / 16
