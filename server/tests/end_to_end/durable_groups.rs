@@ -3,7 +3,7 @@
 use super::dead_letters::dlq;
 use super::store::{Store, connect_as};
 use crate::harness::native::{Client, Delivery, Got, publish_frame, publish_frame_with};
-use crate::harness::server::{PATIENCE, Server, await_some};
+use crate::harness::server::{PATIENCE, Server, await_some, program, scratch};
 use ringbolt_protocol::native::control::{Control, RefusalCode, SlowConsumer, Subscribe};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -169,4 +169,33 @@ fn all_dead_letters_outlast_a_crash_if_the_operator_says_so() {
     assert_eq!(dlq(&server, &["replay", "--all"]).1, "70 replayed\n");
     assert!(client.delivery().payload.ends_with(b"Trace: 7\r\n\r\npear"));
     assert_eq!(dlq(&server, &["purge", "--all"]).1, "70 purged\n");
+}
+
+#[test]
+fn the_dead_letter_stream_is_not_capped_by_shard_memory() {
+    let store = Store::new();
+    let server = store.start(&["--memory-bytes-max", "64MiB", "--dead-letters-bytes-max", "20MiB"]);
+    server.connect().subscribe("jobs", GROUP);
+    let info = request(&server, "$JS.API.STREAM.INFO.DEAD_LETTERS", "");
+    assert!(info.contains(&format!(r#""max_bytes":{}"#, 20 << 20)), "{info}");
+}
+
+#[test]
+fn misplaced_and_invalid_group_options_are_logged() {
+    let (log, mut command) = (tempfile::NamedTempFile::new().expect("a file"), program());
+    command.stderr(log.reopen().expect("a file"));
+    let mut server = Server::start_in(scratch(), command, &[]);
+    let names = "SUB s a;durable 1\r\nSUB s b;durable;ack 2\r\nSUB s fine;blue 3\r\nSUB s fine;ack;max=2 4";
+    assert_eq!(told(&server, "", names), "");
+    server.connect().subscribe("s", Some("native;max=3"));
+    assert_eq!(told(&server, "", "SUB s c;ack;wait=soon 1"), "-ERR 'Invalid Queue Group Options'");
+    let flood: Vec<String> = (0..500).map(|sid| format!("SUB s flood;durable {sid}")).collect();
+    assert_eq!(told(&server, "", &flood.join("\r\n")), "");
+    server.signal("TERM");
+    server.await_exit();
+    let log = std::fs::read_to_string(&log).expect("the log");
+    let warnings =
+        |name| log.lines().filter(|line| line.contains("plain queue") && line.contains(name)).count();
+    assert_eq!(["a;durable", "b;durable;ack", "native;max=3", "fine;"].map(warnings), [1, 1, 1, 0], "{log}");
+    assert!((1..100).contains(&warnings("flood;")) && log.contains("'wait=soon'"), "{log}");
 }

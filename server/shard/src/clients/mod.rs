@@ -5,6 +5,7 @@ mod authorization;
 pub mod native;
 pub mod nats;
 mod principal;
+mod queue_names;
 mod rate_limit;
 mod reauthorization;
 pub mod sender;

@@ -131,7 +131,7 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
         };
         if understood.is_none() {
             return Err(OptionError(format!(
-                "'{part}' is not a queue group option: use wait=TIME, max=N, inflight=N, pending=N, \
+                "'{part}' is not a valid group option: use wait=TIME, max=N, inflight=N, pending=N, \
                  reserve=N, poison=N, backoff=TIME..TIME, balance=NAME, \
                  key=HEADER, breaker=off or durable"
             )));
@@ -141,6 +141,16 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
     debug_assert_eq!(base_name(&name), base_name(text), "the base name is preserved");
     debug_assert!(options.backoff_nanos.0 <= options.backoff_nanos.1, "inverted backoff range");
     Ok((name, Some(options)))
+}
+
+/// Whether any part after the first `;` is named like an option.
+pub fn resembles_options(text: &str) -> bool {
+    const KEYS: [&str; 10] =
+        ["wait", "max", "inflight", "pending", "reserve", "poison", "backoff", "balance", "breaker", "key"];
+    text.split(';').skip(1).any(|part| match part.split_once('=') {
+        Some((key, _)) => KEYS.contains(&key),
+        None => matches!(part, "ack" | "durable"),
+    })
 }
 
 fn balance(name: &str) -> Option<Balance> {

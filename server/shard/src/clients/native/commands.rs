@@ -9,7 +9,7 @@ use crate::bus::stream_hooks::SubscribeArgs;
 use crate::delivery::subscription::NewSubscription;
 use crate::event::turn::Turn;
 use crate::limits::SlowConsumerPolicy;
-use crate::queue_groups::options::{AckOptions, parse_group};
+use crate::queue_groups::options::AckOptions;
 use crate::router::subjects::SubjectId;
 use hashbrown::HashMap;
 use ringbolt_protocol::limits::QUEUE_GROUP_BYTES_MAX;
@@ -126,7 +126,8 @@ impl NativeClient {
         let pattern = Pattern::new(subscribe.pattern.as_bytes()).map_err(|error| invalid(&error))?;
         let (group, ack_options): (Option<Cow<'_, str>>, Option<AckOptions>) = match subscribe.queue_group {
             Some(name) => {
-                let (name, ack_options) = parse_group(name).map_err(|error| invalid(&error))?;
+                let (name, ack_options) =
+                    self.sender.parse_queue_name(name, bus, turn).map_err(|error| invalid(&error))?;
                 check_group_name(&name)?;
                 (Some(name), ack_options)
             }

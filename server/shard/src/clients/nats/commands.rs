@@ -9,7 +9,6 @@ use crate::bus::stream_hooks::SubscribeArgs;
 use crate::clients::authentication::{AuthRequest, AuthResult, Identity};
 use crate::delivery::subscription::NewSubscription;
 use crate::event::turn::Turn;
-use crate::queue_groups::options::parse_group;
 use crate::router::subjects::SubjectId;
 use ringbolt_protocol::headers::one_line;
 use ringbolt_protocol::subject::Pattern;
@@ -135,7 +134,7 @@ impl NatsClient {
             return self.error("Invalid Subject", bus, turn);
         };
         let Ok((group, ack_options)) = group.map_or(Ok((None, None)), |name| {
-            parse_group(name).map(|(name, ack_options)| (Some(name), ack_options))
+            self.sender.parse_queue_name(name, bus, turn).map(|(name, ack_options)| (Some(name), ack_options))
         }) else {
             return self.error("Invalid Queue Group Options", bus, turn);
         };
