@@ -66,7 +66,7 @@ impl Config {
             let most = RECEIVE_BYTES_MAX / self.receive_buffer_bytes;
             return error(
                 "receive_buffers",
-                format!("a shard's receive buffers must not exceed 4GiB in total: set it to {most} or less"),
+                format!("a shard's receive buffers are limited to 4GiB: set it to {most} or less"),
             );
         }
         let memory_bytes_max = self.memory_bytes_max_of_shard();

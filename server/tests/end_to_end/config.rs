@@ -142,7 +142,7 @@ fn settings_that_contradict_each_other_are_refused() {
         ),
         (
             &["--receive-buffers", "32768", "--receive-buffer-bytes", "1MiB"],
-            "receive_buffers: a shard's receive buffers must not exceed 4GiB in total: set it to 4096 or less",
+            "receive_buffers: a shard's receive buffers are limited to 4GiB: set it to 4096 or less",
         ),
     ] {
         let (code, _, stderr) = output(program().arg("check-config").args(flags));

@@ -258,7 +258,7 @@ impl StreamConfig {
         let bytes: usize = self.subjects.iter().map(String::len).sum();
         refuse! {
             self.subjects.len() > SUBJECTS_MAX || bytes > SUBJECTS_BYTES_MAX
-                => 10052, "a stream is limited to {SUBJECTS_MAX} subjects totalling {SUBJECTS_BYTES_MAX} bytes";
+                => 10052, "a stream is limited to {SUBJECTS_MAX} subjects and {SUBJECTS_BYTES_MAX} bytes";
         }
         for (place, subject) in self.subjects.iter().enumerate() {
             let answers = |api, but| !self.no_ack && overlap(subject, api) && !covers(but, subject);
