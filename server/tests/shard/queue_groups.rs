@@ -123,6 +123,18 @@ fn a_healthy_member_does_the_work_of_a_failing_one_on_another_shard() {
 }
 
 #[test]
+fn the_messages_of_one_key_move_to_one_shard() {
+    for failing in 0..3 {
+        let mut group = Group::new("g;ack;key=Key", &[0, 1, 2]);
+        group.publish((0..40).map(|id| format!("{id}\r\nKey: same")));
+        let mut counts = group.run(20, [0, 1, 2].map(|member| if member == failing { NAK } else { ACK }));
+        counts[failing] = 0;
+        counts.sort_unstable();
+        assert_eq!(counts, [0, 0, 40]);
+    }
+}
+
+#[test]
 fn a_large_backlog_reaches_the_only_healthy_member_of_three() {
     let mut group = Group::new("g;ack;wait=500ms;inflight=300", &[0, 1, 2]);
     group.publish(0..1200);

@@ -96,7 +96,7 @@ impl AckGroups {
         is_preferred: impl Fn(ShardId) -> bool,
         turn: &mut Turn<'_>,
     ) -> Taker {
-        let declined = |shard| task.declined_at == changes && task.declined.contains(&shard);
+        let declined = |shard| task.was_declined_by(shard, changes);
         let mut able: Vec<(ShardId, u32)> =
             group.remote.iter().copied().filter(|&(shard, _)| !declined(shard)).collect();
         if able.is_empty() {

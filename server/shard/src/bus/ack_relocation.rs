@@ -5,6 +5,7 @@
 //! shard holds the message at all times. A message that no shard accepts is delivered locally.
 
 use super::Bus;
+use super::fan_out::balancing_key;
 use super::sinks::Sinks;
 use crate::ack_groups::hand_over::{STEPS_AT_ONCE, Taker};
 use crate::ack_groups::members::Member;
@@ -16,8 +17,10 @@ use crate::message::mesh_batch::{
 };
 use crate::message::retained::{Cause, Envelope, State, Task, TaskId};
 use crate::message::{HeaderOptions, Message, Publication};
+use crate::router::GroupMatch;
 use ringbolt_protocol::subject::Subject;
 use serde::{Deserialize, Serialize};
+use std::hash::BuildHasher;
 
 /// A group accepts another shard's backlog while fewer of its own messages are waiting.
 const BACKLOG_MAX: usize = 256;
@@ -106,7 +109,7 @@ impl Bus {
 
     fn offer_relocation(&mut self, id: TaskId, task: &Task, cause: Cause, turn: &mut Turn<'_>) -> Taker {
         turn.charge(RETAIN_STEPS);
-        let Sinks { ack_groups, delivery, mesh, limits, own, .. } = &mut self.sinks;
+        let Sinks { ack_groups, delivery, mesh, limits, own, seed, .. } = &mut self.sinks;
         let group = &ack_groups.groups[task.group];
         let is_suitable = |member: &Member| {
             !member.is_failing() && (cause == Cause::Backlog || !task.tried.contains(&member.connection))
@@ -123,13 +126,21 @@ impl Bus {
         turn.charge(match_set.walk_steps());
         let Some(members) = match_set.group(&group.name) else { return Taker::Nobody };
         let is_untried = |shard| task.tried_elsewhere.iter().all(|&(other, _)| other != shard);
-        let taker = ack_groups.taker(members, (task, group.changes_elsewhere), is_untried, turn);
+        let header_options = task.header_options();
+        let publication = task.publication(&header_options, task.content(limits), task.header_bytes);
+        // All messages of one key move to the same shard.
+        let home = balancing_key(members, &publication, turn).and_then(|key| {
+            let is_eligible =
+                |shard| is_untried(shard) && !task.was_declined_by(shard, group.changes_elsewhere);
+            let eligible = members.remote.iter().copied().filter(|&(shard, _)| is_eligible(shard));
+            GroupMatch::home_among(eligible, &seed.digest(), seed.digest().hash_one(key))
+        });
+        let is_preferred = |shard| home.map_or_else(|| is_untried(shard), |home| home == shard);
+        let taker = ack_groups.taker(members, (task, group.changes_elsewhere), is_preferred, turn);
         let Taker::Shard(shard) = taker else { return taker };
         let tried_here = task.tried.iter().map(|&connection| (*own, connection));
         let tried = tried_here.chain(task.tried_elsewhere.iter().copied()).collect();
         let record = Record::Relocation { bytes: &Request::Offer { id, cause, tried }.encode() };
-        let header_options = task.header_options();
-        let publication = task.publication(&header_options, task.content(limits), task.header_bytes);
         let publication = &Publication { deliveries: task.attempts, ..publication };
         let way =
             Routing { subject_hash, plain: false, recipient: Some(Recipient::Group(&group.name)), hops: 0 };

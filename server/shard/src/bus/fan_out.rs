@@ -289,11 +289,7 @@ impl FanOut<'_> {
         publication: &Publication<'_>,
         turn: &mut Turn<'_>,
     ) -> Option<ShardId> {
-        let key = key_header(&group.name).and_then(|header| {
-            turn.charge(steps_of_header_parsing(publication.header_bytes));
-            headers::find(parsed_prefix(publication.parts().0), header)
-        });
-        let id = key.or(publication.header_options.message_id)?;
+        let id = balancing_key(group, publication, turn).or(publication.header_options.message_id)?;
         let state = self.sinks.seed.digest();
         Some(group.home(self.sinks.own, &state, state.hash_one(id)))
     }
@@ -427,4 +423,15 @@ impl FanOut<'_> {
         }
         true
     }
+}
+
+/// The value of the header by which a keyed group balances.
+pub fn balancing_key<'a>(
+    group: &GroupMatch,
+    publication: &'a Publication<'_>,
+    turn: &mut Turn<'_>,
+) -> Option<&'a [u8]> {
+    let header = key_header(&group.name)?;
+    turn.charge(steps_of_header_parsing(publication.header_bytes));
+    headers::find(parsed_prefix(publication.parts().0), header)
 }

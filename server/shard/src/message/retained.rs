@@ -210,4 +210,9 @@ impl Task {
             backing: None,
         }
     }
+
+    /// Whether the shard declined this message, and the remote members have not changed since.
+    pub fn was_declined_by(&self, shard: ShardId, changes: u64) -> bool {
+        self.declined_at == changes && self.declined.contains(&shard)
+    }
 }

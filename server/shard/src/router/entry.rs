@@ -313,15 +313,24 @@ impl GroupMatch {
     /// membership change moves only hashes to or from its shard.
     pub fn home(&self, own: ShardId, state: &FixedState, hash: u64) -> ShardId {
         let local = std::iter::once((own, self.local.len() as u32));
+        GroupMatch::home_among(self.remote.iter().copied().chain(local), state, hash).unwrap_or(own)
+    }
+
+    /// The same choice among some shards, each given with its number of members.
+    pub fn home_among(
+        shards: impl Iterator<Item = (ShardId, u32)>,
+        state: &FixedState,
+        hash: u64,
+    ) -> Option<ShardId> {
         let score = |(shard, members): (ShardId, u32)| {
             let number = state.hash_one((shard, hash)) >> 11;
             let chance = (number as f64 + 0.5) / (1u64 << 53) as f64;
             (-f64::from(members) / chance.ln(), shard)
         };
-        let scores = self.remote.iter().copied().chain(local).map(score);
-        scores
+        shards
+            .map(score)
             .max_by(|one, other| one.partial_cmp(other).unwrap_or(Ordering::Equal))
-            .map_or(own, |best| best.1)
+            .map(|best| best.1)
     }
 
     /// The shard of member `number`, or `None` for local members, which are numbered first.
