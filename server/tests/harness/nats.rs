@@ -1,15 +1,19 @@
 //! A NATS client for subscriptions, requests and the JetStream API. Any `-ERR` fails the test.
+//! It uses the codec of the protocol crate; `raw_nats` is the independent client.
 
 pub use super::raw_nats::Message;
-use super::raw_nats::{RawNats, Received};
-use super::server::Server;
+use super::server::{PATIENCE, Server};
+use ringbolt_protocol::nats::client::{Limits, Parsed, ServerOp, encode, parse};
 use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 /// The reply subject of requests.
 pub const INBOX: &str = "_INBOX.a";
 
 pub struct Nats {
-    raw: RawNats,
+    stream: TcpStream,
+    unparsed: Vec<u8>,
     heard: Vec<Message>,
 }
 
@@ -20,14 +24,17 @@ impl Nats {
             "user": user, "pass": user, "verbose": false, "pedantic": false,
             "headers": true, "no_responders": true,
         });
-        let mut client =
-            Nats { raw: RawNats::connect(&server.nats, &options.to_string()), heard: Vec::new() };
+        let stream = TcpStream::connect(&server.nats).expect("the server accepts");
+        stream.set_read_timeout(Some(PATIENCE)).and(stream.set_nodelay(true)).expect("a socket");
+        let mut client = Nats { stream, unparsed: Vec::new(), heard: Vec::new() };
+        client.receive();
+        client.say(&format!("CONNECT {options}\r\n"));
         client.subscribe(INBOX);
         client
     }
 
     pub fn say(&mut self, words: &str) {
-        self.raw.say(words);
+        self.stream.write_all(words.as_bytes()).expect("the connection is open");
     }
 
     /// A subject, which is also the sid, and perhaps a group behind it.
@@ -37,12 +44,14 @@ impl Nats {
 
     /// The reply may be empty. Headers are like `Name: value`.
     pub fn publish(&mut self, subject: &str, reply: &str, headers: &[&str], payload: &str) {
-        if headers.is_empty() {
-            return self.say(&format!("PUB {subject} {reply} {}\r\n{payload}\r\n", payload.len()));
-        }
-        let block = format!("NATS/1.0\r\n{}\r\n\r\n", headers.join("\r\n"));
-        let sizes = format!("{} {}", block.len(), block.len() + payload.len());
-        self.say(&format!("HPUB {subject} {reply} {sizes}\r\n{block}{payload}\r\n"));
+        let block = match headers {
+            [] => String::new(),
+            _ => format!("NATS/1.0\r\n{}\r\n\r\n", headers.join("\r\n")),
+        };
+        let (mut out, reply) = (Vec::new(), Some(reply.as_bytes()).filter(|reply| !reply.is_empty()));
+        encode::publish(&mut out, subject.as_bytes(), reply, block.as_bytes(), payload.as_bytes())
+            .expect("a valid message");
+        self.stream.write_all(&out).expect("the connection is open");
     }
 
     /// Waits for the next message of this subscription. Others are kept.
@@ -75,13 +84,30 @@ impl Nats {
 
     /// Handles one operation. Returns whether it was a `PONG`.
     fn receive(&mut self) -> bool {
-        match self.raw.receive() {
-            Received::Message(message) => self.heard.push(message),
-            Received::Line(line) if line == "PONG" => return true,
-            Received::Line(line) if line == "PING" => self.say("PONG\r\n"),
-            Received::Line(line) if line.starts_with("INFO") => {}
-            other => panic!("unexpected {other:?}"),
+        let (op, consumed) = loop {
+            if let Parsed::Op { op, consumed } = parse(&self.unparsed, &Limits::DEFAULT).expect("valid NATS")
+            {
+                break (op, consumed);
+            }
+            let mut chunk = [0; 8192];
+            let bytes = self.stream.read(&mut chunk).expect("the server answers");
+            assert!(bytes > 0, "the server closed the connection");
+            self.unparsed.extend_from_slice(&chunk[..bytes]);
+        };
+        let (is_pong, text) = (op == ServerOp::Pong, |bytes| String::from_utf8_lossy(bytes).into_owned());
+        match op {
+            ServerOp::Message(message) => self.heard.push(Message {
+                subject: text(message.subject),
+                sid: text(message.sid),
+                reply: text(message.reply.unwrap_or_default()),
+                headers: text(message.headers),
+                payload: message.payload.to_vec(),
+            }),
+            ServerOp::Ping => self.stream.write_all(encode::PONG).expect("the connection is open"),
+            ServerOp::Info(_) | ServerOp::Pong => {}
+            _ => panic!("unexpected {:?}", text(&self.unparsed[..consumed])),
         }
-        false
+        self.unparsed.drain(..consumed);
+        is_pong
     }
 }
