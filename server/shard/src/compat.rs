@@ -1,6 +1,6 @@
 //! The names and paths of version 0.1.0, for programs that build and drive a [`Shard`].
 
-use crate::base::ids::ConnectionId;
+use crate::base::ids::{ConnectionId, PublisherId};
 use crate::shard::Shard;
 
 pub use crate::auth::tls::{TlsAuth as Shown, TlsInfo as Secured};
@@ -63,5 +63,17 @@ impl Shard {
     /// The former name of [`Shard::is_authenticating`].
     pub fn is_pleading(&self, id: ConnectionId) -> bool {
         self.is_authenticating(id)
+    }
+}
+
+impl ConnectionId {
+    #[doc(hidden)]
+    pub const LETTERS: ConnectionId = ConnectionId::DEAD_LETTERS;
+}
+
+impl PublisherId {
+    #[doc(hidden)]
+    pub fn is_of_letters(self) -> bool {
+        self.connection == ConnectionId::DEAD_LETTERS
     }
 }
