@@ -64,7 +64,11 @@ fn what_a_server_does_wrong_is_counted_by_kind_and_fails_the_run() {
 fn a_rate_that_was_not_reached_fails_the_run_and_the_generator_says_that_it_was_the_bottleneck() {
     let (run, finished) = short_run(&["-r", "400M", "-p", "1", "-s", "1", "--payload", "16"]);
     assert_eq!(finished.code, Some(1));
-    assert!(run.verdict.reasons.iter().any(|reason| reason.contains("400000000 asked")), "{:?}", run.verdict);
+    assert!(
+        run.verdict.reasons.iter().any(|reason| reason.contains("requested 400000000")),
+        "{:?}",
+        run.verdict
+    );
     assert!(run.verdict.warnings.iter().any(|words| words.contains("bottleneck")), "{:?}", run.verdict);
     assert!(run.usage.generator_busy_share > 0.9);
 }

@@ -54,11 +54,9 @@ impl Config {
             return error("cores", format!("the shard count must be 1 to {SHARDS_MAX}"));
         }
         if self.outbox_bytes_max < self.payload_bytes_max {
-            let least = self.payload_bytes_max;
-            return error(
-                "outbox_bytes_max",
-                format!("must fit the largest payload: set it to {least} or more"),
-            );
+            let message =
+                format!("must fit the largest payload: set it to {} or more", self.payload_bytes_max);
+            return error("outbox_bytes_max", message);
         }
         let two_payloads = 2 * self.payload_bytes_max;
         let receive_bytes = self.receive_buffers * self.receive_buffer_bytes;

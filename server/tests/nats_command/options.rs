@@ -56,7 +56,7 @@ fn what_is_switched_off_is_no_reason_not_to_start() {
 #[test]
 fn what_is_wrong_is_said_in_the_words_that_were_written() {
     for (text, flags, expected) in [
-        ("\nmax_pending: 70000", &[][..], "ringbolt-server: max_pending: must hold a payload"),
+        ("\nmax_pending: 70000", &[][..], "ringbolt-server: max_pending: must fit the largest payload"),
         ("\nmax_pending: 70000", &[], "nats.conf:2)"),
         ("host: 0.0.0.0\nport: 70000", &[], "nats.conf:2)"),
         ("port: 4222\nhost: \"a b\"", &[], "nats.conf:2)"),

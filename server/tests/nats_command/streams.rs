@@ -89,7 +89,11 @@ fn a_second_server_waits_for_the_directory_until_the_first_has_gone() {
     let mut second = command(&["-a", "127.0.0.1", "-p", "-1", "--shards", "1", "-js", "-sd", store.path()]);
     let mut second = super::Running(second.stderr(Stdio::piped()).spawn().expect("it starts"));
     let mut lines = BufReader::new(second.0.stderr.take().expect("piped")).lines().map_while(Result::ok);
-    assert!(lines.next().is_some_and(|line| line.contains("is in use: waiting")));
+    assert!(
+        lines
+            .find(|line| !line.contains("using epoll"))
+            .is_some_and(|line| line.contains("is in use: waiting"))
+    );
     drop(first);
     let rest: String = lines.take_while(|line| !line.contains("Server is ready")).collect();
     assert!(rest.contains("a sync of this disk takes") && rest.contains("Listening for"), "{rest}");
