@@ -124,7 +124,7 @@ mod tests {
         match Uring::new(8, 16, 2, &buffers) {
             Ok(mut ring) => test(&mut ring),
             Err(error) => {
-                writeln!(io::stderr(), "skipped: this test needs io_uring: {error}").expect("stderr")
+                writeln!(io::stderr(), "skipped: this test needs io_uring: {error}").expect("stderr");
             }
         }
     }
