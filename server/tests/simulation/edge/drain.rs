@@ -50,8 +50,10 @@ fn a_shard_without_clients_sends_what_it_accepted_before_it_ends() {
     server.drain();
     (0..200).for_each(|_| step(&mut server, 0));
     let mut heard = String::new();
-    for _ in 0..3_000 {
-        (0..2).for_each(|shard| step(&mut server, shard));
+    for _ in 0..100 {
+        // After the other shard's fence, this one has time to exit with batches still queued.
+        step(&mut server, 1);
+        (0..50).for_each(|_| step(&mut server, 0));
         let bytes = server.network.borrow_mut().read(subscriber, usize::MAX);
         heard += std::str::from_utf8(&bytes).expect("UTF-8");
         assert_eq!(server.sleeps_on_work(), None);
