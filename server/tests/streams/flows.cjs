@@ -36,7 +36,10 @@ async function streams(client) {
   assert.equal(text(await take(manager.direct.getLastMessagesFor("S", { multi_last: ["s.*"] }))), "45");
   assert.equal((await manager.streams.purge("S", { filter: "s.0" })).purged, 2);
   assert.equal((await manager.streams.update("S", { max_msgs: 1 })).state.first_seq, 5);
-  await Promise.all([assert.rejects(pull.next(), /consumer deleted|no responders/), pull.delete()]);
+  const ended = assert.rejects(pull.next(), /consumer deleted/);
+  // nats-server never answers a pull that arrives while the consumer is being deleted.
+  while ((await pull.info()).num_waiting === 0);
+  await Promise.all([ended, pull.delete()]);
   await manager.streams.delete("S");
   assert.deepEqual(await take(manager.streams.names()), []);
 }
