@@ -11,6 +11,7 @@ mod base;
 mod budget;
 mod bus;
 mod clients;
+pub mod cluster;
 mod collections;
 mod compat;
 pub mod control;

@@ -162,6 +162,8 @@ counters! {
                 "A consumer's delivery subject matched more than 256 subscriptions on one shard.",
             DropsNoQueueMember by "no_queue_member":
                 "No member of the queue group was left or permitted to receive the message.",
+            DropsLink by "link":
+                "A route or leaf node link closed, or its permissions, accounts or limits excluded the message.",
             DropsExpired by "expired": "The message's deadline passed.",
             DropsWorkFull by "work_full": "Ack groups reached `work_bytes_max`.",
             DropsEmergency by "emergency": "The shard was under memory pressure.",
@@ -212,6 +214,19 @@ counters! {
         Gauge "dead_letters_bytes", "Size of the dead letters held in memory." => DeadLettersBytes;
         Counter "dead_letters_forgotten", "Dead letters discarded for lack of space." => DeadLettersForgotten;
         Counter "dead_letters_replayed", "Dead letters published again by a replay." => DeadLettersReplayed;
+    }
+    "Routes and leaf nodes" {
+        Gauge "routes", "Established route connections." => Routes;
+        Gauge "leaves", "Established leaf node connections." => Leaves;
+        Gauge "link_interest", "Subscriptions that peers have announced." => LinkInterest;
+        Counter "link_messages_in", "Messages received from other servers." => LinkMessagesIn;
+        Counter "link_messages_out", "Messages queued for other servers." => LinkMessagesOut;
+        Counter "link_bytes_in", "Payload bytes received from other servers." => LinkBytesIn;
+        Counter "link_bytes_out", "Payload bytes queued for other servers." => LinkBytesOut;
+        Counter "link_dials", "Attempts to connect to another server." => LinkDials;
+        Counter "links_established", "Links that completed their handshake." => LinksEstablished;
+        Counter "links_lost", "Established links that closed." => LinksLost;
+        Counter "links_refused", "Links that this server closed because of an error." => LinksRefused;
     }
     "Streams" {
         Gauge "streams", "Streams owned by the shard." => Streams;

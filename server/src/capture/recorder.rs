@@ -176,6 +176,7 @@ impl Recorder {
             Event::Brief(id) => self.record(now, &Entry::Brief(id)),
             Event::LameDuck => self.record(now, &Entry::LameDuck),
             Event::Streams(_) => unreachable!("a server with streams is not captured"),
+            Event::LinkOpened(..) | Event::Link(_) => unreachable!("a server with links is not captured"),
             Event::Drain => self.record(now, &Entry::Drain),
         }
     }

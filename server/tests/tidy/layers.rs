@@ -13,6 +13,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["base"],
             &["auth", "budget", "queue_groups"],
             &["collections", "monitoring"],
+            &["cluster"],
             &["control", "router"],
             &["accounts", "message"],
             &["event"],

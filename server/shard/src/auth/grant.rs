@@ -34,6 +34,8 @@ pub struct Login {
     /// The nonce that the client had to sign.
     pub challenge: Vec<u8>,
     pub program: ClientInfo,
+    /// The connection is that of a leaf node.
+    pub is_leaf: bool,
 }
 
 impl Login {

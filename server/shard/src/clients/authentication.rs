@@ -84,6 +84,7 @@ impl Sender {
                 credentials: shown.clone(),
                 challenge: request.challenge.to_vec(),
                 program: (request.program)(),
+                is_leaf: false,
             })),
         };
         turn.effects.verify.push((self.id, verification));

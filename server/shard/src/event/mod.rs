@@ -10,6 +10,7 @@ pub use crate::auth::{Dialect, Transport};
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{ConnectionId, ShardId};
 use crate::budget::steps::TurnLength;
+use crate::cluster::{LinkEffect, LinkEvent, LinkOpening};
 use crate::control::{ControlCommand, ControlEvent};
 use crate::limits::Limits;
 use crate::message::mesh_batch::MeshBatch;
@@ -70,6 +71,9 @@ pub enum Event<'a> {
     Drain,
     /// Valid only after [`crate::Shard::start_streams`].
     Streams(StreamsEvent<'a>),
+    /// A connection to another server was accepted or dialled.
+    LinkOpened(ConnectionId, Opening, LinkOpening),
+    Link(&'a LinkEvent),
 }
 
 #[derive(Debug)]
@@ -186,6 +190,8 @@ pub struct Effects {
     pub stream_lines: Vec<(ringbolt_streams::Incident, String)>,
     /// Responses to [`StreamsEvent::Ask`], with their tickets.
     pub stream_answers: Vec<(u64, Vec<u8>)>,
+    /// Work for links to other servers.
+    pub links: Vec<LinkEffect>,
     /// The result of replaying or purging dead letters.
     pub letters: Option<DeadLettersDone>,
     /// Every connection is gone and nothing more can arrive: the shard may stop.
@@ -205,6 +211,7 @@ impl Effects {
             && self.disk.is_empty()
             && self.stream_lines.is_empty()
             && self.stream_answers.is_empty()
+            && self.links.is_empty()
             && self.letters.is_none()
             && !self.drained
     }
@@ -218,6 +225,7 @@ impl Effects {
         self.forgotten.clear();
         self.incidents.clear();
         self.notices.clear();
+        self.links.clear();
         debug_assert!(
             self.disk.is_empty() && self.stream_lines.is_empty() && self.stream_answers.is_empty(),
             "stream effects were not taken"

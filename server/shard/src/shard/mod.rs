@@ -6,6 +6,7 @@ mod control_commands;
 mod drain;
 mod follow_ups;
 mod housekeeping;
+mod links;
 mod load_shedding;
 mod reload;
 mod report;
@@ -197,6 +198,7 @@ impl Shard {
             Event::Turns(length) => state.change_turns(length),
             Event::Brief(id) => state.budget.expect_brief(now, id),
             Event::Streams(event) => state.serve_streams(event, turn),
+            Event::LinkOpened(..) | Event::Link(_) => {}
             Event::LameDuck => state.begin_lame_duck(turn),
             Event::Drain => {
                 state.bus.sinks.ack_groups.accepts_acks = false;

@@ -1,0 +1,50 @@
+//! What the core and the I/O layer tell each other about links. Bytes and closes use the events of clients.
+
+use super::settings::{Endpoint, LinkSettings};
+use crate::base::ids::ConnectionId;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum LinkEvent {
+    /// Enables links if it is a shard's first event. Later ones reload the settings.
+    Configure(Box<LinkSettings>),
+    /// No connection came of a [`Dial`].
+    DialFailed { ticket: u64, error: String },
+    /// Answers [`LinkEffect::Sign`]. Either `jwt` or `nkey` is set.
+    Signed { connection: ConnectionId, jwt: String, nkey: String, signature: String },
+}
+
+/// How a link's connection came about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum LinkOpening {
+    AcceptedRoute,
+    AcceptedLeaf,
+    /// The result of the [`Dial`] with this ticket.
+    Dialled(u64),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LinkEffect {
+    /// Answered exactly once, on this shard: by a connection or by [`LinkEvent::DialFailed`].
+    Dial(Dial),
+    /// Start a TLS handshake as the client. The core sends nothing until it is complete.
+    StartTls(ConnectionId),
+    /// Sign a nonce with the credentials of the leaf remote at this index.
+    Sign { connection: ConnectionId, remote: usize, nonce: String },
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Dial {
+    pub ticket: u64,
+    pub target: DialTarget,
+    pub endpoint: Endpoint,
+    /// A peer announced the endpoint. It is not in the settings.
+    pub is_discovered: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum DialTarget {
+    Route,
+    /// An index into [`LinkSettings::leaf_remotes`].
+    Leaf(usize),
+}

@@ -1,0 +1,45 @@
+//! Snapshots of links for monitoring.
+
+use crate::auth::Rules;
+use crate::monitoring::connections::ConnectionReport;
+use serde::{Deserialize, Serialize};
+
+/// This server's role on a link.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Role {
+    Route,
+    Hub,
+    Spoke,
+}
+
+/// An established link.
+#[derive(Clone, Debug)]
+pub struct LinkReport {
+    /// `name` and `version` are the peer's. `account` is empty for a pooled route.
+    pub connection: ConnectionReport,
+    pub role: Role,
+    pub server_id: String,
+    pub cluster: String,
+    pub is_dialled: bool,
+    /// This server dialled an address from its settings.
+    pub is_configured: bool,
+    pub is_isolated: bool,
+    /// The permissions that the peer announced.
+    pub import: Rules,
+    pub export: Rules,
+    /// The peer's interest, if requested: account, pattern and queue group.
+    pub interest: Vec<(String, String, Option<String>)>,
+}
+
+/// The server's links as a whole.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct ClusterStatus {
+    pub name: String,
+    /// Servers with at least one route, and the connections of each kind.
+    pub peers: usize,
+    pub routes: usize,
+    pub leaves: usize,
+    /// The URLs that clients are told.
+    pub connect_urls: Vec<String>,
+    pub websocket_urls: Vec<String>,
+}
