@@ -4,7 +4,7 @@
 //! - [`command`]: the dialect-neutral forms of a publish and a delivery.
 //! - [`headers`]: the block of headers in front of a payload, the same in both dialects.
 //! - [`native`]: the native dialect; `docs/reference/protocol.md` describes it byte by byte.
-//! - [`nats`]: the NATS client protocol.
+//! - [`nats`]: the NATS protocol of clients and, in [`nats::link`], of servers.
 //! - [`ack`], [`duration`]: JetStream acknowledgements and Go-style durations.
 //! - [`websocket`]: what carries both dialects to browsers.
 //! - [`proxy`]: what a proxy says of its client before all else.

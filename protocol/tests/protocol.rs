@@ -6,6 +6,7 @@ mod encoding;
 mod golden;
 mod nats;
 mod nats_client;
+mod nats_link;
 mod properties;
 mod proxy;
 mod released_api;

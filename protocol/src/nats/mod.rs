@@ -8,6 +8,7 @@ pub mod connect;
 pub mod encode;
 pub mod error;
 pub mod info;
+pub mod link;
 pub mod parse;
 mod run;
 
@@ -27,7 +28,7 @@ pub const COMPATIBLE_API_LEVEL: u32 = 5;
 pub fn peek_frame(frames: &[u8]) -> Option<(bool, usize)> {
     let line_bytes = 1 + frames.iter().position(|&byte| byte == b'\n')?;
     let line = frames[..line_bytes].trim_ascii_end();
-    let is_message = line.starts_with(b"MSG ") || line.starts_with(b"HMSG ");
+    let is_message = line.starts_with(b"MSG ") || line.get(1..5) == Some(b"MSG ");
     if !is_message {
         return Some((false, line_bytes));
     }

@@ -2,6 +2,7 @@
 
 pub mod native_decode;
 pub mod nats_client;
+pub mod nats_link;
 pub mod nats_parse;
 pub mod proxy_header;
 pub mod subject_pattern;

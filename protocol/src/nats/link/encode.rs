@@ -1,0 +1,102 @@
+//! Encodes operations for a peer. Each field must be empty or satisfy [`super::is_word`].
+
+use super::{Connect, Framing, Head, Info, Interest};
+use crate::decimal;
+use crate::nats::encode::CRLF;
+
+/// The largest weight that has no more digits than parsers accept.
+const WEIGHT_MAX: u32 = 999_999_999;
+
+/// Appends the line of a message. The payload and a line end follow.
+#[inline]
+pub fn message_line(out: &mut Vec<u8>, framing: Framing, head: &Head<'_>, payload_bytes: usize) {
+    message_line_start(out, framing, head);
+    decimal::put(out, payload_bytes as u64);
+    out.extend_from_slice(CRLF);
+}
+
+/// Appends the line of a message up to its total size.
+#[inline]
+pub fn message_line_start(out: &mut Vec<u8>, framing: Framing, head: &Head<'_>) {
+    let has_origin = framing != Framing::Leaf && !head.origin.is_empty();
+    out.extend_from_slice(match framing {
+        _ if has_origin => b"LMSG ",
+        _ if head.header_bytes > 0 => b"HMSG ",
+        Framing::Leaf => b"LMSG ",
+        Framing::Route { .. } => b"RMSG ",
+    });
+    if has_origin {
+        argument(out, head.origin);
+    }
+    if framing.names_account() {
+        argument(out, head.account);
+    }
+    argument(out, head.subject);
+    if !head.queues.is_empty() {
+        out.extend_from_slice(if head.reply.is_empty() { b"| " } else { b"+ " });
+    }
+    argument(out, head.reply);
+    argument(out, head.queues);
+    if has_origin || head.header_bytes > 0 {
+        decimal::put(out, head.header_bytes as u64);
+        out.push(b' ');
+    }
+}
+
+pub fn interest(out: &mut Vec<u8>, framing: Framing, interest: &Interest<'_>) {
+    let begins = interest.weight > 0;
+    out.extend_from_slice(if framing == Framing::Leaf || !interest.origin.is_empty() {
+        b"LS"
+    } else {
+        b"RS"
+    });
+    out.extend_from_slice(if begins { b"+ " } else { b"- " });
+    if matches!(framing, Framing::Route { unsubscribes_by_origin, .. } if begins || unsubscribes_by_origin) {
+        argument(out, interest.origin);
+    }
+    if framing.names_account() {
+        argument(out, interest.account);
+    }
+    argument(out, interest.pattern);
+    argument(out, interest.queue);
+    if begins && !interest.queue.is_empty() {
+        decimal::put(out, interest.weight.min(WEIGHT_MAX).into());
+    } else {
+        out.pop();
+    }
+    out.extend_from_slice(CRLF);
+}
+
+pub fn info(out: &mut Vec<u8>, info: &Info) {
+    json_line(out, b"INFO ", info);
+}
+
+pub fn connect(out: &mut Vec<u8>, connect: &Connect) {
+    json_line(out, b"CONNECT ", connect);
+}
+
+/// Appends the `INFO` that a member of a cluster sends to its clients.
+pub fn client_info(out: &mut Vec<u8>, info: &crate::nats::Info<'_>, cluster: &str) {
+    #[derive(serde::Serialize)]
+    struct Clustered<'a> {
+        #[serde(flatten)]
+        info: &'a crate::nats::Info<'a>,
+        #[serde(skip_serializing_if = "str::is_empty")]
+        cluster: &'a str,
+    }
+    json_line(out, b"INFO ", &Clustered { info, cluster });
+}
+
+fn json_line(out: &mut Vec<u8>, verb: &[u8], value: &impl serde::Serialize) {
+    out.extend_from_slice(verb);
+    serde_json::to_writer(&mut *out, value).expect("writing to a vector cannot fail");
+    out.extend_from_slice(CRLF);
+}
+
+#[inline(always)]
+fn argument(out: &mut Vec<u8>, text: &[u8]) {
+    if !text.is_empty() {
+        out.extend_from_slice(text);
+        out.push(b' ');
+    }
+}
