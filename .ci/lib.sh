@@ -5,6 +5,7 @@
 TOOLS=$(realpath -m "${CARGO_TARGET_DIR:-target}/ci-tools")
 export RINGBOLT_PYTHON=$TOOLS/python/bin/python
 export RINGBOLT_NATS_SERVER=$TOOLS/python/bin/nats-server
+export RINGBOLT_NATS_SERVER_2_10=$TOOLS/python/nats-2.10/bin/nats-server
 export RINGBOLT_NODE_MODULES=$TOOLS/node/node_modules
 export PATH=$PATH:$TOOLS/bin:/usr/sbin
 

@@ -63,6 +63,11 @@ pub fn nats_server() -> Option<Command> {
     configured("RINGBOLT_NATS_SERVER", "nats-server").map(Command::new)
 }
 
+/// The oldest nats-server that clusters are tested with.
+pub fn nats_server_2_10() -> Option<Command> {
+    configured("RINGBOLT_NATS_SERVER_2_10", "nats-server 2.10").map(Command::new)
+}
+
 /// A Python interpreter with nats-py and hdrhistogram.
 pub fn python() -> Option<Command> {
     configured("RINGBOLT_PYTHON", "Python with the test packages").map(Command::new)

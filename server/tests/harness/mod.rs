@@ -2,6 +2,7 @@
 
 #![allow(dead_code, reason = "each test executable uses a different part")]
 
+pub mod cluster;
 pub mod dice;
 pub mod http;
 pub mod native;
