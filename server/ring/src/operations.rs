@@ -23,6 +23,12 @@ impl Ring {
         dispatch!(self.install(slot, descriptor))
     }
 
+    /// Moves a connected socket into a free slot. Unlike [`Ring::install`], this cannot collide with accepts.
+    /// It completes once, as [`Completion::Accepted`] with `ticket` in place of the listener's number.
+    pub fn adopt(&mut self, ticket: u32, descriptor: OwnedFd) -> io::Result<()> {
+        dispatch!(self.adopt(ticket, descriptor))
+    }
+
     /// Accepts connections of a listener into free slots until cancelled.
     pub fn accept(&mut self, listener: u32, descriptor: BorrowedFd<'_>) -> io::Result<()> {
         dispatch!(self.accept(listener, descriptor))
@@ -167,7 +173,7 @@ impl Ring {
         match kind {
             Kind::Receive => Some(Completion::Received { slot, outcome: self.received(raw) }),
             Kind::Send => Some(self.sent(slot, result, error)),
-            Kind::Accept => {
+            Kind::Accept | Kind::Adopt => {
                 let outcome = match error {
                     Some(error) => AcceptOutcome::Ended(error),
                     None => AcceptOutcome::Connection(Slot(result as u32)),

@@ -15,6 +15,7 @@ pub(crate) enum Kind {
     File,
     LinkedSync,
     Release,
+    Adopt,
 }
 
 impl Kind {
@@ -36,6 +37,7 @@ impl Kind {
             10 => Kind::File,
             11 => Kind::LinkedSync,
             12 => Kind::Release,
+            13 => Kind::Adopt,
             other => unreachable!("the kernel returned a token that was never issued: kind {other}"),
         };
         (kind, token as u32)

@@ -100,6 +100,13 @@ impl Epoll {
         self.insert(slot, descriptor)
     }
 
+    pub fn adopt(&mut self, ticket: u32, descriptor: OwnedFd) -> io::Result<()> {
+        let result = self.free_slots.lowest().map_or(-libc::ENFILE, |slot| {
+            self.install(slot, descriptor).map_or_else(|error| negated(&error), |()| slot.0 as i32)
+        });
+        self.complete(Kind::Adopt, ticket, result)
+    }
+
     pub fn accept(&mut self, number: u32, descriptor: BorrowedFd<'_>) -> io::Result<()> {
         self.end_accept(number, None)?;
         let watched = SockRef::from(&descriptor).try_clone().and_then(|listener| {

@@ -97,7 +97,11 @@ impl PlainAccepts {
     #[cold]
     pub fn accepted(&mut self, ring: &IoUring, result: i32) -> i32 {
         // SAFETY: the kernel has just created this descriptor, and it has no other owner.
-        let descriptor = unsafe { OwnedFd::from_raw_fd(result) };
+        self.adopt(ring, unsafe { OwnedFd::from_raw_fd(result) })
+    }
+
+    /// Returns the slot, or a negated error number.
+    pub fn adopt(&mut self, ring: &IoUring, descriptor: OwnedFd) -> i32 {
         let Some(slot) = self.free_slots.lowest() else { return -libc::ENFILE };
         self.install(ring, slot, descriptor).map_or_else(|error| negated(&error), |()| slot.0 as i32)
     }

@@ -9,7 +9,9 @@ use crate::slot::Slot;
 use crate::token::Kind;
 use io_uring::types::{CancelBuilder, SubmitArgs, Timespec};
 use io_uring::{IoUring, Probe, cqueue, opcode, squeue};
+use std::collections::BTreeMap;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 /// `IORING_ENTER_GETEVENTS`: run the deferred completions of this thread.
@@ -21,6 +23,9 @@ pub(crate) struct Uring {
     pub(super) peers: Peers,
     /// Set on kernels that cannot tell the peer of a direct descriptor.
     pub(super) plain_accepts: Option<PlainAccepts>,
+    /// Sockets on their way into the table, by ticket. The kernel replaces the boxed descriptor number with
+    /// the slot.
+    pub(super) adoptions: BTreeMap<u32, (Box<i32>, OwnedFd)>,
     /// By ticket.
     pub(super) files: Vec<Option<FileOperation>>,
     /// See [`crate::Ring::hold`].
@@ -63,7 +68,15 @@ impl Uring {
         io.submitter().register_probe(&mut probe)?;
         let plain_accepts =
             (!probe.is_supported(opcode::FixedFdInstall::CODE)).then(|| PlainAccepts::new(slots));
-        Ok(Uring { io, peers: Peers::default(), plain_accepts, files: Vec::new(), held: None, in_flight: 0 })
+        Ok(Uring {
+            io,
+            peers: Peers::default(),
+            plain_accepts,
+            adoptions: BTreeMap::new(),
+            files: Vec::new(),
+            held: None,
+            in_flight: 0,
+        })
     }
 
     /// `Poll` makes no system call when nothing is queued and the kernel flagged nothing to collect.
@@ -93,9 +106,21 @@ impl Uring {
         match (&mut self.plain_accepts, kind, result) {
             (Some(accepts), Kind::Accept, 0..) => result = accepts.accepted(&self.io, result),
             (Some(accepts), Kind::Close, 0..) => accepts.closed(Slot(index)),
+            (_, Kind::Adopt, _) => result = self.adopted(index, result),
             _ => {}
         }
         Some(RawCompletion { kind, index, result, more, buffer: cqueue::buffer_select(flags) })
+    }
+
+    /// Returns the slot, or a negated error number.
+    #[cold]
+    fn adopted(&mut self, ticket: u32, result: i32) -> i32 {
+        let (slot, descriptor) = self.adoptions.remove(&ticket).expect("an adoption completes once");
+        match &mut self.plain_accepts {
+            _ if result < 0 => result,
+            Some(accepts) => accepts.adopt(&self.io, descriptor),
+            None => *slot,
+        }
     }
 
     /// Cancels all operations. Returns whether the kernel has released all memory that they point at.
@@ -115,12 +140,13 @@ impl Uring {
         }
         std::mem::forget(std::mem::take(&mut self.files));
         std::mem::forget(std::mem::take(&mut self.peers));
+        std::mem::forget(std::mem::take(&mut self.adoptions));
         false
     }
 
     pub(super) fn queue(&mut self, entry: &squeue::Entry) -> io::Result<()> {
         // SAFETY: whatever the entry points at is owned by this ring until its completion arrives
-        // (`sends`, `connects`, `peers`, `files`, the buffer region), and `Drop` waits for that.
+        // (`sends`, `connects`, `peers`, `files`, `adoptions`, the buffer region), and `Drop` waits for that.
         while unsafe { self.io.submission().push(entry) }.is_err() {
             self.enter()?;
         }

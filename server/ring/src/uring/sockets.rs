@@ -23,6 +23,19 @@ impl Uring {
         }
     }
 
+    pub fn adopt(&mut self, ticket: u32, descriptor: OwnedFd) -> io::Result<()> {
+        /// `IORING_FILE_INDEX_ALLOC`
+        const ANY_SLOT: i32 = -1;
+        assert!(!self.adoptions.contains_key(&ticket), "one adoption at a time per ticket");
+        let number = Box::new(descriptor.as_raw_fd());
+        let (number, _) = self.adoptions.entry(ticket).or_insert((number, descriptor));
+        let entry = match self.plain_accepts {
+            Some(_) => opcode::Nop::new().build(),
+            None => opcode::FilesUpdate::new(&raw mut **number, 1).offset(ANY_SLOT).build(),
+        };
+        self.queue(&entry.user_data(Kind::Adopt.token(ticket)))
+    }
+
     pub fn accept(&mut self, listener: u32, descriptor: BorrowedFd<'_>) -> io::Result<()> {
         let accept = opcode::AcceptMulti::new(Fd(descriptor.as_raw_fd()));
         let accept = match self.plain_accepts {
@@ -172,10 +185,16 @@ mod tests {
             };
             let (first, second) = (connect(ring, 0), connect(ring, 1));
             connect(ring, -libc::ENFILE);
+            ring.adopt(7, io::pipe().expect("a pipe").0.into()).expect("adopt");
+            assert_eq!(next_result(ring), -libc::ENFILE);
             assert_eq!((peer(ring, 0), peer(ring, 1)), (first, second));
             ring.close(Slot(0)).expect("close");
             assert_eq!(next_result(ring), 0);
             assert_eq!(connect(ring, 0), peer(ring, 0));
+            ring.close(Slot(1)).expect("close");
+            assert_eq!(next_result(ring), 0);
+            ring.adopt(7, io::pipe().expect("a pipe").0.into()).expect("adopt");
+            assert_eq!(next_result(ring), 1);
         });
     }
 }

@@ -479,3 +479,27 @@ fn file_calls_write_read_punch_and_unlink() {
     let read = call(&file, FileCall::Read { offset: 0, bytes: 4 << 20 });
     assert!(matches!(read, FileOutcome::Done(bytes) if bytes == expected));
 }
+
+#[test]
+fn an_adopted_socket_gets_a_free_slot_until_the_table_is_full() {
+    let mut ring = ring(8, 1024);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+    let (accepted, _client) = accept(&mut ring, &listener);
+    let mut slots = BTreeSet::from([accepted]);
+    loop {
+        let (own, mut other) = UnixStream::pair().expect("a pair");
+        ring.adopt(300, own.into()).expect("adopt");
+        let Completion::Accepted { listener: 300, outcome, armed: false } = next(&mut ring) else {
+            panic!("not adopted")
+        };
+        let AcceptOutcome::Connection(slot) = outcome else {
+            assert_eq!(other.read(&mut [0]).expect("read"), 0, "a refused socket is closed");
+            break;
+        };
+        assert!(slots.insert(slot), "{slot:?} is in use");
+        ring.send(slot, vec![Chunk::Owned(vec![7])]).expect("send");
+        assert!(matches!(next(&mut ring), Completion::Sent { error: None, .. }));
+        assert_eq!(other.read(&mut [0; 2]).expect("read"), 1);
+    }
+    assert_eq!(slots.len(), 64);
+}
