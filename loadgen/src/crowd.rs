@@ -146,7 +146,7 @@ impl Crowd<'_> {
             socket.bind(&SocketAddr::from((own, 0)).into())?;
         }
         let (dialect, mut said) = (self.plan.dialect, Vec::new());
-        dialect.greet(&mut said);
+        self.plan.transport.greet(dialect, &mut said);
         dialect.subscribe(1, &format!("crowd.{number}"), None, &mut said);
         dialect.barrier(&mut said);
         let (wire, packed, heard) = (self.plan.transport.wire(dialect), Vec::new(), Vec::new());

@@ -3,6 +3,7 @@
 use crate::engine::Outcome;
 use crate::histogram::{LatencySet, quantile};
 use crate::host::Fingerprint;
+use crate::host::ProcessUsage;
 use crate::result::{
     Counts, Histograms, Interval, Lane, MemberCounts, Rates, RunResult, SCHEMA_VERSION, ServerUsage, Usage,
     Verdict, WorkloadSummary, encode,
@@ -50,9 +51,10 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets:
         schema_version: SCHEMA_VERSION,
         name: workload.name.clone(),
         started_unix_millis: outcome.started_unix_millis,
-        command_line: std::env::args().collect(),
+        command_line: command_line(),
         interrupted: false,
         workload: summary(workload, address),
+        other_nodes: outcome.other_nodes.iter().map(|node| server_usage(node, outcome)).collect(),
         counts,
         rates,
         verdict,
@@ -182,6 +184,7 @@ fn mean_rate(rate: crate::workload::Ramp, outcome: &Outcome) -> f64 {
 }
 
 fn summary(workload: &Workload, address: &Address) -> WorkloadSummary {
+    let others: String = workload.other_nodes.iter().map(|node| format!(",{}", node.address)).collect();
     let (pacing, rate_asked, window) = match workload.pacing {
         Pacing::Open { rate, .. } => ("open", Some(rate.end), None),
         Pacing::Closed { window } => ("closed", None, Some(window)),
@@ -189,7 +192,7 @@ fn summary(workload: &Workload, address: &Address) -> WorkloadSummary {
     WorkloadSummary {
         kind: workload.kind.name().to_owned(),
         dialect: workload.dialect,
-        address: format!("{}{address}", workload.transport.scheme()),
+        address: format!("{}{address}{others}", workload.transport.scheme()),
         connections: workload.connections(),
         publishers: workload.publishers,
         subscribers: workload.subscribers,
@@ -226,21 +229,33 @@ fn intervals(outcome: &Outcome) -> Vec<Interval> {
         .collect()
 }
 
+fn server_usage((before, after): &(ProcessUsage, ProcessUsage), outcome: &Outcome) -> ServerUsage {
+    let cpu_seconds = after.cpu_seconds - before.cpu_seconds;
+    ServerUsage {
+        cpu_seconds,
+        cpu_nanos_per_message: cpu_seconds * 1e9 / outcome.recorder.delivered_measured.max(1) as f64,
+        resident_bytes: after.resident_bytes,
+        resident_bytes_growth: after.resident_bytes as i64 - before.resident_bytes as i64,
+    }
+}
+
 fn usage(outcome: &Outcome) -> Usage {
     let (before, after) = &outcome.generator;
-    let delivered = outcome.recorder.delivered_measured.max(1) as f64;
-    let server = outcome.server.as_ref().map(|(before, after)| {
-        let cpu_seconds = after.cpu_seconds - before.cpu_seconds;
-        ServerUsage {
-            cpu_seconds,
-            cpu_nanos_per_message: cpu_seconds * 1e9 / delivered,
-            resident_bytes: after.resident_bytes,
-            resident_bytes_growth: after.resident_bytes as i64 - before.resident_bytes as i64,
-        }
-    });
     Usage {
         generator_cpu_seconds: after.cpu_seconds - before.cpu_seconds,
         generator_busy_share: outcome.recorder.busy_share_max,
-        server,
+        server: outcome.server.as_ref().map(|server| server_usage(server, outcome)),
     }
+}
+
+/// The command line without secrets, because results get shared.
+fn command_line() -> Vec<String> {
+    let is_secret = |flag: &str| ["--password", "--token"].contains(&flag);
+    let mut follows_flag = false;
+    let mask = |word: String| match word.split_once('=') {
+        _ if std::mem::replace(&mut follows_flag, is_secret(&word)) => "[REDACTED]".to_owned(),
+        Some((flag, _)) if is_secret(flag) => format!("{flag}=[REDACTED]"),
+        _ => word,
+    };
+    std::env::args().map(mask).collect()
 }

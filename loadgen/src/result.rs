@@ -37,6 +37,9 @@ pub struct RunResult {
     pub members: Option<MemberCounts>,
     pub intervals: Vec<Interval>,
     pub usage: Usage,
+    /// The servers after the first, in the order of `--address`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_nodes: Vec<ServerUsage>,
     pub host: crate::host::Fingerprint,
 }
 

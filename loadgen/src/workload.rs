@@ -3,6 +3,7 @@
 use crate::dialect::Dialect;
 use crate::transport::Transport;
 use ringbolt_protocol::command::Priority;
+use ringbolt_ring::Address;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -193,6 +194,15 @@ impl Members {
     }
 }
 
+/// A further server of the cluster under test.
+#[derive(Clone, Debug)]
+pub struct Node {
+    pub address: Address,
+    pub transport: Transport,
+    /// The process whose CPU time and memory are reported.
+    pub pid: Option<u32>,
+}
+
 #[derive(Clone, Debug)]
 pub struct Workload {
     pub name: String,
@@ -201,6 +211,8 @@ pub struct Workload {
     pub kind: Kind,
     pub dialect: Dialect,
     pub transport: Transport,
+    /// The servers after the first.
+    pub other_nodes: Vec<Node>,
     pub publishers: u32,
     pub subscribers: u32,
     /// Of the subscribers, the last so many never read.
@@ -312,6 +324,18 @@ impl Workload {
         roles
     }
 
+    /// The node of each role of the plan, as an index into `other_nodes`, or `None` for the first server.
+    /// Senders take the nodes in turn. Receivers start one node later, so that messages cross a link.
+    pub fn placement(&self, plan: &[Role]) -> Vec<Option<usize>> {
+        let mut next = [0, 1];
+        let place = |role: &Role| {
+            let next =
+                &mut next[usize::from(matches!(role, Role::Subscriber { .. } | Role::Responder { .. }))];
+            (std::mem::replace(next, *next + 1) % (1 + self.other_nodes.len())).checked_sub(1)
+        };
+        plan.iter().map(place).collect()
+    }
+
     fn sender(&self, index: u32) -> Role {
         let number = index as u16;
         match self.kind {
@@ -385,6 +409,7 @@ mod tests {
             kind: Kind::PubSub,
             dialect: Dialect::Native,
             transport: Transport::default(),
+            other_nodes: Vec::new(),
             publishers,
             subscribers,
             stalled: 0,

@@ -190,9 +190,12 @@ impl AbArgs {
         if variants[0] == variants[1] {
             return Err("both variants are the same: set --a, --b or --profile".to_owned());
         }
+        if !self.run.trial()?.workload.other_nodes.is_empty() {
+            return Err("`ab` starts its own servers: remove the list in --address".to_owned());
+        }
         let overridden = [
             ("--address", self.run.address.is_some()),
-            ("--server-pid", self.run.server_pid.is_some()),
+            ("--server-pid", !self.run.server_pid.is_empty()),
             ("--server-flags", !self.run.server_flags.is_empty()),
             ("--dialect", self.run.transport.is_other_plain_dialect()),
             ("--name", self.run.name.is_some()),

@@ -6,7 +6,7 @@ use crate::dialect::Dialect;
 use crate::parse::{parse_cores, parse_pace, parse_prefix, parse_ramp, parse_share, parse_time};
 use crate::targets::Target;
 use crate::trial::{ServerPlan, Trial};
-use crate::workload::{Kind, Pacing, Ramp, Sizes, Workload};
+use crate::workload::{Kind, Node, Pacing, Ramp, Sizes, Workload};
 use clap::builder::PossibleValue;
 use clap::{Args, Parser, ValueEnum};
 use ringbolt_ring::Address;
@@ -50,14 +50,14 @@ fn preset_value((connections, rate, payload): (u32, f64, usize)) -> PossibleValu
 
 #[derive(Args, Clone, Debug)]
 pub struct RunArgs {
-    /// Server to test [default: start ringbolt-server]
+    /// Server to test, or several nodes of a cluster separated by commas [default: start ringbolt-server]
     #[arg(long, value_name = "HOST:PORT|unix:PATH", help_heading = "Server")]
     pub address: Option<String>,
     #[command(flatten)]
     pub transport: TransportArgs,
-    /// Report CPU time and memory of this process
-    #[arg(long, value_name = "PID", help_heading = "Server")]
-    pub server_pid: Option<u32>,
+    /// Report CPU time and memory of this process, or of one process per --address
+    #[arg(long, value_name = "PID", value_delimiter = ',', help_heading = "Server")]
+    pub server_pid: Vec<u32>,
     /// Connect to the started server over a Unix socket
     #[arg(long, conflicts_with = "address", help_heading = "Server")]
     pub unix: bool,
@@ -224,11 +224,11 @@ impl RunArgs {
         Ok(Trial {
             server: ServerPlan {
                 address: self
-                    .address
-                    .as_deref()
+                    .addresses()
+                    .next()
                     .map(|text| resolve(text, self.transport.dialect()))
                     .transpose()?,
-                pid: self.server_pid,
+                pid: self.server_pid.first().copied(),
                 unix: self.unix,
                 flags: words(&self.server_flags),
                 cores: self.server_cores.clone(),
@@ -261,7 +261,8 @@ impl RunArgs {
             prefix: args.prefix.clone(),
             kind,
             dialect: args.transport.dialect(),
-            transport: args.transport.transport(args.address.as_deref())?,
+            transport: args.transport.transport(args.addresses().next())?,
+            other_nodes: args.other_nodes()?,
             publishers: args.publishers,
             subscribers: args.subscribers,
             stalled: args.stalled,
@@ -278,6 +279,31 @@ impl RunArgs {
             count: args.count,
             driver_cores: cores(args.driver_cores.as_deref())?,
         })
+    }
+
+    fn addresses(&self) -> impl Iterator<Item = &str> {
+        // A socket path may contain a comma.
+        let parts_max = |list: &str| if list.starts_with("unix:") { 1 } else { usize::MAX };
+        self.address.iter().flat_map(move |list| list.splitn(parts_max(list), ',')).map(str::trim)
+    }
+
+    fn other_nodes(&self) -> Result<Vec<Node>, String> {
+        if ![0, self.addresses().count().max(1)].contains(&self.server_pid.len()) {
+            return Err("--server-pid must list one process per --address".to_owned());
+        }
+        let node = |(index, text)| {
+            Ok(Node {
+                address: resolve(text, self.transport.dialect())?,
+                transport: self.transport.transport(Some(text))?,
+                pid: self.server_pid.get::<usize>(index).copied(),
+            })
+        };
+        let nodes: Vec<Node> =
+            self.addresses().enumerate().skip(1).map(node).collect::<Result<_, String>>()?;
+        if !nodes.is_empty() && !matches!(self.transport.dialect(), Dialect::Native | Dialect::Nats) {
+            return Err("several addresses require --dialect native or nats".to_owned());
+        }
+        Ok(nodes)
     }
 
     fn pacing(&self) -> Pacing {

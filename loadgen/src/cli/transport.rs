@@ -1,10 +1,11 @@
 //! The flags that select the protocol and the transport.
 
 use crate::dialect::Dialect;
-use crate::transport::{Tls, Transport};
+use crate::transport::{Credentials, Tls, Transport};
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 #[derive(Args, Clone, Debug)]
 pub struct TransportArgs {
@@ -26,6 +27,18 @@ pub struct TransportArgs {
     /// Private key (PEM) of the client certificate
     #[arg(long, value_name = "FILE", requires = "cert", help_heading = "TLS")]
     key: Option<PathBuf>,
+    /// User name; the password is read from NATS_PASSWORD or --password
+    #[arg(long, value_name = "NAME", help_heading = "Credentials")]
+    user: Option<String>,
+    /// Password of --user
+    #[arg(long, value_name = "TEXT", requires = "user", help_heading = "Credentials")]
+    password: Option<String>,
+    /// Authentication token
+    #[arg(long, value_name = "TEXT", conflicts_with = "user", help_heading = "Credentials")]
+    token: Option<String>,
+    /// Credentials file with a user JWT and its seed, or a file with only an nkey seed
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["user", "token"], help_heading = "Credentials")]
+    creds: Option<PathBuf>,
 }
 
 fn dialects() -> PossibleValuesParser {
@@ -61,6 +74,27 @@ impl TransportArgs {
             (None, None) => Some(Tls::for_own_server()?),
         };
         tls.iter_mut().for_each(|tls| tls.first = self.tls_first);
-        Ok(Transport { tls, websocket: self.dialect.contains('+'), host: host.to_owned() })
+        Ok(Transport {
+            tls,
+            websocket: self.dialect.contains('+'),
+            host: host.to_owned(),
+            credentials: self.credentials()?,
+        })
+    }
+
+    fn credentials(&self) -> Result<Option<Arc<Credentials>>, String> {
+        let credentials = match (self.user.clone(), self.token.clone(), &self.creds) {
+            (Some(user), ..) => {
+                let password = self.password.clone().or_else(|| std::env::var("NATS_PASSWORD").ok());
+                Credentials { user, password: password.unwrap_or_default(), ..Credentials::default() }
+            }
+            (_, Some(token), _) => Credentials { token, ..Credentials::default() },
+            (.., Some(path)) => Credentials::read(path)?,
+            _ => return Ok(None),
+        };
+        if !matches!(self.dialect(), Dialect::Native | Dialect::Nats) {
+            return Err("credentials require --dialect native or nats".to_owned());
+        }
+        Ok(Some(Arc::new(credentials)))
     }
 }

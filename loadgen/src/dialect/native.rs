@@ -9,16 +9,17 @@ use ringbolt_protocol::native::control::{
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::encode;
 
-const LIMITS: DecodeLimits = DecodeLimits { body_bytes_max: FRAME_BODY_BYTES_CEILING };
+pub(crate) const LIMITS: DecodeLimits = DecodeLimits { body_bytes_max: FRAME_BODY_BYTES_CEILING };
+
+pub(crate) const HELLO: Hello<'static> = Hello {
+    name: "ringbolt-loadgen",
+    library: concat!("ringbolt-loadgen ", env!("CARGO_PKG_VERSION")),
+    batches: true,
+    ..Hello::PLAIN
+};
 
 pub(super) fn greet(out: &mut Vec<u8>) {
-    let hello = Hello {
-        name: "ringbolt-loadgen",
-        library: concat!("ringbolt-loadgen ", env!("CARGO_PKG_VERSION")),
-        batches: true,
-        ..Hello::PLAIN
-    };
-    encode_control(&Control::Hello(hello), out);
+    encode_control(&Control::Hello(HELLO), out);
 }
 
 pub(super) fn introduce(number: u32, subject: &str, out: &mut Vec<u8>) {

@@ -15,6 +15,8 @@ pub enum Stage {
 #[derive(Debug)]
 pub struct Connection {
     pub role: Role,
+    /// An index into the workload's other nodes, or `None` for the first server.
+    pub node: Option<usize>,
     pub stage: Stage,
     pub outbound: Vec<u8>,
     pub wire: Option<Box<Wire>>,
@@ -27,9 +29,10 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn new(role: Role) -> Connection {
+    pub fn new(role: Role, node: Option<usize>) -> Connection {
         Connection {
             role,
+            node,
             stage: Stage::Connecting,
             outbound: Vec::new(),
             wire: None,

@@ -283,7 +283,7 @@ impl Driver {
                 }
             }
             Completion::Connected { slot, error: Some(error) } => {
-                let address = &self.address;
+                let address = self.address_of(slot.0);
                 let churn = self.state.workload.kind == Kind::Churn;
                 if churn && self.measuring {
                     self.lost(slot, Some(error))?;
@@ -454,8 +454,13 @@ impl Driver {
         }
     }
 
+    fn address_of(&self, index: u32) -> Address {
+        let node = self.state.connections[index as usize].node;
+        node.map_or(&self.address, |node| &self.state.workload.other_nodes[node].address).clone()
+    }
+
     fn open(&mut self, index: u32) -> io::Result<()> {
-        let address = &self.address;
+        let address = &self.address_of(index);
         let socket = match address {
             Address::Inet(inet) => {
                 let socket = Socket::new(Domain::for_address(*inet), Type::STREAM, Some(Protocol::TCP))?;

@@ -3,6 +3,7 @@
 mod connection;
 mod drain;
 mod driver;
+mod interest;
 mod members;
 mod names;
 mod pacer;
@@ -45,6 +46,8 @@ pub struct Outcome {
     /// Activity of the machine by interval.
     pub activity: Vec<Activity>,
     pub server: Option<(ProcessUsage, ProcessUsage)>,
+    /// The same for the other nodes whose processes are known.
+    pub other_nodes: Vec<(ProcessUsage, ProcessUsage)>,
     pub generator: (ProcessUsage, ProcessUsage),
     /// When the measured part began.
     pub started_unix_millis: u64,
@@ -65,9 +68,10 @@ pub fn run(
     let names = Arc::new(Names::of(&workload));
     let pattern = Arc::new(Pattern::new(workload.payload.largest()));
     let window = window_of(&workload);
-    let mut parts: Vec<Vec<Role>> = vec![Vec::new(); drivers];
+    let (mut parts, plan) = (vec![Vec::new(); drivers], workload.plan());
+    let placement = workload.placement(&plan);
     // Receiver and sender of a subject stand side by side: they go to the same driver.
-    for (place, role) in workload.plan().into_iter().enumerate() {
+    for (place, role) in plan.into_iter().zip(placement).enumerate() {
         parts[place / 2 % drivers].push(role);
     }
     let mut threads = Vec::new();
@@ -80,8 +84,12 @@ pub fn run(
         let body = move || drive(number, share, workload, address, names, pattern, shared, roles, window);
         threads.push(thread.spawn(body).map_err(|error| format!("cannot start a thread: {error}"))?);
     }
+    shared.prepared.wait();
+    let is_ready = workload.other_nodes.is_empty() || shared.stop.load(Ordering::Relaxed);
+    let connected = if is_ready { Ok(()) } else { interest::await_propagation(&workload, address) };
+    shared.stop.fetch_or(connected.is_err(), Ordering::Relaxed);
     let outcome = supervise(&workload, &shared, window, server_pid, reporter);
-    let recorder = join(threads, window)?;
+    let recorder = connected.and(join(threads, window))?;
     let mut outcome = outcome?;
     outcome.recorder = recorder;
     outcome.recorder.end_at(outcome.window.stop);
@@ -97,7 +105,7 @@ fn drive(
     names: Arc<Names>,
     pattern: Arc<Pattern>,
     shared: Arc<Shared>,
-    roles: Vec<Role>,
+    roles: Vec<(Role, Option<usize>)>,
     window: Window,
 ) -> Result<State, String> {
     let core = workload.driver_cores[number];
@@ -131,7 +139,7 @@ fn window_of(workload: &Workload) -> Window {
     Window { start, stop: start + length, interval }
 }
 
-/// Starts the clock once all connections are ready, then watches until the end.
+/// Starts the clock and releases the drivers, then watches until the end.
 fn supervise(
     workload: &Workload,
     shared: &Shared,
@@ -139,7 +147,6 @@ fn supervise(
     server_pid: Option<u32>,
     reporter: &mut Reporter,
 ) -> Result<Outcome, String> {
-    shared.prepared.wait();
     let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let epoch = Instant::now();
     if !shared.stop.load(Ordering::Relaxed) {
@@ -161,12 +168,14 @@ fn supervise(
     };
     let usage = |pid: u32| ProcessUsage::read(pid).ok();
     let own = || ProcessUsage::read(std::process::id()).unwrap_or_default();
+    let others = || workload.other_nodes.iter().map(|node| node.pid.and_then(usage)).collect::<Vec<_>>();
     reporter.begin(workload);
     if until(window.start) < window.start {
         shared.stop.store(true, Ordering::Relaxed);
         return Err("interrupted before anything was measured".to_owned());
     }
     let (server_before, own_before) = (server_pid.and_then(usage), own());
+    let others_before = others();
     let mut before = Activity::now();
     let mut activity = Vec::new();
     let mut at = window.start;
@@ -187,12 +196,14 @@ fn supervise(
     }
     shared.ends_at.store(at, Ordering::Relaxed);
     let (server_after, own_after) = (server_pid.and_then(usage), own());
+    let other_nodes = others_before.into_iter().zip(others()).filter_map(|(before, after)| before.zip(after));
     reporter.end();
     Ok(Outcome {
         recorder: Recorder::new(Window { start: 0, stop: 1, interval: 1 }),
         window: Window { stop: at, ..window },
         activity,
         server: server_before.zip(server_after),
+        other_nodes: other_nodes.collect(),
         generator: (own_before, own_after),
         started_unix_millis: (unix + Duration::from_nanos(window.start)).as_millis() as u64,
         interrupted,
@@ -227,7 +238,7 @@ fn join(threads: Vec<JoinHandle<Result<State, String>>>, window: Window) -> Resu
     }
 }
 
-fn senders(roles: &[Role]) -> usize {
+fn senders(roles: &[(Role, Option<usize>)]) -> usize {
     let receives = |role: &&Role| matches!(role, Role::Subscriber { .. } | Role::Responder { .. });
-    roles.len() - roles.iter().filter(receives).count()
+    roles.len() - roles.iter().map(|(role, _)| role).filter(receives).count()
 }

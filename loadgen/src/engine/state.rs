@@ -62,13 +62,13 @@ impl State {
         names: Arc<Names>,
         pattern: Arc<Pattern>,
         shared: Arc<Shared>,
-        roles: Vec<workload::Role>,
+        roles: Vec<(workload::Role, Option<usize>)>,
         window: Window,
     ) -> State {
         let ranks = workload.ranks() as usize;
         // Subscribers deal subjects out in turn: neighbours in a subscriber's list lie this far apart.
         let stride = workload.subscribers.min(workload.subjects) as usize;
-        let role = |role| Connection::new(Role::new(role, ranks, stride));
+        let role = |(role, node)| Connection::new(Role::new(role, ranks, stride), node);
         let connections = roles.into_iter().map(role).collect();
         let spread = workload.kind == Kind::Queue;
         State {
@@ -104,12 +104,14 @@ impl State {
     pub fn greet(&mut self, index: u32) {
         let connection = &mut self.connections[index as usize];
         connection.stage = Stage::Preparing;
-        connection.wire = self.workload.transport.wire(self.dialect);
+        let node = connection.node.map(|node| &self.workload.other_nodes[node]);
+        let transport = node.map_or(&self.workload.transport, |node| &node.transport);
+        connection.wire = transport.wire(self.dialect);
         let out = &mut connection.outbound;
         if self.dialect == Dialect::Raw {
             connection.role.hello().put(out);
         }
-        self.dialect.greet(out);
+        transport.greet(self.dialect, out);
         connection.role.greet(self.dialect, &self.names, out);
         if !connection.role.is_churner() {
             self.dialect.barrier(out);
@@ -229,6 +231,7 @@ impl State {
             Err(error) => self.fail(error),
         }
         self.plain = plain;
+        self.connections[index as usize].wire.take_if(|wire| wire.is_spent());
         // The wire may have something to answer.
         self.mark(index);
     }

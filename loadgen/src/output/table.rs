@@ -33,7 +33,7 @@ fn write(run: &RunResult, out: &mut String) -> std::fmt::Result {
         counts.reordered,
         counts.corrupted
     )?;
-    if let Some(server) = &run.usage.server {
+    for server in run.usage.server.iter().chain(&run.other_nodes) {
         writeln!(
             out,
             "  server     {:>14.0} ns CPU per message; {:.2} cores; {:.1} MiB resident ({:+.1})",

@@ -1,12 +1,15 @@
 //! What carries a dialect: TCP, TLS, WebSocket, or WebSocket in TLS.
 
+mod login;
 mod tls;
 mod wire;
 
+pub use login::Credentials;
 pub use tls::Tls;
 pub use wire::Wire;
 
 use crate::dialect::Dialect;
+use std::sync::Arc;
 
 #[derive(Clone, Default, Debug)]
 pub struct Transport {
@@ -14,6 +17,7 @@ pub struct Transport {
     pub websocket: bool,
     /// What the server is called, with its port.
     pub host: String,
+    pub credentials: Option<Arc<Credentials>>,
 }
 
 impl Transport {
@@ -34,6 +38,15 @@ impl Transport {
     /// What a new connection needs; nothing, if the dialect goes to the socket as it is.
     pub fn wire(&self, dialect: Dialect) -> Option<Box<Wire>> {
         let host = self.websocket.then_some(self.host.as_str());
-        (!self.is_plain()).then(|| Box::new(Wire::new(dialect, self.tls.clone(), host)))
+        let login = self.credentials.clone().map(|credentials| login::Login::new(dialect, credentials));
+        (!self.is_plain() || login.is_some())
+            .then(|| Box::new(Wire::new(dialect, self.tls.clone(), host, login)))
+    }
+
+    /// Writes the first bytes of a connection, unless its wire sends them with the credentials.
+    pub fn greet(&self, dialect: Dialect, out: &mut Vec<u8>) {
+        if self.credentials.is_none() {
+            dialect.greet(out);
+        }
     }
 }

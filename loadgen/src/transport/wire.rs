@@ -1,5 +1,6 @@
 //! A client's end of TLS and WebSocket, without a socket.
 
+use super::login::Login;
 use super::tls::Tls;
 use crate::dialect::Dialect;
 use ringbolt_protocol::websocket::encode::Frame;
@@ -18,6 +19,7 @@ pub struct Wire {
     after_info: Option<Tls>,
     tls: Option<ClientConnection>,
     frames: Option<Frames>,
+    login: Option<Login>,
 }
 
 #[derive(Debug)]
@@ -31,22 +33,42 @@ struct Frames {
 
 impl Wire {
     /// `host`: of a WebSocket.
-    pub(super) fn new(dialect: Dialect, mut tls: Option<Tls>, host: Option<&str>) -> Wire {
+    pub(super) fn new(
+        dialect: Dialect,
+        mut tls: Option<Tls>,
+        host: Option<&str>,
+        login: Option<Login>,
+    ) -> Wire {
         let after_info = tls.take_if(|tls| dialect == Dialect::Nats && host.is_none() && !tls.first);
         Wire {
             after_info,
+            login,
             tls: tls.map(|tls| tls.connect()),
             frames: host.map(|host| Frames::new(dialect, host)),
         }
     }
 
+    /// Whether the wire was only needed for a login that has been sent.
+    pub fn is_spent(&self) -> bool {
+        self.after_info.is_none() && self.tls.is_none() && self.frames.is_none() && self.login.is_none()
+    }
+
     /// Replaces `plain` by the bytes of the dialect in what came.
     pub fn unpack(&mut self, received: &mut [u8], plain: &mut Vec<u8>) -> Result<(), String> {
         plain.clear();
-        if let Some(tls) = self.after_info.take_if(|_| received.ends_with(b"\n")) {
-            self.tls = Some(tls.connect());
-            return Ok(());
+        if self.tls.is_none() && self.frames.is_none() {
+            plain.extend_from_slice(received);
+            self.tls = self.after_info.take_if(|_| received.ends_with(b"\n")).map(|tls| tls.connect());
+        } else {
+            self.decode(received, plain)?;
         }
+        if let Some(login) = &mut self.login {
+            login.observe(plain);
+        }
+        Ok(())
+    }
+
+    fn decode(&mut self, received: &mut [u8], plain: &mut Vec<u8>) -> Result<(), String> {
         let Some(tls) = &mut self.tls else {
             return self.frames.as_mut().map_or(Ok(()), |frames| frames.unpack(received, plain));
         };
@@ -68,6 +90,16 @@ impl Wire {
 
     /// Adds to `out` what can be sent now. `said` is emptied if it is among that.
     pub fn pack(&mut self, said: &mut Vec<u8>, out: &mut Vec<u8>) {
+        let Some(mut login) = self.login.take() else { return self.encode(said, out) };
+        self.encode(&mut login.out, out);
+        if login.is_done && login.out.is_empty() {
+            self.encode(said, out);
+        } else {
+            self.login = Some(login);
+        }
+    }
+
+    fn encode(&mut self, said: &mut Vec<u8>, out: &mut Vec<u8>) {
         let ready = match &mut self.frames {
             Some(frames) => {
                 if frames.head.is_none() && !said.is_empty() {
