@@ -11,7 +11,7 @@ use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use ringbolt_shard::AccountId;
 use ringbolt_shard::auth::{Denial, Login, Transport};
 use ringbolt_shard::control::SystemMessage;
-use ringbolt_shard::internal::reserved::{CALLOUT, SERVER_INBOX};
+use ringbolt_shard::internal::reserved::CALLOUT;
 use serde_json::{Value, json};
 
 /// One request to a callout service.
@@ -40,12 +40,13 @@ impl CalloutRequest {
         let mut nats = json!({
             "server_id": {
                 "name": server.name, "host": server.host, "id": server.id, "version": COMPATIBLE_VERSION,
-                "tags": server.tags, "xkey": own_xkey,
+                "tags": server.tags, "xkey": own_xkey, "cluster": server.cluster(),
             },
             "user_nkey": self.user,
             "client_info": {
                 "host": login.peer.map(|peer| peer.ip()), "id": login.number, "name": program.name,
-                "user": sentinel.map_or(credentials.name(), |user| &user.sub), "kind": "Client",
+                "user": sentinel.map_or(credentials.name(), |user| &user.sub),
+                "kind": if login.is_leaf { "Leafnode" } else { "Client" },
                 "name_tag": sentinel.map(|user| &user.name), "tags": sentinel.map(|user| &user.nats.tags),
                 "type": if login.transport == Transport::WebSocket { "websocket" } else { "nats" },
                 "nonce": std::str::from_utf8(&login.challenge).ok().filter(|_| !credentials.sig.is_empty()),
@@ -74,7 +75,7 @@ impl CalloutRequest {
             payload = server.xkey.seal(&payload, &service).expect("the server has its seed");
             headers::with(b"", &[("Nats-Server-Xkey", own_xkey.as_bytes())], &mut headers);
         }
-        let reply = Some(format!("{SERVER_INBOX}{}", self.user));
+        let reply = Some(server.inbox(&self.user));
         SystemMessage { account: self.account, subject: CALLOUT.to_owned(), reply, headers, payload }
     }
 

@@ -9,7 +9,6 @@ use super::pending_logins::{PendingLogin, VerifiedLogin, WaitReason};
 use super::sessions::connections_max;
 use ringbolt_shard::auth::{Denial, Grant, Login};
 use ringbolt_shard::control::{ControlCommand, SystemMessage};
-use ringbolt_shard::internal::reserved::SERVER_INBOX;
 use ringbolt_shard::{AccountId, CloseReason};
 use std::collections::BTreeSet;
 
@@ -101,11 +100,11 @@ impl AuthService {
 
     /// Handles a message to the server's inbox. Only the account that got the request may respond.
     pub(super) fn handle_response(&mut self, message: &SystemMessage, now: u64) {
-        let key = &message.subject[SERVER_INBOX.len()..];
-        if Some(message.account) == self.system_account
-            && self.fetching.contains_key(key)
-            && !message.payload.is_empty()
-        {
+        let Some(key) = message.subject.strip_prefix(&self.server.inbox("")) else { return };
+        // Several peers may answer, and the first need not have the newest JWT.
+        let is_wanted = self.fetching.contains_key(key)
+            || self.shares_accounts() && self.registry.account_jwt(key).is_some();
+        if Some(message.account) == self.system_account && is_wanted && !message.payload.is_empty() {
             return self.fetched(key, Ok(Some(String::from_utf8_lossy(&message.payload).into_owned())), now);
         }
         let wait_reason = WaitReason::Callout(key.to_owned());
@@ -162,14 +161,14 @@ impl AuthService {
         if identity.uses_callout(&self.registry) {
             return Err(self.start_callout(pending, now));
         }
-        let limit = connections_max(identity, &self.registry);
-        if self.sessions.others(grant.account, pending.login.at) >= limit {
+        let limit = connections_max(identity, pending.login.is_leaf, &self.registry);
+        if self.sessions.others(grant.account, &pending.login) >= limit {
             let account = identity.users().next().map(account_key).unwrap_or_default();
             let message = format!("account {account} has reached its limit of {limit} connections");
             return Err(Denial::new(CloseReason::AccountConnectionsMax, &message).into());
         }
         grant.end_by(time_window_end, CloseReason::Expired);
-        self.sessions.begin(pending.login.at, identity.clone(), &grant, time_window_end);
+        self.sessions.begin(&pending.login, identity.clone(), &grant, time_window_end);
         Ok(grant)
     }
 
@@ -211,6 +210,9 @@ impl AuthService {
             }
             if is_new {
                 self.fetch_exporters_of(key, now);
+            }
+            if is_new && self.shares_accounts() && self.registry.account_jwt(key).is_some() {
+                self.fetch(key, None, now);
             }
         }
         self.set_barrier();

@@ -73,6 +73,8 @@ pub struct AuthService {
     logins: u64,
     /// Account lookups in flight: the start time, and the client's address if a login caused the lookup.
     fetching: BTreeMap<String, (u64, Option<Source>)>,
+    /// When accounts are next looked up on other nodes, and how many this round has covered.
+    refresh: Option<(u64, usize)>,
     /// The latest barrier, and the latest that each shard has reached.
     barrier: u64,
     reached: Vec<u64>,
@@ -93,6 +95,7 @@ impl AuthService {
             timeout_nanos: 0,
             logins: 0,
             fetching,
+            refresh: None,
             barrier: 0,
             reached: vec![0; shards],
             pending_replies,
@@ -104,6 +107,7 @@ impl AuthService {
     pub fn handle(&mut self, now: u64, input: Input) -> Vec<Output> {
         self.registry.run_timers(now);
         self.expire_logins(now);
+        self.refresh_accounts(now);
         match input {
             Input::Settings(settings) => self.apply_settings(*settings, now),
             Input::Login(checked) => self.login(*checked, now),
@@ -124,7 +128,12 @@ impl AuthService {
 
     /// The next deadline.
     pub fn due(&self) -> Option<u64> {
-        self.registry.due().into_iter().chain(self.waiting.due()).min()
+        self.registry
+            .due()
+            .into_iter()
+            .chain(self.waiting.due())
+            .chain(self.refresh.map(|(due, _)| due))
+            .min()
     }
 
     /// The number of connections with a grant, and of pending logins.

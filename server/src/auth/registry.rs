@@ -87,9 +87,11 @@ impl Registry {
         })
     }
 
-    /// Whether an account is registered, or another account imports from it.
+    /// Whether an account is registered, or an import or a leaf remote refers to it.
     pub fn is_needed(&self, key: &str) -> bool {
-        self.entries.contains_key(key) || self.importers.contains_key(key)
+        self.entries.contains_key(key)
+            || self.importers.contains_key(key)
+            || self.trust.remote_accounts.iter().any(|own| own == key)
     }
 
     /// All accounts for which [`Registry::is_needed`] is true.
@@ -97,6 +99,7 @@ impl Registry {
         self.entries
             .keys()
             .chain(self.importers.keys())
+            .chain(&self.trust.remote_accounts)
             .filter(|key| *key != GLOBAL_ACCOUNT)
             .cloned()
             .collect()

@@ -3,9 +3,11 @@
 use super::jwt::token::SECOND;
 use nkeys::{KeyPair, XKey};
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
+use ringbolt_shard::internal::reserved::SERVER_INBOX;
 use ringbolt_shard::internal::timestamp;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 pub struct ServerKeys {
     /// The public key is the server id. Both keys are generated at each start.
@@ -19,6 +21,8 @@ pub struct ServerKeys {
     pub streams_domain: Option<String>,
     /// The number of the next system message.
     sequence: AtomicU64,
+    /// A generated cluster name can change while the server runs.
+    cluster: Mutex<String>,
 }
 
 impl ServerKeys {
@@ -36,20 +40,45 @@ impl ServerKeys {
             tags: tags.to_vec(),
             streams_domain: None,
             sequence: AtomicU64::new(1),
+            cluster: Mutex::default(),
         }
     }
 
-    /// Encodes a system message, adding the server's identity and the time.
-    pub fn encode_message(&self, mut members: Value, now: u64) -> Vec<u8> {
+    pub fn cluster(&self) -> String {
+        self.cluster.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub fn set_cluster(&self, name: String) {
+        *self.cluster.lock().unwrap_or_else(PoisonError::into_inner) = name;
+    }
+
+    /// A reply subject that reaches this server's auth service from any node.
+    pub fn inbox(&self, token: &str) -> String {
+        format!("{SERVER_INBOX}{}.{token}", self.id)
+    }
+
+    /// The server's identity, with the time and the next sequence number.
+    pub fn describe(&self, now: u64) -> Value {
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
-        members["server"] = json!({
+        let mut server = json!({
             "name": self.name, "host": self.host, "id": self.id, "ver": COMPATIBLE_VERSION, "tags": self.tags,
             "jetstream": self.streams_domain.is_some(), "flags": 0, "seq": sequence,
             "time": timestamp::text(now),
         });
-        if let Some(domain) = self.streams_domain.as_ref().filter(|domain| !domain.is_empty()) {
-            members["server"]["domain"] = json!(domain);
+        for (key, text) in
+            [("domain", self.streams_domain.clone().unwrap_or_default()), ("cluster", self.cluster())]
+        {
+            if !text.is_empty() {
+                server[key] = json!(text);
+            }
         }
+        server
+    }
+
+    /// Encodes a system message, adding the server's identity and the time.
+    pub fn encode_message(&self, mut members: Value, now: u64) -> Vec<u8> {
+        members["server"] = self.describe(now);
+        let sequence = members["server"]["seq"].as_u64().unwrap_or_default();
         if members.get("type").is_some() {
             // Only advisories have a type.
             members["id"] = json!(format!("{}{:X}{sequence:08X}", &self.id[..8], now / SECOND));

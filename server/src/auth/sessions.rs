@@ -6,6 +6,7 @@ use super::jwt::claims::{SigningKey, to_limit};
 use super::output::Output;
 use super::registry::Registry;
 use ringbolt_shard::auth::Grant;
+use ringbolt_shard::auth::Login;
 use ringbolt_shard::control::ControlCommand;
 use ringbolt_shard::{CloseReason, PublisherId};
 use sha2::{Digest, Sha256};
@@ -17,6 +18,7 @@ const AMENDED_BYTES_MAX: usize = 64 << 20;
 struct Session {
     identity: Identity,
     account: u16,
+    is_leaf: bool,
     /// The order of login.
     serial: u64,
     time_window_end: Option<u64>,
@@ -27,8 +29,8 @@ struct Session {
 #[derive(Default)]
 pub struct Sessions {
     all: BTreeMap<PublisherId, Session>,
-    /// By account.
-    counts: BTreeMap<u16, usize>,
+    /// By account, and whether they are leaf nodes.
+    counts: BTreeMap<(u16, bool), usize>,
     serial: u64,
 }
 
@@ -37,27 +39,28 @@ impl Sessions {
         self.all.len()
     }
 
-    /// The number of an account's sessions, excluding `at`.
-    pub fn others(&self, account: u16, at: PublisherId) -> usize {
+    /// The number of an account's other sessions of the same kind.
+    pub fn others(&self, account: u16, &Login { at, is_leaf, .. }: &Login) -> usize {
         let own = self.all.get(&at).is_some_and(|own| own.account == account);
-        self.counts.get(&account).map_or(0, |count| count - usize::from(own))
+        self.counts.get(&(account, is_leaf)).map_or(0, |count| count - usize::from(own))
     }
 
     pub fn begin(
         &mut self,
-        at: PublisherId,
+        &Login { at, is_leaf, .. }: &Login,
         identity: Identity,
         grant: &Grant,
         time_window_end: Option<u64>,
     ) {
         self.end(at);
         self.serial += 1;
-        *self.counts.entry(grant.account).or_default() += 1;
+        *self.counts.entry((grant.account, is_leaf)).or_default() += 1;
         self.all.insert(
             at,
             Session {
                 identity,
                 account: grant.account,
+                is_leaf,
                 serial: self.serial,
                 time_window_end,
                 digest: digest(grant),
@@ -67,7 +70,7 @@ impl Sessions {
 
     pub fn end(&mut self, at: PublisherId) {
         if let Some(session) = self.all.remove(&at) {
-            *self.counts.get_mut(&session.account).expect("every session is counted") -= 1;
+            *self.counts.get_mut(&(session.account, session.is_leaf)).expect("every session is counted") -= 1;
         }
     }
 
@@ -81,9 +84,9 @@ impl Sessions {
         };
         let mut concerned: Vec<_> = self.all.iter_mut().filter(|(_, session)| depends(session)).collect();
         concerned.sort_unstable_by_key(|(_, session)| session.serial);
-        let (mut accounts, mut dismissed) = (BTreeMap::<u16, (usize, usize)>::new(), Vec::new());
+        let (mut accounts, mut dismissed) = (BTreeMap::<_, (usize, usize)>::new(), Vec::new());
         for (&at, session) in concerned {
-            let (staying, amended_bytes) = accounts.entry(session.account).or_default();
+            let (staying, amended_bytes) = accounts.entry((session.account, session.is_leaf)).or_default();
             let outcome = if *amended_bytes < AMENDED_BYTES_MAX {
                 session.revalidate(before, staying, registry, now)
             } else {
@@ -135,7 +138,7 @@ impl Session {
         if grant.account != self.account || self.identity.uses_callout(registry) {
             return Err(CloseReason::Disowned);
         }
-        if *staying >= connections_max(&self.identity, registry) {
+        if *staying >= connections_max(&self.identity, self.is_leaf, registry) {
             return Err(CloseReason::AccountConnectionsMax);
         }
         *staying += 1;
@@ -144,10 +147,11 @@ impl Session {
     }
 }
 
-/// The connection limit of this identity's account.
-pub fn connections_max(identity: &Identity, registry: &Registry) -> usize {
+/// The limit on clients or on leaf nodes of this identity's account.
+pub fn connections_max(identity: &Identity, is_leaf: bool, registry: &Registry) -> usize {
     let account_jwt = identity.users().next().and_then(|user| registry.account_jwt(account_key(user)));
-    account_jwt.map_or(usize::MAX, |account_jwt| to_limit(account_jwt.token.nats.limits.conn))
+    let limits = account_jwt.map(|account_jwt| &account_jwt.token.nats.limits);
+    limits.map_or(usize::MAX, |limits| to_limit(if is_leaf { limits.leaf } else { limits.conn }))
 }
 
 fn digest(grant: &Grant) -> [u8; 32] {

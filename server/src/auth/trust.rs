@@ -2,7 +2,7 @@
 
 use super::jwt::claims::Operator;
 use super::jwt::token::Token;
-use ringbolt_shard::auth::Permissions;
+use ringbolt_shard::auth::{Permissions, Transports};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -20,6 +20,12 @@ pub struct Trust {
     pub oidc: Option<Oidc>,
     /// The server tags reported in system messages.
     pub tags: Vec<String>,
+    /// Other servers may have account JWTs that this one lacks.
+    pub has_peers: bool,
+    /// The local accounts of leaf remotes, which are loaded without waiting for a login.
+    pub remote_accounts: Vec<String>,
+    /// The transports over which a user with `allowed_connection_types` may connect as a leaf node.
+    pub leaf_transports: BTreeMap<String, Transports>,
 }
 
 /// Omits the sentinel, which is a bearer token.

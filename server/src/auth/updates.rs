@@ -2,19 +2,22 @@
 
 use super::jwt::account_validation::AccountJwt;
 use super::jwt::claims::Deletion;
-use super::jwt::token::{Token, is_key};
+use super::jwt::token::{SECOND, Token, is_key};
 use super::output::Output;
 use super::pending_logins::{Source, WaitReason};
 use super::trust::{Directory, Resolver};
 use super::{AuthService, Keys, Settings};
 use ringbolt_shard::AccountId;
 use ringbolt_shard::control::{ControlCommand, Request, SystemMessage};
-use ringbolt_shard::internal::reserved::SERVER_INBOX;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
 /// Limits lookups for unauthenticated clients, which can invent any number of accounts.
 const FETCHING_MAX: usize = 128;
+/// Accounts looked up on peers at once, the pause after each such batch, and that after the last.
+const REFRESHED_AT_ONCE: usize = 8;
+const BATCH_NANOS: u64 = SECOND;
+const ROUND_NANOS: u64 = 15 * SECOND;
 
 impl AuthService {
     pub(super) fn apply_settings(
@@ -47,6 +50,7 @@ impl AuthService {
             self.expire_lookups(now);
             self.registry.needed().iter().for_each(|key| self.reload_account(key, now));
         }
+        self.refresh = self.shares_accounts().then(|| (now + BATCH_NANOS, 0));
         self.sessions.review(None, &mut self.registry, now);
     }
 
@@ -94,11 +98,38 @@ impl AuthService {
         saved.map(|()| key)
     }
 
+    /// Whether other nodes may have JWTs that this one missed while it was down or cut off.
+    pub(super) fn shares_accounts(&self) -> bool {
+        self.registry.trust.has_peers && matches!(self.registry.trust.resolver, Resolver::Directory(_))
+    }
+
+    /// Asks the other nodes for the next accounts in use, if that is due.
+    pub(super) fn refresh_accounts(&mut self, now: u64) {
+        let Some((_, done)) = self.refresh.filter(|&(due, _)| due <= now) else { return };
+        self.expire_lookups(now);
+        let (keys, next) = (self.registry.needed(), done + REFRESHED_AT_ONCE);
+        for key in keys.iter().take(next).skip(done) {
+            // A peer that missed a deletion must not bring the account back.
+            let is_deleted = self
+                .registry
+                .entries
+                .get(key)
+                .is_some_and(|entry| entry.account_jwt.is_none() && entry.barrier > 0);
+            if !is_deleted {
+                self.fetching.remove(key);
+                self.fetch(key, None, now);
+            }
+        }
+        self.refresh =
+            Some(if next < keys.len() { (now + BATCH_NANOS, next) } else { (now + ROUND_NANOS, 0) });
+    }
+
     pub(super) fn can_fetch(&self) -> bool {
-        matches!(
-            self.registry.trust.resolver,
-            Resolver::Url(_) | Resolver::Directory(Directory { is_cache: true, .. })
-        )
+        self.shares_accounts()
+            || matches!(
+                self.registry.trust.resolver,
+                Resolver::Url(_) | Resolver::Directory(Directory { is_cache: true, .. })
+            )
     }
 
     /// Looks up an account for a login. Returns false if too many lookups are in flight.
@@ -133,7 +164,7 @@ impl AuthService {
         missing.iter().for_each(|exporter| self.fetch(exporter, None, now));
     }
 
-    fn fetch(&mut self, key: &str, source: Option<Source>, now: u64) {
+    pub(super) fn fetch(&mut self, key: &str, source: Option<Source>, now: u64) {
         debug_assert!(is_key(key, "A"), "the key becomes part of a URL or subject");
         if !self.can_fetch() || self.fetching.contains_key(key) {
             return;
@@ -144,9 +175,9 @@ impl AuthService {
             _ => Output::To(
                 0,
                 ControlCommand::Publish(Box::new(SystemMessage {
-                    account: self.system_account.expect("a cache resolver has a system account"),
+                    account: self.system_account.expect("a directory resolver has a system account"),
                     subject: format!("$SYS.REQ.ACCOUNT.{key}.CLAIMS.LOOKUP"),
-                    reply: Some(format!("{SERVER_INBOX}{key}")),
+                    reply: Some(self.server.inbox(key)),
                     ..SystemMessage::default()
                 })),
             ),

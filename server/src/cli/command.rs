@@ -1,6 +1,6 @@
 //! The definition of the command line: the subcommands, and one flag per setting.
 
-use super::{audit, dev_certs, dlq, keys, manual, replay, streams};
+use super::{audit, cluster, dev_certs, dlq, keys, manual, replay, streams};
 use crate::config::settings::{Setting, TOPICS};
 use clap::{Arg, Command};
 
@@ -62,6 +62,7 @@ pub(super) fn documented() -> Command {
                 .mut_arg("admin", |flag| flag.help(annotated("Admin address of the server", find("admin"))))
                 .mut_arg("admin_token_file", |flag| flag.help("File with the administrator's bearer token")),
             streams::command(),
+            cluster::command(),
             keys::command(),
             dev_certs::command(),
             audit::command(),

@@ -58,7 +58,9 @@ fn files() -> Result<Vec<(&'static str, String)>, rcgen::Error> {
     ] {
         let mut params = params(name, &NAMES)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![purpose];
+        // A cluster node presents its server certificate when it dials a route.
+        params.extended_key_usages = vec![purpose, ExtendedKeyUsagePurpose::ClientAuth];
+        params.extended_key_usages.dedup();
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         files.push((certificate, params.signed_by(&key, &ca)?.pem()));

@@ -1,6 +1,7 @@
 //! The command line: flags from the table of settings, and the subcommands.
 
 mod audit;
+mod cluster;
 mod command;
 mod dev_certs;
 mod dlq;
@@ -64,6 +65,7 @@ pub fn main() -> ExitCode {
         Some("check-config") => say(&format!("the configuration is valid\n{}", limited(&sources, &config))),
         Some("check-host") => check_host(&config, true),
         _ => {
+            start::hide_link_secrets(&sources);
             let read = Read::at_start(sources, &config);
             let reload = || {
                 let (now, errors) = self::sources(&matches);
@@ -80,6 +82,7 @@ fn run_tool(name: &str, matches: &ArgMatches) -> Option<ExitCode> {
     let tool: fn(&ArgMatches) -> ExitCode = match name {
         "replay" => replay::main,
         "dev-certs" => dev_certs::main,
+        "cluster" => |matches| told(cluster::main(matches)),
         "keys" => |matches| told(keys::main(matches)),
         "streams" => |matches| told(streams::main(matches)),
         "audit" => |matches| told(audit::main(matches)),
@@ -138,6 +141,15 @@ fn print_config(sources: &Sources) -> String {
             None => format!("# {} is not set\n", setting.key),
         };
         text += &line;
+    }
+    for (section, own) in &sources.sections {
+        let name = section.name();
+        text += &if section.is_repeated() { format!("\n[[{name}]]\n") } else { format!("\n[{name}]\n") };
+        for (key, (value, origin)) in
+            SETTINGS.iter().filter_map(|setting| section.key_of(setting).zip(own.get(setting.key)))
+        {
+            text += &format!("{key} = {}  # {origin}\n", quoted(value));
+        }
     }
     text
 }

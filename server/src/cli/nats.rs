@@ -1,6 +1,6 @@
 //! `ringbolt-server nats`: what spawns nats-server can spawn this.
 
-use super::start::{Read, checked, config_errors, run, secured, sentence};
+use super::start::{Read, checked, config_errors, hide_link_secrets, run, secured, sentence};
 use super::words::{EXIT_CONFIG, EXIT_HOST, complain, say};
 use crate::config::nats::flags::{self, Action, Flags};
 use crate::config::nats::{self as nats_config, ThisProcess};
@@ -52,6 +52,7 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
         let digest = if digest.is_empty() { "" } else { &format!(" ({digest})") };
         return say(&format!("ringbolt-server: configuration {file} is valid{digest}\n"));
     }
+    hide_link_secrets(&sources);
     let read = Read::at_start(sources, &config);
     let listening = &config;
     let reload = || {

@@ -4,8 +4,8 @@ use super::words::{EXIT_CONFIG, EXIT_HOST, complain, say};
 use crate::capture::Payloads;
 use crate::config::nats::read_access_file;
 use crate::config::settings::{SETTINGS, Setting};
-use crate::config::{Config, ConfigError, Listener, Sources};
-use crate::io::tls::LoadedTls;
+use crate::config::{Config, ConfigError, Listener, Section, Sources};
+use crate::io::tls::{Connector, LoadedTls};
 use crate::io::{Reload, Reloaded, ReloadedSettings, host_check, log, runtime};
 use ringbolt_shard::auth::Delegation;
 use ringbolt_shard::limits::Limits;
@@ -40,6 +40,7 @@ pub(super) fn secured(
     let wrong = |key: &str, message: &str| {
         Err(vec![ConfigError { key: key.to_owned(), message: message.to_owned() }])
     };
+    check_links(config, listening).map_err(|error| vec![error])?;
     // Users may rely on it: one who is known by certificate has no password.
     if !config.tls.keys().eq(listening.tls.keys()) {
         return wrong("tls", "enabling or disabling TLS on a listener requires a restart");
@@ -73,10 +74,55 @@ pub(super) fn secured(
         config.check_exposure(listening)?;
     }
     LoadedTls::load(&config.tls).map_err(|(listener, error)| {
-        let own =
-            sources.websocket_tls.as_deref().filter(|_| listener == Listener::WebSocket).unwrap_or(sources);
+        let own = match listener {
+            Listener::WebSocket => sources.websocket_tls.as_deref(),
+            Listener::Cluster => sources.sections(Section::ClusterTls).next(),
+            Listener::Leaf => sources.sections(Section::LeafTls).next(),
+            _ => None,
+        };
+        let own = own.unwrap_or(sources);
         vec![own.blame(own.place(error))]
     })
+}
+
+/// Checks that a reload keeps the link listeners, and reads the files of leaf remotes.
+fn check_links(config: &Config, listening: &Config) -> Result<(), ConfigError> {
+    let error = |key: &str, message: String| ConfigError { key: key.to_owned(), message };
+    for listener in [Listener::Cluster, Listener::Leaf] {
+        if config.address_of(listener).is_some() != listening.address_of(listener).is_some() {
+            return Err(error(
+                listener.key(),
+                "adding or removing this listener requires a restart".to_owned(),
+            ));
+        }
+    }
+    if config.links.is_enabled && !listening.links.is_enabled {
+        return Err(error("leafnodes", "adding the first remote requires a restart".to_owned()));
+    }
+    for remote in &config.links.remotes {
+        let key = format!("leaf remote {}", remote.urls[0].url.endpoint);
+        if let Some(source) = &remote.key {
+            source.load().map_err(|message| error(&key, message))?;
+        }
+        if remote.requires_tls {
+            Connector::load(remote).map_err(|cause| error(&key, cause.to_string()))?;
+        }
+    }
+    config.check_links()
+}
+
+/// Masks the secrets of routes and leaf nodes in the command line, which every user of the host can read.
+pub(super) fn hide_link_secrets(sources: &Sources) {
+    let values = SETTINGS
+        .iter()
+        .filter_map(|setting| sources.value(setting.key).filter(|value| setting.is_secret(value)));
+    let arguments: Vec<String> = std::env::args().collect();
+    let urls = arguments.iter().filter(|word| word.contains("://") && word.contains('@')).map(String::as_str);
+    let given: Vec<&str> =
+        values.filter(|value| arguments.iter().any(|word| word.ends_with(value))).chain(urls).collect();
+    if !given.is_empty() && crate::io::secrets::hide_arguments(&given).is_err() {
+        complain("other users can read the secrets on the command line with ps: use a configuration file");
+    }
 }
 
 pub(super) fn config_errors(errors: &[ConfigError]) -> ExitCode {
@@ -119,7 +165,11 @@ impl Read {
         let reloaded = Reloaded {
             soon: soon
                 .map(|setting| {
-                    (name(&last, setting.key), now.value(setting.key).unwrap_or_default().to_owned())
+                    let value = now.value(setting.key).unwrap_or_default();
+                    (
+                        name(&last, setting.key),
+                        if setting.is_secret(value) { "[REDACTED]" } else { value }.to_owned(),
+                    )
                 })
                 .collect(),
             later: later.map(|setting| name(&self.started, setting.key)).collect(),

@@ -20,6 +20,8 @@ impl Config {
             Listener::Nats => self.nats,
             Listener::WebSocket => self.websocket.as_ref().map(|websocket| websocket.address),
             Listener::Admin => self.admin,
+            Listener::Cluster => self.links.cluster,
+            Listener::Leaf => self.links.leaf,
         }
     }
 
@@ -42,6 +44,8 @@ impl Config {
                 (Exposure::Clear, _) => return None,
                 (_, Listener::Admin) => "set admin_token_file, or listen on 127.0.0.1",
                 _ if self.security.open => return None,
+                (_, Listener::Cluster) => "set cluster_user and cluster_password, use TLS, or set open = yes",
+                (_, Listener::Leaf) => "set leaf_user and leaf_password or access_file, or set open = yes",
                 _ => "set access_file or tls_verify = yes, listen on 127.0.0.1, or set open = yes",
             };
             let message = format!("{address} would be open to anyone who can reach it: {cure}");
@@ -54,6 +58,7 @@ impl Config {
     /// Whether keys, passwords or tokens pass through the memory of the server.
     pub fn has_secrets(&self) -> bool {
         !self.tls.is_empty()
+            || self.links.has_secrets()
             || self.access.required(Transport::WebSocket)
             || self.security.audit.is_some()
             || self.security.admin.exist()
@@ -65,6 +70,8 @@ impl Config {
             Listener::Native | Listener::Nats => self.access.asks_everyone(Transport::Tcp),
             Listener::WebSocket => self.access.asks_everyone(Transport::WebSocket),
             Listener::Admin => self.security.admin.exist(),
+            Listener::Cluster => self.links.routes_need_login(),
+            Listener::Leaf => self.leaves_need_login(),
         };
         match tls {
             Some(tls) if asks || tls.clients != ClientCertificates::Unasked => None,

@@ -42,7 +42,11 @@ impl Config {
     /// An eighth is for what is on its way between shards, and for what the allocator holds; another one for
     /// TLS and WebSocket, where there are any.
     fn memory_bytes_max_of_shard(&self) -> usize {
-        let parts = if self.tls.is_empty() && self.websocket.is_none() { 7 } else { 6 };
+        let parts = if self.tls.is_empty() && self.links.remotes.is_empty() && self.websocket.is_none() {
+            7
+        } else {
+            6
+        };
         self.memory_bytes_max / 8 * parts / self.cores.len()
     }
 

@@ -6,10 +6,19 @@ pub enum Listener {
     Nats,
     WebSocket,
     Admin,
+    Cluster,
+    Leaf,
 }
 
 impl Listener {
-    pub const ALL: [Listener; 4] = [Listener::Native, Listener::Nats, Listener::WebSocket, Listener::Admin];
+    pub const ALL: [Listener; 6] = [
+        Listener::Native,
+        Listener::Nats,
+        Listener::WebSocket,
+        Listener::Admin,
+        Listener::Cluster,
+        Listener::Leaf,
+    ];
     pub const OF_CLIENTS: [Listener; 3] = [Listener::Native, Listener::Nats, Listener::WebSocket];
 
     /// The setting that has its address.
@@ -19,6 +28,8 @@ impl Listener {
             Listener::Nats => "nats",
             Listener::WebSocket => "websocket",
             Listener::Admin => "admin",
+            Listener::Cluster => "cluster",
+            Listener::Leaf => "leaf",
         }
     }
 }

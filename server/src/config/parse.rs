@@ -3,6 +3,7 @@
 use super::cores::parse_cores;
 use super::placement::Placement;
 use super::resources::Resources;
+use super::sections::Section;
 use super::{Capture, Config, ConfigError, Sources};
 use crate::capture::Payloads;
 use ringbolt_protocol::subject::Pattern;
@@ -55,6 +56,24 @@ impl<'s> Reader<'s> {
         let value = read(&mut own);
         self.errors.extend(own.errors.into_iter().map(|error| sources.blame(error)));
         value
+    }
+
+    /// Reads each section of one kind.
+    pub(super) fn sections<T>(&mut self, kind: Section, read: impl Fn(&mut Reader<'s>) -> T) -> Vec<T> {
+        let read_one = |sources: &'s Sources| {
+            let mut own = Reader::new(sources);
+            let value = read(&mut own);
+            let errors = own.errors.into_iter().map(|error| sources.blame(error));
+            self.errors.extend(
+                errors.map(|error| ConfigError { key: format!("{}: {}", kind.name(), error.key), ..error }),
+            );
+            value
+        };
+        self.sources.sections(kind).map(read_one).collect()
+    }
+
+    pub(super) fn is_default(&self, key: &str) -> bool {
+        self.sources.get(key).is_none_or(|(_, origin)| *origin == super::Origin::Default)
     }
 
     /// A name that fits the control frame it is sent in.

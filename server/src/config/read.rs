@@ -24,9 +24,15 @@ impl Config {
     /// Reads every setting; reports all that are wrong, not only the first.
     pub fn from_sources(sources: &Sources) -> Result<Config, Vec<ConfigError>> {
         let mut read = Reader::new(sources);
+        let config = Config::read(&mut read, sources);
+        read.finish(config)
+    }
+
+    fn read(read: &mut Reader<'_>, sources: &Sources) -> Config {
         let ((cores, placement), tls) = (read.placement(), read.tls());
-        let ([native, nats, admin], native_unix, websocket) = listeners(&mut read, &tls);
-        let config = Config {
+        let ([native, nats, admin], native_unix, websocket) = listeners(read, &tls);
+        let links = read.links(&tls, &sources.link_warnings);
+        Config {
             cores,
             placement,
             wait: read.choice("wait", WAIT_MODES),
@@ -45,7 +51,8 @@ impl Config {
             access: Access::default(),
             trust: Default::default(),
             rates: read.rates(),
-            server_name: read.name("name"),
+            server_name: read.server_name(&links),
+            links,
             file: ConfigFile::default(),
             log: read.log_filter("log"),
             log_format: read.choice("log_format", LOG_FORMATS),
@@ -87,9 +94,8 @@ impl Config {
             memory_bytes_max: read.memory("memory_bytes_max", 1 << 20, 1 << 44),
             dead_letters_bytes_max: read.size("dead_letters_bytes_max", 0, 1 << 40),
             capture: read.capture(),
-            streams: streams(&mut read),
-        };
-        read.finish(config)
+            streams: streams(read),
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! The settings about TLS, from text to values.
 
+use super::link_url::LinkUrl;
 use super::parse::Reader;
+use super::sections::Section;
 use super::{ClientCertificates, Config, HandshakeFirst, Listener, TlsSettings, TlsVersion};
 use crate::auth::trust::Trust;
 use ringbolt_shard::auth::{Access, Transports};
@@ -19,6 +21,9 @@ impl Config {
         let maps =
             |listener| self.tls.get(&listener).is_some_and(|tls| tls.clients == ClientCertificates::Mapped);
         (self.access, self.trust) = (access, trust);
+        self.trust.has_peers = self.links.is_enabled;
+        self.trust.remote_accounts =
+            self.links.settings.leaf_remotes.iter().map(|remote| remote.account.clone()).collect();
         (self.access.is_audited, self.access.auth_plaintext) =
             (self.security.audit.is_some(), self.security.auth_plaintext);
         self.access.by_certificate = Transports {
@@ -38,7 +43,13 @@ impl Reader<'_> {
                 "needs a server certificate: set tls_cert_file and tls_key_file".to_owned(),
             );
         }
-        let asks = common.iter().chain(&own).any(|tls| tls.clients != ClientCertificates::Unasked);
+        let [cluster, leaf] = self.tls_of_links(common.as_ref());
+        let asks = common
+            .iter()
+            .chain(&own)
+            .chain(&cluster)
+            .chain(&leaf)
+            .any(|tls| tls.clients != ClientCertificates::Unasked);
         let named = ["admin_operators", "admin_readers"].into_iter().find(|key| !self.list(key).is_empty());
         if !asks && named.is_none() && self.path("tls_crl_file").is_some() {
             self.fail("tls_crl_file", "has no effect without client certificates: set tls_verify".to_owned());
@@ -56,13 +67,61 @@ impl Reader<'_> {
             self.fail(key, "needs tls_admin = required, and tls_ca_file".to_owned());
         }
         let admin = admin.map(|tls| TlsSettings { clients, pinned_keys: Vec::new(), ..tls.speaking(HTTP) });
-        let all = Listener::ALL.into_iter().zip([native, common, websocket, admin]);
+        let all = Listener::ALL.into_iter().zip([native, common, websocket, admin, cluster, leaf]);
         let on = all.filter(|(listener, _)| self.text(listener.key()) != "off");
         on.filter_map(|(listener, tls)| Some((listener, tls?))).collect()
     }
 
-    /// Nothing without a certificate.
-    fn tls_of_nats(&mut self) -> Option<TlsSettings> {
+    /// The TLS settings of the route and leaf listeners: their own, or else the common ones.
+    fn tls_of_links(&mut self, common: Option<&TlsSettings>) -> [Option<TlsSettings>; 2] {
+        let [mut cluster, leaf] =
+            [("cluster", Section::ClusterTls), ("leaf", Section::LeafTls)].map(|(key, section)| {
+                let switch = format!("tls_{key}");
+                let is_required = self.choice(&switch, &[("auto", true), ("required", true), ("off", false)]);
+                if self.text(key) == "off" {
+                    return None;
+                }
+                let own = self.sections(section, Reader::tls_of_nats).pop();
+                let is_wanted = own.is_some() || self.text(&switch) == "required";
+                let tls = own.unwrap_or(common.filter(|_| is_required).cloned());
+                if is_wanted && tls.is_none() {
+                    self.fail(&switch, "needs a certificate and its key".to_owned());
+                }
+                tls.map(|tls| TlsSettings {
+                    plain_allowed: false,
+                    crl_file: tls.crl_file.or(self.path("tls_crl_file")),
+                    ..tls
+                })
+            });
+        let checks_hosts = self.is_yes("cluster_tls_known_urls");
+        if let Some(tls) = &mut cluster {
+            tls.first = HandshakeFirst::Always;
+            if tls.clients == ClientCertificates::Unasked {
+                tls.clients = ClientCertificates::Verified;
+            }
+            if tls.ca_file.is_none() {
+                let message = "routes use mutual TLS: set the CA file that signs the nodes' certificates";
+                self.fail("cluster", message.to_owned());
+            }
+            let routes = self.list("cluster_routes").into_iter().filter(|_| checks_hosts);
+            tls.known_hosts =
+                routes.flat_map(|text| LinkUrl::parse(&text, 0)).map(|link| link.url.endpoint.host).collect();
+        }
+        let clients_ca = common.filter(|tls| tls.clients.are_required()).and_then(|tls| tls.ca_file.as_ref());
+        let is_inherited = cluster.is_some() && self.sections(Section::ClusterTls, |_| ()).is_empty();
+        if is_inherited && clients_ca.is_some() && !checks_hosts && self.text("cluster_user").is_empty() {
+            let message = "any client certificate could open a route: set cluster_user and cluster_password, \
+                           or give routes their own CA in [cluster_tls]";
+            self.fail("cluster", message.to_owned());
+        }
+        if checks_hosts && cluster.as_ref().is_none_or(|tls| tls.known_hosts.is_empty()) {
+            self.fail("cluster_tls_known_urls", "needs TLS on routes, and a list of routes".to_owned());
+        }
+        [cluster, leaf]
+    }
+
+    /// The `tls_` settings, with or without a certificate.
+    pub(super) fn tls_settings(&mut self) -> TlsSettings {
         let clients = self.choice(
             "tls_verify",
             &[
@@ -71,7 +130,8 @@ impl Reader<'_> {
                 ("map", ClientCertificates::Mapped),
             ],
         );
-        let settings = TlsSettings {
+        TlsSettings {
+            known_hosts: Vec::new(),
             certificates: self.certificates(),
             ca_file: self.path("tls_ca_file"),
             crl_file: self.path("tls_crl_file"),
@@ -86,7 +146,12 @@ impl Reader<'_> {
             plain_allowed: self.choice("tls_nats", &[("required", false), ("optional", true)]),
             protocol: None,
             handshakes_a_second_max: self.count("tls_handshakes_per_second_max", 0, 1 << 30),
-        };
+        }
+    }
+
+    /// Nothing without a certificate.
+    fn tls_of_nats(&mut self) -> Option<TlsSettings> {
+        let settings = self.tls_settings();
         if settings.certificates.is_empty() {
             let wanted = settings.clients != ClientCertificates::Unasked
                 || !settings.pinned_keys.is_empty()

@@ -37,12 +37,23 @@ impl Setting {
         SETTINGS.iter().find(|setting| setting.key == key)
     }
 
+    /// Whether this value contains a password, token or seed.
+    pub fn is_secret(&self, value: &str) -> bool {
+        match self.key {
+            "cluster_password" | "leaf_password" | "leaf_remote_seed" => !value.is_empty(),
+            "cluster_routes" | "leaf_remote_urls" | "leaf_remote_proxy" => value.contains('@'),
+            _ => false,
+        }
+    }
+
     /// Whether a reload applies a new value. Other settings need a restart.
     pub fn is_reloadable(&self) -> bool {
         match self.key {
             "log" | "open" | "access_file" | "auth_plaintext" => true,
             "admin_token_file" | "admin_reader_token_file" | "admin_operators" | "admin_readers" => true,
             "tls_watch" | "tls_handshake_threads" | "tls_native" | "tls_websocket" | "tls_admin" => false,
+            "tls_cluster" | "tls_leaf" | "cluster_streams" => false,
+            key if key.starts_with("cluster_") || key.starts_with("leaf_") => true,
             key => key.starts_with("tls_") || RELOADABLE.contains(&key),
         }
     }
@@ -107,6 +118,134 @@ settings! {
         streams_duplicate_window_max: "TIME" = "",
             "Longest `duplicate_window` a stream may set. If unset, there is no limit.";
     }
+    "Cluster" {
+        cluster: "ADDR|off" = "off",
+            "Listen address for routes from the other nodes of a cluster, usually on port 6222.";
+        cluster_name: "TEXT" = "",
+            "Name of the cluster, the same on all nodes. If unset, the nodes agree on a generated name.";
+        cluster_routes: "LIST" = "",
+            "Nodes to connect to, as `[nats://][USER:PASSWORD@]HOST[:PORT]`. The other nodes are discovered \
+             through them. The list may include this node.";
+        cluster_advertise: "ADDR" = "",
+            "HOST:PORT at which other nodes reach the route listener, if it is behind NAT.";
+        cluster_no_advertise: "yes|no" = "no",
+            "Do not tell clients the addresses of the nodes.";
+        cluster_user: "TEXT" = "",
+            "User name that routes must present, and that this node presents.";
+        cluster_password: "TEXT" = "",
+            "Password of `cluster_user`. With a bcrypt hash, put the plain password in `cluster_routes`.";
+        cluster_pool_size: "N" = "3",
+            "Connections to each node, over which the accounts are spread. 0 uses one connection for \
+             everything.";
+        cluster_accounts: "LIST" = "",
+            "Accounts with a dedicated connection to each node, in addition to the system account.";
+        cluster_import_allow: "LIST" = "",
+            "Subjects that this node accepts from routes. If unset, it accepts all.";
+        cluster_import_deny: "LIST" = "",
+            "Subjects that this node does not accept from routes.";
+        cluster_export_allow: "LIST" = "",
+            "Subjects that this node sends over routes. If unset, it sends all.";
+        cluster_export_deny: "LIST" = "",
+            "Subjects that this node does not send over routes.";
+        cluster_connect_retries: "N" = "0",
+            "Further attempts to reach a discovered node. Nodes in `cluster_routes` are retried for ever.";
+        cluster_connect_backoff: "yes|no" = "no",
+            "Double the delay between attempts to reach a node, from 1 up to 30 seconds.";
+        cluster_hello_timeout: "TIME" = "5s",
+            "Time allowed for each step of connecting a route.";
+        cluster_ping_interval: "TIME" = "5s",
+            "Interval between pings on a route.";
+        cluster_ping_outstanding_max: "N" = "2",
+            "Unanswered pings after which a route is closed.";
+        cluster_send_stall_time_max: "TIME" = "",
+            "Overrides `send_stall_time_max` for routes.";
+        cluster_tls_known_urls: "yes|no" = "no",
+            "Accept a route only if the peer's certificate is valid for a host in `cluster_routes`.";
+        cluster_tls_insecure: "yes|no" = "no",
+            "Do not verify the certificates of dialled nodes. For tests only.";
+        cluster_streams: "refuse|local" = "refuse",
+            "Streams are not replicated, so a node with both `cluster` and `streams_directory` refuses to \
+             start. With `local` it starts and stores the only copy. Use that on one node of a cluster.";
+    }
+    "Leaf node listener" {
+        leaf: "ADDR|off" = "off",
+            "Listen address for leaf nodes, usually on port 7422. It also enables the path /leafnode on the \
+             WebSocket listener.";
+        leaf_advertise: "ADDR" = "",
+            "HOST:PORT at which leaf nodes reach this listener, if it is behind NAT.";
+        leaf_no_advertise: "yes|no" = "no",
+            "Do not tell leaf nodes the addresses of the cluster's other leaf listeners.";
+        leaf_user: "TEXT" = "",
+            "User name that leaf nodes must present. Without this, `leaf_nkey` or `[[leaf_users]]` tables, \
+             they log in like clients.";
+        leaf_password: "TEXT" = "",
+            "Password of `leaf_user`, plain or as a bcrypt hash.";
+        leaf_nkey: "TEXT" = "",
+            "Public nkey that leaf nodes must sign with.";
+        leaf_account: "TEXT" = "",
+            "Account of `leaf_user` or `leaf_nkey`. If unset, it is the global account.";
+        leaf_min_version: "VERSION" = "",
+            "Oldest nats-server version that a leaf node may report, such as 2.10.0.";
+        leaf_isolate: "yes|no" = "no",
+            "Do not pass the subscriptions of one leaf node to another.";
+        leaf_hello_timeout: "TIME" = "5s",
+            "Time a leaf node has to log in.";
+        leaf_ping_interval: "TIME" = "5s",
+            "Interval between pings on accepted and dialled leaf connections.";
+        leaf_ping_outstanding_max: "N" = "2",
+            "Unanswered pings after which a leaf connection is closed.";
+        leaf_send_stall_time_max: "TIME" = "",
+            "Overrides `send_stall_time_max` for leaf connections.";
+    }
+    "Leaf node remote" {
+        leaf_remote_urls: "LIST" = "",
+            "Hub to connect to as a leaf node, as `[SCHEME://][USER:PASSWORD@]HOST[:PORT]` or with \
+             `TOKEN@`. The schemes are nats, tls, ws and wss. Several URLs are alternatives. For more hubs \
+             or accounts, use `[[leaf_remotes]]` tables.";
+        leaf_remote_account: "TEXT" = "",
+            "Local account that is joined to the hub. If unset, it is the global account.";
+        leaf_remote_credentials_file: "PATH" = "",
+            "File with a user JWT and its seed, or with only an nkey seed. It is read at each connect.";
+        leaf_remote_seed: "TEXT" = "",
+            "Nkey seed to log in to the hub with.";
+        leaf_remote_tls: "yes|no" = "no",
+            "Use TLS even if neither the URL nor the hub asks for it.";
+        leaf_remote_ca_file: "PATH" = "",
+            "CA certificates (PEM) used to verify the hub, in place of the system's. Setting this requires \
+             TLS.";
+        leaf_remote_cert_file: "PATH" = "",
+            "Certificate chain (PEM) to present to the hub. Setting this requires TLS.";
+        leaf_remote_key_file: "PATH" = "",
+            "Private key (PEM) of `leaf_remote_cert_file`.";
+        leaf_remote_tls_insecure: "yes|no" = "no",
+            "Do not verify the hub's certificate. For tests only.";
+        leaf_remote_deny_imports: "LIST" = "",
+            "Subjects that are not accepted from the hub.";
+        leaf_remote_deny_exports: "LIST" = "",
+            "Subjects that are not sent to the hub.";
+        leaf_remote_hub: "yes|no" = "no",
+            "Act as the hub of the connection although this server dials it.";
+        leaf_remote_isolate: "yes|no" = "no",
+            "Do not send the subscriptions of other leaf nodes over the connection.";
+        leaf_remote_request_isolation: "yes|no" = "no",
+            "Ask the hub not to send the subscriptions of its other leaf nodes.";
+        leaf_remote_no_randomize: "yes|no" = "no",
+            "Try the URLs in the order given.";
+        leaf_remote_ignore_discovered: "yes|no" = "no",
+            "Do not fail over to addresses that the hub announces.";
+        leaf_remote_reconnect: "TIME" = "1s",
+            "Delay before the hub is dialled again.";
+        leaf_remote_dial_timeout: "TIME" = "2s",
+            "Time allowed for the TCP connection to one address of the hub.";
+        leaf_remote_hello_timeout: "TIME" = "5s",
+            "Time allowed for each answer of the hub while connecting.";
+        leaf_remote_proxy: "URL" = "",
+            "HTTP proxy to tunnel through, as `http://[USER:PASSWORD@]HOST:PORT`.";
+        leaf_remote_no_masking: "yes|no" = "no",
+            "Ask a WebSocket hub to accept unmasked frames, which saves CPU time.";
+        leaf_remote_disabled: "yes|no" = "no",
+            "Do not connect to the hub. A reload can enable the remote later.";
+    }
     "WebSocket" {
         websocket: "ADDR|off" = "off",
             "Listen address for WebSocket clients. Port 0 picks a free port. Clients use the NATS protocol \
@@ -164,6 +303,12 @@ settings! {
         tls_websocket: "required|off" = "required",
             "TLS on the WebSocket listener when a certificate is configured: `required` or `off`.";
         tls_admin: "required|off" = "off", "TLS on the admin listener: `required` or `off`.";
+        tls_cluster: "auto|required|off" = "auto",
+            "Mutual TLS on routes, which needs `tls_ca_file`. `auto` requires it if a certificate is \
+             configured. A `[cluster_tls]` table gives routes their own certificates.";
+        tls_leaf: "auto|required|off" = "auto",
+            "TLS on the leaf node listener. `auto` requires it if a certificate is configured. A \
+             `[leaf_tls]` table gives the listener its own certificates.";
         tls_watch: "TIME|off" = "10s",
             "How often certificate, key and CRL files are checked for changes and reloaded. SIGHUP also \
              reloads them.";
@@ -373,7 +518,7 @@ settings! {
              lists the listener URLs as JSON.";
         capture_directory: "PATH" = "",
             "Directory where each shard records its input from startup, for use with `replay`. It cannot be \
-             combined with `streams_directory`.";
+             combined with `streams_directory`, routes or leaf nodes.";
         capture_bytes_max: "SIZE" = "1GiB",
             "Maximum size of one shard's capture. At the limit, recording stops and the server keeps \
              running.";

@@ -1,6 +1,7 @@
 //! Syntax: where settings come from. Flags over environment over file over defaults.
 
 use super::ConfigError;
+use super::sections::Section;
 use super::settings::{SETTINGS, Setting};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -38,6 +39,9 @@ pub struct Sources {
     values: BTreeMap<&'static str, (String, Origin)>,
     /// The settings `tls_…` once more: in a file of nats-server WebSocket has its own.
     pub websocket_tls: Option<Box<Sources>>,
+    pub sections: Vec<(Section, Sources)>,
+    /// Warnings about link options of nats-server that have no effect here.
+    pub link_warnings: Vec<String>,
 }
 
 impl Sources {
@@ -49,6 +53,10 @@ impl Sources {
 
     pub fn value(&self, key: &str) -> Option<&str> {
         self.get(key).map(|(value, _)| value)
+    }
+
+    pub fn sections(&self, kind: Section) -> impl Iterator<Item = &Sources> {
+        self.sections.iter().filter(move |(section, _)| *section == kind).map(|(_, sources)| sources)
     }
 
     /// A setting by the name under which somebody set it.
@@ -116,10 +124,41 @@ impl Sources {
             }
             vec![ConfigError { key: path.display().to_string(), message }]
         })?;
+        let errors = self.add_table(&table, None, path);
+        if errors.is_empty() { Ok(()) } else { Err(errors) }
+    }
+
+    fn add_sections(&mut self, section: Section, value: &toml::Value, path: &Path) -> Vec<ConfigError> {
+        let (mut errors, name) = (Vec::new(), section.name());
+        for value in
+            value.as_array().filter(|_| section.is_repeated()).map_or(std::slice::from_ref(value), |all| all)
+        {
+            let Some(table) = value.as_table() else {
+                let message =
+                    format!("takes a table: write [{name}] on its own line (from {})", path.display());
+                return vec![ConfigError { key: name.to_owned(), message }];
+            };
+            let mut own = Sources::defaults();
+            errors.extend(own.add_table(table, Some(section), path));
+            self.sections.push((section, own));
+        }
+        errors
+    }
+
+    fn add_table(&mut self, table: &toml::Table, section: Option<Section>, path: &Path) -> Vec<ConfigError> {
         let mut errors = Vec::new();
-        for (key, value) in &table {
-            let Some(setting) = Setting::find(key) else {
-                errors.push(unknown(key, path.display()));
+        let key_of = |setting: &Setting| section.map_or(Some(setting.key), |section| section.key_of(setting));
+        for (key, value) in table {
+            let Some(setting) = SETTINGS.iter().find(|setting| key_of(setting) == Some(key)) else {
+                match (section, Section::ALL.into_iter().find(|inner| inner.name() == key)) {
+                    (None, Some(inner)) => errors.extend(self.add_sections(inner, value, path)),
+                    (None, None) => errors.push(unknown(key, path.display())),
+                    (Some(section), _) => {
+                        let keys = SETTINGS.iter().filter_map(key_of).collect::<Vec<_>>().join(", ");
+                        let message = format!("is not a setting (from {}): use {keys}", path.display());
+                        errors.push(ConfigError { key: format!("{}.{key}", section.name()), message });
+                    }
+                }
                 continue;
             };
             match plain_text(setting, value) {
@@ -135,7 +174,7 @@ impl Sources {
                 }),
             }
         }
-        if errors.is_empty() { Ok(()) } else { Err(errors) }
+        errors
     }
 
     /// Reads `RINGBOLT_…`. Returns what is no setting: a typo would go unseen, but others may set some for

@@ -19,6 +19,8 @@ pub struct TlsSettings {
     pub curves: Vec<String>,
     /// SHA-256 of public keys of clients; nothing: any.
     pub pinned_keys: Vec<[u8; 32]>,
+    /// If not empty, a client certificate must be valid for one of these hosts.
+    pub known_hosts: Vec<String>,
     pub first: HandshakeFirst,
     /// NATS clients may do without.
     pub plain_allowed: bool,

@@ -50,6 +50,7 @@ pub struct Config {
     pub nats: Option<SocketAddr>,
     pub nats_advertise: Option<String>,
     pub websocket: Option<WebSocket>,
+    pub links: super::links::Links,
     /// Of the listeners that have it.
     pub tls: BTreeMap<Listener, TlsSettings>,
     pub security: Security,

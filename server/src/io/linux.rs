@@ -160,6 +160,10 @@ impl Ring for LinuxRing {
         }
     }
 
+    fn adopt(&mut self, number: u32, socket: OwnedFd) -> io::Result<()> {
+        self.ring.adopt(number, socket)
+    }
+
     fn close_listener(&mut self, listener: u32) -> io::Result<()> {
         // Closing refuses the backlog, but an accept in flight keeps the socket open until it is cancelled.
         self.listeners[listener as usize] = None;

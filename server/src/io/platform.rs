@@ -9,6 +9,7 @@ use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{ConnectionId, Nanos, ShardId};
 use ringbolt_streams::{Done, Operation};
 use std::io;
+use std::os::fd::OwnedFd;
 
 /// A receive buffer of a platform's transport.
 pub type Buffer<P> = <<P as Platform>::Ring as Transport>::Buffer;
@@ -46,6 +47,10 @@ pub trait Ring: Transport {
     fn set_fill(&mut self, bytes: u32);
 
     fn accept(&mut self, listener: u32) -> io::Result<()>;
+    /// Gives a connected socket a slot. It completes like an accept on the listener `number`.
+    fn adopt(&mut self, _number: u32, _socket: OwnedFd) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Refuses the backlog and all later connections.
     fn close_listener(&mut self, listener: u32) -> io::Result<()>;
     /// Completes with the peer's address, or without one if it is cancelled.

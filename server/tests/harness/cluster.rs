@@ -39,14 +39,15 @@ pub struct Node {
 impl Node {
     /// Starts a node with a unique name, and free client and monitoring ports.
     pub fn start(kind: Kind, configuration: &str) -> Option<Node> {
-        Some(Node::start_with(kind.command()?, "127.0.0.1", configuration))
+        Some(Node::start_with(kind.command()?, ("127.0.0.1", -1), configuration))
     }
 
-    pub fn start_with(mut command: Command, host: &str, configuration: &str) -> Node {
+    pub fn start_with(mut command: Command, (host, port): (&str, i32), configuration: &str) -> Node {
         let (folder, name) = (scratch(), format!("node{}", unique()));
         write_configuration(folder.path(), configuration);
         command.current_dir(&folder).stdout(Stdio::null());
-        command.args(["-c", "nats.conf", "-l", "log", "-n", &name, "-a", host, "-p", "-1", "-m", "-1"]);
+        command.args(["-c", "nats.conf", "-l", "log", "-n", &name, "-a", host, "-m", "-1"]);
+        command.args(["-p", &port.to_string()]);
         let started = Server::try_start_with_urls(folder, command);
         let node = Node { server: started.unwrap_or_else(|exit| panic!("{exit}: {configuration}")), name };
         node.await_log("Server is ready");

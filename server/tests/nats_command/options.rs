@@ -76,8 +76,8 @@ fn each_part_that_is_not_served_is_named_and_can_be_let_be() {
     let user = "users: [{user: a, password: a}]";
     for (name, text) in [
         ("cipher", "jetstream { cipher: aes }".to_owned()),
-        ("cluster", "cluster { port: 6222 }".to_owned()),
-        ("leafnodes", "leafnodes { remotes: [{url: \"nats://a:7422\"}] }".to_owned()),
+        ("cluster", "cluster { port: 6222 }\njetstream: true".to_owned()),
+        ("leafnodes", "leafnodes { remotes: [{url: \"nats://a:7422\", account: A}] }".to_owned()),
         ("tls", "tls {}".to_owned()),
         ("limits", format!("accounts {{ A {{ limits {{ max_conn: 4 }}, {user} }} }}")),
         ("mappings", format!("accounts {{ A {{ mappings {{ a: b }}, {user} }} }}")),
@@ -126,21 +126,7 @@ fn the_section_of_websocket_is_read_as_nats_server_does() {
 }
 
 #[test]
-fn flags_for_what_is_not_served_are_named_and_can_be_let_be() {
-    for (ignored, flags) in [
-        ("cluster", &["--cluster_name=a"][..]),
-        ("cluster", &["--cluster", "nats://0.0.0.0:6222", "--routes", "nats://a:6222"]),
-    ] {
-        let (code, _, stderr) = finished(&[&["-t"], flags].concat());
-        assert!(code == Some(2) && stderr.contains(&format!("--ignore {ignored}")), "{flags:?}: {stderr}");
-        for arguments in
-            [[flags, &["-t", "--ignore", ignored]].concat(), [&["--ignore", ignored, "-t"], flags].concat()]
-        {
-            let (code, _, stderr) = finished(&arguments);
-            assert_eq!(code, Some(0), "{arguments:?}: {stderr}");
-        }
-    }
-    // These ask for nothing that is missing.
+fn flags_without_effect_are_accepted() {
     let flags =
         ["--logtime_utc", "-s", "--log_size_limit", "1000", "--max_traced_msg_len", "10", "--profile=0"];
     assert!(command(&["-t"]).args(flags).output().expect("it runs").status.success());

@@ -36,6 +36,7 @@ pub struct Limits {
     pub subs: i64,
     pub payload: i64,
     pub conn: i64,
+    pub leaf: i64,
     pub imports: i64,
     pub exports: i64,
     pub wildcards: bool,

@@ -48,7 +48,12 @@ impl UserLimits {
 
     /// Checks the connection restrictions. Returns the end of the allowed time range, if there is one.
     pub fn admit(&self, login: &Login, now: u64) -> Result<Option<u64>, AuthError> {
-        let connection_type = if login.transport == Transport::WebSocket { "WEBSOCKET" } else { "STANDARD" };
+        let connection_type = match (login.is_leaf, login.transport) {
+            (true, Transport::WebSocket) => "LEAFNODE_WS",
+            (true, _) => "LEAFNODE",
+            (false, Transport::WebSocket) => "WEBSOCKET",
+            (false, _) => "STANDARD",
+        };
         let allowed_types = &self.allowed_connection_types;
         if self.proxy_required
             || !allowed_types.is_empty()

@@ -165,7 +165,7 @@ fn users(node: &Node, account: u16, context: &mut Context<'_>) -> Vec<User> {
 
 fn user(node: &Node, account: u16, context: &mut Context<'_>) -> Option<User> {
     let (mut name, mut password, mut nkey, mut own_permissions) = (None, None, None, None);
-    let mut ways = Transports::ALL;
+    let [mut ways, mut leaf_ways] = [Transports::ALL; 2];
     for entry in context.block(node) {
         match entry.key.to_ascii_lowercase().as_str() {
             "user" | "username" => name = context.text(&entry.node),
@@ -175,7 +175,7 @@ fn user(node: &Node, account: u16, context: &mut Context<'_>) -> Option<User> {
                 own_permissions = Some(permissions(&entry.node, context));
             }
             "allowed_connection_types" | "connection_types" | "clients" => {
-                ways = ways_of(&entry.node, context);
+                [ways, leaf_ways] = ways_of(&entry.node, context);
             }
             _ => context.unknown(entry),
         }
@@ -201,11 +201,15 @@ fn user(node: &Node, account: u16, context: &mut Context<'_>) -> Option<User> {
         context.wrong(&node.place, message);
         return None;
     }
+    context
+        .trust
+        .leaf_transports
+        .extend(([ways, leaf_ways] != [Transports::ALL; 2]).then(|| (name.clone(), leaf_ways)));
     Some(User { permissions: own_permissions, ways, ..User::new(&name, credential, account) })
 }
 
-/// By which of the ways of nats-server a user may come; there are two here.
-fn ways_of(node: &Node, context: &mut Context<'_>) -> Transports {
+/// The transports that a user may use as a client, and as a leaf node.
+fn ways_of(node: &Node, context: &mut Context<'_>) -> [Transports; 2] {
     const WAYS: [&str; 7] =
         ["STANDARD", "WEBSOCKET", "LEAFNODE", "LEAFNODE_WS", "MQTT", "MQTT_WS", "IN_PROCESS"];
     let nodes = match &node.value {
@@ -213,14 +217,14 @@ fn ways_of(node: &Node, context: &mut Context<'_>) -> Transports {
         _ => std::slice::from_ref(node),
     };
     if nodes.is_empty() {
-        return Transports::ALL;
+        return [Transports::ALL; 2];
     }
-    let mut ways = Transports::NONE;
+    let mut ways = [Transports::NONE; 2];
     for node in nodes {
         let Some(name) = context.text(node) else { continue };
         match WAYS.iter().position(|way| way.eq_ignore_ascii_case(&name)) {
-            Some(0) => ways.plain = true,
-            Some(1) => ways.websocket = true,
+            Some(way @ (0 | 2)) => ways[way / 2].plain = true,
+            Some(way @ (1 | 3)) => ways[way / 2].websocket = true,
             Some(_) => {}
             None => {
                 let known = WAYS.join(", ");

@@ -3,7 +3,7 @@
 use super::flags::Flags;
 use super::language::{Entry, Node, Place, Surroundings, Value};
 use crate::auth::trust::{Resolver, Trust};
-use crate::config::{ConfigError, Origin};
+use crate::config::{ConfigError, Origin, Section};
 use ringbolt_shard::auth::{Delegation, Permissions};
 use ringbolt_streams::parse_duration;
 use std::collections::HashSet;
@@ -11,6 +11,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 const TIME_WANTED: &str = "takes a time: write 10s, 500ms or 2m";
+
+/// Settings with their values and origins. The last value of a key counts.
+pub type Assignments = Vec<(&'static str, String, Origin)>;
 
 /// One user or token for all, as far as the file says one.
 pub(super) struct Single {
@@ -40,12 +43,35 @@ pub(super) struct Context<'f> {
     pub(super) settings: Vec<(&'static str, String, Origin)>,
     /// From the `ringbolt` block. They override the rest of the file.
     pub(super) own_settings: Vec<(&'static str, String, Origin)>,
+    pub(super) sections: Vec<(Section, Assignments)>,
+    pub(super) link_warnings: Vec<String>,
     pub(super) errors: Vec<ConfigError>,
     /// What keeps no server from starting, and is no valid file to `-t`.
     pub(super) warnings: Vec<ConfigError>,
 }
 
 impl Context<'_> {
+    pub(super) fn new(flags: &Flags) -> Context<'_> {
+        Context {
+            flags,
+            names: HashSet::new(),
+            single: None,
+            retries: None,
+            trust: Trust::default(),
+            resolver: None,
+            jwt_cookie: None,
+            delegation: None,
+            jetstream: None,
+            store_directory: None,
+            settings: Vec::new(),
+            own_settings: Vec::new(),
+            sections: Vec::new(),
+            link_warnings: Vec::new(),
+            errors: Vec::new(),
+            warnings: Vec::new(),
+        }
+    }
+
     pub(super) fn set(&mut self, key: &'static str, value: String, entry: &Entry) {
         self.settings.push((key, value, origin(entry)));
     }

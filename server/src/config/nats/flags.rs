@@ -1,5 +1,7 @@
 //! The flags of nats-server: one dash or two, `=` or a blank before the value.
 
+use crate::config::link_url::LinkUrl;
+use crate::config::read_links::ROUTE_PORT;
 use crate::config::settings::{SETTINGS, Setting};
 use std::path::PathBuf;
 
@@ -55,9 +57,13 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
     (&["m", "http_port", "monitor_port"], "PORT", "Port for monitoring; off by default"),
     (&["ms", "https_port"], "PORT", "Port for monitoring over TLS, with the server's certificate"),
     (&["c", "config"], "FILE", "Configuration file (nats.conf)"),
-    (&["ignore"], "LIST", "Configuration sections to ignore, like cluster,leafnodes"),
+    (&["ignore"], "LIST", "Configuration sections to ignore, like gateway,mqtt"),
     (&["js", "jetstream"], "", "Enable JetStream"),
     (&["sd", "store_dir"], "DIR", "Streams are kept in DIR/jetstream"),
+    (&["cluster", "cluster_listen"], "URL", "Listen for routes at nats://[USER:PASSWORD@]HOST:PORT"),
+    (&["routes"], "LIST", "URLs of cluster nodes to connect to"),
+    (&["no_advertise"], "", "Do not tell clients the addresses of the nodes"),
+    (&["connect_retries"], "N", "Further attempts to reach a discovered node"),
     (&["t"], "", "Test the configuration and exit"),
     (&["P", "pid"], "FILE", "File to write the process id to"),
     (&["ports_file_dir"], "DIR", "Directory for nats-server_<pid>.ports, the bound addresses as JSON"),
@@ -92,21 +98,11 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
     (&["h", "help"], "", "Print this help"),
 ];
 
-/// Flags for parts that ringbolt does not serve yet, whether they take a value, and the part.
-const NOT_SUPPORTED: &[(&[&str], bool, &str)] = &[
-    (
-        &["routes", "cluster", "cluster_name", "no_advertise", "cluster_advertise", "connect_retries"],
-        true,
-        "cluster",
-    ),
-    (&["cluster_listen"], true, "cluster"),
-];
-
 /// Reads the arguments behind `nats`.
 pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Flags, String> {
     let mut flags = Flags::default();
     let mut arguments = arguments;
-    let mut not_supported = Vec::new();
+
     while let Some(argument) = arguments.next() {
         let Some(dashed) = argument.strip_prefix('-') else {
             return Err(format!("'{argument}' is not a flag: see --help"));
@@ -116,20 +112,11 @@ pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Flags, String> {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (dashed, None),
         };
-        if let Some((_, takes, part)) = NOT_SUPPORTED.iter().find(|(names, ..)| names.contains(&name)) {
-            if *takes && given.is_none() {
-                arguments.next();
-            }
-            if given.as_deref() != Some("false") {
-                not_supported.push((name.to_owned(), *part));
-            }
-            continue;
-        }
         let Some((canonical, shape)) = find(name) else {
             return Err(format!("-{name} is neither a nats-server flag nor a ringbolt setting: see --help"));
         };
         let value = match (shape.is_empty(), given) {
-            (true, Some(value)) if canonical == "js" => value,
+            (true, Some(value)) if ["js", "no_advertise"].contains(&canonical) => value,
             (true, Some(value)) if value == "false" => continue,
             (true, _) => String::new(),
             (false, Some(value)) => value,
@@ -141,10 +128,8 @@ pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Flags, String> {
         }
         flags.set(canonical, name, value)?;
     }
-    for (name, part) in not_supported {
-        if !flags.ignore.iter().any(|ignored| ignored.eq_ignore_ascii_case(part)) {
-            return Err(format!("-{name} is not supported yet: remove it, or start with --ignore {part}"));
-        }
+    if flags.ignore.iter().any(|ignored| ignored.eq_ignore_ascii_case("cluster")) {
+        flags.settings.retain(|(key, ..)| !key.starts_with("cluster"));
     }
     Ok(flags)
 }
@@ -155,6 +140,22 @@ fn find(name: &str) -> Option<(&'static str, &'static str)> {
     let flag = FLAGS.iter().find(|(names, ..)| names.contains(&name.as_str()));
     flag.map(|(names, shape, _)| (names[0], *shape))
         .or_else(|| Setting::find(&name).map(|setting| (setting.key, setting.value)))
+}
+
+/// The settings in the URL of `-cluster`.
+fn route_listener(text: &str) -> Result<Vec<(&'static str, String)>, String> {
+    if text == "off" {
+        return Ok(vec![("cluster", text.to_owned())]);
+    }
+    let text = text.strip_suffix(":-1").map_or(text.to_owned(), |rest| format!("{rest}:0"));
+    let text = text.replace("://:", "://0.0.0.0:").replace("@:", "@0.0.0.0:");
+    let url = LinkUrl::parse(&text, ROUTE_PORT).map_err(|error| format!("-cluster: {error}"))?.url;
+    let all = [
+        ("cluster", url.endpoint.to_string()),
+        ("cluster_user", url.user),
+        ("cluster_password", url.password),
+    ];
+    Ok(all.into_iter().filter(|(_, value)| !value.is_empty()).collect())
 }
 
 pub fn help() -> String {
@@ -190,6 +191,10 @@ impl Flags {
             "c" => self.config = Some(value.into()),
             "n" => setting("name", value),
             "client_advertise" => setting("nats_advertise", value),
+            "cluster" => route_listener(&value)?.into_iter().for_each(|(key, value)| setting(key, value)),
+            "routes" => setting("cluster_routes", value),
+            "no_advertise" => setting("cluster_no_advertise", (value != "false").to_string()),
+            "connect_retries" => setting("cluster_connect_retries", number(&value)?.max(0).to_string()),
             "P" => setting("pid_file", value),
             "ports_file_dir" => setting("nats_ports_directory", value),
             "log_filter" => setting("log", value),
@@ -263,7 +268,7 @@ mod tests {
         for (line, told) in [
             ("run", "'run' is not a flag"),
             ("--jetstrem", "-jetstrem is neither a nats-server flag nor a ringbolt setting"),
-            ("--routes a", "-routes is not supported yet: remove it, or start with --ignore cluster"),
+            ("--cluster nats://a:b", "-cluster: \"a:b\" is not an address"),
             ("-p", "-p needs a value: PORT"),
             ("-p x", "-p needs a number, not 'x'"),
         ] {

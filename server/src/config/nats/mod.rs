@@ -6,6 +6,7 @@ mod context;
 pub mod flags;
 mod jetstream;
 mod language;
+mod links;
 mod oidc;
 mod operator;
 mod options;
@@ -34,6 +35,8 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("websocket_origins", "*"),
     ("tls_timeout", "2s"),
     ("tls_watch", "off"),
+    ("tls_cluster", "off"),
+    ("tls_leaf", "off"),
     ("trusted_addresses", "*"),
     ("subscriptions_max", "4294967295"),
 ];
@@ -60,6 +63,12 @@ pub fn sources(
         let own = sources.websocket_tls.get_or_insert_with(|| Box::new(Sources::defaults()));
         set(own, key, value.clone(), origin.clone());
     }
+    for (section, settings) in &options.sections {
+        let mut own = Sources::defaults();
+        settings.iter().for_each(|(key, value, origin)| set(&mut own, key, value.clone(), origin.clone()));
+        sources.sections.push((*section, own));
+    }
+    sources.link_warnings.clone_from(&options.link_warnings);
     // A revoked client must not get in through the WebSocket listener.
     let revocations = sources.get("tls_crl_file").map(|(path, origin)| (path.to_owned(), origin.clone()));
     if let (Some(own), Some((path, origin))) = (&mut sources.websocket_tls, revocations) {

@@ -2,22 +2,23 @@
 
 use super::super::values::TRACED;
 use super::authorization;
-use super::context::{Context, join, of_flag, origin};
+use super::context::{Assignments, Context, join, of_flag, origin};
 use super::flags::Flags;
 use super::language::{self, Entry, Node, Place, Surroundings, Value};
 use super::websocket::{self, WebSocketExtras};
-use super::{jetstream, oidc, operator, own_settings, tls};
+use super::{jetstream, links, oidc, operator, own_settings, tls};
 use crate::auth::trust::Trust;
-use crate::config::{ConfigError, Origin};
+use crate::config::{ConfigError, Origin, Section};
 use ringbolt_shard::auth::{Access, Credential, Delegation, Secret, User};
 use ringbolt_streams::{AccountLimits, parse_duration};
-use std::collections::HashSet;
 use std::net::IpAddr;
 
 /// What a file and the flags say, in ringbolt's own settings.
 #[derive(Debug, Default)]
 pub struct NatsOptions {
     pub settings: Vec<(&'static str, String, Origin)>,
+    pub sections: Vec<(Section, Assignments)>,
+    pub link_warnings: Vec<String>,
     pub access: Access,
     pub trust: Trust,
     pub websocket: WebSocketExtras,
@@ -30,19 +31,8 @@ pub struct NatsOptions {
 }
 
 /// Sections that later versions will serve.
-const SECTIONS_NOT_SUPPORTED: &[&str] = &[
-    "cluster",
-    "gateway",
-    "leaf",
-    "leafnodes",
-    "mqtt",
-    "resolver_tls",
-    "mappings",
-    "maps",
-    "ocsp",
-    "ocsp_cache",
-    "proxies",
-];
+const SECTIONS_NOT_SUPPORTED: &[&str] =
+    &["gateway", "mqtt", "resolver_tls", "mappings", "maps", "ocsp", "ocsp_cache", "proxies"];
 /// What changes nothing a client sees here, and what it takes.
 const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("logtime", Kind::Switch),
@@ -122,22 +112,7 @@ impl Listening {
 }
 
 pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptions, Vec<ConfigError>) {
-    let mut context = Context {
-        flags,
-        names: HashSet::new(),
-        single: None,
-        retries: None,
-        trust: Trust::default(),
-        resolver: None,
-        jwt_cookie: None,
-        delegation: None,
-        jetstream: None,
-        store_directory: None,
-        settings: Vec::new(),
-        own_settings: Vec::new(),
-        errors: Vec::new(),
-        warnings: Vec::new(),
-    };
+    let mut context = Context::new(flags);
     let mut access = Access::default();
     access.has_default_system_account = true;
     let mut listening = Listening::default();
@@ -162,6 +137,8 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
                         key if flags.is_access_file && !ACCESS_FILE_KEYS.contains(&key) => {
                             context.unknown(entry);
                         }
+                        "cluster" => links::cluster(entry, &mut context),
+                        "leaf" | "leafnodes" => links::leaf_nodes(entry, surroundings, &mut context),
                         _ => context.entry(entry, &mut listening, &mut access),
                     }
                 }
@@ -184,9 +161,22 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
             "needs a certificate: -tlscert and -tlskey, or tls in the configuration file".to_owned();
         context.errors.push(ConfigError { key: "-tls".to_owned(), message });
     }
-    let Context { settings, warnings, errors, trust, .. } = context;
+    let Context { settings, sections, link_warnings, warnings, errors, trust, .. } = context;
     let websocket = listening.websocket;
-    (NatsOptions { settings, access, trust, websocket, warnings, says_nothing, digest }, errors)
+    (
+        NatsOptions {
+            settings,
+            sections,
+            link_warnings,
+            access,
+            trust,
+            websocket,
+            warnings,
+            says_nothing,
+            digest,
+        },
+        errors,
+    )
 }
 
 impl Context<'_> {

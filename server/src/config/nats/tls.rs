@@ -26,6 +26,11 @@ pub(super) fn apart(entry: &Entry, context: &mut Context<'_>) -> Vec<(&'static s
     std::mem::replace(&mut context.settings, others)
 }
 
+/// The block of a leaf remote, which needs no certificate.
+pub(super) fn of_remote(entry: &Entry, context: &mut Context<'_>) {
+    tls(entry, true, context);
+}
+
 /// `has_certificate`: by the flags.
 fn tls(entry: &Entry, has_certificate: bool, context: &mut Context<'_>) {
     let mut pairs = Vec::new();

@@ -1,8 +1,9 @@
 //! Reload and kick, for both the admin API and the system account.
 
-use super::nats::open;
+use super::nats::{links, open};
 use super::shard_queries::await_reply;
 use super::state::{AdminState, JSON, Response, TEXT};
+use ringbolt_shard::cluster::Role;
 use ringbolt_shard::control::ControlCommand;
 use ringbolt_shard::{CloseReason, ConnectionId};
 use rustix::process::{Signal, getpid, kill_process};
@@ -37,7 +38,12 @@ pub(super) async fn command_connection(
     number: u64,
     command: fn(ConnectionId) -> ControlCommand,
 ) -> Result<(), Response> {
-    let found = open(state).await?.into_iter().find(|client| client.number == number);
+    let leaves = links(state, false).await?.into_iter().filter(|link| link.role != Role::Route);
+    let found = open(state)
+        .await?
+        .into_iter()
+        .chain(leaves.map(|link| link.connection))
+        .find(|client| client.number == number);
     let at = found.ok_or((404, TEXT, "no such client or leafnode id".to_owned()))?.at;
     state.control().send_command(at.shard, command(at.connection));
     Ok(())

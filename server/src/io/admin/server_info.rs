@@ -4,6 +4,7 @@ use super::hosts::Hosts;
 use crate::config::StreamSettings;
 use crate::io::channels::control::ControlChannels;
 use crate::io::transport::connection_limiter::ConnectionLimiter;
+use crate::io::transport::listeners::Bound;
 use crate::io::transport::tls::TlsAcceptors;
 use serde_json::Value;
 use std::sync::Arc;
@@ -17,6 +18,8 @@ pub struct ServerInfo {
     pub port: u16,
     /// The `websocket` section of `/varz`.
     pub websocket: Value,
+    /// The addresses of the listeners for clients and links.
+    pub bound: Bound,
     pub monitor_host: String,
     pub monitor_port: u16,
     pub cores: usize,

@@ -6,6 +6,7 @@ use super::pages::Requests;
 use super::security_metrics::SecurityMetrics;
 use super::server_info::ServerInfo;
 use super::settings::Settings;
+use crate::config::Links;
 use crate::config::{AdminCredentials, Listener};
 use crate::io::channels::commands::ShardQuery;
 use crate::io::channels::control::ControlChannels;
@@ -39,6 +40,11 @@ pub(super) type Response = (u16, &'static str, String);
 pub trait QueryShards: std::fmt::Debug + Send + Sync {
     /// Does not block. The reply arrives on the query's channel.
     fn query(&self, shard: ShardId, shard_query: ShardQuery);
+
+    /// The link settings that the shards have, if the server has links.
+    fn links(&self) -> Option<Arc<Links>> {
+        None
+    }
 }
 
 /// The state shared by the admin API and the control plane.
@@ -46,7 +52,7 @@ pub trait QueryShards: std::fmt::Debug + Send + Sync {
 pub struct AdminState {
     registry: Registry,
     pub(super) counters: Vec<Arc<SharedCounters>>,
-    pub(super) info: ServerInfo,
+    pub info: ServerInfo,
     settings: Mutex<Settings>,
     pub(super) started: SystemTime,
     /// The same moment on the monotonic clock, for the uptime.
@@ -137,6 +143,10 @@ impl AdminState {
     /// Records that an operator's account was loaded, or removed if `name` is `None`.
     pub fn change_account(&self, number: u16, key: &str, name: Option<&String>) {
         self.settings().change_account(number, key, name);
+    }
+
+    pub(super) fn links(&self) -> Option<Arc<Links>> {
+        self.query_sender.as_ref()?.links()
     }
 
     pub fn acceptors(&self) -> &TlsAcceptors {

@@ -10,6 +10,7 @@ use crate::auth::{ServerKeys, omit_empty};
 use crate::io::channels::control::QueueReceiver;
 use crate::io::os::clock::unix_nanos;
 use ringbolt_shard::auth::{Rule, Rules};
+use ringbolt_shard::cluster::Role;
 use ringbolt_shard::control::{ControlCommand, Request, Service};
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
@@ -48,12 +49,15 @@ pub fn serve_requests(
     loop {
         if Instant::now() >= beat {
             beat = Instant::now() + HEARTBEAT;
-            if let Some(system) = state.system_account().filter(|_| sends_heartbeats) {
+            let system = state.system_account().filter(|_| sends_heartbeats);
+            executor = executor.or_else(|| system.and_then(|_| start()));
+            if let Some((system, executor)) = system.zip(executor.as_ref()) {
+                server.set_cluster(executor.block_on(nats::status(state)).name);
                 control.publish(
                     0,
                     system,
                     format!("$SYS.SERVER.{}.STATSZ", server.id),
-                    server.encode_message(statistics(state), unix_nanos()),
+                    server.encode_message(executor.block_on(statistics(state)), unix_nanos()),
                 );
             }
         }
@@ -87,6 +91,7 @@ async fn answer(request: &Request, server: &ServerKeys, state: &AdminState) -> O
         Ok(options @ Value::Object(_)) => options,
         _ => return Some(error(400, "the request payload must be a JSON object")),
     };
+    server.set_cluster(nats::status(state).await.name);
     let handler = SystemRequest { state, options: matches_filters(&options, server).then_some(options)? };
     let own = request.client.account.as_str();
     let members = match request.message.subject.split('.').collect::<Vec<&str>>()[2..] {
@@ -97,7 +102,7 @@ async fn answer(request: &Request, server: &ServerKeys, state: &AdminState) -> O
                 json!({ "name": server.name, "host": server.host, "id": server.id }).to_string().into(),
             );
         }
-        ["SERVER", _] | ["SERVER", _, "STATSZ"] => Ok(statistics(state)),
+        ["SERVER", _] | ["SERVER", _, "STATSZ"] => Ok(statistics(state).await),
         ["SERVER", id, name @ ("RELOAD" | "KICK" | "LDM")] if id == server.id => {
             handler.operate(name, request).await
         }
@@ -126,7 +131,12 @@ fn matches_filters(options: &Value, server: &ServerKeys) -> bool {
     };
     let mut tags = options["tags"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let domain = server.streams_domain.as_deref().unwrap_or_default();
-    let names = [("server_name", &*server.name), ("host", &server.host), ("cluster", ""), ("domain", domain)];
+    let names = [
+        ("server_name", &*server.name),
+        ("host", &server.host),
+        ("cluster", &server.cluster()),
+        ("domain", domain),
+    ];
     names.iter().all(|(key, own)| fits(key, own)) && tags.all(|tag| server.tags.contains(&tag.to_lowercase()))
 }
 
@@ -238,8 +248,8 @@ impl SystemRequest<'_> {
     }
 }
 
-fn statistics(state: &AdminState) -> Value {
-    let varz = nats::varz(state);
+async fn statistics(state: &AdminState) -> Value {
+    let varz = nats::varz(state, nats::status(state).await);
     let same = [
         "start",
         "mem",
@@ -255,13 +265,27 @@ fn statistics(state: &AdminState) -> Value {
         "gomaxprocs",
     ];
     let mut all: Value = same.into_iter().map(|key| (key, varz[key].clone())).collect();
-    for (key, way) in
-        [("sent", "out"), ("sent_to_clients", "out"), ("received", "in"), ("received_from_clients", "in")]
-    {
+    for (key, way) in [
+        ("sent", "out"),
+        ("sent_to_clients", "out_client"),
+        ("received", "in"),
+        ("received_from_clients", "in_client"),
+    ] {
         all[key] = json!({ "msgs": varz[format!("{way}_msgs")], "bytes": varz[format!("{way}_bytes")] });
     }
     (all["active_accounts"], all["active_servers"]) =
-        (json!(state.settings().account_names().len()), json!(1));
+        (json!(state.settings().account_names().len()), json!(1 + varz["remotes"].as_u64().unwrap_or(0)));
+    let links = nats::links(state, false).await.unwrap_or_default();
+    let routes = links.iter().filter(|link| link.role == Role::Route).map(|link| {
+        let (route, traffic) = (&link.connection, &link.connection.traffic);
+        json!({
+            "rid": route.number, "name": route.name.as_str(), "pending": route.pending_bytes,
+            "sent": { "msgs": traffic.messages_out, "bytes": traffic.bytes_out },
+            "received": { "msgs": traffic.messages_in, "bytes": traffic.bytes_in },
+        })
+    });
+    all["routes"] = routes.collect();
+    omit_empty(&mut all);
     json!({ "statsz": all })
 }
 

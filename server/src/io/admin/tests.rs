@@ -295,6 +295,6 @@ fn paths_are_cleaned_before_routing_and_access_checks() {
 fn uptime_ignores_wall_clock_steps() {
     let mut state = state_of(Arc::default());
     state.started -= Duration::from_secs(86_400);
-    let varz = super::nats::varz(&state);
+    let varz = super::nats::varz(&state, Default::default());
     assert!(!varz["uptime"].as_str().expect("text").contains('d'), "{varz}");
 }

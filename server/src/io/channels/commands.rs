@@ -1,7 +1,10 @@
 //! Commands for all shards (reload, shutdown), admin queries, and the little state that shards share.
 
+use crate::config::Links;
+use crate::io::transport::dial::DialResult;
 use ringbolt_shard::DeadLetterReport;
 use ringbolt_shard::auth::Access;
+use ringbolt_shard::cluster::{ClusterStatus, LinkReport};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
 use ringbolt_shard::monitoring::connections::{ConnectionReport, PatternReport};
@@ -24,6 +27,8 @@ pub struct Commands {
     /// The latest settings, and how often they have changed.
     changed: Mutex<Option<Arc<ReloadedSettings>>>,
     changes: AtomicU64,
+    /// The latest link settings, if the server has links.
+    links: Mutex<Option<Arc<Links>>>,
     /// Pending queries, and how many were ever submitted.
     queries: Mutex<Vec<(ShardId, ShardQuery)>>,
     query_count: AtomicU64,
@@ -57,15 +62,40 @@ pub struct CommandReceiver {
     query_count: u64,
 }
 
-/// An admin query for one shard, with its reply channel.
+/// A message for one shard. Admin queries have a reply channel.
 #[derive(Debug)]
 pub enum ShardQuery {
     /// A page of connections, and the cursor of the next page.
-    Connections { from_slot: u32, max: usize, answer: Sender<(Vec<ConnectionReport>, Option<u32>)> },
+    Connections {
+        from_slot: u32,
+        max: usize,
+        answer: Sender<(Vec<ConnectionReport>, Option<u32>)>,
+    },
     /// A page of recently closed connections, and the cursor of the next page.
-    Closed { from: u64, max: usize, answer: Sender<(Vec<ConnectionReport>, Option<u64>)> },
+    Closed {
+        from: u64,
+        max: usize,
+        answer: Sender<(Vec<ConnectionReport>, Option<u64>)>,
+    },
+    /// A page of routes and leaf connections, and the cursor of the next page.
+    Links {
+        from_slot: u32,
+        max: usize,
+        interest_max: usize,
+        answer: Sender<(Vec<LinkReport>, Option<u32>)>,
+    },
+    Cluster {
+        answer: Sender<ClusterStatus>,
+    },
+    /// The result of a dial that the shard asked for.
+    Dialled {
+        ticket: u64,
+        result: DialResult,
+    },
     /// The traffic of closed connections, by account.
-    Past { answer: Sender<Vec<(String, ClosedTotals)>> },
+    Past {
+        answer: Sender<Vec<(String, ClosedTotals)>>,
+    },
     /// The subscriptions in `max` slots, and the cursor of the next page. `of` filters by connection and must
     /// be sorted.
     Patterns {
@@ -75,13 +105,29 @@ pub enum ShardQuery {
         answer: Sender<(Vec<PatternReport>, Option<usize>)>,
     },
     /// A JetStream API request in an account.
-    Streams { account: String, subject: String, payload: String, answer: Sender<Vec<u8>> },
+    Streams {
+        account: String,
+        subject: String,
+        payload: String,
+        answer: Sender<Vec<u8>>,
+    },
     /// A page of dead letters.
-    Letters { from: u64, max: usize, contents: bool, answer: Sender<Vec<DeadLetterReport>> },
+    Letters {
+        from: u64,
+        max: usize,
+        contents: bool,
+        answer: Sender<Vec<DeadLetterReport>>,
+    },
     /// Republishes as many dead letters as fit in a turn.
-    Replay { numbers: RangeInclusive<u64>, answer: Sender<DeadLettersDone> },
+    Replay {
+        numbers: RangeInclusive<u64>,
+        answer: Sender<DeadLettersDone>,
+    },
     /// Deletes as many dead letters as fit in a turn.
-    Purge { numbers: RangeInclusive<u64>, answer: Sender<DeadLettersDone> },
+    Purge {
+        numbers: RangeInclusive<u64>,
+        answer: Sender<DeadLettersDone>,
+    },
 }
 
 impl NatsClients {
@@ -121,6 +167,15 @@ impl Commands {
         self.changes.fetch_add(1, Ordering::Release);
     }
 
+    /// Shards apply these when they start, and with each [`Commands::change`].
+    pub fn set_links(&self, links: Links) {
+        *self.links.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(links));
+    }
+
+    pub fn links(&self) -> Option<Arc<Links>> {
+        self.links.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// Queues a query. The caller must wake the shard.
     pub fn query(&self, shard: ShardId, query: ShardQuery) {
         self.queries.lock().unwrap_or_else(PoisonError::into_inner).push((shard, query));
@@ -154,6 +209,10 @@ impl CommandReceiver {
             return None;
         }
         self.shared.changed.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub fn links(&self) -> Option<Arc<Links>> {
+        self.shared.links()
     }
 
     pub fn take_queries(&mut self, own: ShardId) -> Vec<ShardQuery> {

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Queued requests per thread. Each client has at most one in flight.
 const REQUESTS_MAX: usize = 1024;
@@ -80,6 +80,8 @@ pub type AuthRequest = (Input, Option<Box<dyn Send>>);
 pub enum EventMessage {
     Happened(Box<ConnectionReport>, ConnectionEvent),
     Event(Event),
+    /// Publish `$SYS.SERVER.<id>.<name>`, then drop the sender.
+    Server(&'static str, Sender<()>),
     /// Reopen the audit file.
     Reopen,
     /// The last message. The sender is dropped once everything is written.
@@ -162,6 +164,14 @@ impl ControlChannels {
     pub fn send_command(&self, shard: ShardId, command: ControlCommand) {
         if self.shards[usize::from(shard)].put(command) {
             (self.wake)(shard);
+        }
+    }
+
+    /// Waits until a shard has taken all its commands.
+    pub fn await_taken(&self, shard: ShardId, timeout: Duration) {
+        let started = Instant::now();
+        while !self.shards[usize::from(shard)].has_capacity(1) && started.elapsed() < timeout {
+            std::thread::sleep(Duration::from_millis(1));
         }
     }
 

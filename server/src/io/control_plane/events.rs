@@ -52,6 +52,12 @@ pub(super) fn run(
         if let Some(EventMessage::Happened(client, client_event)) = &message {
             publish_advisory(client, client_event, server, state);
         }
+        if let Some(EventMessage::Server(name, _done)) = &message
+            && let Some(system) = state.system_account()
+        {
+            let payload = server.describe(unix_nanos()).to_string().into();
+            state.control().publish(0, system, format!("$SYS.SERVER.{}.{name}", server.id), payload);
+        }
         let Some(log) = &mut log else { continue };
         match message {
             Some(EventMessage::Happened(client, client_event)) => {
@@ -69,7 +75,7 @@ pub(super) fn run(
                 log.end_window();
                 return log.checkpoint("stop");
             }
-            None => {}
+            Some(EventMessage::Server(..)) | None => {}
         }
         if log.polled_at.elapsed() >= POLL_INTERVAL {
             log.poll();

@@ -2,7 +2,7 @@
 
 use crate::config::{Config, HandshakeFirst, Listener, LogFormat, WebSocket};
 use crate::io::transport::listeners::Bound;
-use crate::io::transport::sockets::is_abandoned;
+use crate::io::transport::sockets::{is_abandoned, reachable};
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use ringbolt_ring::Backend;
 use ringbolt_shard::ServerIdentity;
@@ -28,9 +28,10 @@ pub fn announce(config: &Config, bound: &Bound, identity: &ServerIdentity) -> Re
     if let Some(path) = &config.ports_file {
         let [native, nats, websocket, admin] =
             [bound.native, bound.nats, bound.websocket, bound.admin].map(quoted);
+        let [cluster, leaf] = [bound.cluster, bound.leaf].map(quoted);
         let text = format!(
             "{{\"native\": {native}, \"nats\": {nats}, \"websocket\": {websocket}, \"admin\": {admin}, \
-             \"pid\": {pid}}}\n"
+             \"cluster\": {cluster}, \"leaf\": {leaf}, \"pid\": {pid}}}\n"
         );
         written(path, write_whole(path, &text))?;
     }
@@ -45,12 +46,16 @@ pub fn announce(config: &Config, bound: &Bound, identity: &ServerIdentity) -> Re
             }
             None => String::new(),
         };
-        let text = format!("{{\n  \"nats\": {nats},\n  \"monitoring\": {monitoring}{websocket}\n}}\n");
+        let cluster = bound.cluster.map(|_| urls(scheme(config, Listener::Cluster), bound.cluster));
+        let cluster = cluster.map(|urls| format!(",\n  \"cluster\": {urls}")).unwrap_or_default();
+        let text =
+            format!("{{\n  \"nats\": {nats},\n  \"monitoring\": {monitoring}{cluster}{websocket}\n}}\n");
         if let Err(error) = write_whole(&path, &text) {
             // nats-server also keeps running after this error.
             tracing::error!("Error writing ports file ({}): {error}", path.display());
         }
     }
+    link_lines(config, bound);
     match config.log_format {
         LogFormat::Nats => nats_lines(config, bound, identity),
         LogFormat::Text | LogFormat::Json => {
@@ -107,6 +112,15 @@ pub fn withdraw(config: &Config) {
     }
 }
 
+fn link_lines(config: &Config, bound: &Bound) {
+    for (kind, address) in [("route", bound.cluster), ("leafnode", bound.leaf)] {
+        if let Some(address) = address {
+            tracing::info!("Listening for {kind} connections on {address}");
+        }
+    }
+    config.links.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+}
+
 /// The log lines that launchers of nats-server wait for.
 fn nats_lines(config: &Config, bound: &Bound, identity: &ServerIdentity) {
     tracing::info!("Starting ringbolt-server in place of nats-server");
@@ -152,7 +166,7 @@ fn nats_lines(config: &Config, bound: &Bound, identity: &ServerIdentity) {
 
 fn scheme(config: &Config, listener: Listener) -> &'static str {
     let (plain, secured) = match listener {
-        Listener::Native | Listener::Nats => ("nats", "tls"),
+        Listener::Native | Listener::Nats | Listener::Cluster | Listener::Leaf => ("nats", "tls"),
         Listener::WebSocket => ("ws", "wss"),
         Listener::Admin => ("http", "https"),
     };
@@ -162,16 +176,6 @@ fn scheme(config: &Config, listener: Listener) -> &'static str {
 /// A JSON list of the URLs at which a listener is reached.
 fn urls(scheme: &str, listener: Option<SocketAddr>) -> serde_json::Value {
     listener.into_iter().flat_map(reachable).map(|address| format!("{scheme}://{address}")).collect()
-}
-
-/// Expands `0.0.0.0`, which is not a destination, to the host's addresses if they can be listed.
-fn reachable(listener: SocketAddr) -> Vec<SocketAddr> {
-    match listener.ip().is_unspecified().then(if_addrs::get_if_addrs) {
-        Some(Ok(all)) if !all.is_empty() => {
-            all.iter().map(|one| (one.ip(), listener.port()).into()).collect()
-        }
-        _ => vec![listener],
-    }
 }
 
 fn nats_ports_file(config: &Config) -> Option<PathBuf> {

@@ -7,7 +7,7 @@ use super::notify::Notifier;
 use super::shard_thread::{ShardOptions, ShardSetup, await_shards, spawn_shard};
 use super::signals::{Reload, SIGNALS, Supervisor, apply_security};
 use crate::auth::ServerKeys;
-use crate::config::{Config, Listener, Resources};
+use crate::config::{Config, Links, Listener, Resources};
 use crate::io::admin::{self, AdminState, Hosts, QueryShards, ServerInfo};
 use crate::io::channels::commands::{Commands, ShardQuery};
 use crate::io::channels::control::{self, ControlChannels};
@@ -25,6 +25,7 @@ use crate::io::transport::connection_limiter::ConnectionLimiter;
 use crate::io::transport::listeners::{self, Bound};
 use crate::io::transport::tls::{LoadedTls, TlsAcceptors};
 use crate::io::workers::credentials::VerifiedSecrets;
+use crate::io::workers::dialler::Dialler;
 use crate::io::workers::handshake_pool::{self, HandshakePool};
 use crate::io::workers::verification_pool::{self, PoolEndpoint};
 use ringbolt_ring::Doorbell;
@@ -46,8 +47,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let store = lock_store(config, limits)?;
     // Install the handlers before starting the other threads. This thread reads the signals.
     let mut signals = Signals::new(SIGNALS).map_err(|error| failed("signals", &error))?;
-    let acceptors = acceptors(config)?;
-    let admin = config.admin.map(bind_admin).transpose()?;
+    let (acceptors, admin) = (acceptors(config)?, config.admin.map(bind_admin).transpose()?);
     let (listeners, mut bound) = listeners::bind(config, &acceptors)?;
     announce::write_pid(config).map_err(RunError)?;
     let commands = &Arc::new(Commands::default());
@@ -57,8 +57,8 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let (server, identity) = identity(config, &seeds, &bound);
     let (control, endpoints, receivers) = control::connect(limits.shards, ring_doorbell(&wakers));
     let query_sender = QuerySender { commands: Arc::clone(commands), wakers: Arc::clone(&wakers) };
+    let dialler = start_links(config, &bound, &acceptors, query_sender.clone())?;
     let server_info = server_info(config, &identity, &bound, &acceptors, &control, store.as_ref());
-    let limiter = Arc::clone(&server_info.limiter);
     let admin_state = admin_state(config, limits, server_info, &counters, query_sender);
     let control_plane = control_plane::open(config, &server, &admin_state, receivers)?;
     let admin = admin.map(|listener| spawn_admin(listener, &admin_state)).transpose()?;
@@ -76,7 +76,8 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
             listeners,
             offload,
             capture,
-            limiter: Arc::clone(&limiter),
+            dialler: dialler.clone(),
+            limiter: Arc::clone(&admin_state.info.limiter),
             acceptors: acceptors.clone(),
             handshakes: handshakes.next(),
             streams: stores.next(),
@@ -109,6 +110,23 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     drop(control_plane);
     announce::announce_stop(config, left_open);
     Ok(())
+}
+
+/// Publishes the link settings and starts the dialler, if the server has links.
+fn start_links(
+    config: &Config,
+    bound: &Bound,
+    acceptors: &TlsAcceptors,
+    shards: QuerySender,
+) -> Result<Option<Dialler>, RunError> {
+    if !config.links.is_enabled {
+        return Ok(None);
+    }
+    shards.commands.set_links(bound.links(config));
+    let report = move |shard, ticket, result| shards.query(shard, ShardQuery::Dialled { ticket, result });
+    Dialler::start(acceptors.clone(), report)
+        .map(Some)
+        .map_err(|error| failed("cannot start the dialler thread", &error))
 }
 
 fn ring_doorbell(wakers: &ShardWakers<Doorbell>) -> impl Fn(ShardId) + use<> {
@@ -209,6 +227,7 @@ fn identity(config: &Config, seeds: &Seeds, bound: &Bound) -> (Arc<ServerKeys>, 
     let mut server =
         ServerKeys::new(&config.server_name, nats.as_ref().map_or("", |(host, _)| host), &config.trust.tags);
     server.streams_domain = config.streams.as_ref().map(|streams| streams.rules.domain.clone());
+    server.set_cluster(config.links.settings.cluster_name.clone());
     let by_websocket = config.websocket.as_ref().and_then(|websocket| websocket.advertise.as_ref());
     let identity = ServerIdentity {
         server_name: server.name.clone(),
@@ -254,6 +273,7 @@ fn server_info(
         origins: config.admin_origins.clone(),
         health_is_readiness: config.file.is_of_nats,
         hosts: Hosts::new(&config.admin_hosts),
+        bound: bound.clone(),
         is_exposed: config.exposed(Listener::Admin).is_some(),
         control: Arc::clone(control),
         limiter: Arc::new(ConnectionLimiter::new(config.security.gate.clone())),
@@ -276,13 +296,17 @@ fn admin_state(
 }
 
 /// Sends admin queries to shards and wakes them.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct QuerySender {
     commands: Arc<Commands>,
     wakers: ShardWakers<Doorbell>,
 }
 
 impl QueryShards for QuerySender {
+    fn links(&self) -> Option<Arc<Links>> {
+        self.commands.links()
+    }
+
     fn query(&self, shard: ShardId, query: ShardQuery) {
         self.commands.query(shard, query);
         self.wakers[usize::from(shard)].doorbell.ring();

@@ -19,6 +19,7 @@ use crate::io::telemetry::metrics::SharedCounters;
 use crate::io::transport::connection_limiter::ConnectionLimiter;
 use crate::io::transport::listeners::ShardListeners;
 use crate::io::transport::tls::TlsAcceptors;
+use crate::io::workers::dialler::Dialler;
 use crate::io::workers::handshake_pool::HandshakePool;
 use crate::io::workers::verification_pool::PoolEndpoint;
 use glommio::{LocalExecutorBuilder, Placement};
@@ -51,6 +52,7 @@ pub(super) struct ShardSetup {
     pub id: ShardId,
     pub mesh: MeshEndpoint<Doorbell>,
     pub listeners: ShardListeners,
+    pub dialler: Option<Dialler>,
     pub offload: PoolEndpoint,
     pub control: ControlEndpoint,
     pub capture: Option<CaptureFile>,
@@ -172,18 +174,18 @@ fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
         let huge = memory.0 == RegionBacking::HugePages;
         shard.counters_mut().set(Counter::MemoryHugePages, u64::from(huge));
         ring.listen_to(&setup.mesh.wakers[usize::from(id)].doorbell)?;
-        let (specs, listeners) = setup.listeners.into_iter().unzip();
+        let ShardListeners { of_clients, of_links, sockets } = setup.listeners;
         let disk = setup.streams.map(|share| share.start(&mut shard, &mut ring)).transpose()?;
         setup.acceptors.warm_up();
         let parts = LoopSetup::<Linux> {
             platform: Linux::new(clock),
             shard,
             connections_max: limits.connections_max.min(ring.slots() as usize),
-            ring: LinuxRing::new(ring, listeners, disk, setup.pin),
+            ring: LinuxRing::new(ring, sockets, disk, setup.pin),
             mesh: setup.mesh,
             offload: setup.offload,
             control: setup.control,
-            listeners: specs,
+            listeners: of_clients,
             limiter: setup.limiter,
             acceptors: setup.acceptors,
             handshakes: setup.handshakes,
@@ -196,7 +198,9 @@ fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
             capture,
             traced_payload_bytes_max: setup.options.traced_payload_bytes_max,
         };
-        Ok((ShardLoop::new(parts)?, memory))
+        let mut shard_loop = ShardLoop::new(parts)?;
+        setup.dialler.map(|dialler| shard_loop.enable_links(dialler, of_links)).transpose()?;
+        Ok((shard_loop, memory))
     });
     match built {
         Ok((shard_loop, memory)) => {

@@ -174,6 +174,10 @@ impl Supervisor<'_> {
         self.admin.change(&reloaded.changed.access, &reloaded.changed.limits, digest);
         apply_security(&reloaded.config, self.config, self.admin);
         self.admin.acceptors().reload(reloaded.renewal);
+        if self.config.links.is_enabled {
+            self.commands.set_links(self.admin.info.bound.links(&reloaded.config));
+        }
+        reloaded.config.links.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         self.commands.change(reloaded.changed);
         (self.wake_all)();
         control_plane::apply_settings(self.admin.control(), &reloaded.config, &self.access.borrow());
@@ -190,11 +194,22 @@ impl Supervisor<'_> {
         }
     }
 
+    /// Publishes a server event, and waits briefly so that it is queued before the links close.
+    fn tell_peers(&self, event: &'static str) {
+        if self.config.links.is_enabled {
+            let (done, wait) = mpsc::channel();
+            self.admin.control().events.put(EventMessage::Server(event, done));
+            let _dropped = wait.recv_timeout(STOP_TIME_MAX);
+            self.admin.control().await_taken(0, STOP_TIME_MAX);
+        }
+    }
+
     fn lame_duck(&self) -> (Stage, Instant) {
         let limits = self.limits.borrow();
         let whole = Duration::from_nanos(limits.lame_duck_grace_nanos + limits.lame_duck_nanos);
         tracing::info!("Entering lame duck mode, stop accepting new clients");
         self.admin.draining.store(true, Ordering::Relaxed);
+        self.tell_peers("LAMEDUCK");
         self.commands.lame_duck.store(true, Ordering::Relaxed);
         (self.wake_all)();
         // Remaining input is processed for part of the drain time.
@@ -207,6 +222,7 @@ impl Supervisor<'_> {
         let limit = Duration::from_nanos(self.limits.borrow().drain_nanos_max);
         tracing::info!("Initiating Shutdown... {name}: draining, for at most {limit:?}");
         self.admin.draining.store(true, Ordering::Relaxed);
+        self.tell_peers("SHUTDOWN");
         self.commands.drain.store(true, Ordering::Relaxed);
         (self.wake_all)();
         (Stage::Draining, Instant::now() + limit)

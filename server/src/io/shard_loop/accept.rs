@@ -44,7 +44,7 @@ impl<P: Platform> ShardLoop<P> {
                 }
             }
             AcceptOutcome::Ended(error) => {
-                if self.listeners.are_open() {
+                if self.listeners.is_open(listener) {
                     // Out of descriptors or slots: the next tick tries again.
                     self.shard.counters_mut().add(Counter::ConnectionsRefused, 1);
                     self.log.accept_failed(now, &error);
@@ -149,10 +149,20 @@ impl<P: Platform> ShardLoop<P> {
         layer: Option<Box<dyn Layer>>,
         peer: Option<SocketAddr>,
     ) -> io::Result<()> {
-        let now = self.platform.now();
+        self.attach_at(self.platform.now(), slot, kind, layer, peer).map(drop)
+    }
+
+    pub(super) fn attach_at(
+        &mut self,
+        now: Nanos,
+        slot: Slot,
+        kind: ConnectionKind,
+        layer: Option<Box<dyn Layer>>,
+        peer: Option<SocketAddr>,
+    ) -> io::Result<ConnectionId> {
         self.closed(slot);
-        self.connections.open(slot, None, kind, now);
-        self.start(now, slot, layer, peer)
+        let id = self.connections.open(slot, None, kind, now).id;
+        self.start(now, slot, layer, peer).map(|()| id)
     }
 
     /// Starts receiving. The core learns of the connection now, or once its layer is open.
@@ -181,7 +191,8 @@ impl<P: Platform> ShardLoop<P> {
         id: ConnectionId,
         address: IpAddr,
     ) -> io::Result<bool> {
-        let permit = match self.admission.limiter().acquire(address, now) {
+        let link = self.connections.get(id).and_then(|connection| self.listeners.link_of(connection));
+        let permit = match link.map_or(self.admission.limiter(), |link| &link.limiter).acquire(address, now) {
             Ok(Some(permit)) => permit,
             Ok(None) => return Ok(true),
             Err(limit) => return self.refuse(now, id, address, limit).map(|()| false),
@@ -247,18 +258,22 @@ impl<P: Platform> ShardLoop<P> {
         let Some(connection) = self.connections.at(slot) else { return Ok(()) };
         let (id, age_nanos) = (connection.id, now.since(connection.accepted));
         let ConnectionKind { dialect, transport } = connection.kind;
+        let link = self.links.opening.take().or(self.listeners.link_of(connection).map(|link| link.opening));
+        let is_counted = dialect == Dialect::Nats && link.is_none();
         let tls = self.layers.tls(id);
         let nonce = self.platform.nonce();
         // A client over the limit gets no ticket, so it displaces nobody while it reads its error.
         let max = self.admission.nats_connections_max();
-        let ticket = (dialect == Dialect::Nats).then(|| self.commands.nats_clients().acquire(max)).flatten();
-        let capacity =
-            if dialect == Dialect::Nats && ticket.is_none() { Capacity::Full } else { Capacity::Free };
+        let ticket = is_counted.then(|| self.commands.nats_clients().acquire(max)).flatten();
+        let capacity = if is_counted && ticket.is_none() { Capacity::Full } else { Capacity::Free };
         if let Some(connection) = self.connections.at(slot) {
             (connection.announced, connection.ticket) = (true, ticket);
         }
         let opening = Opening { dialect, transport, peer, age_nanos, nonce, room: capacity, tls };
-        self.handle(now, Event::Opened(id, opening))?;
+        self.handle(
+            now,
+            link.map_or(Event::Opened(id, opening), |link| Event::LinkOpened(id, opening, link)),
+        )?;
         log_opened(&self.shard, id);
         self.note_admission(id);
         self.arm(slot)

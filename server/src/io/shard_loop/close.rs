@@ -168,6 +168,7 @@ impl<P: Platform> ShardLoop<P> {
         }
         let Some(connection) = self.connections.remove(slot) else { return };
         self.log.forget(connection.id);
+        self.links.signers.remove(&connection.id);
         self.admission.forget(connection.id, connection.accepted);
         if connection.layered {
             self.layers.remove(slot);

@@ -4,6 +4,7 @@ use super::ShardLoop;
 use super::effects::run_core;
 use crate::io::channels::commands::ShardQuery;
 use crate::io::platform::Platform;
+use ringbolt_shard::cluster::LinkOpening;
 use ringbolt_shard::control::{ControlCommand, ControlEvent};
 use ringbolt_shard::{DeadLettersDone, Event, Nanos, StreamsEvent};
 use std::io;
@@ -17,6 +18,7 @@ impl<P: Platform> ShardLoop<P> {
         if let Some(changed) = self.commands.take_settings() {
             self.admission.set_limits(&changed.limits);
             self.handle(now, Event::Settings(&changed.access, &changed.limits))?;
+            self.configure_links(now)?;
             self.layers.set_bytes_max(self.shard.layers_bytes_max());
             self.fit_window();
             self.set_transfer_sizes();
@@ -24,11 +26,12 @@ impl<P: Platform> ShardLoop<P> {
         }
         self.answer_queries(now)?;
         if self.commands.take_lame_duck() {
-            self.listeners.close(&mut self.ring)?;
+            // The remaining clients must still reach nodes that join now.
+            self.listeners.close(&mut self.ring, Some(LinkOpening::AcceptedRoute))?;
             self.handle(now, Event::LameDuck)?;
         }
         if self.commands.take_drain() {
-            self.listeners.close(&mut self.ring)?;
+            self.listeners.close(&mut self.ring, None)?;
             self.handle(now, Event::Drain)?;
             self.disconnect_unannounced(now)?;
         }
@@ -72,6 +75,13 @@ impl<P: Platform> ShardLoop<P> {
                 ShardQuery::Closed { from, max, answer } => {
                     let _ = answer.send(self.shard.report_closed(from, max));
                 }
+                ShardQuery::Links { from_slot, max, interest_max, answer } => {
+                    let _ = answer.send(self.shard.report_links(from_slot, max, interest_max));
+                }
+                ShardQuery::Cluster { answer } => {
+                    let _ = answer.send(self.shard.cluster_status());
+                }
+                ShardQuery::Dialled { ticket, result } => self.dialled(now, ticket, result)?,
                 ShardQuery::Past { answer } => {
                     let _ = answer.send(self.shard.report_past());
                 }

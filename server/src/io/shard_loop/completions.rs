@@ -3,6 +3,7 @@
 use super::ShardLoop;
 use super::effects::run_core;
 use super::state::client_log::is_traced;
+use super::state::link_io::FIRST_ADOPTION;
 use super::state::turn_mode::{INTERACTIVE_NANOS, SMALL_READ_BYTES_MAX};
 use crate::io::platform::{Buffer, Platform, Transport};
 use crate::io::telemetry::trace::Direction;
@@ -28,6 +29,9 @@ impl<P: Platform> ShardLoop<P> {
                     {
                         self.handle(now, Event::SentPart(id))?;
                     }
+                }
+                Completion::Accepted { listener: number @ FIRST_ADOPTION.., outcome, .. } => {
+                    self.adopted(now, number, outcome)?;
                 }
                 Completion::Accepted { listener, outcome, armed } => {
                     self.listeners.set_armed(listener, armed);

@@ -55,6 +55,7 @@ impl<P: Platform> ShardLoop<P> {
             let is_dropped = self.control.send(event);
             self.shard.counters_mut().add(Counter::SystemRequestsDropped, is_dropped.into());
         }
+        self.links.effects.extend(self.effects.links.drain(..));
         self.serve_streams()?;
         self.queue_verifications(now);
         self.effects.clear();

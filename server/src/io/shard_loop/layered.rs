@@ -8,6 +8,7 @@ use crate::io::platform::{Buffer, Platform, Ring, Transport};
 use crate::io::telemetry::trace::Direction;
 use crate::io::transport::layer::{Next, Unpacked};
 use ringbolt_ring::{Slot, Wait};
+use ringbolt_shard::cluster::LinkOpening;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{CloseReason, ConnectionId, Departure, Dialect, Event, Nanos};
 use serde_json::json;
@@ -76,6 +77,11 @@ impl<P: Platform> ShardLoop<P> {
         if let Some(fault) = unpacked.fault.take() {
             self.log_layer_error(now, id, &fault);
         }
+        let is_leaf = std::mem::take(&mut unpacked.is_leaf);
+        if is_leaf && !self.links.settings.accepts_websocket_leaves {
+            self.log_layer_error(now, id, "leaf nodes need a user to connect over WebSocket: define one");
+            return self.disconnect(now, id);
+        }
         if !unpacked.hops.is_empty() && !self.apply_forwarded_for(now, id, &mut unpacked)? {
             return Ok(());
         }
@@ -99,6 +105,7 @@ impl<P: Platform> ShardLoop<P> {
         let is_unadmitted = !layered.admitted;
         if is_open && !connection.announced {
             let peer = layered.peer.take().map(|peer| *peer);
+            self.links.opening = is_leaf.then_some(LinkOpening::AcceptedLeaf);
             self.announce(now, Slot(id.slot), peer)?;
         }
         self.layers.note_deadline(id);

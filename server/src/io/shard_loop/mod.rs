@@ -14,6 +14,7 @@ mod commands;
 mod completions;
 mod effects;
 mod layered;
+mod links;
 mod send;
 mod sources;
 mod state;
@@ -41,6 +42,7 @@ use state::client_log::ClientLog;
 use state::close_queue::CloseQueue;
 use state::idle_strategy::Waiter;
 use state::layers::Layers;
+use state::link_io::LinkIo;
 use state::listeners::Listeners;
 use state::mesh_links::MeshLinks;
 use state::receive_quotas::ReceiveQuotas;
@@ -74,6 +76,7 @@ pub struct ShardLoop<P: Platform> {
     quotas: ReceiveQuotas,
     sends: SendQueues,
     closing: CloseQueue,
+    links: LinkIo,
 
     // Other threads and the disk.
     mesh: MeshLinks<P::Mesh>,
@@ -149,6 +152,7 @@ impl<P: Platform> ShardLoop<P> {
             quotas: ReceiveQuotas::new(buffer_bytes),
             sends: SendQueues::new(limits.turn_steps as usize),
             closing: CloseQueue::new(setup.connections_max),
+            links: LinkIo::default(),
             mesh: MeshLinks::new(setup.mesh),
             verifications: Verifications::new(setup.offload, setup.verifications_waiting_max),
             control: setup.control,

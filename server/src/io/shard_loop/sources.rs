@@ -14,6 +14,7 @@ macro_rules! for_each_source {
         for_each_source!($source, $body;
             Commands ControlPlane DeferredWork LayerTimeouts LayerInput Completions
             NewConnections MeshInput Credentials Tick TlsHandshakes Closes
+            Dials
             Streams MeshOutput Outboxes Receives
         )
     };
@@ -245,6 +246,19 @@ impl<P: Platform> Source<P> for Closes {
     fn run(&self, state: &mut ShardLoop<P>, now: Nanos, _: bool) -> io::Result<bool> {
         state.report_closed(now)?;
         state.close_released().map(|()| true)
+    }
+}
+
+/// Dials and signatures that the core has asked for.
+struct Dials;
+
+impl<P: Platform> Source<P> for Dials {
+    fn is_ready(&self, state: &ShardLoop<P>) -> bool {
+        !state.links.effects.is_empty()
+    }
+
+    fn run(&self, state: &mut ShardLoop<P>, now: Nanos, _: bool) -> io::Result<bool> {
+        state.apply_link_effects(now).map(|()| false)
     }
 }
 

@@ -86,6 +86,8 @@ pub struct Unpacked {
     pub answer: Vec<u8>,
     /// The dialect, if the peer chose one. Set before the layer opens.
     pub dialect: Option<Dialect>,
+    /// The peer is a leaf node. Set before the layer opens.
+    pub is_leaf: bool,
     /// The forwarded addresses that the peer claims, nearest first. Set before the layer opens.
     pub hops: Vec<IpAddr>,
     /// Set when the TLS handshake has completed.

@@ -11,10 +11,11 @@ thread_local! {
 }
 
 pub fn stack(outer: LayerFactory, inner: LayerFactory) -> LayerFactory {
-    Arc::new(move |accepted| {
-        let (outer, inner) = (outer(accepted), inner(accepted));
-        Box::new(Stacked { outer, inner, outer_next: None })
-    })
+    Arc::new(move |accepted| stacked(outer(accepted), inner(accepted)))
+}
+
+pub fn stacked(outer: Box<dyn Layer>, inner: Box<dyn Layer>) -> Box<dyn Layer> {
+    Box::new(Stacked { outer, inner, outer_next: None })
 }
 
 #[derive(Debug)]

@@ -1,28 +1,94 @@
-//! Binds the client listeners, once per shard, and selects their layers.
+//! Binds the listeners for clients and links, once per shard, and selects their layers.
 
 use super::connection::{ConnectionKind, ListenerSpec};
+use super::connection_limiter::ConnectionLimiter;
 use super::layer_stack::stack;
 use super::sockets;
 use super::tls::TlsAcceptors;
 use super::websocket;
-use crate::config::{Config, Listener};
+use crate::config::{Config, Links, Listener};
 use crate::io::error::{RunError, failed};
+use ringbolt_shard::cluster::{Endpoint, LinkOpening};
 use ringbolt_shard::{Dialect, Transport};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
 /// More than the number of concurrent peer lookups.
 const DESCRIPTORS_PREPARED: u32 = 4096;
 
-pub type ShardListeners = Vec<(ListenerSpec, OwnedFd)>;
+/// One shard's listeners.
+#[derive(Default)]
+pub struct ShardListeners {
+    pub of_clients: Vec<ListenerSpec>,
+    pub of_links: Vec<LinkListener>,
+    /// For both lists, in that order.
+    pub sockets: Vec<OwnedFd>,
+}
+
+/// A listener for routes or leaf nodes.
+#[derive(Clone)]
+pub struct LinkListener {
+    pub spec: ListenerSpec,
+    pub opening: LinkOpening,
+    /// It has its own limits, so that a peer that retries a wrong password locks out no client on its host.
+    pub limiter: Arc<ConnectionLimiter>,
+}
 
 /// The addresses that were actually bound.
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct Bound {
     pub native: Option<SocketAddr>,
     pub nats: Option<SocketAddr>,
     pub websocket: Option<SocketAddr>,
     pub admin: Option<SocketAddr>,
+    pub cluster: Option<SocketAddr>,
+    pub leaf: Option<SocketAddr>,
+}
+
+impl Bound {
+    /// Completes the link settings with the addresses that this server announces.
+    pub fn links(&self, config: &Config) -> Links {
+        let mut links = Links { cluster: self.cluster, leaf: self.leaf, ..config.resolved_links() };
+        let advertised =
+            |text: Option<&String>| Some(crate::config::LinkUrl::parse(text?, 0).ok()?.url.endpoint);
+        let urls = |text, bound: Option<SocketAddr>| {
+            bound
+                .into_iter()
+                .flat_map(|bound| announced(advertised(text), bound))
+                .map(|url| url.to_string())
+                .collect()
+        };
+        if let Some((routes, bound)) = links.settings.routes.as_mut().zip(self.cluster) {
+            routes.listen = endpoint(bound);
+            routes.advertise = routes.advertise.take().and_then(|own| announced(Some(own), bound).pop());
+            routes.connect_urls = urls(config.nats_advertise.as_ref(), self.nats);
+            routes.websocket_urls =
+                urls(config.websocket.as_ref().and_then(|own| own.advertise.as_ref()), self.websocket);
+        }
+        if let Some((listener, bound)) = links.settings.leaf_listener.as_mut().zip(self.leaf) {
+            let own = Some(listener.advertise.clone()).filter(|own| !own.host.is_empty());
+            listener.advertise = announced(own, bound).swap_remove(0);
+        }
+        links
+    }
+}
+
+fn endpoint(address: SocketAddr) -> Endpoint {
+    Endpoint { host: address.ip().to_string(), port: address.port() }
+}
+
+/// Where other hosts reach a listener. The list is never empty.
+fn announced(advertised: Option<Endpoint>, bound: SocketAddr) -> Vec<Endpoint> {
+    if let Some(own) = advertised {
+        return vec![Endpoint { port: if own.port == 0 { bound.port() } else { own.port }, ..own }];
+    }
+    let (local, routable): (Vec<_>, Vec<_>) =
+        sockets::reachable(bound).into_iter().partition(|address| match address {
+            SocketAddr::V4(address) => address.ip().is_loopback() || address.ip().is_link_local(),
+            SocketAddr::V6(address) => address.ip().is_loopback() || address.ip().is_unicast_link_local(),
+        });
+    if routable.is_empty() { local } else { routable }.into_iter().map(endpoint).collect()
 }
 
 /// Returns the listeners of each shard and the bound addresses.
@@ -33,9 +99,12 @@ pub fn bind(config: &Config, acceptors: &TlsAcceptors) -> Result<(Vec<ShardListe
     let highest = DESCRIPTORS_PREPARED.min(ringbolt_ring::descriptor_limit()) - 1;
     let _ = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), highest as i32);
     let shards = config.cores.len();
-    let mut all: Vec<ShardListeners> = (0..shards).map(|_| Vec::new()).collect();
+    let mut all: Vec<ShardListeners> = (0..shards).map(|_| ShardListeners::default()).collect();
     let mut add = |spec: ListenerSpec, sockets: Vec<OwnedFd>| {
-        all.iter_mut().zip(sockets).for_each(|(own, socket)| own.push((spec.clone(), socket)));
+        for (own, socket) in all.iter_mut().zip(sockets) {
+            own.of_clients.push(spec.clone());
+            own.sockets.push(socket);
+        }
     };
     let [native, nats, websocket] = Listener::OF_CLIENTS.map(|which| {
         let Some(address) = config.address_of(which) else { return Ok(None) };
@@ -44,19 +113,35 @@ pub fn bind(config: &Config, acceptors: &TlsAcceptors) -> Result<(Vec<ShardListe
         add(spec(which, config, acceptors), sockets.into_iter().map(OwnedFd::from).collect());
         Ok(Some(bound))
     });
-    let bound = Bound { native: native?, nats: nats?, websocket: websocket?, admin: None };
+    let (native, nats, websocket) = (native?, nats?, websocket?);
     if let Some(path) = &config.native_unix {
         let sockets = sockets::bind_unix(path, shards)
             .map_err(|error| failed(&format!("listening on {}", path.display()), &error))?;
         let kind = ConnectionKind { dialect: Dialect::Native, transport: Transport::Unix };
         add(ListenerSpec { kind, wrap: None, proxied: false, is_local: true }, sockets);
     }
-    Ok((all, bound))
+    let kinds =
+        [(Listener::Cluster, LinkOpening::AcceptedRoute), (Listener::Leaf, LinkOpening::AcceptedLeaf)];
+    let [cluster, leaf] = kinds.map(|(which, opening)| {
+        let Some(address) = config.address_of(which) else { return Ok(None) };
+        let (sockets, bound) = sockets::bind_shared(address, shards)
+            .map_err(|error| failed(&format!("listening on {address}"), &error))?;
+        let limiter = Arc::new(ConnectionLimiter::new(config.security.gate.clone()));
+        let listener = LinkListener { spec: spec(which, config, acceptors), opening, limiter };
+        for (own, socket) in all.iter_mut().zip(sockets) {
+            own.of_links.push(listener.clone());
+            own.sockets.push(socket.into());
+        }
+        Ok(Some(bound))
+    });
+    Ok((all, Bound { native, nats, websocket, admin: None, cluster: cluster?, leaf: leaf? }))
 }
 
 fn spec(which: Listener, config: &Config, acceptors: &TlsAcceptors) -> ListenerSpec {
     let frames = config.websocket.as_ref().filter(|_| which == Listener::WebSocket);
-    let frames = frames.map(|settings| websocket::wrap(settings, config.control_line_bytes_max));
+    let frames = frames.map(|settings| {
+        websocket::wrap(settings, config.control_line_bytes_max, config.links.leaf.is_some())
+    });
     let transport = if frames.is_some() { Transport::WebSocket } else { Transport::Tcp };
     // A WebSocket client overrides this with its subprotocol.
     let dialect = if which == Listener::Native { Dialect::Native } else { Dialect::Nats };

@@ -3,6 +3,7 @@
 mod byte_stream;
 pub mod connection;
 pub mod connection_limiter;
+pub mod dial;
 pub mod layer;
 mod layer_stack;
 pub mod listeners;

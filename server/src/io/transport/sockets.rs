@@ -2,7 +2,7 @@
 
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -64,6 +64,29 @@ fn bind_to(address: SocketAddr, shared: bool) -> io::Result<Socket> {
     socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     socket.bind(&address.into())?;
     Ok(socket)
+}
+
+/// Connects a socket that has the options of an accepted one.
+pub fn connect(address: SocketAddr, timeout: std::time::Duration) -> io::Result<TcpStream> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    socket.set_tcp_nodelay(true)?;
+    socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+    socket.connect_timeout(&address.into(), timeout)?;
+    // Dialling an unused ephemeral port on this host can connect a socket to itself.
+    if socket.local_addr()? == socket.peer_addr()? {
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
+    Ok(socket.into())
+}
+
+/// Expands `0.0.0.0`, which is not a destination, to the host's addresses if they can be listed.
+pub fn reachable(listener: SocketAddr) -> Vec<SocketAddr> {
+    match listener.ip().is_unspecified().then(if_addrs::get_if_addrs) {
+        Some(Ok(all)) if !all.is_empty() => {
+            all.iter().map(|one| (one.ip(), listener.port()).into()).collect()
+        }
+        _ => vec![listener],
+    }
 }
 
 /// Binds a Unix socket and duplicates it for each shard. A stale socket file is replaced.

@@ -117,7 +117,7 @@ impl HandshakePool {
 
 /// The number of handshake threads that [`start`] creates.
 pub fn thread_count(config: &Config) -> usize {
-    if !Listener::OF_CLIENTS.iter().any(|listener| config.tls.contains_key(listener)) {
+    if config.tls.keys().all(|listener| *listener == Listener::Admin) {
         return 0;
     }
     // `available_parallelism` honours the cgroup's quota.

@@ -1,5 +1,6 @@
 //! Thread pools for cryptography that would delay a shard.
 
 pub mod credentials;
+pub mod dialler;
 pub mod handshake_pool;
 pub mod verification_pool;

@@ -1,5 +1,6 @@
 //! `/accountz` and `/accstatz`: accounts, their connections and their traffic.
 
+use super::clustering::links;
 use super::connections::open;
 use super::jsz;
 use super::layout::render;
@@ -8,6 +9,7 @@ use crate::io::admin::query::Query;
 use crate::io::admin::shard_queries::{query_shard, unresponsive};
 use crate::io::admin::state::{AdminState, Response, TEXT};
 use crate::io::channels::commands::ShardQuery;
+use ringbolt_shard::cluster::Role;
 use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
 use ringbolt_shard::monitoring::connections::Traffic;
 use serde::Serialize;
@@ -82,6 +84,7 @@ impl Sum {
 /// An account's current and cumulative figures.
 #[derive(Default)]
 struct Totals {
+    leaves: u64,
     connections: u64,
     subscriptions: u64,
     past: ClosedTotals,
@@ -102,7 +105,7 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Respon
                 expired: false,
                 complete: true,
                 jetstream_enabled,
-                leafnode_connections: 0,
+                leafnode_connections: totals.leaves,
                 client_connections: totals.connections,
                 subscriptions: totals.subscriptions,
                 name_tag,
@@ -127,15 +130,15 @@ pub(super) async fn traffic(state: &AdminState, query: &Query<'_>) -> Result<Res
             name: settings.name_tag(&name).to_owned(),
             acc: name,
             conns: own.connections,
-            leafnodes: 0,
-            total_conns: own.connections,
+            leafnodes: own.leaves,
+            total_conns: own.connections + own.leaves,
             num_subscriptions: own.subscriptions,
             sent: Sum::new(messages_out, bytes_out),
             received: Sum::new(messages_in, bytes_in),
             slow_consumers: past.slow_consumers,
         }
     });
-    let account_statz = all.filter(|account| unused || account.conns > 0).collect();
+    let account_statz = all.filter(|account| unused || account.total_conns > 0).collect();
     let now = time::rfc3339(time::now());
     Ok(render(&Statistics { server_id: &state.info.server_id, now, account_statz }))
 }
@@ -157,6 +160,9 @@ async fn totals(state: &AdminState) -> Result<BTreeMap<String, Totals>, Response
         own.connections += 1;
         own.subscriptions += report.subscriptions as u64;
         own.past.traffic.add(&report.traffic);
+    }
+    for link in links(state, false).await?.into_iter().filter(|link| link.role != Role::Route) {
+        totals.entry(link.connection.account.into()).or_default().leaves += 1;
     }
     Ok(totals)
 }

@@ -14,6 +14,7 @@ mod varz;
 use super::pages::PAGES;
 use super::query::Query;
 use super::state::{AdminState, JSON, Response};
+pub(super) use clustering::{links, status};
 pub(super) use connections::open;
 use layout::render;
 pub use varz::websocket;
@@ -26,14 +27,14 @@ const HEALTH_SWITCHES: [&str; 5] =
 pub(super) async fn page(state: &AdminState, path: &str, query: &Query<'_>) -> Option<Response> {
     let answer = match path {
         "/" => Ok((200, "text/html; charset=utf-8", index())),
-        "/varz" => Ok(render(&varz::page(state, jsz::summary(state).await))),
+        "/varz" => Ok(render(&varz::page(state, jsz::summary(state).await, status(state).await))),
         "/connz" => connz::page(state, query).await,
         "/subsz" | "/subscriptionsz" => subsz::page(state, query).await,
         "/accountz" => accounts::page(state, query).await,
         "/accstatz" => accounts::traffic(state, query).await,
-        "/routez" => clustering::routes(state, query),
+        "/routez" => clustering::routes(state, query).await,
         "/gatewayz" => clustering::gateways(state, query),
-        "/leafz" => clustering::leaf_nodes(state, query),
+        "/leafz" => clustering::leaf_nodes(state, query).await,
         "/jsz" => jsz::page(state, query).await,
         "/healthz" => return health(state, query),
         _ => return None,
@@ -41,9 +42,9 @@ pub(super) async fn page(state: &AdminState, path: &str, query: &Query<'_>) -> O
     Some(answer.unwrap_or_else(|refusal| refusal))
 }
 
-/// `/varz` without the stream section, which needs a shard query.
-pub(super) fn varz(state: &AdminState) -> serde_json::Value {
-    serde_json::json!(varz::page(state, serde_json::Value::Null))
+/// `/varz` without the stream section.
+pub(super) fn varz(state: &AdminState, status: ringbolt_shard::cluster::ClusterStatus) -> serde_json::Value {
+    serde_json::json!(varz::page(state, serde_json::Value::Null, status))
 }
 
 fn health(state: &AdminState, query: &Query<'_>) -> Option<Response> {

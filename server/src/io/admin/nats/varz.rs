@@ -1,11 +1,12 @@
 //! `/varz`: the server.
 
-use super::time;
+use super::{clustering, time};
 use crate::config::{ClientCertificates, Listener, WebSocket};
 use crate::io::admin::server_info::ServerInfo;
 use crate::io::admin::state::AdminState;
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use ringbolt_protocol::websocket::origin::Origin;
+use ringbolt_shard::cluster::ClusterStatus;
 use ringbolt_shard::metrics::Counter;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -55,17 +56,13 @@ pub(super) struct Page<'s> {
     cpu: f64,
     connections: u64,
     total_connections: u64,
-    routes: u64,
-    remotes: u64,
-    leafnodes: u64,
-    in_msgs: u64,
-    in_bytes: u64,
-    in_client_msgs: u64,
-    in_client_bytes: u64,
-    out_msgs: u64,
-    out_bytes: u64,
-    out_client_msgs: u64,
-    out_client_bytes: u64,
+    routes: usize,
+    remotes: usize,
+    leafnodes: usize,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    connect_urls: Vec<String>,
+    #[serde(flatten)]
+    traffic: Traffic,
     slow_consumers: u64,
     stale_connections: u64,
     stalled_clients: u64,
@@ -75,6 +72,39 @@ pub(super) struct Page<'s> {
     config_digest: String,
     slow_consumer_stats: Value,
     stale_connection_stats: Value,
+}
+
+/// The traffic of all connections, and the part of clients.
+#[derive(Serialize)]
+struct Traffic {
+    in_msgs: u64,
+    in_bytes: u64,
+    in_client_msgs: u64,
+    in_client_bytes: u64,
+    out_msgs: u64,
+    out_bytes: u64,
+    out_client_msgs: u64,
+    out_client_bytes: u64,
+}
+
+impl Traffic {
+    fn new(get: impl Fn(Counter) -> u64) -> Traffic {
+        let split = |all, links| (get(all), get(all).saturating_sub(get(links)));
+        let (in_msgs, in_client_msgs) = split(Counter::MessagesIn, Counter::LinkMessagesIn);
+        let (in_bytes, in_client_bytes) = split(Counter::MessageBytesIn, Counter::LinkBytesIn);
+        let (out_msgs, out_client_msgs) = split(Counter::MessagesOut, Counter::LinkMessagesOut);
+        let (out_bytes, out_client_bytes) = split(Counter::MessageBytesOut, Counter::LinkBytesOut);
+        Traffic {
+            in_msgs,
+            in_bytes,
+            in_client_msgs,
+            in_client_bytes,
+            out_msgs,
+            out_bytes,
+            out_client_msgs,
+            out_client_bytes,
+        }
+    }
 }
 
 /// The TLS settings of the NATS listener.
@@ -119,13 +149,12 @@ fn of_clients(count: u64) -> Value {
     json!({ "clients": count, "routes": 0, "gateways": 0, "leafs": 0 })
 }
 
-pub(super) fn page<'s>(state: &'s AdminState, jetstream: Value) -> Page<'s> {
+pub(super) fn page<'s>(state: &'s AdminState, jetstream: Value, status: ClusterStatus) -> Page<'s> {
     let (info, settings, sum) = (&state.info, state.settings(), state.sum());
     let get = |counter| sum.get(counter);
     let (started, now) = (time::unix_nanos(state.started), time::now());
-    let nothing = || json!({});
-    let (in_msgs, in_bytes) = (get(Counter::MessagesIn), get(Counter::MessageBytesIn));
-    let (out_msgs, out_bytes) = (get(Counter::MessagesOut), get(Counter::MessageBytesOut));
+    let [cluster, leaf] = clustering::settings(state, &status);
+
     let [slow_consumers, stale_connections] =
         [Counter::ConnectionsClosedSlowConsumer, Counter::ConnectionsClosedStale].map(get);
     Page {
@@ -151,10 +180,10 @@ pub(super) fn page<'s>(state: &'s AdminState, jetstream: Value) -> Page<'s> {
         max_control_line: settings.control_line_bytes_max,
         max_payload: settings.payload_bytes_max,
         max_pending: settings.outbox_bytes_max,
-        cluster: nothing(),
-        gateway: nothing(),
-        leaf: nothing(),
-        mqtt: nothing(),
+        cluster,
+        gateway: json!({}),
+        leaf,
+        mqtt: json!({}),
         websocket: &info.websocket,
         jetstream,
         write_deadline: settings.write_deadline_nanos,
@@ -167,17 +196,11 @@ pub(super) fn page<'s>(state: &'s AdminState, jetstream: Value) -> Page<'s> {
         cpu: state.cpu_percent(),
         connections: get(Counter::Connections),
         total_connections: get(Counter::ConnectionsOpened),
-        routes: 0,
-        remotes: 0,
-        leafnodes: 0,
-        in_msgs,
-        in_bytes,
-        in_client_msgs: in_msgs,
-        in_client_bytes: in_bytes,
-        out_msgs,
-        out_bytes,
-        out_client_msgs: out_msgs,
-        out_client_bytes: out_bytes,
+        routes: status.routes,
+        remotes: status.peers,
+        leafnodes: status.leaves,
+        connect_urls: status.connect_urls,
+        traffic: Traffic::new(get),
         slow_consumers,
         stale_connections,
         stalled_clients: get(Counter::PublisherPauses),

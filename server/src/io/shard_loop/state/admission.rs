@@ -122,7 +122,7 @@ impl Admission {
 
     pub fn count_failed_login(&self, now: Nanos, id: ConnectionId) {
         if let Some(permit) = self.permits.get(&id) {
-            self.limiter.count(permit.address, Activity::Failure, now);
+            permit.limiter.count(permit.address, Activity::Failure, now);
         }
     }
 
@@ -133,9 +133,9 @@ impl Admission {
 
     /// The address of an unauthenticated connection, if it has too many failed logins.
     pub fn blocked_address(&self, now: Nanos, id: ConnectionId, shard: &Shard) -> Option<IpAddr> {
-        let address = self.permits.get(&id)?.address;
+        let &Permit { address, ref limiter, .. } = self.permits.get(&id)?;
         let is_unauthenticated = !shard.is_admitted(id) || shard.is_authenticating(id);
-        (is_unauthenticated && !self.limiter.allows(address, Activity::Failure, now)).then_some(address)
+        (is_unauthenticated && !limiter.allows(address, Activity::Failure, now)).then_some(address)
     }
 
     pub fn forget(&mut self, id: ConnectionId, accepted: Nanos) {

@@ -2,21 +2,36 @@
 
 use crate::io::platform::Ring;
 use crate::io::transport::connection::{Connection, ListenerSpec};
+use crate::io::transport::listeners::LinkListener;
+use ringbolt_shard::cluster::LinkOpening;
 use std::io;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Idle,
+    Armed,
+    Closed,
+}
+
+/// The listeners of links are numbered after those of clients.
 pub struct Listeners {
-    specs: Vec<ListenerSpec>,
-    /// By listener number. Empty once the listeners are closed.
-    armed: Vec<bool>,
+    of_clients: Vec<ListenerSpec>,
+    of_links: Vec<LinkListener>,
+    states: Vec<State>,
 }
 
 impl Listeners {
-    pub fn new(specs: Vec<ListenerSpec>) -> Listeners {
-        Listeners { armed: vec![false; specs.len()], specs }
+    pub fn new(of_clients: Vec<ListenerSpec>) -> Listeners {
+        Listeners { states: vec![State::Idle; of_clients.len()], of_clients, of_links: Vec::new() }
+    }
+
+    pub fn add(&mut self, listener: LinkListener) {
+        self.of_links.push(listener);
+        self.states.push(State::Idle);
     }
 
     pub fn spec(&self, number: u32) -> &ListenerSpec {
-        &self.specs[number as usize]
+        self.link(number).map_or_else(|| &self.of_clients[number as usize], |link| &link.spec)
     }
 
     /// The listener that accepted a connection.
@@ -24,26 +39,42 @@ impl Listeners {
         self.spec(connection.listener.expect("attached connections skip admission").into())
     }
 
-    pub fn are_open(&self) -> bool {
-        !self.armed.is_empty()
+    /// The route or leaf listener that accepted a connection, if one did.
+    pub fn link_of(&self, connection: &Connection) -> Option<&LinkListener> {
+        self.link(connection.listener?.into())
+    }
+
+    fn link(&self, number: u32) -> Option<&LinkListener> {
+        self.of_links.get((number as usize).checked_sub(self.of_clients.len())?)
+    }
+
+    pub fn is_open(&self, number: u32) -> bool {
+        self.states[number as usize] != State::Closed
     }
 
     pub fn set_armed(&mut self, number: u32, is_armed: bool) {
-        if let Some(armed) = self.armed.get_mut(number as usize) {
-            *armed = is_armed;
+        if self.is_open(number) {
+            self.states[number as usize] = if is_armed { State::Armed } else { State::Idle };
         }
     }
 
-    /// Arms an accept on every listener that has none.
+    /// Arms an accept on every open listener that has none.
     pub fn arm(&mut self, ring: &mut impl Ring) -> io::Result<()> {
-        for (number, armed) in (0..).zip(&mut self.armed).filter(|(_, armed)| !**armed) {
+        for (number, state) in (0..).zip(&mut self.states).filter(|(_, state)| **state == State::Idle) {
             ring.accept(number)?;
-            *armed = true;
+            *state = State::Armed;
         }
         Ok(())
     }
 
-    pub fn close(&mut self, ring: &mut impl Ring) -> io::Result<()> {
-        (0..std::mem::take(&mut self.armed).len() as u32).try_for_each(|number| ring.close_listener(number))
+    /// Closes all listeners, except the one for links of the kind `kept`.
+    pub fn close(&mut self, ring: &mut impl Ring, kept: Option<LinkOpening>) -> io::Result<()> {
+        for number in 0..self.states.len() as u32 {
+            if self.is_open(number) && self.link(number).is_none_or(|link| Some(link.opening) != kept) {
+                self.states[number as usize] = State::Closed;
+                ring.close_listener(number)?;
+            }
+        }
+        Ok(())
     }
 }

@@ -5,6 +5,7 @@ pub mod client_log;
 pub mod close_queue;
 pub mod idle_strategy;
 pub mod layers;
+pub mod link_io;
 pub mod listeners;
 pub mod mesh_links;
 pub mod receive_quotas;

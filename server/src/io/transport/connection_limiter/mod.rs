@@ -73,7 +73,7 @@ pub enum Limit {
 /// Counts a connection against its address until it is dropped.
 #[derive(Debug)]
 pub struct Permit {
-    limiter: Arc<ConnectionLimiter>,
+    pub limiter: Arc<ConnectionLimiter>,
     pub address: IpAddr,
     admitted: bool,
 }

@@ -17,6 +17,7 @@ use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{
     CipherSuite, NamedGroup, RootCertStore, ServerConfig, SignatureAlgorithm, SupportedCipherSuite,
+    SupportedProtocolVersion,
 };
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -81,12 +82,9 @@ impl TlsConfig {
             ClientCertificates::Unasked => WebPkiClientVerifier::no_client_auth(),
             _ => verifier(settings, &provider, &mut revoked)?,
         };
-        let versions = match settings.version_min {
-            TlsVersion::V12 => &[&TLS13, &TLS12][..],
-            TlsVersion::V13 => &[&TLS13],
-        };
+
         let mut config = ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(versions)
+            .with_protocol_versions(versions(settings))
             .map_err(|error| invalid("tls_cipher_suites", error.to_string()))?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::new(Resolver { keys }));
@@ -123,6 +121,20 @@ impl TlsConfig {
             .any(|serial_id| self.revoked.contains(serial_id))
             .then_some("certificate revoked")
     }
+}
+
+pub(super) fn versions(settings: &TlsSettings) -> &'static [&'static SupportedProtocolVersion] {
+    static ALL: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
+    match settings.version_min {
+        TlsVersion::V12 => &ALL,
+        TlsVersion::V13 => &ALL[..1],
+    }
+}
+
+/// Whether a certificate is valid for a host name or an address.
+pub(super) fn is_for_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
+    let both = ParsedCertificate::try_from(certificate).ok().zip(ServerName::try_from(host).ok());
+    both.is_some_and(|(certificate, name)| verify_server_name(&certificate, &name).is_ok())
 }
 
 pub(super) fn stamps(settings: &TlsSettings) -> Vec<Stamp> {
@@ -178,7 +190,10 @@ impl ResolvesServerCert for Resolver {
     }
 }
 
-fn provider(settings: &TlsSettings, warnings: &mut Vec<String>) -> Result<CryptoProvider, ConfigError> {
+pub(super) fn provider(
+    settings: &TlsSettings,
+    warnings: &mut Vec<String>,
+) -> Result<CryptoProvider, ConfigError> {
     let all = aws_lc_rs::ALL_CIPHER_SUITES;
     let known = |suite: &CipherSuite| {
         all.iter().find(|known| known.suite() == *suite && is_allowed(known.fips())).copied()
@@ -230,7 +245,7 @@ fn chosen<T>(
     Ok(found)
 }
 
-fn certified_key(
+pub(super) fn certified_key(
     certificate: &Path,
     key: &Path,
     provider: &CryptoProvider,
@@ -285,7 +300,7 @@ fn verifier(
     Ok(Arc::new(ClientVerifier::new(inner, provider.signature_verification_algorithms.all, trusted, anchors)))
 }
 
-fn certificates(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
+pub(super) fn certificates(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
     pem::read(path, Kind::Certificate, |der| certificates::not_after(der).is_some())
         .map_err(in_file(key, path))
 }
@@ -315,10 +330,10 @@ fn warn_of_unused_blocks(settings: &TlsSettings, warnings: &mut Vec<String>) {
     }
 }
 
-fn in_file(key: &str, path: &Path) -> impl Fn(String) -> ConfigError {
+pub(super) fn in_file(key: &str, path: &Path) -> impl Fn(String) -> ConfigError {
     move |message| invalid(key, format!("{}: {message}", path.display()))
 }
 
-fn invalid(key: &str, message: String) -> ConfigError {
+pub(super) fn invalid(key: &str, message: String) -> ConfigError {
     ConfigError { key: key.to_owned(), message }
 }

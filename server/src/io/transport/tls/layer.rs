@@ -2,7 +2,7 @@
 
 use super::acceptor::TlsAcceptor;
 use super::certificates::{self, Fingerprint};
-use super::config::TlsConfig;
+use super::config::{TlsConfig, is_for_host};
 use super::engine::{Engine, Progress};
 use super::explain::handshake_error;
 use crate::config::{ClientCertificates, HandshakeFirst};
@@ -161,6 +161,12 @@ impl TlsLayer {
         self.fingerprint = certificates::fingerprint(certificates).map(Box::new);
         if let Some(rejection) = self.rejection() {
             return self.fail(rejection, into);
+        }
+        let hosts = &self.tls_config.settings.known_hosts;
+        if !hosts.is_empty()
+            && !hosts.iter().any(|host| certificates.first().is_some_and(|own| is_for_host(own, host)))
+        {
+            return self.fail("the certificate is not for any host in the configured routes", into);
         }
         let is_mapped = matches!(
             self.tls_config.settings.clients,

@@ -5,6 +5,8 @@ mod acceptors;
 mod certificates;
 mod client_verifier;
 mod config;
+mod connector;
+mod dialled_layer;
 mod engine;
 mod explain;
 mod layer;
@@ -15,6 +17,8 @@ mod tests;
 
 pub use acceptors::{LoadedTls, TlsAcceptors};
 pub use certificates::sha256;
+pub use connector::Connector;
+pub use dialled_layer::DialledTls;
 pub use outbound::https_client;
 
 // The names of version 0.1.0.

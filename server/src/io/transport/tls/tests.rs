@@ -37,6 +37,7 @@ fn fixture(change: impl FnOnce(&mut TlsSettings)) -> Fixture {
     std::fs::write(&certificate, cert.pem()).expect("a file");
     std::fs::write(&key, signing_key.serialize_pem()).expect("a file");
     let mut settings = TlsSettings {
+        known_hosts: Vec::new(),
         certificates: vec![(certificate.clone(), key)],
         ca_file: None,
         crl_file: None,

@@ -2,6 +2,7 @@
 
 mod cookies;
 mod demo;
+pub mod dialled;
 
 use super::layer::{Layer, LayerFactory, Next, Unpacked};
 use crate::config::Cookies;
@@ -23,13 +24,14 @@ thread_local! {
 }
 
 /// The layer factory of a WebSocket listener.
-pub fn wrap(settings: &Settings, line_bytes_max: usize) -> LayerFactory {
+pub fn wrap(settings: &Settings, line_bytes_max: usize, accepts_leaves: bool) -> LayerFactory {
     let options = Arc::new(Options {
         rules: settings.rules.clone(),
         cookies: settings.cookies.clone(),
         handshake_nanos_max: settings.handshake_nanos_max,
         line_bytes_max,
         demo: settings.demo,
+        accepts_leaves,
     });
     Arc::new(move |accepted| Box::new(WebSocket::new(Arc::clone(&options), accepted)))
 }
@@ -43,6 +45,7 @@ struct Options {
     /// The NATS control line limit at startup.
     line_bytes_max: usize,
     demo: bool,
+    accepts_leaves: bool,
 }
 
 #[derive(Debug)]
@@ -112,7 +115,11 @@ impl WebSocket {
 
     /// Responds to the request in the first `length` bytes of `head`.
     fn upgrade(&mut self, head: &[u8], length: usize, into: &mut Unpacked) -> Result<Next, Refusal> {
-        let request = Request::parse(&head[..length])?;
+        let mut request = Request::parse(&head[..length])?;
+        let is_leaf = self.options.accepts_leaves && request.path.ends_with("/leafnode");
+        if is_leaf {
+            request.path = "/";
+        }
         if let Some(answer) = self.options.demo.then(|| demo::answer(&request)).flatten() {
             into.answer.extend_from_slice(answer.as_bytes());
             self.stage = Stage::Over;
@@ -124,6 +131,7 @@ impl WebSocket {
         }
         upgrade.answer(&self.options.rules, &mut into.answer);
         let (dialect, credentials) = match upgrade.subprotocol {
+            _ if is_leaf => (Dialect::Nats, None),
             Subprotocol::Nats => (
                 Dialect::Nats,
                 CookieCredentials::new(&self.options.cookies, &request, self.options.line_bytes_max),
@@ -131,6 +139,7 @@ impl WebSocket {
             Subprotocol::Native => (Dialect::Native, None),
         };
         (into.dialect, into.hops) = (Some(dialect), request.forwarded_for());
+        into.is_leaf = is_leaf;
         let channel = Channel::new(&upgrade);
         self.stage = Stage::Open(Open { channel, credentials, rest: Vec::new() });
         Ok(Next::Peer)

@@ -1,0 +1,217 @@
+//! `ringbolt-server cluster`: starts, shows and stops a cluster on this host, for development and tests.
+//!
+//! Each node has its own subdirectory, with a log, a ports file and a lock that it holds while it lives.
+
+use crate::io::files::named;
+use clap::{Arg, ArgMatches, Command, value_parser};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use std::fs::{File, TryLockError};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{self, Child};
+use std::time::{Duration, Instant};
+
+const NODES_MAX: u16 = 64;
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+pub fn command() -> Command {
+    let directory = Arg::new("directory")
+        .long("directory")
+        .value_name("DIR")
+        .default_value("ringbolt-cluster")
+        .value_parser(value_parser!(PathBuf))
+        .global(true)
+        .help("Directory for the logs and addresses of the nodes");
+    let nodes = Arg::new("nodes").value_name("NODES").default_value("3").help("Number of nodes");
+    let port = Arg::new("port")
+        .long("port")
+        .value_name("PORT")
+        .default_value("4222")
+        .help("NATS port of the first node; the others count up. 0 picks free ports");
+    let start = Command::new("start")
+        .about("Start the nodes that are not running, and wait until all are connected")
+        .arg(nodes.value_parser(value_parser!(u16).range(1..=i64::from(NODES_MAX))))
+        .arg(port.value_parser(value_parser!(u16).range(..=i64::from(u16::MAX - NODES_MAX))))
+        .arg(
+            Arg::new("flags").value_name("FLAG").num_args(0..).last(true).help("Server flags for every node"),
+        );
+    Command::new("cluster")
+        .about("Start, show or stop a cluster on this host")
+        .subcommand_required(true)
+        .arg(directory)
+        .subcommand(start)
+        .subcommand(Command::new("status").about("Show the addresses, peers and clients of each node"))
+        .subcommand(Command::new("stop").about("Stop all nodes"))
+}
+
+pub fn main(matches: &ArgMatches) -> Result<String, String> {
+    let (name, matches) = matches.subcommand().expect("clap requires it");
+    let directory: &PathBuf = matches.get_one("directory").expect("it has a default");
+    if name == "start" {
+        let mut children = Vec::new();
+        if let Err(error) = start(directory, matches, &mut children) {
+            children.iter_mut().for_each(|child| drop(child.kill().and_then(|()| child.wait())));
+            return Err(error);
+        }
+    }
+    let nodes: Vec<Node> = Node::all(directory).filter(|node| node.folder.exists()).collect();
+    match name {
+        _ if nodes.is_empty() => Err(format!("{} has no cluster: run `cluster start`", directory.display())),
+        "stop" => stop(&nodes),
+        _ => Ok(status(&nodes)),
+    }
+}
+
+fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> Result<(), String> {
+    let [count, port] = ["nodes", "port"].map(|key| *matches.get_one::<u16>(key).expect("it has a default"));
+    let running = || Node::all(directory).filter_map(|node| node.ports()).collect::<Vec<Value>>();
+    for (index, node) in (0..count).zip(Node::all(directory)).filter(|(_, node)| !node.is_running()) {
+        let routes: Vec<String> = running().iter().map(|ports| text(&ports["cluster"])).collect();
+        let mut command = node
+            .command(if port == 0 { 0 } else { port + index }, &routes.join(","))
+            .map_err(named(&node.folder))?;
+        command.args(matches.get_many::<String>("flags").into_iter().flatten());
+        children.push(command.spawn().map_err(|error| format!("cannot start {}: {error}", node.name))?);
+        // The command has a copy of the lock.
+        drop(command);
+        if !wait_until(|| !node.is_running() || node.ports().is_some()) || !node.is_running() {
+            let log = std::fs::read_to_string(node.folder.join("log")).unwrap_or_default();
+            return Err(format!("{} did not start:\n{}", node.name, log.trim_end()));
+        }
+    }
+    let all = running();
+    let is_connected = |ports: &Value| {
+        let page = varz(ports);
+        let pool = page["cluster"]["pool_size"].as_u64().unwrap_or(0);
+        page["remotes"] == all.len() - 1
+            && page["routes"].as_u64() >= Some((pool + 1) * (all.len() as u64 - 1))
+    };
+    wait_until(|| all.iter().all(is_connected))
+        .then_some(())
+        .ok_or_else(|| format!("the nodes did not connect: see the logs in {}", directory.display()))
+}
+
+fn stop(nodes: &[Node]) -> Result<String, String> {
+    let pids: Vec<Pid> = nodes
+        .iter()
+        .filter_map(|node| Pid::from_raw(node.ports()?["pid"].as_u64()?.try_into().ok()?))
+        .collect();
+    for &pid in &pids {
+        // The wait below reports a node that did not get the signal.
+        let _ = kill_process(pid, Signal::INT);
+    }
+    if wait_until(|| !nodes.iter().any(Node::is_running)) {
+        Ok(format!("stopped {} nodes\n", pids.len()))
+    } else {
+        Err(format!("some nodes did not stop:\n{}", status(nodes).trim_end()))
+    }
+}
+
+fn status(nodes: &[Node]) -> String {
+    let line = |[name, pid, nats, native, admin, peers, clients]: [String; 7]| {
+        format!("{name:<7} {pid:<8} {nats:<16} {native:<16} {admin:<16} {peers:<6} {clients}\n")
+    };
+    let mut table = line(["node", "pid", "nats", "native", "admin", "peers", "clients"].map(str::to_owned));
+    for node in nodes {
+        table += &node.ports().map_or(format!("{:<7} stopped\n", node.name), |ports| {
+            let [pid, nats, native, admin] = ["pid", "nats", "native", "admin"].map(|key| text(&ports[key]));
+            let page = varz(&ports);
+            line([
+                node.name.clone(),
+                pid,
+                nats,
+                native,
+                admin,
+                text(&page["remotes"]),
+                text(&page["connections"]),
+            ])
+        });
+    }
+    table
+}
+
+struct Node {
+    name: String,
+    folder: PathBuf,
+}
+
+impl Node {
+    fn all(directory: &Path) -> impl Iterator<Item = Node> {
+        (1..=NODES_MAX)
+            .map(|number| format!("node{number}"))
+            .map(|name| Node { folder: directory.join(&name), name })
+    }
+
+    /// The lock, unlike a process id, cannot come to mean another process.
+    fn is_running(&self) -> bool {
+        File::open(self.folder.join("lock"))
+            .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+    }
+
+    /// The addresses and process id of a node that is ready.
+    fn ports(&self) -> Option<Value> {
+        serde_json::from_slice(&std::fs::read(self.folder.join("ports")).ok()?)
+            .ok()
+            .filter(|_| self.is_running())
+    }
+
+    fn command(&self, port: u16, routes: &str) -> std::io::Result<process::Command> {
+        std::fs::create_dir_all(&self.folder)?;
+        let lock = File::create(self.folder.join("lock"))?;
+        lock.try_lock()?;
+        File::create(self.folder.join("ports"))?;
+        let log = File::create(self.folder.join("log"))?;
+        let mut command = process::Command::new(std::env::current_exe()?);
+        command.process_group(0).stdin(lock).stdout(log.try_clone()?).stderr(log);
+        command.args([
+            "--name",
+            &self.name,
+            "--nats",
+            &format!("127.0.0.1:{port}"),
+            "--cluster-routes",
+            routes,
+        ]);
+        command
+            .args(["--cluster", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--ports-file"])
+            .arg(self.folder.join("ports"));
+        // These are variables so that flags can override them.
+        let defaults =
+            [("NATIVE", "127.0.0.1:0"), ("CLUSTER_NAME", "local"), ("SHARDS", "1"), ("WAIT", "efficient")];
+        command.envs(defaults.map(|(key, value)| (format!("RINGBOLT_{key}"), value)));
+        Ok(command)
+    }
+}
+
+/// A node's `/varz` page, or null if it does not answer.
+fn varz(ports: &Value) -> Value {
+    let fetch = || {
+        let (mut stream, mut answer) = (TcpStream::connect(ports["admin"].as_str()?).ok()?, String::new());
+        stream.set_read_timeout(Some(Duration::from_secs(2))).ok()?;
+        stream.write_all(b"GET /varz HTTP/1.0\r\nHost: localhost\r\n\r\n").ok()?;
+        stream.read_to_string(&mut answer).ok()?;
+        serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+    };
+    fetch().unwrap_or_default()
+}
+
+fn text(value: &Value) -> String {
+    match value {
+        Value::Null => "-".to_owned(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+fn wait_until(is_done: impl Fn() -> bool) -> bool {
+    let started = Instant::now();
+    while !is_done() {
+        if started.elapsed() > WAIT_MAX {
+            return false;
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    true
+}

@@ -1,0 +1,66 @@
+//! The URLs of routes, hubs and proxies.
+
+use percent_encoding::percent_decode_str;
+use ringbolt_shard::cluster::{Endpoint, Url};
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LinkUrl {
+    /// In lower case; empty if none was given.
+    pub scheme: String,
+    pub url: Url,
+    /// Empty, or with a slash at its start and none at its end.
+    pub path: String,
+}
+
+impl LinkUrl {
+    /// Parses `[scheme://][user[:password]@]host[:port][/path]`. The error omits the credentials.
+    pub fn parse(text: &str, default_port: u16) -> Result<LinkUrl, String> {
+        let (scheme, rest) = text.trim().split_once("://").unwrap_or(("", text.trim()));
+        let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let [user, password] =
+            [user, password].map(|text| percent_decode_str(text).decode_utf8_lossy().into());
+        let (address, path) = place.split_at(place.find('/').unwrap_or(place.len()));
+        let has_port = address.contains(':') && !address.ends_with(']');
+        let endpoint =
+            Endpoint::parse(&if has_port { address.to_owned() } else { format!("{address}:{default_port}") })
+                .filter(|endpoint| address.starts_with('[') || !endpoint.host.contains(':'))
+                .filter(|_| path.bytes().all(|byte| byte.is_ascii_graphic()))
+                .ok_or_else(|| format!("{place:?} is not an address: write HOST:PORT, or [IPV6]:PORT"))?;
+        let (url, path) = (Url { endpoint, user, password }, path.trim_end_matches('/').to_owned());
+        Ok(LinkUrl { scheme: scheme.to_ascii_lowercase(), url, path })
+    }
+
+    pub fn is_websocket(&self) -> bool {
+        matches!(&*self.scheme, "ws" | "wss")
+    }
+
+    pub fn is_secure(&self) -> bool {
+        matches!(&*self.scheme, "tls" | "wss")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LinkUrl;
+
+    #[test]
+    fn all_parts_but_the_host_are_optional() {
+        for (text, parts) in [
+            ("hub", ["", "", "", "hub:7422", ""]),
+            (" NATS://t0ken@[::1] ", ["nats", "t0ken", "", "[::1]:7422", ""]),
+            ("wss://a:p%2C+:@/w@hub:443/bus/", ["wss", "a", "p,+:@/w", "hub:443", "/bus"]),
+        ] {
+            let LinkUrl { scheme, url, path } = LinkUrl::parse(text, 7422).expect(text);
+            assert_eq!([scheme, url.user, url.password, url.endpoint.to_string(), path], parts);
+        }
+    }
+
+    #[test]
+    fn errors_omit_the_password() {
+        for place in ["", "hub:70000", "hub:x", "fe80::1:2", "a b", "hub/a\r\nb"] {
+            let error = LinkUrl::parse(&format!("nats://a:s3cret@{place}"), 1).expect_err(place);
+            assert!(!error.contains("s3cret"), "{error}");
+        }
+    }
+}

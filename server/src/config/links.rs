@@ -1,0 +1,106 @@
+//! The checked settings of routes and leaf nodes.
+
+use super::link_url::LinkUrl;
+use super::text;
+use super::tls::TlsSettings;
+use nkeys::KeyPair;
+use ringbolt_shard::auth::User;
+use ringbolt_shard::cluster::LinkSettings;
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+use zeroize::Zeroizing;
+
+#[derive(Clone, Default, Debug)]
+pub struct Links {
+    /// There is a listener or a remote, even a disabled one.
+    pub is_enabled: bool,
+    pub cluster: Option<SocketAddr>,
+    pub leaf: Option<SocketAddr>,
+    /// The core's part. `Config::resolved_links` adds the accounts, and the I/O layer the bound addresses.
+    pub settings: LinkSettings,
+    pub routes: Option<DialOptions>,
+    /// In the order of `settings.leaf_remotes`.
+    pub remotes: Vec<DialOptions>,
+    /// The users that exist only for leaf nodes, with the names of their accounts.
+    pub leaf_users: Vec<(User, String)>,
+    pub accepts_websocket_leaves: bool,
+    pub warnings: Vec<String>,
+}
+
+/// How the I/O layer opens a connection to a peer.
+#[derive(Clone, Debug)]
+pub struct DialOptions {
+    pub urls: Vec<LinkUrl>,
+    /// Used if `requires_tls` is set or a hub asks for TLS.
+    pub tls: TlsSettings,
+    pub requires_tls: bool,
+    pub is_insecure: bool,
+    pub connect_timeout: Duration,
+    pub hello_timeout: Duration,
+    pub key: Option<LeafKey>,
+    pub proxy: Option<LinkUrl>,
+    pub asks_no_masking: bool,
+}
+
+/// The source of the key that signs a hub's nonce.
+#[derive(Clone)]
+pub enum LeafKey {
+    File(PathBuf),
+    Seed(Zeroizing<String>),
+}
+
+pub struct LeafSigner {
+    pub key: KeyPair,
+    /// Empty for a login by nkey.
+    pub jwt: String,
+}
+
+impl Links {
+    pub(super) fn routes_need_login(&self) -> bool {
+        self.settings.routes.as_ref().is_some_and(|routes| !routes.access.users().is_empty())
+    }
+
+    pub(super) fn has_secrets(&self) -> bool {
+        let has_one = |dial: &DialOptions| {
+            dial.requires_tls
+                || dial.key.is_some()
+                || dial.urls.iter().chain(&dial.proxy).any(|link| !link.url.user.is_empty())
+        };
+        self.routes_need_login()
+            || !self.leaf_users.is_empty()
+            || self.routes.iter().chain(&self.remotes).any(has_one)
+    }
+}
+
+impl LeafKey {
+    pub fn load(&self) -> Result<LeafSigner, String> {
+        let (text, source) = match self {
+            LeafKey::Seed(seed) => (Ok(seed.clone()), "the value".to_owned()),
+            LeafKey::File(path) => (text::read_lossy(path).map(Zeroizing::new), path.display().to_string()),
+        };
+        let text = text.map_err(|error| format!("{source}: {error}"))?;
+        let words = |start: &'static str| text.split_whitespace().filter(move |word| word.starts_with(start));
+        let key = words("SU").find_map(|seed| KeyPair::from_seed(seed).ok());
+        let key = key.ok_or_else(|| format!("{source} has no valid user nkey seed (SU...)"))?;
+        let jwt = words("eyJ").find(|word| word.split('.').count() == 3).unwrap_or_default().to_owned();
+        if jwt.is_empty() && text.contains("USER JWT") {
+            return Err(format!("the JWT in {source} is damaged: it must be on one line"));
+        }
+        Ok(LeafSigner { key, jwt })
+    }
+}
+
+/// Secrets stay out of logs.
+impl fmt::Debug for LeafKey {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("LeafKey")
+    }
+}
+
+impl fmt::Debug for LeafSigner {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.key.public_key())
+    }
+}

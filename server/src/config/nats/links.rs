@@ -1,0 +1,346 @@
+//! `cluster { … }` and `leafnodes { … }`.
+
+use super::context::{Context, asks_for_nothing, join, origin};
+use super::language::{Entry, Surroundings, Value};
+use super::{authorization, tls};
+use crate::config::Section;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use ringbolt_shard::auth::Rule;
+
+/// How a value becomes the text of a setting.
+#[derive(Clone, Copy)]
+enum Form {
+    Text,
+    Switch,
+    Count,
+    Time,
+    List,
+    Urls,
+}
+
+/// The names of an option, separated by spaces, and the setting that it sets.
+type Options = [(&'static str, &'static str, Form)];
+
+const CLUSTER: &Options = &[
+    ("name", "cluster_name", Form::Text),
+    ("routes", "cluster_routes", Form::Urls),
+    ("advertise cluster_advertise", "cluster_advertise", Form::Text),
+    ("no_advertise", "cluster_no_advertise", Form::Switch),
+    ("connect_retries", "cluster_connect_retries", Form::Count),
+    ("connect_backoff", "cluster_connect_backoff", Form::Switch),
+    ("pool_size", "cluster_pool_size", Form::Count),
+    ("accounts", "cluster_accounts", Form::List),
+    ("ping_interval", "cluster_ping_interval", Form::Time),
+    ("ping_max", "cluster_ping_outstanding_max", Form::Count),
+    ("write_deadline", "cluster_send_stall_time_max", Form::Time),
+];
+const ROUTE_LOGIN: &Options = &[
+    ("user username", "cluster_user", Form::Text),
+    ("pass password", "cluster_password", Form::Text),
+    ("timeout", "cluster_hello_timeout", Form::Time),
+];
+const ROUTE_TLS: &Options = &[
+    ("insecure", "cluster_tls_insecure", Form::Switch),
+    ("verify_cert_and_check_known_urls", "cluster_tls_known_urls", Form::Switch),
+];
+const LEAF_LISTENER: &Options = &[
+    ("advertise leafnode_advertise", "leaf_advertise", Form::Text),
+    ("no_advertise", "leaf_no_advertise", Form::Switch),
+    ("min_version minimum_version", "leaf_min_version", Form::Text),
+    ("isolate isolate_leafnode_interest", "leaf_isolate", Form::Switch),
+    ("write_deadline", "leaf_send_stall_time_max", Form::Time),
+];
+const LEAF_USER: &Options = &[
+    ("user username", "leaf_user", Form::Text),
+    ("pass password", "leaf_password", Form::Text),
+    ("nkey", "leaf_nkey", Form::Text),
+    ("account", "leaf_account", Form::Text),
+];
+/// Options of the `leafnodes` block that each remote inherits.
+const ALL_REMOTES: &Options = &[
+    ("reconnect reconnect_delay reconnect_interval", "leaf_remote_reconnect", Form::Time),
+    ("dial_timeout", "leaf_remote_dial_timeout", Form::Time),
+];
+const REMOTE: &Options = &[
+    ("url urls", "leaf_remote_urls", Form::Urls),
+    ("account local", "leaf_remote_account", Form::Text),
+    ("nkey seed", "leaf_remote_seed", Form::Text),
+    ("hub", "leaf_remote_hub", Form::Switch),
+    ("deny_imports deny_import", "leaf_remote_deny_imports", Form::List),
+    ("deny_exports deny_export", "leaf_remote_deny_exports", Form::List),
+    ("no_randomize dont_randomize", "leaf_remote_no_randomize", Form::Switch),
+    ("ignore_discovered_servers", "leaf_remote_ignore_discovered", Form::Switch),
+    ("isolate isolate_leafnode_interest", "leaf_remote_isolate", Form::Switch),
+    ("request_isolation", "leaf_remote_request_isolation", Form::Switch),
+    ("ws_no_masking websocket_no_masking", "leaf_remote_no_masking", Form::Switch),
+    ("first_info_timeout", "leaf_remote_hello_timeout", Form::Time),
+    ("dial_timeout", "leaf_remote_dial_timeout", Form::Time),
+    ("disabled", "leaf_remote_disabled", Form::Switch),
+];
+const REMOTE_TLS: &Options = &[("insecure", "leaf_remote_tls_insecure", Form::Switch)];
+
+pub(super) fn cluster(section: &Entry, context: &mut Context<'_>) {
+    let mut permissions = None;
+    for entry in listener(section, ["cluster", "cluster_send_stall_time_max"], context) {
+        match entry.key.to_ascii_lowercase().as_str() {
+            "authorization" => {
+                for entry in context.block(&entry.node) {
+                    match entry.key.to_ascii_lowercase().as_str() {
+                        "permissions" | "default_permissions" => permissions = permissions.or(Some(entry)),
+                        "users" | "token" | "auth_callout" => {
+                            context.refuse(&entry.node, "is not allowed for routes: set user and password");
+                        }
+                        _ => option(ROUTE_LOGIN, entry, context),
+                    }
+                }
+            }
+            "permissions" => permissions = Some(entry),
+            "tls" => {
+                let settings = tls::apart(&without(ROUTE_TLS, entry, context), context);
+                context.sections.push((Section::ClusterTls, settings));
+            }
+            _ => option(CLUSTER, entry, context),
+        }
+    }
+    if let Some(entry) = permissions {
+        route_permissions(entry, context);
+    }
+}
+
+pub(super) fn leaf_nodes(section: &Entry, surroundings: &dyn Surroundings, context: &mut Context<'_>) {
+    let (inherited, own): (Vec<&Entry>, Vec<&Entry>) =
+        listener(section, ["leaf", "leaf_send_stall_time_max"], context)
+            .into_iter()
+            .partition(|entry| find(ALL_REMOTES, entry).is_some());
+    for entry in own {
+        match entry.key.to_ascii_lowercase().as_str() {
+            "authorization" => {
+                for entry in context.block(&entry.node) {
+                    match entry.key.to_ascii_lowercase().as_str() {
+                        "timeout" => set("leaf_hello_timeout", Form::Time, entry, context),
+                        "users" => sections(Section::LeafUser, entry, context, |entries, context| {
+                            entries.iter().for_each(|entry| leaf_user(entry, context));
+                        }),
+                        _ => leaf_user(entry, context),
+                    }
+                }
+            }
+            "tls" => {
+                let settings = tls::apart(entry, context);
+                context.sections.push((Section::LeafTls, settings));
+            }
+            "remotes" => sections(Section::LeafRemote, entry, context, |entries, context| {
+                inherited.iter().for_each(|entry| option(ALL_REMOTES, entry, context));
+                entries.iter().for_each(|entry| remote(entry, surroundings, context));
+            }),
+            _ => option(LEAF_LISTENER, entry, context),
+        }
+    }
+}
+
+/// Reads the options that both blocks share, and returns the others.
+fn listener<'e>(
+    section: &'e Entry,
+    [address, stall]: [&'static str; 2],
+    context: &mut Context<'_>,
+) -> Vec<&'e Entry> {
+    let is_off = !matches!(section.node.value, Value::Block(_)) && asks_for_nothing(section);
+    if is_off || context.is_let_be(&section.key) {
+        return Vec::new();
+    }
+    let (mut host, mut port, mut others) = (None, None, Vec::new());
+    for entry in context.block(&section.node) {
+        let node = &entry.node;
+        match entry.key.to_ascii_lowercase().as_str() {
+            "listen" => context.address(node, &mut host, &mut port),
+            "host" | "net" => host = context.text(node),
+            "port" => port = Some(context.number(node)),
+            "compression" => compression(entry, context),
+            "write_timeout" => match context.text(node).as_deref() {
+                None | Some("default" | "close") => {}
+                // This overrides `write_deadline`, wherever that stands.
+                Some("retry") => context.own_settings.insert(0, (stall, "24h".to_owned(), origin(entry))),
+                Some(_) => context.refuse(node, "takes default, close or retry"),
+            },
+            _ => others.push(entry),
+        }
+    }
+    if let Some(port) = port.filter(|&port| port != 0) {
+        context.set(address, join(&host.unwrap_or_default(), port), section);
+    }
+    others
+}
+
+fn route_permissions(entry: &Entry, context: &mut Context<'_>) {
+    let permissions = authorization::permissions(&entry.node, context);
+    if permissions.responses.is_some() {
+        context.refuse(&entry.node, "of routes cannot have allow_responses");
+    }
+    let text =
+        |rule: Rule| rule.group.map_or(rule.pattern.clone(), |group| format!("{} {group}", rule.pattern));
+    for (rules, allow, deny) in [
+        (permissions.publish, "cluster_import_allow", "cluster_import_deny"),
+        (permissions.subscribe, "cluster_export_allow", "cluster_export_deny"),
+    ] {
+        let allows_nothing = rules.allow.as_ref().is_some_and(Vec::is_empty);
+        let denied = rules.deny.into_iter().map(text).chain(allows_nothing.then(|| ">".to_owned()));
+        set_list(deny, &denied.collect::<Vec<_>>(), entry, context);
+        set_list(allow, &rules.allow.into_iter().flatten().map(text).collect::<Vec<_>>(), entry, context);
+    }
+}
+
+fn leaf_user(entry: &Entry, context: &mut Context<'_>) {
+    if entry.key.eq_ignore_ascii_case("proxy_required") {
+        context.unsupported(entry);
+    } else {
+        option(LEAF_USER, entry, context);
+    }
+}
+
+fn remote(entry: &Entry, surroundings: &dyn Surroundings, context: &mut Context<'_>) {
+    match entry.key.to_ascii_lowercase().as_str() {
+        "creds" | "credentials" => {
+            let path = expand(&context.text(&entry.node).unwrap_or_default(), surroundings);
+            context.set("leaf_remote_credentials_file", path, entry);
+        }
+        "tls" => {
+            context.set("leaf_remote_tls", "yes".to_owned(), entry);
+            tls::of_remote(&without(REMOTE_TLS, entry, context), context);
+        }
+        "compression" | "ws_compress" | "ws_compression" | "websocket_compress" | "websocket_compression" => {
+            compression(entry, context);
+        }
+        "jetstream_cluster_migrate" | "js_cluster_migrate" => context.unsupported(entry),
+        "proxy" => proxy(entry, context),
+        _ => option(REMOTE, entry, context),
+    }
+}
+
+/// Expands a leading `~` and path components such as `$HOME` or `${HOME}`.
+fn expand(path: &str, surroundings: &dyn Surroundings) -> String {
+    let component = |(index, part): (usize, &str)| {
+        let name = if (index, part) == (0, "~") { Some("HOME") } else { part.strip_prefix('$') };
+        name.and_then(|name| surroundings.variable(name.trim_matches(['{', '}'])))
+            .unwrap_or_else(|| part.to_owned())
+    };
+    path.split('/').enumerate().map(component).collect::<Vec<_>>().join("/")
+}
+
+fn proxy(section: &Entry, context: &mut Context<'_>) {
+    let [mut url, mut user, mut password] = [const { None }; 3];
+    for entry in context.block(&section.node) {
+        match entry.key.to_ascii_lowercase().as_str() {
+            "url" => url = context.text(&entry.node),
+            "username" => user = context.text(&entry.node),
+            "password" => password = context.text(&entry.node),
+            "timeout" => set("leaf_remote_dial_timeout", Form::Time, entry, context),
+            _ => context.unknown(entry),
+        }
+    }
+    let encode =
+        |text: Option<String>| utf8_percent_encode(&text.unwrap_or_default(), NON_ALPHANUMERIC).to_string();
+    let login =
+        if user.is_some() { format!("://{}:{}@", encode(user), encode(password)) } else { "://".to_owned() };
+    context.set("leaf_remote_proxy", url.unwrap_or_default().replacen("://", &login, 1), section);
+}
+
+/// Peers negotiate compression, so a link works without it. Asking for it gives a warning.
+fn compression(entry: &Entry, context: &mut Context<'_>) {
+    let is_wanted = match &entry.node.value {
+        Value::Block(entries) => {
+            for entry in entries {
+                match entry.key.to_ascii_lowercase().as_str() {
+                    "mode" => compression(entry, context),
+                    "rtt_thresholds" | "thresholds" | "rtts" | "rtt" => {}
+                    _ => context.unknown(entry),
+                }
+            }
+            false
+        }
+        Value::Text(mode) => match mode.to_ascii_lowercase().trim_start_matches("s2_") {
+            "off" | "disabled" | "false" | "accept" | "not supported" | "uncompressed" => false,
+            "on" | "enabled" | "true" | "auto" | "fast" | "better" | "best" => true,
+            _ => {
+                return context
+                    .refuse(&entry.node, "takes off, accept, s2_auto, s2_fast, s2_better or s2_best");
+            }
+        },
+        _ => context.flag(&entry.node),
+    };
+    if is_wanted {
+        let warning = "compression is not supported: the links of this server are uncompressed";
+        context.link_warnings.push(format!("{}: {warning}", entry.place));
+    }
+}
+
+/// Makes a section of each block in a list.
+fn sections(
+    kind: Section,
+    list: &Entry,
+    context: &mut Context<'_>,
+    read: impl Fn(&[Entry], &mut Context<'_>),
+) {
+    let Value::List(nodes) = &list.node.value else {
+        return context.refuse(&list.node, "takes a list of blocks: [{ … }]");
+    };
+    for node in nodes {
+        let outer = std::mem::take(&mut context.settings);
+        read(context.block(node), context);
+        let own = std::mem::replace(&mut context.settings, outer);
+        context.sections.push((kind, own));
+    }
+}
+
+/// Applies these options of a block, and returns the block without them.
+fn without(options: &Options, block: &Entry, context: &mut Context<'_>) -> Entry {
+    let mut rest = block.clone();
+    if let Value::Block(entries) = &mut rest.node.value {
+        entries
+            .extract_if(.., |entry| find(options, entry).is_some())
+            .for_each(|entry| option(options, &entry, context));
+    }
+    rest
+}
+
+fn find(options: &Options, entry: &Entry) -> Option<(&'static str, Form)> {
+    let is_named = |names: &str| names.split(' ').any(|name| name.eq_ignore_ascii_case(&entry.key));
+    options.iter().find(|(names, ..)| is_named(names)).map(|&(_, key, form)| (key, form))
+}
+
+fn option(options: &Options, entry: &Entry, context: &mut Context<'_>) {
+    match find(options, entry) {
+        Some((key, form)) => set(key, form, entry, context),
+        None => context.unknown(entry),
+    }
+}
+
+/// A count or a time of 0 selects the default.
+fn set(key: &'static str, form: Form, entry: &Entry, context: &mut Context<'_>) {
+    let node = &entry.node;
+    let text = match form {
+        Form::Text => return context.text_to(key, entry),
+        Form::List => return set_list(key, &context.texts(node), entry, context),
+        Form::Switch => Some(context.flag(node).to_string()),
+        Form::Count => {
+            Some(context.number(node)).filter(|&count| count != 0).map(|count| count.max(0).to_string())
+        }
+        Form::Time => {
+            Some(context.seconds(node)).filter(|&nanos| nanos > 0).map(|nanos| format!("{nanos}ns"))
+        }
+        Form::Urls => {
+            // A remote may have both `url` and `urls`.
+            let earlier =
+                context.settings.iter().rfind(|(other, ..)| *other == key).map(|(_, urls, _)| urls.clone());
+            let own = context.texts(node).into_iter().map(|url| url.replace(',', "%2C"));
+            Some(earlier.into_iter().chain(own).collect::<Vec<_>>().join(","))
+        }
+    };
+    text.into_iter().for_each(|text| context.set(key, text, entry));
+}
+
+fn set_list(key: &'static str, texts: &[String], entry: &Entry, context: &mut Context<'_>) {
+    if texts.iter().any(|text| text.contains(',')) {
+        context.refuse(&entry.node, "has an entry with a comma: write a list, like [\"a\", \"b\"]");
+    }
+    context.set(key, texts.join(","), entry);
+}

@@ -1,0 +1,61 @@
+//! Groups of settings that apply to one listener, remote or user. In a TOML file each is a table.
+
+use super::settings::Setting;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Section {
+    ClusterTls,
+    LeafTls,
+    LeafUser,
+    LeafRemote,
+}
+
+/// The `tls_` settings that apply to both ends of a connection.
+const TLS_KEYS: [&str; 9] = [
+    "cert_file",
+    "key_file",
+    "ca_file",
+    "crl_file",
+    "pinned_keys",
+    "timeout",
+    "min_version",
+    "cipher_suites",
+    "curves",
+];
+
+impl Section {
+    pub const ALL: [Section; 4] =
+        [Section::ClusterTls, Section::LeafTls, Section::LeafUser, Section::LeafRemote];
+
+    /// The name of the TOML table.
+    pub fn name(self) -> &'static str {
+        match self {
+            Section::ClusterTls => "cluster_tls",
+            Section::LeafTls => "leaf_tls",
+            Section::LeafUser => "leaf_users",
+            Section::LeafRemote => "leaf_remotes",
+        }
+    }
+
+    pub fn is_repeated(self) -> bool {
+        matches!(self, Section::LeafUser | Section::LeafRemote)
+    }
+
+    /// The key of a setting inside the table, if it is allowed there.
+    pub fn key_of(self, setting: &Setting) -> Option<&'static str> {
+        let key = setting.key;
+        let tls = |more: &[&str]| {
+            key.strip_prefix("tls_").filter(|key| TLS_KEYS.contains(key) || more.contains(key))
+        };
+        match self {
+            Section::ClusterTls => tls(&["verify", "handshakes_per_second_max"]),
+            Section::LeafTls => tls(&["verify", "handshakes_per_second_max", "handshake_first"]),
+            Section::LeafUser => {
+                key.strip_prefix("leaf_").filter(|key| ["user", "password", "nkey", "account"].contains(key))
+            }
+            Section::LeafRemote => {
+                key.strip_prefix("leaf_remote_").or(tls(&["handshake_first"]).map(|_| key))
+            }
+        }
+    }
+}
