@@ -346,7 +346,7 @@ impl Catalogue {
                 => 10027, "an account's streams are limited to {SUBJECTS_MAX} subjects totalling 1MiB";
         }
         let grows = before.is_none_or(|before| before.bytes() < own.bytes());
-        SERVER_FULL.when(grows && directory.bytes + self.changing.bytes > settings.held_bytes_max() / 4)
+        SERVER_FULL.when(grows && directory.bytes + self.changing.bytes > settings.memory_bytes_max / 4)
     }
 }
 

@@ -145,6 +145,12 @@ pub trait Host {
 
     fn disk(&mut self, operation: Operation);
 
+    /// Whether the host stops reading from the publishers of a stream while
+    /// [`crate::Streams::is_backlogged`]. Otherwise they are reported to [`Host::slow_down`].
+    fn pauses_publishers(&self) -> bool {
+        false
+    }
+
     /// Somebody sends faster than it is dealt with.
     fn slow_down(&mut self, asker: Asker, bytes: usize);
 

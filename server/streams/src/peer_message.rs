@@ -58,6 +58,26 @@ impl Listing {
     }
 }
 
+/// Bytes of stream memory, by what frees them: clients, the disk or eviction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Footprint {
+    pub retained: usize,
+    pub pending: usize,
+    pub cached: usize,
+}
+
+impl Footprint {
+    pub fn total(self) -> usize {
+        self.retained + self.pending + self.cached
+    }
+
+    pub fn distance(self, other: Footprint) -> usize {
+        self.retained.abs_diff(other.retained)
+            + self.pending.abs_diff(other.pending)
+            + self.cached.abs_diff(other.cached)
+    }
+}
+
 /// A request that every shard adds to.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Survey {
@@ -109,9 +129,8 @@ pub enum Note {
     /// A stream was made, changed or deleted, or not. It is answered when every shard knows.
     Settled(Call, Option<Listing>, Result<String>),
     Survey(Survey),
-    /// Of a shard: whether one of its volumes has failed, and what the accounts store that store something
-    /// else than before.
-    Usage(u16, bool, Vec<(String, [u64; 2])>),
+    /// Of a shard: whether one of its volumes has failed, its memory, and the accounts whose use has changed.
+    Usage(u16, bool, Footprint, Vec<(String, [u64; 3])>),
     Fetch(Fetch),
     Fetched(StreamId, u64, Result<Fetched>),
 }

@@ -39,7 +39,7 @@ pub struct Settings {
     pub keeps_letters: bool,
     /// Bytes of messages in all memory streams of the server, and in all file streams.
     pub stored_bytes_max: [Option<u64>; 2],
-    /// Memory of this shard for streams, with its cache.
+    /// This shard's contribution to the memory that the streams of all shards share.
     pub memory_bytes_max: usize,
     pub ack_pending_max: Option<i64>,
     pub request_batch_max: Option<i64>,
@@ -48,19 +48,9 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Bodies that are on disk and kept in memory too.
-    pub(crate) fn cache_bytes_max(&self) -> usize {
-        (self.memory_bytes_max / 4).min(self.sizes.cache_bytes_max)
-    }
-
-    /// All that cannot be dropped.
-    pub(crate) fn held_bytes_max(&self) -> usize {
-        self.memory_bytes_max - self.cache_bytes_max()
-    }
-
-    /// What may wait for one stream, or for the catalogue.
+    /// Requests that may wait for one stream, or for the catalogue.
     pub(crate) fn backlog_bytes_max(&self) -> usize {
-        (self.memory_bytes_max / 8).min(128 << 20)
+        (self.memory_bytes_max / 16).min(128 << 20)
     }
 }
 
@@ -84,6 +74,16 @@ impl Default for Sizes {
             chunk_bytes: 64 << 10,
             cache_bytes_max: 256 << 20,
         }
+    }
+}
+
+impl Sizes {
+    /// Sizes with which the logs of all volumes, and compaction, need a small part of a disk.
+    pub fn for_disk(bytes: u64, volumes: u16) -> Sizes {
+        let most = Sizes::default();
+        let part = (bytes / 64 / u64::from(volumes.max(1))).clamp(256 << 10, most.checkpoint_bytes);
+        let checkpoint_bytes: u64 = 1 << part.ilog2();
+        Sizes { checkpoint_bytes, wal_bytes: (checkpoint_bytes / 8).clamp(64 << 10, most.wal_bytes), ..most }
     }
 }
 

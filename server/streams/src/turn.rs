@@ -15,6 +15,8 @@ use std::io::Write;
 use twox_hash::XxHash3_64;
 
 const SCRATCH_BYTES_MAX: usize = 256 << 10;
+/// Fits the largest messages, however small the memory is.
+const OVERFLOW_BYTES_MIN: usize = 64 << 20;
 
 /// What outlasts a turn.
 #[derive(Debug, Default)]
@@ -33,6 +35,18 @@ pub struct Common {
     pub is_leaving: bool,
 }
 
+impl Common {
+    /// Memory for the streams of all shards.
+    pub fn memory_bytes_max(&self) -> usize {
+        self.settings.memory_bytes_max.saturating_mul(self.shards.into())
+    }
+
+    /// The part of it that streams may keep for as long as they have their data.
+    pub fn retained_bytes_max(&self) -> usize {
+        self.memory_bytes_max() / 8 * 7
+    }
+}
+
 pub struct Turn<'a> {
     pub host: &'a mut dyn Host,
     pub common: &'a mut Common,
@@ -48,6 +62,13 @@ impl Turn<'_> {
         let result = work(self);
         self.budget.0 += kept;
         result
+    }
+
+    /// The unwritten data at which input is refused. It bounds the input that pausing does not stop, such as
+    /// messages that the server republishes.
+    pub fn overflow_bytes(&self) -> usize {
+        let bytes = self.common.memory_bytes_max() / 4 * 3;
+        if self.host.pauses_publishers() { bytes.max(OVERFLOW_BYTES_MIN) } else { bytes }
     }
 
     pub fn random(&mut self) -> u64 {

@@ -21,7 +21,8 @@ pub enum MemoryKind {
     /// Dead letters, message ids and tracked requests, as of the last tick. These grow slowly and have their
     /// own limits.
     Others,
-    /// The stream engine, which enforces its own limit.
+    /// Messages by which paused publishers have exceeded the stream windows. They count against the memory
+    /// for reassembly, or else every publisher could add one large message.
     Streams,
 }
 
@@ -161,7 +162,7 @@ impl MemoryAccounting {
     }
 
     fn has_room_for(&self, bytes: usize, bytes_max: usize) -> bool {
-        let taken = self.of(MemoryKind::Reassembly) + self.reserved_bytes;
+        let taken = self.of(MemoryKind::Reassembly) + self.of(MemoryKind::Streams) + self.reserved_bytes;
         taken == 0 || taken + bytes <= bytes_max
     }
 

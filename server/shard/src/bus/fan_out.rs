@@ -1,11 +1,11 @@
 //! Sends a message to its match set: local subscribers, other shards, streams and queue groups.
 
 use super::sinks::Sinks;
-use crate::base::ids::{ConnectionId, ShardId};
+use crate::base::ids::{ConnectionId, ShardId, StreamTarget};
 use crate::budget::steps::{MEMBER_STEPS, MEMBERS_PER_STEP};
 use crate::delivery::run::Run;
 use crate::event::turn::Turn;
-use crate::mesh::Forwarded;
+use crate::mesh::{Forwarded, WindowKey};
 use crate::message::mesh_batch::{Forward, Recipient, Routing};
 use crate::message::{Message, Publication, parsed_prefix, steps_of_header_parsing};
 use crate::metrics::Counter;
@@ -393,7 +393,17 @@ impl FanOut<'_> {
             let recipient = Some(Recipient::Streams(target));
             let way = Routing { subject_hash: self.subject_hash, plain: false, recipient, hops: 0 };
             let forwarded = self.sinks.mesh.forward_to_streams(&Forward { message, way }, turn);
-            taken |= self.apply_mesh_backpressure(forwarded, message.publication, turn);
+            let Message { subject, publication } = message;
+            taken |=
+                forwarded == Forwarded::Taken || self.apply_mesh_backpressure(forwarded, publication, turn);
+            if let StreamTarget::Stream(id) = target {
+                let bytes = subject.len()
+                    + publication.reply.map_or(0, <[u8]>::len)
+                    + publication.payload.bytes().len();
+                if self.sinks.fills_window(WindowKey::Messages(id), bytes, publication.publisher) {
+                    self.sinks.delivery.pause_and_yield(publication.publisher.connection, turn);
+                }
+            }
         }
         taken
     }

@@ -83,15 +83,10 @@ impl Bus {
             Record::MembersChanged { account, group } => {
                 self.sinks.ack_groups.members_elsewhere(account, group);
             }
-            Record::Streams { bytes, droppable } => {
-                let (own, mesh) = (self.sinks.own, &mut self.sinks.mesh);
+            Record::Streams { bytes } => {
                 // Charge more than streams need to process the record, so that their backlog does not grow.
                 turn.charge(MEMBER_STEPS + 4 * steps_of(bytes.len()));
-                if droppable && !mesh.has_room_for(own, bytes.len()) {
-                    turn.counters.add(Counter::DropsMeshFull, 1);
-                } else {
-                    mesh.push(own, record, turn);
-                }
+                self.sinks.mesh.push(self.sinks.own, record, turn);
             }
             Record::Pause { publisher } => self.sinks.delivery.pause(publisher, turn),
             Record::Resume { publisher } => self.sinks.delivery.resume(publisher, turn),

@@ -1,11 +1,11 @@
 //! The destinations of a matched message: local outboxes, mesh links and ack groups.
 
 use crate::ack_groups::AckGroups;
-use crate::base::ids::{HashSeed, ShardId};
-use crate::budget::memory_accounting::MemoryAccounting;
+use crate::base::ids::{HashSeed, PublisherId, ShardId};
+use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind};
 use crate::delivery::Delivery;
 use crate::limits::Limits;
-use crate::mesh::Mesh;
+use crate::mesh::{Mesh, WindowKey};
 use std::rc::Rc;
 
 #[derive(Debug)]
@@ -39,6 +39,20 @@ impl Sinks {
         self.mesh.change_limits(Rc::clone(&limits));
         self.ack_groups.unpublished.bytes_max = limits.mesh_pending_bytes_max;
         self.limits = limits;
+    }
+
+    /// Counts a message against a stream window. Returns whether the caller must pause its publisher.
+    #[inline]
+    pub fn fills_window(&mut self, key: WindowKey, bytes: usize, publisher: PublisherId) -> bool {
+        let fills = self.mesh.can_pause(publisher) && self.mesh.windows.add(key, bytes, publisher.connection);
+        if fills {
+            self.count_window_excess();
+        }
+        fills
+    }
+
+    pub fn count_window_excess(&mut self) {
+        self.memory.set(MemoryKind::Streams, self.mesh.windows.excess_bytes());
     }
 
     /// Verifies the running totals and indexes by recounting.

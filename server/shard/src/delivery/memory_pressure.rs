@@ -17,8 +17,11 @@ const _: () = assert!(FIRST_PERCENT + STEP_PERCENT * (LANES - 1) <= 100, "all la
 const _: () = assert!(STEP_PERCENT < HYSTERESIS_PERCENT && HYSTERESIS_PERCENT < THROTTLE_PERCENT);
 const _: () = assert!(THROTTLE_PERCENT < FIRST_PERCENT, "throttling precedes shedding");
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct MemoryPressure {
+    /// The shard's memory, its share of what streams use, and the rest, which is for clients.
+    limit: usize,
+    streams_bytes: usize,
     bytes_max: usize,
     /// Memory use at the last update.
     bytes: usize,
@@ -32,13 +35,19 @@ pub struct MemoryPressure {
 
 impl MemoryPressure {
     pub fn new(bytes_max: usize) -> MemoryPressure {
-        let mut pressure = MemoryPressure { bytes_max, bytes: 0, stage: 0, lower: 0, upper: 0, span: 0 };
-        pressure.bound();
+        let mut pressure = MemoryPressure::default();
+        pressure.limit(bytes_max);
         pressure
     }
 
     pub fn limit(&mut self, bytes_max: usize) {
-        self.bytes_max = bytes_max;
+        self.limit = bytes_max;
+        self.leave_to_streams(self.streams_bytes);
+    }
+
+    /// Lowers the limit by memory that streams use. Shedding cannot free that, so it causes no pressure.
+    pub fn leave_to_streams(&mut self, bytes: usize) {
+        (self.streams_bytes, self.bytes_max) = (bytes, self.limit - bytes.min(self.limit / 4 * 3));
         self.bound();
     }
 

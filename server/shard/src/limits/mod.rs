@@ -230,9 +230,9 @@ impl Limits {
         self.memory_bytes_max / 6
     }
 
-    /// Memory for streams. They do not release it, so it is below the level at which memory pressure ends.
+    /// This shard's contribution to the server's memory for streams. Clients get what streams do not use.
     pub fn streams_bytes_max(&self) -> usize {
-        self.memory_bytes_max / 4
+        self.memory_bytes_max / 4 * 3
     }
 
     /// Bytes that each publisher may add to a backlogged mesh link.

@@ -2,6 +2,7 @@
 
 use super::interest::Interest;
 use super::publisher_quota::PublisherQuota;
+use super::stream_windows::StreamWindows;
 use crate::base::ids::{ConnectionId, Nanos, PublisherId, ShardId, ShardSet};
 use crate::base::lanes::{LANES, Lane, Scheduler};
 use crate::budget::memory_accounting::OWN_BYTES_MIN;
@@ -33,6 +34,7 @@ pub struct Mesh {
     /// Smaller in short turns, because a request waits behind several batches.
     batch_bytes: usize,
     pub interest: Interest,
+    pub windows: StreamWindows,
 }
 
 /// The result of forwarding a message.
@@ -58,6 +60,7 @@ impl Mesh {
         Mesh {
             own,
             interest: Interest::new(limits.shards, own),
+            windows: StreamWindows::new(&limits),
             links,
             batch_bytes: limits.mesh_batch_bytes,
             limits,
@@ -87,9 +90,26 @@ impl Mesh {
         Forwarded::Taken
     }
 
-    /// Queues a message for the next turn of this shard's streams, with the backpressure of any other link.
+    /// Queues a message for the next turn of this shard's streams. A client's message is never dropped.
     pub fn forward_to_streams(&mut self, forward: &Forward<'_>, turn: &mut Turn<'_>) -> Forwarded {
-        self.forward_slow_path(self.own, forward, turn)
+        let publisher = forward.message.publication.publisher;
+        let can_pause = self.can_pause(publisher);
+        if !can_pause && !self.has_room_for_server(self.own) {
+            turn.counters.add(Counter::DropsMeshFull, 1);
+            return Forwarded::Dropped;
+        }
+        let link = &mut self.links[usize::from(self.own)];
+        let sizes = (self.batch_bytes, SMALL_REQUEST_BYTES.min(self.limits.mesh_batch_bytes / 16));
+        let pauses = can_pause
+            && link.pending_bytes() >= slow_path_from(self.batch_bytes, &self.limits)
+            && link.exceeds_quota(forward, sizes, turn.now)
+            && link.paused.insert(publisher.connection);
+        self.push_message(self.own, forward, turn);
+        if pauses { Forwarded::QueuedAndPause(publisher.connection) } else { Forwarded::Taken }
+    }
+
+    pub fn can_pause(&self, publisher: PublisherId) -> bool {
+        publisher.shard == self.own && !publisher.is_server()
     }
 
     #[inline]
@@ -208,14 +228,10 @@ impl Mesh {
         shards.iter().any(|shard| self.is_half_full(shard))
     }
 
-    /// Whether the link accepts a client message of this size.
-    pub fn has_room_for(&self, shard: ShardId, bytes: usize) -> bool {
-        self.links[usize::from(shard)].pending_bytes() <= self.limits.link_bytes_max(bytes)
-    }
-
-    /// Registers a client for pausing if the link is half full. Returns whether the caller must pause it.
-    pub fn should_pause(&mut self, shard: ShardId, client: ConnectionId) -> bool {
-        self.is_half_full(shard) && self.links[usize::from(shard)].paused.insert(client)
+    /// Whether the link accepts the server's own messages to streams, which no window limits.
+    pub fn has_room_for_server(&self, shard: ShardId) -> bool {
+        !self.is_overfull(shard)
+            || self.links[usize::from(shard)].pending_bytes() <= self.limits.memory_bytes_max / 4
     }
 
     /// Whether records are queued for this shard's streams.
@@ -281,6 +297,7 @@ impl Mesh {
     pub fn check(&self) {
         assert!(self.links[usize::from(self.own)].announced, "the local link stays marked as announced");
         self.links.iter().for_each(Link::check);
+        self.windows.check();
     }
 }
 

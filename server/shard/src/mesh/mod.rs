@@ -6,6 +6,8 @@
 mod interest;
 mod link;
 mod publisher_quota;
+mod stream_windows;
 
 pub use crate::message::mesh_batch::MeshBatch;
 pub(crate) use link::{Forwarded, Mesh};
+pub(crate) use stream_windows::WindowKey;

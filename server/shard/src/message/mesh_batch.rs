@@ -119,8 +119,6 @@ pub enum Record<'a> {
     /// Opaque data for the receiver's streams.
     Streams {
         bytes: &'a [u8],
-        /// A full queue may drop it: the client that sent it notices the missing reply.
-        droppable: bool,
     },
     /// The sender accepts no more client messages. Hand-overs and server messages may follow.
     Fence,
@@ -236,10 +234,9 @@ impl MeshBatch {
                 self.bytes.extend_from_slice(&account.0.to_le_bytes());
                 self.put(group.as_bytes());
             }
-            Record::Streams { bytes, droppable } => {
+            Record::Streams { bytes } => {
                 self.push_number(STREAMS, bytes.len() as u64);
                 self.bytes.extend_from_slice(bytes);
-                self.bytes.push(droppable.into());
             }
             Record::Relocation { bytes } => {
                 self.bytes.push(RELOCATION);
@@ -449,7 +446,7 @@ impl<'a> Reader<'a> {
             STREAMS => {
                 self.take(1);
                 let length = self.u64() as usize;
-                Record::Streams { bytes: self.take(length), droppable: self.take(1)[0] != 0 }
+                Record::Streams { bytes: self.take(length) }
             }
             RELOCATION => {
                 self.take(1);

@@ -32,7 +32,7 @@ const _: () = assert!(ENOUGH_PERCENT < SHORT_PERCENT);
 impl ShardState {
     /// Disconnects clients that have stopped reading or stalled inside a message, largest first.
     pub(super) fn shed_stalled_clients(&mut self, turn: &mut Turn<'_>) {
-        let most = self.bus.limits().memory_bytes_max / 100;
+        let most = self.bus.sinks.delivery.pressure.bytes_max() / 100;
         // The output of closed connections will be freed soon.
         let delivery = &self.bus.sinks.delivery;
         let mut left = self.bus.memory_bytes().saturating_sub(delivery.own_part(delivery.discarded.bytes()));
@@ -58,7 +58,12 @@ impl ShardState {
         if !self.bus.sinks.memory.has_waiters() {
             return;
         }
-        let idle = self.clients.iter().filter(|client| self.is_reassembly_stalled(client, turn.now));
+        // A client that waits for a stream is not at fault, and closing it would lose its messages.
+        let excused = self.bus.sinks.mesh.windows.paused();
+        let idle = self
+            .clients
+            .iter()
+            .filter(|client| self.is_reassembly_stalled(client, turn.now) && !excused.contains(&client.id()));
         let idle = idle.map(|client| (client.id(), client.sender().partial_bytes())).take(SHED_AT_ONCE);
         for (id, bytes) in idle.collect::<Vec<_>>() {
             self.bus.sinks.memory.note_stalled(bytes);

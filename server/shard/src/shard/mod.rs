@@ -315,6 +315,7 @@ impl Shard {
     /// Memory held on behalf of clients.
     pub fn memory_bytes(&self) -> usize {
         self.state.bus.memory_bytes()
+            + self.state.streams.as_ref().map_or(0, |bridge| bridge.streams.memory_bytes())
     }
 
     /// The memory of one outbox, for the simulator's checks.

@@ -5,12 +5,12 @@ use super::envelope::{ADMINISTRATOR, Envelope, INTERNAL_INBOX, Output, asker_of,
 use super::host::{Destination, HostState, Scope, ShardHost};
 use super::internal_client::{InternalClient, Request};
 use crate::base::ids::{AccountId, Nanos, PublisherId, ShardId, StreamTarget};
-use crate::budget::memory_accounting::MemoryKind;
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::clients::Clients;
 use crate::event::StreamsEvent;
 use crate::event::turn::Turn;
+use crate::mesh::WindowKey;
 use crate::message::Publication;
 use crate::message::mesh_batch::MeshBatch;
 use crate::message::mesh_batch::{MeshPublish, Read, Recipient, Record};
@@ -49,7 +49,10 @@ impl Bridge {
     }
 
     pub fn has_input(&self, bus: &Bus) -> bool {
-        self.unfinished.is_some() || !self.state.answers.is_empty() || bus.sinks.mesh.has_own()
+        self.unfinished.is_some()
+            || !self.state.answers.is_empty()
+            || bus.sinks.mesh.has_own()
+            || bus.sinks.mesh.windows.needs_probes()
     }
 
     pub fn due(&self, bus: &Bus) -> Option<Nanos> {
@@ -62,6 +65,7 @@ impl Bridge {
             .into_iter()
             .chain(self.state.watched.first_key_value().map(|_| self.watch_due))
             .chain(self.internal_client.due(bus, &self.streams))
+            .chain(self.state.probes.due)
             .min()
     }
 
@@ -114,7 +118,8 @@ impl Bridge {
             internal_client: &mut self.internal_client,
             clock,
         });
-        bus.sinks.memory.set(MemoryKind::Streams, self.streams.memory_bytes());
+        bus.sinks.count_window_excess();
+        bus.sinks.delivery.pressure.leave_to_streams(self.streams.average_memory_bytes());
     }
 
     pub fn handle(
@@ -241,6 +246,9 @@ impl Dispatcher<'_, '_> {
         while self.host.turn.taken() <= steps / 2 && self.internal_client.step(self.streams, &mut self.host) {
             self.send_internal_request();
         }
+        if self.host.bus.sinks.mesh.windows.needs_probes() {
+            self.host.send_probes();
+        }
         while self.host.turn.taken() < steps
             && let Some((batch, done)) =
                 unfinished.take().or_else(|| Some((self.host.bus.sinks.mesh.take(own)?, 0)))
@@ -249,7 +257,7 @@ impl Dispatcher<'_, '_> {
                 match record {
                     _ if self.host.turn.taken() >= steps => return true,
                     Read::Publish(publish) => self.ingest(&publish),
-                    Read::Control(Record::Streams { bytes, .. }) => self.open(bytes),
+                    Read::Control(Record::Streams { bytes }) => self.open(bytes),
                     Read::Control(other) => unreachable!("{other:?} is for another shard"),
                 }
                 false
@@ -258,6 +266,7 @@ impl Dispatcher<'_, '_> {
         }
         self.host.bus.mesh_room(own, self.host.turn);
         self.call(|streams, host, clock| streams.work(steps, host, clock));
+        self.host.release_probes(self.streams);
     }
 
     /// Handles a message that was published on this shard.
@@ -327,23 +336,35 @@ impl Dispatcher<'_, '_> {
     }
 
     fn dispatch(&mut self, target: StreamTarget, incoming: Incoming<'_>) {
-        let (sinks, bytes) = (&self.host.bus.sinks, incoming.payload.len());
         let shard = match target {
-            StreamTarget::Api => self.streams.shard_of(incoming.account, incoming.subject),
-            StreamTarget::Stream(id) => id.shard(sinks.limits.shards as u16),
+            StreamTarget::Api => self.route_request(&incoming),
+            StreamTarget::Stream(id) => id.shard(self.host.bus.limits().shards as u16),
         };
-        if shard == sinks.own {
+        if shard == self.host.bus.sinks.own {
             return self.submit(target, incoming);
         }
-        if sinks.mesh.is_throttled(shard, publisher_of(incoming.asker), self.host.turn.now) {
-            self.host.slow_down(incoming.asker, bytes);
-        }
-        // As for any forwarded message, pause the publisher instead of dropping.
-        let (sinks, client) = (&mut self.host.bus.sinks, publisher_of(incoming.asker).connection);
-        if sinks.mesh.should_pause(shard, client) {
-            sinks.delivery.pause(client, self.host.turn);
-        }
         self.host.send_envelope(shard, &Envelope::Incoming(target, incoming));
+    }
+
+    /// Returns the shard that handles a request, and applies that shard's backpressure to the client.
+    fn route_request(&mut self, incoming: &Incoming<'_>) -> ShardId {
+        let Incoming { account, asker, subject, reply, headers, payload } = *incoming;
+        let (sinks, client) = (&mut self.host.bus.sinks, publisher_of(asker));
+        let key = match (!reply.is_empty()).then(|| self.streams.stream_of_ack(account, subject)).flatten() {
+            Some(id) => WindowKey::Acks(id),
+            None => WindowKey::Requests(self.streams.shard_of(account, subject)),
+        };
+        if key == WindowKey::Requests(sinks.own) {
+            return sinks.own;
+        }
+        if sinks.fills_window(key, subject.len() + reply.len() + headers.len() + payload.len(), client) {
+            sinks.delivery.pause(client.connection, self.host.turn);
+        }
+        let shard = key.shard(sinks.limits.shards);
+        if sinks.mesh.is_throttled(shard, client, self.host.turn.now) {
+            self.host.slow_down(asker, payload.len());
+        }
+        shard
     }
 
     fn submit(&mut self, target: StreamTarget, incoming: Incoming<'_>) {
@@ -361,11 +382,10 @@ impl Dispatcher<'_, '_> {
     fn open(&mut self, bytes: &[u8]) {
         self.host.turn.charge(steps_of(bytes.len()));
         match postcard::from_bytes(bytes).expect("a shard wrote the envelope") {
-            Envelope::Incoming(target, incoming) => {
-                if self.host.bus.sinks.mesh.is_half_full(self.host.bus.sinks.own) {
-                    self.host.slow_down(incoming.asker, bytes.len());
-                }
-                self.submit(target, incoming);
+            Envelope::Incoming(target, incoming) => self.submit(target, incoming),
+            Envelope::Probe { from, key, bytes } => self.host.on_probe(from, key, bytes, self.streams),
+            Envelope::ProbeReturned { key, bytes } => {
+                self.host.return_probe(self.host.bus.sinks.own, key, bytes)
             }
             Envelope::Note(note) => self.call(|streams, host, clock| streams.note(note, host, clock)),
             Envelope::Reply { from, output: Output { to, message, content } } => {

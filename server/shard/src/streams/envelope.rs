@@ -4,6 +4,7 @@ use crate::base::ids::{AccountId, ConnectionId, PublisherId, ShardId, StreamTarg
 use crate::budget::steps::steps_of;
 use crate::bus::sinks::Sinks;
 use crate::event::turn::Turn;
+use crate::mesh::WindowKey;
 use crate::message::mesh_batch::Record;
 use crate::metrics::Counter;
 use ringbolt_streams::{Address, Asker, Content, Incoming, Outgoing};
@@ -17,6 +18,7 @@ pub const ADMINISTRATOR: ConnectionId = ConnectionId { slot: u32::MAX, generatio
 pub const INTERNAL_INBOX: &str = "_INBOX.ringbolt";
 
 const BUFFER_BYTES_MAX: usize = 256 << 10;
+const SHORT_REPLY_BYTES: usize = 2 << 10;
 
 /// A message that the streams engine sends.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -34,13 +36,37 @@ pub enum Envelope<'a> {
     /// From one engine to another.
     Note(&'a serde_bytes::Bytes),
     /// To be routed by the requester's shard, which knows the requester's permissions.
-    Reply { from: ShardId, output: Output<'a> },
+    Reply {
+        from: ShardId,
+        output: Output<'a>,
+    },
     /// Already routed: for one member of the address's group, or else for the plain subscriptions.
-    Routed { from: ShardId, output: Output<'a> },
+    Routed {
+        from: ShardId,
+        output: Output<'a>,
+    },
     /// Whether all subscribers of a subject on that shard have full outboxes.
-    Congested { shard: ShardId, account: AccountId, subject: &'a str, is_full: bool },
+    Congested {
+        shard: ShardId,
+        account: AccountId,
+        subject: &'a str,
+        is_full: bool,
+    },
     /// A stream has stored the dead letter that had this reply subject.
-    DeadLetterStored { account: AccountId, reply: &'a str },
+    DeadLetterStored {
+        account: AccountId,
+        reply: &'a str,
+    },
+    /// Follows this many bytes of a window, and is returned when its destination can take more.
+    Probe {
+        from: ShardId,
+        key: WindowKey,
+        bytes: usize,
+    },
+    ProbeReturned {
+        key: WindowKey,
+        bytes: usize,
+    },
 }
 
 /// Serialises envelopes onto mesh links through one reused buffer.
@@ -57,8 +83,15 @@ impl EnvelopeWriter {
         turn: &mut Turn<'_>,
     ) -> bool {
         let fits = match envelope {
-            Envelope::Note(_) | Envelope::Congested { .. } => true,
-            Envelope::Incoming(_, incoming) => sinks.mesh.has_room_for(shard, incoming.payload.len()),
+            Envelope::Note(_)
+            | Envelope::Congested { .. }
+            | Envelope::Probe { .. }
+            | Envelope::ProbeReturned { .. } => true,
+            Envelope::Incoming(_, incoming) => {
+                sinks.mesh.can_pause(publisher_of(incoming.asker)) || sinks.mesh.has_room_for_server(shard)
+            }
+            // Windows bound the requests, and so their short replies.
+            Envelope::Reply { output, .. } if output.message.whole.len() <= SHORT_REPLY_BYTES => true,
             _ => !sinks.mesh.is_overfull(shard),
         };
         if !fits {
@@ -68,8 +101,7 @@ impl EnvelopeWriter {
         let bytes = &mut *self.0.borrow_mut();
         postcard::to_io(envelope, &mut *bytes).expect("writing to a vector cannot fail");
         turn.charge(steps_of(bytes.len()));
-        let droppable = matches!(envelope, Envelope::Incoming(..) | Envelope::DeadLetterStored { .. });
-        sinks.mesh.push(shard, &Record::Streams { bytes, droppable }, turn);
+        sinks.mesh.push(shard, &Record::Streams { bytes }, turn);
         bytes.clear();
         bytes.shrink_to(BUFFER_BYTES_MAX);
         true

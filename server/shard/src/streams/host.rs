@@ -1,6 +1,7 @@
 //! The shard's side of [`Host`]: resolves the engine's addresses and reports whether their receivers keep up.
 
 use super::envelope::{ADMINISTRATOR, Envelope, EnvelopeWriter, INTERNAL_INBOX, Output, publisher_of};
+use super::held_probes::HeldProbes;
 use super::output::StreamMessage;
 use crate::accounts::imports::Hop;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, ShardId, StreamTarget};
@@ -44,6 +45,7 @@ pub struct HostState {
     pub watched: BTreeMap<(ShardId, AccountId, String), String>,
     /// Responses for the internal client, with their tickets.
     pub answers: VecDeque<(u64, Vec<u8>)>,
+    pub probes: HeldProbes,
     /// When each kind of incident may be logged again.
     lines_due: [Nanos; 3],
     envelopes: EnvelopeWriter,
@@ -353,6 +355,10 @@ impl Host for ShardHost<'_, '_> {
 
     fn disk(&mut self, operation: Operation) {
         self.turn.effects.disk.push(operation);
+    }
+
+    fn pauses_publishers(&self) -> bool {
+        true
     }
 
     fn slow_down(&mut self, asker: Asker, bytes: usize) {

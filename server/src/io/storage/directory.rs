@@ -1,12 +1,13 @@
 //! The store directory and its exclusive lock.
 
+use super::btrfs;
 use super::power_cut::PowerCut;
 use crate::io::os::files::sync_folder_of;
-use ringbolt_streams::FileName;
+use ringbolt_streams::{FileName, Sizes};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,8 +19,11 @@ const LOCK_POLL: Duration = Duration::from_millis(5);
 #[derive(Clone, Debug)]
 pub struct Directory {
     pub(super) path: PathBuf,
-    /// The directory itself is locked, which needs no disk space and leaves no stale lock file.
+    /// The directory itself is locked, which needs no disk space and excludes version 0.1.0.
     pub(super) file: Arc<File>,
+    /// NFS shows other hosts only the locks on regular files.
+    lock_file: Option<Arc<File>>,
+    pub(super) is_btrfs: bool,
     pub(super) power_cut: Option<PowerCut>,
 }
 
@@ -28,8 +32,14 @@ impl Directory {
     pub(super) fn create(path: &Path) -> io::Result<Directory> {
         let path = &locate(path);
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-        let directory = Directory::lock(path)?;
+        let mut directory = Directory::lock(path)?;
         directory.check_access(Access::WRITE_OK)?;
+        if directory.lock_file.is_none() {
+            directory.lock_file = lock_file(path, true)?;
+        }
+        if directory.is_btrfs {
+            btrfs::convert(&directory)?;
+        }
         if directory.list()?.is_empty() {
             // The parent directories may be unsynced, for example after an interrupted start.
             for folder in path.canonicalize()?.ancestors().filter(|folder| folder.parent().is_some()) {
@@ -55,12 +65,11 @@ impl Directory {
                 theirs.display()
             )));
         }
-        if file.try_lock().is_err() {
-            tracing::info!("{} is in use: waiting for up to {LOCK_TIME_MAX:?}", path.display());
-            await_lock(&file, LOCK_TIME_MAX)?;
-        }
+        lock_or_wait(&file, path)?;
+        let (lock_file, is_btrfs) = (lock_file(path, false)?, btrfs::is_btrfs(&file));
         let power_cut = PowerCut::is_wanted().then(|| PowerCut::roll_back(path)).transpose()?;
-        let directory = Directory { path: path.to_owned(), file: Arc::new(file), power_cut };
+        let directory =
+            Directory { path: path.to_owned(), file: Arc::new(file), lock_file, is_btrfs, power_cut };
         directory.check_access(Access::READ_OK)?;
         Ok(directory)
     }
@@ -85,6 +94,15 @@ impl Directory {
         }
         files.sort_unstable();
         Ok(files)
+    }
+
+    /// File sizes that suit the space that the store has or can still get.
+    pub(super) fn sizes(&self, shards: u16) -> Sizes {
+        let system = rustix::fs::fstatvfs(&self.file).ok().filter(|system| system.f_blocks > 0);
+        let free = system.map_or(u64::MAX, |system| system.f_bavail.saturating_mul(system.f_frsize));
+        let files = self.list().unwrap_or_default();
+        let volumes = files.iter().map(|(name, _)| name.volume.saturating_add(1)).fold(shards, u16::max);
+        Sizes::for_disk(files.iter().map(|&(_, bytes)| bytes).fold(free, u64::saturating_add), volumes)
     }
 
     /// The size of the file system, if it reports one.
@@ -132,6 +150,37 @@ fn check_access(path: &Path, access: Access) -> io::Result<()> {
          run `{fix}` on the store"
     );
     Err(io::Error::new(io::ErrorKind::PermissionDenied, message))
+}
+
+/// Locks the file `lock`. Returns `None` if it is missing and is not to be created, or the disk is full.
+fn lock_file(directory: &Path, creates: bool) -> io::Result<Option<Arc<File>>> {
+    use io::ErrorKind::{NotFound, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+    let path = directory.join("lock");
+    if creates {
+        check_access(&path, Access::WRITE_OK)?;
+    }
+    // NFS grants an exclusive lock only on a file that is open for writing.
+    match File::options().write(true).create(creates).mode(0o600).custom_flags(libc::O_NOFOLLOW).open(&path) {
+        Ok(file) => lock_or_wait(&file, directory).map(|()| Some(Arc::new(file))),
+        Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => {
+            tracing::warn!("Streams: cannot create {}, which excludes other hosts: {error}", path.display());
+            Ok(None)
+        }
+        // A check of a read-only copy needs no lock.
+        Err(error)
+            if !creates && matches!(error.kind(), NotFound | PermissionDenied | ReadOnlyFilesystem) =>
+        {
+            Ok(None)
+        }
+        Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
+    }
+}
+
+fn lock_or_wait(file: &File, directory: &Path) -> io::Result<()> {
+    file.try_lock().or_else(|_| {
+        tracing::info!("{} is in use: waiting for up to {LOCK_TIME_MAX:?}", directory.display());
+        await_lock(file, LOCK_TIME_MAX)
+    })
 }
 
 pub(super) fn await_lock(file: &File, timeout: Duration) -> io::Result<()> {

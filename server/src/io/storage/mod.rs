@@ -1,6 +1,7 @@
 //! File I/O for streams: the store directory, disk operations and recovery at startup.
 
 mod blocking;
+mod btrfs;
 mod descriptors;
 mod directory;
 mod disk;

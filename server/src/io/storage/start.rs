@@ -9,7 +9,7 @@ use crate::config::nats::temporary_store;
 use ringbolt_ring::Ring;
 use ringbolt_shard::Shard;
 use ringbolt_shard::limits::Limits;
-use ringbolt_streams::{Listing, Mode, Recovered, Settings, Sizes, Streams, SyncPolicy};
+use ringbolt_streams::{Listing, Mode, Recovered, Settings, Streams, SyncPolicy};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -44,6 +44,7 @@ impl Store {
         let rules = &mut settings.rules;
         let [memory, files] = rules.stored_bytes_max;
         rules.memory_bytes_max = limits.streams_bytes_max();
+        rules.sizes = directory.sizes(limits.shards as u16);
         rules.stored_bytes_max = [
             memory.or(Some((rules.memory_bytes_max * limits.shards) as u64)),
             files.or(directory.capacity()),
@@ -106,11 +107,11 @@ impl ShardStore {
 /// Recovers all volumes on `shards` threads, creating at least one per shard. Returns them in order.
 pub fn recover_all(directory: &Directory, shards: u16, mode: Mode) -> Result<Vec<Recovered>, String> {
     let files = || Blocking::new(directory).map_err(|error| format!("cannot set up disk I/O: {error}"));
-    let mut own = files()?;
+    let (mut own, sizes) = (files()?, directory.sizes(shards));
     let roots = Mutex::new(ringbolt_streams::open(&mut own, shards, secret())?);
     let work = |mut files: Blocking| -> Result<Vec<Recovered>, String> {
         let roots = std::iter::from_fn(|| roots.lock().unwrap_or_else(PoisonError::into_inner).pop());
-        roots.map(|root| ringbolt_streams::recover(&mut files, root, Sizes::default(), mode)).collect()
+        roots.map(|root| ringbolt_streams::recover(&mut files, root, sizes, mode)).collect()
     };
     std::thread::scope(|scope| {
         // If a thread or a ring cannot be created, the others do its work.

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 pub const NAMES_A_PAGE: usize = 1024;
 pub const INFOS_A_PAGE: usize = 256;
-/// A page ends early once its configurations are so long.
-const PAGE_BYTES_MAX: usize = 256 << 10;
+/// A page with this many bytes of configurations ends early and reports a lower `limit`.
+const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// A request that is answered with JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -119,10 +119,10 @@ impl Page {
             taken += bytes(item);
             fits
         };
-        (
-            json!({ "total": total, "offset": offset, "limit": limit }),
-            all.skip(offset).take(limit).take_while(fits).collect(),
-        )
+        let items: Vec<T> = all.skip(offset).take(limit).take_while(fits).collect();
+        // Clients ask for the next page at `offset + limit`.
+        let limit = if offset + items.len() < total { items.len() } else { limit };
+        (json!({ "total": total, "offset": offset, "limit": limit }), items)
     }
 }
 
@@ -216,5 +216,16 @@ impl Call {
             config.name = name.to_owned();
         }
         Ok(define)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_that_is_cut_by_size_reports_its_length_as_the_limit() {
+        let (answer, items) = Page::default().of(0..10, INFOS_A_PAGE, |_| PAGE_BYTES_MAX / 4);
+        assert_eq!((items.len(), &answer["limit"]), (4, &json!(4)));
     }
 }

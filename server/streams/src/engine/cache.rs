@@ -14,7 +14,7 @@ const CHUNK_BYTES_MIN: usize = 256;
 impl Engine {
     pub fn fetch(&mut self, turn: &mut Turn<'_>) {
         // What is being read must not push what was just read out before it is used.
-        let bytes_max = turn.common.settings.cache_bytes_max() / 4;
+        let bytes_max = self.cache_bytes_max(turn) / 4;
         while !self.wanted.is_empty()
             && self.reading.len() < READS_MAX
             && self.reads_rest_until <= turn.clock.now
@@ -73,7 +73,7 @@ impl Engine {
     }
 
     pub fn evict(&mut self, turn: &mut Turn<'_>) {
-        while self.is_overcached(turn.common.settings.cache_bytes_max())
+        while self.is_overcached(self.cache_bytes_max(turn))
             && turn.budget.take(8).is_ready()
             && let Some(chunk @ (id, key, place)) = self.cached.pop_front()
         {

@@ -113,7 +113,7 @@ impl Streams {
         if let Some((id, _)) = self.engine.credit.take() {
             self.engine.change(id, |_| ());
         }
-        self.common.is_tight = self.engine.held_bytes() > self.common.settings.held_bytes_max();
+        self.common.is_tight = self.engine.retained_bytes() > self.common.retained_bytes_max();
         let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(steps) };
         act(&mut self.engine, &mut turn);
         self.due = Some(0);
@@ -147,7 +147,7 @@ impl Streams {
                 .room(id, bytes + CREDIT_BYTES, turn)
                 .inspect(|()| engine.credit = Some((id, CREDIT_BYTES)));
             let room = ample.or_else(|_| engine.room(id, incoming.bytes() - incoming.reply.len(), turn));
-            if engine.usage.all.here[Amount::Unwritten] as usize > turn.common.settings.held_bytes_max() / 3 {
+            if !turn.host.pauses_publishers() && engine.is_backlogged(id, turn.common) {
                 engine.credit = None;
                 turn.host.slow_down(incoming.asker, incoming.bytes());
             }
@@ -276,6 +276,7 @@ impl Streams {
                     turn.budget.charge(8);
                 }
             });
+            due = turn.share(steps, |turn| engine.retry_postponed(turn));
             let (is_last, mut number) = (is_stopping && engine.agenda.due() != Some(0), turn.common.shard);
             while engine.volumes.contains_key(&number) {
                 turn.share(steps, |turn| engine.keep_up(number, is_last, turn));
@@ -284,8 +285,7 @@ impl Streams {
             }
             engine.fetch(turn);
             turn.share(steps, |turn| engine.evict(turn));
-            let is_behind =
-                engine.catalogue.has_work() || engine.is_overcached(turn.common.settings.cache_bytes_max());
+            let is_behind = engine.catalogue.has_work() || engine.is_overcached(engine.cache_bytes_max(turn));
             let reads = Some(engine.reads_rest_until).filter(|&until| until > clock.now);
             due =
                 earliest([due, is_behind.then_some(0), reads, engine.agenda.due(), engine.tell_usage(turn)]);
@@ -326,7 +326,25 @@ impl Streams {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.engine.held_bytes() + self.engine.usage.all.here[Amount::Cached] as usize
+        self.engine.footprint().total()
+    }
+
+    /// The memory of the streams of all shards, as last reported, divided by the number of shards.
+    pub fn average_memory_bytes(&self) -> usize {
+        (self.memory_bytes() + self.engine.usage.others.total()) / usize::from(self.common.shards)
+    }
+
+    /// Whether a stream of this shard has so much unwritten data that its publishers should pause. It still
+    /// accepts the messages that are under way. Only the disk is needed for this to end, and no client; check
+    /// again after each [`Streams::work`].
+    pub fn is_backlogged(&self, id: StreamId) -> bool {
+        self.engine.is_backlogged(id, &self.common)
+    }
+
+    /// The stream that an ack subject belongs to.
+    pub fn stream_of_ack(&self, account: &str, subject: &str) -> Option<StreamId> {
+        let target = subject.starts_with("$JS.ACK.").then(|| subjects::read(subject))??;
+        self.find(account, target.stream)
     }
 
     pub fn gauges(&self) -> Gauges {

@@ -1,7 +1,6 @@
 //! Background work for a volume: snapshots, compaction of sparse segments, and freeing a full disk.
 
 use super::state::Engine;
-use super::usage::Amount;
 use crate::host::StreamId;
 use crate::store::checkpoint::Extent;
 use crate::store::disk::{Action, Failure, FileKind};
@@ -21,7 +20,7 @@ impl Engine {
         while turn.budget.take(4).is_ready()
             && let Some(Extent { stream, key, place, .. }) = self.volume(number).relocating.pop()
         {
-            if !is_last && self.held_bytes() < turn.common.settings.held_bytes_max() / 4 * 3 {
+            if !is_last && self.may_compact(turn) {
                 self.volume(number).changed_since.get_or_insert(now);
                 self.rouse(StreamId { volume: number, number: stream }, |stream| {
                     if !stream.machine.is_deleted {
@@ -30,8 +29,7 @@ impl Engine {
                 });
             }
         }
-        let is_urgent = is_last
-            || self.usage.all.here[Amount::Unwritten] as usize > turn.common.settings.held_bytes_max() / 8;
+        let is_urgent = is_last || self.needs_checkpoint(turn);
         if self.volume(number).wants_checkpoint(sizes, is_urgent, now) {
             let streams = self.of_volume(number);
             streams.iter().for_each(|&id| self.agenda.wake(id));

@@ -1,5 +1,6 @@
 //! The streams of one shard: the ways in, whose turn it is, and their volumes.
 
+mod admission;
 mod cache;
 mod entry_points;
 mod group_commit;

@@ -5,7 +5,7 @@ use super::usage::Amount;
 use crate::api::requests::Call;
 use crate::api::subjects::Verb;
 use crate::config::stream::Storage;
-use crate::error::{NO_STREAM, Result, SERVER_FULL};
+use crate::error::{NO_STREAM, Result, SERVER_FULL, TOO_MANY};
 use crate::host::StreamId;
 use crate::json;
 use crate::machine::command::Birth;
@@ -23,10 +23,12 @@ const USAGE_NANOS: u64 = 10 * MILLISECOND;
 impl Engine {
     pub fn hear(&mut self, note: Note, turn: &mut Turn<'_>) {
         match note {
+            Note::Fetched(id, ..) if self.is_backlogged(id, turn.common) => self.postponed.push_back(note),
             Note::Call(id, call, is_new) => self.call(id, call, is_new, turn),
             Note::Settled(call, listing, result) => self.settle(call, listing, result, turn),
             Note::Survey(survey) => self.survey(survey, turn),
-            Note::Usage(shard, has_failed, accounts) => {
+            Note::Usage(shard, has_failed, footprint, accounts) => {
+                self.usage.hear_footprint(shard, footprint);
                 self.catalogue.failed.extend(has_failed.then_some(shard));
                 accounts.into_iter().for_each(|(account, stored)| self.usage.hear(shard, account, stored));
             }
@@ -61,6 +63,18 @@ impl Engine {
         }
     }
 
+    /// Retries some of the postponed notes. Returns when to retry the others.
+    pub fn retry_postponed(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        for _ in 0..self.postponed.len() {
+            if turn.budget.take(4).is_pending() {
+                return Some(turn.clock.now + MILLISECOND);
+            }
+            let note = self.postponed.pop_front()?;
+            self.hear(note, turn);
+        }
+        None
+    }
+
     pub fn is_there(&self, id: StreamId) -> bool {
         self.streams.get(&id).is_some_and(|(stream, _)| !stream.machine.is_deleted)
     }
@@ -73,16 +87,15 @@ impl Engine {
         // The catalogue lets one change of a stream through at a time, and waits for its end.
         let is_change = matches!(call.verb, Verb::Create | Verb::Update | Verb::Delete);
         let (stream, _) = self.streams.get(&id).expect("nothing is passed on behind a deletion");
-        if stream.calls.len() > crate::catalogue::CALLS_AT_EASE {
+        let most = if turn.common.is_tight { 64 << 10 } else { turn.common.settings.backlog_bytes_max() };
+        if stream.calls.len() > crate::catalogue::CALLS_AT_EASE || stream.calls_bytes > most / 8 {
             turn.host.slow_down(call.reply.asker, call.bytes());
         }
-        match Stream::make_room(stream.calls_bytes, &call.reply, call.bytes(), turn) {
-            Err(error) if !is_change => {
-                let error = turn.refusal(&call.account, &call.stream, error);
-                turn.answer(call.address(), &call.kind, Err(error));
-            }
-            _ => drop(self.rouse(id, |stream| stream.call(call))),
+        if stream.calls_bytes > most && !is_change {
+            let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
+            return turn.answer(call.address(), &call.kind, Err(error));
         }
+        self.rouse(id, |stream| stream.call(call));
     }
 
     fn make(&mut self, id: StreamId, call: &Call, turn: &mut Turn<'_>) -> Result<()> {
@@ -150,16 +163,19 @@ impl Engine {
     /// Returns when there is more to tell.
     pub fn tell_usage(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         let (own, has_failed) = (turn.common.shard, self.volumes.values().any(|volume| volume.has_failed));
-        if has_failed == self.told.1 {
+        // Large changes are reported at once, so that all shards together exceed the budget by little.
+        let (footprint, step) = (self.footprint(), turn.common.settings.memory_bytes_max / 32);
+        let has_moved = turn.common.shards > 1 && footprint.distance(self.usage.reported) > step;
+        if has_failed == self.told.1 && !has_moved {
             let due = (turn.common.shards > 1 && !self.usage.untold.is_empty())
                 .then_some(self.told.0 + USAGE_NANOS)?;
             if due > turn.clock.now {
                 return Some(due);
             }
         }
-        self.told = (turn.clock.now, has_failed);
+        (self.told, self.usage.reported) = ((turn.clock.now, has_failed), footprint);
         self.catalogue.failed.extend(has_failed.then_some(own));
-        let note = Note::Usage(own, has_failed, self.usage.news());
+        let note = Note::Usage(own, has_failed, footprint, self.usage.news());
         (0..turn.common.shards).filter(|&shard| shard != own).for_each(|shard| note.send(shard, turn));
         None
     }

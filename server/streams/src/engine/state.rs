@@ -1,10 +1,9 @@
 //! All that a shard has of streams, and what follows from each change of one.
 
-use super::usage::{Amount, Usage, Weight};
+use super::usage::{Usage, Weight};
 use crate::catalogue::{Catalogue, Directory};
-use crate::config::stream::Storage;
-use crate::error::{NOT_ENABLED, Result, SERVER_FULL};
 use crate::host::StreamId;
+use crate::peer_message::Note;
 use crate::scheduler::Agenda;
 use crate::store::frame::Place;
 use crate::store::volume::Volume;
@@ -27,6 +26,8 @@ pub struct Engine {
     pub usage: Usage,
     /// When the other shards were last told of it, and whether a volume had failed then.
     pub told: (u64, bool),
+    /// Fetched messages that wait until their mirror or sourcing stream has caught up with the disk.
+    pub postponed: VecDeque<Note>,
     /// Push consumers by account and deliver subject.
     pub bindings: BTreeSet<(String, String, StreamId, usize)>,
     /// Chunks to be read, not before that time; being read; and in the cache, oldest first.
@@ -41,28 +42,6 @@ pub struct Engine {
 }
 
 impl Engine {
-    pub fn held_bytes(&self) -> usize {
-        self.usage.all.here[Amount::Held] as usize + self.directory.bytes + self.catalogue.bytes
-    }
-
-    /// Bytes of memory that an account may add with messages, and whether its consumers and requests may add
-    /// none either. Messages leave some to the consumers that are to take them away, and large accounts some
-    /// to small ones. An account with limits gets no more than those could need.
-    pub fn memory_for(&self, account: &str, turn: &mut Turn<'_>) -> (usize, bool) {
-        let (part, all) = (turn.common.settings.held_bytes_max() / 16, self.held_bytes());
-        let own = self.usage.accounts.get(account).map_or(0, |share| share.here[Amount::Held] as usize);
-        let mut left = (part * if own < part / 2 { 16 } else { 14 }).saturating_sub(all);
-        if own > part
-            && let Some([Some(memory), Some(files)]) =
-                turn.host.allowance(account).map(|limits| limits.stored_bytes_max())
-        {
-            left = left.min(
-                ((memory + files) as usize).saturating_mul(4).saturating_add(2 * part).saturating_sub(own),
-            );
-        }
-        (left.saturating_sub(part), left == 0)
-    }
-
     pub fn add(&mut self, mut stream: Box<Stream>) {
         let id = stream.id;
         stream.is_read_only = stream.is_on_disk() && self.volumes[&id.volume].has_failed;
@@ -125,24 +104,6 @@ impl Engine {
             self.streams.remove(&id);
             self.agenda.forget(id);
         }
-    }
-
-    /// Whether a stream may store so many bytes more. Decided before they are ordered, and never again.
-    pub fn room(&self, id: StreamId, bytes: usize, turn: &mut Turn<'_>) -> Result<()> {
-        let Some((stream, _)) = self.streams.get(&id) else { return Ok(()) };
-        let (storage, limits) =
-            (stream.machine.config.storage, turn.host.allowance(stream.account()).ok_or(NOT_ENABLED)?);
-        if storage == Storage::File {
-            self.volumes[&id.volume].takes_messages()?;
-        }
-        SERVER_FULL.when(bytes > self.memory_for(stream.account(), turn).0)?;
-        let most = [turn.common.settings.stored_bytes_max, limits.stored_bytes_max()]
-            .map(|most| most[storage as usize]);
-        self.usage.admit(
-            stream.account(),
-            (storage as usize, stream.machine.messages.size("", false, bytes)),
-            most,
-        )
     }
 
     pub fn of_volume(&self, volume: u16) -> Vec<StreamId> {

@@ -1,6 +1,7 @@
 //! What streams hold and store: on this shard exactly, on the others as they last said.
 
 use crate::error::{ACCOUNT_FULL, Result, SERVER_FULL};
+use crate::peer_message::Footprint;
 use crate::stream::state::Stream;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
@@ -59,6 +60,21 @@ impl Weight {
         self.0 = std::array::from_fn(|place| self.0[place] + after.0[place] - before.0[place]);
     }
 
+    /// Memory that the next flushes and checkpoint free.
+    pub fn pending(&self) -> usize {
+        (self[Amount::Unwritten] + self[Amount::FileOrdered]) as usize
+    }
+
+    pub fn retained(&self) -> usize {
+        (self[Amount::Held] as usize).saturating_sub(self.pending())
+    }
+
+    /// What other shards learn about an account: its stored bytes and, roughly, its retained memory.
+    fn summary(&self) -> [u64; 3] {
+        let [memory, file] = self.stored();
+        [memory, file, self.retained() as u64 & !0xffff]
+    }
+
     /// With what is ordered: that will not be refused any more.
     fn stored(&self) -> [u64; 2] {
         STORED.map(|(stored, ordered)| self[stored] + self[ordered])
@@ -68,8 +84,15 @@ impl Weight {
 #[derive(Debug, Default)]
 pub struct Share {
     pub here: Weight,
-    elsewhere: [u64; 2],
-    by_shard: BTreeMap<u16, [u64; 2]>,
+    /// The summaries of the other shards, and their sum.
+    by_shard: BTreeMap<u16, [u64; 3]>,
+    elsewhere: [u64; 3],
+}
+
+impl Share {
+    pub fn retained(&self) -> usize {
+        self.here.retained() + self.elsewhere[2] as usize
+    }
 }
 
 #[derive(Debug, Default)]
@@ -78,6 +101,10 @@ pub struct Usage {
     pub accounts: BTreeMap<String, Share>,
     /// Accounts of which the other shards have old news.
     pub untold: BTreeSet<String>,
+    /// The memory that this shard last reported, the reports of the others, and their sum.
+    pub reported: Footprint,
+    footprints: BTreeMap<u16, Footprint>,
+    pub others: Footprint,
 }
 
 impl Usage {
@@ -87,23 +114,32 @@ impl Usage {
             Some(share) => share.here.replace(before, after),
             None => drop(self.accounts.insert(account.to_owned(), Share { here: after, ..Share::default() })),
         }
-        if before.stored() != after.stored() && !self.untold.contains(account) {
+        if before.summary() != after.summary() && !self.untold.contains(account) {
             self.untold.insert(account.to_owned());
         }
     }
 
-    pub fn news(&mut self) -> Vec<(String, [u64; 2])> {
+    pub fn news(&mut self) -> Vec<(String, [u64; 3])> {
         std::mem::take(&mut self.untold)
             .into_iter()
-            .map(|account| (account.clone(), self.accounts[&account].here.stored()))
+            .map(|account| (account.clone(), self.accounts[&account].here.summary()))
             .collect()
     }
 
-    pub fn hear(&mut self, shard: u16, account: String, stored: [u64; 2]) {
+    pub fn hear_footprint(&mut self, shard: u16, now: Footprint) {
+        let (before, sum) = (self.footprints.insert(shard, now).unwrap_or_default(), self.others);
+        self.others = Footprint {
+            retained: sum.retained + now.retained - before.retained,
+            pending: sum.pending + now.pending - before.pending,
+            cached: sum.cached + now.cached - before.cached,
+        };
+    }
+
+    pub fn hear(&mut self, shard: u16, account: String, stored: [u64; 3]) {
         let share = self.accounts.entry(account).or_default();
         let before = share.by_shard.insert(shard, stored).unwrap_or_default();
         for sums in [&mut share.elsewhere, &mut self.all.elsewhere] {
-            *sums = [0, 1].map(|kind| sums[kind] + stored[kind] - before[kind]);
+            *sums = [0, 1, 2].map(|kind| sums[kind] + stored[kind] - before[kind]);
         }
     }
 

@@ -9,6 +9,8 @@ use serde_json::{Value, json};
 use std::task::{Poll, ready};
 
 const SUBJECTS_A_PAGE: u64 = 100_000;
+/// A page with this many bytes of subjects ends early and reports a lower `limit`.
+const SUBJECTS_BYTES_MAX: usize = 16 << 20;
 const TEXT_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Default)]
@@ -19,6 +21,7 @@ pub struct Listed {
     number: u32,
     sequence: u64,
     total: u64,
+    listed: u64,
     /// Items with a comma before each.
     subjects: String,
     deleted: String,
@@ -37,8 +40,9 @@ impl Listed {
             self.number += 1;
             if subject.sequences.count() > 0 && self.filter.matches(&subject.name) {
                 if (offset..offset + SUBJECTS_A_PAGE).contains(&self.total)
-                    && self.subjects.len() < TEXT_BYTES_MAX
+                    && self.subjects.len() < SUBJECTS_BYTES_MAX
                 {
+                    self.listed += 1;
                     self.subjects +=
                         &format!(",{}:{}", json!(subject.name.as_str()), subject.sequences.count());
                 }
@@ -61,8 +65,8 @@ impl Listed {
 
     /// Adds the numbers of the page to an info. Returns the members of its state that are text already.
     pub fn finish(&self, info: &mut Value) -> String {
-        let (offset, limit) =
-            if self.total > 0 { (self.asked.offset.max(0), SUBJECTS_A_PAGE) } else { (0, 0) };
+        let limit = if self.subjects.len() < SUBJECTS_BYTES_MAX { SUBJECTS_A_PAGE } else { self.listed };
+        let (offset, limit) = if self.total > 0 { (self.asked.offset.max(0), limit) } else { (0, 0) };
         (info["total"], info["offset"], info["limit"]) = (self.total.into(), offset.into(), limit.into());
         let subjects = self.subjects.get(1..).map(|items| format!(r#""subjects":{{{items}}},"#));
         let deleted = self.deleted.get(1..).map(|items| format!(r#""deleted":[{items}],"#));

@@ -21,15 +21,6 @@ use std::task::Poll;
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 impl Stream {
-    /// Slows down who adds to a long backlog, and refuses what would make it too long.
-    pub fn make_room(backlog: usize, reply: &Reply, bytes: usize, turn: &mut Turn<'_>) -> Result<()> {
-        let most = turn.common.settings.backlog_bytes_max();
-        if backlog > most / 8 || turn.common.is_tight {
-            turn.host.slow_down(reply.asker, bytes);
-        }
-        TOO_MANY.when(backlog > if turn.common.is_tight { 64 << 10 } else { most })
-    }
-
     /// `room`: what the limits of the server and of the account say.
     pub fn publish(&mut self, incoming: Incoming<'_>, room: Result<()>, turn: &mut Turn<'_>) {
         let reply = if self.machine.config.no_ack {
@@ -38,9 +29,7 @@ impl Stream {
             incoming.reply()
         };
         let fits = Error::new(10077, "message too large").when(incoming.bytes() >= MESSAGE_BYTES_MAX);
-        if let Err(error) =
-            fits.and(room).and(Stream::make_room(self.log.bytes, &reply, incoming.bytes(), turn))
-        {
+        if let Err(error) = fits.and(room) {
             let error = turn.refusal(self.account(), &self.machine.config.name, error);
             return self.confirm(&reply, 0, &Err(error), turn);
         }
@@ -111,10 +100,7 @@ impl Stream {
                 let is_known = self.with_consumer(key, |consumer, origin| {
                     consumer.acknowledge(delivery, incoming.payload, &reply, origin, turn)
                 });
-                if is_known
-                    && !reply.subject.is_empty()
-                    && Stream::make_room(self.log.bytes, &reply, incoming.bytes(), turn).is_ok()
-                {
+                if is_known && !reply.subject.is_empty() && self.log.bytes <= turn.overflow_bytes() {
                     if is_logged || !self.is_on_disk() {
                         self.acknowledgers.push(reply);
                     } else {

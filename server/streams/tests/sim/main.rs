@@ -4,6 +4,7 @@
 
 mod bounds;
 mod client;
+mod memory;
 mod model;
 mod random;
 mod reports;

@@ -1,6 +1,7 @@
 //! Streams in the whole-server simulator. Clients on every shard publish and consume while the server loses
 //! power, is killed or shuts down, and restarts with another number of shards.
 
+mod backpressure;
 mod lookalikes;
 mod oracle;
 mod run;

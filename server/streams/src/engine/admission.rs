@@ -1,0 +1,113 @@
+//! Divides the server's stream memory, and decides whether a stream takes more messages.
+//!
+//! *Retained* memory stays until clients remove data, so its limit refuses messages. *Pending* memory is
+//! freed by the next flush or checkpoint, so its limit pauses publishers. The cache is evicted.
+
+use super::state::Engine;
+use super::usage::Amount;
+use crate::config::stream::Storage;
+use crate::error::{NOT_ENABLED, Result, SERVER_FULL, TOO_MANY};
+use crate::host::StreamId;
+use crate::peer_message::Footprint;
+use crate::turn::{Common, Turn};
+
+/// More would add latency and no throughput.
+const LOG_BACKLOG_BYTES_MAX: usize = 16 << 20;
+const PENDING_BYTES_MAX: usize = 512 << 20;
+
+impl Engine {
+    pub fn footprint(&self) -> Footprint {
+        let here = &self.usage.all.here;
+        Footprint {
+            retained: here.retained() + self.directory.bytes + self.catalogue.bytes,
+            pending: here.pending(),
+            cached: here[Amount::Cached] as usize,
+        }
+    }
+
+    /// On all shards.
+    pub fn retained_bytes(&self) -> usize {
+        self.footprint().retained + self.usage.others.retained
+    }
+
+    /// Pending data and the cache each get a third of the memory that is not retained; clients keep the rest.
+    /// A shard may use what the `others` leave of that third, and at least an equal share.
+    fn spare_bytes(&self, others: usize, common: &Common) -> usize {
+        let pool = (common.memory_bytes_max() - self.retained_bytes().min(common.retained_bytes_max())) / 3;
+        pool.saturating_sub(others).max(pool / usize::from(common.shards))
+    }
+
+    fn pending_bytes_max(&self, common: &Common) -> usize {
+        self.spare_bytes(self.usage.others.pending, common).min(PENDING_BYTES_MAX)
+    }
+
+    pub fn cache_bytes_max(&self, turn: &Turn<'_>) -> usize {
+        self.spare_bytes(self.usage.others.cached, turn.common)
+            .min(turn.common.settings.sizes.cache_bytes_max)
+    }
+
+    /// Whether a checkpoint must start now, so that it can finish before publishers have to pause.
+    pub fn needs_checkpoint(&self, turn: &Turn<'_>) -> bool {
+        self.usage.all.here[Amount::Unwritten] as usize > self.pending_bytes_max(turn.common) / 2
+    }
+
+    /// Whether compaction may load more messages. It goes before publishers, who would otherwise starve it.
+    pub fn may_compact(&self, turn: &Turn<'_>) -> bool {
+        self.usage.all.here.pending() < self.pending_bytes_max(turn.common) / 2 * 3
+    }
+
+    /// See [`crate::Streams::is_backlogged`].
+    pub fn is_backlogged(&self, id: StreamId, common: &Common) -> bool {
+        let Some((stream, weight)) = self.streams.get(&id) else { return false };
+        let most = self.pending_bytes_max(common);
+        // A stream waits only for its own data, because that of a failed volume is never written.
+        let is_behind = stream.log.bytes > LOG_BACKLOG_BYTES_MAX.min(most / 2)
+            || weight.pending() > 0 && self.usage.all.here.pending() > most;
+        is_behind && (!stream.is_on_disk() || self.volumes[&id.volume].takes_messages().is_ok())
+    }
+
+    /// The memory that an account may still retain for messages, and whether none is left for its consumers
+    /// and requests either. Messages leave a reserve to the consumers that remove them, and large accounts to
+    /// small ones. An account with storage limits gets no more than those could need.
+    pub fn memory_for(&self, account: &str, turn: &mut Turn<'_>) -> (usize, bool) {
+        let (most, reserve) = (turn.common.retained_bytes_max(), reserve_bytes(turn.common));
+        let own = self.usage.accounts.get(account).map_or(0, |share| share.retained());
+        let mut left =
+            (if own < reserve { most } else { most - 2 * reserve }).saturating_sub(self.retained_bytes());
+        if own > reserve
+            && let Some([Some(memory), Some(files)]) =
+                turn.host.allowance(account).map(|limits| limits.stored_bytes_max())
+        {
+            let allowed = ((memory + files) as usize).saturating_mul(4).saturating_add(3 * reserve);
+            left = left.min(allowed.saturating_sub(own));
+        }
+        (left.saturating_sub(reserve), left == 0)
+    }
+
+    /// Whether a stream may store this many more bytes. It is decided once, before they enter the log.
+    pub fn room(&self, id: StreamId, bytes: usize, turn: &mut Turn<'_>) -> Result<()> {
+        let Some((stream, _)) = self.streams.get(&id) else { return Ok(()) };
+        let (storage, limits) =
+            (stream.machine.config.storage, turn.host.allowance(stream.account()).ok_or(NOT_ENABLED)?);
+        let left = self.memory_for(stream.account(), turn).0;
+        if storage == Storage::File {
+            self.volumes[&id.volume].takes_messages()?;
+            SERVER_FULL.when(left == 0)?;
+            TOO_MANY.when(self.usage.all.here.pending() > turn.overflow_bytes())?;
+        } else {
+            // Full memory streams leave file streams some memory for their indexes.
+            SERVER_FULL.when(bytes + reserve_bytes(turn.common) / 2 > left)?;
+        }
+        let most = [turn.common.settings.stored_bytes_max, limits.stored_bytes_max()]
+            .map(|most| most[storage as usize]);
+        self.usage.admit(
+            stream.account(),
+            (storage as usize, stream.machine.messages.size("", false, bytes)),
+            most,
+        )
+    }
+}
+
+fn reserve_bytes(common: &Common) -> usize {
+    common.retained_bytes_max() / 32
+}

@@ -1,0 +1,52 @@
+//! The memory budget that the streams of all shards share.
+
+use crate::world::{SECOND, World};
+use ringbolt_streams::{Sizes, Streams};
+use serde_json::json;
+
+fn start(shards: u16, bytes: usize) -> World {
+    let mut world = World::new(0);
+    world.settings.memory_bytes_max = bytes / usize::from(shards);
+    world.settings.sizes = Sizes { wal_bytes: 64 << 10, ..Sizes::default() };
+    world.start(shards);
+    world
+}
+
+fn memory_bytes(world: &World) -> usize {
+    world.shards.iter().map(Streams::memory_bytes).sum()
+}
+
+#[test]
+fn one_stream_can_use_the_memory_of_64_shards_and_two_cannot_use_more() {
+    let (mut world, payload) = (start(64, 8 << 20), "x".repeat(64 << 10));
+    ["A", "B"].into_iter().for_each(|name| _ = world.create(name, json!({ "storage": "memory" })));
+    let stored = ["A.a", "B.a"]
+        .map(|subject| (1..200).take_while(|&next| world.publish(subject, "", &payload) == next).count());
+    assert!(stored[0] > 85 && stored[1] == 0, "{stored:?}");
+    assert!(memory_bytes(&world) < 8 << 20);
+}
+
+#[test]
+fn the_cache_shrinks_when_another_shard_retains_memory() {
+    let (mut world, payload) = (start(2, 6 << 20), "x".repeat(16 << 10));
+    world.create("F", json!({}));
+    world.create("M", json!({ "storage": "memory" }));
+    (0..200).for_each(|_| _ = world.publish("F.a", "", &payload));
+    world.pass(60 * SECOND);
+    (1..=200).for_each(|sequence| {
+        _ = world.ask("$JS.API.DIRECT.GET.F", "", &json!({ "seq": sequence }).to_string())
+    });
+    assert!(world.shards[0].memory_bytes() > 3 << 19);
+    while world.publish("M.a", "", &payload) != 10023 {}
+    assert!(world.shards[0].memory_bytes() < 3 << 18);
+}
+
+#[test]
+fn a_mirror_copies_more_than_fits_in_memory_without_refusals() {
+    let (mut world, payload) = (start(2, 2 << 20), "x".repeat(16 << 10));
+    world.create("F", json!({}));
+    (0..400).for_each(|_| _ = world.publish("F.a", "", &payload));
+    world.must("STREAM.CREATE.M", json!({ "name": "M", "mirror": { "name": "F" } }));
+    world.pass(SECOND / 10);
+    assert_eq!((&world.state("M")["messages"], world.bus.incidents.len()), (&json!(400), 0));
+}
