@@ -163,7 +163,7 @@ counters! {
             DropsNoQueueMember by "no_queue_member":
                 "No member of the queue group was left or permitted to receive the message.",
             DropsLink by "link":
-                "A route or leaf node link closed, or its permissions, accounts or limits excluded the message.",
+                "A link to a server closed, or its permissions, accounts or limits excluded the message.",
             DropsExpired by "expired": "The message's deadline passed.",
             DropsWorkFull by "work_full": "Ack groups reached `work_bytes_max`.",
             DropsEmergency by "emergency": "The shard was under memory pressure.",

@@ -79,6 +79,7 @@ pub fn write(batch: &MeshBatch, payloads: Payloads, into: &mut Vec<u8>) {
                 Item::Answer(client, account, Bytes::new(reply), Bytes::new(words))
             }
             Record::Streams { .. } => unreachable!("a server with streams is not captured"),
+            Record::Link { .. } | Record::Relay { .. } => unreachable!("a server with links is not captured"),
             Record::Fence => Item::Fence,
             Record::Relocation { bytes } => Item::Relocation(Bytes::new(bytes)),
             Record::Offer { number } => Item::Offer(number),

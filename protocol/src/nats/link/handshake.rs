@@ -106,8 +106,6 @@ sparse_json! {
         version: String,
         /// The version of ringbolt. Empty for nats-server.
         ringbolt: String,
-        /// The payload limit of a ringbolt leaf node.
-        max_payload: i64,
         protocol: u32,
         cluster: String,
         cluster_dynamic: bool,

@@ -1,6 +1,6 @@
 //! Parses a peer's operations in place.
 
-use super::{Framing, Head, Interest, Op, is_blank};
+use super::frames::{Framing, Head, Interest, Op, is_blank};
 use crate::decimal;
 use crate::nats::ParseError;
 use crate::nats::encode::CRLF;

@@ -16,6 +16,9 @@ use std::fmt;
 /// Limit on the length of a service chain.
 const DEPTH_MAX: usize = 4;
 
+/// The part of the server id that reply subjects carry.
+const SERVER_TOKEN_BYTES: usize = 12;
+
 /// A message in one account, `depth` imports away from its publisher.
 #[derive(Clone, Debug)]
 pub struct Hop {
@@ -25,6 +28,8 @@ pub struct Hop {
     pub depth: usize,
     /// The message came through a service import and carries request info.
     pub is_request: bool,
+    /// The message came through a stream import.
+    pub is_stream: bool,
     /// The publishing account or, for a reply, the account that chose its subject.
     pub asker: AccountId,
 }
@@ -37,6 +42,7 @@ impl Hop {
             subject: subject.to_owned(),
             reply: reply.map(<[u8]>::to_vec),
             depth: 0,
+            is_stream: false,
             is_request: false,
             asker: account,
         }
@@ -52,6 +58,8 @@ pub struct Imports {
     /// The source accounts of each importer's links.
     sources: BTreeMap<u16, BTreeSet<u16>>,
     key: [u64; 4],
+    /// Among other servers, the token and dot by which replies find this one.
+    server: String,
 }
 
 impl Imports {
@@ -91,8 +99,36 @@ impl Imports {
         if hop.depth < DEPTH_MAX { self.of(hop.account) } else { &[] }
     }
 
-    pub fn key(&self) -> [u64; 4] {
-        self.key
+    /// Replaces all links. Replies to earlier requests stay valid.
+    pub fn replace_all(&mut self, links: &[AccountLink]) {
+        *self = Imports { server: std::mem::take(&mut self.server), ..Imports::new(links, self.key) };
+    }
+
+    /// Makes reply subjects routable from other servers.
+    pub fn name_server(&mut self, id: &str) {
+        self.server =
+            format!("{}.", &id[id.floor_char_boundary(id.len().saturating_sub(SERVER_TOKEN_BYTES))..]);
+    }
+
+    /// The pattern of this server's reply subjects, if the account exports a service.
+    pub fn reply_pattern(&self, account: AccountId) -> Option<String> {
+        self.serving.get(usize::from(account.0))?.then(|| format!("{SERVICE_REPLIES}{}>", self.server))
+    }
+
+    /// Whether a subject is a service reply that this server must decrypt.
+    pub fn is_own_reply(&self, subject: &str) -> bool {
+        self.sealed_part(subject).is_some()
+    }
+
+    fn sealed_part<'s>(&self, subject: &'s str) -> Option<&'s str> {
+        subject.strip_prefix(SERVICE_REPLIES)?.strip_prefix(&self.server)
+    }
+
+    /// The streams that an account imports.
+    pub fn streams_into(&self, importer: AccountId) -> impl Iterator<Item = &AccountLink> {
+        let sources = self.sources.get(&importer.0).into_iter().flatten();
+        let links = sources.flat_map(|&source| self.of(AccountId(source)));
+        links.filter(move |link| link.kind == LinkKind::Stream && link.to == importer.0)
     }
 
     /// Whether an account's messages can reach other accounts.
@@ -103,7 +139,7 @@ impl Imports {
             || self.serving.get(place).is_some_and(|&serving| serving)
     }
 
-    fn of(&self, account: AccountId) -> &[AccountLink] {
+    pub fn of(&self, account: AccountId) -> &[AccountLink] {
         self.by_account.get(usize::from(account.0)).map_or(&[], Vec::as_slice)
     }
 
@@ -130,6 +166,7 @@ impl Imports {
                 subject,
                 reply,
                 depth: from.depth + 1,
+                is_stream: false,
                 is_request: false,
                 asker: account,
             });
@@ -154,7 +191,15 @@ impl Imports {
             };
             let depth = if link.kind == LinkKind::Stream { DEPTH_MAX } else { from.depth + 1 };
             let is_request = link.kind == LinkKind::Service;
-            hops.push(Hop { account, subject, reply, depth, is_request, asker: from.asker });
+            hops.push(Hop {
+                account,
+                subject,
+                reply,
+                depth,
+                is_request,
+                is_stream: !is_request,
+                asker: from.asker,
+            });
         }
         let leads_on = |hop: &Hop| from.depth < hop.depth && hop.depth <= DEPTH_MAX;
         debug_assert!(hops.iter().all(leads_on), "each hop increases the depth");
@@ -165,13 +210,13 @@ impl Imports {
     fn reply_of(&self, account: AccountId, reply: &[u8], service: AccountId) -> Option<String> {
         let open = [&account.0.to_le_bytes()[..], std::str::from_utf8(reply).ok()?.as_bytes()].concat();
         let sealed = self.cipher().encrypt([service.0.to_le_bytes()], &open).ok()?;
-        let sealed = format!("{SERVICE_REPLIES}{}", BASE64_URL_SAFE_NO_PAD.encode(sealed));
+        let sealed = format!("{SERVICE_REPLIES}{}{}", self.server, BASE64_URL_SAFE_NO_PAD.encode(sealed));
         Some(sealed)
     }
 
     /// Decrypts a reply subject, if it was issued to this service and the import still exists.
     pub fn answered(&self, subject: &str, service: AccountId) -> Option<(AccountId, String)> {
-        let sealed = BASE64_URL_SAFE_NO_PAD.decode(subject.strip_prefix(SERVICE_REPLIES)?).ok()?;
+        let sealed = BASE64_URL_SAFE_NO_PAD.decode(self.sealed_part(subject)?).ok()?;
         let open = self.cipher().decrypt([service.0.to_le_bytes()], &sealed).ok()?;
         let (account, reply) = open.split_first_chunk()?;
         let account = AccountId(u16::from_le_bytes(*account));

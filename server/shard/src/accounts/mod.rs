@@ -124,7 +124,7 @@ impl Accounts {
             "account numbers are never reused"
         );
         self.permissions = access.users().iter().map(|user| self.shared(user, &before)).collect();
-        self.imports = Imports::new(&access.links, self.imports.key());
+        self.imports.replace_all(&access.links);
         self.create_namespaces(access.account_numbers());
         before
     }

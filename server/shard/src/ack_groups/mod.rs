@@ -95,7 +95,7 @@ pub struct AckGroups {
     pub has_deferred: bool,
     pub outbox_waits: OutboxWaits,
     pub stranded: Stranded,
-    offers: Offers,
+    pub offers: Offers,
     pub relocations: Relocations,
     /// Connections that changed which messages they accept, and the subscriptions being rechecked.
     pub changed: BTreeSet<ConnectionId>,

@@ -58,6 +58,42 @@ impl AccountLink {
         }
     }
 
+    /// The pattern in the source account whose messages match `wanted` in the destination account.
+    pub(crate) fn unmap(&self, wanted: &str) -> Option<String> {
+        let template = match &self.mapping {
+            Mapping::To(to) => to.clone(),
+            Mapping::Same | Mapping::Prefix(_) => self.image(),
+        };
+        let mut source: Vec<&str> = self.pattern.split('.').collect();
+        let stars: Vec<usize> = (0..source.len()).filter(|&place| source[place] == "*").collect();
+        let (mut in_order, mut rest) = (0.., Some(wanted));
+        for token in template.split('.') {
+            let remaining = rest.take()?;
+            if token == ">" {
+                *source.last_mut().filter(|last| **last == ">")? = remaining;
+            }
+            if token == ">" || remaining == ">" {
+                break;
+            }
+            let given = remaining.split('.').next()?;
+            rest = remaining.get(given.len() + 1..);
+            let numbered = || token.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1);
+            let star = if token == "*" {
+                in_order.next()
+            } else {
+                numbered().filter(|_| matches!(self.mapping, Mapping::To(_)))
+            };
+            let mut literal = token;
+            let known = if let Some(star) = star { &mut source[*stars.get(star)?] } else { &mut literal };
+            if *known == "*" {
+                *known = given;
+            } else if given != "*" && given != *known {
+                return None;
+            }
+        }
+        rest.is_none().then(|| source.join("."))
+    }
+
     /// The subject in the destination account, if the link matches.
     pub fn map(&self, subject: &str) -> Option<String> {
         let pattern = Pattern::relaxed(self.pattern.as_bytes()).ok()?;
@@ -119,6 +155,41 @@ mod tests {
             let link =
                 AccountLink { kind: LinkKind::Stream, from: 0, pattern: pattern.to_owned(), to: 1, mapping };
             assert_eq!(link.map(subject).as_deref(), mapped, "{link:?} {subject}");
+        }
+    }
+
+    #[test]
+    fn an_unmapped_pattern_matches_exactly_the_subjects_that_are_wanted() {
+        use ringbolt_protocol::subject::matches;
+        let all = |tokens: &[&str]| {
+            let longer = |texts: &Vec<String>| {
+                Some(
+                    texts
+                        .iter()
+                        .flat_map(|text| tokens.iter().map(move |last| format!("{text}.{last}")))
+                        .collect(),
+                )
+            };
+            let texts = std::iter::successors(Some(vec![String::new()]), longer).skip(1).take(3).flatten();
+            texts.map(|text| text[1..].to_owned()).filter(|text| !text.contains(">.")).collect::<Vec<_>>()
+        };
+        let mappings = [
+            ("a.>", "a.>"),
+            ("*.>", "b.*.>"),
+            ("*.*", "$2.$1"),
+            ("a.*", "$1.$1"),
+            ("a", "b.b"),
+            ("*.>", "a"),
+        ];
+        for (pattern, image) in mappings {
+            let link = link(LinkKind::Stream, (0, pattern), (1, image));
+            for wanted in all(&["a", "b", "*", ">"]) {
+                for subject in all(&["a", "b"]) {
+                    let arrives = link.map(&subject).is_some_and(|mapped| matches(&wanted, &mapped));
+                    let is_asked_for = link.unmap(&wanted).is_some_and(|source| matches(&source, &subject));
+                    assert_eq!(arrives, is_asked_for, "{pattern} as {image}: {subject} for {wanted}");
+                }
+            }
         }
     }
 

@@ -35,7 +35,7 @@ impl ConnectionId {
 }
 
 /// A connection anywhere on this server.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct PublisherId {
     pub shard: ShardId,
     pub connection: ConnectionId,

@@ -102,7 +102,6 @@ impl Bus {
         let subject_id = namespace.subjects.resolve(Subject::trusted(&task.subject));
         let (_, subject_hash, match_set) = namespace.match_set(subject_id);
         turn.charge(match_set.walk_steps());
-        let Some(group) = match_set.group(&name) else { return Taker::Nobody };
         let header_options = task.header_options();
         let payload = task.content(&self.sinks.limits);
         let publication = Publication {
@@ -112,15 +111,20 @@ impl Bus {
         let message = Message { subject: &task.subject, publication: &publication };
         let sinks = &mut self.sinks;
         let mut fan_out = FanOut { sinks, subject_hash, hops: 0, foreign: task.foreign };
+        let peers = match_set.peers.of(Some(&name));
+        let Some(group) = match_set.group(&name) else {
+            return fan_out.offer_to_peer(peers, (id, task.group), &message, turn);
+        };
         let plain = fan_out.any_plain_member(group, &message, turn);
         if plain == PlainMember::Took {
             return Taker::Here;
         }
         let home = fan_out.home(group, &publication, turn);
-        let taker = self.sinks.ack_groups.taker(group, (task, changes), |shard| Some(shard) == home, turn);
+        let taker = fan_out.sinks.ack_groups.taker(group, (task, changes), |shard| Some(shard) == home, turn);
         let shard = match taker {
             Taker::Shard(shard) => shard,
             Taker::Nobody if plain == PlainMember::Later => return Taker::Later,
+            Taker::Nobody => return fan_out.offer_to_peer(peers, (id, task.group), &message, turn),
             _ => return taker,
         };
         let way = Routing { subject_hash, plain: false, recipient: Some(Recipient::Group(&name)), hops: 0 };
@@ -140,7 +144,7 @@ impl Bus {
         self.sinks.mesh.push(from, &Record::OfferAnswered { number, answer }, turn);
     }
 
-    fn take_over(&mut self, offer: MeshPublish<'_>, turn: &mut Turn<'_>) -> OfferAnswer {
+    pub(super) fn take_over(&mut self, offer: MeshPublish<'_>, turn: &mut Turn<'_>) -> OfferAnswer {
         let MeshPublish { subject, mut publication, way } = offer;
         let namespace = self.accounts.known_namespace(publication.account);
         let (Some(name), Some(namespace)) = (way.group(), namespace) else { return OfferAnswer::Unwanted };

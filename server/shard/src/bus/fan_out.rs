@@ -105,12 +105,15 @@ impl FanOut<'_> {
         self.elsewhere(match_set, message, turn);
     }
 
-    /// Sends to other shards, streams and one member of each queue group.
+    /// Sends to other shards and servers, streams and one member of each queue group.
     #[inline]
     pub fn elsewhere(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let mut taken = self.other_shards(match_set, message, turn);
-        if match_set.by_receiver {
+        if match_set.by_receiver && match_set.peers.is_empty() {
             return taken;
+        }
+        if self.sinks.links.is_enabled {
+            return taken | self.across_servers(match_set, message, turn);
         }
         if !match_set.streams().is_empty() {
             taken |= self.streams(match_set, message, turn);
@@ -189,6 +192,9 @@ impl FanOut<'_> {
     pub fn run(&mut self, match_set: &MatchSet, run: &Run<'_>, common: &Message<'_>, turn: &mut Turn<'_>) {
         debug_assert!(match_set.by_receiver && match_set.groups.is_empty(), "the match set allows runs");
         self.sinks.delivery.deliver_run(&match_set.plain, run, common, turn);
+        if !match_set.peers.is_empty() {
+            self.run_to_peers(match_set, run, common, turn);
+        }
         for shard in match_set.remote.iter() {
             if self.sinks.mesh.is_throttled(shard, common.publication.publisher, turn.now) {
                 self.sinks.delivery.throttle(common.publication.publisher, run.payload_bytes, turn);
@@ -411,7 +417,7 @@ impl FanOut<'_> {
     /// Applies mesh backpressure to the publisher. Returns whether the message was accepted.
     #[cold]
     #[inline(never)]
-    fn apply_mesh_backpressure(
+    pub(super) fn apply_mesh_backpressure(
         &mut self,
         forwarded: Forwarded,
         publication: &Publication<'_>,

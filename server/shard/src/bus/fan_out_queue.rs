@@ -152,6 +152,8 @@ pub struct FanOutJob {
     pub deliveries: u16,
     pub payload: Bytes,
     pub to: Audience,
+    /// The queue groups are already served.
+    pub skips_groups: bool,
     /// The subscription count at publish time. Later subscriptions do not receive the message.
     pub made: u64,
     pub rest: Option<Progress>,
@@ -307,6 +309,7 @@ impl FanOutJob {
             deliveries: publication.deliveries,
             payload,
             to,
+            skips_groups: false,
             made,
             rest: None,
         }
@@ -377,6 +380,7 @@ impl FanOutJob {
     /// Lists the recipients. Returns true if the plain subscriptions are too many to copy and must be moved.
     pub fn list(&self, match_set: &MatchSet, rest: &mut Progress) -> bool {
         rest.groups = match &self.to {
+            _ if self.skips_groups => Box::default(),
             Audience::Everyone(_) => match_set.groups.iter().map(|group| Rc::clone(&group.name)).collect(),
             Audience::FromShard { group, .. } => group.iter().map(|name| Rc::from(&**name)).collect(),
             Audience::Nobody => Box::default(),

@@ -44,10 +44,16 @@ impl Bus {
         let foreign = match_set.foreign || publication.foreign;
         let mut fan_out = FanOut { sinks: &mut self.sinks, subject_hash, hops: 0, foreign };
         fan_out.other_shards(match_set, &message, turn);
-        fan_out.streams(match_set, &message, turn);
+        // A peer gets one frame for all its groups, so their members cannot be chosen later.
+        let skips_groups = !match_set.peers.is_empty() || publication.header_options.source.is_some();
+        if skips_groups {
+            fan_out.across_servers(match_set, &message, turn);
+        } else {
+            fan_out.streams(match_set, &message, turn);
+        }
         let made = self.sinks.delivery.subscriptions_made;
         let job = FanOutJob::of(&message, subject_hash, Audience::Everyone(except), made);
-        self.deliver_later(job, turn);
+        self.deliver_later(FanOutJob { skips_groups, ..job }, turn);
         true
     }
 

@@ -41,6 +41,7 @@ impl Bus {
                     self.offered(from, number, &mut reader, turn);
                 }
                 Record::Relocation { bytes } => self.receive_relocation(from, bytes, &mut reader, turn),
+                Record::Relay { bytes } => self.receive_relay(bytes, &mut reader, turn),
                 record => self.control_record(from, &record, &mut interest, turn),
             }
         }
@@ -61,13 +62,18 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) {
         match *record {
-            Record::Fence | Record::Offer { .. } | Record::Relocation { .. } => {
+            Record::Fence | Record::Offer { .. } | Record::Relocation { .. } | Record::Relay { .. } => {
                 unreachable!("the caller handles them")
             }
             Record::Interest { sequence, account, count, pattern, group } => {
                 self.apply_remote_interest(from, account, (pattern, group), count, turn);
                 debug_assert!(interest.is_none_or(|before| before < sequence), "sequences increase");
                 *interest = Some(sequence);
+            }
+            Record::Link { sequence, bytes } => {
+                turn.charge(MEMBER_STEPS);
+                self.apply_note(postcard::from_bytes(bytes).expect("a shard wrote the note"), turn);
+                *interest = Some(sequence).filter(|&sequence| sequence > 0).or(*interest);
             }
             Record::InterestInForce { sequence } => {
                 self.sinks.mesh.interest.confirm(from, sequence);

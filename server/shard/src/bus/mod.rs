@@ -8,7 +8,9 @@ mod bulk_write;
 mod dead_letters;
 pub mod fan_out;
 mod fan_out_queue;
+mod imports;
 mod large_fan_out;
+mod links;
 pub mod mesh_input;
 mod publish;
 pub mod rate_limit_buckets;
@@ -127,6 +129,11 @@ impl Bus {
         &self.sinks.limits
     }
 
+    /// The number of connections that are not links.
+    pub fn client_count(&self) -> usize {
+        self.sinks.delivery.receivers.len() - self.sinks.links.connections.len()
+    }
+
     /// Memory held on behalf of clients.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
@@ -177,7 +184,7 @@ impl Bus {
         let subjects = self.accounts.namespaces().map(|namespace| namespace.subjects.bytes()).sum::<usize>();
         let ack_groups = &self.sinks.ack_groups;
         let bytes = ack_groups.other_bytes() + ack_groups.groups_bytes() + self.requests.bytes() + subjects;
-        let bytes = bytes + closed_bytes;
+        let bytes = bytes + closed_bytes + self.sinks.links.bytes();
         self.sinks.memory.set(MemoryKind::Others, bytes);
     }
 
@@ -279,7 +286,10 @@ impl Bus {
 
     pub fn refresh_gauges(&self, counters: &mut Counters) {
         let (delivery, ack_groups) = (&self.sinks.delivery, &self.sinks.ack_groups);
-        counters.set(Counter::Connections, delivery.receivers.len() as u64);
+        counters.set(Counter::Connections, self.client_count() as u64);
+        if self.sinks.links.is_enabled {
+            self.sinks.links.refresh_gauges(counters);
+        }
         counters.set(Counter::Subscriptions, delivery.subscriptions.len() as u64);
         counters.set(Counter::InternedSubjects, self.interned_subjects);
         let paused = delivery.paused_publishers() + u64::from(delivery.dead_letters_paused());

@@ -1,34 +1,28 @@
 //! Publishing: matches a subject and starts the fan-out, for clients, other shards and the server itself.
 
+use super::Bus;
 use super::bulk_write::BulkWrite;
 use super::fan_out::FanOut;
 use super::requests::Requests;
 use super::sinks::Sinks;
-use super::{Bus, system_requests};
 use crate::accounts::imports::Hop;
 use crate::base::ids::{AccountId, ConnectionId, PublisherId};
 use crate::budget::memory_accounting::MemoryKind;
-use crate::budget::steps::{
-    RESERVE_SHARE_STEPS, RUN_STEPS, steps_of, steps_of_filling, steps_of_rules, steps_of_text,
-};
+use crate::budget::steps::{RESERVE_SHARE_STEPS, RUN_STEPS, steps_of, steps_of_filling, steps_of_text};
 use crate::delivery::buffer_pool::is_loose;
 use crate::delivery::run::{COMMON_BYTES_MIN, Run};
 use crate::event::turn::Turn;
-use crate::message::mesh_batch::{MeshPublish, TEXT_BYTES_MAX};
-use crate::message::{HeaderOptions, Message, Payload, Publication, steps_of_header_parsing};
+use crate::message::mesh_batch::MeshPublish;
+use crate::message::source::Source;
+use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
 use crate::router::subjects::SubjectId;
 use crate::router::{MatchSet, Size};
 use bytes::Bytes;
-use ringbolt_protocol::headers::{self, REQUEST_INFO};
 use ringbolt_protocol::subject::Subject;
-use serde_json::json;
-use std::collections::BTreeMap;
 
 /// Limit on the subscribers searched for those of one client.
 const SEARCHED_SUBSCRIBERS_MAX: usize = 1 << 10;
-/// Limit on the services that forward one request, since each may import many others.
-const FORWARDING_SERVICES_MAX: usize = 16;
 /// Messages are deferred by choice only below this fraction of shard memory, far below the drop limit.
 const DEFERRED_MEMORY_DIVISOR: usize = 16;
 
@@ -56,24 +50,41 @@ impl Bus {
             return true;
         }
         let shared = worth_sharing(publication, self.sinks.limits.shared_payload_bytes_min);
-        let publication = &with_payload(publication, shared.as_ref());
+        let mut publication = &with_payload(publication, shared.as_ref());
         let late = self.late_reply_requester(publication, turn);
-        let mut taken = self.publish_in_account(publication, late, turn);
         let goes_on = self.accounts.imports.involves(publication.account);
+        let (importers, source, header_options, with_importers);
+        if goes_on
+            && self.sinks.links.is_enabled
+            && let (subject, _, match_set) =
+                self.accounts.namespace(publication.account).match_set(publication.subject)
+            && match_set.peers.has_groups()
+        {
+            let subject = subject.to_owned();
+            importers = self.importing_groups(publication.account, &subject, turn);
+            source = Source { importers: Some(&importers), ..*publication.source() };
+            header_options = HeaderOptions { source: Some(&source), ..*publication.header_options };
+            with_importers = Publication { header_options: &header_options, ..*publication };
+            publication = &with_importers;
+        }
+        let mut taken = self.publish_in_account(publication, late, turn);
         if goes_on || publication.header_options.dead_letter_if_unroutable {
             let (subject, _, _) = self.accounts.namespace(publication.account).match_set(publication.subject);
             // Further lookups may reuse the subject's id.
             let subject = subject.to_owned();
             if goes_on {
                 let hop = Hop::first(publication.account, &subject, publication.reply);
-                taken |= self.publish_across_accounts(self.next_hops(&hop, turn), publication, turn);
+                let mut hops = self.next_hops(&hop, turn);
+                // In a cluster, the requester's server applies service imports.
+                hops.retain(|hop| !hop.is_request || !publication.source().is_route());
+                taken |= self.publish_across_accounts(hops, publication, turn);
             }
             if !taken && publication.header_options.dead_letter_if_unroutable {
                 self.dead_letter_unroutable(&Message { subject: &subject, publication }, turn);
                 return true;
             }
         }
-        if taken && publication.header_bytes > 0 {
+        if taken && publication.header_bytes > 0 && publication.source().link.is_none() {
             let most = self.sinks.limits.requests_bytes_max();
             self.requests.track_if_requested(publication, most, turn);
         }
@@ -103,7 +114,7 @@ impl Bus {
 
     /// Delivers within the publisher's account, but not to `except`.
     #[inline]
-    fn publish_in_account(
+    pub(super) fn publish_in_account(
         &mut self,
         publication: &Publication<'_>,
         except: Option<ConnectionId>,
@@ -255,123 +266,6 @@ impl Bus {
         run
     }
 
-    /// Publishes on behalf of the server. Returns whether a subscriber took the message.
-    #[cold]
-    pub fn publish_as_server(
-        &mut self,
-        subject: &str,
-        publication: &Publication<'_>,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let publisher = PublisherId { shard: self.sinks.own, connection: ConnectionId::NOBODY };
-        self.publish_as(publisher, subject, publication, turn)
-    }
-
-    /// Publishes on behalf of `publisher`. Returns whether a subscriber took the message.
-    pub fn publish_as(
-        &mut self,
-        publisher: PublisherId,
-        subject: &str,
-        publication: &Publication<'_>,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let said = Publication { publisher, ..*publication };
-        let hop = Hop::first(said.account, subject, said.reply);
-        self.publish_across_accounts(vec![hop], &said, turn)
-    }
-
-    /// Delivers to each account in `hops` and to its importers. Returns whether a subscriber took the
-    /// message.
-    #[cold]
-    fn publish_across_accounts(
-        &mut self,
-        mut hops: Vec<Hop>,
-        publication: &Publication<'_>,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let (mut taken, mut requests, mut passed_on) = (false, BTreeMap::new(), 0);
-        // Depth first, in the order of the links.
-        hops.reverse();
-        while let Some(hop) = hops.pop() {
-            // Mesh records have 16-bit lengths, which a mapping that repeats tokens can exceed.
-            let longest = hop.subject.len().max(hop.reply.as_ref().map_or(0, Vec::len));
-            if longest > TEXT_BYTES_MAX {
-                continue;
-            }
-            let Ok(subject) = Subject::relaxed(hop.subject.as_bytes()) else { continue };
-            let Some(namespace) = self.accounts.known_namespace(hop.account) else { continue };
-            let subject = namespace.subjects.resolve(subject);
-            let reply = hop.reply.as_deref();
-            let foreign = self.sinks.delivery.is_foreign(reply);
-            let mut there = Publication { account: hop.account, subject, reply, foreign, ..*publication };
-            let header_options;
-            if hop.is_request {
-                let asker = (publication.publisher.connection, hop.account);
-                // A responder must not be paused for a system request that another account's reply subject
-                // causes.
-                taken |= hop.asker == publication.account
-                    && system_requests::submit(
-                        self,
-                        asker,
-                        hop.subject.as_bytes(),
-                        reply,
-                        publication.parts().1,
-                        turn,
-                    );
-                let (whole, header_bytes) = requests
-                    .entry(hop.asker.0)
-                    .or_insert_with(|| self.with_request_info(hop.asker, publication, turn));
-                // Parse again, as other shards will: the added header may push others past the parse limit.
-                turn.charge(steps_of_header_parsing(*header_bytes));
-                header_options =
-                    HeaderOptions::read(&whole[..*header_bytes as usize], self.identity.unix_epoch_nanos);
-                there = Publication {
-                    header_options: &header_options,
-                    payload: Payload::Copied(whole),
-                    backing: Some(whole),
-                    header_bytes: *header_bytes,
-                    ..there
-                };
-            }
-            taken |= self.publish_in_account(&there, None, turn);
-            if passed_on == FORWARDING_SERVICES_MAX {
-                continue;
-            }
-            let next = self.next_hops(&hop, turn);
-            passed_on += usize::from(!next.is_empty());
-            hops.extend(next.into_iter().rev());
-        }
-        taken
-    }
-
-    /// Returns the message as a service receives it, and its header length. The request info header names the
-    /// requesting account and replaces any that the client set.
-    fn with_request_info(
-        &self,
-        asker: AccountId,
-        publication: &Publication<'_>,
-        turn: &mut Turn<'_>,
-    ) -> (Bytes, u32) {
-        let (block, payload) = publication.parts();
-        turn.charge(steps_of(payload.len()) + steps_of_text(block.len()));
-        let name = self.accounts.access().account(asker.0).map(|account| &account.name);
-        let asker = json!({ "acc": name }).to_string();
-        let mut whole = headers::vouched(block, REQUEST_INFO, asker.as_bytes());
-        let header_bytes = whole.len() as u32;
-        whole.reserve_exact(payload.len());
-        whole.extend_from_slice(payload);
-        (whole.into_boxed_slice().into(), header_bytes)
-    }
-
-    /// The accounts that a message reaches next.
-    pub fn next_hops(&self, from: &Hop, turn: &mut Turn<'_>) -> Vec<Hop> {
-        turn.charge(steps_of_rules(self.accounts.imports.after(from).len(), from.subject.len()));
-        // The service must fit the reply subject on a control line, with other arguments.
-        let hops = self.accounts.imports.next(from, self.limits().control_line_bytes_max / 2);
-        turn.charge(hops.len() * steps_of(from.subject.len()));
-        hops
-    }
-
     /// Delivers a server message only to the plain subscriptions of one client.
     #[cold]
     pub fn send_to_client(
@@ -387,6 +281,12 @@ impl Bus {
         let (subject, _, match_set) = namespace.match_set(subject_id);
         let publication = Publication { subject: subject_id, ..*publication };
         let message = Message { subject, publication: &publication };
+        self.sinks.reply_on_link(
+            PublisherId { shard: self.sinks.own, connection: client },
+            b"",
+            &message,
+            turn,
+        );
         // Reply subjects have few subscribers.
         turn.charge(match_set.plain.len().min(SEARCHED_SUBSCRIBERS_MAX));
         for &target in
@@ -465,7 +365,8 @@ fn refuses_runs(
     sinks: &Sinks,
 ) -> bool {
     // A run enters a mesh link whole, so the runs of many publishers would overflow it.
-    let is_jammed = !match_set.remote.is_empty() && sinks.mesh.is_any_half_full(match_set.remote);
+    let is_jammed = !match_set.remote.is_empty() && sinks.mesh.is_any_half_full(match_set.remote)
+        || match_set.peers.all().iter().any(|peer| sinks.mesh.is_half_full(peer.link.id.shard));
     is_jammed || !match_set.by_receiver || requests.tracks(account, subject)
 }
 

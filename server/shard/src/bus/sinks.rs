@@ -1,5 +1,6 @@
 //! The destinations of a matched message: local outboxes, mesh links and ack groups.
 
+use super::links::state::Links;
 use crate::ack_groups::AckGroups;
 use crate::base::ids::{HashSeed, PublisherId, ShardId};
 use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind};
@@ -15,6 +16,7 @@ pub struct Sinks {
     pub seed: HashSeed,
     pub delivery: Delivery,
     pub mesh: Mesh,
+    pub links: Links,
     pub ack_groups: AckGroups,
     pub memory: MemoryAccounting,
 }
@@ -29,6 +31,7 @@ impl Sinks {
             delivery: Delivery::new(own, Rc::clone(&limits), seed),
             mesh: Mesh::new(own, Rc::clone(&limits)),
             ack_groups,
+            links: Links::default(),
             memory: MemoryAccounting::default(),
             limits,
         }
@@ -59,6 +62,7 @@ impl Sinks {
     pub fn check(&self) {
         self.delivery.check();
         self.mesh.check();
+        self.links.check();
         self.ack_groups.check(&self.delivery);
     }
 }

@@ -162,7 +162,7 @@ impl Bus {
     }
 
     /// Pauses a client that changes interest faster than other shards confirm it.
-    fn pause_on_interest_backlog(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+    pub(super) fn pause_on_interest_backlog(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let mesh = &mut self.sinks.mesh;
         if mesh.is_flooded_with_interest() && mesh.interest.pause(id) {
             self.sinks.delivery.pause_and_yield(id, turn);
@@ -206,6 +206,9 @@ impl Bus {
         self.edit_router(account, pattern, turn, |router, pattern| {
             router.set_remote(pattern, group, shard, count);
         });
+        if self.sinks.links.is_enabled {
+            self.record_clients(shard, account, (pattern, group), count, turn);
+        }
         if let Some(group) = group.filter(|_| count > 0) {
             // Messages that lacked a member may now have one.
             self.sinks.ack_groups.members_elsewhere(account, group);
@@ -258,7 +261,9 @@ impl Bus {
 
     /// Memory of all subscriptions, patterns and groups.
     pub fn interest_taken(&self) -> usize {
-        self.sinks.memory.of(MemoryKind::Interest) + self.sinks.ack_groups.interest_bytes()
+        self.sinks.memory.of(MemoryKind::Interest)
+            + self.sinks.ack_groups.interest_bytes()
+            + self.sinks.links.bytes()
     }
 
     /// Recounts the memory of all subscriptions and patterns.
@@ -294,6 +299,9 @@ impl Bus {
         debug_assert!(turned || count > 0, "the last unsubscribe must end the interest");
         self.accounts.namespace(account).invalidate(pattern);
         self.notify_streams(account, pattern.as_str());
+        if self.sinks.links.is_enabled && (group.is_some() || turned) {
+            self.record_clients(self.sinks.own, account, (pattern.as_str(), group), count, turn);
+        }
         if self.limits().shards == 1 || (group.is_none() && !turned) {
             return;
         }

@@ -15,6 +15,8 @@ pub const USER_INFO: &str = "$SYS.REQ.USER.INFO";
 
 /// Through imports, one message may be many requests.
 const UNDER_WAY_MAX: u32 = 4;
+/// A link carries the requests of many clients and is not paused.
+const UNDER_WAY_PER_LINK_MAX: u32 = 256;
 
 /// The service that handles a subject in an account.
 #[cold]
@@ -43,6 +45,15 @@ pub fn service(bus: &Bus, account: AccountId, subject: &[u8]) -> Option<Service>
     }
 }
 
+/// The patterns of the services that other servers can ask. Requests about a client's own user stay local.
+pub fn patterns(bus: &Bus, account: AccountId) -> Vec<String> {
+    let (access, own) = (bus.accounts.access(), format!("SERVER.{}.*", bus.identity.server_id));
+    let claims =
+        ["CLAIMS.*", "ACCOUNT.*.CLAIMS.*"].into_iter().filter(|_| access.delegation == Delegation::Operator);
+    let all = ["SERVER.PING", "SERVER.PING.*", "ACCOUNT.*.*", &own].into_iter().chain(claims);
+    all.filter(|_| access.system_account == Some(account.0)).map(|rest| format!("$SYS.REQ.{rest}")).collect()
+}
+
 /// Passes a message to the control plane if it serves the subject. Returns whether it does.
 #[cold]
 pub fn submit(
@@ -55,6 +66,10 @@ pub fn submit(
 ) -> bool {
     let service = service(bus, account, subject).filter(|_| bus.sinks.delivery.is_open(client));
     let Some(service) = service else { return false };
+    let port = bus.sinks.links.ports.get_mut(&client);
+    if port.is_some() && service == Service::Own {
+        return false;
+    }
     turn.counters.add(Counter::SystemRequests, 1);
     let bytes_max = match service {
         Service::Claims => 1 << 20,
@@ -62,7 +77,9 @@ pub fn submit(
         Service::Server | Service::Own => 4 << 10,
     };
     let pauses = bus.sinks.delivery.receivers.get(client).map_or(0, |receiver| receiver.pauses);
-    if payload.len() > bytes_max || pauses >= UNDER_WAY_MAX || bus.draining {
+    let is_busy =
+        port.as_ref().map_or(pauses >= UNDER_WAY_MAX, |port| port.requests >= UNDER_WAY_PER_LINK_MAX);
+    if payload.len() > bytes_max || is_busy || bus.draining {
         turn.counters.add(Counter::SystemRequestsDropped, 1);
         return true;
     }
@@ -71,6 +88,9 @@ pub fn submit(
     let (subject, reply) = (text(subject), reply.map(text));
     let message = SystemMessage { account, subject, reply, headers: Vec::new(), payload: payload.to_vec() };
     turn.follow_ups.push(FollowUp::Request(client, service, Box::new(message)));
-    bus.sinks.delivery.pause_and_yield(client, turn);
+    match port {
+        Some(port) => port.requests += 1,
+        None => bus.sinks.delivery.pause_and_yield(client, turn),
+    }
     true
 }

@@ -2,6 +2,7 @@
 
 pub mod authentication;
 mod authorization;
+pub mod link;
 pub mod native;
 pub mod nats;
 mod principal;
@@ -15,6 +16,7 @@ use crate::base::ids::ConnectionId;
 use crate::bus::Bus;
 use crate::event::Dialect;
 use crate::event::turn::Turn;
+use link::LinkClient;
 use native::NativeClient;
 use nats::NatsClient;
 use sender::Sender;
@@ -23,6 +25,8 @@ use sender::Sender;
 pub enum Client {
     Native(Box<NativeClient>),
     Nats(Box<NatsClient>),
+    /// Another server.
+    Link(Box<LinkClient>),
 }
 
 impl Client {
@@ -30,6 +34,7 @@ impl Client {
         match self {
             Client::Native(client) => &client.sender,
             Client::Nats(client) => &client.sender,
+            Client::Link(client) => &client.sender,
         }
     }
 
@@ -37,6 +42,7 @@ impl Client {
         match self {
             Client::Native(client) => &mut client.sender,
             Client::Nats(client) => &mut client.sender,
+            Client::Link(client) => &mut client.sender,
         }
     }
 
@@ -49,7 +55,12 @@ impl Client {
         match self {
             Client::Native(client) => client.own_bytes(),
             Client::Nats(client) => client.own_bytes(),
+            Client::Link(client) => client.own_bytes(),
         }
+    }
+
+    pub fn is_link(&self) -> bool {
+        matches!(self, Client::Link(_))
     }
 
     pub fn dialect(&self) -> Dialect {
@@ -61,6 +72,7 @@ impl Client {
         match self {
             Client::Native(client) => client.close(reason, reason.native().1, bus, turn),
             Client::Nats(client) => client.close(reason, reason.nats(), bus, turn),
+            Client::Link(client) => client.close(reason, reason.nats(), bus, turn),
         }
     }
 
@@ -69,6 +81,7 @@ impl Client {
         match self {
             Client::Native(client) => client.change_limits(bus.limits()),
             Client::Nats(client) => client.change_limits(bus, turn),
+            Client::Link(client) => client.change_limits(bus),
         }
     }
 
@@ -78,6 +91,7 @@ impl Client {
         match self {
             Client::Native(client) => client.receive(input, bus, turn),
             Client::Nats(client) => client.receive(input, bus, turn),
+            Client::Link(client) => client.receive(input, bus, turn),
         }
     }
 
@@ -88,6 +102,7 @@ impl Client {
         match self {
             Client::Native(client) => client.ping(bus, turn),
             Client::Nats(client) => client.ping(bus, turn),
+            Client::Link(client) => client.ping(bus, turn),
         }
     }
 

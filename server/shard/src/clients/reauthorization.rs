@@ -31,6 +31,7 @@ impl Client {
         match self {
             Client::Native(client) => client.finish_auth(auth_result, bus, turn),
             Client::Nats(client) => client.finish_connect(auth_result, bus, turn),
+            Client::Link(client) => client.apply_auth_result(auth_result, bus, turn),
         }
         if has_waited && bus.sinks.delivery.is_open(self.id()) {
             self.sender_mut().take_partial(bus)
@@ -156,6 +157,7 @@ impl Client {
             Client::Native(client) => {
                 client.refuse_subscription_to(&pattern, group.as_deref(), (0, number), bus, turn);
             }
+            Client::Link(_) => unreachable!("a link has no subscriptions"),
             Client::Nats(client) => {
                 let group = group.as_deref().map(str::as_bytes);
                 client.refuse_subscription_to(pattern.as_bytes(), group, (&sid, true), bus, turn);

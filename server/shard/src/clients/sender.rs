@@ -59,6 +59,8 @@ pub struct Sender {
     /// Limits log lines about this connection.
     pub lines: LogLimiter,
     pub account: AccountId,
+    /// A route acts in all accounts.
+    pub is_route: bool,
     pub peer: Option<SocketAddr>,
     pub transport: Transport,
     /// The listener's TLS mode, and the handshake result.
@@ -105,6 +107,7 @@ impl Sender {
             principal: Principal::default(),
             lines: LogLimiter::default(),
             account: AccountId::GLOBAL,
+            is_route: false,
             peer: opening.peer,
             transport: opening.transport,
             tls: opening.tls,
@@ -122,6 +125,10 @@ impl Sender {
             ticket: None,
             deferred: None,
         }
+    }
+
+    pub fn is_in(&self, account: AccountId) -> bool {
+        self.account == account || self.is_route
     }
 
     /// Whether a required TLS handshake is outstanding.

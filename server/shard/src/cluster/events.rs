@@ -27,8 +27,6 @@ pub enum LinkOpening {
 pub enum LinkEffect {
     /// Answered exactly once, on this shard: by a connection or by [`LinkEvent::DialFailed`].
     Dial(Dial),
-    /// Start a TLS handshake as the client. The core sends nothing until it is complete.
-    StartTls(ConnectionId),
     /// Sign a nonce with the credentials of the leaf remote at this index.
     Sign { connection: ConnectionId, remote: usize, nonce: String },
 }

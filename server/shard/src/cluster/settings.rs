@@ -144,7 +144,7 @@ pub struct LeafListener {
     pub advertise: Endpoint,
     /// The listeners of the cluster are not announced to leaf nodes.
     pub no_advertise: bool,
-    /// Who may connect. Its accounts are matched to the server's by name, and `no_auth_user` is ignored.
+    /// Who may connect. Its accounts are matched to the server's by name.
     pub access: Access,
     /// The account if `access` requires no login. Empty selects the global account.
     pub account: String,

@@ -137,7 +137,9 @@ impl Delivery {
     /// Throttles a publisher, unless the subscriber has stalled.
     fn throttle_for(&mut self, slot: u32, publisher: PublisherId, bytes: usize, turn: &mut Turn<'_>) {
         let stuck_nanos = self.receivers.at(slot).map(|receiver| receiver.outbox.stuck_nanos(turn.now));
-        if stuck_nanos.is_none_or(|nanos| nanos < STALLED_AFTER_NANOS) {
+        if stuck_nanos.is_none_or(|nanos| nanos < STALLED_AFTER_NANOS)
+            && !self.link_publishers.contains(&publisher)
+        {
             self.throttle(publisher, bytes, turn);
         }
     }
@@ -184,7 +186,7 @@ impl Delivery {
             return self.throttle_for(slot, publisher, publication.payload.bytes().len(), turn);
         }
         let Some(receiver) = self.receivers.at(slot).filter(|receiver| receiver.open) else { return };
-        if !receiver.outbox.paused.insert(publisher) {
+        if self.link_publishers.contains(&publisher) || !receiver.outbox.paused.insert(publisher) {
             return;
         }
         if publisher.shard == self.own {

@@ -21,6 +21,7 @@ mod shared_frames;
 pub(crate) mod slow_consumer;
 pub(crate) mod subscription;
 mod throttle;
+pub(crate) mod write_link;
 mod write_native;
 mod write_nats;
 
@@ -47,7 +48,7 @@ use ringbolt_protocol::subject::Subject;
 use run::Encoded;
 use shared_frames::Overcount;
 use slow_consumer::Admission;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use subscription::SubscriptionTable;
 use throttle::Throttles;
@@ -87,6 +88,8 @@ pub(crate) struct Delivery {
     /// The outbox size at which the slow path starts: half of the limit, or 0 under memory pressure.
     outbox_room: usize,
     throttles: Throttles,
+    /// The links of all shards. Each carries many publishers, so one slow subscriber must not hold it up.
+    pub link_publishers: BTreeSet<PublisherId>,
     pub pressure: MemoryPressure,
     /// Unsent output of closed connections.
     pub discarded: Discarded,
@@ -121,6 +124,7 @@ impl Delivery {
             overcount: Overcount::default(),
             outbox_room: slow_consumer::throttle_from_bytes(&limits),
             throttles: Throttles::default(),
+            link_publishers: BTreeSet::new(),
             pressure: MemoryPressure::new(limits.memory_bytes_max),
             discarded: Discarded::default(),
             expiring: VecDeque::new(),

@@ -112,6 +112,11 @@ impl Outbox {
         }
     }
 
+    /// The buffer for a line that is sent before all lanes. [`Outbox::answered`] accounts for it.
+    pub fn front_tail(&mut self, segment_bytes: usize) -> &mut Vec<u8> {
+        self.priority_queues().front_tail(segment_bytes)
+    }
+
     /// Accounts for a reply, like [`Outbox::wrote`].
     #[must_use = "the edge sends only what it is told of"]
     pub fn answered(&mut self, bytes: usize) -> bool {

@@ -38,7 +38,7 @@ pub(super) struct PriorityQueues {
     entered: [u64; LANES],
     left: [u64; LANES],
     answers: VecDeque<Reply>,
-    /// Replies recovered from dropped segments, which can be sent at once.
+    /// Replies recovered from dropped segments, and control lines of links. They can be sent at once.
     kept: VecDeque<Vec<u8>>,
     scheduler: Scheduler,
     /// Allocated for the first message with a deadline.
@@ -142,6 +142,13 @@ impl PriorityQueues {
             self.answers.push_back(Reply { frames: Vec::new(), behind, arrivals });
         }
         &mut self.answers.back_mut().expect("just pushed").frames
+    }
+
+    pub(super) fn front_tail(&mut self, segment_bytes: usize) -> &mut Vec<u8> {
+        if self.kept.back().is_none_or(|last| last.len() >= segment_bytes / 2) {
+            self.kept.push_back(Vec::new());
+        }
+        self.kept.back_mut().expect("just pushed")
     }
 
     /// Keeps the replies from a dropped segment, merging small ones into the previous buffer.

@@ -108,8 +108,28 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// Appends each message as `start`, its size, and its payload on a line of its own.
+    #[inline(always)]
+    pub fn write_lines(&self, start: &[u8], out: &mut Vec<u8>) {
+        let padded = Padded::new(start);
+        if let Form::Nats = self.form {
+            for span in self.spans {
+                padded.put(start, out);
+                put(self.input, span.start as usize..span.end as usize + encode::CRLF.len(), out);
+            }
+            return;
+        }
+        for span in self.spans {
+            padded.put(start, out);
+            decimal::put(out, u64::from(span.end - span.payload));
+            out.extend_from_slice(encode::CRLF);
+            put(self.input, span.payload as usize..span.end as usize, out);
+            out.extend_from_slice(encode::CRLF);
+        }
+    }
+
     /// Whether a NATS subscriber needs headers for the flags or correlation id.
-    fn needs_headers(&self, common: &Publication<'_>) -> bool {
+    pub fn needs_headers(&self, common: &Publication<'_>) -> bool {
         match self.form {
             Form::Nats => false,
             Form::Native => {
@@ -203,13 +223,9 @@ impl Encoded {
         self.bytes.clear();
         debug_assert!(self.common.is_none(), "shared frames are immutable");
         match (shape, run.form) {
-            (Shape::Lines, Form::Nats) => {
-                self.begin(subscription, common);
-                self.lines_as_written(run);
-            }
             (Shape::Lines, _) => {
                 self.begin(subscription, common);
-                self.lines(run);
+                run.write_lines(&self.line, &mut self.bytes);
             }
             (Shape::Batch(id), Form::Batch(messages)) => {
                 let batch = DeliverBatch {
@@ -261,26 +277,6 @@ impl Encoded {
     fn begin(&mut self, subscription: &Subscription, common: &Message<'_>) {
         self.line.clear();
         subscription.begin(common.subject, &mut self.line);
-    }
-
-    fn lines_as_written(&mut self, run: &Run<'_>) {
-        let line = Padded::new(&self.line);
-        for span in run.spans {
-            line.put(&self.line, &mut self.bytes);
-            let end = span.end as usize + encode::CRLF.len();
-            put(run.input, span.start as usize..end, &mut self.bytes);
-        }
-    }
-
-    fn lines(&mut self, run: &Run<'_>) {
-        let line = Padded::new(&self.line);
-        for span in run.spans {
-            line.put(&self.line, &mut self.bytes);
-            decimal::put(&mut self.bytes, u64::from(span.end - span.payload));
-            self.bytes.extend_from_slice(encode::CRLF);
-            put(run.input, span.payload as usize..span.end as usize, &mut self.bytes);
-            self.bytes.extend_from_slice(encode::CRLF);
-        }
     }
 
     fn frames(&mut self, id: u32, run: &Run<'_>, common: &Message<'_>) {

@@ -2,6 +2,7 @@
 
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{AccountId, ConnectionId, PublisherId};
+use crate::cluster::notes::{Order, Report};
 use crate::collections::slot_map::Key;
 use crate::control::{ConnectionEvent, Service, SystemMessage};
 use crate::message::dead_letter_reason::DeadLetterReason;
@@ -35,6 +36,9 @@ pub enum FollowUp {
     /// A client sent a `$SYS` request.
     Request(ConnectionId, Service, Box<SystemMessage>),
     Happened(ConnectionId, Box<ConnectionEvent>),
+    /// For the coordinator of links, and from it.
+    LinkReport(Box<Report>),
+    LinkOrder(Box<Order>),
 }
 
 /// The new state of a member's circuit breaker.

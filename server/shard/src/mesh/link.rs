@@ -194,6 +194,31 @@ impl Mesh {
         publisher.shard == self.own && self.links[usize::from(shard)].is_throttled(publisher.connection, now)
     }
 
+    /// Forwards a message together with the record that says what to do with it.
+    pub fn relay(
+        &mut self,
+        shard: ShardId,
+        head: &Record<'_>,
+        forward: &Forward<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Forwarded {
+        let link = &self.links[usize::from(shard)];
+        let is_short = link.pending_bytes() < link.slow_path_from;
+        let forwarded = if is_short { Forwarded::Taken } else { self.check_backlog(shard, forward, turn) };
+        if !matches!(forwarded, Forwarded::Dropped | Forwarded::DroppedAndPause(_)) {
+            turn.counters.add(Counter::MeshMessagesOut, 1);
+            let lane = Queue::Lane(forward.message.publication.lane());
+            let write = |batch: &mut MeshBatch| {
+                batch.push(head);
+                batch.push_message(forward);
+            };
+            if self.links[usize::from(shard)].append(lane, self.batch_bytes, write) {
+                turn.effects.mesh.push(shard);
+            }
+        }
+        forwarded
+    }
+
     /// Offers a retained message. Returns whether the link had space.
     pub fn offer(
         &mut self,

@@ -120,6 +120,15 @@ pub enum Record<'a> {
     Streams {
         bytes: &'a [u8],
     },
+    /// An encoded note about links. Unless `sequence` is 0, it is confirmed like interest.
+    Link {
+        sequence: u64,
+        bytes: &'a [u8],
+    },
+    /// Encoded instructions for the message in the next record, which is for or from another server.
+    Relay {
+        bytes: &'a [u8],
+    },
     /// The sender accepts no more client messages. Hand-overs and server messages may follow.
     Fence,
 }
@@ -131,6 +140,7 @@ impl Record<'_> {
         match self {
             Record::Interest { .. }
             | Record::InterestInForce { .. }
+            | Record::Link { .. }
             | Record::Pause { .. }
             | Record::Resume { .. }
             | Record::Outruns { .. }
@@ -138,6 +148,7 @@ impl Record<'_> {
             | Record::MembersChanged { .. } => true,
             Record::Answer { .. }
             | Record::Offer { .. }
+            | Record::Relay { .. }
             | Record::Relocation { .. }
             | Record::Streams { .. }
             | Record::Fence => false,
@@ -176,6 +187,8 @@ const OFFER_ANSWERED: u8 = 9;
 const MEMBERS_CHANGED: u8 = 10;
 const STREAMS: u8 = 12;
 const RELOCATION: u8 = 13;
+const LINK: u8 = 20;
+const RELAY: u8 = 21;
 
 const PLAIN: u8 = 1;
 const REPLY: u8 = 2;
@@ -241,6 +254,15 @@ impl MeshBatch {
             Record::Relocation { bytes } => {
                 self.bytes.push(RELOCATION);
                 self.put(bytes);
+            }
+            Record::Link { sequence, bytes } => {
+                self.push_number(LINK, bytes.len() as u64);
+                self.bytes.extend_from_slice(bytes);
+                self.bytes.extend_from_slice(&sequence.to_le_bytes());
+            }
+            Record::Relay { bytes } => {
+                self.push_number(RELAY, bytes.len() as u64);
+                self.bytes.extend_from_slice(bytes);
             }
             Record::Fence => self.bytes.push(FENCE),
         }
@@ -452,6 +474,8 @@ impl<'a> Reader<'a> {
                 self.take(1);
                 Record::Relocation { bytes: self.short() }
             }
+            LINK => Record::Link { bytes: self.long_record(), sequence: self.u64() },
+            RELAY => Record::Relay { bytes: self.long_record() },
             FENCE => {
                 self.take(1);
                 Record::Fence
@@ -508,6 +532,13 @@ impl<'a> Reader<'a> {
         let (taken, rest) = self.rest.split_at(bytes);
         self.rest = rest;
         taken
+    }
+
+    /// Skips the kind, and reads bytes with a 64-bit length.
+    fn long_record(&mut self) -> &'a [u8] {
+        self.take(1);
+        let length = self.u64() as usize;
+        self.take(length)
     }
 
     fn u16(&mut self) -> u16 {

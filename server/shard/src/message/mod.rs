@@ -3,6 +3,7 @@
 pub mod dead_letter_reason;
 pub mod mesh_batch;
 pub mod retained;
+pub mod source;
 
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId};
 use crate::base::lanes::Lane;
@@ -13,6 +14,7 @@ use crate::router::subjects::SubjectId;
 use bytes::Bytes;
 use ringbolt_protocol::command::Flags;
 use ringbolt_protocol::headers::{self, CONFIRMING, DEAD_LETTER, ServerHeaders};
+use source::Source;
 use std::borrow::Cow;
 
 /// The header block, if any, followed by the body.
@@ -53,6 +55,8 @@ pub struct HeaderOptions<'a> {
     /// The subject that subscribe permissions apply to, if receivers see another one. Streams set this: a
     /// consumer routes by its deliver subject but shows the stored subject.
     pub permission_subject: Option<&'a str>,
+    /// Set for a message from a link or an import. It is valid only on the shard that routes the message.
+    pub source: Option<&'a Source<'a>>,
 }
 
 impl HeaderOptions<'static> {
@@ -67,6 +71,7 @@ impl HeaderOptions<'static> {
         dead_letter_if_unroutable: false,
         is_trace: false,
         permission_subject: None,
+        source: None,
     };
 }
 
@@ -88,6 +93,7 @@ impl<'a> HeaderOptions<'a> {
             dead_letter_if_unroutable: parsed.unroutable == Some(DEAD_LETTER),
             is_trace: parsed.trace_destination.is_some() && parsed.trace_only.is_some_and(only),
             permission_subject: None,
+            source: None,
         }
     }
 
@@ -128,7 +134,7 @@ pub struct Publication<'a> {
     pub backing: Option<&'a Bytes>,
 }
 
-impl Publication<'_> {
+impl<'a> Publication<'a> {
     /// An empty message from the server, as a base for struct updates.
     pub const EMPTY: Publication<'static> = Publication {
         publisher: PublisherId { shard: 0, connection: ConnectionId::NOBODY },
@@ -149,6 +155,11 @@ impl Publication<'_> {
     #[inline]
     pub fn lane(&self) -> Lane {
         Lane::of(self.flags)
+    }
+
+    #[inline]
+    pub fn source(&self) -> &'a Source<'a> {
+        self.header_options.source.unwrap_or(&Source::LOCAL)
     }
 
     pub fn size(&self, subject: &str) -> Size {
@@ -185,6 +196,11 @@ impl<'a> SanitizedMessage<'a> {
                 SanitizedMessage { whole: Cow::Owned(cleaned), header_bytes }
             }
         }
+    }
+
+    /// A message from another server, which may have added such headers.
+    pub fn trusted(whole: &'a [u8], header_bytes: u32) -> SanitizedMessage<'a> {
+        SanitizedMessage { whole: Cow::Borrowed(whole), header_bytes }
     }
 
     pub fn header_options(&self, unix_epoch_nanos: u64) -> HeaderOptions<'_> {

@@ -1,5 +1,6 @@
 //! The interest in one pattern, and the match set: its union over all patterns that match a subject.
 
+use super::peers::{PeerInterest, Peers};
 use super::subscribers::{Subscribers, Target, spilled_bytes};
 use crate::base::ids::{ShardId, ShardSet, StreamTarget};
 use crate::budget::step_check;
@@ -36,6 +37,7 @@ pub(super) struct Interest {
     /// Boxed, because most patterns have one group and a map node has space for eleven.
     groups: BTreeMap<Rc<str>, Box<Group>>,
     streams: StreamTargets,
+    peers: Peers,
 }
 
 /// Rarely more than one, because the subjects of an account's streams do not overlap. Routes share the list
@@ -107,6 +109,14 @@ impl Entry {
         self.settle(None);
     }
 
+    pub(super) fn set_peer(&mut self, interest: PeerInterest) -> usize {
+        let peers = &mut self.many().peers;
+        peers.set(interest);
+        let count = peers.all().len();
+        self.settle(None);
+        count
+    }
+
     pub(super) fn groups(&self) -> usize {
         if let Entry::Many(interest) = self { interest.groups.len() } else { 0 }
     }
@@ -169,7 +179,11 @@ impl Entry {
                 interest.groups.clear();
             }
         }
-        if interest.remote.is_empty() && interest.groups.is_empty() && interest.streams.is_none() {
+        if interest.remote.is_empty()
+            && interest.groups.is_empty()
+            && interest.streams.is_none()
+            && interest.peers.is_empty()
+        {
             match interest.plain.only() {
                 Some(target) => *self = Entry::One(target),
                 None if interest.plain.is_empty() => *self = Entry::Nobody,
@@ -192,6 +206,7 @@ impl Interest {
         let streams = self.streams.as_deref().map_or(0, |all| 2 * size_of::<usize>() + size_of_val(all));
         size_of::<Interest>()
             + streams
+            + self.peers.heap_bytes()
             + self.plain.heap_bytes()
             + first_node
             + self.groups.len() * GROUP_BYTES
@@ -222,6 +237,8 @@ pub struct MatchSet {
     /// Queue groups, sorted by name.
     pub groups: Vec<GroupMatch>,
     streams: StreamTargets,
+    /// Other servers.
+    pub peers: Peers,
     /// No connection appears twice, so a run can be delivered receiver by receiver. Never set with groups or
     /// streams.
     pub by_receiver: bool,
@@ -349,7 +366,11 @@ impl GroupMatch {
 
 impl MatchSet {
     pub fn is_empty(&self) -> bool {
-        self.plain.is_empty() && self.remote.is_empty() && self.groups.is_empty() && self.streams.is_none()
+        self.plain.is_empty()
+            && self.remote.is_empty()
+            && self.groups.is_empty()
+            && self.streams.is_none()
+            && self.peers.is_empty()
     }
 
     #[inline]
@@ -405,7 +426,7 @@ impl MatchSet {
     }
 
     fn copies(&self) -> usize {
-        self.plain.len() + self.remote.len()
+        self.plain.len() + self.remote.len() + self.peers.all().len()
     }
 
     /// The cost of [`MatchSet::group`]. Among many groups, each comparison is a cache miss.
@@ -436,7 +457,7 @@ impl MatchSet {
     /// Heap memory, excluding group names.
     pub(super) fn heap_bytes(&self) -> usize {
         let group = |group: &GroupMatch| spilled_bytes(&group.local) + spilled_bytes(&group.remote);
-        let groups = self.groups.capacity() * size_of::<GroupMatch>();
+        let groups = self.groups.capacity() * size_of::<GroupMatch>() + self.peers.heap_bytes();
         spilled_bytes(&self.plain) + groups + self.groups.iter().map(group).sum::<usize>()
     }
 
@@ -467,6 +488,10 @@ impl MatchSet {
                     slots.windows(2).all(|pair| pair[0] != pair[1])
                 }
             };
+        if !self.peers.is_empty() {
+            self.peers.settle();
+            self.by_receiver &= !self.peers.has_groups();
+        }
     }
 
     pub(super) fn clear(&mut self) {
@@ -474,6 +499,7 @@ impl MatchSet {
         self.remote = ShardSet::default();
         self.groups.clear();
         self.streams = None;
+        self.peers = Peers::default();
     }
 
     #[inline]
@@ -500,6 +526,9 @@ impl MatchSet {
         if let Some(streams) = &interest.streams {
             self.merge_streams(streams);
         }
+        if !interest.peers.is_empty() {
+            self.peers.merge(&interest.peers);
+        }
         if interest.groups.is_empty() {
             return;
         }
@@ -517,63 +546,4 @@ impl MatchSet {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn seen_from(own: ShardId, members: &[(ShardId, u32)]) -> GroupMatch {
-        let target = |number| Target { subscription: number, slot: number };
-        let count = members.iter().find(|&&(shard, _)| shard == own).map_or(0, |&(_, count)| count);
-        GroupMatch {
-            name: "g".into(),
-            local: (0..count).map(target).collect(),
-            remote: members.iter().copied().filter(|&(shard, _)| shard != own).collect(),
-        }
-    }
-
-    #[test]
-    fn each_of_many_groups_is_found_in_whatever_order_they_are_asked_for() {
-        let (mut match_set, mut entries) = (MatchSet::default(), [Entry::default(), Entry::default()]);
-        for number in 0..300 {
-            let target = Target { subscription: number, slot: 0 };
-            entries[number as usize % 2].add_local(Some(&format!("g{:03}", number % 199)), target);
-        }
-        entries.iter().for_each(|entry| match_set.merge(entry));
-        match_set.settle(0);
-        for stride in [1, 3, NEAR, NEAR + 1, 198] {
-            for number in (0..400).map(|step| step * stride % 199) {
-                let group = match_set.group(&format!("g{number:03}")).expect("the entry exists");
-                assert!(group.local.iter().all(|target| target.subscription as usize % 199 == number));
-                assert_eq!(group.members(), if number <= 100 { 2 } else { 1 });
-                assert!(match_set.group(&format!("g{number:03}x")).is_none());
-            }
-        }
-    }
-
-    #[test]
-    fn a_hash_has_the_same_home_wherever_it_is_asked() {
-        let state = FixedState::with_seed(1);
-        let members = [(0, 2u32), (1, 3), (2, 1), (5, 4)];
-        let mut counts = [0; 6];
-        for hash in 0..10_000 {
-            let homes = [0, 1, 2, 3, 5].map(|own| seen_from(own, &members).home(own, &state, hash));
-            assert!(homes.windows(2).all(|pair| pair[0] == pair[1]), "{hash}: {homes:?}");
-            counts[usize::from(homes[0])] += 1;
-        }
-        for (shard, count) in members {
-            let share = f64::from(counts[usize::from(shard)]) / (1000.0 * f64::from(count));
-            assert!((0.9..1.1).contains(&share), "shard {shard} with {count} of 10 members: {counts:?}");
-        }
-        assert_eq!(counts[3] + counts[4], 0, "no members there");
-    }
-
-    #[test]
-    fn only_hashes_of_the_shard_that_loses_a_member_move() {
-        let state = FixedState::with_seed(1);
-        let (before, after) = ([(0, 2u32), (1, 3), (2, 2)], [(0, 2u32), (1, 2), (2, 2)]);
-        let home = |members: &[(ShardId, u32)], hash| seen_from(0, members).home(0, &state, hash);
-        for hash in 0..10_000 {
-            let (was, is) = (home(&before, hash), home(&after, hash));
-            assert!(was == is || was == 1, "{hash} moved from {was} to {is}");
-        }
-    }
-}
+mod tests;

@@ -5,12 +5,14 @@
 
 mod entry;
 mod match_cost;
+mod peers;
 pub mod subjects;
 mod subscribers;
 mod trie;
 
 pub use entry::{GroupMatch, MatchSet, Size};
 pub use match_cost::WIDTH_MAX;
+pub use peers::PeerInterest;
 pub use subscribers::Target;
 
 use crate::base::ids::{HashSeed, ShardId, StreamTarget};
@@ -83,6 +85,11 @@ impl Router {
     /// Starts or stops routing the subjects of a pattern to a stream or to the JetStream API.
     pub fn set_stream(&mut self, pattern: Pattern<'_>, target: StreamTarget, listens: bool) {
         self.change(pattern, None, |entry| entry.set_stream(target, listens));
+    }
+
+    /// Sets another server's interest. Returns the number of such entries for the pattern.
+    pub fn set_peer(&mut self, pattern: Pattern<'_>, interest: PeerInterest) -> usize {
+        self.change(pattern, None, |entry| entry.set_peer(interest))
     }
 
     /// Computes a subject's match set, replacing the previous contents.

@@ -42,6 +42,7 @@ impl Shard {
         let (number, called) = match client {
             Client::Native(_) => (format!("native:{}.{}", self.id(), id.slot), None),
             Client::Nats(client) => (format!("cid:{}", sender.number), called(client)),
+            Client::Link(link) => return link.who(),
         };
         let names =
             [called, self.user_of(sender)].into_iter().flatten().filter(|_| sender.stage == Stage::Ready);

@@ -13,6 +13,8 @@ pub struct ClientSweep {
     pub next_group: usize,
     /// Clients are asked to reconnect elsewhere.
     pub leaving: bool,
+    /// Servers have joined or left the cluster.
+    pub has_new_urls: bool,
 }
 
 impl ClientSweep {
@@ -30,11 +32,12 @@ impl ClientSweep {
         client.change_limits(bus, turn);
         client.sender_mut().change_rates(bus, turn);
         let is_rechecked = client.recheck_permissions(bus, turn);
-        if is_rechecked
-            && self.leaving
-            && let Client::Nats(client) = client
-        {
-            client.send_info_again(true, bus, turn);
+        if is_rechecked && let Client::Nats(client) = client {
+            if self.leaving {
+                client.send_info_again(true, bus, turn);
+            } else if self.has_new_urls {
+                client.announce_urls(bus, turn);
+            }
         }
         is_rechecked
     }

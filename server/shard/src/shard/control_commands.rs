@@ -6,6 +6,7 @@ use crate::budget::steps::{CONNECT_STEPS, steps_of};
 use crate::bus::Bus;
 use crate::clients::authentication::{AuthResult, Identity};
 use crate::clients::{Client, Clients};
+use crate::cluster::notes::Dismissal;
 use crate::control::{ControlCommand, ControlEvent, SystemMessage};
 use crate::event::follow_up::{FollowUp, ServerReply};
 use crate::event::turn::Turn;
@@ -40,9 +41,13 @@ pub fn apply(
         ControlCommand::Account(number, ref name) => {
             turn.charge(CONNECT_STEPS);
             bus.accounts.add(number, name);
+            bus.review_accounts(std::iter::empty());
         }
         ControlCommand::Imports(account, ref links) => {
             turn.charge(bus.accounts.imports.replace(account, links));
+            bus.review_accounts(
+                links.iter().map(|link| link.to).filter(|&to| to != account).chain([account]),
+            );
         }
         ControlCommand::Streams(account, limits) => bus.accounts.allow_streams(account, limits),
         ControlCommand::Barrier(number) => turn.effects.notices.push(ControlEvent::Reached(number)),
@@ -61,7 +66,7 @@ pub fn apply(
                 words,
             }));
         }
-        ControlCommand::Served(id) => bus.sinks.delivery.resume(id, turn),
+        ControlCommand::Served(id) => bus.request_served(id, turn),
         ControlCommand::Lease(ref lease) => bus.buckets.leased(lease, turn.now),
     }
     None
@@ -96,6 +101,12 @@ fn amend(client: &mut Client, grant: &Grant, bus: &mut Bus, turn: &mut Turn<'_>)
     if client.sender().principal.grant.is_none() || !bus.sinks.delivery.is_open(client.id()) {
         return;
     }
+    // A leaf node learns its permissions in the handshake.
+    if let Client::Link(link) = client
+        && link.sender.principal.permissions().map(|own| &**own) != grant.permissions.as_ref()
+    {
+        return link.dismiss(Dismissal::Removed, bus, turn);
+    }
     if let Err(denial) = client.sender_mut().apply_grant(grant, bus, turn) {
         return client.dismiss(denial.reason, bus, turn);
     }
@@ -105,6 +116,7 @@ fn amend(client: &mut Client, grant: &Grant, bus: &mut Bus, turn: &mut Turn<'_>)
             client.welcome(0, bus, turn);
         }
         Client::Nats(client) => client.change_limits(bus, turn),
+        Client::Link(client) => client.change_limits(bus),
     }
 }
 

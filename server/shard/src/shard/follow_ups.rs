@@ -82,6 +82,10 @@ impl ShardState {
             FollowUp::RecheckPermissions(id) => self.pending_rechecks.push_back(id),
             FollowUp::Request(id, service, message) => self.pass_request_on(id, service, *message, turn),
             FollowUp::Happened(id, event) => self.emit_connection_event(id, *event, turn),
+            FollowUp::LinkReport(report) => {
+                self.coordinate(turn, |coordinator, now| coordinator.handle(*report, now));
+            }
+            FollowUp::LinkOrder(order) => self.follow_order(*order, turn),
         }
     }
 
@@ -103,7 +107,7 @@ impl ShardState {
         let Some((account, group)) = self.bus.sinks.ack_groups.group_of(change.group) else { return };
         let client = match self.clients.get(change.connection) {
             Some(Client::Nats(client)) => client.options.name.as_str(),
-            Some(Client::Native(_)) | None => "",
+            Some(Client::Native(_) | Client::Link(_)) | None => "",
         };
         let event = json!({
             "group": base_name(group),
@@ -124,8 +128,8 @@ impl ShardState {
     fn answer(&mut self, answer: &ServerReply, turn: &mut Turn<'_>) {
         let Some(client) = self.clients.get(answer.client) else { return };
         let Ok(mut subject) = String::from_utf8(answer.reply.to_vec()) else { return };
-        let (own, mut account) = (client.sender().account, answer.account);
-        while account != own {
+        let mut account = answer.account;
+        while !client.sender().is_in(account) {
             let Some(before) = self.bus.accounts.imports.answered(&subject, account) else { return };
             (account, subject) = before;
         }

@@ -47,8 +47,9 @@ impl ShardState {
         self.scanned_at = turn.now;
         self.bus.incidents.catch_up(turn);
         self.continue_lame_duck(turn);
+        self.tick_links(turn);
         let due = self.slots_due(elapsed);
-        let clients = self.clients.around(self.scanned, due);
+        let clients = self.clients.around(self.scanned, due).filter(|client| !client.is_link());
         let found = clients.filter_map(|client| Some((client.id(), self.liveness(client, turn)?)));
         let found: Vec<(ConnectionId, Liveness)> = found.collect();
         self.scanned = (self.scanned + due) % self.clients.slots().max(1);

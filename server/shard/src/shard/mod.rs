@@ -29,6 +29,7 @@ use crate::clients::native::NativeClient;
 use crate::clients::nats::NatsClient;
 use crate::clients::sender::{Sender, Stage};
 use crate::clients::{Client, Clients};
+use crate::cluster::coordinator::Coordinator;
 use crate::delivery::Segment;
 use crate::delivery::receiver::Receiver;
 use crate::event::follow_up::{FollowUp, FollowUps};
@@ -62,6 +63,7 @@ pub(crate) struct ShardState {
     pub clients: Clients,
     pub bus: Bus,
     streams: Option<Box<Bridge>>,
+    coordinator: Option<Box<Coordinator>>,
     /// Connections opened so far.
     opened: u64,
     pub drain: Drain,
@@ -97,6 +99,7 @@ impl Shard {
                 bus: Bus::new(id, Rc::new(limits.clone()), access, identity, seed),
                 opened: 0,
                 streams: None,
+                coordinator: None,
                 drain: Drain::new(limits.shards, id),
                 budget: TurnBudget::new(limits),
                 teardowns: BTreeMap::new(),
@@ -158,11 +161,9 @@ impl Shard {
             Event::Verified(id, verdict) => state.apply_and_resume(turn, |clients, bus, turn| {
                 control_commands::verified(id, verdict, clients, bus, turn)
             }),
-            Event::Decree(command) => {
-                state.apply_and_resume(turn, |clients, bus, turn| {
-                    control_commands::apply(command, clients, bus, turn)
-                });
-            }
+            Event::Decree(command) => state.apply_and_resume(turn, |clients, bus, turn| {
+                control_commands::apply(command, clients, bus, turn)
+            }),
             Event::Sent(id) => state.bus.sinks.sent(id, turn),
             Event::SentPart(id) => state.bus.sinks.delivery.sent_part(id, now),
             Event::Mesh(from, batch) => state.on_mesh_batch(from, batch, turn),
@@ -198,7 +199,8 @@ impl Shard {
             Event::Turns(length) => state.change_turns(length),
             Event::Brief(id) => state.budget.expect_brief(now, id),
             Event::Streams(event) => state.serve_streams(event, turn),
-            Event::LinkOpened(..) | Event::Link(_) => {}
+            Event::LinkOpened(id, opening, how) => state.open_link(id, &opening, how, turn),
+            Event::Link(event) => state.on_link_event(event, turn),
             Event::LameDuck => state.begin_lame_duck(turn),
             Event::Drain => {
                 state.bus.sinks.ack_groups.accepts_acks = false;
@@ -242,8 +244,12 @@ impl Shard {
     #[inline]
     pub fn due(&self) -> Option<Nanos> {
         let bus = &self.state.bus;
-        let dues =
-            [bus.sinks.delivery.throttles_due(), bus.buckets.due(), bus.next_expiry().map(|(at, _)| at)];
+        let dues = [
+            bus.sinks.delivery.throttles_due(),
+            bus.buckets.due(),
+            bus.next_expiry().map(|(at, _)| at),
+            bus.sinks.links.retry_at,
+        ];
         dues.into_iter().flatten().min()
     }
 
@@ -391,6 +397,13 @@ impl ShardState {
                 }
                 client.receive(input, &mut self.bus, turn)
             }
+            Client::Link(client) => {
+                client.sender.record_input(turn.now);
+                if client.sender.is_deferred() || !goes_on {
+                    return self.on_late_input(id, input, turn);
+                }
+                client.receive(input, &mut self.bus, turn)
+            }
         };
         self.budget.spend(turn.taken());
         debug_assert!(left == 0 || !turn.has_budget(), "input remains despite budget");
@@ -453,15 +466,19 @@ impl ShardState {
         }
     }
 
+    /// A connection number that is unique in the server.
+    fn next_number(&mut self) -> u64 {
+        self.opened += 1;
+        (self.opened - 1) * self.bus.limits().shards as u64 + u64::from(self.bus.sinks.own) + 1
+    }
+
     fn open(&mut self, id: ConnectionId, opening: &Opening, turn: &mut Turn<'_>) {
         let limits = Rc::clone(&self.bus.sinks.limits);
-        let bus = &mut self.bus;
+        let (number, bus) = (self.next_number(), &mut self.bus);
         let full =
             opening.room == Capacity::Full || bus.sinks.delivery.receivers.len() >= limits.connections_max;
         let receiver = Receiver::new(id, opening.dialect);
         bus.sinks.delivery.receivers.insert(receiver);
-        let number = self.opened * limits.shards as u64 + u64::from(bus.sinks.own) + 1;
-        self.opened += 1;
         // The login timeout runs from the accept.
         let accepted = Nanos(turn.now.0.saturating_sub(opening.age_nanos));
         turn.counters.add(Counter::ConnectionsOpened, 1);
@@ -501,8 +518,10 @@ impl ShardState {
         self.bus.sinks.memory.add(MemoryKind::Connections, client.own_bytes());
         self.bus.sinks.memory.subtract(MemoryKind::Connections, before);
         turn.counters.add(Counter::TlsHandshakes, 1);
-        if let Client::Nats(client) = client {
-            client.begin_round_trip(turn.now);
+        match client {
+            Client::Nats(client) => client.begin_round_trip(turn.now),
+            Client::Link(client) => client.secured(&mut self.bus, turn),
+            Client::Native(_) => {}
         }
     }
 
@@ -541,7 +560,7 @@ impl ShardState {
         self.check_teardowns();
         let natives = self.clients.iter().filter_map(|client| match client {
             Client::Native(client) => Some(client),
-            Client::Nats(_) => None,
+            Client::Nats(_) | Client::Link(_) => None,
         });
         let interned: usize = natives.map(|client| client.subjects().count()).sum();
         assert_eq!(self.bus.interned_subjects, interned as u64, "interned subjects");
@@ -551,7 +570,8 @@ impl ShardState {
         let expiring = senders().filter(|sender| sender.principal.expires().is_some());
         assert_eq!(self.bus.expiries.len(), expiring.count(), "expiring grants");
         let is_fast_path = |sender: &Sender| sender.stage == Stage::Ready && sender.principal.meter.is_none();
-        assert!(senders().all(|sender| sender.is_fast_path == is_fast_path(sender)), "fast path flag");
+        let mut clients = self.clients.iter().filter(|client| !client.is_link()).map(Client::sender);
+        assert!(clients.all(|sender| sender.is_fast_path == is_fast_path(sender)), "fast path flag");
         let begun = |kind| senders().filter(move |sender| sender.kind() == kind).map(Sender::partial_bytes);
         let waits = senders().map(Sender::deferred_bytes).sum::<usize>();
         self.bus.sinks.memory.check([

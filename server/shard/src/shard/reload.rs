@@ -36,7 +36,7 @@ impl ShardState {
     fn change_access(&mut self, access: &Access, turn: &mut Turn<'_>) {
         let before = self.bus.accounts.change(access);
         if !before.has_same_users(self.bus.accounts.access()) {
-            for client in self.clients.iter_mut_from(0) {
+            for client in self.clients.iter_mut_from(0).filter(|client| !client.is_link()) {
                 client.sender_mut().change_access(&mut self.bus, turn);
                 if let Client::Native(client) = client
                     && !self.bus.accounts.has(client.sender.account)
@@ -45,6 +45,8 @@ impl ShardState {
                 }
             }
         }
+        self.bus.review_accounts(before.accounts().iter().map(|account| account.number));
+        self.for_each_link(|link, bus| link.change_access(bus, turn));
         let bytes = self.bus.accounts.empty_removed(&before);
         self.bus.sinks.memory.subtract(MemoryKind::Interest, bytes);
     }
@@ -53,8 +55,9 @@ impl ShardState {
     #[cold]
     #[inline(never)]
     pub(super) fn begin_sweep(&mut self, leaving: bool, turn: &mut Turn<'_>) {
-        let leaving = leaving || self.sweep.as_ref().is_some_and(|sweep| sweep.leaving);
-        self.sweep = Some(ClientSweep { leaving, ..ClientSweep::default() });
+        let before = self.sweep.take().unwrap_or_default();
+        self.sweep =
+            Some(ClientSweep { leaving: leaving || before.leaving, next_slot: 0, next_group: 0, ..before });
         self.run_sweep(self.bus.piece_steps(), turn);
     }
 

@@ -20,7 +20,7 @@ use crate::monitoring::connections::{ConnectionReport, Ended, PatternReport, Tra
 impl Shard {
     /// Up to `most` connections starting at slot `from`, and the cursor for the next page.
     pub fn report(&self, from: u32, most: usize) -> (Vec<ConnectionReport>, Option<u32>) {
-        let mut ids = self.state.clients.iter_from(from).map(Client::id);
+        let mut ids = self.state.clients.iter_from(from).filter(|client| !client.is_link()).map(Client::id);
         let taken: Vec<ConnectionId> = ids.by_ref().take(most).collect();
         let next = ids.next().map(|id| id.slot);
         (taken.into_iter().filter_map(|id| self.state.report_of(id)).collect(), next)
@@ -81,11 +81,17 @@ impl ShardState {
         let (sender, access) = (client.sender(), self.bus.accounts.access());
         let epoch = self.bus.identity.unix_epoch_nanos;
         let nats = match client {
-            Client::Native(_) => None,
+            Client::Native(_) | Client::Link(_) => None,
             Client::Nats(client) => Some(&**client),
         };
         let [name, lang, version, claimed] = match client {
             Client::Native(client) => [&*client.handshake.name, &client.handshake.library, "", ""],
+            Client::Link(link) => [
+                &*link.info.server_name,
+                "",
+                &link.info.version,
+                link.user.as_ref().map_or("", |user| &user.name),
+            ],
             Client::Nats(client) => {
                 let options = &client.options;
                 [&*options.name, &options.lang, &options.version, options.credentials().name()]
@@ -153,7 +159,7 @@ impl ShardState {
         let permissions = permissions.map(|permissions| (**permissions).clone());
         turn.charge(permissions.as_ref().map_or(0, |own| own.publish.count() + own.subscribe.count()));
         turn.effects.notices.push(ControlEvent::Request(Box::new(Request {
-            is_imported: asker.sender().account != message.account,
+            is_imported: !asker.sender().is_in(message.account),
             service,
             message,
             client,

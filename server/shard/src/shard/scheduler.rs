@@ -158,6 +158,7 @@ impl ShardState {
         self.continue_fan_outs(turn);
         self.budget.restore_min_share();
         self.continue_sweep(turn);
+        self.continue_link_jobs(turn);
         let steps = self.bus.accounts.give_back(self.bus.sinks.delivery.turns);
         turn.charge(steps);
         self.budget.spend(steps as i64);
@@ -185,6 +186,7 @@ impl ShardState {
         let has_waiters = self.budget.is_behind() || !self.bus.fan_outs.is_empty() || self.bus.is_behind();
         has_waiters
             || self.sweep.is_some()
+            || !self.bus.sinks.links.jobs.is_empty()
             || !self.pending_rechecks.is_empty()
             || self.bus.accounts.are_behind()
     }

@@ -27,8 +27,12 @@ impl ShardState {
         text: &'static str,
         turn: &mut Turn<'_>,
     ) {
-        turn.counters.add(reason.counter(), 1);
-        self.remember(id, reason, text, turn.now);
+        if let Some(Client::Link(link)) = self.clients.get_mut(id) {
+            link.closed(text, &mut self.bus, turn);
+        } else {
+            turn.counters.add(reason.counter(), 1);
+            self.remember(id, reason, text, turn.now);
+        }
         if self.bus.is_observed()
             && let Some(principal) = self.clients.get(id).map(|client| &client.sender().principal)
             && principal.is_announced
@@ -104,6 +108,7 @@ impl ShardState {
         debug_assert!(client.sender().partial().is_empty(), "unexpected partial input");
         self.bus.sinks.memory.subtract(MemoryKind::Connections, client.own_bytes());
         self.bus.sinks.delivery.closed(id);
+        self.bus.sinks.links.connections.remove(&id);
         turn.effects.forgotten.push(id);
         self.check_drained(turn);
     }
@@ -200,10 +205,11 @@ impl ShardState {
         }
         let limits = self.bus.limits();
         let from = Nanos(turn.now.0 + limits.lame_duck_grace_nanos);
-        let clients = self.bus.sinks.delivery.receivers.len();
+        let clients = self.bus.client_count();
         let at_leisure = clients.saturating_sub(1) as u64 * LEAVING_NANOS_EACH_MAX;
         let nanos = limits.lame_duck_nanos.min(at_leisure).max(1);
         self.drain.leaving = Some(LameDuck { from, nanos, clients });
+        self.announce_lame_duck(turn);
         self.begin_sweep(true, turn);
         self.continue_lame_duck(turn);
     }
@@ -217,16 +223,15 @@ impl ShardState {
         if self.bus.draining {
             return;
         }
-        let open = self.bus.sinks.delivery.receivers.len();
-        debug_assert_eq!(self.clients.ids().count(), open, "every client has a receiver");
+        let open = self.bus.client_count();
         let due = open.saturating_sub(leaving.clients_at(turn.now));
         // As in a drain, received input is processed, so clients with deferred input are closed later.
-        let heard = self.clients.iter().filter(|client| !client.sender().is_deferred());
+        let heard = self.clients.iter().filter(|client| !client.is_link() && !client.sender().is_deferred());
         let due: Vec<ConnectionId> = heard.map(Client::id).take(due).collect();
         due.into_iter().for_each(|id| self.close_client(id, CloseReason::Shutdown, turn));
         // Retained messages may still move to other shards, which is impossible after the fence.
         let is_done = open == 0 && self.bus.sinks.ack_groups.counts().0 == 0;
-        if is_done || is_over {
+        if (is_done || is_over) && self.release_links(turn) {
             // Still process mesh traffic and deferred input.
             self.finish(turn);
         }

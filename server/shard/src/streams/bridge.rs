@@ -91,13 +91,17 @@ impl Bridge {
             for (pattern, target) in requests
                 .chain(self.streams.patterns(&name).map(|(pattern, id)| (pattern, StreamTarget::Stream(id))))
             {
-                bus.edit_router(account, pattern, turn, |router, pattern| {
-                    router.set_stream(pattern, target, true);
-                });
+                bus.route_to_stream(account, pattern, (target, true), turn);
             }
             self.state.accounts.insert(name.clone(), account);
             self.names.push(name);
         }
+    }
+
+    /// Registers all accounts again, after links were enabled.
+    pub fn register_again(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.names.clear();
+        self.register_accounts(bus, turn);
     }
 
     fn enter(

@@ -5,16 +5,18 @@ use super::held_probes::HeldProbes;
 use super::output::StreamMessage;
 use crate::accounts::imports::Hop;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, ShardId, StreamTarget};
-use crate::base::reserved::{self, ACKNOWLEDGEMENTS, SERVICE_REPLIES};
+use crate::base::reserved::{self, ACKNOWLEDGEMENTS};
 use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut, HOPS_MAX};
 use crate::clients::{Client, Clients};
 use crate::event::turn::Turn;
+use crate::message::source::Source;
 use crate::metrics::Counter;
 use crate::queue_groups::options::durable_name;
 use crate::router::{MatchSet, Target};
 use bytes::Bytes;
+use ringbolt_protocol::headers;
 use ringbolt_protocol::subject::Subject;
 use ringbolt_streams::{
     ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Operation, Outgoing, Reach,
@@ -74,11 +76,17 @@ pub struct Destination<'a> {
     pub subject: Cow<'a, str>,
     /// Restricts delivery to one client, as when a requester may not publish to its own reply subject.
     pub only: Option<ConnectionId>,
+    /// The subject is in an account that imports it.
+    pub is_imported: bool,
 }
 
 impl<'a> Destination<'a> {
+    fn source(&self) -> Source<'static> {
+        Source { is_imported: self.is_imported, ..Source::LOCAL }
+    }
+
     pub fn new(account: AccountId, subject: &'a str) -> Destination<'a> {
-        Destination { account, subject: subject.into(), only: None }
+        Destination { account, subject: subject.into(), only: None, is_imported: false }
     }
 }
 
@@ -108,7 +116,7 @@ impl ShardHost<'_, '_> {
     /// Follows service reply subjects to their account. Returns `None` if the requester has disconnected.
     pub fn resolve<'a>(&mut self, to: Address<'a>) -> Option<Destination<'a>> {
         let mut found = Destination::new(*self.state.accounts.get(to.account)?, to.subject);
-        while found.subject.starts_with(SERVICE_REPLIES) {
+        while self.bus.accounts.imports.is_own_reply(&found.subject) {
             self.turn.charge(MEMBER_STEPS + steps_of_text(found.subject.len()));
             let (account, subject) = self.bus.accounts.imports.answered(&found.subject, found.account)?;
             (found.account, found.subject) = (account, subject.into());
@@ -117,7 +125,7 @@ impl ShardHost<'_, '_> {
             to.asker.map(publisher_of).filter(|asker| asker.shard == self.bus.sinks.own && !asker.is_server())
         {
             let sender = self.clients.get(asker.connection)?.sender();
-            if sender.account != found.account {
+            if !sender.is_in(found.account) {
                 return None;
             }
             found.only = (!sender.may_publish_to(found.subject.as_bytes(), self.turn)).then_some(sender.id);
@@ -136,7 +144,12 @@ impl ShardHost<'_, '_> {
         let hops =
             self.bus.next_hops(&Hop::first(found.account, &found.subject, None), self.turn).into_iter();
         hops.filter(|hop| !hop.is_request)
-            .map(|hop| Destination { account: hop.account, subject: hop.subject.into(), only: None })
+            .map(|hop| Destination {
+                account: hop.account,
+                subject: hop.subject.into(),
+                only: None,
+                is_imported: true,
+            })
             .collect()
     }
 
@@ -181,12 +194,31 @@ impl ShardHost<'_, '_> {
                     && congested.contains(&(shard, found.account, found.subject.to_string()));
             elsewhere = elsewhere.max(if is_full { Reach::Full } else { Reach::Ready });
         }
+        for peer in match_set
+            .peers
+            .all()
+            .iter()
+            .filter(|peer| group.is_empty() || peer.group.as_deref() == Some(group))
+        {
+            self.turn.charge(1);
+            let link = &peer.link;
+            if found.source().reaches(peer, &found.subject)
+                && found.only.is_none_or(|only| only == link.id.connection)
+            {
+                let is_full = link.is_congested.get()
+                    || link.id.shard != sinks.own && sinks.mesh.is_half_full(link.id.shard);
+                elsewhere = elsewhere.max(if is_full { Reach::Full } else { Reach::Ready });
+            }
+        }
         (here, elsewhere)
     }
 
     fn route_output(&mut self, mut found: Destination<'_>, output: &Output<'_>) {
         let Output { to, content, .. } = *output;
         let is_delivery = matches!(content, Content::Delivery(_));
+        if matches!(content, Content::NoResponders) && self.may_be_answered_elsewhere(output) {
+            return;
+        }
         // Clients choose reply and deliver subjects, and must not reach reserved subjects that way.
         let may_be_reserved = matches!(content, Content::DeadLetter)
             || is_delivery && to.subject.starts_with(GROUPS) && durable_name(to.group).is_some();
@@ -223,6 +255,19 @@ impl ShardHost<'_, '_> {
         for there in [&found].into_iter().chain(&self.importers(&found)) {
             self.fan_out(there, output, &shared, Scope::AllShards);
         }
+    }
+
+    /// Whether a request that found no consumer here is an acknowledgement for one beyond a leaf link. Each
+    /// server with streams receives all acknowledgements.
+    fn may_be_answered_elsewhere(&mut self, Output { to, message, .. }: &Output<'_>) -> bool {
+        let asked =
+            headers::find(message.whole, "Nats-Subject").filter(|asked| asked.starts_with(ACKNOWLEDGEMENTS));
+        let account = self.state.accounts.get(to.account).copied();
+        let Some((asked, account)) = asked.and_then(|asked| str::from_utf8(asked).ok()).zip(account) else {
+            return false;
+        };
+        to.asker.is_some_and(|asker| self.bus.sinks.links.directory.contains_key(&publisher_of(asker)))
+            || self.match_subject(account, asked) && !self.state.match_set.peers.is_empty()
     }
 
     /// Whether the current route needs what only a regular publish does: storing in streams, ack groups,
@@ -282,7 +327,9 @@ impl ShardHost<'_, '_> {
                 message.deliver(fan_out, target, turn);
             }
         }
-        if scope == Scope::AllShards && found.only.is_none() {
+        if scope == Scope::AllShards && !match_set.peers.is_empty() {
+            message.across_servers(fan_out, match_set, (&found.source(), found.only), turn);
+        } else if scope == Scope::AllShards && found.only.is_none() {
             fan_out.other_shards(match_set, message, turn);
             for group in match_set.groups.iter().take(RECEIVERS_MAX) {
                 fan_out.member(group, message, turn);
@@ -343,9 +390,7 @@ impl Host for ShardHost<'_, '_> {
     fn listen(&mut self, account: &str, pattern: &str, stream: StreamId, listens: bool) {
         self.state.routed.0 = None;
         if let Some(&account) = self.state.accounts.get(account) {
-            self.bus.edit_router(account, pattern, self.turn, |router, pattern| {
-                router.set_stream(pattern, StreamTarget::Stream(stream), listens);
-            });
+            self.bus.route_to_stream(account, pattern, (StreamTarget::Stream(stream), listens), self.turn);
         }
     }
 

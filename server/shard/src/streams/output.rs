@@ -1,14 +1,15 @@
 //! Encodes a stream's output for each receiver that the fan-out chooses.
 
 use super::envelope::{Envelope, EnvelopeWriter, Output};
-use crate::base::ids::{AccountId, ShardId};
+use crate::base::ids::{AccountId, ConnectionId, PublisherId, ShardId};
 use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
 use crate::bus::fan_out::{Deliverable, FanOut};
 use crate::bus::sinks::Sinks;
 use crate::event::turn::Turn;
+use crate::message::source::Source;
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
-use crate::router::Target;
+use crate::router::{MatchSet, Target};
 use bytes::Bytes;
 use ringbolt_protocol::command::{Flags, Priority};
 use ringbolt_protocol::headers::ServerHeaders;
@@ -82,6 +83,39 @@ impl Deliverable for StreamMessage<'_> {
         let to = Address { group: group.unwrap_or_default(), ..self.output.to };
         let envelope = Envelope::Routed { from: fan_out.sinks.own, output: Output { to, ..self.output } };
         self.envelopes.send(shard, &envelope, fan_out.sinks, turn)
+    }
+}
+
+impl StreamMessage<'_> {
+    /// Sends to other shards, queue groups and other servers, or `only` to one link. On a link, the stored
+    /// subject follows the reply subject.
+    #[inline(never)]
+    pub fn across_servers(
+        &self,
+        fan_out: &mut FanOut<'_>,
+        match_set: &MatchSet,
+        (source, only): (&Source<'_>, Option<ConnectionId>),
+        turn: &mut Turn<'_>,
+    ) {
+        let Output { to, message, .. } = self.output;
+        turn.charge(steps_of(message.whole.len()));
+        let header_options = HeaderOptions { source: Some(source), ..self.output.header_options(false) };
+        let mut publication = self.output.publication(self.account, &header_options);
+        let reply = [message.reply, b"@", message.shown.as_bytes()].concat();
+        if !message.shown.is_empty() && !message.reply.is_empty() {
+            publication.reply = Some(&reply);
+        }
+        let framed = &Message { subject: to.subject, publication: &publication };
+        if let Some(connection) = only {
+            return fan_out.sinks.reply_on_link(
+                PublisherId { shard: fan_out.sinks.own, connection },
+                b"",
+                framed,
+                turn,
+            );
+        }
+        fan_out.other_shards(match_set, self, turn);
+        fan_out.groups_and_peers(match_set, self, framed, turn);
     }
 }
 

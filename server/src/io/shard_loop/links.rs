@@ -42,8 +42,6 @@ impl<P: Platform> ShardLoop<P> {
                     let dialler = self.links.dialler.as_ref().expect("only a core with links dials");
                     dialler.dial(self.shard.id(), dial, &self.links.settings);
                 }
-                // The dialler has started TLS if it was wanted then, so the hub or the settings have changed.
-                LinkEffect::StartTls(connection) => self.disconnect(now, connection)?,
                 LinkEffect::Sign { connection, nonce, .. } => self.sign(now, connection, &nonce)?,
             }
         }

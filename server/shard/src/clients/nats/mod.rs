@@ -26,8 +26,9 @@ pub struct NatsClient {
     previous_limits: Option<Box<ParseLimits>>,
     /// The subject last published to: most clients stay with one.
     last_subject: SubjectId,
-    /// Announce the client's payload limit after the next `PONG`. Clients expect no `INFO` before the first.
+    /// Announce a new payload limit or new URLs after the next `PONG`. Clients expect no `INFO` before the first.
     needs_info: bool,
+    has_pinged: bool,
     /// For the client to sign, in hexadecimal.
     nonce: u128,
     round_trip: RoundTrip,
@@ -70,6 +71,7 @@ impl NatsClient {
             previous_limits: None,
             last_subject: SubjectId::NONE,
             needs_info: false,
+            has_pinged: false,
             nonce: opening.nonce,
             round_trip: RoundTrip { began: Some(now), nanos: 0 },
         }

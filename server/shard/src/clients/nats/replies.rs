@@ -8,7 +8,7 @@ use crate::bus::Bus;
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::Severity;
 use ringbolt_protocol::nats::{COMPATIBLE_API_LEVEL, COMPATIBLE_VERSION};
-use ringbolt_protocol::nats::{Info, encode};
+use ringbolt_protocol::nats::{Info, encode, link};
 use std::borrow::Cow;
 
 /// The framing around an error message.
@@ -61,7 +61,17 @@ impl NatsClient {
             ..Info::default()
         };
         let mut line = Vec::with_capacity(INFO_BYTES);
-        encode::info(&mut line, &info);
+        if bus.sinks.links.is_enabled {
+            let connect_urls =
+                &bus.sinks.links.connect_urls(self.is_websocket(), leaving || bus.sinks.links.is_leaving);
+            link::encode::client_info(
+                &mut line,
+                &Info { connect_urls, ..info },
+                &bus.sinks.links.view.name.text,
+            );
+        } else {
+            encode::info(&mut line, &info);
+        }
         line
     }
 
@@ -70,6 +80,15 @@ impl NatsClient {
         if self.options.protocol >= PROTOCOL_WITH_INFO {
             turn.charge(INFO_STEPS);
             self.send_info(leaving, bus, turn);
+        }
+    }
+
+    /// Tells the client that servers have joined or left the cluster.
+    pub fn announce_urls(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.needs_info |= !self.has_pinged;
+        if self.has_pinged && self.options.protocol >= PROTOCOL_WITH_INFO {
+            turn.charge(INFO_STEPS);
+            bus.reply_in_order(self.sender.id, Cow::Owned(self.info(false, bus)), false, turn);
         }
     }
 
@@ -102,6 +121,7 @@ impl NatsClient {
     /// A `PONG` confirms that all earlier operations have taken effect.
     pub(super) fn pong(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         bus.reply_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
+        self.has_pinged = true;
         if std::mem::take(&mut self.needs_info) && self.options.protocol >= PROTOCOL_WITH_INFO {
             turn.charge(INFO_STEPS);
             bus.reply_in_order(self.sender.id, Cow::Owned(self.info(false, bus)), false, turn);

@@ -1,0 +1,182 @@
+//! Publishes a message in the accounts that import it, and publishes by subject text for the server.
+
+use super::{Bus, system_requests};
+use crate::accounts::imports::Hop;
+use crate::base::ids::{AccountId, ConnectionId, PublisherId};
+use crate::budget::steps::{steps_of, steps_of_rules, steps_of_text};
+use crate::event::turn::Turn;
+use crate::message::mesh_batch::TEXT_BYTES_MAX;
+use crate::message::source::{ImportingGroups, Source};
+use crate::message::{HeaderOptions, Payload, Publication, steps_of_header_parsing};
+use crate::router::MatchSet;
+use bytes::Bytes;
+use ringbolt_protocol::headers::{self, REQUEST_INFO};
+use ringbolt_protocol::subject::Subject;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Limit on the services that forward one request, since each may import many others.
+const FORWARDING_SERVICES_MAX: usize = 16;
+
+impl Bus {
+    /// Publishes on behalf of the server. Returns whether a subscriber took the message.
+    #[cold]
+    pub fn publish_as_server(
+        &mut self,
+        subject: &str,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let publisher = PublisherId { shard: self.sinks.own, connection: ConnectionId::NOBODY };
+        self.publish_as(publisher, subject, publication, turn)
+    }
+
+    /// Publishes on behalf of `publisher`. Returns whether a subscriber took the message.
+    pub fn publish_as(
+        &mut self,
+        publisher: PublisherId,
+        subject: &str,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let importers = self.importing_groups(publication.account, subject, turn);
+        let source =
+            (!importers.is_empty()).then_some(Source { importers: Some(&importers), ..Source::LOCAL });
+        let header_options = &HeaderOptions { source: source.as_ref(), ..*publication.header_options };
+        let said = Publication { publisher, header_options, ..*publication };
+        let hop = Hop::first(said.account, subject, said.reply);
+        self.publish_across_accounts(vec![hop], &said, turn)
+    }
+
+    /// Delivers to each account in `hops` and to its importers. Returns whether a subscriber took the
+    /// message.
+    #[cold]
+    pub(super) fn publish_across_accounts(
+        &mut self,
+        mut hops: Vec<Hop>,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let (mut taken, mut requests, mut passed_on) = (false, BTreeMap::new(), 0);
+        // Depth first, in the order of the links.
+        hops.reverse();
+        while let Some(hop) = hops.pop() {
+            // Mesh records have 16-bit lengths, which a mapping that repeats tokens can exceed.
+            let longest = hop.subject.len().max(hop.reply.as_ref().map_or(0, Vec::len));
+            if longest > TEXT_BYTES_MAX {
+                continue;
+            }
+            let Ok(subject) = Subject::relaxed(hop.subject.as_bytes()) else { continue };
+            let Some(namespace) = self.accounts.known_namespace(hop.account) else { continue };
+            let subject = namespace.subjects.resolve(subject);
+            let reply = hop.reply.as_deref();
+            let foreign = self.sinks.delivery.is_foreign(reply);
+            // A request or a reply starts anew in its account, wherever it came from.
+            let imported = Source { is_imported: true, ..*publication.source() };
+            let source = match hop.is_stream {
+                true => self.sinks.links.is_enabled.then_some(&imported),
+                false => publication.header_options.source.filter(|_| hop.depth == 0),
+            };
+            let header_options = &HeaderOptions { source, ..*publication.header_options };
+            let mut there =
+                Publication { account: hop.account, subject, reply, foreign, header_options, ..*publication };
+            let header_options;
+            if hop.is_request {
+                let asker = (publication.publisher.connection, hop.account);
+                // A responder must not be paused for a system request that another account's reply subject
+                // causes.
+                taken |= hop.asker == publication.account
+                    && system_requests::submit(
+                        self,
+                        asker,
+                        hop.subject.as_bytes(),
+                        reply,
+                        publication.parts().1,
+                        turn,
+                    );
+                let (whole, header_bytes) = requests
+                    .entry(hop.asker.0)
+                    .or_insert_with(|| self.with_request_info(hop.asker, publication, turn));
+                // Parse again, as other shards will: the added header may push others past the parse limit.
+                turn.charge(steps_of_header_parsing(*header_bytes));
+                header_options =
+                    HeaderOptions::read(&whole[..*header_bytes as usize], self.identity.unix_epoch_nanos);
+                there = Publication {
+                    header_options: &header_options,
+                    payload: Payload::Copied(whole),
+                    backing: Some(whole),
+                    header_bytes: *header_bytes,
+                    ..there
+                };
+            }
+            taken |= self.publish_in_account(&there, None, turn);
+            if passed_on == FORWARDING_SERVICES_MAX {
+                continue;
+            }
+            let next = self.next_hops(&hop, turn);
+            passed_on += usize::from(!next.is_empty());
+            hops.extend(next.into_iter().rev());
+        }
+        taken
+    }
+
+    /// Returns the message as a service receives it, and its header length. The request info header names the
+    /// requesting account and replaces any that the client set.
+    fn with_request_info(
+        &self,
+        asker: AccountId,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> (Bytes, u32) {
+        let (block, payload) = publication.parts();
+        turn.charge(steps_of(payload.len()) + steps_of_text(block.len()));
+        let name = self.accounts.access().account(asker.0).map(|account| &account.name);
+        let asker = json!({ "acc": name }).to_string();
+        let mut whole = headers::vouched(block, REQUEST_INFO, asker.as_bytes());
+        let header_bytes = whole.len() as u32;
+        whole.reserve_exact(payload.len());
+        whole.extend_from_slice(payload);
+        (whole.into_boxed_slice().into(), header_bytes)
+    }
+
+    /// The accounts that a message reaches next.
+    pub fn next_hops(&self, from: &Hop, turn: &mut Turn<'_>) -> Vec<Hop> {
+        turn.charge(steps_of_rules(self.accounts.imports.after(from).len(), from.subject.len()));
+        // The service must fit the reply subject on a control line, with other arguments.
+        let hops = self.accounts.imports.next(from, self.limits().control_line_bytes_max / 2);
+        turn.charge(hops.len() * steps_of(from.subject.len()));
+        hops
+    }
+
+    /// The queue groups that receive a subject through stream imports, if other servers compete for them.
+    pub(super) fn importing_groups(
+        &mut self,
+        account: AccountId,
+        subject: &str,
+        turn: &mut Turn<'_>,
+    ) -> ImportingGroups {
+        let (mut groups, mut match_set) = (ImportingGroups::new(), MatchSet::default());
+        if self.sinks.links.directory.is_empty() || !self.accounts.imports.involves(account) {
+            return groups;
+        }
+        for hop in
+            self.next_hops(&Hop::first(account, subject, None), turn).iter().filter(|hop| hop.is_stream)
+        {
+            let subject = Subject::relaxed(hop.subject.as_bytes()).ok();
+            let Some((subject, namespace)) = subject.zip(self.accounts.known_namespace(hop.account)) else {
+                continue;
+            };
+            // The cache is bypassed, so that the caller's subject id stays valid.
+            namespace.router.match_into(subject, &mut match_set);
+            turn.charge(match_set.walk_steps());
+            let leaves = match_set.peers.all().iter().filter_map(|peer| Some((peer.group.as_ref()?, 0)));
+            for (name, members) in
+                match_set.groups.iter().map(|group| (&group.name, group.members())).chain(leaves)
+            {
+                groups.entry(Rc::clone(name)).or_default().members += members;
+            }
+        }
+        groups
+    }
+}

@@ -1,0 +1,196 @@
+//! Records interest in the ledger and tells this shard's links of each change.
+
+use crate::base::ids::{AccountId, ShardId, StreamTarget};
+use crate::budget::steps::{MEMBER_STEPS, MEMBERS_PER_STEP, steps_of_rules, steps_of_text};
+use crate::bus::Bus;
+use crate::bus::sinks::Sinks;
+use crate::cluster::ledger::{Entry, Holder, Share, Topic};
+use crate::cluster::link::{LINE_BYTES_MAX, LOOP_PREFIX, Link, RESERVED_GROUPS, STREAMS_GROUP};
+use crate::delivery::Delivery;
+use crate::event::turn::Turn;
+use ringbolt_protocol::nats::link::{Interest, encode, is_word};
+use std::collections::BTreeSet;
+
+impl Bus {
+    /// Records the number of subscriptions on a shard.
+    #[cold]
+    #[inline(never)]
+    pub fn record_clients(
+        &mut self,
+        shard: ShardId,
+        account: AccountId,
+        (pattern, group): (&str, Option<&str>),
+        count: u32,
+        turn: &mut Turn<'_>,
+    ) {
+        // A client must not fake a loop, or pose as a server's group.
+        if !pattern.starts_with(LOOP_PREFIX) && !group.is_some_and(|name| name.starts_with(RESERVED_GROUPS)) {
+            self.record_interest(&Topic::new(account, pattern, group), &Holder::Clients(shard), count, turn);
+        }
+    }
+
+    /// Starts or stops routing a pattern to a stream or to the JetStream API, also from other servers.
+    pub fn route_to_stream(
+        &mut self,
+        account: AccountId,
+        pattern: &str,
+        (target, listens): (StreamTarget, bool),
+        turn: &mut Turn<'_>,
+    ) {
+        self.edit_router(account, pattern, turn, |router, pattern| {
+            router.set_stream(pattern, target, listens);
+        });
+        if self.sinks.links.is_enabled {
+            for group in [None, Some(STREAMS_GROUP)] {
+                self.record_interest(
+                    &Topic::new(account, pattern, group),
+                    &Holder::Stream(target),
+                    listens.into(),
+                    turn,
+                );
+            }
+        }
+    }
+
+    /// Sets a holder's number of subscriptions to a topic.
+    pub(super) fn record_interest(
+        &mut self,
+        topic: &Topic,
+        holder: &Holder,
+        count: u32,
+        turn: &mut Turn<'_>,
+    ) {
+        let is_removed = self.accounts.remote_namespace(topic.account).is_none();
+        let count = if is_removed { 0 } else { u64::from(count) };
+        let entry = self.sinks.links.ledger.get(topic);
+        let before = entry.and_then(|entry| entry.shares.iter().find(|share| share.holder == *holder));
+        let before = before.map_or(0, |share| share.own);
+        if before == count {
+            return;
+        }
+        let is_first = entry.is_none_or(|entry| entry.shares.iter().all(|share| share.own == 0));
+        let exporters = match entry {
+            Some(entry) if !is_first => entry.exporters.clone(),
+            _ => self.exporters_of(topic, turn),
+        };
+        self.sinks.change_share(topic, holder, |share| share.own = count, turn);
+        for exporter in exporters.iter().filter(|_| holder.follows_imports()) {
+            self.sinks.change_share(
+                exporter,
+                holder,
+                |share| share.imported = share.imported + count - before,
+                turn,
+            );
+        }
+        if is_first {
+            self.sinks.links.ledger.edit(topic, |entry| entry.exporters = exporters);
+        }
+    }
+
+    /// The topics of other accounts whose messages reach this one through stream imports.
+    fn exporters_of(&self, topic: &Topic, turn: &mut Turn<'_>) -> Box<[Topic]> {
+        let imports = self.accounts.imports.streams_into(topic.account).filter_map(|import| {
+            turn.charge(MEMBER_STEPS + steps_of_rules(1, topic.pattern.len()));
+            Some(Topic::new(AccountId(import.from), &import.unmap(&topic.pattern)?, topic.group.as_deref()))
+        });
+        if topic.pattern.starts_with(LOOP_PREFIX) { Box::default() } else { imports.collect() }
+    }
+
+    /// Brings a topic in line with the current accounts and imports.
+    pub(super) fn review_topic(&mut self, topic: &Topic, turn: &mut Turn<'_>) {
+        let exporters = self.exporters_of(topic, turn);
+        let (before, shares) = self.sinks.links.ledger.edit(topic, |entry| {
+            let shares: Vec<_> = entry.shares.iter().map(|share| (share.holder.clone(), share.own)).collect();
+            (std::mem::replace(&mut entry.exporters, exporters.clone()), shares)
+        });
+        for (holder, count) in shares {
+            if holder.follows_imports() && before != exporters {
+                for exporter in &exporters {
+                    self.sinks.change_share(exporter, &holder, |share| share.imported += count, turn);
+                }
+                for exporter in &before {
+                    self.sinks.change_share(exporter, &holder, |share| share.imported -= count, turn);
+                }
+            }
+            if !self.accounts.has(topic.account) {
+                self.record_interest(topic, &holder, 0, turn);
+            }
+        }
+    }
+}
+
+impl Sinks {
+    /// Plain interest is announced when it begins and ends, and a queue group whenever its weight changes.
+    fn change_share(
+        &mut self,
+        topic: &Topic,
+        holder: &Holder,
+        edit: impl FnOnce(&mut Share),
+        turn: &mut Turn<'_>,
+    ) {
+        let Sinks { links, delivery, .. } = self;
+        let (before, after) = links.ledger.edit(topic, |Entry { shares, .. }| {
+            turn.charge(MEMBER_STEPS + shares.len() / MEMBERS_PER_STEP);
+            let place = shares.iter().position(|share| share.holder == *holder).unwrap_or_else(|| {
+                shares.push(Share { holder: holder.clone(), own: 0, imported: 0 });
+                shares.len() - 1
+            });
+            let share = &mut shares[place];
+            let before = share.own + share.imported;
+            edit(share);
+            (before, share.own + share.imported)
+        });
+        if before == after || topic.group.is_none() && before > 0 && after > 0 {
+            return;
+        }
+        let entry = links.ledger.get(topic);
+        let summed = entry.filter(|_| topic.group.is_some()).map_or(0, |entry| entry.shares.len());
+        for link in links.places_of(topic.account).filter_map(|place| links.by_place.get(&place)).flatten() {
+            turn.charge(1);
+            let Some(origin) = holder.origin_on(link, topic) else { continue };
+            turn.charge(summed / MEMBERS_PER_STEP);
+            let others = entry.map_or(0, |entry| entry.weight(topic, (link, origin), Some(holder)));
+            if topic.group.is_some() || others == 0 {
+                write(delivery, (link, origin), (links.name_of(topic.account), topic), others + after, turn);
+            }
+        }
+    }
+
+    /// Sends the current state of a topic.
+    pub(super) fn announce_topic(&mut self, link: &Link, topic: &Topic, turn: &mut Turn<'_>) {
+        let Some(entry) = self.links.ledger.get(topic) else { return };
+        let origins: BTreeSet<&str> =
+            entry.shares.iter().filter_map(|share| share.holder.origin_on(link, topic)).collect();
+        turn.charge((1 + origins.len()) * entry.shares.len() / MEMBERS_PER_STEP);
+        for origin in origins {
+            let weight = entry.weight(topic, (link, origin), None);
+            write(
+                &mut self.delivery,
+                (link, origin),
+                (self.links.name_of(topic.account), topic),
+                weight,
+                turn,
+            );
+        }
+    }
+}
+
+fn write(
+    delivery: &mut Delivery,
+    (link, origin): (&Link, &str),
+    (account, topic): (&str, &Topic),
+    weight: u64,
+    turn: &mut Turn<'_>,
+) {
+    let (pattern, queue) = (topic.pattern.as_bytes(), topic.group.as_deref().unwrap_or_default().as_bytes());
+    turn.charge(2 + link.incoming.steps() + steps_of_text(pattern.len() + queue.len()));
+    let fits = is_word(pattern)
+        && (queue.is_empty() || is_word(queue))
+        && pattern.len() + queue.len() <= LINE_BYTES_MAX / 2;
+    if fits && link.may_announce(&topic.pattern, topic.group.as_deref()) {
+        let weight = u32::try_from(weight).unwrap_or(u32::MAX);
+        let interest =
+            Interest { origin: origin.as_bytes(), account: account.as_bytes(), pattern, queue, weight };
+        delivery.write_ahead(link.id.connection, |out| encode::interest(out, link.framing, &interest), turn);
+    }
+}

@@ -1,0 +1,169 @@
+//! Chooses the servers that receive a message. The publisher's shard decides for all links, because a peer
+//! must get one frame that names all of its queue groups.
+
+use crate::base::random::Random;
+use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
+use crate::bus::fan_out::{Deliverable, FanOut};
+use crate::cluster::Role;
+use crate::cluster::link::{LINE_BYTES_MAX, Link, STREAMS_GROUP};
+use crate::event::turn::Turn;
+use crate::message::{Message, parsed_prefix, steps_of_header_parsing};
+use crate::metrics::Counter;
+use crate::queue_groups::options::key_header;
+use crate::router::{GroupMatch, MatchSet, PeerInterest};
+use ringbolt_protocol::headers;
+use smallvec::SmallVec;
+
+/// Limit on the queue names of one frame, which leaves room for its subjects.
+const QUEUES_BYTES_MAX: usize = LINE_BYTES_MAX / 4 * 3;
+
+impl FanOut<'_> {
+    /// Sends to streams, queue groups and other servers, if the message came over a link or may go over one.
+    #[inline(never)]
+    pub fn across_servers(
+        &mut self,
+        match_set: &MatchSet,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let is_stored = !match_set.streams().is_empty()
+            && message.publication.source().is_stored()
+            && self.streams(match_set, message, turn);
+        is_stored | self.groups_and_peers(match_set, message, message, turn)
+    }
+
+    /// Serves each queue group here or on one peer, and all peers with plain interest. Members on this server
+    /// get `local`, and peers get `message`.
+    #[inline]
+    pub fn groups_and_peers(
+        &mut self,
+        match_set: &MatchSet,
+        local: &impl Deliverable,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let (source, peers, mut taken) = (message.publication.source(), &match_set.peers, false);
+        for group in &match_set.groups {
+            turn.charge(steps_of_text(source.queues.len()));
+            if peers.of(Some(&group.name)).is_empty() && source.serves(&group.name) {
+                taken |= self.member(group, local, turn);
+            }
+        }
+        match peers.all() {
+            [] => return taken,
+            [only @ PeerInterest { group: None, link, .. }] => {
+                turn.charge(link.outgoing.steps());
+                return taken
+                    | (source.reaches(only, message.subject) && self.send_on(link, b"", message, turn));
+            }
+            all => turn.charge(all.iter().map(|peer| 1 + peer.link.outgoing.steps()).sum()),
+        }
+        let mut chosen: SmallVec<[(&Link, &str); 8]> = SmallVec::new();
+        for alike in peers.all().chunk_by(|one, other| one.group == other.group) {
+            let reached = alike.iter().filter(|peer| source.reaches(peer, message.subject));
+            let Some(name) = alike[0].group.as_deref() else {
+                chosen.extend(reached.map(|peer| (&*peer.link, "")));
+                continue;
+            };
+            turn.charge(MEMBER_STEPS + steps_of_text(source.queues.len()));
+            if !source.serves(name) {
+                continue;
+            }
+            // Local streams come before the cluster's, but a hub stores messages independently.
+            let is_stored = name == STREAMS_GROUP && !match_set.streams().is_empty();
+            let able: SmallVec<[_; 8]> =
+                reached.filter(|peer| !is_stored || peer.link.role == Role::Spoke).collect();
+            let (group, key) = (match_set.group(name), balancing_key(name, message, turn));
+            let importing = source.importing(name).filter(|_| !source.is_imported);
+            let members = group.map_or(0, GroupMatch::members) + importing.map_or(0, |group| group.members);
+            let mut link = self.draw(members, &able, key, turn);
+            if let (None, Some(group)) = (link, group) {
+                if self.member(group, local, turn) {
+                    taken = true;
+                } else {
+                    link = self.draw(0, &able, key, turn);
+                }
+            }
+            importing.inspect(|group| group.went_elsewhere.set(link.is_some()));
+            chosen.extend(link.zip(Some(name)));
+        }
+        taken | self.send_to_chosen(&mut chosen, message, turn)
+    }
+
+    fn send_to_chosen(
+        &mut self,
+        chosen: &mut [(&Link, &str)],
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        chosen.sort_unstable_by_key(|(link, _)| link.id);
+        let mut taken = false;
+        for of_link in chosen.chunk_by(|one, other| one.0 == other.0) {
+            let mut queues: SmallVec<[u8; 128]> = SmallVec::new();
+            for (_, name) in of_link.iter().filter(|(_, name)| !name.is_empty()) {
+                if queues.len() + name.len() > QUEUES_BYTES_MAX {
+                    turn.counters.add(Counter::DropsLink, 1);
+                    continue;
+                }
+                queues.extend_from_slice(name.as_bytes());
+                queues.push(b' ');
+            }
+            queues.pop();
+            turn.charge(steps_of(message.publication.size(message.subject).copied_bytes(&self.sinks.limits)));
+            taken |= self.send_on(of_link[0].0, &queues, message, turn);
+        }
+        taken
+    }
+
+    /// Chooses a peer by weight, or `None` for this server with its `members`. Members in the cluster come
+    /// first, then those behind this server's leaf links, then those behind the leaf links of others.
+    pub(super) fn draw<'p>(
+        &self,
+        members: u32,
+        able: &[&'p PeerInterest],
+        key: Option<&[u8]>,
+        turn: &mut Turn<'_>,
+    ) -> Option<&'p Link> {
+        let distance =
+            |peer: &PeerInterest| if peer.link.is_route() { 2 * u8::from(peer.origin.is_some()) } else { 1 };
+        let nearest = if members > 0 { 0 } else { able.iter().map(|peer| distance(peer)).min()? };
+        let peers =
+            able.iter().filter(|peer| distance(peer) == nearest).map(|peer| (Some(&*peer.link), peer.weight));
+        let mut servers = peers.chain((members > 0).then_some((None, members)));
+        if let Some(key) = key {
+            let key = stable_hash(0, key);
+            let scored = servers.map(|(link, weight)| {
+                let name = link.map_or(&self.sinks.links.server_name, |link| &link.server_name);
+                let chance = ((stable_hash(key, name.as_bytes()) >> 11) as f64 + 0.5) / (1u64 << 53) as f64;
+                (link, -f64::from(weight) / chance.ln())
+            });
+            return scored.max_by(|one, other| one.1.total_cmp(&other.1))?.0;
+        }
+        let total: u64 = servers.clone().map(|(_, weight)| u64::from(weight)).sum();
+        let mut number = ((u128::from(turn.random.number()) * u128::from(total)) >> 64) as i64;
+        let found = servers.find(|&(_, weight)| {
+            number -= i64::from(weight);
+            number < 0
+        });
+        found?.0
+    }
+}
+
+/// The value by which all servers choose the same one. For streams it is constant, so that a client's
+/// requests and acknowledgements stay together.
+pub(super) fn balancing_key<'a>(group: &str, message: &Message<'a>, turn: &mut Turn<'_>) -> Option<&'a [u8]> {
+    let publication = message.publication;
+    if group == STREAMS_GROUP || publication.header_bytes == 0 {
+        return (group == STREAMS_GROUP).then_some(b"");
+    }
+    turn.charge(steps_of_header_parsing(publication.header_bytes));
+    let key =
+        key_header(group).and_then(|header| headers::find(parsed_prefix(publication.parts().0), header));
+    key.or(publication.header_options.message_id)
+}
+
+/// FNV-1a with a final mix. Servers of all versions and platforms must agree on it.
+fn stable_hash(seed: u64, bytes: &[u8]) -> u64 {
+    let step = |hash: u64, &byte: &u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    Random::new(bytes.iter().fold(seed ^ 0xcbf2_9ce4_8422_2325, step)).number()
+}

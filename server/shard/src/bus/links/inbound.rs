@@ -1,0 +1,150 @@
+//! Messages from links that need more than a regular publish: stream deliveries, and relays between shards.
+
+use super::outbound::Relay;
+use crate::accounts::imports::Hop;
+use crate::base::ids::ShardId;
+use crate::budget::steps::steps_of;
+use crate::bus::Bus;
+use crate::bus::fan_out::{Deliverable, FanOut};
+use crate::bus::sinks::Sinks;
+use crate::event::turn::Turn;
+use crate::message::mesh_batch::{MeshPublish, Reader, Routing, TEXT_BYTES_MAX};
+use crate::message::source::Source;
+use crate::message::{HeaderOptions, Message, Publication};
+use crate::metrics::Counter;
+use crate::router::Target;
+use crate::router::subjects::SubjectId;
+use ringbolt_protocol::command::{Flags, Priority};
+use ringbolt_protocol::nats::link::split_delivery_reply;
+use ringbolt_protocol::subject::Subject;
+
+/// A consumer's delivery. It is routed by the deliver subject, and subscribers see the stored one.
+struct StreamDelivery<'a> {
+    routed: Message<'a>,
+    shown: Message<'a>,
+}
+
+impl Deliverable for StreamDelivery<'_> {
+    fn published(&self) -> Option<&Message<'_>> {
+        None
+    }
+
+    fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool {
+        let (Sinks { delivery, memory, .. }, shown) = (&mut *fan_out.sinks, &self.shown);
+        turn.charge(steps_of(shown.publication.payload.bytes().len()));
+        let mut subjects = [shown.subject.as_bytes()].into_iter().chain(shown.publication.reply);
+        if delivery.is_native(target) && subjects.any(|text| Subject::new(text).is_err()) {
+            turn.counters.add(Counter::DropsNativeLimits, 1);
+            return false;
+        }
+        delivery.deliver_from_stream(target, shown, true, memory, turn)
+    }
+
+    fn forward(
+        &self,
+        fan_out: &mut FanOut<'_>,
+        shard: ShardId,
+        group: Option<&str>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        fan_out.relay((shard, group), &Relay::Delivery, &self.routed, turn)
+    }
+}
+
+impl Bus {
+    /// Publishes a message whose reply subject ends with the stored subject.
+    #[inline(never)]
+    pub fn publish_delivery(&mut self, subject: &str, publication: &Publication<'_>, turn: &mut Turn<'_>) {
+        let source = *publication.source();
+        self.route_delivery(subject, publication, source, None, turn);
+        if !self.accounts.imports.involves(publication.account) {
+            return;
+        }
+        let mut hops = self.next_hops(&Hop::first(publication.account, subject, None), turn);
+        while let Some(hop) = hops.pop() {
+            if !hop.is_request && hop.subject.len() <= TEXT_BYTES_MAX {
+                let source =
+                    if hop.is_stream { Source { is_imported: true, ..source } } else { Source::LOCAL };
+                self.route_delivery(
+                    &hop.subject,
+                    &Publication { account: hop.account, ..*publication },
+                    source,
+                    None,
+                    turn,
+                );
+                hops.extend(self.next_hops(&hop, turn));
+            }
+        }
+    }
+
+    /// `way` is set if another shard has already chosen the recipients.
+    fn route_delivery(
+        &mut self,
+        subject: &str,
+        publication: &Publication<'_>,
+        source: Source<'_>,
+        way: Option<Routing<'_>>,
+        turn: &mut Turn<'_>,
+    ) {
+        let (ack, stored) = publication.reply.and_then(split_delivery_reply).expect("the reply was checked");
+        let (Ok(valid), Ok(stored), Some(namespace)) = (
+            Subject::relaxed(subject.as_bytes()),
+            Subject::relaxed(stored),
+            self.accounts.known_namespace(publication.account),
+        ) else {
+            return turn.counters.add(Counter::DropsLink, 1);
+        };
+        let id = namespace.subjects.resolve(valid);
+        let (_, subject_hash, match_set) = namespace.match_set(id);
+        turn.charge(match_set.walk_steps());
+        // Stored priorities and deadlines would reorder the stream.
+        let flags = Flags::new(Priority::Normal, publication.flags.compression());
+        let header_options = &HeaderOptions {
+            flags,
+            permission_subject: Some(subject),
+            source: Some(&source),
+            ..HeaderOptions::PLAIN
+        };
+        let routed = Publication {
+            flags,
+            correlation_id: 0,
+            header_options,
+            subject: SubjectId::NONE,
+            ..*publication
+        };
+        let message = &StreamDelivery {
+            routed: Message { subject, publication: &routed },
+            shown: Message {
+                subject: stored.as_str(),
+                publication: &Publication { reply: Some(ack), ..routed },
+            },
+        };
+        let hops = way.map_or(0, |way| way.hops);
+        let fan_out = &mut FanOut { sinks: &mut self.sinks, subject_hash, hops, foreign: false };
+        match way.and_then(|way| way.group()).map(|name| match_set.group(name)) {
+            Some(Some(group)) => fan_out.chosen(group, message, turn),
+            Some(None) => turn.counters.add(Counter::DropsNoQueueMember, 1),
+            None => match_set.plain.iter().for_each(|&target| _ = message.deliver(fan_out, target, turn)),
+        }
+        if way.is_none() {
+            fan_out.other_shards(match_set, message, turn);
+            fan_out.groups_and_peers(match_set, message, &message.routed, turn);
+        }
+    }
+
+    /// Handles a relay record and the reader's next message.
+    #[inline(never)]
+    pub fn receive_relay(&mut self, bytes: &[u8], reader: &mut Reader<'_>, turn: &mut Turn<'_>) {
+        let publish = reader.message();
+        let MeshPublish { subject, publication, way } = &publish;
+        let subject = str::from_utf8(subject).expect("the subject is valid UTF-8");
+        turn.charge(steps_of(publication.size(subject).copied_bytes(self.limits())));
+        match postcard::from_bytes(bytes).expect("a shard wrote the record") {
+            Relay::Frames(frames) => {
+                _ = self.sinks.queue_frames(&frames, &Message { subject, publication }, turn);
+            }
+            Relay::Delivery => self.route_delivery(subject, publication, Source::LOCAL, Some(*way), turn),
+            Relay::Offer(ticket) => self.answer_offer(ticket, publish, turn),
+        }
+    }
+}

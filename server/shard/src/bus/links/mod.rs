@@ -1,0 +1,11 @@
+//! Messages and interest on their way to and from other servers.
+
+mod announce;
+mod choice;
+mod inbound;
+mod jobs;
+mod notes;
+mod offers;
+mod outbound;
+mod peer_interest;
+pub mod state;

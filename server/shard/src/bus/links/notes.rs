@@ -1,0 +1,117 @@
+//! Sends notes between shards and keeps the directory of links.
+
+use super::state::{Job, Port};
+use crate::base::ids::{AccountId, ConnectionId, ShardId};
+use crate::budget::steps::MEMBER_STEPS;
+use crate::bus::Bus;
+use crate::bus::sinks::Sinks;
+use crate::cluster::coordinator::COORDINATOR;
+use crate::cluster::ledger::Topic;
+use crate::cluster::link::{Link, Place};
+use crate::cluster::notes::{Note, Report};
+use crate::event::follow_up::FollowUp;
+use crate::event::turn::Turn;
+use crate::message::mesh_batch::Record;
+use crate::metrics::Counter;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+fn encoded(note: &Note) -> Vec<u8> {
+    postcard::to_extend(note, Vec::new()).expect("writing to a vector cannot fail")
+}
+
+impl Sinks {
+    /// Sends a note to the other shards. They confirm it like interest, which bounds the backlog.
+    pub(super) fn tell_other_shards(&mut self, note: &Note, turn: &mut Turn<'_>) {
+        if self.limits.shards > 1 {
+            turn.charge(MEMBER_STEPS + self.limits.shards);
+            let sequence = self.mesh.interest.announce();
+            self.mesh.broadcast(&Record::Link { sequence, bytes: &encoded(note) }, turn);
+        }
+    }
+}
+
+impl Bus {
+    pub fn tell_shard(&mut self, shard: ShardId, note: Note, turn: &mut Turn<'_>) {
+        turn.charge(MEMBER_STEPS);
+        if shard == self.sinks.own {
+            self.apply_note(note, turn);
+        } else {
+            self.sinks.mesh.push(shard, &Record::Link { sequence: 0, bytes: &encoded(&note) }, turn);
+        }
+    }
+
+    pub fn tell_all_shards(&mut self, note: Note, turn: &mut Turn<'_>) {
+        self.sinks.tell_other_shards(&note, turn);
+        self.apply_note(note, turn);
+    }
+
+    pub fn tell_coordinator(&mut self, report: Report, turn: &mut Turn<'_>) {
+        self.tell_shard(COORDINATOR, Note::Report(Box::new(report)), turn);
+    }
+
+    pub fn apply_note(&mut self, note: Note, turn: &mut Turn<'_>) {
+        let Sinks { links, delivery, .. } = &mut self.sinks;
+        match note {
+            Note::Up(link) => {
+                delivery.link_publishers.insert(link.id);
+                links.directory.insert(link.id, Rc::from(link));
+            }
+            Note::Interest { link, account, key, weight } => {
+                self.apply_peer_interest(link, account, &key, weight, turn);
+            }
+            Note::Congested(link, is_congested) => links.directory[&link].is_congested.set(is_congested),
+            Note::Down(link) => links.directory[&link].is_up.set(false),
+            Note::Gone(link) => {
+                delivery.link_publishers.remove(&link);
+                links.directory.remove(&link);
+            }
+            Note::OfferAnswered { link, task, is_taken } => self.sinks.close_offer(link, task, is_taken),
+            Note::Emptied => links.emptied_shards += 1,
+            Note::Report(report) => turn.follow_ups.push(FollowUp::LinkReport(report)),
+            Note::Order(order) => turn.follow_ups.push(FollowUp::LinkOrder(order)),
+        }
+    }
+
+    /// Makes a link of this shard known to all shards, and starts announcing interest on it.
+    pub fn link_up(&mut self, link: Link, turn: &mut Turn<'_>) -> Rc<Link> {
+        turn.counters.add(Counter::LinksEstablished, 1);
+        let id = link.id;
+        self.tell_all_shards(Note::Up(Box::new(link)), turn);
+        let links = &mut self.sinks.links;
+        let link = Rc::clone(&links.directory[&id]);
+        let port = Port { link: Rc::clone(&link), interest: BTreeMap::new(), bytes: 0, requests: 0 };
+        links.ports.insert(id.connection, port);
+        links.by_place.entry(link.place.clone()).or_default().push(Rc::clone(&link));
+        *links.count_of(&link) += 1;
+        self.announce_all(&link);
+        link
+    }
+
+    pub fn announce_all(&mut self, link: &Rc<Link>) {
+        let first = if let Place::Leaf(account) = link.place { account } else { AccountId::GLOBAL };
+        self.sinks.links.jobs.push_back(Job::Announce(Rc::clone(link), Topic::before(first)));
+    }
+
+    /// Stops using a link at once. Its interest is withdrawn over the next turns.
+    pub fn link_down(&mut self, link: &Rc<Link>, turn: &mut Turn<'_>) {
+        turn.counters.add(Counter::LinksLost, 1);
+        self.tell_all_shards(Note::Down(link.id), turn);
+        let links = &mut self.sinks.links;
+        *links.count_of(link) -= 1;
+        let alike = links.by_place.get_mut(&link.place).expect("the link was up");
+        alike.retain(|other| other != link);
+        if alike.is_empty() {
+            links.by_place.remove(&link.place);
+        }
+        links.jobs.push_back(Job::Withdraw(link.id.connection));
+    }
+
+    /// Completes a `$SYS` request. A client was paused for it, but a link was not.
+    pub fn request_served(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        match self.sinks.links.ports.get_mut(&id) {
+            Some(port) => port.requests = port.requests.saturating_sub(1),
+            None => self.sinks.delivery.resume(id, turn),
+        }
+    }
+}

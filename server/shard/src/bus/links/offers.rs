@@ -1,0 +1,138 @@
+//! Hands an ack group's messages to another ringbolt server when this one has no member left for them.
+//!
+//! An offer is a message frame with the queue list `$RB.offer TICKET DELIVERIES GROUP`, which no subscriber
+//! sees. The answer is an empty frame with `$RB.taken TICKET` or `$RB.refused TICKET`. The sender keeps the
+//! message until it is taken, so a link that breaks in between duplicates it.
+
+use super::outbound::Relay;
+use crate::ack_groups::hand_over::Taker;
+use crate::base::ids::ShardId;
+use crate::budget::steps::RETAIN_STEPS;
+use crate::bus::Bus;
+use crate::bus::fan_out::FanOut;
+use crate::bus::sinks::Sinks;
+use crate::cluster::link::LinkId;
+use crate::cluster::notes::Note;
+use crate::collections::slot_map::Key;
+use crate::event::turn::Turn;
+use crate::limits::SHARDS_MAX;
+use crate::message::mesh_batch::{MeshPublish, OfferAnswer, Recipient, Routing};
+use crate::message::retained::TaskId;
+use crate::message::source::Source;
+use crate::message::{Message, Publication};
+use crate::router::PeerInterest;
+
+const OFFER: &str = "$RB.offer";
+const TAKEN: &str = "$RB.taken";
+const REFUSED: &str = "$RB.refused";
+
+/// Ack groups treat all other servers as this one shard.
+const PEERS: ShardId = SHARDS_MAX as ShardId;
+
+/// An offer or its answer can be dropped under overload. After this time the offer counts as refused.
+const ANSWER_NANOS_MAX: u64 = 30_000_000_000;
+
+impl FanOut<'_> {
+    /// Offers a retained message to one of the servers that have `members` of its group.
+    pub fn offer_to_peer(
+        &mut self,
+        members: &[PeerInterest],
+        (task, group): (TaskId, Key),
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Taker {
+        turn.charge(members.len());
+        let is_able = |peer: &&PeerInterest| {
+            let is_direct = !peer.link.is_route() || peer.origin.is_none();
+            peer.link.is_ringbolt && is_direct && Source::LOCAL.reaches(peer, message.subject)
+        };
+        let able: Vec<&PeerInterest> = members.iter().filter(is_able).collect();
+        let publisher = LinkId { shard: self.sinks.own, ..Publication::EMPTY.publisher };
+        let message =
+            &Message { publication: &Publication { publisher, ..*message.publication }, ..*message };
+        let name = members.first().and_then(|peer| peer.group.as_deref()).unwrap_or_default();
+        let Some(link) = self.draw(0, &able, super::choice::balancing_key(name, message, turn), turn) else {
+            return Taker::Nobody;
+        };
+        let queues = format!("{OFFER} {}.{task} {} {name}", self.sinks.own, message.publication.deliveries);
+        if link.is_congested.get()
+            || !self.sinks.ack_groups.offers.admits(PEERS, group)
+            || !self.send_on(link, queues.as_bytes(), message, turn)
+        {
+            return Taker::Later;
+        }
+        self.sinks.links.offers.insert(task, (link.id, turn.now));
+        Taker::Shard(PEERS)
+    }
+}
+
+impl Sinks {
+    pub(super) fn close_offer(&mut self, link: LinkId, task: TaskId, is_taken: bool) {
+        if self.links.offers.get(&task).is_some_and(|&(asked, _)| asked == link) {
+            self.links.offers.remove(&task);
+            self.ack_groups.offer_answered(
+                PEERS,
+                task,
+                if is_taken { OfferAnswer::Taken } else { OfferAnswer::Full },
+            );
+        }
+    }
+
+    /// Takes back the offers that will get no answer.
+    pub fn expire_offers(&mut self, turn: &mut Turn<'_>) {
+        for (task, (link, since)) in self.links.offers.clone() {
+            turn.charge(1);
+            if !self.links.directory.contains_key(&link) || turn.now.since(since) > ANSWER_NANOS_MAX {
+                self.close_offer(link, task, false);
+            }
+        }
+    }
+}
+
+impl Bus {
+    /// Handles a frame from a link if it is an offer or an answer.
+    #[cold]
+    pub fn receive_offer(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> Option<()> {
+        let mut words = str::from_utf8(publication.source().queues).ok()?.split(' ');
+        let (verb, ticket) =
+            (words.next().filter(|verb| [OFFER, TAKEN, REFUSED].contains(verb))?, words.next()?);
+        let (shard, task) = ticket.split_once('.')?;
+        let (shard, task): (ShardId, TaskId) = (shard.parse().ok()?, task.parse().ok()?);
+        turn.charge(RETAIN_STEPS);
+        if verb != OFFER {
+            let note = Note::OfferAnswered { link: publication.publisher, task, is_taken: verb == TAKEN };
+            return (usize::from(shard) < self.limits().shards).then(|| self.tell_shard(shard, note, turn));
+        }
+        let (publication, name) =
+            (Publication { deliveries: words.next()?.parse().ok()?, ..*publication }, words.next()?);
+        let (subject, subject_hash, match_set) =
+            self.accounts.namespace(publication.account).match_set(publication.subject);
+        let (own, subject) = (self.sinks.own, subject.to_owned());
+        let fan_out = &mut FanOut { sinks: &mut self.sinks, subject_hash, hops: 0, foreign: false };
+        let shard = match_set.group(name).and_then(|group| {
+            fan_out
+                .home(group, &publication, turn)
+                .or_else(|| group.remote_shard(turn.random.below(group.members())))
+        });
+        let message = Message { subject: &subject, publication: &publication };
+        if !shard.is_some_and(|shard| {
+            shard != own && fan_out.relay((shard, Some(name)), &Relay::Offer(ticket), &message, turn)
+        }) {
+            let way =
+                Routing { subject_hash, plain: false, recipient: Some(Recipient::Group(name)), hops: 0 };
+            self.answer_offer(ticket, MeshPublish { subject: subject.as_bytes(), publication, way }, turn);
+        }
+        Some(())
+    }
+
+    pub(super) fn answer_offer(&mut self, ticket: &str, offer: MeshPublish<'_>, turn: &mut Turn<'_>) {
+        let Publication { publisher: link, account, .. } = offer.publication;
+        let is_taken =
+            self.sinks.ack_groups.accepts_acks && self.take_over(offer, turn) == OfferAnswer::Taken;
+        let queues = format!("{} {ticket}", if is_taken { TAKEN } else { REFUSED });
+        // Permissions exempt this subject.
+        let answer =
+            Message { subject: "_R_.offer", publication: &Publication { account, ..Publication::EMPTY } };
+        self.sinks.reply_on_link(link, queues.as_bytes(), &answer, turn);
+    }
+}

@@ -1,0 +1,238 @@
+//! Encodes messages for a link, and passes them to its outbox on this shard or another.
+
+use super::state::Job;
+use crate::base::ids::{ConnectionId, ShardId};
+use crate::budget::steps::steps_of;
+use crate::bus::fan_out::FanOut;
+use crate::bus::sinks::Sinks;
+use crate::cluster::link::{LINE_BYTES_MAX, Link, LinkId};
+use crate::cluster::notes::Note;
+use crate::delivery::run::Run;
+use crate::delivery::write_link::Frames;
+use crate::event::turn::Turn;
+use crate::mesh::Forwarded;
+use crate::message::mesh_batch::{Forward, Recipient, Record, Routing};
+use crate::message::{Message, Payload, Publication};
+use crate::metrics::Counter;
+use crate::router::MatchSet;
+use ringbolt_protocol::headers;
+use ringbolt_protocol::nats::encode::CRLF;
+use ringbolt_protocol::nats::link::{Head, encode, is_word};
+use serde::{Deserialize, Serialize};
+use std::rc::Rc;
+
+/// The outbox size at which stream consumers wait for a link.
+const CONGESTION_BYTES_MAX: usize = 4 << 20;
+
+/// What another shard does with the message that follows this record.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Relay<'a> {
+    Frames(#[serde(borrow)] Frames<'a>),
+    /// Deliver it under the stored subject that its reply carries.
+    Delivery,
+    /// Take it into an ack group, and answer the peer with this ticket.
+    Offer(&'a str),
+}
+
+impl FanOut<'_> {
+    /// Sends one frame. Returns whether it was queued.
+    #[inline]
+    pub fn send_on(
+        &mut self,
+        link: &Link,
+        queues: &[u8],
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let Publication { flags, correlation_id, header_options, publisher, .. } = *message.publication;
+        let lacks_headers = headers::needed(flags, correlation_id)
+            && (header_options.flags, header_options.correlation_id)
+                != (flags.without_layout_bits(), correlation_id);
+        // The subjects of clients have passed a parser, but those of the server may come from JSON.
+        if publisher.is_server()
+            && !(is_word(message.subject.as_bytes()) && message.publication.reply.is_none_or(is_word))
+        {
+            turn.counters.add(Counter::DropsLink, 1);
+            return false;
+        }
+        if lacks_headers || !link.takes_headers {
+            return self.with_other_headers(link, queues, message, turn);
+        }
+        self.frame(link, queues, message, turn)
+    }
+
+    /// Writes a native message's flags and correlation id as headers, or removes headers for a very old peer.
+    #[cold]
+    #[inline(never)]
+    fn with_other_headers(
+        &mut self,
+        link: &Link,
+        queues: &[u8],
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let (publication, mut whole) = (message.publication, Vec::new());
+        let (block, body) = publication.parts();
+        if link.takes_headers {
+            headers::write(publication.flags, publication.correlation_id, block, &mut whole);
+        }
+        let header_bytes = whole.len() as u32;
+        whole.extend_from_slice(body);
+        turn.charge(steps_of(2 * whole.len()));
+        let publication =
+            &Publication { header_bytes, payload: Payload::Copied(&whole), backing: None, ..*publication };
+        self.frame(link, queues, &Message { publication, ..*message }, turn)
+    }
+
+    fn frame(&mut self, link: &Link, queues: &[u8], message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        let (mut line, bytes) =
+            (std::mem::take(&mut self.sinks.links.line), message.publication.payload.bytes().len());
+        line.clear();
+        encode::message_line(&mut line, link.framing, &Head { queues, ..self.head(link, message) }, bytes);
+        // An ack group turns an expired message into a dead letter, so it must arrive.
+        let deadline = message.publication.header_options.deadline.filter(|_| queues.is_empty());
+        let frames = Frames {
+            connection: link.id.connection,
+            line: &line,
+            messages: 1,
+            payload_bytes: bytes as u64,
+            deadline,
+        };
+        let fits = bytes <= link.payload_bytes_max && line.len() <= LINE_BYTES_MAX;
+        turn.counters.add(Counter::DropsLink, u64::from(!fits));
+        let taken = fits && self.send_frames(link.id.shard, &frames, message, turn);
+        self.sinks.links.line = line;
+        taken
+    }
+
+    #[inline(always)]
+    fn head<'a>(&'a self, link: &Link, message: &Message<'a>) -> Head<'a> {
+        let publication = message.publication;
+        Head {
+            origin: if link.takes_origins { publication.source().origin } else { b"" },
+            account: self.sinks.links.name_of(publication.account).as_bytes(),
+            subject: message.subject.as_bytes(),
+            reply: publication.reply.unwrap_or_default(),
+            queues: b"",
+            header_bytes: publication.header_bytes as usize,
+        }
+    }
+
+    /// Sends a run to each peer in one piece. The match set must have no queue groups.
+    #[inline(never)]
+    pub fn run_to_peers(
+        &mut self,
+        match_set: &MatchSet,
+        run: &Run<'_>,
+        common: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let source = common.publication.source();
+        for of_link in match_set.peers.all().chunk_by(|one, other| one.link == other.link) {
+            let link = &*of_link[0].link;
+            turn.charge(of_link.len() * (1 + link.outgoing.steps()));
+            if !of_link.iter().any(|peer| source.reaches(peer, common.subject)) {
+                continue;
+            }
+            let bytes_max = link.payload_bytes_max.min(2 * self.sinks.limits.outbox_segment_bytes);
+            if run.needs_headers(common.publication) || run.bytes_to(common.subject) > bytes_max {
+                run.each(common.publication, |publication| {
+                    self.send_on(link, b"", &Message { publication, ..*common }, turn);
+                });
+                continue;
+            }
+            let links = &mut self.sinks.links;
+            let (mut line, mut all) = (std::mem::take(&mut links.line), std::mem::take(&mut links.frames));
+            line.clear();
+            all.clear();
+            encode::message_line_start(&mut line, link.framing, &self.head(link, common));
+            run.write_lines(&line, &mut all);
+            let publication = &Publication {
+                payload: Payload::Copied(&all[..all.len() - CRLF.len()]),
+                ..*common.publication
+            };
+            let (messages, payload_bytes) = (run.messages(), run.payload_bytes as u64);
+            let frames =
+                Frames { connection: link.id.connection, line: b"", messages, payload_bytes, deadline: None };
+            self.send_frames(link.id.shard, &frames, &Message { publication, ..*common }, turn);
+            (self.sinks.links.line, self.sinks.links.frames) = (line, all);
+        }
+    }
+
+    #[inline]
+    fn send_frames(
+        &mut self,
+        shard: ShardId,
+        frames: &Frames<'_>,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        if shard == self.sinks.own {
+            self.sinks.queue_frames(frames, message, turn)
+        } else {
+            self.relay((shard, None), &Relay::Frames(*frames), message, turn)
+        }
+    }
+
+    /// Forwards a message to another shard, with the lanes and backpressure of any other.
+    #[inline(never)]
+    pub(super) fn relay(
+        &mut self,
+        (shard, group): (ShardId, Option<&str>),
+        relay: &Relay<'_>,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let bytes = &mut self.sinks.links.record;
+        bytes.clear();
+        postcard::to_io(relay, &mut *bytes).expect("writing to a vector cannot fail");
+        let FanOut { subject_hash, hops, .. } = *self;
+        let way =
+            Routing { subject_hash, plain: group.is_none(), recipient: group.map(Recipient::Group), hops };
+        match self.sinks.mesh.relay(shard, &Record::Relay { bytes }, &Forward { message, way }, turn) {
+            Forwarded::Taken => true,
+            forwarded => self.apply_mesh_backpressure(forwarded, message.publication, turn),
+        }
+    }
+}
+
+impl Sinks {
+    pub(super) fn congestion_bytes(&self) -> usize {
+        CONGESTION_BYTES_MAX.min(self.limits.outbox_bytes_max / 4)
+    }
+
+    #[inline]
+    pub(super) fn queue_frames(
+        &mut self,
+        frames: &Frames<'_>,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let queued = self.delivery.write_frames(frames, message, turn);
+        match queued {
+            None => turn.counters.add(Counter::DropsLink, frames.messages),
+            Some(bytes) if bytes > self.congestion_bytes() => self.report_congestion(frames.connection, turn),
+            Some(_) => {}
+        }
+        queued.is_some()
+    }
+
+    #[cold]
+    fn report_congestion(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        let link = Rc::clone(&self.links.ports[&id].link);
+        if !link.is_congested.replace(true) {
+            self.tell_other_shards(&Note::Congested(link.id, true), turn);
+            self.links.jobs.push_back(Job::Watch(link));
+        }
+    }
+
+    /// Sends a reply to one connection, if that is a link.
+    #[cold]
+    pub fn reply_on_link(&mut self, id: LinkId, queues: &[u8], message: &Message<'_>, turn: &mut Turn<'_>) {
+        let is_permitted = |link: &&Rc<Link>| link.may_send(message.subject);
+        if let Some(link) = self.links.directory.get(&id).filter(is_permitted).cloned() {
+            FanOut { sinks: self, subject_hash: 0, hops: 0, foreign: false }
+                .send_on(&link, queues, message, turn);
+        }
+    }
+}

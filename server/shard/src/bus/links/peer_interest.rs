@@ -1,0 +1,138 @@
+//! Takes the interest that a peer announces into the routers of all shards.
+
+use crate::base::ids::{AccountId, ConnectionId};
+use crate::budget::memory_accounting::may_have;
+use crate::bus::Bus;
+use crate::cluster::ledger::{Holder, Topic};
+use crate::cluster::link::{Link, LinkId, Place, RESERVED_GROUPS, STREAMS_GROUP};
+use crate::cluster::notes::Note;
+use crate::event::turn::Turn;
+use crate::router::{PeerInterest, Router, WIDTH_MAX};
+use ringbolt_protocol::nats::link::{Framing, Interest};
+use ringbolt_protocol::subject::Pattern;
+use std::ops::Bound;
+use std::rc::Rc;
+
+/// Memory of an entry of a port, excluding its text.
+const ENTRY_BYTES: usize = 64;
+
+impl Bus {
+    /// Applies an announcement, or returns why it is ignored.
+    pub fn receive_interest(
+        &mut self,
+        link: &Link,
+        interest: &Interest<'_>,
+        count_max: usize,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), &'static str> {
+        let text = |bytes| str::from_utf8(bytes).map_err(|_| "a name is not valid UTF-8");
+        let pattern = Pattern::relaxed(interest.pattern).map_err(|_| "the subject is invalid")?;
+        let (queue, links, id) = (text(interest.queue)?, &self.sinks.links, link.id.connection);
+        let group = Some(queue).filter(|name| !name.is_empty());
+        turn.charge(link.outgoing.steps());
+        if !link.outgoing.allows_interest(pattern.as_str(), group, link.role) {
+            // A trusted peer need not know the local rules.
+            return if link.is_trusted || interest.weight == 0 {
+                Ok(())
+            } else {
+                Err("Permissions Violation")
+            };
+        }
+        if queue.starts_with(RESERVED_GROUPS) && queue != STREAMS_GROUP {
+            return Err("the queue name is reserved");
+        }
+        let (name, origin) = match &link.place {
+            Place::Leaf(_) => ("", &*link.origin),
+            Place::Pinned(account) => (&**account, text(interest.origin)?),
+            Place::Only | Place::Pooled(_) => (text(interest.account)?, text(interest.origin)?),
+        };
+        let account = if let Place::Leaf(account) = link.place {
+            Some(account)
+        } else {
+            links.numbers.get(name).copied()
+        };
+        let (port, key) = (&links.ports[&id], format!("{name} {} {queue} {origin}", pattern.as_str()));
+        if interest.weight > 0 && !port.interest.contains_key(&*key) {
+            let more = ENTRY_BYTES + 3 * key.len() + Router::bytes_of(pattern);
+            // The routers and the ledger take several times what the port does.
+            let has_memory =
+                may_have(4 * port.bytes, more, self.interest_taken(), self.limits().interest_bytes_max());
+            let has_room = has_memory && port.interest.len() < count_max;
+            let limited = account.filter(|_| !link.is_trusted);
+            let width =
+                limited.and_then(|account| self.accounts.namespace(account).router.widened_by(pattern, None));
+            if !has_room || width.is_some_and(|width| width > WIDTH_MAX / 2) {
+                return Err("maximum subscriptions exceeded");
+            }
+        }
+        self.set_peer_interest(id, &key, (interest.weight, account), turn);
+        // An older peer ends the interest of all origins at once.
+        while interest.weight == 0
+            && matches!(link.framing, Framing::Route { unsubscribes_by_origin: false, .. })
+            && let Some((other, _)) =
+                self.peer_interest_after(id, &key).filter(|(other, _)| other.starts_with(&key))
+        {
+            self.set_peer_interest(id, &other, (0, None), turn);
+        }
+        self.pause_on_interest_backlog(id, turn);
+        Ok(())
+    }
+
+    /// The next key of a port, with its weight.
+    pub(super) fn peer_interest_after(&self, id: ConnectionId, key: &str) -> Option<(Box<str>, u32)> {
+        let interest = &self.sinks.links.ports.get(&id)?.interest;
+        let (key, &(weight, _)) =
+            interest.range::<str, _>((Bound::Excluded(key), Bound::Unbounded)).next()?;
+        Some((key.clone(), weight))
+    }
+
+    pub(super) fn set_peer_interest(
+        &mut self,
+        id: ConnectionId,
+        key: &str,
+        (weight, account): (u32, Option<AccountId>),
+        turn: &mut Turn<'_>,
+    ) {
+        let links = &mut self.sinks.links;
+        let port = links.ports.get_mut(&id).expect("the link was established");
+        let before = if weight > 0 {
+            port.interest.insert(key.into(), (weight, account))
+        } else {
+            port.interest.remove(key)
+        };
+        let (added, removed, bytes) =
+            (usize::from(weight > 0), usize::from(before.is_some()), ENTRY_BYTES + key.len());
+        port.bytes = port.bytes + added * bytes - removed * bytes;
+        links.interest_bytes = links.interest_bytes + added * bytes - removed * bytes;
+        links.interest_count = links.interest_count + added - removed;
+        let changed = if weight > 0 { account } else { before.and_then(|(_, account)| account) };
+        if let Some(account) = changed.filter(|_| before != Some((weight, account))) {
+            let (link, key) = (port.link.id, key.split_once(' ').expect("a key has four parts").1.to_owned());
+            self.tell_all_shards(Note::Interest { link, account, key, weight }, turn);
+        }
+    }
+
+    pub(super) fn apply_peer_interest(
+        &mut self,
+        link: LinkId,
+        account: AccountId,
+        key: &str,
+        weight: u32,
+        turn: &mut Turn<'_>,
+    ) {
+        let mut parts = key.split(' ');
+        let [pattern, group, origin] = [(); 3].map(|()| parts.next().filter(|part| !part.is_empty()));
+        let (pattern, origin) = (pattern.expect("a key has a pattern"), origin.map(Rc::from));
+        let link = Rc::clone(&self.sinks.links.directory[&link]);
+        let holder = Holder::Peer(Rc::clone(&link), origin.clone());
+        let (interest, mut listed) = (PeerInterest { group: group.map(Rc::from), link, origin, weight }, 0);
+        self.edit_router(account, pattern, turn, |router, pattern| {
+            listed = router.set_peer(pattern, interest);
+        });
+        turn.charge(listed / 4);
+        self.record_interest(&Topic::new(account, pattern, group), &holder, weight, turn);
+        if let Some(group) = group.filter(|_| weight > 0) {
+            self.sinks.ack_groups.members_elsewhere(account, group);
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! A shard's state about links: all links of the server, its own in more detail, and background work.
+
+use crate::base::ids::{AccountId, ConnectionId, Nanos};
+use crate::cluster::LinkSettings;
+use crate::cluster::ledger::{Holder, Ledger, Topic};
+use crate::cluster::link::{Link, LinkId, Place};
+use crate::cluster::notes::{Attempt, View};
+use crate::message::retained::TaskId;
+use crate::metrics::{Counter, Counters};
+use ringbolt_protocol::nats::link::{is_word, pool_index};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+
+#[derive(Debug, Default)]
+pub struct Links {
+    pub is_enabled: bool,
+    pub settings: Rc<LinkSettings>,
+    pub server_name: String,
+    pub view: View,
+    /// The links of all shards.
+    pub directory: BTreeMap<LinkId, Rc<Link>>,
+    /// This shard's connections to servers in any state, and those that were established.
+    pub connections: BTreeSet<ConnectionId>,
+    pub ports: BTreeMap<ConnectionId, Port>,
+    /// This shard's links that are up, by the place that decides what they announce.
+    pub by_place: BTreeMap<Place, Vec<Rc<Link>>>,
+    routes: u64,
+    leaves: u64,
+    /// This shard's dials that have no result yet.
+    pub attempts: BTreeMap<u64, Attempt>,
+    pub ledger: Ledger,
+    /// The interest of the server itself.
+    pub server_interest: BTreeMap<AccountId, Vec<(String, Holder)>>,
+    /// Account names by number, including removed accounts, and the numbers of current accounts.
+    pub names: Vec<Box<str>>,
+    pub numbers: BTreeMap<Box<str>, AccountId>,
+    pub jobs: VecDeque<Job>,
+    /// Jobs that wait for an outbox or for other shards, and when they are tried again.
+    pub waiting: Vec<Job>,
+    pub retry_at: Option<Nanos>,
+    /// Ack group messages on offer to a peer, with the time of the offer.
+    pub offers: BTreeMap<TaskId, (LinkId, Nanos)>,
+    /// The entries and memory of all ports' interest.
+    pub interest_count: usize,
+    pub interest_bytes: usize,
+    pub is_leaving: bool,
+    /// The shards that have no clients left in lame duck mode.
+    pub emptied_shards: usize,
+    /// Scratch space for a line, for the frames of a run and for a mesh record.
+    pub line: Vec<u8>,
+    pub frames: Vec<u8>,
+    pub record: Vec<u8>,
+}
+
+/// An established link on its own shard. It remains until the peer's interest is withdrawn.
+#[derive(Debug)]
+pub struct Port {
+    pub link: Rc<Link>,
+    /// The peer's interest by account name, pattern, group and origin, which spaces separate. The value is
+    /// the weight and the account's number. Interest in an unknown account waits here for that account.
+    pub interest: BTreeMap<Box<str>, (u32, Option<AccountId>)>,
+    pub bytes: usize,
+    /// The peer's `$SYS` requests that the control plane is answering.
+    pub requests: u32,
+}
+
+/// Work that proceeds by one item at a time. Each job holds its cursor.
+#[derive(Debug)]
+pub enum Job {
+    /// Sends the ledger to a new link.
+    Announce(Rc<Link>, Topic),
+    /// Withdraws the interest of a closed link.
+    Withdraw(ConnectionId),
+    /// Updates the server's own interest in an account, and starts the next two jobs.
+    Account { account: AccountId, is_new: bool },
+    /// Applies an account's imports, or its removal, to its topics.
+    Review { after: Topic, is_new: bool },
+    /// Applies the interest that a route announced before the account existed.
+    Adopt(ConnectionId, AccountId, Box<str>),
+    /// Reports when a congested outbox has drained.
+    Watch(Rc<Link>),
+}
+
+impl Links {
+    #[inline]
+    pub fn name_of(&self, account: AccountId) -> &str {
+        self.names.get(usize::from(account.0)).map_or("", |name| name)
+    }
+
+    /// The places of the links that announce an account's interest.
+    pub fn places_of(&self, account: AccountId) -> impl Iterator<Item = Place> + use<> {
+        let name = self.name_of(account);
+        let routes = self.settings.routes.as_ref().filter(|_| is_word(name.as_bytes())).map(|routes| {
+            let pinned = routes.pinned_accounts.iter().find(|pinned| *pinned == name).cloned();
+            [
+                Place::Only,
+                pinned.map_or_else(|| Place::Pooled(pool_index(name, routes.pool_size)), Place::Pinned),
+            ]
+        });
+        routes.into_iter().flatten().chain([Place::Leaf(account)])
+    }
+
+    /// The URLs for a client's `INFO`. A server that is leaving omits its own.
+    pub fn connect_urls(&self, is_websocket: bool, is_leaving: bool) -> Vec<String> {
+        let Some(routes) = self.settings.routes.as_ref().filter(|routes| !routes.no_advertise) else {
+            return Vec::new();
+        };
+        let (own, others) = match is_websocket {
+            true => (&routes.websocket_urls, &self.view.urls.websocket),
+            false => (&routes.connect_urls, &self.view.urls.clients),
+        };
+        own.iter().filter(|url| !is_leaving && !others.contains(url)).chain(others).cloned().collect()
+    }
+
+    /// Approximate memory use outside the routers.
+    pub fn bytes(&self) -> usize {
+        self.ledger.bytes() + self.interest_bytes
+    }
+
+    #[inline(never)]
+    pub fn refresh_gauges(&self, counters: &mut Counters) {
+        counters.set(Counter::Routes, self.routes);
+        counters.set(Counter::Leaves, self.leaves);
+        counters.set(Counter::LinkInterest, self.interest_count as u64);
+    }
+
+    /// The count of this shard's links of that kind.
+    pub fn count_of(&mut self, link: &Link) -> &mut u64 {
+        if link.is_route() { &mut self.routes } else { &mut self.leaves }
+    }
+
+    pub fn check(&self) {
+        self.ledger.check();
+        let sum = |of: fn(&Port) -> usize| self.ports.values().map(of).sum::<usize>();
+        assert_eq!(self.interest_count, sum(|port| port.interest.len()), "interest of peers");
+        assert_eq!(self.interest_bytes, sum(|port| port.bytes), "memory of peers' interest");
+        assert_eq!(
+            self.by_place.values().flatten().count(),
+            sum(|port| port.link.is_up.get().into()),
+            "links"
+        );
+        assert_eq!(self.waiting.is_empty(), self.retry_at.is_none(), "waiting jobs have a timer");
+    }
+}

@@ -1,0 +1,233 @@
+//! The handshake of a leaf link, and loop detection.
+//!
+//! The side that accepts sends `INFO`, the other answers with `CONNECT`, and a second `INFO` carries the
+//! account and its permissions.
+
+use super::{ADDED_HEADER_BYTES, LinkClient, Outcome, PROTOCOL_VERSION, Phase};
+use crate::bus::Bus;
+use crate::cluster::filter::Filter;
+use crate::cluster::link::{LOOP_PREFIX, Link, Place};
+use crate::cluster::notes::Report;
+use crate::cluster::{Endpoint, LeafRemote, LinkEffect, Role};
+use crate::event::Transport;
+use crate::event::turn::Turn;
+use crate::monitoring::incidents::quoted;
+use ringbolt_protocol::nats::COMPATIBLE_VERSION;
+use ringbolt_protocol::nats::link::{Connect, Framing, Info, Interest, encode};
+use std::cell::Cell;
+
+/// Limit on the subjects that a leaf node asks not to receive, since each message is checked against them.
+const DENIED_MAX: usize = 1024;
+
+impl LinkClient {
+    pub(super) fn remote(&self) -> Option<&LeafRemote> {
+        self.attempt.as_ref()?.remote.as_ref()
+    }
+
+    pub(super) fn hub_info(&self, bus: &Bus) -> Info {
+        let links = &bus.sinks.links;
+        let Some(listener) = &links.settings.leaf_listener else { return self.own_info(bus) };
+        let others = links.view.urls.leaves.iter().filter(|_| !listener.no_advertise).cloned();
+        Info {
+            host: listener.advertise.host.clone(),
+            port: listener.advertise.port,
+            auth_required: true,
+            client_id: self.sender.number,
+            jetstream: bus.stream_hooks.is_some(),
+            leafnode_urls: [listener.advertise.to_string()].into_iter().chain(others).collect(),
+            ws_connect_urls: if listener.no_advertise { Vec::new() } else { links.connect_urls(true, false) },
+            info_on_connect: true,
+            ..self.own_info(bus)
+        }
+    }
+
+    /// Accepts a leaf node that has authenticated.
+    pub(super) fn on_leaf_login(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+        let (links, connect) = (&bus.sinks.links, &self.connect);
+        if connect.server_id == bus.identity.server_id
+            || !connect.cluster.is_empty() && connect.cluster == links.view.name.text
+        {
+            return Err("remote leafnode has same cluster name".into());
+        }
+        if connect.lnoc {
+            return Err("a route attempted to connect to leaf node port".into());
+        }
+        if connect.deny_pub.len() > DENIED_MAX {
+            return Err(format!("deny_imports has more than {DENIED_MAX} subjects").into());
+        }
+        let mut numbers = connect.version.split(['.', '-']).map(|number| number.parse().unwrap_or(0));
+        let version: [u32; 3] = std::array::from_fn(|_| numbers.next().unwrap_or(0));
+        let least = links.settings.leaf_listener.as_ref().and_then(|listener| listener.min_version);
+        if let Some([major, minor, patch]) = least.filter(|least| version < *least) {
+            return Err(format!(
+                "connection rejected since minimum version required is \"{major}.{minor}.{patch}\""
+            )
+            .into());
+        }
+        let permissions = self.sender.principal.permissions().map(|own| (**own).clone()).unwrap_or_default();
+        let answer = Info {
+            connect_info: true,
+            remote_account: links.name_of(self.sender.account).to_owned(),
+            import: Filter::to_wire(&permissions.subscribe),
+            export: Filter::to_wire(&permissions.publish),
+            ..self.hub_info(bus)
+        };
+        self.send_info(&answer, bus, turn);
+        self.info = Info {
+            server_id: if connect.server_id.is_empty() {
+                format!("lid:{}", self.sender.number)
+            } else {
+                connect.server_id.clone()
+            },
+            server_name: connect.name.clone(),
+            version: connect.version.clone(),
+            ringbolt: connect.ringbolt.clone(),
+            cluster: connect.cluster.clone(),
+            remote_account: connect.remote_account.clone(),
+            headers: connect.headers,
+            ..Info::default()
+        };
+        let filters = (Filter(permissions.subscribe).denying(&connect.deny_pub), Filter(permissions.publish));
+        self.establish_leaf((!connect.is_hub, connect.isolate), filters, bus, turn);
+        Ok(())
+    }
+
+    pub(super) fn on_hub_info(&mut self, info: Info, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+        let Some((ticket, remote)) = self.ticket().zip(self.remote().cloned()) else { return Ok(()) };
+        let is_websocket = self.sender.transport == Transport::WebSocket;
+        let urls = if is_websocket { &info.ws_connect_urls } else { &info.leafnode_urls };
+        if self.phase != Phase::Info && !urls.is_empty() {
+            let urls = urls.iter().filter_map(|url| Endpoint::parse(url)).collect();
+            bus.tell_coordinator(Report::HubUrls { ticket, urls }, turn);
+        }
+        match self.phase {
+            Phase::Info if info.client_id == 0 || info.leafnode_urls.is_empty() || !info.info_on_connect => {
+                return Err("the peer's port is not a leaf node port".into());
+            }
+            Phase::Info
+                if (info.tls_required && !is_websocket || remote.requires_tls)
+                    && self.sender.secured.is_none() =>
+            {
+                return Err("TLS is required, but the connection does not use it".into());
+            }
+            Phase::Info => {
+                self.sender.account = LinkClient::find_account(&remote.account, bus)?;
+                self.info = info;
+                self.enter(Phase::Signature, turn.now);
+                if remote.signs {
+                    let index =
+                        bus.sinks.links.settings.leaf_remotes.iter().position(|other| *other == remote);
+                    let (remote, nonce) = (index.ok_or("the remote was removed")?, self.info.nonce.clone());
+                    turn.effects.links.push(LinkEffect::Sign { connection: self.sender.id, remote, nonce });
+                } else {
+                    self.send_leaf_login(["", "", ""], bus, turn);
+                }
+            }
+            Phase::Confirmation if info.connect_info => {
+                self.sender.account = LinkClient::find_account(&remote.account, bus)?;
+                let outgoing = Filter::from_wire(&info.export).denying(&remote.deny_exports);
+                let incoming = Filter::from_wire(&info.import).denying(&remote.deny_imports);
+                self.info = Info { cluster: std::mem::take(&mut self.info.cluster), ..info };
+                self.establish_leaf((remote.is_hub, remote.is_isolated), (outgoing, incoming), bus, turn);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub fn send_leaf_login(&mut self, [jwt, nkey, signature]: [&str; 3], bus: &mut Bus, turn: &mut Turn<'_>) {
+        let (Some(attempt), Some(remote), Phase::Signature) = (&self.attempt, self.remote(), self.phase)
+        else {
+            return;
+        };
+        let (login, own) = (&attempt.login, self.own_info(bus));
+        let connect = Connect {
+            user: login.user.clone(),
+            pass: login.password.clone(),
+            auth_token: if login.password.is_empty() { login.user.clone() } else { String::new() },
+            jwt: jwt.to_owned(),
+            nkey: nkey.to_owned(),
+            sig: signature.to_owned(),
+            name: own.server_name,
+            server_id: own.server_id,
+            version: COMPATIBLE_VERSION.to_owned(),
+            ringbolt: own.ringbolt,
+            protocol: PROTOCOL_VERSION,
+            is_hub: remote.is_hub,
+            jetstream: bus.stream_hooks.is_some(),
+            domain: own.domain,
+            deny_pub: remote.deny_imports.clone(),
+            isolate: remote.requests_isolation,
+            remote_account: bus.sinks.links.name_of(self.sender.account).to_owned(),
+            ..Connect::default()
+        };
+        self.send_connect(connect, bus, turn);
+        self.enter(Phase::Confirmation, turn.now);
+    }
+
+    fn establish_leaf(
+        &mut self,
+        (is_hub, is_isolated): (bool, bool),
+        (outgoing, incoming): (Filter, Filter),
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        let (info, account, is_ringbolt) = (&self.info, self.sender.account, !self.info.ringbolt.is_empty());
+        // If both sides have the same domain, each serves its own clients.
+        let domain = bus.stream_hooks.as_ref().map(|streams| &streams.domain);
+        let shared =
+            domain.filter(|own| !own.is_empty() && [&info.domain, &self.connect.domain].contains(own));
+        let limit = usize::try_from(info.max_payload).ok().filter(|&bytes| bytes > 0);
+        let link = Link {
+            id: self.id(bus),
+            role: if is_hub { Role::Hub } else { Role::Spoke },
+            place: Place::Leaf(account),
+            framing: Framing::Leaf,
+            server_id: info.server_id.clone(),
+            server_name: info.server_name.clone(),
+            origin: info.cluster.clone(),
+            remote_account: info.remote_account.clone(),
+            is_ringbolt,
+            is_trusted: self.attempt.is_some(),
+            is_isolated: is_isolated || bus.sinks.links.settings.isolates_leaves,
+            takes_headers: info.headers,
+            takes_origins: false,
+            payload_bytes_max: limit
+                .map_or(usize::MAX, |bytes| bytes + usize::from(is_ringbolt) * ADDED_HEADER_BYTES),
+            outgoing: outgoing.denying(shared.map(|domain| format!("$JS.{domain}.API.>")).as_slice()),
+            incoming,
+            is_up: Cell::new(true),
+            is_congested: Cell::new(false),
+        };
+        let name = if info.server_name.is_empty() { &info.server_id } else { &info.server_name };
+        let identity = format!("{:?}", (name, &info.cluster, account, &info.remote_account));
+        bus.tell_coordinator(Report::Leaf { link: link.id, ticket: self.ticket(), identity }, turn);
+        (self.has_reported, self.account) = (true, Some(account));
+        let subject = self.loop_subject(bus);
+        let interest = Interest { pattern: subject.as_bytes(), weight: 1, ..Interest::default() };
+        bus.sinks.delivery.write_ahead(
+            self.sender.id,
+            |out| encode::interest(out, Framing::Leaf, &interest),
+            turn,
+        );
+        self.establish(link, bus, turn);
+    }
+
+    /// Each leaf link announces this subject, and peers pass it on. If it comes back, the links form a loop.
+    fn loop_subject(&self, bus: &Bus) -> String {
+        format!("{LOOP_PREFIX}{}-{}", bus.identity.server_id, self.sender.account.0)
+    }
+
+    pub(super) fn detect_loop(&mut self, interest: &Interest<'_>, bus: &Bus) -> Outcome {
+        self.is_fatal = !self.sender.is_route
+            && interest.weight > 0
+            && interest.pattern.starts_with(LOOP_PREFIX.as_bytes())
+            && interest.pattern == self.loop_subject(bus).as_bytes();
+        if !self.is_fatal {
+            return Ok(());
+        }
+        let account = quoted(bus.sinks.links.name_of(self.sender.account).as_bytes());
+        Err(format!("Loop detected for leafnode account={account}. Delaying attempt to reconnect for 30s")
+            .into())
+    }
+}

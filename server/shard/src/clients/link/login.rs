@@ -1,0 +1,166 @@
+//! Authenticates the peer of an accepted link. Routes and leaf nodes each have their own users.
+
+use super::{Fault, LinkClient, Outcome, Phase};
+use crate::auth::{
+    Access, ClientInfo, Delegation, Denial, GLOBAL_ACCOUNT, Login, Method, User, UserMatch, Verification,
+};
+use crate::base::ids::AccountId;
+use crate::bus::Bus;
+use crate::clients::authentication::{AuthResult, Identity};
+use crate::clients::principal::PendingAuth;
+use crate::cluster::LinkSettings;
+use crate::event::turn::Turn;
+use crate::monitoring::incidents::{bare, quoted};
+use ringbolt_protocol::nats::connect::Credentials;
+use ringbolt_protocol::nats::link::Connect;
+use std::mem::take;
+use std::rc::Rc;
+
+impl LinkClient {
+    fn access<'s>(&self, settings: &'s LinkSettings) -> Option<&'s Access> {
+        if self.sender.is_route {
+            Some(&settings.routes.as_ref()?.access)
+        } else {
+            Some(&settings.leaf_listener.as_ref()?.access)
+        }
+    }
+
+    pub(super) fn log_in(&mut self, mut connect: Connect, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+        let port = if self.sender.is_route { "route" } else { "leaf node" };
+        if !connect.lang.is_empty() || !connect.gateway.is_empty() {
+            return Err(format!("attempted to connect to {port} port").into());
+        }
+        let Connect { user, pass, auth_token, nkey, sig, jwt, .. } = &mut connect;
+        let [user, pass, auth_token, nkey, sig, jwt] = [user, pass, auth_token, nkey, sig, jwt].map(take);
+        let credentials = Credentials { user, pass, auth_token, nkey, sig, jwt, account: String::new() };
+        self.connect = connect;
+        let (settings, sender) = (Rc::clone(&bus.sinks.links.settings), &self.sender);
+        let access = self.access(&settings).ok_or(format!("this server has no {port} listener"))?;
+        if !access.required(sender.transport) {
+            return self.finish_login(Ok(Identity::Anyone), bus, turn);
+        }
+        let is_mapped = access.by_certificate.has(sender.transport);
+        let method = if is_mapped { Method::Certificate } else { Method::of(&credentials) };
+        let mut pending = PendingAuth { method, name: bare(credentials.name().as_bytes()), user: None };
+        let (challenge, names) =
+            (self.nonce().into_bytes(), sender.secured.as_ref().and_then(|tls| tls.names.as_ref()));
+        let decided = match access.claim(&credentials, &challenge, names, sender.transport).compared() {
+            UserMatch::Nobody(why) => Some(Err(why.into())),
+            UserMatch::User(_) if method == Method::Anonymous && sender.is_route => {
+                Some(Err("no credentials".into()))
+            }
+            UserMatch::User(user) => Some(Ok(Identity::Listed(user))),
+            UserMatch::Unproven(user, verification) => {
+                pending.user = Some(user);
+                turn.effects.verify.push((sender.id, verification));
+                None
+            }
+            UserMatch::Delegated => {
+                let (name, version) = (self.connect.name.clone(), self.connect.version.clone());
+                let login = Login {
+                    at: self.id(bus),
+                    number: sender.number,
+                    peer: sender.peer,
+                    transport: sender.transport,
+                    secured: sender.secured.as_deref().cloned(),
+                    credentials,
+                    challenge,
+                    program: ClientInfo { name, version, ..ClientInfo::default() },
+                    is_leaf: true,
+                };
+                turn.effects.verify.push((sender.id, Verification::Login(Box::new(login))));
+                None
+            }
+        };
+        self.sender.principal.pending_auth = Some(Box::new(pending));
+        let Some(result) = decided else {
+            self.enter(Phase::Verdict, turn.now);
+            bus.sinks.delivery.pause_and_yield(self.sender.id, turn);
+            return Ok(());
+        };
+        self.finish_login(result, bus, turn)
+    }
+
+    /// Applies a result from another thread.
+    pub fn apply_auth_result(&mut self, result: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        bus.sinks.delivery.resume(self.sender.id, turn);
+        if let Err(fault) = self.finish_login(result, bus, turn) {
+            self.fail(fault, bus, turn);
+        }
+    }
+
+    fn finish_login(&mut self, result: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+        let result = result.and_then(|identity| match identity {
+            Identity::Granted(_) => Ok(identity),
+            Identity::Anyone => self.bind(None, bus, turn),
+            Identity::Listed(user) => self.bind(Some(user), bus, turn),
+        });
+        let text = format!(
+            "the login was refused: {}",
+            result.as_ref().map_or_else(|denial| &*denial.why, |_| "invalid grant")
+        );
+        if self.sender.is_route && result.is_ok() {
+            // A route is no client of an account, so it causes no connection events.
+            self.sender.principal.pending_auth = None;
+            self.sender.admit(bus);
+            return self.on_route_login(bus, turn);
+        }
+        self.sender.finish_auth(result, bus, turn).map_err(|reason| Fault { reason, text })?;
+        self.on_leaf_login(bus, turn)
+    }
+
+    /// Applies the account and permissions of a configured user, or of the listener.
+    fn bind(&mut self, user: Option<u32>, bus: &mut Bus, turn: &mut Turn<'_>) -> AuthResult<'static> {
+        let settings = Rc::clone(&bus.sinks.links.settings);
+        let user = user.map(|number| {
+            self.access(&settings).and_then(|access| access.user(number)).ok_or("the user was removed")
+        });
+        self.user = user.transpose()?.cloned();
+        if self.user.as_ref().is_some_and(|user| !user.ways.has(self.sender.transport)) {
+            return Err("the user may not use this connection type".into());
+        }
+        if !self.sender.is_route {
+            let name = account_name(&settings, self.user.as_ref()).unwrap_or_default();
+            self.sender.account = LinkClient::find_account(name, bus).map_err(|why| Denial::from(&*why))?;
+            let permissions = self.user.as_ref().and_then(|user| user.permissions.clone());
+            self.sender.apply_permissions(permissions.map(Rc::new), bus, turn);
+        }
+        Ok(Identity::Anyone)
+    }
+
+    /// An empty name selects the global account.
+    pub fn find_account(name: &str, bus: &Bus) -> Result<AccountId, String> {
+        let found = bus.sinks.links.numbers.get(if name.is_empty() { GLOBAL_ACCOUNT } else { name });
+        found.copied().ok_or_else(|| format!("the local account {} does not exist", quoted(name.as_bytes())))
+    }
+
+    /// Whether the current settings give the peer what it got at its login.
+    pub(super) fn is_login_valid(&self, before: &LinkSettings, bus: &Bus) -> bool {
+        let settings = &*bus.sinks.links.settings;
+        let Some(access) = self.access(settings).filter(|_| self.attempt.is_none()) else {
+            return self.attempt.is_some();
+        };
+        let is_in_account = |user| {
+            self.sender.is_route
+                || account_name(settings, user)
+                    .is_some_and(|name| LinkClient::find_account(name, bus) == Ok(self.sender.account))
+        };
+        match (&self.user, self.phase) {
+            (_, Phase::Connect) => true,
+            (_, Phase::Verdict) => self.access(before) == Some(access),
+            (None, _) if self.sender.principal.grant.is_some() => access.delegation != Delegation::None,
+            (None, _) => !access.required(self.sender.transport) && is_in_account(None),
+            (Some(had), _) => access.users().iter().any(|user| {
+                (&user.name, &user.credential, &user.permissions)
+                    == (&had.name, &had.credential, &had.permissions)
+                    && user.ways.has(self.sender.transport)
+                    && is_in_account(Some(user))
+            }),
+        }
+    }
+}
+
+fn account_name<'s>(settings: &'s LinkSettings, user: Option<&User>) -> Option<&'s str> {
+    let listener = settings.leaf_listener.as_ref()?;
+    user.map_or(Some(&listener.account), |user| Some(&listener.access.account(user.account)?.name))
+}

@@ -1,0 +1,202 @@
+//! Publishes the messages that arrive on a link.
+
+use super::LinkClient;
+use crate::base::ids::AccountId;
+use crate::base::reserved;
+use crate::budget::steps::steps_of_text;
+use crate::bus::{Bus, system_requests};
+use crate::cluster::link::{LINE_BYTES_MAX, Link, Place, RESERVED_GROUPS};
+use crate::delivery::run::{Form, Run};
+use crate::event::turn::Turn;
+use crate::message::source::Source;
+use crate::message::{HeaderOptions, Payload, Publication, SanitizedMessage};
+use crate::metrics::Counter;
+use crate::monitoring::incidents::quoted;
+use crate::router::subjects::SubjectId;
+use bytes::Bytes;
+use ringbolt_protocol::nats::link::{Head, split_delivery_reply};
+use ringbolt_protocol::nats::{ParseLimits, SPAN_END_BYTES, scan_run};
+use ringbolt_protocol::swar;
+
+impl LinkClient {
+    /// Publishes the message in `frame`, and any run of like messages at the start of `rest`. Returns the
+    /// length of that run.
+    #[inline]
+    pub(super) fn message(
+        &mut self,
+        head: &Head<'_>,
+        (payload, backing): (&[u8], Option<&Bytes>),
+        (frame, rest): (&[u8], &[u8]),
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> usize {
+        self.count(1, payload.len(), turn);
+        let link = &*self.link.clone().expect("the link is established");
+        let Some((account, subject)) = self.look_up(link, head, bus, turn) else {
+            turn.counters.add(if bus.draining { Counter::DropsDraining } else { Counter::DropsLink }, 1);
+            return 0;
+        };
+        let origin = if link.is_route() { head.origin } else { link.origin.as_bytes() };
+        let source = &Source { link: Some(link), origin, queues: head.queues, ..Source::LOCAL };
+        let reply = Some(head.reply).filter(|reply| !reply.is_empty());
+        let publication = &Publication {
+            publisher: link.id,
+            account,
+            subject,
+            reply,
+            foreign: bus.sinks.delivery.is_foreign(reply),
+            header_options: &HeaderOptions { source: Some(source), ..HeaderOptions::PLAIN },
+            header_bytes: head.header_bytes as u32,
+            payload: Payload::Copied(payload),
+            backing,
+            ..Publication::EMPTY
+        };
+        if head.header_bytes > 0
+            || [head.subject, head.reply, head.queues].iter().any(|text| text.starts_with(b"$"))
+        {
+            publish_unusual(link, head, publication, bus, turn);
+            return 0;
+        }
+        bus.publish(publication, turn);
+        if reply.is_some() || !head.queues.is_empty() || rest.is_empty() {
+            return 0;
+        }
+        let line = frame[..frame.len() - payload.len() - SPAN_END_BYTES].trim_ascii_end();
+        let start =
+            &line[..line.iter().rposition(|byte| !byte.is_ascii_digit()).map_or(0, |blank| blank + 1)];
+        let is_run = rest.get(..start.len()).is_some_and(|next| swar::same(next, start))
+            && turn.has_budget()
+            && bus.sinks.delivery.is_open(self.sender.id)
+            && bus.accounts.namespace(account).subjects.is(subject, head.subject)
+            && bus.may_take_run(account, subject);
+        if is_run { self.run(start, rest, publication, bus, turn) } else { 0 }
+    }
+
+    #[inline]
+    fn count(&mut self, messages: u64, payload_bytes: usize, turn: &mut Turn<'_>) {
+        self.sender.count(messages, payload_bytes, turn);
+        turn.counters.add(Counter::LinkMessagesIn, messages);
+        turn.counters.add(Counter::LinkBytesIn, payload_bytes as u64);
+    }
+
+    /// The account and subject of a message that is valid and permitted.
+    #[inline]
+    fn look_up(
+        &mut self,
+        link: &Link,
+        head: &Head<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Option<(AccountId, SubjectId)> {
+        let links = &bus.sinks.links;
+        let name = if let Place::Pinned(name) = &link.place { name.as_bytes() } else { head.account };
+        let is_last = |account| swar::same(links.name_of(account).as_bytes(), name);
+        if link.is_route() && !self.account.is_some_and(is_last) {
+            self.account = links.numbers.get(str::from_utf8(name).ok()?).copied();
+        }
+        let account = self.account.filter(|_| !bus.draining)?;
+        let subjects = &mut bus.accounts.namespace(account).subjects;
+        if !subjects.is(self.last_subject, head.subject) {
+            turn.charge(steps_of_text(head.subject.len()));
+            self.last_subject = subjects.resolve_relaxed(head.subject)?;
+        }
+        turn.charge(link.incoming.steps());
+        if link.may_receive(subjects.text(self.last_subject)) && (link.is_trusted || !is_forged(head.reply)) {
+            return Some((account, self.last_subject));
+        }
+        if !link.is_trusted {
+            self.sender.deny_publish("Subject", head.subject, bus, turn);
+        }
+        None
+    }
+
+    /// Forgets the last account, whose name may now have another number. A leaf link ends with its account.
+    pub fn change_access(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if let Some(account) = self.account.take_if(|account| !bus.accounts.has(*account))
+            && !self.sender.is_route
+        {
+            let name = quoted(bus.sinks.links.name_of(account).as_bytes());
+            self.fail(format!("the account {name} was removed").into(), bus, turn);
+        }
+    }
+
+    /// After its start, a frame has the same bytes as the `MSG` that delivers it.
+    #[inline(never)]
+    fn run(
+        &mut self,
+        start: &[u8],
+        input: &[u8],
+        common: &Publication<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> usize {
+        let limits = ParseLimits {
+            line_bytes_max: LINE_BYTES_MAX,
+            payload_bytes_max: self.limits.payload_bytes_max,
+            headers: false,
+        };
+        let payload_bytes_max = bus.limits().shared_payload_bytes_min.saturating_sub(1);
+        let input_bytes_max = bus.sinks.delivery.turns.of(bus.limits().outbox_segment_bytes / 2);
+        let mut spans = std::mem::take(&mut bus.sinks.delivery.spans);
+        scan_run(input, start, &limits, payload_bytes_max, input_bytes_max, &mut spans);
+        let run = Run::new(Form::Nats, input, &spans);
+        let routed = if run.messages() > 0 { bus.publish_run(common, run, turn) } else { run };
+        self.count(routed.messages(), routed.payload_bytes, turn);
+        let consumed = routed.end().map_or(0, |end| end + SPAN_END_BYTES);
+        bus.sinks.delivery.spans = spans;
+        consumed
+    }
+}
+
+/// Whether a reply would make a responder speak as the server, or acknowledge a message that it holds.
+#[inline]
+fn is_forged(reply: &[u8]) -> bool {
+    reply.starts_with(b"$")
+        && (reserved::is_server_only(reply) || crate::ack_groups::ack_format::task_of(reply).is_some())
+}
+
+/// Handles headers, offers, stream deliveries and requests to the server.
+#[inline(never)]
+fn publish_unusual(
+    link: &Link,
+    head: &Head<'_>,
+    publication: &Publication<'_>,
+    bus: &mut Bus,
+    turn: &mut Turn<'_>,
+) {
+    turn.charge(steps_of_text(head.header_bytes));
+    let (whole, header_bytes) = (publication.payload.bytes(), publication.header_bytes);
+    let message = match link.is_trusted {
+        true => SanitizedMessage::trusted(whole, header_bytes),
+        false => SanitizedMessage::new(whole, header_bytes),
+    };
+    // The publisher's server has found a subscriber, so the message is not unroutable.
+    let options = HeaderOptions {
+        source: publication.header_options.source,
+        dead_letter_if_unroutable: false,
+        ..message.header_options(bus.identity.unix_epoch_nanos)
+    };
+    let publication = &Publication {
+        flags: options.flags,
+        correlation_id: options.correlation_id,
+        ..message.of(publication, &options)
+    };
+    if link.is_ringbolt
+        && head.queues.starts_with(RESERVED_GROUPS.as_bytes())
+        && bus.receive_offer(publication, turn).is_some()
+    {
+        return;
+    }
+    if split_delivery_reply(head.reply).is_some() {
+        return bus.publish_delivery(
+            str::from_utf8(head.subject).expect("the subject is valid"),
+            publication,
+            turn,
+        );
+    }
+    if reserved::is_special(head.subject) {
+        let asker = (link.id.connection, publication.account);
+        system_requests::submit(bus, asker, head.subject, publication.reply, publication.parts().1, turn);
+    }
+    bus.publish(publication, turn);
+}

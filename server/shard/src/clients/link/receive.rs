@@ -1,0 +1,213 @@
+//! Splits a peer's input into operations, and passes each to the phase that expects it.
+
+use super::{Fault, LinkClient, Outcome, Phase};
+use crate::base::close_reason::CloseReason;
+use crate::budget::steps::{CONNECT_STEPS, steps_of, steps_of_text};
+use crate::bus::Bus;
+use crate::event::turn::Turn;
+use crate::monitoring::incidents::{bare, quoted};
+use bytes::Bytes;
+use ringbolt_protocol::nats::link::{Connect, Info, Interest, Op, Parsed, is_word, parse};
+use ringbolt_protocol::nats::{ParseError, encode};
+use std::borrow::Cow;
+
+/// Bytes of invalid input that are logged.
+const SNIPPET_BYTES: usize = 32;
+
+/// Limit on the names of servers, clusters and accounts in a handshake.
+const NAME_BYTES_MAX: usize = 1024;
+
+/// Errors of a hub after which a leaf node waits long, as with nats-server.
+const FATAL_ERRORS: [&str; 3] = ["Loop detected", "same cluster name", "Permissions Violation"];
+
+impl LinkClient {
+    /// Processes input within the budget. Returns the number of trailing bytes left for a later turn.
+    #[inline(never)]
+    pub fn receive(&mut self, mut input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> usize {
+        while !input.is_empty() && bus.sinks.delivery.is_open(self.sender.id) {
+            if !turn.has_budget() {
+                return input.len();
+            }
+            let result = match self.sender.partial().is_empty() {
+                true => self.next_operation(input, bus, turn),
+                false => self.reassemble(input, bus, turn),
+            };
+            match result {
+                Ok(consumed) => input = &input[consumed..],
+                Err(fault) => self.fail(fault, bus, turn),
+            }
+        }
+        0
+    }
+
+    /// Returns the bytes consumed.
+    #[inline(always)]
+    fn next_operation(&mut self, input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> Result<usize, Fault> {
+        match parse(input, self.framing, &self.limits).map_err(|error| self.unparsed(error, input))? {
+            Parsed::Op { op: Op::Message(head, payload), consumed } if self.phase == Phase::Established => {
+                turn.charge(steps_of(consumed));
+                Ok(consumed + self.message(&head, (payload, None), input.split_at(consumed), bus, turn))
+            }
+            Parsed::Op { op, consumed } => self.operation(op, consumed, None, bus, turn).map(|()| consumed),
+            // Reassembly starts with one byte, so that it alone has to reserve memory.
+            _ => buffered(self.sender.keep(&input[..1], bus)).map(|()| 1),
+        }
+    }
+
+    /// Adds to the incomplete operation, and handles it if it is then complete. Returns the bytes consumed.
+    #[inline(never)]
+    fn reassemble(&mut self, input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> Result<usize, Fault> {
+        let mut partial = self.sender.take_partial(bus);
+        let wanted = match parse(&partial, self.framing, &self.limits) {
+            Ok(Parsed::IncompletePayload { bytes_needed }) => {
+                let missing = bytes_needed - partial.len();
+                if partial.capacity() < bytes_needed && !self.sender.has_room_for(bytes_needed, bus, turn) {
+                    0
+                } else {
+                    partial.reserve_exact(missing);
+                    missing
+                }
+            }
+            _ => {
+                turn.charge(steps_of(partial.len()));
+                input.iter().position(|&byte| byte == b'\n').map_or(input.len(), |end| end + 1)
+            }
+        };
+        let consumed = wanted.min(input.len());
+        partial.extend_from_slice(&input[..consumed]);
+        let parsed =
+            parse(&partial, self.framing, &self.limits).map_err(|error| self.unparsed(error, &partial))?;
+        let Parsed::Op { op, .. } = parsed else {
+            return buffered(self.sender.put_back(partial, bus)).map(|()| consumed);
+        };
+        self.sender.finish_reassembly();
+        if partial.len() < bus.limits().shared_payload_bytes_min {
+            self.operation(op, partial.len(), None, bus, turn)?;
+            bus.sinks.delivery.pool.give_partial(partial);
+        } else {
+            let backing = bus.sinks.delivery.pool.share(partial);
+            let Ok(Parsed::Op { op, .. }) = parse(&backing, self.framing, &self.limits) else {
+                unreachable!("the operation was just parsed")
+            };
+            self.operation(op, backing.len(), Some(&backing), bus, turn)?;
+        }
+        Ok(consumed)
+    }
+
+    #[cold]
+    fn unparsed(&self, error: ParseError, input: &[u8]) -> Fault {
+        // Stop before JSON, which may contain passwords.
+        let line = input.split(|byte| b"{\r\n".contains(byte)).next().unwrap_or_default();
+        let reason = match error {
+            ParseError::PayloadTooLarge if self.phase != Phase::Established => return self.unexpected(),
+            ParseError::PayloadTooLarge => CloseReason::PayloadTooLarge,
+            ParseError::LineTooLong => CloseReason::LineTooLong,
+            _ if matches!(input, [0x15 | 0x16, ..]) => {
+                return "the peer uses TLS and this side does not".into();
+            }
+            _ => CloseReason::ProtocolError,
+        };
+        Fault { reason, text: format!("{error} in {}", quoted(&line[..line.len().min(SNIPPET_BYTES)])) }
+    }
+
+    fn unexpected(&self) -> Fault {
+        match self.phase {
+            Phase::Connect => Fault {
+                reason: CloseReason::Authorization,
+                text: "the first operation was not CONNECT".into(),
+            },
+            Phase::Established => "CONNECT was repeated".into(),
+            _ => format!("unexpected operation while waiting for {}", self.awaited()).into(),
+        }
+    }
+
+    #[inline(never)]
+    fn operation(
+        &mut self,
+        op: Op<'_>,
+        bytes: usize,
+        backing: Option<&Bytes>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Outcome {
+        bus.remove_expired(turn);
+        turn.charge(if let Op::Message(..) = op {
+            steps_of(bytes)
+        } else {
+            steps_of(0) + steps_of_text(bytes)
+        });
+        match (op, self.phase) {
+            (Op::Connect(json), Phase::Connect) => {
+                turn.charge(CONNECT_STEPS);
+                let connect: Connect =
+                    serde_json::from_slice(json).map_err(|_| "CONNECT is not valid JSON")?;
+                check_names(&connect.cluster, [&connect.name, &connect.server_id, &connect.remote_account])?;
+                self.log_in(connect, bus, turn)?;
+            }
+            (Op::Error(text), _) => {
+                let text =
+                    bare(text.strip_prefix(b"'").and_then(|text| text.strip_suffix(b"'")).unwrap_or(text));
+                self.is_fatal = FATAL_ERRORS.iter().any(|fatal| text.contains(fatal));
+                return Err(Fault {
+                    reason: CloseReason::ClientError,
+                    text: format!("the peer reports: {text}"),
+                });
+            }
+            (_, Phase::Connect | Phase::Tls | Phase::Verdict | Phase::Place) => return Err(self.unexpected()),
+            (Op::Info(json), _) => {
+                turn.charge(CONNECT_STEPS);
+                let info: Info = serde_json::from_slice(json).map_err(|_| "INFO is not valid JSON")?;
+                check_names(&info.cluster, [&info.server_name, &info.server_id, &info.remote_account])?;
+                return if self.sender.is_route {
+                    self.on_route_info(info, bus, turn)
+                } else {
+                    self.on_hub_info(info, bus, turn)
+                };
+            }
+            (Op::Ping, _) => bus.reply_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn),
+            (Op::Pong, phase) => {
+                self.round_trip_nanos = turn.now.since(self.sender.pinged_at).max(1);
+                if phase == Phase::Confirmation && self.sender.is_route {
+                    self.claim_place(None, bus, turn);
+                }
+            }
+            (Op::Ignored, _) => {}
+            (Op::Message(head, payload), Phase::Established) => {
+                self.message(&head, (payload, backing), (b"", b""), bus, turn);
+            }
+            (Op::Interest(interest), Phase::Established) => self.interest(&interest, bus, turn)?,
+            _ => return Err(self.unexpected()),
+        }
+        Ok(())
+    }
+
+    fn interest(&mut self, interest: &Interest<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+        self.detect_loop(interest, bus)?;
+        let link = self.link.as_ref().expect("the link is established");
+        if let Err(why) =
+            bus.receive_interest(link, interest, self.sender.principal.subscriptions_max(usize::MAX), turn)
+        {
+            self.complain(
+                || format!("Subscription to {} ignored: {why}", quoted(interest.pattern)),
+                bus,
+                turn,
+            );
+        }
+        Ok(())
+    }
+}
+
+fn buffered(is_kept: bool) -> Outcome {
+    let fault =
+        || Fault { reason: CloseReason::UnadmittedBytes, text: "too much input before the login".into() };
+    is_kept.then_some(()).ok_or_else(fault)
+}
+
+/// A cluster name becomes an argument of frames.
+fn check_names(cluster: &str, others: [&str; 3]) -> Outcome {
+    if !cluster.is_empty() && !is_word(cluster.as_bytes()) {
+        return Err("cluster name cannot contain spaces".into());
+    }
+    let fit = others.iter().chain([&cluster]).all(|name| name.len() <= NAME_BYTES_MAX);
+    fit.then_some(()).ok_or_else(|| format!("a name exceeds {NAME_BYTES_MAX} bytes").into())
+}

@@ -1,0 +1,256 @@
+//! The handshake of a route, and gossip.
+//!
+//! The side that accepts sends `INFO` at once. The side that dials sends `CONNECT` and `PING`. When it has
+//! both answers, it chooses a free place in the pool and names it in its own `INFO`.
+
+use super::{LinkClient, Outcome, Phase};
+use crate::bus::Bus;
+use crate::cluster::filter::Filter;
+use crate::cluster::link::{Link, Place};
+use crate::cluster::notes::{ClusterName, Gossip, Peer, Report, Urls};
+use crate::cluster::{Endpoint, Role, RouteSettings};
+use crate::event::Transport;
+use crate::event::turn::Turn;
+use crate::monitoring::incidents::quoted;
+use ringbolt_protocol::nats::link::{Connect, Framing, Info};
+use std::cell::Cell;
+
+/// Limits on what one peer announces.
+const POOL_SIZE_MAX: i32 = 1024;
+const URLS_MAX: usize = 64;
+
+impl LinkClient {
+    /// `jetstream` stays unset, or nats-server would count this server in its Raft group.
+    pub(super) fn route_info(&self, bus: &Bus) -> Info {
+        let links = &bus.sinks.links;
+        let Some(routes) = &links.settings.routes else { return self.own_info(bus) };
+        let Endpoint { host, port } = routes.advertise.as_ref().unwrap_or(&routes.listen).clone();
+        let advertised = |urls: &[String]| if routes.no_advertise { Vec::new() } else { urls.to_vec() };
+        let hub = links.settings.leaf_listener.iter().filter(|listener| !listener.no_advertise);
+        Info {
+            host,
+            port,
+            ip: routes.advertise.as_ref().map(route_url).unwrap_or_default(),
+            auth_required: routes.access.required(Transport::Tcp),
+            cluster_dynamic: links.view.name.is_generated,
+            connect_urls: advertised(&routes.connect_urls),
+            ws_connect_urls: advertised(&routes.websocket_urls),
+            leafnode_urls: hub.map(|listener| listener.advertise.to_string()).collect(),
+            ldm: links.is_leaving,
+            import: Filter::to_wire(&routes.import),
+            export: Filter::to_wire(&routes.export),
+            lnoc: true,
+            lnocu: true,
+            route_pool_size: routes.pool_size.into(),
+            ..self.own_info(bus)
+        }
+    }
+
+    pub(super) fn send_route_login(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let login = &self.attempt.as_ref().expect("this server dialled").login;
+        let connect = Connect {
+            echo: Some(true),
+            user: login.user.clone(),
+            pass: login.password.clone(),
+            name: bus.identity.server_id.clone(),
+            cluster_dynamic: bus.sinks.links.view.name.is_generated,
+            lnoc: true,
+            lnocu: true,
+            ..Connect::default()
+        };
+        self.send_connect(connect, bus, turn);
+        self.ping(bus, turn);
+    }
+
+    pub(super) fn on_route_login(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+        self.enter(Phase::Info, turn.now);
+        agree_on_name(&self.connect.cluster, self.connect.cluster_dynamic, bus, turn)
+    }
+
+    pub(super) fn on_route_info(&mut self, info: Info, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+        if self.phase != Phase::Info {
+            return self.on_later_info(info, bus, turn);
+        }
+        if info.client_id != 0 || info.server_id.is_empty() {
+            return Err("the peer's port is not a route port".into());
+        }
+        let is_self = info.server_id == bus.identity.server_id;
+        if info.server_name == bus.identity.server_name && !(is_self && self.attempt.is_some()) {
+            return Err(format!(
+                "Remote server has a duplicate name: {}",
+                quoted(info.server_name.as_bytes())
+            )
+            .into());
+        }
+        if info.route_pool_size > POOL_SIZE_MAX {
+            return Err(format!("the peer's pool size exceeds {POOL_SIZE_MAX}").into());
+        }
+        agree_on_name(&info.cluster, info.cluster_dynamic, bus, turn)?;
+        self.info = info;
+        if self.attempt.is_some() {
+            self.enter(Phase::Confirmation, turn.now);
+        } else {
+            let routes = bus.sinks.links.settings.routes.as_ref().ok_or("this server has no routes")?;
+            self.claim_place(Some(requested_place(&self.info, routes)?), bus, turn);
+        }
+        Ok(())
+    }
+
+    fn on_later_info(&mut self, info: Info, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+        let Some(link) = self.link.as_ref().filter(|_| info.gateway.is_empty()) else { return Ok(()) };
+        agree_on_name(&info.cluster, info.cluster_dynamic, bus, turn)?;
+        if info.server_id != self.info.server_id {
+            bus.tell_coordinator(Report::Discovered(peer_of(&info)), turn);
+        } else if info.route_acc_add_reqid.is_empty() {
+            if info.export != self.info.export {
+                // The peer has ignored the interest that it was not allowed to serve.
+                bus.announce_all(link);
+            }
+            bus.tell_coordinator(Report::Updated(peer_of(&info)), turn);
+            self.info = info;
+        } else {
+            return Err("an account cannot move to a pinned route without a reconnect".into());
+        }
+        Ok(())
+    }
+
+    /// Asks the coordinator for a place, and stops reading until it has answered.
+    pub(super) fn claim_place(&mut self, place: Option<Place>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let (link, mut peer) = (self.id(bus), peer_of(&self.info));
+        // A listener on one address is reached there, whichever address the peer dials from.
+        let bound = self.info.host.parse().ok().filter(|own: &core::net::IpAddr| !own.is_unspecified());
+        let seen = self.sender.peer.map(|address| address.ip().to_canonical());
+        let host =
+            bound.filter(|own| seen.is_none_or(|seen| seen.is_loopback() && own.is_loopback())).or(seen);
+        peer.endpoint =
+            peer.endpoint.or(host.map(|host| Endpoint { host: host.to_string(), port: self.info.port }));
+        let report = match place {
+            Some(place) => Report::Accepted { link, place, peer },
+            None => Report::Dialled { link, ticket: self.ticket().expect("this server dialled"), peer },
+        };
+        (self.phase, self.has_reported) = (Phase::Place, true);
+        bus.sinks.delivery.pause_and_yield(self.sender.id, turn);
+        bus.tell_coordinator(report, turn);
+    }
+
+    /// Establishes the route in the place that the coordinator has granted.
+    pub fn admit_route(&mut self, place: Place, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let settings = bus.sinks.links.settings.clone();
+        let Some(routes) = &settings.routes else { return };
+        if let Some(attempt) = &self.attempt {
+            let mut info = Info { gossip_mode: attempt.gossip as u8, ..self.route_info(bus) };
+            match &place {
+                Place::Pooled(index) => info.route_pool_idx = (*index).into(),
+                Place::Pinned(account) => info.route_account.clone_from(account),
+                Place::Only | Place::Leaf(_) => {}
+            }
+            self.send_info(&info, bus, turn);
+        }
+        let link = Link {
+            id: self.id(bus),
+            role: Role::Route,
+            framing: Framing::Route {
+                is_pinned: matches!(place, Place::Pinned(_)),
+                unsubscribes_by_origin: self.info.lnocu,
+            },
+            place,
+            server_id: self.info.server_id.clone(),
+            server_name: self.info.server_name.clone(),
+            origin: String::new(),
+            remote_account: String::new(),
+            is_ringbolt: !self.info.ringbolt.is_empty(),
+            is_trusted: true,
+            is_isolated: false,
+            takes_headers: self.info.headers,
+            takes_origins: self.info.lnoc,
+            payload_bytes_max: usize::MAX,
+            outgoing: Filter(routes.export.clone()),
+            incoming: Filter(routes.import.clone()),
+            is_up: Cell::new(true),
+            is_congested: Cell::new(false),
+        };
+        self.establish(link, bus, turn);
+        // The name may have changed during the handshake, and nats-server heeds `ldm` only in a later `INFO`.
+        if bus.sinks.links.is_leaving || bus.sinks.links.view.name.text != self.info.cluster {
+            self.send_update(bus, turn);
+        }
+        bus.sinks.delivery.resume(self.sender.id, turn);
+    }
+
+    /// Announces a third server, which the peer then dials.
+    pub fn gossip(&self, peer: Peer, account: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let Some(endpoint) = peer.endpoint else { return };
+        let info = Info {
+            server_id: peer.id,
+            server_name: peer.name,
+            ip: route_url(&endpoint),
+            host: endpoint.host,
+            port: endpoint.port,
+            auth_required: peer.requires_auth,
+            route_pool_size: peer.pool_size.into(),
+            route_account: account.to_owned(),
+            gossip_mode: peer.gossip as u8,
+            ..Info::default()
+        };
+        self.send_info(&info, bus, turn);
+    }
+}
+
+fn route_url(endpoint: &Endpoint) -> String {
+    format!("nats-route://{endpoint}/")
+}
+
+fn peer_of(info: &Info) -> Peer {
+    let valid = |urls: &[String]| {
+        urls.iter().filter(|url| Endpoint::parse(url).is_some()).take(URLS_MAX).cloned().collect()
+    };
+    Peer {
+        id: info.server_id.clone(),
+        name: info.server_name.clone(),
+        endpoint: Endpoint::parse(&info.ip),
+        is_ringbolt: !info.ringbolt.is_empty(),
+        is_leaving: info.ldm,
+        requires_auth: info.auth_required,
+        pool_size: info.route_pool_size.clamp(0, POOL_SIZE_MAX) as u16,
+        gossip: [Gossip::Never, Gossip::Always]
+            .into_iter()
+            .find(|&mode| mode as u8 == info.gossip_mode)
+            .unwrap_or_default(),
+        urls: Urls {
+            clients: valid(&info.connect_urls),
+            websocket: valid(&info.ws_connect_urls),
+            leaves: valid(&info.leafnode_urls),
+        },
+    }
+}
+
+/// Fails if both names are configured and differ. Otherwise one side adopts the other's name.
+fn agree_on_name(text: &str, is_generated: bool, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+    let (own, other) = (&bus.sinks.links.view.name, ClusterName { text: text.to_owned(), is_generated });
+    if own.conflicts_with(&other) {
+        let [other, own] = [text, &own.text].map(|name| quoted(name.as_bytes()));
+        return Err(format!("Rejecting connection, cluster name {other} does not match {own}").into());
+    }
+    if own.yields_to(&other) {
+        bus.tell_coordinator(Report::Name(other), turn);
+    }
+    Ok(())
+}
+
+fn requested_place(info: &Info, routes: &RouteSettings) -> Result<Place, String> {
+    let (is_pooled, account) = (routes.pool_size > 0 && info.route_pool_size > 0, &info.route_account);
+    if !account.is_empty() {
+        let place =
+            (is_pooled && routes.pinned_accounts.contains(account)).then(|| Place::Pinned(account.clone()));
+        return place.ok_or_else(|| {
+            format!("No route for account {}: it is not pinned on both servers", quoted(account.as_bytes()))
+        });
+    }
+    match info.route_pool_idx {
+        _ if !is_pooled => Ok(Place::Only),
+        index if (0..info.route_pool_size.max(routes.pool_size.into())).contains(&index) => {
+            Ok(Place::Pooled(index as u16))
+        }
+        index => Err(format!("Invalid route pool index: {index}")),
+    }
+}

@@ -1,0 +1,71 @@
+//! The permissions of one direction of a link.
+
+use super::link::LOOP_PREFIX;
+use super::reports::Role;
+use crate::auth::{Rule, Rules};
+use ringbolt_protocol::nats::link::SubjectPermission;
+use ringbolt_protocol::subject::{covers, matches, overlap};
+use serde::{Deserialize, Serialize};
+
+/// Replies that servers generate, which permissions cannot name.
+const EXEMPT_SUBJECTS: [&str; 4] = ["_R_.", "$JS.ACK.", "_GR_.", "$GR."];
+const EXEMPT_INTEREST: [&str; 3] = [LOOP_PREFIX, "_GR_.", "$GR."];
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Filter(pub Rules);
+
+impl Filter {
+    pub fn from_wire(permission: &SubjectPermission) -> Filter {
+        let allow = permission.allow.as_deref().map(|texts| parse(texts).collect());
+        Filter(Rules { allow, deny: Vec::new() }).denying(&permission.deny)
+    }
+
+    pub fn to_wire(rules: &Rules) -> SubjectPermission {
+        let text = |rule: &Rule| match &rule.group {
+            Some(group) => format!("{} {group}", rule.pattern),
+            None => rule.pattern.clone(),
+        };
+        let texts = |rules: &Vec<Rule>| rules.iter().map(text).collect();
+        SubjectPermission { allow: rules.allow.as_ref().map(texts), deny: texts(&rules.deny) }
+    }
+
+    pub fn denying(mut self, patterns: &[String]) -> Filter {
+        self.0.deny.extend(parse(patterns));
+        self
+    }
+
+    /// The cost of a check.
+    #[inline]
+    pub fn steps(&self) -> usize {
+        self.0.count()
+    }
+
+    #[inline]
+    pub fn allows(&self, subject: &str) -> bool {
+        self.0.allow.is_none() && self.0.deny.is_empty() || self.allows_by_rules(subject)
+    }
+
+    #[inline(never)]
+    fn allows_by_rules(&self, subject: &str) -> bool {
+        let applies = |rule: &Rule| matches(&rule.pattern, subject);
+        self.0.allow.as_ref().is_none_or(|rules| rules.iter().any(applies))
+            && !self.0.deny.iter().any(|rule| rule.group.is_none() && applies(rule))
+            || EXEMPT_SUBJECTS.iter().any(|prefix| subject.starts_with(prefix))
+    }
+
+    /// As in nats-server, a leaf link also carries interest that is wider than its permissions.
+    pub fn allows_interest(&self, pattern: &str, group: Option<&str>, role: Role) -> bool {
+        let names_group = |rule: &Rule| {
+            rule.group.as_deref().is_none_or(|wanted| group.is_some_and(|name| matches(wanted, name)))
+        };
+        let fits = if role == Role::Route { matches } else { overlap };
+        let allows = |rule: &Rule| fits(&rule.pattern, pattern) && names_group(rule);
+        self.0.allow.as_ref().is_none_or(|rules| rules.iter().any(allows))
+            && !self.0.deny.iter().any(|rule| covers(&rule.pattern, pattern) && names_group(rule))
+            || EXEMPT_INTEREST.iter().any(|prefix| pattern.starts_with(prefix))
+    }
+}
+
+fn parse(texts: &[String]) -> impl Iterator<Item = Rule> {
+    texts.iter().filter_map(|text| Rule::parse(text))
+}

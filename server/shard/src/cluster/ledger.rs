@@ -1,0 +1,158 @@
+//! All interest on a server, by who holds it. Each shard derives from its copy what its links announce, so a
+//! link needs no record of what it has sent.
+
+use super::link::{LOOP_PREFIX, Link};
+use super::reports::Role;
+use crate::base::ids::{AccountId, ShardId, StreamTarget};
+use ringbolt_protocol::nats::link::Framing;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::rc::Rc;
+
+/// Memory of an entry at two-thirds occupancy, excluding its text and holders.
+const ENTRY_BYTES: usize = size_of::<(Topic, Entry)>() * 3 / 2;
+
+/// A pattern with its queue group, in one account.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Topic {
+    pub account: AccountId,
+    pub pattern: Box<str>,
+    pub group: Option<Box<str>>,
+}
+
+impl Topic {
+    pub fn new(account: AccountId, pattern: &str, group: Option<&str>) -> Topic {
+        Topic { account, pattern: pattern.into(), group: group.map(Into::into) }
+    }
+
+    /// A cursor that precedes all topics of an account.
+    pub fn before(account: AccountId) -> Topic {
+        Topic::new(account, "", None)
+    }
+
+    fn text_bytes(&self) -> usize {
+        self.pattern.len() + self.group.as_ref().map_or(0, |group| group.len())
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Holder {
+    Clients(ShardId),
+    Stream(StreamTarget),
+    /// The server's own services and reply subjects.
+    Server,
+    /// A service import. A route's peer applies its own.
+    Import,
+    /// A peer, and the leaf cluster that has the subscribers if there is one.
+    Peer(Rc<Link>, Option<Rc<str>>),
+}
+
+impl Holder {
+    /// Whether this interest also counts in the accounts that it imports streams from. A route's peer
+    /// announces that itself.
+    pub fn follows_imports(&self) -> bool {
+        match self {
+            Holder::Clients(_) | Holder::Stream(_) => true,
+            Holder::Server | Holder::Import => false,
+            Holder::Peer(link, _) => !link.is_route(),
+        }
+    }
+
+    /// The origin cluster under which a link announces this interest, or `None` if it does not.
+    pub fn origin_on(&self, to: &Link, topic: &Topic) -> Option<&str> {
+        let (from, origin) = match self {
+            Holder::Clients(_) | Holder::Server => return Some(""),
+            Holder::Stream(_) => return (to.is_route() == topic.group.is_some()).then_some(""),
+            Holder::Import => return (!to.is_route()).then_some(""),
+            Holder::Peer(from, origin) => (from, origin.as_deref()),
+        };
+        let detects_loops = topic.pattern.starts_with(LOOP_PREFIX);
+        if let Framing::Route { unsubscribes_by_origin, .. } = to.framing {
+            // An older peer would take one origin's `LS-` for that of all.
+            let names_origin = to.takes_origins && (unsubscribes_by_origin || detects_loops);
+            return (from.role == Role::Hub).then(|| origin.filter(|_| names_origin).unwrap_or_default());
+        }
+        // Two servers that are each other's hub form a loop.
+        let is_mutual = detects_loops && !from.is_route() && from.role != to.role;
+        let is_echo = !is_mutual && (from.has_same_end(to) || origin == Some(&to.origin));
+        let is_hidden = to.is_isolated && (!from.is_route() || origin.is_some());
+        // Each server of a spoke cluster has its own link to the hub.
+        let is_passed_on = to.role == Role::Hub || from.role == Role::Hub;
+        (!is_echo && (detects_loops || is_passed_on && !is_hidden)).then_some("")
+    }
+}
+
+#[derive(Debug)]
+pub struct Share {
+    pub holder: Holder,
+    /// Subscriptions to this topic, and to topics of importing accounts.
+    pub own: u64,
+    pub imported: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct Entry {
+    pub shares: Vec<Share>,
+    /// The topics of exporting accounts in which `own` counts as `imported`.
+    pub exporters: Box<[Topic]>,
+}
+
+impl Entry {
+    /// The weight that a link announces for an origin, leaving out one holder.
+    pub fn weight(&self, topic: &Topic, (to, origin): (&Link, &str), except: Option<&Holder>) -> u64 {
+        let counts = |share: &&Share| {
+            Some(&share.holder) != except && share.holder.origin_on(to, topic) == Some(origin)
+        };
+        let mut weights = self.shares.iter().filter(counts).map(|share| share.own + share.imported);
+        if topic.group.is_some() { weights.sum() } else { weights.next().is_some().into() }
+    }
+
+    fn bytes(&self, topic: &Topic) -> usize {
+        let exporters = self.exporters.iter().map(|topic| size_of::<Topic>() + topic.text_bytes());
+        ENTRY_BYTES
+            + topic.text_bytes()
+            + self.shares.capacity() * size_of::<Share>()
+            + exporters.sum::<usize>()
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Ledger {
+    entries: BTreeMap<Topic, Entry>,
+    bytes: usize,
+}
+
+impl Ledger {
+    pub fn get(&self, topic: &Topic) -> Option<&Entry> {
+        self.entries.get(topic)
+    }
+
+    pub fn after(&self, topic: &Topic) -> Option<(&Topic, &Entry)> {
+        self.entries.range((Bound::Excluded(topic), Bound::Unbounded)).next()
+    }
+
+    /// Edits an entry, which exists only while it has holders.
+    pub fn edit<R>(&mut self, topic: &Topic, edit: impl FnOnce(&mut Entry) -> R) -> R {
+        let known = self.entries.remove_entry(topic);
+        self.bytes -= known.as_ref().map_or(0, |(topic, entry)| entry.bytes(topic));
+        let (topic, mut entry) = known.unwrap_or_else(|| (topic.clone(), Entry::default()));
+        let result = edit(&mut entry);
+        entry.shares.retain(|share| share.own + share.imported > 0);
+        if !entry.shares.is_empty() {
+            entry.shares.shrink_to(2 * entry.shares.len() - 1);
+            self.bytes += entry.bytes(&topic);
+            self.entries.insert(topic, entry);
+        }
+        result
+    }
+
+    /// Approximate memory use.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn check(&self) {
+        let bytes: usize = self.entries.iter().map(|(topic, entry)| entry.bytes(topic)).sum();
+        assert_eq!(self.bytes, bytes, "memory of the ledger");
+    }
+}

@@ -1,0 +1,112 @@
+//! An established link as every shard knows it, and the rules for what may cross it.
+
+use super::filter::Filter;
+use super::reports::Role;
+use crate::base::ids::{AccountId, PublisherId};
+use crate::base::reserved;
+use ringbolt_protocol::nats::link::Framing;
+use serde::{Deserialize, Serialize};
+use std::cell::Cell;
+
+/// The prefix of the subjects by which leaf nodes detect loops.
+pub const LOOP_PREFIX: &str = "$LDS.";
+
+/// The prefix of queue names that servers use among themselves. Clients' groups of such a name stay local.
+pub const RESERVED_GROUPS: &str = "$RB.";
+
+/// On routes, streams appear as this queue group, so that one server stores each message.
+pub const STREAMS_GROUP: &str = "$RB.streams";
+
+/// The limit of nats-server on a link's control lines.
+pub const LINE_BYTES_MAX: usize = 64 << 10;
+
+/// JetStream is reached over a leaf link only through a domain.
+const NOT_FOR_LEAVES: [&str; 3] = ["$JS.API.", "$KV.", "$OBJ."];
+
+/// The connection of a link.
+pub type LinkId = PublisherId;
+
+/// The accounts whose interest this server announces on a link.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum Place {
+    /// The only route to a peer, because one side does not pool.
+    Only,
+    Pooled(u16),
+    Pinned(String),
+    Leaf(AccountId),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Link {
+    pub id: LinkId,
+    pub role: Role,
+    pub place: Place,
+    pub framing: Framing,
+    pub server_id: String,
+    pub server_name: String,
+    /// The cluster and account at the other end of a leaf link. Empty for a route.
+    pub origin: String,
+    pub remote_account: String,
+    pub is_ringbolt: bool,
+    /// The peer is a member of the cluster, or a server that this one chose to dial.
+    pub is_trusted: bool,
+    pub is_isolated: bool,
+    pub takes_headers: bool,
+    pub takes_origins: bool,
+    pub payload_bytes_max: usize,
+    pub outgoing: Filter,
+    pub incoming: Filter,
+    pub is_up: Cell<bool>,
+    /// The outbox is so full that stream consumers wait.
+    pub is_congested: Cell<bool>,
+}
+
+impl PartialEq for Link {
+    fn eq(&self, other: &Link) -> bool {
+        self.id == other.id
+    }
+}
+
+impl Eq for Link {}
+
+impl Link {
+    #[inline]
+    pub fn is_route(&self) -> bool {
+        self.role == Role::Route
+    }
+
+    #[inline]
+    pub fn may_send(&self, subject: &str) -> bool {
+        !(subject.starts_with('$') && self.excludes(subject, self.role == Role::Hub || self.is_route()))
+            && self.outgoing.allows(subject)
+    }
+
+    #[inline]
+    pub fn may_receive(&self, subject: &str) -> bool {
+        !(subject.starts_with('$') && self.excludes(subject, self.is_trusted))
+            && self.incoming.allows(subject)
+    }
+
+    /// Whether the peer is told of local interest.
+    pub fn may_announce(&self, pattern: &str, group: Option<&str>) -> bool {
+        !self.excludes(pattern, true) && self.incoming.allows_interest(pattern, group, self.role)
+    }
+
+    /// A leaf node does not speak for its hub, so its dead letters and advisories stay with it.
+    #[cold]
+    fn excludes(&self, subject: &str, is_sender_trusted: bool) -> bool {
+        let is_forged = || {
+            subject == reserved::CALLOUT
+                || !subject.starts_with("$SYS.") && reserved::is_server_only(subject.as_bytes())
+        };
+        subject.starts_with(ringbolt_streams::GROUPS)
+            || !self.is_route() && NOT_FOR_LEAVES.iter().any(|prefix| subject.starts_with(prefix))
+            || !is_sender_trusted && is_forged()
+    }
+
+    /// Whether both lead to the same account of one server, as when a link replaces a stale one.
+    #[inline]
+    pub fn has_same_end(&self, other: &Link) -> bool {
+        self == other || self.server_id == other.server_id && self.remote_account == other.remote_account
+    }
+}

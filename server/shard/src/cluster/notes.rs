@@ -1,0 +1,160 @@
+//! What the shards of one server tell each other about links.
+
+use super::events::Dial;
+use super::link::{Link, LinkId, Place};
+use super::settings::{Endpoint, LeafRemote, Url};
+use crate::base::ids::{AccountId, ConnectionId};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Note {
+    /// A link's shard sends these to all shards, in this order.
+    Up(Box<Link>),
+    /// `key` is the pattern, the queue group and the origin cluster, separated by spaces.
+    Interest {
+        link: LinkId,
+        account: AccountId,
+        key: String,
+        weight: u32,
+    },
+    Congested(LinkId, bool),
+    Down(LinkId),
+    /// All interest of a closed link was withdrawn.
+    Gone(LinkId),
+    /// For the shard that offered an ack group's message.
+    OfferAnswered {
+        link: LinkId,
+        task: u64,
+        is_taken: bool,
+    },
+    /// A shard in lame duck mode has closed its last client.
+    Emptied,
+    Report(Box<Report>),
+    Order(Box<Order>),
+}
+
+/// A server at the other end of a route.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Peer {
+    pub id: String,
+    pub name: String,
+    /// Its route listener.
+    pub endpoint: Option<Endpoint>,
+    pub is_ringbolt: bool,
+    pub is_leaving: bool,
+    pub requires_auth: bool,
+    pub pool_size: u16,
+    pub gossip: Gossip,
+    pub urls: Urls,
+}
+
+/// Whether a server that gains a peer announces it to the others.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub enum Gossip {
+    #[default]
+    UnlessDiscovered = 0,
+    Never = 1,
+    Always = 2,
+}
+
+/// Where clients and leaf nodes connect.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Urls {
+    pub clients: Vec<String>,
+    pub websocket: Vec<String>,
+    pub leaves: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct ClusterName {
+    pub text: String,
+    pub is_generated: bool,
+}
+
+impl ClusterName {
+    /// A configured name replaces a generated one, and of two generated names the greater wins.
+    pub fn yields_to(&self, other: &ClusterName) -> bool {
+        self.is_generated && !other.text.is_empty() && (!other.is_generated || self.text < other.text)
+    }
+
+    pub fn conflicts_with(&self, other: &ClusterName) -> bool {
+        !self.is_generated && !other.is_generated && !other.text.is_empty() && self.text != other.text
+    }
+}
+
+/// The coordinator's view of the cluster, of which each shard has a copy.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct View {
+    pub name: ClusterName,
+    /// Of all peers that are not leaving.
+    pub urls: Urls,
+}
+
+/// From a link's shard to the coordinator.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Report {
+    /// A dialled route asks for any free place.
+    Dialled {
+        link: LinkId,
+        ticket: u64,
+        peer: Peer,
+    },
+    /// An accepted route asks for the place that the peer chose.
+    Accepted {
+        link: LinkId,
+        place: Place,
+        peer: Peer,
+    },
+    /// `identity` is equal for accepted links that duplicate each other.
+    Leaf {
+        link: LinkId,
+        ticket: Option<u64>,
+        identity: String,
+    },
+    /// `ticket` is set if the link had not reported yet. `is_fatal` delays the next attempt.
+    Closed {
+        link: LinkId,
+        ticket: Option<u64>,
+        is_fatal: bool,
+    },
+    DialFailed {
+        ticket: u64,
+        error: String,
+    },
+    Name(ClusterName),
+    Updated(Peer),
+    /// A peer has announced a third server.
+    Discovered(Peer),
+    HubUrls {
+        ticket: u64,
+        urls: Vec<Endpoint>,
+    },
+}
+
+/// From the coordinator to a shard.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Order {
+    Dial(Attempt),
+    Admit(ConnectionId, Place),
+    Close(ConnectionId, Dismissal),
+    /// Announce these servers on a route. The account is that of a pinned route, or empty.
+    Gossip(ConnectionId, Vec<Peer>, String),
+    View(View),
+    Log(String),
+}
+
+/// A dial, and what its handshake needs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Attempt {
+    pub dial: Dial,
+    pub login: Url,
+    pub gossip: Gossip,
+    pub remote: Option<LeafRemote>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Dismissal {
+    Duplicate,
+    /// A reload removed the address or changed its settings.
+    Removed,
+}

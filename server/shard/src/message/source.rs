@@ -1,0 +1,77 @@
+//! Where a message came from, which limits the links and queue groups that it goes on to.
+
+use crate::base::reserved::SERVICE_REPLIES;
+use crate::cluster::Role;
+use crate::cluster::link::{Link, STREAMS_GROUP};
+use crate::router::PeerInterest;
+use ringbolt_protocol::nats::link::words;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Source<'a> {
+    /// `None` for a message that was published on this server.
+    pub link: Option<&'a Link>,
+    /// The leaf cluster that the message came from, or empty.
+    pub origin: &'a [u8],
+    /// The queue groups for which the link's peer chose this server.
+    pub queues: &'a [u8],
+    /// The message came through a stream import. It crosses routes only in the exporting account.
+    pub is_imported: bool,
+    pub importers: Option<&'a ImportingGroups>,
+}
+
+/// The queue groups of accounts that import a message, with their members on this server. Peers announce such
+/// members in the exporting account, so the choice between servers is made there.
+pub type ImportingGroups = BTreeMap<Rc<str>, ImportingGroup>;
+
+#[derive(PartialEq, Eq, Default, Debug)]
+pub struct ImportingGroup {
+    pub members: u32,
+    pub went_elsewhere: Cell<bool>,
+}
+
+impl Source<'_> {
+    pub const LOCAL: Source<'static> =
+        Source { link: None, origin: b"", queues: b"", is_imported: false, importers: None };
+
+    #[inline]
+    pub fn is_route(&self) -> bool {
+        self.link.is_some_and(Link::is_route)
+    }
+
+    /// Whether this server must find a member of the group.
+    #[inline]
+    pub fn serves(&self, group: &str) -> bool {
+        (self.link.is_none() || words(self.queues).any(|name| name == group.as_bytes()))
+            && self.importing(group).is_none_or(|group| !group.went_elsewhere.get())
+    }
+
+    /// Whether this server's streams store the message.
+    pub fn is_stored(&self) -> bool {
+        !self.is_route() || self.serves(STREAMS_GROUP)
+    }
+
+    #[inline]
+    pub fn importing(&self, group: &str) -> Option<&ImportingGroup> {
+        self.importers?.get(group)
+    }
+
+    /// Whether the message may go to a peer. It crosses at most one route per cluster and never turns back.
+    #[inline]
+    pub fn reaches(&self, peer: &PeerInterest, subject: &str) -> bool {
+        let to = &*peer.link;
+        let goes_on = |from: &Link| match (from.role, to.role) {
+            (Role::Route | Role::Spoke, Role::Route) => false,
+            (Role::Route, Role::Spoke) if !subject.starts_with(SERVICE_REPLIES) => false,
+            _ => {
+                !from.has_same_end(to) && peer.origin.as_ref().is_none_or(|own| own.as_bytes() != self.origin)
+            }
+        };
+        to.is_up.get()
+            && !(self.is_imported && to.is_route())
+            && self.link.is_none_or(goes_on)
+            && to.may_send(subject)
+    }
+}

@@ -1,0 +1,439 @@
+//! Several servers on a simulated network. Each runs the production core, and every receive, send, mesh batch
+//! and dial takes a seeded random time.
+
+use ringbolt_shard::auth::{Access, Verdict};
+use ringbolt_shard::cluster::{
+    ClusterStatus, Dial, LinkEffect, LinkEvent, LinkOpening, LinkReport, LinkSettings,
+};
+use ringbolt_shard::internal::random::Random;
+use ringbolt_shard::internal::step_check;
+use ringbolt_shard::limits::Limits;
+use ringbolt_shard::metrics::Counter;
+use ringbolt_shard::{
+    Close, ConnectionId, Departure, Dialect, Effects, Event, Nanos, Opening, Receive, ServerIdentity, Shard,
+    ShardId, TICK_NANOS,
+};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::{Ipv4Addr, SocketAddr};
+
+pub const CLIENT_PORT: u16 = 4222;
+pub const ROUTE_PORT: u16 = 6222;
+pub const LEAF_PORT: u16 = 7422;
+
+/// A send completes once the receiver has no more than this unread.
+const WINDOW_BYTES: usize = 16 << 10;
+const DIAL_TIMEOUT_NANOS: u64 = 1_000_000_000;
+
+/// A machine, which runs one server at a time.
+pub type Host = u8;
+
+/// One end of a connection. Flipping the lowest bit gives the other.
+pub type Socket = usize;
+
+pub fn address(host: Host) -> Ipv4Addr {
+    Ipv4Addr::new(192, 0, 2, host)
+}
+
+/// A shard of one run of a server.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Core {
+    server: usize,
+    shard: ShardId,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Step {
+    Tick(Core),
+    Continue(Core),
+    Timer(Core, Nanos),
+    Batch(Core, ShardId),
+    Dial(Core, u64),
+    Send(Socket),
+    Receive(Socket),
+    Verify(Socket),
+}
+
+#[derive(Debug)]
+struct Server {
+    host: Host,
+    /// Empty once the server has stopped.
+    shards: Vec<Shard>,
+    drained: BTreeSet<ShardId>,
+    limits: Limits,
+}
+
+#[derive(Debug, Default)]
+struct End {
+    /// `None` for the end that a test holds.
+    owner: Option<(Core, ConnectionId)>,
+    unread: VecDeque<u8>,
+    is_sending: bool,
+    is_paused: bool,
+    closing: Option<Close>,
+    is_closed: bool,
+}
+
+#[derive(Debug)]
+pub struct Network {
+    pub now: Nanos,
+    /// The log lines of all servers.
+    pub log: Vec<String>,
+    /// A shard recounts its totals after one in this many events.
+    pub events_per_check: u32,
+    /// The result of checking a hashed password or a signature.
+    pub verdict: Verdict,
+    random: Random,
+    servers: Vec<Server>,
+    running: BTreeMap<Host, usize>,
+    ends: Vec<End>,
+    sockets: BTreeMap<(Core, u32), Socket>,
+    dials: BTreeMap<(Core, u64), Dial>,
+    /// The directions in which nothing arrives.
+    cuts: BTreeSet<(Host, Host)>,
+    agenda: BTreeSet<(Nanos, Step)>,
+    scheduled: BTreeSet<Step>,
+}
+
+impl Network {
+    pub fn new(seed: u64) -> Network {
+        step_check::be_strict();
+        Network {
+            now: Nanos(1),
+            log: Vec::new(),
+            events_per_check: 4,
+            verdict: Verdict::Proven,
+            random: Random::new(seed),
+            servers: Vec::new(),
+            running: BTreeMap::new(),
+            ends: Vec::new(),
+            sockets: BTreeMap::new(),
+            dials: BTreeMap::new(),
+            cuts: BTreeSet::new(),
+            agenda: BTreeSet::new(),
+            scheduled: BTreeSet::new(),
+        }
+    }
+
+    /// Starts a server with a new id. Its name is that of its host.
+    pub fn start(&mut self, host: Host, limits: &Limits, access: &Access, settings: &LinkSettings) {
+        let (seed, server) = (self.random.number(), self.servers.len());
+        let identity = ServerIdentity {
+            server_id: format!("N{seed:016X}"),
+            server_name: format!("n{host}"),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            reply_key: [seed; 4],
+            unix_epoch_nanos: 0,
+            nats: None,
+            websocket: None,
+        };
+        let shard = |id| Shard::new(id, limits, access, identity.clone(), seed, self.random.number());
+        let shards = (0..limits.shards as ShardId).map(shard).collect();
+        self.servers.push(Server { host, shards, drained: BTreeSet::new(), limits: limits.clone() });
+        assert!(self.running.insert(host, server).is_none(), "host {host} is in use");
+        for core in self.cores(host) {
+            self.handle(core, Event::Link(&LinkEvent::Configure(Box::new(settings.clone()))));
+            self.soon(Step::Tick(core));
+        }
+    }
+
+    /// Reloads one shard after the other, while traffic goes on.
+    pub fn reload(&mut self, host: Host, access: &Access, settings: &LinkSettings) {
+        for core in self.cores(host).rev() {
+            self.handle(core, Event::Settings(access, &self.servers[core.server].limits.clone()));
+            self.handle(core, Event::Link(&LinkEvent::Configure(Box::new(settings.clone()))));
+            self.run(200_000);
+        }
+    }
+
+    pub fn lame_duck(&mut self, host: Host) {
+        self.cores(host).for_each(|core| self.handle(core, Event::LameDuck));
+    }
+
+    pub fn kill(&mut self, host: Host) {
+        let server = self.running.remove(&host).expect("the host runs a server");
+        self.servers[server].shards.clear();
+        for (_, socket) in
+            self.sockets.extract_if(.., |(core, _), _| core.server == server).collect::<Vec<_>>()
+        {
+            self.close(socket);
+        }
+    }
+
+    pub fn is_running(&self, host: Host) -> bool {
+        self.running.contains_key(&host)
+    }
+
+    /// Holds back everything from one host to another, including closes.
+    pub fn cut(&mut self, from: Host, to: Host) {
+        self.cuts.insert((from, to));
+    }
+
+    pub fn heal(&mut self) {
+        self.cuts.clear();
+        self.sockets.clone().into_values().for_each(|socket| self.soon(Step::Receive(socket)));
+    }
+
+    /// Connects the caller to a port of a server.
+    pub fn connect(&mut self, host: Host, port: u16) -> Socket {
+        let socket = self.pair();
+        self.accept(socket ^ 1, (host, port), Host::MAX);
+        socket
+    }
+
+    pub fn write(&mut self, socket: Socket, bytes: &[u8]) {
+        self.ends[socket ^ 1].unread.extend(bytes);
+        self.soon(Step::Receive(socket ^ 1));
+    }
+
+    pub fn read(&mut self, socket: Socket) -> Vec<u8> {
+        self.soon(Step::Send(socket ^ 1));
+        std::mem::take(&mut self.ends[socket].unread).into()
+    }
+
+    pub fn close(&mut self, socket: Socket) {
+        self.ends[socket].is_closed = true;
+        self.soon(Step::Receive(socket ^ 1));
+    }
+
+    /// Whether the server has closed the caller's connection.
+    pub fn is_closed(&self, socket: Socket) -> bool {
+        self.ends[socket ^ 1].is_closed
+    }
+
+    /// A counter or gauge, summed over a server's shards.
+    pub fn count(&mut self, host: Host, counter: Counter) -> u64 {
+        let shards = &mut self.servers[self.running[&host]].shards;
+        shards.iter_mut().for_each(Shard::refresh_gauges);
+        shards.iter().map(|shard| shard.counters().get(counter)).sum()
+    }
+
+    pub fn status(&self, host: Host) -> ClusterStatus {
+        self.servers[self.running[&host]].shards.last().expect("a server has shards").cluster_status()
+    }
+
+    pub fn links(&self, host: Host) -> Vec<LinkReport> {
+        let shards = &self.servers[self.running[&host]].shards;
+        shards.iter().flat_map(|shard| shard.report_links(0, usize::MAX, usize::MAX).0).collect()
+    }
+
+    /// Advances the time.
+    pub fn run(&mut self, nanos: u64) {
+        let until = Nanos(self.now.0 + nanos);
+        while let Some(&(at, step)) = self.agenda.first().filter(|(at, _)| *at <= until) {
+            self.agenda.pop_first();
+            self.scheduled.remove(&step);
+            self.now = at;
+            self.take(step);
+        }
+        self.now = until;
+    }
+
+    /// Runs until only timers remain.
+    pub fn settle(&mut self) {
+        while self
+            .scheduled
+            .iter()
+            .any(|step| !matches!(step, Step::Tick(_) | Step::Timer(..) | Step::Dial(..)))
+        {
+            self.run(2_000_000);
+        }
+    }
+
+    fn cores(&self, host: Host) -> impl DoubleEndedIterator<Item = Core> + use<> {
+        let server = self.running[&host];
+        (0..self.servers[server].shards.len() as ShardId).map(move |shard| Core { server, shard })
+    }
+
+    fn shard(&mut self, core: Core) -> Option<&mut Shard> {
+        self.servers[core.server].shards.get_mut(usize::from(core.shard))
+    }
+
+    /// Most steps take microseconds, and a few up to a millisecond.
+    fn soon(&mut self, step: Step) {
+        let most = if self.random.below(16) == 0 { 1_000_000 } else { 30_000 };
+        let nanos = 1 + self.random.below(most);
+        self.schedule(step, nanos.into());
+    }
+
+    fn schedule(&mut self, step: Step, nanos: u64) {
+        if self.scheduled.insert(step) {
+            self.agenda.insert((Nanos(self.now.0 + nanos), step));
+        }
+    }
+
+    /// Returns `None` if the step has become pointless.
+    fn take(&mut self, step: Step) -> Option<()> {
+        match step {
+            Step::Tick(core) => {
+                self.shard(core)?;
+                self.handle(core, Event::Tick);
+                self.schedule(step, TICK_NANOS);
+            }
+            Step::Continue(core) | Step::Timer(core, _) => self.handle(core, Event::Continue),
+            Step::Batch(core, shard) => {
+                if let Some(batch) = self.shard(core)?.take_batch(shard) {
+                    self.handle(Core { shard, ..core }, Event::Mesh(core.shard, &batch));
+                }
+                self.handle(core, Event::MeshRoom(shard));
+            }
+            Step::Dial(core, ticket) => {
+                let dial = self.dials.remove(&(core, ticket))?;
+                self.shard(core)?;
+                let Some(host) = self.reachable(core, &dial) else {
+                    self.handle(
+                        core,
+                        Event::Link(&LinkEvent::DialFailed { ticket, error: "timed out".into() }),
+                    );
+                    return None;
+                };
+                let socket = self.pair();
+                self.open(socket, core, Some(LinkOpening::Dialled(ticket)), host);
+                self.accept(socket ^ 1, (host, dial.endpoint.port), self.servers[core.server].host);
+            }
+            Step::Send(socket) => self.send(socket)?,
+            Step::Receive(socket) => self.receive(socket)?,
+            Step::Verify(socket) => {
+                let (core, id) = self.ends[socket].owner?;
+                self.handle(core, Event::Verified(id, self.verdict));
+            }
+        }
+        Some(())
+    }
+
+    fn reachable(&self, core: Core, dial: &Dial) -> Option<Host> {
+        let (from, to) =
+            (self.servers[core.server].host, dial.endpoint.host.parse::<Ipv4Addr>().ok()?.octets()[3]);
+        (self.is_running(to) && !self.cuts.contains(&(from, to)) && !self.cuts.contains(&(to, from)))
+            .then_some(to)
+    }
+
+    fn pair(&mut self) -> Socket {
+        self.ends.extend([End::default(), End::default()]);
+        self.ends.len() - 2
+    }
+
+    fn accept(&mut self, socket: Socket, (host, port): (Host, u16), from: Host) {
+        let server = self.running[&host];
+        let shard = self.random.below(self.servers[server].shards.len() as u32) as ShardId;
+        let link = match port {
+            ROUTE_PORT => Some(LinkOpening::AcceptedRoute),
+            LEAF_PORT => Some(LinkOpening::AcceptedLeaf),
+            _ => None,
+        };
+        self.open(socket, Core { server, shard }, link, from);
+    }
+
+    fn open(&mut self, socket: Socket, core: Core, link: Option<LinkOpening>, peer: Host) {
+        let used = self.sockets.range((core, 0)..=(core, u32::MAX));
+        let slot = used.zip(0..).take_while(|(((_, slot), _), next)| slot == next).count() as u32;
+        let id = ConnectionId { slot, generation: socket as u32 + 1 };
+        self.sockets.insert((core, slot), socket);
+        self.ends[socket].owner = Some((core, id));
+        let opening = Opening {
+            dialect: Dialect::Nats,
+            peer: Some(SocketAddr::from((address(peer), 1))),
+            ..Opening::NATIVE
+        };
+        self.handle(
+            core,
+            link.map_or(Event::Opened(id, opening), |link| Event::LinkOpened(id, opening, link)),
+        );
+    }
+
+    fn send(&mut self, socket: Socket) -> Option<()> {
+        let (end, now) = (&self.ends[socket], self.now);
+        let ((core, id), closing) = (end.owner.filter(|_| !end.is_closed)?, end.closing);
+        if end.is_sending && (closing.is_some() || self.ends[socket ^ 1].unread.len() <= WINDOW_BYTES) {
+            self.ends[socket].is_sending = false;
+            self.handle(core, Event::Sent(id));
+        }
+        let mut segments = Vec::new();
+        if self.shard(core)?.take_segments(now, id, &mut segments) > 0 {
+            segments.iter().for_each(|segment| self.write(socket, segment.bytes()));
+            self.ends[socket].is_sending = true;
+            self.soon(Step::Send(socket));
+        } else if closing.is_some() {
+            self.close(socket);
+            self.handle(core, Event::Closed(id, Departure::Ordinary));
+        }
+        Some(())
+    }
+
+    fn receive(&mut self, socket: Socket) -> Option<()> {
+        let host = |end: &End| end.owner.map(|(core, _)| self.servers[core.server].host);
+        let is_cut = host(&self.ends[socket ^ 1])
+            .zip(host(&self.ends[socket]))
+            .is_some_and(|way| self.cuts.contains(&way));
+        let end = &mut self.ends[socket];
+        let (core, id) = end.owner.filter(|_| !is_cut && !end.is_closed && !end.is_paused)?;
+        if !end.unread.is_empty() {
+            let most = if self.random.below(4) == 0 { 1 + self.random.below(64) as usize } else { 4096 };
+            let bytes: Vec<u8> = end.unread.drain(..most.min(end.unread.len())).collect();
+            self.handle(core, Event::Bytes(id, &bytes));
+            self.soon(Step::Receive(socket));
+            self.soon(Step::Send(socket ^ 1));
+        } else if self.ends[socket ^ 1].is_closed {
+            self.close(socket);
+            self.handle(core, Event::Closed(id, Departure::Ordinary));
+        }
+        Some(())
+    }
+
+    fn handle(&mut self, core: Core, event: Event<'_>) {
+        let (mut effects, server) = (Effects::default(), &mut self.servers[core.server]);
+        let Some(shard) = server.shards.get_mut(usize::from(core.shard)) else { return };
+        shard.handle(self.now, event, &mut effects);
+        if self.random.below(self.events_per_check) == 0 {
+            shard.check();
+        }
+        for incident in &effects.incidents {
+            let who = incident.connection.map(|id| shard.who(id)).unwrap_or_default();
+            self.log.push(format!(
+                "{} ms n{}: {who} - {}",
+                self.now.0 / 1_000_000,
+                server.host,
+                incident.words
+            ));
+        }
+        server.drained.extend(effects.drained.then_some(core.shard));
+        let (is_behind, due, host) = (shard.is_behind(), shard.due(), server.host);
+        if server.drained.len() == server.shards.len() {
+            return self.kill(host);
+        }
+        if is_behind {
+            self.soon(Step::Continue(core));
+        } else if let Some(due) = due {
+            self.schedule(Step::Timer(core, due), due.since(self.now).max(1));
+        }
+        self.apply(core, effects);
+    }
+
+    fn apply(&mut self, core: Core, effects: Effects) {
+        for id in effects.send {
+            self.soon(Step::Send(self.sockets[&(core, id.slot)]));
+        }
+        for (id, receive) in effects.receive {
+            let socket = self.sockets[&(core, id.slot)];
+            self.ends[socket].is_paused = receive == Receive::Pause;
+            self.soon(Step::Receive(socket));
+        }
+        for (id, close, _) in effects.close {
+            let socket = self.sockets[&(core, id.slot)];
+            self.ends[socket].closing = Some(close);
+            self.soon(Step::Send(socket));
+        }
+        for (id, _) in effects.verify {
+            self.soon(Step::Verify(self.sockets[&(core, id.slot)]));
+        }
+        effects.forgotten.iter().for_each(|id| _ = self.sockets.remove(&(core, id.slot)));
+        effects.mesh.iter().for_each(|&shard| self.soon(Step::Batch(core, shard)));
+        for effect in effects.links {
+            let LinkEffect::Dial(dial) = effect else { unreachable!("simulated remotes have no keys") };
+            match self.reachable(core, &dial) {
+                Some(_) => self.soon(Step::Dial(core, dial.ticket)),
+                None => self.schedule(Step::Dial(core, dial.ticket), DIAL_TIMEOUT_NANOS),
+            }
+            assert!(self.dials.insert((core, dial.ticket), dial).is_none(), "one dial per ticket at a time");
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Clusters and leaf nodes on a simulated network.
+
+mod features;
+mod peers;
+mod random;
+mod world;
