@@ -27,6 +27,15 @@ impl Budget {
         self.0 <= 0
     }
 
+    /// Runs `work` with at least one step, so that it advances even if earlier work has spent the budget.
+    pub fn overdraw<R>(&mut self, work: impl FnOnce(&mut Budget) -> R) -> R {
+        let lent = (1 - self.0).max(0);
+        self.0 += lent;
+        let result = work(self);
+        self.0 -= lent;
+        result
+    }
+
     /// Charges, unless nothing is left.
     pub fn take(&mut self, steps: usize) -> Poll<()> {
         if self.is_spent() {

@@ -9,6 +9,7 @@ use crate::machine::command::Position;
 use crate::store::frame;
 use crate::turn::Turn;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// What every shard knows of a stream.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -19,6 +20,8 @@ pub struct Listing {
     pub(crate) subjects: Vec<String>,
     /// The streams that it copies, each with a pattern that has all that it takes.
     pub(crate) origins: Vec<(String, String)>,
+    /// By origin and source key: the exact patterns that it copies.
+    pub(crate) sources: BTreeMap<String, BTreeMap<String, Vec<String>>>,
     pub(crate) allows_direct: bool,
     pub(crate) message_bytes_max: i64,
     pub(crate) storage: Storage,
@@ -31,8 +34,14 @@ impl Listing {
         let taken = |origin: &Source| {
             if origin.filter_subject.is_empty() { ">".to_owned() } else { origin.filter_subject.clone() }
         };
+        let mut sources = BTreeMap::<String, BTreeMap<_, _>>::new();
+        for origin in config.origins() {
+            let patterns = origin.mappings().into_iter().map(|mapping| mapping.src).collect();
+            sources.entry(origin.name.clone()).or_default().insert(origin.key(), patterns);
+        }
         Listing {
             id,
+            sources,
             account: account.to_owned(),
             name: config.name.clone(),
             subjects: config.subjects.clone(),
@@ -51,10 +60,12 @@ impl Listing {
 
     /// With what routing its subjects takes.
     pub(crate) fn bytes(&self) -> usize {
-        512 + self
-            .patterns()
-            .map(|subject| 512 + 128 * subject.split('.').count() + 2 * subject.len())
-            .sum::<usize>()
+        let keys = self.sources.values().flat_map(BTreeMap::keys).map(|key| 4 * key.len());
+        512 + keys.sum::<usize>()
+            + self
+                .patterns()
+                .map(|subject| 512 + 128 * subject.split('.').count() + 2 * subject.len())
+                .sum::<usize>()
     }
 }
 
@@ -96,6 +107,8 @@ pub struct Fetch {
     pub account: String,
     pub origin: String,
     pub target: StreamId,
+    /// The key of the mirror or source in the target's configuration.
+    pub source: String,
     pub ticket: u64,
     pub is_mirror: bool,
     /// The last that it has.

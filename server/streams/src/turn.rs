@@ -26,6 +26,8 @@ pub struct Common {
     pub shards: u16,
     pub seed: u64,
     pub drawn: u64,
+    /// The budget of the current call of `Streams::work`.
+    pub turn_steps: i64,
     /// By account: requests of the API that were answered here, and those with an error.
     pub calls: BTreeMap<String, [u64; 2]>,
     pub scratch: Vec<u8>,
@@ -69,6 +71,16 @@ impl Turn<'_> {
     pub fn overflow_bytes(&self) -> usize {
         let bytes = self.common.memory_bytes_max() / 4 * 3;
         if self.host.pauses_publishers() { bytes.max(OVERFLOW_BYTES_MIN) } else { bytes }
+    }
+
+    /// Gives background work up to `steps` even if the turn has none left, so that it keeps up with the
+    /// streams.
+    pub fn background<R>(&mut self, steps: i64, work: impl FnOnce(&mut Budget) -> R) -> R {
+        let granted = self.common.turn_steps.clamp(1, steps);
+        let mut budget = Budget(granted);
+        let result = work(&mut budget);
+        self.budget.0 -= granted - budget.0;
+        result
     }
 
     pub fn random(&mut self) -> u64 {

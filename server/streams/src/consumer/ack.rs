@@ -45,6 +45,8 @@ impl Consumer {
             is_group || argument.is_empty() || !matches!(kind, AckKind::Ack | AckKind::Progress)
         });
         let pending = self.progress.pending.get(&sequence).copied();
+        // Any acknowledgement ends or replaces a logged delay.
+        self.has_moved |= pending.is_some_and(|pending| pending.not_before > 0);
         match (ack, pending) {
             (Some((AckKind::Ack, _)), _) => self.settle(delivery, origin, turn),
             (Some((AckKind::Next, request)), _) => {
@@ -63,7 +65,8 @@ impl Consumer {
                 self.advise(("MSG_NAKED", "nak"), about(), origin, turn);
                 match (delay, pending.next) {
                     (Some(nanos), _) => {
-                        self.progress.reschedule(sequence, Next::Timer(now.saturating_add(nanos)));
+                        self.progress.delay(sequence, nanos, turn.clock);
+                        self.has_moved = true;
                     }
                     (None, Next::Line(_)) => {}
                     (None, _) if self.is_of_group() => self.retry(sequence, origin, turn),
@@ -124,13 +127,13 @@ impl Consumer {
         };
         self.times.active = Some(turn.clock.now);
         // Many are looked at once a second anyway.
-        let competes = pull.no_wait && self.wanted > 0 && self.pulls.count() > 0;
+        let competes = pull.no_wait && self.backlog.count() > 0 && self.pulls.count() > 0;
         if (competes || self.pulls.is_full(&self.config)) && self.pulls.count() <= LOOKED_AT_MAX {
             self.look(origin.account, turn);
         }
-        let ready = self.wanted + self.progress.line().len() as u64;
+        let ready = self.backlog.count() + self.progress.line().len() as u64;
         turn.budget.charge(if pull.no_wait { self.pulls.count() / 16 } else { 0 });
-        if pull.no_wait && pull.expires.is_none() && ready == 0 && self.counting.is_none() {
+        if pull.no_wait && pull.expires.is_none() && ready == 0 && self.backlog.is_counted() {
             turn.status(to, &Status::new(404, "No Messages"));
         } else if pull.no_wait && ready > 0 && ready < self.pulls.wanted() {
             turn.status(to, &Status::new(408, "Requests Pending"));

@@ -30,6 +30,8 @@ pub struct Origin<'a> {
     pub messages: &'a mut Messages,
     /// The sequence after the last.
     pub end: u64,
+    /// A purge is under way. It wakes all consumers when it ends.
+    pub is_clearing: bool,
     /// What the consumer is done with.
     pub settled: &'a mut Vec<u64>,
 }
@@ -49,7 +51,10 @@ impl Consumer {
     pub fn serve(&mut self, origin: &mut Origin<'_>, turn: &mut Turn<'_>) -> Poll<Halt> {
         let now = turn.clock.now;
         self.times.active.get_or_insert(now);
-        ready!(self.count(origin.messages, origin.end, &mut turn.budget));
+        if origin.is_clearing && !self.backlog.is_counted() {
+            return Poll::Ready(Halt::Blocked);
+        }
+        ready!(self.count(origin.messages, &mut turn.budget));
         if self.is_held || turn.common.is_leaving {
             return Poll::Ready(Halt::Blocked);
         }
@@ -100,7 +105,7 @@ impl Consumer {
 
     /// The header lines of a heartbeat.
     fn heartbeat(&self) -> String {
-        let (consumer, stream) = (self.progress.delivered.consumer_seq, self.next - 1);
+        let (consumer, stream) = (self.progress.delivered.consumer_seq, self.backlog.next() - 1);
         let stalled =
             self.window.asked.as_ref().map(|(subject, _)| format!("Nats-Consumer-Stalled: {subject}\r\n"));
         let stalled = stalled.unwrap_or_default();
@@ -164,6 +169,9 @@ impl Consumer {
                 };
             } else if pending.next != Next::Unknown {
                 self.retry(sequence, origin, turn);
+                continue;
+            } else if pending.not_before > 0 {
+                self.progress.delay(sequence, pending.not_before.saturating_sub(turn.clock.unix), turn.clock);
                 continue;
             }
             self.progress.reschedule(sequence, Next::Timer(now + wait));
@@ -230,7 +238,7 @@ impl Consumer {
             Ok(sequence) => sequence,
             Err(halt) => return Poll::Ready(Some(halt)),
         };
-        if sequence < self.next
+        if sequence < self.backlog.next()
             && self.progress.pending[&sequence].deliveries >= self.config.max_deliver as u64
         {
             self.retry(sequence, origin, turn);
@@ -241,15 +249,15 @@ impl Consumer {
         } else {
             self.pulls.find_taker(origin.account, turn)
         };
-        let (now, is_new) = (turn.clock.now, sequence >= self.next);
+        let (now, is_new) = (turn.clock.now, sequence >= self.backlog.next());
         match reach {
             Reach::Nobody => return Poll::Ready(Some(Halt::Blocked)),
             Reach::Full => return Poll::Ready(Some(Halt::Until(retry_time(self.times.sent, now)))),
             Reach::Ready => {}
         }
-        match origin.messages.read(sequence, is_new && !self.filter.is_literal()) {
+        match origin.messages.read(sequence, is_new && self.is_dense(origin.end)) {
             Ok(message) => self.hand_out(message, reply, (origin.account, origin.name), origin.settled, turn),
-            Err(Unread::Cold) => return Poll::Ready(Some(Halt::Cold)),
+            Err(Unread::Cold | Unread::Failing) => return Poll::Ready(Some(Halt::Cold)),
             // It is reported, stays in the stream, and holds nobody up.
             Err(Unread::Lost) => {
                 self.pass(sequence);
@@ -259,6 +267,11 @@ impl Consumer {
             Err(Unread::Absent) => self.progress.set(sequence, Standing::Settled),
         }
         Poll::Ready(None)
+    }
+
+    /// Whether enough of the following messages are delivered for prefetching to pay.
+    fn is_dense(&self, end: u64) -> bool {
+        self.backlog.count() >= end.saturating_sub(self.backlog.next()) / 16
     }
 
     /// Which message is next.
@@ -281,14 +294,8 @@ impl Consumer {
         if turn.common.is_tight && pending >= PENDING_TIGHT_MAX {
             return Poll::Ready(Err(Halt::Until(turn.clock.now + SECOND)));
         }
-        if self.wanted == 0 {
-            self.next = self.next.max(origin.end);
-            return Poll::Ready(Err(Halt::Dry));
-        }
-        let mut next = self.next;
-        let found = self.seek(&mut next, origin.end, origin.messages, &mut turn.budget);
-        self.next = next;
-        let entry = ready!(found).expect("what is counted is there");
+        let first = self.backlog.first(&self.filter, origin.messages, origin.end, &mut turn.budget);
+        let Some(entry) = ready!(first) else { return Poll::Ready(Err(Halt::Dry)) };
         let is_paced =
             self.config.replay_policy == ReplayPolicy::Original && entry.sequence < self.definition.end;
         let due = self
@@ -300,9 +307,9 @@ impl Consumer {
     }
 
     fn pass(&mut self, sequence: u64) {
-        if sequence >= self.next {
-            (self.next, self.wanted, self.progress.delivered.stream_seq) =
-                (sequence + 1, self.wanted - 1, sequence);
+        if sequence >= self.backlog.next() {
+            self.backlog.pop(sequence);
+            self.progress.delivered.stream_seq = sequence;
         }
         self.has_moved = true;
     }
@@ -320,7 +327,7 @@ impl Consumer {
             sequence: message.sequence,
             consumer_sequence: self.progress.delivered.consumer_seq + 1,
             unix_nanos: message.time,
-            pending: self.wanted - u64::from(message.sequence >= self.next),
+            pending: self.backlog.count() - u64::from(message.sequence >= self.backlog.next()),
         }
     }
 
@@ -333,7 +340,8 @@ impl Consumer {
         turn: &mut Turn<'_>,
     ) {
         let (sequence, now) = (message.sequence, turn.clock.now);
-        let before = if sequence < self.next { self.progress.pending.get(&sequence).copied() } else { None };
+        let before =
+            if sequence < self.backlog.next() { self.progress.pending.get(&sequence).copied() } else { None };
         let deliveries = before.map_or(1, |before| before.deliveries + 1);
         write_ack_subject(reply, self.delivery_info(stream, message, deliveries));
         let mut outgoing = Outgoing {
@@ -366,8 +374,10 @@ impl Consumer {
         }
         let consumer_seq = before.map_or(self.progress.delivered.consumer_seq, |before| before.consumer_seq);
         let next = Next::Timer(now + self.config.wait(deliveries).max(MILLISECOND));
-        self.progress
-            .set(sequence, Standing::Pending(Pending { consumer_seq, deliveries, death: None, next }));
+        self.progress.set(
+            sequence,
+            Standing::Pending(Pending { consumer_seq, deliveries, death: None, not_before: 0, next }),
+        );
     }
 
     /// To the first pull request, or to the deliver subject. Returns whether it was taken.

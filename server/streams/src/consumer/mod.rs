@@ -1,7 +1,8 @@
-//! Consumers. What they are is logged before it holds; how far they have come changes at once and is logged
-//! afterwards, so that no delivery waits for the disk. Applying a command never looks at the latter.
+//! Consumers. Each has committed progress, which only applied commands change, and a working copy that runs
+//! ahead of the log so that no delivery waits for the disk. Checkpoints save the committed progress.
 
 pub mod ack;
+pub mod backlog;
 pub mod dead_letters;
 pub mod delivery;
 pub mod progress;

@@ -1,8 +1,11 @@
 //! What a consumer has delivered, and what of that is not acknowledged.
 
+use crate::budget::Budget;
 use crate::index::sequences::Sequences;
+use crate::time::Clock;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::task::{Poll, ready};
 
 /// What a pending delivery takes in both maps.
 const PENDING_BYTES: usize = 128;
@@ -36,6 +39,8 @@ pub struct Pending {
     pub consumer_seq: u64,
     pub deliveries: u64,
     pub death: Option<Death>,
+    /// The wall-clock time to which a NAK has delayed the next delivery, or 0.
+    pub not_before: u64,
     #[serde(skip)]
     pub next: Next,
 }
@@ -50,14 +55,19 @@ pub enum Standing {
 /// How things stand where they have changed. Taking it in twice does no harm.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Update {
-    version: u64,
-    delivered: Pair,
-    floor: Pair,
-    standings: Vec<(u64, Standing)>,
-    exhausted: Option<Sequences>,
+    pub delivered: Pair,
+    pub floor: Pair,
+    pub standings: Vec<(u64, Standing)>,
 }
 
-#[derive(Debug, Default)]
+/// All of a consumer's progress.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Saved {
+    pub pending: Update,
+    pub exhausted: Sequences,
+}
+
+#[derive(Clone, Debug, Default)]
 pub struct Progress {
     pub delivered: Pair,
     pub floor: Pair,
@@ -70,13 +80,9 @@ pub struct Progress {
     pub exhausted: Sequences,
     timers: BTreeSet<(u64, u64)>,
     line: BTreeMap<u64, u64>,
-    /// Updates that were made, the last sequence that one of them or a checkpoint knew, and what has changed
-    /// up to there.
-    version: u64,
-    told: u64,
-    touched: Sequences,
-    /// The last sequence of the last update.
+    /// The last sequence that an update has covered, and the sequences up to it that changed since.
     updated: u64,
+    touched: Sequences,
 }
 
 impl Progress {
@@ -120,7 +126,7 @@ impl Progress {
             Standing::Exhausted => self.exhausted.insert(sequence),
             Standing::Settled => drop(self.exhausted.remove(sequence)),
         }
-        if sequence <= self.told || self.told > 0 && matches!(standing, Standing::Exhausted) {
+        if sequence <= self.updated {
             self.touched.insert(sequence);
         }
         if before.is_some() {
@@ -140,8 +146,31 @@ impl Progress {
 
     pub fn reschedule(&mut self, sequence: u64, next: Next) {
         if let Some(&pending) = self.pending.get(&sequence) {
-            self.set(sequence, Standing::Pending(Pending { next, ..pending }));
+            self.set(sequence, Standing::Pending(Pending { next, not_before: 0, ..pending }));
         }
+    }
+
+    /// Delays the next delivery by `nanos`, also across a restart.
+    pub fn delay(&mut self, sequence: u64, nanos: u64, clock: Clock) {
+        let (next, not_before) =
+            (Next::Timer(clock.now.saturating_add(nanos)), clock.unix.saturating_add(nanos));
+        self.set(sequence, Standing::Pending(Pending { next, not_before, ..self.pending[&sequence] }));
+    }
+
+    /// Settles every message below `end`.
+    pub fn settle_below(&mut self, end: u64, budget: &mut Budget) -> Poll<()> {
+        loop {
+            let firsts = self.pending.keys().next().copied().into_iter().chain(self.exhausted.at_least(0));
+            let Some(first) = firsts.min().filter(|&first| first < end) else { return Poll::Ready(()) };
+            ready!(budget.take(4));
+            self.set(first, Standing::Settled);
+        }
+    }
+
+    /// Moves past the messages below `first`, which a purge has removed.
+    pub fn purged(&mut self, first: u64) {
+        self.delivered.stream_seq = self.delivered.stream_seq.max(first - 1);
+        self.floor.stream_seq = first - 1;
     }
 
     /// Has it delivered again, after those that are to be already.
@@ -158,57 +187,39 @@ impl Progress {
         self.timers.first().copied()
     }
 
-    /// What has changed since the last one.
+    /// The changes since the last update.
     pub fn update(&mut self) -> Update {
-        self.version += 1;
-        let mut update = self.since(self.updated, self.updated == 0);
-        update.standings.extend(std::mem::take(&mut self.touched).iter().map(|sequence| {
-            let closed =
-                if self.exhausted.contains(sequence) { Standing::Exhausted } else { Standing::Settled };
+        let mut update = self.pending_after(self.updated);
+        let exhausted = &self.exhausted;
+        let newly =
+            std::iter::successors(exhausted.at_least(self.updated + 1), |last| exhausted.at_least(last + 1));
+        update.standings.extend(std::mem::take(&mut self.touched).iter().chain(newly).map(|sequence| {
+            let closed = if exhausted.contains(sequence) { Standing::Exhausted } else { Standing::Settled };
             (sequence, self.pending.get(&sequence).map_or(closed, |&pending| Standing::Pending(pending)))
         }));
         self.updated = self.delivered.stream_seq;
         update
     }
 
-    /// All of it, for a checkpoint.
-    pub fn save(&mut self) -> Update {
-        self.since(0, true)
+    fn pending_after(&self, after: u64) -> Update {
+        let pending = self.pending.range(after + 1..);
+        let standings = pending.map(|(&sequence, &pending)| (sequence, Standing::Pending(pending))).collect();
+        Update { delivered: self.delivered, floor: self.floor, standings }
     }
 
-    fn since(&mut self, after: u64, is_whole: bool) -> Update {
-        self.told = self.delivered.stream_seq;
-        let standings = self
-            .pending
-            .range(after + 1..)
-            .map(|(&sequence, &pending)| (sequence, Standing::Pending(pending)))
-            .collect();
-        Update {
-            version: self.version,
-            delivered: self.delivered,
-            floor: self.floor,
-            standings,
-            exhausted: is_whole.then(|| self.exhausted.clone()),
-        }
+    pub fn save(&self) -> Saved {
+        Saved { pending: self.pending_after(0), exhausted: self.exhausted.clone() }
     }
 
-    /// Whether an update is a later one than this has made itself, or has from a checkpoint.
-    pub fn lacks(&self, update: &Update) -> bool {
-        update.version > self.version
+    pub fn restore(Saved { pending, exhausted }: Saved) -> Progress {
+        let mut progress = Progress::default();
+        pending.standings.into_iter().for_each(|(sequence, standing)| progress.set(sequence, standing));
+        Progress { delivered: pending.delivered, floor: pending.floor, exhausted, ..progress }
     }
 
-    /// Takes one in during recovery, but for messages that were removed while it was on its way.
-    pub fn restore(&mut self, update: &Update, exists: impl Fn(u64) -> bool) {
-        let exhausted =
-            update.exhausted.iter().flat_map(Sequences::iter).map(|sequence| (sequence, Standing::Exhausted));
-        let standings: Vec<(u64, Standing)> = exhausted.chain(update.standings.iter().copied()).collect();
-        standings.iter().for_each(|&(sequence, standing)| self.set(sequence, standing));
-        (self.version, self.delivered, self.floor) = (update.version, update.delivered, update.floor);
-        for &(sequence, _) in standings.iter().filter(|(sequence, _)| !exists(*sequence)) {
-            self.set(sequence, Standing::Settled);
-        }
-        (self.told, self.updated, self.touched) =
-            (self.delivered.stream_seq, self.delivered.stream_seq, Sequences::None);
+    /// A copy whose first update is relative to this progress.
+    pub fn working_copy(&self) -> Progress {
+        Progress { updated: self.delivered.stream_seq, ..self.clone() }
     }
 
     pub fn check(&self) {

@@ -2,8 +2,8 @@
 
 use super::state::{Consumer, Definition};
 use crate::budget::Budget;
-use crate::index::chunk::Entry;
 use crate::index::messages::Messages;
+use crate::index::page::Entry;
 use crate::scheduler::Agenda;
 use slab::Slab;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,8 @@ pub struct Consumers {
     pub moved: BTreeSet<usize>,
     /// Deliver subjects that came and went, for whoever watches interest.
     pub bindings: Vec<(String, usize, bool)>,
+    /// A consumer has worked out which old messages it skips, so they may be released.
+    pub need_fewer: bool,
     matching: Vec<usize>,
 }
 
@@ -85,7 +87,9 @@ impl Consumers {
     pub fn change<R>(&mut self, key: usize, change: impl FnOnce(&mut Consumer) -> R) -> R {
         let consumer = &mut self.all[key];
         self.bytes -= consumer.bytes();
+        let was_listing = consumer.backlog.is_listing();
         let result = change(consumer);
+        self.need_fewer |= was_listing && !consumer.backlog.is_listing();
         self.bytes += consumer.bytes();
         if std::mem::take(&mut consumer.has_moved) && consumer.is_logged {
             self.moved.insert(key);
@@ -105,6 +109,9 @@ impl Consumers {
 
     /// Tells those that match; `tell` returns whether that gives one something to do.
     fn each(&mut self, subject: &str, budget: &mut Budget, tell: impl Fn(&mut Consumer) -> bool) {
+        if self.all.is_empty() {
+            return;
+        }
         let mut keys = std::mem::take(&mut self.matching);
         keys.extend(self.matching(subject, budget));
         for key in keys.drain(..) {
@@ -115,27 +122,37 @@ impl Consumers {
         self.matching = keys;
     }
 
-    pub fn stored(&mut self, sequence: u64, subject: &str, budget: &mut Budget) {
+    pub fn stored(&mut self, entry: Entry, subject: &str, budget: &mut Budget) {
         self.each(subject, budget, |consumer| {
-            if consumer.wanted == 0 && consumer.counting.is_none() {
-                consumer.next = consumer.next.max(sequence);
-            }
-            consumer.stored(sequence);
-            consumer.wanted == 1
+            consumer.backlog.stored(entry);
+            consumer.backlog.count() == 1
         });
+    }
+
+    /// Changes and wakes every consumer.
+    pub fn change_all(&mut self, change: impl Fn(&mut Consumer)) {
+        for key in self.names.values().copied().collect::<Vec<usize>>() {
+            self.change(key, &change);
+            self.agenda.wake(key);
+        }
+    }
+
+    pub fn purged(&mut self, first: u64, budget: &mut Budget) {
+        budget.charge(self.all.len());
+        self.change_all(|consumer| consumer.purged(first));
     }
 
     pub fn removing(&mut self, entry: Entry, messages: &Messages, budget: &mut Budget) {
         self.each(messages.subject(entry), budget, |consumer| {
             consumer.removing(entry, messages);
-            consumer.is_bound || consumer.pulls.count() > 0
+            consumer.is_bound || consumer.pulls.count() > 0 || consumer.backlog.is_listing()
         });
     }
 
     /// Whether one of them has yet to acknowledge a message.
     pub fn need(&self, entry: Entry, messages: &Messages, budget: &mut Budget) -> bool {
         let needs = |consumer: &Consumer| {
-            consumer.wants(entry, messages) || consumer.progress.is_open(entry.sequence)
+            consumer.backlog.contains(entry) || consumer.progress.is_open(entry.sequence)
         };
         self.matching(messages.subject(entry), budget).any(|key| needs(&self.all[key]))
     }

@@ -1,14 +1,16 @@
 //! One consumer: what it is, which messages it wants, and how many of them there are.
 
+use super::backlog::Backlog;
 use super::progress::{Next, Pending, Progress, Standing};
 use super::pull::Pulls;
 use super::push::Window;
 use crate::budget::Budget;
-use crate::config::consumer::ConsumerConfig;
+use crate::config::consumer::{ConsumerConfig, DeliverPolicy};
 use crate::filter::Filter;
 use crate::host::Address;
-use crate::index::chunk::Entry;
 use crate::index::messages::Messages;
+use crate::index::page::Entry;
+use crate::index::tally::Tally;
 use crate::json::without_empty;
 use crate::time::Time;
 use serde::{Deserialize, Serialize};
@@ -34,13 +36,12 @@ pub struct Consumer {
     pub filter: Filter,
     /// It outlives a restart.
     pub is_logged: bool,
+    /// The working copy.
     pub progress: Progress,
-    /// Nothing below is delivered for the first time.
-    pub next: u64,
-    /// Messages that it wants from `next` on, as far as they are counted.
-    pub wanted: u64,
-    /// Up to where that is; `None`: all are.
-    pub counting: Option<u64>,
+    committed: Progress,
+    /// Its definition or committed progress changed since a checkpoint saved them.
+    pub is_unsaved: bool,
+    pub backlog: Backlog,
     pub pulls: Pulls,
     pub window: Window,
     pub times: Times,
@@ -67,6 +68,11 @@ pub struct Times {
 }
 
 impl Definition {
+    /// Below this sequence the consumer delivers only the last message of each subject.
+    fn lasts_end(&self, config: &ConsumerConfig) -> u64 {
+        if config.deliver_policy == DeliverPolicy::LastPerSubject { self.end } else { 0 }
+    }
+
     pub fn config(&self) -> ConsumerConfig {
         serde_json::from_str(&self.config).expect("it was written from one")
     }
@@ -78,9 +84,9 @@ impl Consumer {
             filter: Filter::new(config.patterns()),
             is_logged: false,
             progress: Progress::new(definition.start),
-            next: definition.start,
-            wanted: 0,
-            counting: Some(definition.start),
+            committed: Progress::new(definition.start),
+            is_unsaved: true,
+            backlog: Backlog::new(definition.start, definition.lasts_end(&config), Tally::EMPTY),
             pulls: Pulls::default(),
             window: Window::default(),
             times: Times::default(),
@@ -95,14 +101,15 @@ impl Consumer {
     pub fn redefine(&mut self, definition: Definition, config: ConsumerConfig) {
         let filter = Filter::new(config.patterns());
         if filter != self.filter {
-            self.count_anew();
+            self.reset_backlog(Tally::EMPTY);
         }
+        self.is_unsaved = true;
         if config.deliver_subject != self.config.deliver_subject {
             let pending: Vec<u64> = self.progress.pending.keys().copied().collect();
             pending.into_iter().for_each(|sequence| self.progress.line_up(sequence));
         } else if (config.ack_wait, &config.backoff) != (self.config.ack_wait, &self.config.backoff) {
-            for (sequence, Pending { deliveries, next, .. }) in self.progress.pending.clone() {
-                if let Next::Timer(due) = next {
+            for (sequence, Pending { deliveries, next, not_before, .. }) in self.progress.pending.clone() {
+                if let (Next::Timer(due), 0) = (next, not_before) {
                     let due = due
                         .saturating_add(config.wait(deliveries))
                         .saturating_sub(self.config.wait(deliveries));
@@ -113,9 +120,24 @@ impl Consumer {
         (self.definition, self.config, self.filter, self.times.active) = (definition, config, filter, None);
     }
 
-    pub fn count_anew(&mut self) {
-        self.next = self.progress.delivered.stream_seq + 1;
-        (self.wanted, self.counting) = (0, Some(self.next));
+    fn reset_backlog(&mut self, tally: Tally) {
+        let next = self.progress.delivered.stream_seq + 1;
+        self.backlog = Backlog::new(next, self.definition.lasts_end(&self.config), tally);
+    }
+
+    pub fn committed(&self) -> &Progress {
+        &self.committed
+    }
+
+    pub fn committed_mut(&mut self) -> &mut Progress {
+        self.is_unsaved = true;
+        &mut self.committed
+    }
+
+    /// Drops the working copy and continues from the committed progress.
+    pub fn resume(&mut self) {
+        self.progress = self.committed.working_copy();
+        self.reset_backlog(self.backlog.tally);
     }
 
     pub fn bytes(&self) -> usize {
@@ -123,6 +145,8 @@ impl Consumer {
         2 * size_of::<Consumer>()
             + 16 * self.definition.config.len()
             + self.progress.bytes()
+            + self.committed.bytes()
+            + self.backlog.heap_bytes()
             + self.pulls.bytes
     }
 
@@ -130,106 +154,39 @@ impl Consumer {
         Address { group: &self.config.deliver_group, ..Address::new(account, &self.config.deliver_subject) }
     }
 
-    /// Below this it wants only the last message of each subject.
-    fn lasts_end(&self) -> u64 {
-        let is_so = self.config.deliver_policy == crate::config::consumer::DeliverPolicy::LastPerSubject;
-        if is_so { self.definition.end } else { 0 }
-    }
-
-    /// Of a message that its filter matches.
-    pub fn wants(&self, entry: Entry, messages: &Messages) -> bool {
-        let end = self.lasts_end();
-        entry.sequence >= self.next
-            && (entry.sequence >= end || messages.siblings(entry).at_most(end - 1) == Some(entry.sequence))
-    }
-
-    fn has_counted(&self, sequence: u64) -> bool {
-        sequence >= self.next && self.counting.is_none_or(|cursor| sequence < cursor)
-    }
-
-    /// A message that its filter matches was stored.
-    pub fn stored(&mut self, sequence: u64) {
-        self.wanted += u64::from(self.has_counted(sequence));
-    }
-
-    /// One is about to be removed.
+    /// Call this before a message that the filter matches is removed.
     pub fn removing(&mut self, entry: Entry, messages: &Messages) {
-        if self.wants(entry, messages) {
-            self.wanted -= u64::from(self.has_counted(entry.sequence));
-            if entry.sequence < self.lasts_end() {
-                // The one before it is its subject's last now.
-                let before = messages.siblings(entry).at_most(entry.sequence - 1);
-                self.wanted += u64::from(before.is_some_and(|before| self.has_counted(before)));
-            }
-        } else if self.progress.is_open(entry.sequence) {
+        self.backlog.removing(entry, messages);
+        if self.progress.is_open(entry.sequence) {
             self.progress.set(entry.sequence, Standing::Settled);
         }
+        if self.committed.is_open(entry.sequence) {
+            self.committed_mut().set(entry.sequence, Standing::Settled);
+        }
     }
 
-    /// All below that sequence is about to be removed.
+    /// Call this before all messages below `end` are removed.
     pub fn forget_below(&mut self, end: u64, budget: &mut Budget) -> Poll<()> {
-        if self.next < end {
-            (self.next, self.wanted, self.counting) = (end, 0, Some(end));
-        }
-        loop {
-            ready!(budget.take(4));
-            let firsts = self
-                .progress
-                .pending
-                .keys()
-                .next()
-                .copied()
-                .into_iter()
-                .chain(self.progress.exhausted.at_least(0));
-            let Some(first) = firsts.min().filter(|&first| first < end) else { return Poll::Ready(()) };
-            self.progress.set(first, Standing::Settled);
-        }
+        self.backlog.forget_below(end);
+        ready!(self.progress.settle_below(end, budget));
+        ready!(self.committed_mut().settle_below(end, budget));
+        budget.take(4)
     }
 
-    /// A purge has left nothing below that sequence.
+    /// A purge has left nothing below `first`.
     pub fn purged(&mut self, first: u64) {
-        let Progress { delivered, floor, .. } = &mut self.progress;
-        if floor.stream_seq < first - 1 {
-            (delivered.stream_seq, floor.stream_seq) = (delivered.stream_seq.max(first - 1), first - 1);
-            (self.next, self.has_moved) = (self.next.max(first), true);
+        if self.progress.floor.stream_seq < first - 1 {
+            self.progress.purged(first);
+            self.backlog.forget_below(first);
+            self.has_moved = true;
+        }
+        if self.is_logged && self.committed.floor.stream_seq < first - 1 {
+            self.committed_mut().purged(first);
         }
     }
 
-    /// The first that it wants from `from` on and below `end`; `from` moves up to it.
-    pub fn seek(
-        &self,
-        from: &mut u64,
-        end: u64,
-        messages: &Messages,
-        budget: &mut Budget,
-    ) -> Poll<Option<Entry>> {
-        let mut range = *from..end;
-        loop {
-            let found = messages.next(&self.filter, &mut range, budget);
-            *from = range.start;
-            let Some(entry) = ready!(found) else { return Poll::Ready(None) };
-            if self.wants(entry, messages) {
-                *from = entry.sequence;
-                return Poll::Ready(Some(entry));
-            }
-        }
-    }
-
-    /// Brings `wanted` up to date; `end` is the sequence after the stream's last.
-    pub fn count(&mut self, messages: &Messages, end: u64, budget: &mut Budget) -> Poll<()> {
-        while let Some(mut cursor) = self.counting {
-            if cursor < self.lasts_end() {
-                let found = self.seek(&mut cursor, self.lasts_end(), messages, budget);
-                let more = u64::from(matches!(found, Poll::Ready(Some(_))));
-                (self.counting, self.wanted) = (Some(cursor + more), self.wanted + more);
-                ready!(found);
-            } else {
-                let counted = messages.count_from(&self.filter, (&mut cursor, end), &mut self.wanted, budget);
-                self.counting = counted.is_pending().then_some(cursor);
-                return counted;
-            }
-        }
-        Poll::Ready(())
+    pub fn count(&mut self, messages: &Messages, budget: &mut Budget) -> Poll<()> {
+        self.backlog.finish_counting(&self.filter, messages, budget)
     }
 
     /// `is_alone`: it is not in a list.
@@ -249,20 +206,16 @@ impl Consumer {
             "delivered": with_time(json!(progress.delivered), self.times.delivered),
             "ack_floor": with_time(json!(progress.floor), self.times.acknowledged),
             "num_ack_pending": progress.pending.len(), "num_redelivered": redelivered,
-            "num_waiting": self.pulls.count(), "num_pending": self.wanted,
+            "num_waiting": self.pulls.count(), "num_pending": self.backlog.count(),
             "push_bound": self.is_bound, "ts": Time(unix),
         });
         without_empty(info, "num_ack_pending num_redelivered num_waiting num_pending")
     }
 
-    /// Counts the slow way.
-    pub fn check(&self, messages: &Messages) {
+    /// Recounts from the entries of all live messages.
+    pub fn check(&self, messages: &Messages, entries: &[Entry]) {
         self.progress.check();
-        let counts = |&entry: &Entry| {
-            self.filter.matches(messages.subject(entry))
-                && self.wants(entry, messages)
-                && self.has_counted(entry.sequence)
-        };
-        assert_eq!(self.wanted, messages.chunks.entries(0).filter(counts).count() as u64, "num_pending");
+        self.backlog
+            .check(entries.iter().copied().filter(|&entry| self.filter.matches(messages.subject(entry))));
     }
 }

@@ -1,86 +1,81 @@
-//! Bodies that are on disk: fetched when they are asked for, and dropped by a clock hand when there are too
-//! many.
+//! Evicts index pages and blocks of bodies with the clock algorithm. Each kind may keep half of the cache, so
+//! that a replay does not push out the index.
 
-use super::state::{Engine, Located};
-use crate::host::Incident;
-use crate::store::disk::{Action, Failure, FileKind, Operation, Tag};
-use crate::time::MILLISECOND;
-use crate::turn::Turn;
+use crate::budget::Budget;
+use crate::host::StreamId;
+use crate::index::pager::{Load, Part};
+use crate::scheduler::earliest;
+use crate::time::{MILLISECOND, SECOND};
+use std::collections::VecDeque;
 
-const READS_MAX: usize = 32;
-/// What the smallest chunk is counted as.
-const CHUNK_BYTES_MIN: usize = 256;
+/// One command can need a few pages at once.
+const ITEMS_MIN: usize = 4;
+/// How long an item is kept for the reader that asked for it.
+const AWAITED_NANOS: u64 = SECOND;
+const RETRY_NANOS: u64 = 10 * MILLISECOND;
 
-impl Engine {
-    pub fn fetch(&mut self, turn: &mut Turn<'_>) {
-        // What is being read must not push what was just read out before it is used.
-        let bytes_max = self.cache_bytes_max(turn) / 4;
-        while !self.wanted.is_empty()
-            && self.reading.len() < READS_MAX
-            && self.reads_rest_until <= turn.clock.now
-            && self.reading.iter().map(|(_, (.., place))| place.bytes).sum::<usize>() <= bytes_max
-            && let Some(chunk @ (id, _, place)) = self.wanted.pop_front()
-        {
-            let (file, action) = (
-                FileKind::Segment.named(id.volume, place.segment),
-                Action::Read { offset: place.offset, bytes: place.bytes },
-            );
-            turn.host.disk(Operation { tag: Tag::Read(self.reading.insert(chunk)), file, action });
-            self.cold_reads += 1;
-        }
+#[derive(Debug)]
+struct Item {
+    stream: StreamId,
+    load: Load,
+    bytes: usize,
+    added: u64,
+}
+
+/// Items stay here, and are counted, until the hand reaches them, even if their chunk is gone.
+#[derive(Debug, Default)]
+struct Ring {
+    items: VecDeque<Item>,
+    bytes: usize,
+    /// How many items the hand has passed since it evicted one.
+    passed: usize,
+}
+
+/// Blocks, then pages.
+#[derive(Debug, Default)]
+pub struct Cache([Ring; 2]);
+
+impl Cache {
+    pub fn bytes(&self) -> usize {
+        self.0[0].bytes + self.0[1].bytes
     }
 
-    pub fn fetched(&mut self, read: usize, result: Result<Vec<u8>, Failure>, turn: &mut Turn<'_>) {
-        let chunk @ (id, key, place) = self.reading.remove(read);
-        if result == Err(Failure::Busy) {
-            self.reads_rest_until = turn.clock.now + 10 * MILLISECOND;
-            return self.wanted.push_back(chunk);
-        }
-        let why = result.as_ref().map_or_else(Failure::to_string, |_| "the file is damaged".to_owned());
-        let has_moved = self.rouse(id, |stream| {
-            let messages = &mut stream.machine.messages;
-            let before = messages.chunks.weight[1];
-            let lost = if stream.machine.is_deleted {
-                0
-            } else {
-                messages.loaded(key, place, result.unwrap_or_default(), &mut turn.budget)
-            };
-            let (has_moved, file) =
-                (messages.chunks.weight[1] != before, FileKind::Segment.named(id.volume, place.segment));
-            if lost > 0 {
-                let name = &stream.machine.config.name;
-                turn.host.report(
-                    Incident::Disk,
-                    format_args!("stream {name:?} cannot read {lost} messages in {file}: {why}"),
-                );
+    pub fn add(&mut self, stream: StreamId, load: Load, bytes: usize, added: u64) {
+        let (ring, bytes) =
+            (&mut self.0[usize::from(load.part == Part::Page)], bytes + 2 * size_of::<Item>());
+        ring.bytes += bytes;
+        ring.items.push_back(Item { stream, load, bytes, added });
+    }
+
+    /// Offers items to `stays`, with whether they may still be awaited. Returns when there is more to evict.
+    pub fn shrink(
+        &mut self,
+        bytes_max: usize,
+        now: u64,
+        budget: &mut Budget,
+        mut stays: impl FnMut(StreamId, Load, bool) -> bool,
+    ) -> Option<u64> {
+        earliest([0, 1].map(|kind| {
+            let allowed = bytes_max.saturating_sub(self.0[1 - kind].bytes).max(bytes_max / 2);
+            let ring = &mut self.0[kind];
+            while ring.bytes > allowed && ring.items.len() > ITEMS_MIN {
+                let item = ring.items.pop_front()?;
+                if stays(item.stream, item.load, now < item.added + AWAITED_NANOS) {
+                    ring.items.push_back(item);
+                    ring.passed += 1;
+                } else {
+                    (ring.bytes, ring.passed) = (ring.bytes - item.bytes, 0);
+                }
+                if ring.passed > 2 * ring.items.len() {
+                    ring.passed = 0;
+                    return Some(now + RETRY_NANOS);
+                }
+                if budget.take(8).is_pending() {
+                    // Without progress, time has to pass before the next attempt.
+                    return Some(now + u64::from(ring.passed > 0));
+                }
             }
-            stream.thaw();
-            has_moved
-        });
-        if has_moved == Some(true) {
-            self.volume(id.volume).changed_since.get_or_insert(turn.clock.now);
-        }
-        self.cache(chunk);
-    }
-
-    pub fn cache(&mut self, chunk: Located) {
-        self.cached_bytes += chunk.2.bytes.max(CHUNK_BYTES_MIN);
-        self.cached.push_back(chunk);
-    }
-
-    pub fn is_overcached(&self, bytes_max: usize) -> bool {
-        self.cached_bytes > bytes_max && self.cached.len() > 1
-    }
-
-    pub fn evict(&mut self, turn: &mut Turn<'_>) {
-        while self.is_overcached(self.cache_bytes_max(turn))
-            && turn.budget.take(8).is_ready()
-            && let Some(chunk @ (id, key, place)) = self.cached.pop_front()
-        {
-            self.cached_bytes -= place.bytes.max(CHUNK_BYTES_MIN);
-            if self.change(id, |stream| stream.machine.messages.evict(key, place)) == Some(true) {
-                self.cache(chunk);
-            }
-        }
+            None
+        }))
     }
 }

@@ -31,9 +31,9 @@ const MESSAGE_OVERHEAD_BYTES: usize = 80;
 /// The streams of one shard.
 #[derive(Debug)]
 pub struct Streams {
-    engine: Engine,
-    common: Common,
-    due: Option<u64>,
+    pub(crate) engine: Engine,
+    pub(crate) common: Common,
+    pub(crate) due: Option<u64>,
     is_stopping: bool,
 }
 
@@ -48,19 +48,21 @@ impl Streams {
     ) -> Streams {
         let mut engine = Engine::default();
         engine.catalogue.last_number = all.iter().map(|listing| listing.id.number).max().unwrap_or(0);
-        all.into_iter().for_each(|listing| engine.directory.insert(listing));
-        for Recovered { store, machines, .. } in own {
+        all.iter().for_each(|listing| engine.directory.insert(listing.clone()));
+        for Recovered { store, machines, mut replicas, .. } in own {
             let volume = store.root.volume;
             assert_eq!(volume % shards, shard, "a volume is run by one shard");
             engine.volumes.insert(volume, store);
             for (number, machine) in machines {
-                engine.add(Stream::new(
-                    StreamId { volume, number },
-                    machine,
-                    settings.sizes,
-                    &settings.domain,
-                ));
+                let mut stream =
+                    Stream::new(StreamId { volume, number }, machine, settings.sizes, &settings.domain);
+                replicas.remove(&number).into_iter().for_each(|replica| stream.log.follow(replica));
+                engine.add(stream);
             }
+            engine.begin_compaction(volume);
+        }
+        for listing in &all {
+            engine.link_copier(None, Some(listing));
         }
         assert!(engine.volumes.contains_key(&shard), "each shard has a volume for new streams");
         Streams {
@@ -232,7 +234,7 @@ impl Streams {
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| match tag {
             Tag::Flush(volume) => engine.flushed(volume, result.map(drop), turn),
             Tag::Upkeep(volume) => engine.kept_up(volume, result.map(drop), turn),
-            Tag::Read(read) => engine.fetched(read, result, turn),
+            Tag::Read(read) => engine.read_done(read, result, turn),
         })
     }
 
@@ -266,6 +268,7 @@ impl Streams {
     /// Takes about so many steps at most, and returns how many it took.
     pub fn work(&mut self, steps: i64, host: &mut dyn Host, clock: Clock) -> usize {
         let (is_stopping, mut due) = (self.is_stopping, None);
+        self.common.turn_steps = steps;
         let taken = self.enter(host, clock, steps, |engine, turn| {
             turn.share((steps / 2).max(1), |turn| engine.catalogue.work(&engine.directory, turn));
             turn.share(steps, |turn| {
@@ -283,12 +286,9 @@ impl Streams {
                 due = earliest([due, engine.volume(number).due(turn.common.settings.sync)]);
                 number += turn.common.shards;
             }
-            engine.fetch(turn);
-            turn.share(steps, |turn| engine.evict(turn));
-            let is_behind = engine.catalogue.has_work() || engine.is_overcached(engine.cache_bytes_max(turn));
-            let reads = Some(engine.reads_rest_until).filter(|&until| until > clock.now);
-            due =
-                earliest([due, is_behind.then_some(0), reads, engine.agenda.due(), engine.tell_usage(turn)]);
+            let (evicts, reads) = (engine.evict(turn), engine.start_reads(turn));
+            let calls = engine.catalogue.has_work().then_some(0);
+            due = earliest([due, calls, evicts, reads, engine.agenda.due(), engine.tell_usage(turn)]);
         });
         self.due = due;
         taken
@@ -361,7 +361,7 @@ impl Streams {
             flush_nanos: sum(|volume| volume.wal.flush_nanos),
             checkpoints: sum(|volume| volume.checkpoints),
             checkpointing: sum(|volume| volume.checkpoint.is_some().into()),
-            cold_reads: engine.cold_reads,
+            cold_reads: engine.reads.started,
             volumes_full: sum(|volume| volume.is_full.into()),
             volumes_failed: sum(|volume| volume.has_failed.into()),
         }
@@ -370,7 +370,9 @@ impl Streams {
     /// Recounts every running sum, and panics where one is off.
     pub fn check(&self) {
         let streams = || self.engine.streams.values().map(|(stream, _)| stream);
-        streams().filter(|stream| !stream.machine.is_deleted).for_each(|stream| stream.machine.check());
+        streams()
+            .filter(|stream| !stream.machine.is_deleted && !stream.machine.is_broken)
+            .for_each(|stream| stream.machine.check(stream.machine.messages.entries(|_| None).as_deref()));
         let held = streams().map(|stream| super::usage::Weight::of(stream)[Amount::Held]).sum::<u64>();
         assert!(
             self.engine.usage.all.here[Amount::Held] == held || self.engine.credit.is_some(),

@@ -6,20 +6,15 @@ use crate::error::DISK_FULL;
 use crate::host::{Incident, StreamId};
 use crate::settings::SyncPolicy;
 use crate::store::disk::{BLOCK_BYTES, Failure, Operation};
-use crate::store::flush::{Entry, OVERHEAD_BYTES};
+use crate::store::flush::{OVERHEAD_BYTES, Record};
 use crate::store::frame;
 use crate::stream::log::Need;
-use crate::stream::state::Stream;
 use crate::turn::Turn;
 
-fn entry<'a>(stream: &Stream, commands: &'a [u8]) -> Entry<'a> {
-    let counters = &stream.machine.counters;
-    Entry { stream: stream.id.number, index: counters.index + 1, anchor: counters.last, commands }
-}
-
-/// A flush of so many bytes with a further entry.
-fn length_with(bytes: usize, commands: &[u8]) -> u64 {
-    (bytes + OVERHEAD_BYTES + commands.len()).next_multiple_of(BLOCK_BYTES) as u64
+/// The length of a flush of `bytes` with one more record.
+fn length_with(bytes: usize, record: Record<'_>) -> u64 {
+    let commands = if let Record::Entry { commands, .. } = record { commands.len() } else { 0 };
+    (bytes + OVERHEAD_BYTES + commands).next_multiple_of(BLOCK_BYTES) as u64
 }
 
 impl Engine {
@@ -38,14 +33,14 @@ impl Engine {
         while let Some(&first) = volume.waiting.front() {
             let stream =
                 self.streams.get_mut(&StreamId { volume: number, number: first }).map(|(stream, _)| stream);
-            let Some(batch) = stream.as_ref().and_then(|stream| stream.log.offered()) else {
+            let Some((record, _, has_messages)) = stream.as_ref().and_then(|stream| stream.log.offered())
+            else {
                 stream.into_iter().for_each(|stream| stream.is_lined_up = false);
                 volume.waiting.pop_front();
                 continue;
             };
-            let needed = length_with(OVERHEAD_BYTES, &batch.commands);
-
-            if volume.wal.room(&volume.root, settings.sizes, batch.has_messages) < needed {
+            let needed = length_with(OVERHEAD_BYTES, record);
+            if volume.wal.room(&volume.root, settings.sizes, has_messages) < needed {
                 let sync = volume.wal.move_on(&volume.root, settings.sizes, needed, now);
                 if sync.is_some() || volume.wal.starving.is_some() {
                     volume.wal.vouch_due = None;
@@ -75,35 +70,31 @@ impl Engine {
             && let Some(&next) = volume.waiting.front()
         {
             if let Some((stream, _)) = self.streams.get_mut(&StreamId { volume: number, number: next }) {
-                if let Some(batch) = stream.log.offered() {
-                    if length_with(bytes.len(), &batch.commands) > room[usize::from(batch.has_messages)] {
+                if let Some((record, need, has_messages)) = stream.log.offered() {
+                    let length = length_with(bytes.len(), record);
+                    if length > room[usize::from(has_messages)] {
                         break;
                     }
                     let is_lazy = settings.sync != SyncPolicy::Always
                         || stream.machine.config.persist_mode == PersistMode::Async;
-                    sync |= batch.need >= if is_lazy { Need::Sync } else { Need::Policy };
-                    bytes.reserve(batch.commands.len() + BLOCK_BYTES);
-                    frame::append(&entry(stream, &batch.commands), &mut bytes);
+                    sync |= need >= if is_lazy { Need::Sync } else { Need::Policy };
+                    bytes.reserve(length as usize + BLOCK_BYTES - bytes.len());
+                    frame::append(&(next, record), &mut bytes);
                     stream.log.hand_over();
-                    volume.unwitnessed.remove(&next);
                     taken.push(next);
                 }
-                stream.is_lined_up = false;
+                // Streams take turns, one record each.
+                stream.is_lined_up = stream.log.offered().is_some();
+                volume.waiting.extend(stream.is_lined_up.then_some(next));
             }
             volume.waiting.pop_front();
         }
-        // If the flush before is ever damaged, these say which streams it had, and how far it took them.
-        volume.unwitnessed.retain(|&other| {
-            let Some((stream, _)) = self.streams.get(&StreamId { volume: number, number: other }) else {
-                return false;
-            };
-            let is_put_off = stream.log.is_applying() || length_with(bytes.len(), &[]) > room[0];
-            if !is_put_off {
-                frame::append(&entry(stream, &[]), &mut bytes);
-            }
-            is_put_off
-        });
-        volume.unwitnessed.extend(&taken);
+        while let Some(witness) =
+            volume.witnesses.front().filter(|own| length_with(bytes.len(), own.1) <= room[0])
+        {
+            frame::append(witness, &mut bytes);
+            volume.witnesses.pop_front();
+        }
         turn.budget.charge_bytes(bytes.len());
         Some(volume.wal.write(&volume.root, bytes, (taken, sync), turn.clock.now))
     }
@@ -115,7 +106,7 @@ impl Engine {
             Ok(streams) => {
                 for stream in streams {
                     self.volume(number).changed_since.get_or_insert(now);
-                    self.rouse(StreamId { volume: number, number: stream }, |stream| stream.log.commit());
+                    self.rouse(StreamId { volume: number, number: stream }, |stream| stream.log.flushed());
                 }
             }
             Err(failure) => {
@@ -128,8 +119,14 @@ impl Engine {
     /// Tells the operator, and those whose commands will not come to the disk.
     pub fn troubled(&mut self, number: u16, words: &str, turn: &mut Turn<'_>) {
         turn.host.report(Incident::Disk, format_args!("{words}"));
-        let Err(error) = self.volume(number).takes_messages() else { return };
-        for id in self.of_volume(number) {
+        // Streams that a failed checkpoint has paused must continue.
+        let (ids, volume) = (self.wake_volume(number), self.volume(number));
+        if volume.has_failed {
+            volume.unsaved.clear();
+            volume.relocating.clear();
+        }
+        let Err(error) = volume.takes_messages() else { return };
+        for id in ids {
             self.rouse(id, |stream| {
                 stream.is_read_only = error != DISK_FULL;
                 stream.refuse(stream.is_read_only || stream.machine.counters.index == 0, &error, turn);

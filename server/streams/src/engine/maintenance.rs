@@ -1,13 +1,14 @@
-//! Background work for a volume: snapshots, compaction of sparse segments, and freeing a full disk.
+//! Background work for a volume: checkpoints, compaction, and freeing space on a full disk.
 
 use super::state::Engine;
 use crate::host::StreamId;
-use crate::store::checkpoint::Extent;
+use crate::index::chunks::Retired;
+use crate::store::checkpoint::{Cursor, Written};
 use crate::store::disk::{Action, Failure, FileKind};
 use crate::turn::Turn;
 
 impl Engine {
-    /// `is_last`: the server ends.
+    /// `is_last`: the server is stopping.
     pub fn keep_up(&mut self, number: u16, is_last: bool, turn: &mut Turn<'_>) {
         let (now, sizes) = (turn.clock.now, turn.common.settings.sizes);
         let volume = self.volume(number);
@@ -16,31 +17,43 @@ impl Engine {
         }
         volume.retry_at.take_if(|due| *due <= now);
         self.flush(number, is_last, turn).into_iter().for_each(|operation| turn.host.disk(operation));
-        self.give_room_back(number);
-        while turn.budget.take(4).is_ready()
-            && let Some(Extent { stream, key, place, .. }) = self.volume(number).relocating.pop()
-        {
-            if !is_last && self.may_compact(turn) {
-                self.volume(number).changed_since.get_or_insert(now);
-                self.rouse(StreamId { volume: number, number: stream }, |stream| {
-                    if !stream.machine.is_deleted {
-                        stream.machine.messages.relocate(key, place, &mut turn.budget);
-                    }
-                });
-            }
-        }
+        self.punch_holes(number);
+        self.volume(number).shrink_log(now);
         let is_urgent = is_last || self.needs_checkpoint(turn);
         if self.volume(number).wants_checkpoint(sizes, is_urgent, now) {
-            let streams = self.of_volume(number);
-            streams.iter().for_each(|&id| self.agenda.wake(id));
-            self.volume(number).begin_checkpoint(streams.iter().map(|id| id.number).collect());
+            let ids = self.wake_volume(number);
+            let streams = || ids.iter().map(|id| &self.streams[id].0);
+            let cursors =
+                streams().map(|stream| (stream.id.number, Cursor::new(stream.log.commit_index()))).collect();
+            let live_bytes = streams().map(|stream| stream.machine.resident_bytes() as u64).sum();
+            self.volume(number).begin_checkpoint(cursors, live_bytes, sizes);
         }
-        self.volume(number).next(sizes).into_iter().for_each(|operation| turn.host.disk(operation));
+        if let Some(operation) = self.volume(number).next(sizes) {
+            turn.host.disk(operation);
+            for stream in std::mem::take(&mut self.volume(number).throttled) {
+                self.agenda.wake(StreamId { volume: number, number: stream });
+            }
+        }
     }
 
-    /// A checkpoint needs room before it frees any. But no replay reads a body: those whose removal is synced
-    /// can go at once.
-    fn give_room_back(&mut self, number: u16) {
+    pub fn wake_volume(&mut self, number: u16) -> Vec<StreamId> {
+        let ids = self.of_volume(number);
+        ids.iter().for_each(|&id| self.agenda.wake(id));
+        ids
+    }
+
+    /// Has the streams move their chunks out of the segments that the volume chose.
+    pub fn begin_compaction(&mut self, number: u16) {
+        let volume = self.volume(number);
+        if volume.relocating.is_empty() && !volume.compacting.is_empty() {
+            self.volume(number).relocating =
+                self.wake_volume(number).iter().map(|id| (id.number, 0)).collect();
+        }
+    }
+
+    /// A checkpoint needs space before it frees any. But a replay reads no bodies, so those whose removal is
+    /// synced can go at once.
+    fn punch_holes(&mut self, number: u16) {
         let Some(volume) = self.volumes.get_mut(&number).filter(|volume| volume.wal.unsynced_since.is_none())
         else {
             return;
@@ -48,14 +61,16 @@ impl Engine {
         if !std::mem::take(&mut volume.wants_room) {
             return;
         }
-        let is_dead = |extent: &mut Extent| {
-            let stream = self.streams.get(&StreamId { volume: number, number: extent.stream });
+        let is_dead = |(stream, Retired { sequences, .. }): &mut (u64, Retired)| {
+            let stream = self.streams.get(&StreamId { volume: number, number: *stream });
             let next =
-                stream.and_then(|(stream, _)| stream.machine.messages.at_least(extent.sequences.start));
-            next.is_none_or(|entry| entry.sequence >= extent.sequences.end)
+                stream.and_then(|(stream, _)| stream.machine.messages.chunks.at_least(sequences.start));
+            next.is_none_or(|(_, chunk)| chunk.summary.first.0 >= sequences.end)
         };
-        for Extent { place, .. } in volume.layout.extents.extract_if(.., is_dead) {
-            let punch = Action::Punch { offset: place.offset, bytes: place.bytes as u64 };
+        for (_, Retired { place, bytes, .. }) in
+            volume.retired.values_mut().flat_map(|all| all.extract_if(.., is_dead))
+        {
+            let punch = Action::Punch { offset: place.offset, bytes };
             volume.tidying.push_back((FileKind::Segment.named(number, place.segment), punch));
         }
     }
@@ -63,16 +78,19 @@ impl Engine {
     pub fn kept_up(&mut self, number: u16, result: Result<(), Failure>, turn: &mut Turn<'_>) {
         match self.volume(number).landed(result, turn.common.settings.sizes, turn.clock.now) {
             Err(words) => self.troubled(number, &words, turn),
-            Ok(written) => {
-                for (Extent { stream, key, place, .. }, version) in written {
+            Ok(None) => {}
+            Ok(Some(chunks)) => {
+                for Written { stream, page, places } in chunks {
                     let id = StreamId { volume: number, number: stream };
-                    turn.budget.charge(4);
-                    if self.change(id, |stream| stream.machine.messages.written(key, version, place))
-                        == Some(true)
+                    for part in self
+                        .change(id, |stream| stream.machine.messages.written(page, places))
+                        .unwrap_or_default()
                     {
-                        self.cache((id, key, place));
+                        turn.budget.charge(2);
+                        self.add_to_cache(id, part, turn.clock.now);
                     }
                 }
+                self.begin_compaction(number);
             }
         }
     }

@@ -2,10 +2,13 @@
 
 mod admission;
 mod cache;
+mod disk_reads;
 mod entry_points;
 mod group_commit;
 mod maintenance;
 mod peers;
+mod read_queue;
+mod replication;
 mod state;
 mod usage;
 

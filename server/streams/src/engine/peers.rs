@@ -38,7 +38,7 @@ impl Engine {
                         Note::Fetch(fetch).send(id.shard(turn.common.shards), turn);
                     }
                     Some(id) if self.is_there(id) => {
-                        self.rouse(id, |stream| stream.copies.admit(fetch, &stream.machine, turn));
+                        self.rouse(id, |stream| stream.copies.admit(fetch, turn));
                     }
                     _ => fetch.answer(Err(NO_STREAM), turn),
                 }
@@ -124,6 +124,7 @@ impl Engine {
             }
         }
         listing.iter().for_each(|listing| self.directory.insert(listing.clone()));
+        self.update_copiers(before.as_ref(), listing.as_ref(), turn);
         if let Some(next) = turn.common.shard.checked_sub(1) {
             return Note::Settled(call, listing, result).send(next, turn);
         }
@@ -133,6 +134,25 @@ impl Engine {
             &call.kind,
             result.map(|text| text.parse().expect("it was written from a value")),
         );
+    }
+
+    /// Logs a change of mirrors and sources in their origins before it is answered, so that every message
+    /// published afterwards is kept for them.
+    fn update_copiers(&mut self, before: Option<&Listing>, now: Option<&Listing>, turn: &Turn<'_>) {
+        let mut origins = self.link_copier(before, now);
+        if let Some(new) = now.filter(|_| before.is_none())
+            && let Some((stream, _)) = self.streams.get_mut(&new.id)
+        {
+            let copiers = self
+                .directory
+                .of(&new.account)
+                .filter_map(|other| Some((other.id, other.sources.get(&new.name)?)));
+            copiers.for_each(|(target, sources)| stream.releases.set_copiers(target, sources.clone()));
+            origins.push(new.id);
+        }
+        for origin in origins {
+            self.rouse(origin, |stream| stream.log_copiers(turn));
+        }
     }
 
     fn survey(&mut self, mut survey: Survey, turn: &mut Turn<'_>) {

@@ -1,19 +1,17 @@
 //! All that a shard has of streams, and what follows from each change of one.
 
+use super::cache::Cache;
+use super::read_queue::ReadQueue;
 use super::usage::{Usage, Weight};
 use crate::catalogue::{Catalogue, Directory};
-use crate::host::StreamId;
-use crate::peer_message::Note;
+use crate::host::{Incident, StreamId};
+use crate::peer_message::{Listing, Note};
 use crate::scheduler::Agenda;
-use crate::store::frame::Place;
 use crate::store::volume::Volume;
+use crate::stream::persistence::serve_volume;
 use crate::stream::state::Stream;
 use crate::turn::Turn;
-use slab::Slab;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
-/// A chunk of some stream at a place on disk.
-pub type Located = (StreamId, u64, Place);
 
 #[derive(Debug, Default)]
 pub struct Engine {
@@ -30,13 +28,8 @@ pub struct Engine {
     pub postponed: VecDeque<Note>,
     /// Push consumers by account and deliver subject.
     pub bindings: BTreeSet<(String, String, StreamId, usize)>,
-    /// Chunks to be read, not before that time; being read; and in the cache, oldest first.
-    pub wanted: VecDeque<Located>,
-    pub reads_rest_until: u64,
-    pub reading: Slab<Located>,
-    pub cached: VecDeque<Located>,
-    pub cached_bytes: usize,
-    pub cold_reads: u64,
+    pub reads: ReadQueue,
+    pub cache: Cache,
     /// The stream that was last published to, and bytes that it may take before it is counted again.
     pub credit: Option<(StreamId, usize)>,
 }
@@ -66,18 +59,25 @@ impl Engine {
     pub fn work(&mut self, id: StreamId, turn: &mut Turn<'_>) {
         turn.common.is_tight =
             self.streams.get(&id).is_some_and(|(stream, _)| self.memory_for(stream.account(), turn).1);
-        let volume = &self.volumes[&id.volume];
-        let room = (volume.is_full, volume.is_cramped(turn.common.settings.sizes));
-        let due = self.change(id, |stream| {
-            (stream.is_full, stream.is_cramped) = if stream.is_on_disk() { room } else { (false, false) };
-            stream.work(turn)
-        });
+        let has_memory = !turn.common.is_leaving && self.may_compact(turn);
         let (Some((stream, _)), Some(volume)) = (self.streams.get_mut(&id), self.volumes.get_mut(&id.volume))
         else {
             return;
         };
-        self.agenda.wake_at(id, due.flatten(), turn.clock.now);
-        self.wanted.extend(stream.machine.messages.wanted.drain(..).map(|(key, place)| (id, key, place)));
+        if stream.is_on_disk() {
+            (stream.is_full, stream.is_cramped) =
+                (volume.is_full, volume.is_cramped(turn.common.settings.sizes));
+        }
+        let due = stream.work(turn);
+        let has_more = stream.is_on_disk() && serve_volume(stream, volume, has_memory, turn);
+        self.agenda.wake_at(id, if has_more { Some(0) } else { due }, turn.clock.now);
+        let (name, pager) = (&stream.machine.config.name, &mut stream.machine.messages.pager);
+        pager.take_requests().into_iter().for_each(|load| self.reads.push(id, load));
+        if let Some(sequence) = pager.damaged.take() {
+            let words =
+                format_args!("stream {name:?} cannot read message {sequence}: its segment is damaged");
+            turn.host.report(Incident::Disk, words);
+        }
         for (subject, key, is_there) in std::mem::take(&mut stream.machine.consumers.bindings) {
             let binding = (stream.account().to_owned(), subject, id, key);
             if is_there {
@@ -86,24 +86,26 @@ impl Engine {
                 self.bindings.remove(&binding);
             }
         }
-        let machine = &mut stream.machine;
-        if !stream.log.is_applying()
-            && volume.unpictured.remove(&id.number)
-            && machine.counters.index > 0
-            && !machine.is_deleted
-        {
-            volume.checkpoint.as_mut().expect("one is under way").add(id.number, machine, &mut turn.budget);
-        }
-        if stream.is_on_disk()
-            && stream.log.offered().is_some()
-            && !std::mem::replace(&mut stream.is_lined_up, true)
-        {
-            volume.waiting.push_back(id.number);
-        }
-        if stream.is_gone {
+        if self.change(id, |stream| stream.is_gone) == Some(true) {
             self.streams.remove(&id);
             self.agenda.forget(id);
         }
+    }
+
+    /// Tells the origins on this shard about a stream that copies them, or did `before`.
+    pub fn link_copier(&mut self, before: Option<&Listing>, now: Option<&Listing>) -> Vec<StreamId> {
+        let mut origins = Vec::new();
+        for listing in before.into_iter().chain(now) {
+            for name in listing.sources.keys() {
+                let Some(origin) = self.directory.get(&listing.account, name).map(|origin| origin.id) else {
+                    continue;
+                };
+                let sources = now.and_then(|now| now.sources.get(name)).cloned().unwrap_or_default();
+                self.rouse(origin, |stream| stream.releases.set_copiers(listing.id, sources));
+                origins.push(origin);
+            }
+        }
+        origins
     }
 
     pub fn of_volume(&self, volume: u16) -> Vec<StreamId> {

@@ -1,254 +1,299 @@
-//! Up to 512 messages of one stream, in order: what is written, read and cached together.
+//! Consecutive messages of one stream that share an index page and are written together.
 
+use super::page::{BODY_HEAD_BYTES, Entry, Page};
 use super::sequences::{bit, first_bit, last_bit};
-use super::subjects::Subjects;
-use crate::store::frame::{self, Place};
 use serde::{Deserialize, Serialize};
-use std::ops::Range;
+use std::cell::Cell;
 use std::sync::Arc;
 use twox_hash::XxHash3_64;
 
-pub const SLOTS_MAX: usize = 512;
-/// Checksum and length of the headers, before each body.
-const HEAD_BYTES: usize = 8;
-const SUBJECT_BITS: u32 = 29;
+pub const ROWS_MAX: usize = 4096;
 
-pub const HAS_HEADERS: u8 = 1;
-/// It stands for a subject's removed messages, and leaves no marker itself.
-pub const IS_MARKER: u8 = 2;
-/// `max_age` is not for it.
-pub const IS_AGELESS: u8 = 4;
-
-/// A message without its body.
-#[derive(Clone, Copy, Debug)]
-pub struct Entry {
-    pub sequence: u64,
-    pub time: u64,
-    pub subject: u32,
-    pub flags: u8,
-    /// Of headers and payload.
-    pub bytes: usize,
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BodiesPlace {
+    pub segment: u64,
+    pub offset: u64,
+    /// Reserved for compression and encryption. Always 0.
+    pub encoding: u8,
 }
 
-/// The same, packed.
-#[derive(Clone, Copy, Debug, Default)]
-struct Slot {
-    sequence: u64,
-    time: u64,
-    flags_and_subject: u32,
-    end: u32,
+/// A page is stored twice: in a segment and in that segment's index file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PagePlace {
+    pub segment: u64,
+    pub offset: u64,
+    pub index_offset: u64,
+    pub bytes: u32,
 }
 
-/// The same, on disk. Sequence and time count from the message before; so many bytes of its subject are
-/// that one's.
-#[derive(Serialize, Deserialize)]
-pub struct Record<'a> {
-    pub sequence: u64,
-    pub time: u64,
-    pub flags: u8,
-    pub bytes: usize,
-    pub ttl_seconds: u64,
-    pub shared: usize,
-    pub subject: &'a str,
+/// The part of a chunk that stays in memory and that checkpoints save.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Summary {
+    /// The sequence after that of the last row.
+    pub end: u64,
+    /// Totals over all rows, and over those that were not removed.
+    pub rows: u32,
+    pub bytes: u32,
+    pub live_rows: u32,
+    pub live_bytes: u32,
+    /// The sequence and time of the first live message.
+    pub first: (u64, u64),
+    /// No live message has an earlier [`Entry::deadline`].
+    pub deadline: Option<(u64, u64)>,
+    /// A bit per removed row, without trailing zero words.
+    removed: Vec<u64>,
+    pub bodies_at: Option<BodiesPlace>,
+    pub page_at: Option<PagePlace>,
 }
 
-/// A bit for each message that was removed.
-pub type Removed = [u64; SLOTS_MAX / 64];
+/// The state of a cached page or block in the clock algorithm.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Recency {
+    #[default]
+    Idle,
+    Used,
+    /// It was loaded for a reader that has not run since.
+    Awaited,
+}
+
+/// The bodies whose offset, divided by the block size, is this block's number.
+#[derive(Debug)]
+pub struct Block {
+    pub offset: usize,
+    /// Shared with the checkpoint that writes them.
+    pub bytes: Arc<Vec<u8>>,
+    pub recency: Cell<Recency>,
+}
+
+/// The part of a chunk that can be evicted once it is on disk.
+#[derive(Debug, Default)]
+pub struct Resident {
+    pub page: Page,
+    pub recency: Cell<Recency>,
+    pub blocks: Vec<Option<Block>>,
+    block_bytes: usize,
+    /// Some bodies were read from disk, so each read verifies its checksum.
+    pub is_from_disk: bool,
+    /// Rows with a TTL, the latest deadline first. Empty until a message expires.
+    by_deadline: Vec<u16>,
+}
 
 #[derive(Debug, Default)]
 pub struct Chunk {
-    slots: Vec<Slot>,
-    live: Removed,
-    pub count: usize,
-    pub live_bytes: usize,
-    /// Shared with a checkpoint that writes them. `None`: they are on disk alone.
-    pub bodies: Option<Arc<Vec<u8>>>,
-    /// Records, until they are on disk.
-    pub index: Arc<Vec<u8>>,
-    pub place: Option<Place>,
-    /// Another one whenever `bodies` are.
+    pub summary: Summary,
+    pub resident: Option<Box<Resident>>,
+    /// Changes whenever the page or the bodies do.
     pub version: u64,
-    pub is_loading: bool,
-    /// Once loaded it is to leave its segment.
-    pub is_moving: bool,
-    /// It was read since the cache last looked.
-    pub is_used: bool,
+    /// No message may be appended.
+    pub is_sealed: bool,
+    pub is_unsaved: bool,
 }
 
-impl Chunk {
-    pub fn slots(&self) -> usize {
-        self.slots.len()
-    }
-
-    /// Of all bodies, also of removed ones.
-    pub fn bytes(&self) -> usize {
-        self.slots.last().map_or(0, |slot| slot.end as usize)
-    }
-
-    /// Memory: what stays, what a checkpoint frees, and what is cached.
-    pub fn weight(&self) -> [usize; 3] {
-        let own = 2 * size_of::<Chunk>() + self.slots.capacity() * size_of::<Slot>();
-        let bodies = self.bodies.as_ref().map_or(0, |bodies| bodies.capacity()) + self.index.capacity();
-        if self.place.is_some() { [own, 0, bodies] } else { [own, bodies, 0] }
+impl Summary {
+    pub fn is_written(&self) -> bool {
+        self.bodies_at.is_some() && self.page_at.is_some()
     }
 
     pub fn is_sparse(&self) -> bool {
-        self.count * 3 <= self.slots() || self.live_bytes * 3 <= self.bytes()
+        self.live_rows * 3 <= self.rows || self.live_bytes * 3 <= self.bytes
     }
 
-    fn span(&self, at: usize) -> Range<usize> {
-        at.checked_sub(1).map_or(0, |before| self.slots[before].end as usize)..self.slots[at].end as usize
+    fn live_word(&self, word: u64) -> u64 {
+        !self.removed.get(word as usize).unwrap_or(&0)
     }
 
-    pub fn entry(&self, at: usize) -> Entry {
-        let Slot { sequence, time, flags_and_subject: both, .. } = self.slots[at];
-        let (subject, flags) = (both % (1 << SUBJECT_BITS), (both >> SUBJECT_BITS) as u8);
-        Entry { sequence, time, subject, flags, bytes: self.span(at).len() - HEAD_BYTES }
+    pub fn is_live(&self, row: usize) -> bool {
+        row < self.rows as usize && self.live_word(row as u64 / 64) & bit(row as u64) != 0
     }
 
-    /// How many slots have a lower sequence.
-    pub fn rank(&self, sequence: u64) -> usize {
-        let guess = sequence.saturating_sub(self.slots[0].sequence) as usize;
-        if guess == 0 || self.slots.get(guess).is_some_and(|slot| slot.sequence == sequence) {
-            return guess;
-        }
-        self.slots.partition_point(|slot| slot.sequence < sequence)
+    /// The first live row from `row` on.
+    pub fn live_from(&self, row: usize) -> Option<usize> {
+        let found = (row as u64 / 64..).find_map(|word| first_bit(word, self.live_word(word), row as u64))?;
+        (found < self.rows.into()).then_some(found as usize)
     }
 
-    pub fn is_live(&self, at: usize) -> bool {
-        self.live.get(at / 64).is_some_and(|word| word & bit(at as u64) != 0)
+    pub fn live_before(&self, row: usize) -> Option<usize> {
+        let to = row.checked_sub(1)? as u64;
+        (0..=to / 64).rev().find_map(|word| last_bit(word, self.live_word(word), to)).map(|row| row as usize)
     }
 
-    pub fn find(&self, sequence: u64) -> Option<usize> {
-        Some(self.rank(sequence)).filter(|&at| self.is_live(at) && self.slots[at].sequence == sequence)
+    pub fn live(&self) -> impl Iterator<Item = usize> {
+        std::iter::successors(self.live_from(0), |row| self.live_from(row + 1))
     }
 
-    /// Places of messages from that one on.
-    pub fn live_from(&self, from: usize) -> impl Iterator<Item = usize> {
-        let mut from = from as u64;
-        std::iter::from_fn(move || {
-            let at = (from / 64..self.live.len() as u64)
-                .find_map(|word| first_bit(word, self.live[word as usize], from))?;
-            from = at + 1;
-            Some(at as usize)
-        })
-    }
-
-    pub fn live_before(&self, end: usize) -> Option<usize> {
-        let to = end.checked_sub(1)? as u64;
-        (0..=to / 64)
-            .rev()
-            .find_map(|word| last_bit(word, self.live[word as usize], to))
-            .map(|at| at as usize)
-    }
-
-    pub fn removed(&self) -> Removed {
-        std::array::from_fn(|word| {
-            let slots = self.slots().saturating_sub(word * 64).min(64) as u32;
-            !self.live[word] & u64::MAX.unbounded_shr(64 - slots)
-        })
-    }
-
-    pub fn push_slot(&mut self, entry: Entry) {
-        assert!(self.slots() < SLOTS_MAX && entry.subject >> SUBJECT_BITS == 0, "there is room for it");
-        debug_assert!(
-            self.slots.last().is_none_or(|last| last.sequence < entry.sequence),
-            "they are in order"
-        );
-        self.live[self.slots.len() / 64] |= bit(self.slots.len() as u64);
-        (self.count, self.live_bytes) = (self.count + 1, self.live_bytes + HEAD_BYTES + entry.bytes);
-        let (end, flags_and_subject) = (
-            (self.bytes() + HEAD_BYTES + entry.bytes) as u32,
-            u32::from(entry.flags) << SUBJECT_BITS | entry.subject,
-        );
-        self.slots.push(Slot { sequence: entry.sequence, time: entry.time, flags_and_subject, end });
-    }
-
-    /// To be called before [`Chunk::push_slot`].
-    pub fn push_record(&mut self, entry: Entry, subjects: &Subjects, ttl_seconds: u64) {
-        let before = self.slots.last().copied().unwrap_or_default();
-        // The number of a subject whose messages are gone may be another's.
-        let previous =
-            self.slots().checked_sub(1).filter(|&at| self.is_live(at)).map(|at| self.entry(at).subject);
-        let subject = subjects.at(entry.subject).name.as_str();
-        let shared = match previous {
-            Some(same) if same == entry.subject => subject.len(),
-            Some(other) => subject.floor_char_boundary(
-                subject
-                    .bytes()
-                    .zip(subjects.at(other).name.bytes())
-                    .take_while(|(own, other)| own == other)
-                    .count(),
-            ),
-            None => 0,
+    /// The bytes that the chunk uses in each segment. Rounding up to sixteenths keeps changes rare.
+    pub fn disk_usage(&self) -> [Option<(u64, u64)>; 2] {
+        let live = |bytes: u32| {
+            let sixteenths = (16 * u64::from(self.live_bytes)).div_ceil(self.bytes.into());
+            (u64::from(bytes) * sixteenths).div_ceil(16)
         };
-        let record = Record {
-            sequence: entry.sequence - before.sequence,
-            time: entry.time.wrapping_sub(before.time),
-            flags: entry.flags,
-            bytes: entry.bytes,
-            ttl_seconds,
-            shared,
-            subject: &subject[shared..],
-        };
-        frame::append(&record, Arc::make_mut(&mut self.index));
+        [
+            self.bodies_at.map(|place| (place.segment, live(self.bytes))),
+            self.page_at.map(|place| (place.segment, live(place.bytes))),
+        ]
+    }
+}
+
+impl Resident {
+    pub fn new(page: Page) -> Box<Resident> {
+        Box::new(Resident { page, ..Resident::default() })
     }
 
-    /// Room for as much as another one has.
-    pub fn reserve(&mut self, [slots, bodies, index]: [usize; 3]) {
-        self.slots.reserve((slots + slots / 16).min(SLOTS_MAX));
-        self.bodies_mut().reserve(if slots == SLOTS_MAX { bodies } else { bodies.next_power_of_two() });
-        Arc::make_mut(&mut self.index).reserve(index + index / 16);
+    pub fn page_bytes(&self) -> usize {
+        size_of::<Resident>() + self.page.heap_bytes() + self.blocks.capacity() * size_of::<Block>()
     }
 
-    pub fn bodies_mut(&mut self) -> &mut Vec<u8> {
-        Arc::make_mut(self.bodies.get_or_insert_default())
+    pub fn block(&self, number: usize) -> Option<&Block> {
+        self.blocks.get(number)?.as_ref()
     }
 
-    pub fn push_body(&mut self, entry: Entry, headers: &[u8], payload: &[u8]) {
-        let bodies = self.bodies_mut();
-        let start = bodies.len();
-        bodies.reserve(HEAD_BYTES + entry.bytes);
-        for part in [&[0; 4], &(headers.len() as u32).to_le_bytes(), headers, payload] {
-            bodies.extend_from_slice(part);
-        }
-        let (sum, rest) = bodies[start..].split_at_mut(4);
-        sum.copy_from_slice(&checksum(entry, rest));
+    pub fn set_block(&mut self, number: usize, block: Option<Block>) {
+        let capacity = |block: &Option<Block>| block.as_ref().map_or(0, |block| block.bytes.capacity());
+        self.blocks.resize_with(self.blocks.len().max(number + 1), || None);
+        self.block_bytes = self.block_bytes + capacity(&block) - capacity(&self.blocks[number]);
+        self.blocks[number] = block;
     }
 
-    /// A body as it is stored, if it is in memory.
-    pub fn stored(&self, at: usize) -> Option<&[u8]> {
-        self.bodies.as_ref()?.get(self.span(at))
+    /// A body with its checksum and header length, if it is in memory.
+    pub fn body(&self, row: usize, block_size: usize) -> Option<&[u8]> {
+        let span = self.page.span(row);
+        let block = self.block(span.start / block_size)?;
+        Some(&block.bytes[span.start - block.offset..span.end - block.offset])
     }
 
-    pub fn is_intact(&self, at: usize) -> bool {
-        self.stored(at).is_some_and(|body| body[..4] == checksum(self.entry(at), &body[4..]))
-    }
-
-    /// The length of the headers, and those with the payload.
-    pub fn body(&self, at: usize) -> Option<(usize, &[u8])> {
-        let (head, whole) = self.stored(at)?.split_at(HEAD_BYTES);
-        Some((u32::from_le_bytes(*head.last_chunk()?) as usize, whole))
-    }
-
-    pub fn remove(&mut self, at: usize) {
-        assert!(self.is_live(at), "a message is removed once");
-        self.live[at / 64] &= !bit(at as u64);
-        (self.count, self.live_bytes) = (self.count - 1, self.live_bytes - self.span(at).len());
-    }
-
-    /// Nothing more is added. An allocator may keep what is only shrunk, so it is copied.
-    pub fn seal(&mut self) {
-        if self.slots.capacity() > self.slots.len() / 8 * 9 {
-            self.slots = self.slots.clone();
-        }
-        if let Some(bodies) = self.bodies.as_mut().filter(|bodies| bodies.capacity() > bodies.len() / 8 * 9) {
-            *bodies = Arc::new(bodies.to_vec());
+    fn shrink_last_block(&mut self) {
+        if let Some(Some(Block { bytes, .. })) = self.blocks.last_mut()
+            && bytes.capacity() > bytes.len() / 8 * 9
+        {
+            self.block_bytes -= bytes.capacity() - bytes.len();
+            *bytes = Arc::new(bytes.to_vec());
         }
     }
 }
 
-/// It is of this message alone: the body of another one in its place does not pass.
+impl Chunk {
+    /// Memory that stays, that a checkpoint frees, and that is cached.
+    pub fn weight(&self) -> [usize; 3] {
+        // The chunk's map takes about 32 bytes per entry.
+        let mut weight = [32 + size_of::<Chunk>() + 8 * self.summary.removed.capacity(), 0, 0];
+        if let Some(resident) = &self.resident {
+            weight[1 + usize::from(self.summary.page_at.is_some())] += resident.page_bytes();
+            weight[1 + usize::from(self.summary.bodies_at.is_some())] += resident.block_bytes;
+        }
+        weight
+    }
+
+    pub fn loaded(&self) -> &Resident {
+        self.resident.as_ref().expect("the page is in memory")
+    }
+
+    pub fn has_all_bodies(&self) -> bool {
+        let blocks = self.resident.iter().flat_map(|resident| resident.blocks.iter().flatten());
+        blocks.map(|block| block.bytes.len()).sum::<usize>() == self.summary.bytes as usize
+    }
+
+    /// Appends a message to the index only.
+    pub fn push_row(&mut self, entry: Entry) {
+        let (summary, resident) = (&mut self.summary, self.resident.get_or_insert_default());
+        debug_assert!((summary.rows as usize) < ROWS_MAX && summary.end <= entry.sequence);
+        resident.page.push(entry);
+        if summary.live_rows == 0 {
+            summary.first = (entry.sequence, entry.time);
+        }
+        if let Some(deadline) = entry.deadline() {
+            summary.deadline = Some(summary.deadline.map_or(deadline, |earliest| earliest.min(deadline)));
+            resident.by_deadline.clear();
+        }
+        let bytes = (BODY_HEAD_BYTES + entry.bytes) as u32;
+        summary.end = entry.sequence + 1;
+        (summary.rows, summary.live_rows) = (summary.rows + 1, summary.live_rows + 1);
+        (summary.bytes, summary.live_bytes) = (summary.bytes + bytes, summary.live_bytes + bytes);
+    }
+
+    /// Appends a message. `write` appends its body to the given buffer.
+    pub fn push(&mut self, entry: Entry, block_size: usize, write: impl FnOnce(&mut Vec<u8>)) {
+        let (offset, length) = (self.summary.bytes as usize, BODY_HEAD_BYTES + entry.bytes);
+        self.push_row(entry);
+        let resident = self.resident.as_mut().expect("a row was pushed");
+        if offset >= resident.blocks.len() * block_size {
+            resident.shrink_last_block();
+            // The first block grows with its contents, because most streams are quiet.
+            let capacity = if offset == 0 { length } else { block_size.next_multiple_of(length) };
+            let block =
+                Block { offset, bytes: Arc::new(Vec::with_capacity(capacity)), recency: Cell::default() };
+            resident.set_block(offset / block_size, Some(block));
+        }
+        let block = resident.blocks.last_mut().and_then(Option::as_mut).expect("the last block is open");
+        resident.block_bytes -= block.bytes.capacity();
+        let bytes = Arc::make_mut(&mut block.bytes);
+        bytes.reserve(length);
+        write(bytes);
+        resident.block_bytes += bytes.capacity();
+    }
+
+    pub fn remove(&mut self, row: usize) {
+        let (summary, page) = (&mut self.summary, &self.resident.as_ref().expect("it was looked up").page);
+        assert!(summary.is_live(row), "a message is removed once");
+        summary.removed.resize(summary.removed.len().max(row / 64 + 1), 0);
+        summary.removed[row / 64] |= bit(row as u64);
+        summary.live_rows -= 1;
+        summary.live_bytes -= page.span(row).len() as u32;
+        if summary.first.0 == page.sequence(row)
+            && let Some(next) = summary.live_from(row)
+        {
+            summary.first = (page.sequence(next), page.time(next));
+        }
+    }
+
+    /// Raises the summary's deadline to that of a live message. Returns the number of rows sorted for it.
+    pub fn refresh_deadline(&mut self) -> usize {
+        let Resident { page, by_deadline, .. } = &mut **self.resident.as_mut().expect("it was looked up");
+        let (deadline, mut sorted) = (|&row: &u16| page.entry(row.into()).deadline(), 0);
+        if by_deadline.is_empty() {
+            by_deadline
+                .extend(self.summary.live().map(|row| row as u16).filter(|row| deadline(row).is_some()));
+            by_deadline.sort_by_cached_key(|row| std::cmp::Reverse(deadline(row)));
+            sorted = self.summary.live_rows as usize;
+        }
+        while by_deadline.pop_if(|row| !self.summary.is_live((*row).into())).is_some() {}
+        self.summary.deadline = by_deadline.last().and_then(deadline);
+        sorted
+    }
+
+    pub fn seal(&mut self) {
+        if !std::mem::replace(&mut self.is_sealed, true) {
+            self.shrink();
+        }
+    }
+
+    pub fn shrink(&mut self) {
+        if let Some(resident) = &mut self.resident {
+            resident.page.shrink();
+            resident.shrink_last_block();
+        }
+    }
+}
+
+pub fn write_body(entry: Entry, headers: &[u8], payload: &[u8], out: &mut Vec<u8>) {
+    let start = out.len();
+    out.extend_from_slice(&((headers.len() as u64) << 32).to_le_bytes());
+    out.extend_from_slice(headers);
+    out.extend_from_slice(payload);
+    let (sum, rest) = out[start..].split_at_mut(4);
+    sum.copy_from_slice(&checksum(entry, rest));
+}
+
+/// Returns the length of the headers, and the headers with the payload.
+pub fn split_body(body: &[u8]) -> (usize, &[u8]) {
+    let (head, whole) = body.split_first_chunk::<BODY_HEAD_BYTES>().expect("a body has a head");
+    ((u64::from_le_bytes(*head) >> 32) as usize, whole)
+}
+
+pub fn is_intact(entry: Entry, body: &[u8]) -> bool {
+    body[..4] == checksum(entry, &body[4..])
+}
+
+/// Includes the sequence and time, so that another message's body does not pass.
 fn checksum(entry: Entry, bytes: &[u8]) -> [u8; 4] {
     let identity = XxHash3_64::oneshot([entry.sequence, entry.time].map(u64::to_le_bytes).as_flattened());
     ((XxHash3_64::oneshot(bytes) ^ identity) as u32).to_le_bytes()

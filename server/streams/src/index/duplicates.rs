@@ -2,7 +2,6 @@
 
 use super::table::{ENTRY_BYTES, Table};
 use std::collections::VecDeque;
-use std::sync::Arc;
 use twox_hash::XxHash3_64;
 
 /// Beyond so many the oldest are forgotten. A rule of applying commands: another number is another format.
@@ -15,14 +14,16 @@ type Record = [u64; 4];
 
 #[derive(Debug, Default)]
 pub struct Duplicates {
-    seed: u64,
-    /// Records as they are in a state file, so that a checkpoint shares them.
-    pages: VecDeque<Arc<Vec<u8>>>,
+    pub seed: u64,
+    /// Records as they are in a state file.
+    pages: VecDeque<Vec<u8>>,
     /// The number of the first page's first record; they wrap around.
     base: u32,
     /// Records of the first page that are forgotten, and those after them.
     skipped: usize,
-    count: usize,
+    pub count: usize,
+    /// How many of the newest records no checkpoint has saved.
+    pub unsaved: usize,
     table: Table,
 }
 
@@ -78,27 +79,36 @@ impl Duplicates {
             self.table.remove(record[0] as u32, earlier);
         }
         if self.pages.back().is_none_or(|page| page.len() == PAGE_BYTES) {
-            self.pages.push_back(Arc::default());
+            self.pages.push_back(Vec::new());
         }
         let page = self.pages.back_mut().expect("there is one with room");
-        Arc::make_mut(page).extend_from_slice(record.map(u64::to_le_bytes).as_flattened());
+        page.extend_from_slice(record.map(u64::to_le_bytes).as_flattened());
         self.table.insert(record[0] as u32, self.base.wrapping_add((self.skipped + self.count) as u32));
-        self.count += 1;
+        (self.count, self.unsaved) = (self.count + 1, self.unsaved + 1);
     }
 
     pub fn forget_oldest(&mut self) {
         let number = self.base.wrapping_add(self.skipped as u32);
         self.table.remove(self.at(number)[0] as u32, number);
         (self.skipped, self.count) = (self.skipped + 1, self.count - 1);
+        self.unsaved = self.unsaved.min(self.count);
         if self.skipped * RECORD_BYTES == PAGE_BYTES || self.count == 0 {
             self.pages.pop_front();
             (self.base, self.skipped) = (number.wrapping_add(1), 0);
         }
     }
 
-    pub fn save(&self) -> Vec<Arc<Vec<u8>>> {
-        let first = self.pages.front().map(|page| Arc::new(page[self.skipped * RECORD_BYTES..].to_vec()));
-        first.into_iter().chain(self.pages.iter().skip(1).cloned()).collect()
+    /// Marks the oldest unsaved records as saved, at most a page of them, and returns them.
+    pub fn pop_unsaved(&mut self) -> Option<&[u8]> {
+        let offset = (self.unsaved > 0).then(|| (self.skipped + self.count - self.unsaved) * RECORD_BYTES)?;
+        let records = &self.pages[offset / PAGE_BYTES][offset % PAGE_BYTES..];
+        self.unsaved -= records.len() / RECORD_BYTES;
+        Some(records)
+    }
+
+    /// All records, oldest first.
+    pub fn records(&self) -> impl Iterator<Item = &[u8]> {
+        self.pages.iter().flat_map(|page| page.chunks_exact(RECORD_BYTES)).skip(self.skipped)
     }
 
     pub fn restore(&mut self, page: &[u8]) {

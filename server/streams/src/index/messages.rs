@@ -1,18 +1,20 @@
-//! The messages of a stream: added, removed, read, and moved between memory and disk.
+//! Adds, finds and removes a stream's messages by sequence.
 
-use super::chunk::{Chunk, Entry, HAS_HEADERS, Record, Removed, SLOTS_MAX};
+use super::chunk::{self, Chunk, PagePlace, ROWS_MAX, Resident};
 use super::chunks::Chunks;
-use super::sequences::{Sequences, bit};
-use super::subjects::Subjects;
+use super::occurrences::Occurrences;
+use super::page::{Entry, HAS_HEADERS, Page};
+use super::pager::Pager;
+use super::sequences::Sequences;
+use super::subjects::{GROUP, Subject, Subjects};
 use crate::budget::Budget;
 use crate::config::stream::Storage;
-use crate::store::frame::Place;
-use crate::time::SECOND;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::task::{Poll, ready};
 
-/// What a message with a time to live takes in both maps.
-const TTL_BYTES: usize = 72;
+/// How many sequences are listed per subject, unless a per-subject limit needs more.
+const LISTED_MIN: usize = 4;
+/// A file stream lists all sequences of each subject if its per-subject limit is at most this.
+const LISTED_MAX: usize = 128;
 
 /// A message to be stored.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,7 +26,7 @@ pub struct Fresh<'a> {
     pub ttl_seconds: u64,
 }
 
-/// One that is.
+/// A stored message.
 #[derive(Clone, Copy, Debug)]
 pub struct Stored<'a> {
     pub sequence: u64,
@@ -45,42 +47,62 @@ impl<'a> Stored<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unread {
     Absent,
-    /// It is being fetched from disk.
+    /// It is being loaded from disk.
     Cold,
+    /// The disk has reported errors for it. The read is being retried.
+    Failing,
+    /// Its body is damaged.
     Lost,
 }
 
 #[derive(Debug, Default)]
 pub struct Messages {
     storage: Storage,
-    chunk_bytes: usize,
+    /// Bodies are read and cached in blocks of about this size.
+    pub(super) block_size: usize,
+    pub(super) chunk_bytes_max: usize,
+    listed_max: usize,
     pub chunks: Chunks,
     pub subjects: Subjects,
+    purged_subjects: Vec<Vec<Subject>>,
     pub count: u64,
-    /// As limits count them.
+    /// The size that limits count.
     pub bytes: u64,
-    /// Seconds to live by sequence, and sequences by when they expire.
-    ttls: BTreeMap<u64, u64>,
-    pub deadlines: BTreeSet<(u64, u64)>,
     /// Messages whose bodies were found damaged since the start.
     pub unreadable: Sequences,
-    /// Chunks to be fetched.
-    pub wanted: VecDeque<(u64, Place)>,
+    pub unreadable_bytes: u64,
+    pub pager: Pager,
     versions: u64,
-}
-
-fn deadline(entry: Entry, ttl_seconds: u64) -> (u64, u64) {
-    (entry.time.saturating_add(ttl_seconds.saturating_mul(SECOND)), entry.sequence)
 }
 
 impl Messages {
     pub fn new(storage: Storage, seed: u64, chunk_bytes: usize) -> Messages {
-        Messages { storage, chunk_bytes, subjects: Subjects::new(seed), ..Messages::default() }
+        let is_durable = storage == Storage::File;
+        Messages {
+            storage,
+            // A block's last body extends past this size, and should still fit a power of two.
+            block_size: (chunk_bytes * 7 / 16).max(1),
+            // Large chunks keep the summaries few. In memory, small ones free removed messages sooner.
+            chunk_bytes_max: if is_durable { 16 * chunk_bytes } else { chunk_bytes },
+            listed_max: LISTED_MIN,
+            chunks: Chunks::new(is_durable),
+            subjects: Subjects::new(seed),
+            ..Messages::default()
+        }
     }
 
-    /// Memory but for the cache.
-    pub fn held_bytes(&self) -> usize {
-        self.chunks.weight[0] + self.chunks.weight[1] + self.subjects.bytes() + self.ttls.len() * TTL_BYTES
+    /// Lists enough sequences per subject to enforce this limit without scanning.
+    pub fn set_subject_limit(&mut self, limit: i64) {
+        let limit = usize::try_from(limit).unwrap_or(0);
+        let is_listed = limit <= LISTED_MAX || self.storage == Storage::Memory;
+        self.listed_max = if is_listed { LISTED_MIN.max(limit + 1) } else { LISTED_MIN };
+    }
+
+    /// Memory that neither eviction nor a checkpoint frees.
+    pub fn resident_bytes(&self) -> usize {
+        self.chunks.weight[0]
+            + self.subjects.bytes()
+            + self.purged_subjects.len() * GROUP * size_of::<Subject>()
     }
 
     /// What limits count for a message: the size of nats-server's record.
@@ -97,18 +119,63 @@ impl Messages {
         &self.subjects.at(entry.subject).name
     }
 
-    /// All with the same subject.
-    pub fn siblings(&self, entry: Entry) -> &Sequences {
-        &self.subjects.at(entry.subject).sequences
+    pub fn occurrences(&self, subject: u32) -> &Occurrences {
+        &self.subjects.at(subject).occurrences
     }
 
-    pub fn get(&self, sequence: u64) -> Option<Entry> {
-        let (_, chunk) = self.chunks.around(sequence)?;
-        chunk.find(sequence).map(|at| chunk.entry(at))
+    /// The sequence and time of the first message.
+    pub fn first(&self) -> Option<(u64, u64)> {
+        self.chunks.all().values().next().map(|chunk| chunk.summary.first)
     }
 
-    pub fn at_least(&self, sequence: u64) -> Option<Entry> {
-        self.chunks.entries(sequence).next()
+    /// A range that starts with the first message and contains all others.
+    pub fn span(&self) -> std::ops::Range<u64> {
+        self.first().zip(self.chunks.last()).map_or(0..0, |((first, _), (_, last))| first..last.summary.end)
+    }
+
+    /// Returns the key, the chunk and the row of a live message.
+    pub(super) fn find(&self, sequence: u64) -> Poll<Option<(u64, &Chunk, usize)>> {
+        let Some((key, chunk)) = self.chunks.around(sequence) else { return Poll::Ready(None) };
+        let row = if chunk.summary.end - key == u64::from(chunk.summary.rows) {
+            Some((sequence - key) as usize)
+        } else {
+            let page = ready!(self.page(key, chunk));
+            Some(page.rank(sequence)).filter(|&row| page.sequence(row) == sequence)
+        };
+        Poll::Ready(row.filter(|&row| chunk.summary.is_live(row)).map(|row| (key, chunk, row)))
+    }
+
+    pub fn contains(&self, sequence: u64) -> Poll<bool> {
+        self.find(sequence).map(|found| found.is_some())
+    }
+
+    pub fn get(&self, sequence: u64) -> Poll<Option<Entry>> {
+        let Some((key, chunk, row)) = ready!(self.find(sequence)) else { return Poll::Ready(None) };
+        self.page(key, chunk).map(|page| Some(page.entry(row)))
+    }
+
+    /// The first message from `sequence` on.
+    pub fn at_least(&self, sequence: u64) -> Poll<Option<Entry>> {
+        let Some((key, chunk)) = self.chunks.at_least(sequence) else { return Poll::Ready(None) };
+        let page = ready!(self.page(key, chunk));
+        match chunk.summary.live_from(page.rank(sequence.max(chunk.summary.first.0))) {
+            Some(row) => Poll::Ready(Some(page.entry(row))),
+            None => self.at_least(chunk.summary.end),
+        }
+    }
+
+    /// The message whose TTL ends first, if it has ended at `time`.
+    pub fn expired(&mut self, time: u64, budget: &mut Budget) -> Poll<Option<Entry>> {
+        while let Some(&(_, sequence)) = self.chunks.deadlines.first().filter(|(due, _)| *due <= time) {
+            let (key, chunk) = self.chunks.at_most(sequence).expect("a deadline belongs to a chunk");
+            ready!(self.page(key, chunk));
+            if let Some(entry) = ready!(self.get(sequence)) {
+                return Poll::Ready(Some(entry));
+            }
+            budget.charge(self.chunks.change(key, Chunk::refresh_deadline));
+            ready!(budget.take(2));
+        }
+        Poll::Ready(None)
     }
 
     pub fn push(&mut self, sequence: u64, time: u64, message: Fresh<'_>, budget: &mut Budget) -> Entry {
@@ -116,258 +183,129 @@ impl Messages {
         let (flags, bytes) =
             (message.flags | if headers.is_empty() { 0 } else { HAS_HEADERS }, headers.len() + payload.len());
         budget.charge_bytes(bytes + subject.len());
-        let key = self.open_chunk(bytes, budget).unwrap_or(sequence);
-        // After one that was filled since the last checkpoint, this will be too.
-        let before = (key == sequence)
-            .then(|| self.chunks.around(key))
-            .flatten()
-            .filter(|(_, before)| before.place.is_none());
-        let expected = before
-            .map(|(_, before)| [before.slots(), before.bytes().min(self.chunk_bytes), before.index.len()]);
-        let entry = self.count_in(Entry { sequence, time, subject: 0, flags, bytes }, subject, ttl_seconds);
+        let key = self.open_chunk(sequence, bytes, budget);
+        let entry =
+            Entry { sequence, time, subject: self.subjects.intern(subject), flags, bytes, ttl_seconds };
+        self.count_in(entry);
         self.versions += 1;
         self.chunks.change(key, |chunk| {
-            expected.into_iter().for_each(|amounts| chunk.reserve(amounts));
-            if self.storage == Storage::File {
-                chunk.push_record(entry, &self.subjects, ttl_seconds);
-            }
-            chunk.push_slot(entry);
-            chunk.push_body(entry, headers, payload);
-            chunk.version = self.versions;
+            chunk.push(entry, self.block_size, |out| chunk::write_body(entry, headers, payload, out));
+            (chunk.version, chunk.is_unsaved) = (self.versions, true);
         });
         entry
     }
 
-    fn count_in(&mut self, mut entry: Entry, subject: &str, ttl_seconds: u64) -> Entry {
-        entry.subject = self.subjects.add(subject, entry.sequence);
+    /// Adds a message to the totals of its subject and of the stream.
+    pub fn count_in(&mut self, entry: Entry) {
+        self.subjects
+            .change(entry.subject, |subject| subject.occurrences.push(entry.sequence, self.listed_max));
         (self.count, self.bytes) = (self.count + 1, self.bytes + self.size_of(entry));
-        if ttl_seconds > 0 {
-            self.ttls.insert(entry.sequence, ttl_seconds);
-            self.deadlines.insert(deadline(entry, ttl_seconds));
-        }
-        entry
     }
 
-    /// The last chunk, if so many bytes may be added to it.
-    fn open_chunk(&mut self, bytes: usize, budget: &mut Budget) -> Option<u64> {
-        let (&key, last) = self.chunks.all().last_key_value()?;
-        last.bodies.as_ref()?;
-        let fits = last.slots() < SLOTS_MAX && last.bytes() + last.index.len() + bytes <= self.chunk_bytes;
-        if fits && last.place.is_none() {
-            return Some(key);
-        }
-        // A quiet stream does not get a chunk for each checkpoint.
-        if fits && last.bytes() < self.chunk_bytes / 4 || last.is_sparse() {
-            self.rebuild(key, budget);
-            return self.open_chunk(bytes, budget);
-        }
-        self.chunks.change(key, Chunk::seal);
-        None
+    pub fn insert_chunk(&mut self, key: u64, mut chunk: Box<Chunk>) {
+        self.versions += 1;
+        chunk.version = self.versions;
+        self.chunks.insert(key, chunk);
     }
 
+    /// Returns the key of the chunk that takes the next message.
+    fn open_chunk(&mut self, sequence: u64, bytes: usize, budget: &mut Budget) -> u64 {
+        let mut page = Page::default();
+        if let Some((key, last)) = self.chunks.last() {
+            let (summary, length) = (&last.summary, last.summary.bytes as usize);
+            let fits = (summary.rows as usize) < ROWS_MAX && length + bytes <= self.chunk_bytes_max;
+            // Reopening a small chunk keeps a quiet stream from getting one per checkpoint.
+            let reopens = fits && last.is_sealed && length < self.block_size / 2;
+            let is_wasteful = summary.is_sparse() && (length > self.block_size || !fits);
+            if (reopens || is_wasteful) && last.has_all_bodies() {
+                self.rewrite(key, None, budget);
+                return self.open_chunk(sequence, bytes, budget);
+            }
+            if fits && !last.is_sealed {
+                return key;
+            }
+            if !last.is_sealed {
+                page = Page::after(&last.loaded().page);
+                self.chunks.change(key, Chunk::seal);
+            }
+        }
+        self.insert_chunk(
+            sequence,
+            Box::new(Chunk { resident: Some(Resident::new(page)), ..Chunk::default() }),
+        );
+        sequence
+    }
+
+    /// Removes a message that was looked up in this turn.
     pub fn remove(&mut self, entry: Entry, budget: &mut Budget) {
         budget.charge(4);
-        let (key, chunk) = self.chunks.around(entry.sequence).expect("it is there");
-        let at = chunk.rank(entry.sequence);
+        let (key, chunk) = self.chunks.around(entry.sequence).expect("the message exists");
+        let (row, is_last) = (chunk.loaded().page.rank(entry.sequence), chunk.summary.live_rows == 1);
         (self.count, self.bytes) = (self.count - 1, self.bytes - self.size_of(entry));
+        if self.unreadable.remove(entry.sequence) {
+            self.unreadable_bytes -= self.size_of(entry);
+        }
         self.subjects.remove(entry.subject, entry.sequence);
-        self.unreadable.remove(entry.sequence);
-        if let Some(seconds) = self.ttls.remove(&entry.sequence) {
-            self.deadlines.remove(&deadline(entry, seconds));
+        if is_last {
+            return drop(self.chunks.remove(key));
         }
-        let is_sparse = self.chunks.change(key, |chunk| {
-            chunk.remove(at);
-            chunk.count > 0 && chunk.is_sparse() && chunk.bodies.is_some()
+        let is_wasteful = self.chunks.change(key, |chunk| {
+            chunk.remove(row);
+            chunk.is_unsaved = true;
+            chunk.summary.bodies_at.is_none() && chunk.summary.is_sparse()
         });
-        // The first is about to go as a whole, and the last is being filled.
+        // The first chunk usually goes as a whole, and the last is being filled.
         let mut keys = self.chunks.all().keys();
-        if is_sparse && keys.next() != Some(&key) && keys.next_back() != Some(&key) {
-            self.rebuild(key, budget);
+        if is_wasteful && keys.next() != Some(&key) && keys.next_back() != Some(&key) {
+            self.rewrite(key, None, budget);
         }
     }
 
-    /// Makes a chunk in memory anew without what was removed, together with the one before if both are small.
-    /// The next checkpoint writes it.
-    fn rebuild(&mut self, key: u64, budget: &mut Budget) {
-        let own = self.chunks.change(key, std::mem::take);
-        let joins = |(_, before): &(u64, &Chunk)| {
-            before.bodies.is_some()
-                && before.count + own.count <= SLOTS_MAX / 2
-                && before.live_bytes + own.live_bytes <= self.chunk_bytes / 2
-        };
-        let key = self.chunks.around(key).filter(joins).map_or(key, |(before, _)| before);
-        let mut new = Chunk::default();
-        for old in [self.chunks.change(key, std::mem::take), own] {
-            for at in old.live_from(0) {
-                let entry = old.entry(at);
-                if self.storage == Storage::File {
-                    new.push_record(
-                        entry,
-                        &self.subjects,
-                        self.ttls.get(&entry.sequence).copied().unwrap_or(0),
-                    );
-                }
-                new.push_slot(entry);
-                // With its checksum: what is damaged stays known as that.
-                new.bodies_mut().extend_from_slice(old.stored(at).expect("it is in memory"));
+    /// Removes all messages at once, without reading the disk. Freeing their memory may take further calls.
+    pub fn purge(&mut self, budget: &mut Budget) -> Poll<()> {
+        if self.count > 0 {
+            (self.count, self.bytes, self.unreadable, self.unreadable_bytes) = (0, 0, Sequences::None, 0);
+            self.purged_subjects = self.subjects.clear();
+            self.chunks.purge();
+        }
+        while self.chunks.free_purged() {
+            ready!(budget.take(128));
+        }
+        while let Some(group) = self.purged_subjects.pop() {
+            ready!(budget.take(group.len() / 2));
+        }
+        Poll::Ready(())
+    }
+
+    /// The entries of all live messages, for checks. `read` supplies the pages that are not in memory.
+    pub fn entries(&self, mut read: impl FnMut(PagePlace) -> Option<Page>) -> Option<Vec<Entry>> {
+        let mut entries = Vec::new();
+        for chunk in self.chunks.all().values() {
+            let page = match &chunk.resident {
+                Some(resident) => &resident.page,
+                None => &read(chunk.summary.page_at?)?,
+            };
+            entries.extend(chunk.summary.live().map(|row| page.entry(row)));
+        }
+        Some(entries)
+    }
+
+    /// Recomputes every total from the entries of all live messages.
+    pub fn check(&self, entries: &[Entry]) {
+        let bytes = entries.iter().map(|&entry| self.size_of(entry)).sum();
+        assert_eq!((self.count, self.bytes), (entries.len() as u64, bytes));
+        assert_eq!(self.first(), entries.first().map(|entry| (entry.sequence, entry.time)));
+        let mut counts = vec![0; self.subjects.numbers() as usize];
+        for &entry in entries {
+            counts[entry.subject as usize] += 1;
+            let hint = self.occurrences(entry.subject).at_least(entry.sequence);
+            assert_eq!(hint.map(|hint| hint.range().start), Some(entry.sequence), "its subject covers it");
+            if let Some(deadline) = entry.deadline() {
+                let earliest =
+                    self.chunks.around(entry.sequence).and_then(|(_, chunk)| chunk.summary.deadline);
+                assert!(earliest.is_some_and(|earliest| earliest <= deadline), "its TTL is scheduled");
             }
         }
-        budget.charge(2 * new.count);
-        budget.charge_bytes(new.bytes() + new.index.len());
-        self.versions += 1;
-        new.version = self.versions;
-        new.seal();
-        self.chunks.change(key, |chunk| *chunk = new);
-    }
-
-    /// `ahead`: those after it will be read too.
-    pub fn read(&mut self, sequence: u64, ahead: bool) -> Result<Stored<'_>, Unread> {
-        let (key, chunk) = self.chunks.around(sequence).ok_or(Unread::Absent)?;
-        let at = chunk.find(sequence).ok_or(Unread::Absent)?;
-        if self.unreadable.contains(sequence) {
-            return Err(Unread::Lost);
-        }
-        if !chunk.is_used || chunk.bodies.is_none() {
-            self.chunks.change(key, |chunk| chunk.is_used = chunk.bodies.is_some());
-            let keys: Vec<u64> =
-                self.chunks.all().range(key..).map(|(&key, _)| key).take(if ahead { 4 } else { 1 }).collect();
-            keys.into_iter().for_each(|key| self.want(key));
-        }
-        let chunk = &self.chunks.all()[&key];
-        let (entry, (header_bytes, whole)) = (chunk.entry(at), chunk.body(at).ok_or(Unread::Cold)?);
-        Ok(Stored { sequence, time: entry.time, subject: self.subject(entry), header_bytes, whole })
-    }
-
-    fn want(&mut self, key: u64) {
-        self.chunks.change(key, |chunk| {
-            if let (Some(place), None, false) = (chunk.place, &chunk.bodies, chunk.is_loading) {
-                chunk.is_loading = true;
-                self.wanted.push_back((key, place));
-            }
-        });
-    }
-
-    /// What the disk has given for a chunk; less than all, if it could not. Returns how many are newly lost.
-    pub fn loaded(&mut self, key: u64, place: Place, bodies: Vec<u8>, budget: &mut Budget) -> u64 {
-        let before = self.unreadable.count();
-        let moves = self.chunks.change(key, |chunk| {
-            if chunk.place != Some(place) {
-                return false;
-            }
-            budget.charge(chunk.count + bodies.len() / 512);
-            (chunk.is_loading, chunk.bodies) =
-                (false, (bodies.len() == chunk.bytes()).then(|| Arc::new(bodies)));
-            for at in chunk.live_from(0) {
-                let sequence = chunk.entry(at).sequence;
-                if chunk.is_intact(at) {
-                    self.unreadable.remove(sequence);
-                } else {
-                    self.unreadable.insert(sequence);
-                }
-            }
-            std::mem::take(&mut chunk.is_moving) && chunk.bodies.is_some()
-        });
-        if moves {
-            self.rebuild(key, budget);
-        }
-        self.unreadable.count().saturating_sub(before)
-    }
-
-    /// Has the next checkpoint write a chunk anew, if it is still at that place.
-    pub fn relocate(&mut self, key: u64, place: Place, budget: &mut Budget) {
-        match self.chunks.all().get(&key).filter(|chunk| chunk.place == Some(place)) {
-            Some(chunk) if chunk.bodies.is_some() => self.rebuild(key, budget),
-            Some(_) => {
-                self.chunks.change(key, |chunk| chunk.is_moving = true);
-                self.want(key);
-            }
-            None => {}
-        }
-    }
-
-    /// A checkpoint has that version of a chunk. Returns whether it is the present one.
-    pub fn written(&mut self, key: u64, version: u64, place: Place) -> bool {
-        self.chunks.change(key, |chunk| {
-            let is_same = chunk.count > 0 && chunk.version == version;
-            if is_same {
-                (chunk.place, chunk.index, chunk.is_used) = (Some(place), Arc::default(), false);
-            }
-            is_same
-        })
-    }
-
-    /// Drops the bodies of a chunk that is at that place, unless it was used. Returns whether they stay.
-    pub fn evict(&mut self, key: u64, place: Place) -> bool {
-        self.chunks.change(key, |chunk| {
-            if chunk.place == Some(place) && !std::mem::take(&mut chunk.is_used) {
-                chunk.bodies = None;
-            }
-            chunk.place == Some(place) && chunk.bodies.is_some()
-        })
-    }
-
-    /// Takes in a chunk that is on disk, by its index.
-    pub fn restore(
-        &mut self,
-        key: u64,
-        place: Place,
-        mut index: &[u8],
-        removed: &Removed,
-    ) -> postcard::Result<()> {
-        let (mut new, mut sequence, mut time, mut subject) = (Chunk::default(), 0, 0u64, String::new());
-        while !index.is_empty() {
-            let record: Record<'_>;
-            (record, index) = postcard::take_from_bytes(index)?;
-            (sequence, time) = (sequence + record.sequence, time.wrapping_add(record.time));
-            subject.truncate(record.shared);
-            subject.push_str(record.subject);
-            let (at, entry) =
-                (new.slots(), Entry { sequence, time, subject: 0, flags: record.flags, bytes: record.bytes });
-            if removed[at / 64] & bit(at as u64) == 0 {
-                new.push_slot(self.count_in(entry, &subject, record.ttl_seconds));
-            } else {
-                new.push_slot(entry);
-                new.remove(at);
-            }
-        }
-        new.place = Some(place);
-        new.seal();
-        self.chunks.change(key, |chunk| *chunk = new);
-        Ok(())
-    }
-
-    /// Frees a part of a stream that was deleted. Returns whether there was one.
-    pub fn dismantle(&mut self, budget: &mut Budget) -> bool {
-        budget.charge(4);
-        if let Some((key, _)) = self.chunks.around(u64::MAX) {
-            budget.charge(32);
-            self.chunks.change(key, std::mem::take);
-            return true;
-        }
-        if self.ttls.pop_last().and(self.deadlines.pop_last()).is_some() {
-            return true;
-        }
-        budget.charge(512);
-        self.subjects.dismantle()
-    }
-
-    /// Recounts every running sum.
-    pub fn check(&self) {
-        let all = || self.chunks.entries(0);
-        assert_eq!(
-            (self.count, self.bytes),
-            (all().count() as u64, all().map(|entry| self.size_of(entry)).sum())
-        );
-        assert!(all().all(|entry| self.siblings(entry).contains(entry.sequence)), "each is listed");
-        let listed = (0..self.subjects.numbers()).map(|number| self.subjects.at(number).sequences.count());
-        assert_eq!(listed.sum::<u64>(), self.count, "and no other");
-        assert_eq!(self.ttls.len(), self.deadlines.len(), "each time to live ends");
-        assert!(
-            self.ttls.keys().all(|&sequence| self.get(sequence).is_some()),
-            "at the latest with its message"
-        );
-        let weight =
-            |kind: usize| self.chunks.all().values().map(|chunk| chunk.weight()[kind]).sum::<usize>();
-        assert_eq!(self.chunks.weight, std::array::from_fn(weight), "memory of chunks");
+        assert!((0..).zip(counts).all(|(number, count)| self.occurrences(number).count() == count));
     }
 }

@@ -1,125 +1,241 @@
-//! Messages by subject and by time. No body is looked at. A search that runs out of steps has narrowed its
-//! range, and goes on from there.
+//! Finds messages by subject and by time, without reading bodies. A search that returns `Pending` has
+//! narrowed its range and continues from there.
 
-use super::chunk::Entry;
 use super::messages::Messages;
+use super::occurrences::Hint;
+use super::page::{Entry, Page};
 use crate::budget::Budget;
 use crate::filter::Filter;
 use std::ops::Range;
 use std::task::{Poll, ready};
 
-/// Up to so many subjects are looked up one by one; for more, messages are.
-const LOOKED_UP_MAX: usize = 32;
+/// Up to this many literal subjects are compared by number. Larger filters are compared by name.
+const NUMBERS_MAX: usize = 32;
+/// Rows compared by number per step.
+const ROWS_A_STEP: usize = 16;
 
-fn is_few(filter: &Filter) -> bool {
-    filter.is_literal() && filter.literals.len() <= LOOKED_UP_MAX
+#[derive(Clone, Copy)]
+pub(super) enum Matcher<'a> {
+    All,
+    Numbers(&'a [u32]),
+    Names(&'a Filter),
 }
 
-fn look_up_steps(filter: &Filter) -> usize {
-    filter.literals.iter().map(|name| 2 + name.len() / 256).sum()
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Direction {
+    Forward,
+    Backward,
+}
+
+impl Direction {
+    /// Removes `done`, and everything that comes before it, from `range`.
+    pub(super) fn pass(self, range: &mut Range<u64>, done: Range<u64>) {
+        match self {
+            Direction::Forward => range.start = done.end.min(range.end).max(range.start),
+            Direction::Backward => range.end = done.start.max(range.start).min(range.end),
+        }
+    }
+}
+
+/// The position of [`Messages::next_last`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SubjectCursor {
+    subject: usize,
+    searched_to: Option<u64>,
 }
 
 impl Messages {
-    /// Takes the first that matches off the range.
-    pub fn next(&self, filter: &Filter, range: &mut Range<u64>, budget: &mut Budget) -> Poll<Option<Entry>> {
-        let mut found = None;
-        if is_few(filter) {
-            ready!(budget.take(look_up_steps(filter)));
-            let firsts =
-                filter.literals.iter().filter_map(|name| self.subjects.sequences(name).at_least(range.start));
-            found = firsts.min().filter(|&first| first < range.end).and_then(|first| self.get(first));
-        } else {
-            for entry in self.chunks.entries(range.start).take_while(|entry| entry.sequence < range.end) {
-                range.start = entry.sequence;
-                if ready!(self.matches(filter, entry, budget)) {
-                    found = Some(entry);
-                    break;
-                }
-            }
+    pub(super) fn with_matcher<R>(
+        &self,
+        filter: &Filter,
+        budget: &mut Budget,
+        act: impl FnOnce(Matcher<'_>, &mut Budget) -> R,
+    ) -> R {
+        if !filter.is_literal() || filter.literals.len() > NUMBERS_MAX {
+            return act(if filter.is_all() { Matcher::All } else { Matcher::Names(filter) }, budget);
         }
-        range.start = found.map_or(range.end.max(range.start), |entry| entry.sequence + 1);
-        Poll::Ready(found)
+        let (mut numbers, mut count) = ([0; NUMBERS_MAX], 0);
+        for number in filter.literals.iter().filter_map(|name| self.subjects.number(name)) {
+            (numbers[count], count) = (number, count + 1);
+        }
+        let result = act(Matcher::Numbers(&numbers[..count]), budget);
+        budget.charge(filter.literals.iter().map(|name| 2 + name.len() / 256).sum());
+        result
     }
 
-    /// Likewise, the last.
+    /// Removes the part of `range` in which these subjects are known to have no message.
+    fn skip(&self, numbers: &[u32], direction: Direction, range: &mut Range<u64>) {
+        let all = numbers.iter().map(|&number| self.occurrences(number));
+        let next = match direction {
+            Direction::Forward => all.filter_map(|own| Some(own.at_least(range.start)?.range().start)).min(),
+            Direction::Backward => all.filter_map(|own| Some(own.before(range.end)?.range().end)).max(),
+        };
+        direction.pass(range, next.map_or(0..u64::MAX, |next| next..next));
+    }
+
+    /// Takes matching messages off `range` and passes them to `visit`, until that returns a value.
+    #[inline]
+    pub(super) fn scan<R>(
+        &self,
+        (matcher, direction): (Matcher<'_>, Direction),
+        range: &mut Range<u64>,
+        budget: &mut Budget,
+        mut visit: impl FnMut(&Page, usize) -> Option<R>,
+    ) -> Poll<Option<R>> {
+        let is_forward = direction == Direction::Forward;
+        loop {
+            if let Matcher::Numbers(numbers) = matcher {
+                self.skip(numbers, direction, range);
+            }
+            let Range { start, end } = *range;
+            let next = if is_forward {
+                self.chunks.at_least(start)
+            } else {
+                self.chunks.at_most(end.saturating_sub(1))
+            };
+            let Some((key, chunk)) = next.filter(|(key, chunk)| start.max(*key) < end.min(chunk.summary.end))
+            else {
+                direction.pass(range, 0..u64::MAX);
+                return Poll::Ready(None);
+            };
+            ready!(budget.take(1));
+            let (summary, page) = (&chunk.summary, ready!(self.page(key, chunk)));
+            let (mut rows, mut compared) = (page.rank(start)..page.rank(end), 0);
+            while let Some(row) =
+                if is_forward { summary.live_from(rows.start) } else { summary.live_before(rows.end) }
+                && rows.contains(&row)
+            {
+                rows = if is_forward { row + 1..rows.end } else { rows.start..row };
+                compared += 1;
+                budget.charge(usize::from(compared % ROWS_A_STEP == 0));
+                let matches = match matcher {
+                    Matcher::All => true,
+                    Matcher::Numbers(numbers) => numbers.contains(&page.subject(row)),
+                    Matcher::Names(filter) => {
+                        let name = &self.subjects.at(page.subject(row)).name;
+                        budget.charge(filter.steps(name));
+                        filter.matches(name)
+                    }
+                };
+                let result = if matches { visit(page, row) } else { None };
+                if result.is_some() || budget.is_spent() {
+                    direction.pass(range, page.sequence(row)..page.sequence(row) + 1);
+                    return result.map_or(Poll::Pending, |result| Poll::Ready(Some(result)));
+                }
+            }
+            direction.pass(range, key..summary.end);
+        }
+    }
+
+    /// Takes the first matching message off `range`.
+    pub fn next(&self, filter: &Filter, range: &mut Range<u64>, budget: &mut Budget) -> Poll<Option<Entry>> {
+        self.with_matcher(filter, budget, |matcher, budget| {
+            self.scan((matcher, Direction::Forward), range, budget, |page, row| Some(page.entry(row)))
+        })
+    }
+
+    /// Takes the last matching message off `range`, and returns its sequence.
     pub fn next_back(
         &self,
         filter: &Filter,
         range: &mut Range<u64>,
         budget: &mut Budget,
-    ) -> Poll<Option<Entry>> {
-        if is_few(filter) && !range.is_empty() {
-            let lasts = filter
-                .literals
-                .iter()
-                .filter_map(|name| self.subjects.sequences(name).at_most(range.end - 1));
-            range.end = lasts.max().map_or(0, |last| last + 1);
+    ) -> Poll<Option<u64>> {
+        self.with_matcher(filter, budget, |matcher, budget| self.scan_back(matcher, range, budget))
+    }
+
+    fn scan_back(
+        &self,
+        matcher: Matcher<'_>,
+        range: &mut Range<u64>,
+        budget: &mut Budget,
+    ) -> Poll<Option<u64>> {
+        // Compare-and-set on a key needs no index page.
+        if let Matcher::Numbers(&[number]) = matcher
+            && let Some(Hint::At(sequence)) = self.occurrences(number).before(range.end)
+            && sequence >= range.start
+        {
+            range.end = sequence;
+            return Poll::Ready(Some(sequence));
         }
-        while let Some(entry) = self.chunks.before(range.end).filter(|entry| entry.sequence >= range.start) {
-            let matches = ready!(self.matches(filter, entry, budget));
-            budget.charge(if is_few(filter) { look_up_steps(filter) } else { 1 });
-            range.end = entry.sequence;
-            if matches {
-                return Poll::Ready(Some(entry));
+        self.scan((matcher, Direction::Backward), range, budget, |page, row| Some(page.sequence(row)))
+    }
+
+    /// The oldest message of a subject. The subject remembers how far the search came.
+    pub fn first_of(&self, subject: u32, budget: &mut Budget) -> Poll<Option<Entry>> {
+        let occurrences = self.occurrences(subject);
+        let mut range = match occurrences.at_least(0) {
+            None => return Poll::Ready(None),
+            Some(Hint::At(sequence)) => return self.get(sequence),
+            Some(Hint::Within(range)) => range,
+        };
+        let search = (Matcher::Numbers(&[subject]), Direction::Forward);
+        let found = budget
+            .overdraw(|budget| self.scan(search, &mut range, budget, |page, row| Some(page.entry(row))));
+        occurrences.narrow(range.start - u64::from(found.is_ready())..u64::MAX);
+        found
+    }
+
+    /// The sequence of a subject's newest message. The subject remembers how far the search came.
+    pub fn last_of(&self, name: &str, budget: &mut Budget) -> Poll<Option<u64>> {
+        let Some(subject) = self.subjects.number(name) else { return Poll::Ready(None) };
+        let mut range = 0..u64::MAX;
+        let found =
+            budget.overdraw(|budget| self.scan_back(Matcher::Numbers(&[subject]), &mut range, budget));
+        self.occurrences(subject).narrow(0..range.end + u64::from(found.is_ready()));
+        found
+    }
+
+    /// For the next matching subject that has messages in `range`, the sequence of the last one.
+    pub fn next_last(
+        &self,
+        filter: &Filter,
+        range: Range<u64>,
+        cursor: &mut SubjectCursor,
+        budget: &mut Budget,
+    ) -> Poll<Option<u64>> {
+        let count =
+            if filter.is_literal() { filter.literals.len() } else { self.subjects.numbers() as usize };
+        while cursor.subject < count {
+            ready!(budget.take(2));
+            let subject = if filter.is_literal() {
+                self.subjects.number(&filter.literals[cursor.subject])
+            } else {
+                let name = &self.subjects.at(cursor.subject as u32).name;
+                budget.charge(filter.steps(name));
+                filter.matches(name).then_some(cursor.subject as u32)
+            };
+            let mut rest = range.start..cursor.searched_to.unwrap_or(range.end);
+            let matcher = Matcher::Numbers(subject.as_slice());
+            let found = budget.overdraw(|budget| self.scan_back(matcher, &mut rest, budget));
+            cursor.searched_to = Some(rest.end);
+            let found = ready!(found);
+            *cursor = SubjectCursor { subject: cursor.subject + 1, searched_to: None };
+            if found.is_some() {
+                return Poll::Ready(found);
             }
         }
-        range.end = range.start;
         Poll::Ready(None)
     }
 
-    fn matches(&self, filter: &Filter, entry: Entry, budget: &mut Budget) -> Poll<bool> {
-        if filter.is_all() {
-            return budget.take(1).map(|()| true);
-        }
-        let subject = self.subject(entry);
-        budget.take(filter.steps(subject)).map(|()| filter.matches(subject))
-    }
-
-    /// Adds to `count` how many match from `from` on, which moves to `end`, the sequence after the last.
-    pub fn count_from(
-        &self,
-        filter: &Filter,
-        (from, end): (&mut u64, u64),
-        count: &mut u64,
-        budget: &mut Budget,
-    ) -> Poll<()> {
-        if filter.is_all() {
-            let first = self.chunks.around(*from).map_or(0, |(key, _)| key);
-            let is_dense = self.at_least(0).is_none_or(|first| first.sequence + self.count == end);
-            for (&key, chunk) in self.chunks.all().range(first..).take_while(|_| !is_dense) {
-                *from = key.max(*from);
-                ready!(budget.take(1));
-                *count += if key == *from { chunk.count } else { chunk.live_from(chunk.rank(*from)).count() }
-                    as u64;
-            }
-            *count += if is_dense { end.saturating_sub(*from).min(self.count) } else { 0 };
-        } else if is_few(filter) && self.chunks.before(*from).is_none() {
-            *count += filter.literals.iter().map(|name| self.subjects.sequences(name).count()).sum::<u64>();
-        } else {
-            let mut range = *from..end;
-            loop {
-                let found = self.next(filter, &mut range, budget);
-                *from = range.start;
-                if ready!(found).is_none() {
-                    break;
+    /// The first sequence that was stored at `time` or later, by binary search. It needs at most one page.
+    pub fn since(&self, time: u64) -> Poll<Option<u64>> {
+        let (mut keys, mut earlier) = (0..self.span().end, None);
+        while !keys.is_empty() {
+            let middle = keys.start.midpoint(keys.end);
+            match self.chunks.at_least(middle) {
+                Some((key, chunk)) if chunk.summary.first.1 < time => {
+                    (keys.start, earlier) = (chunk.summary.end, Some((key, chunk)));
                 }
-                *count += 1;
+                _ => keys.end = middle,
             }
         }
-        *from = end.max(*from);
-        Poll::Ready(())
-    }
-
-    /// The first sequence that was stored at that time or later, by bisection.
-    pub fn since(&self, time: u64) -> Option<u64> {
-        let (mut low, mut high) = (0, self.chunks.before(u64::MAX)?.sequence + 1);
-        while low < high {
-            let middle = low.midpoint(high);
-            match self.at_least(middle) {
-                Some(entry) if entry.time < time => low = entry.sequence + 1,
-                _ => high = middle,
+        if let Some((key, chunk)) = earlier {
+            let page = ready!(self.page(key, chunk));
+            if let Some(row) = chunk.summary.live_from(page.partition_point(|row| page.time(row) < time)) {
+                return Poll::Ready(Some(page.sequence(row)));
             }
         }
-        self.at_least(low).map(|entry| entry.sequence)
+        Poll::Ready(self.chunks.at_least(keys.start).map(|(_, chunk)| chunk.summary.first.0))
     }
 }

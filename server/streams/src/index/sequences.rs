@@ -94,17 +94,6 @@ impl Sequences {
         }
     }
 
-    /// The last up to there.
-    pub fn at_most(&self, to: u64) -> Option<u64> {
-        match self {
-            Sequences::None => None,
-            Sequences::One(only) => (*only <= to).then_some(*only),
-            Sequences::Many(many) => {
-                many.words.range(..=to / 64).rev().find_map(|(&place, &word)| last_bit(place, word, to))
-            }
-        }
-    }
-
     pub fn iter(&self) -> impl Iterator<Item = u64> {
         std::iter::successors(self.at_least(0), |sequence| self.at_least(sequence + 1))
     }
@@ -146,7 +135,6 @@ mod tests {
                 }
                 assert_eq!(own.count(), plain.len() as u64);
                 assert_eq!(own.at_least(asked), plain.range(asked..).next().copied());
-                assert_eq!(own.at_most(asked), plain.range(..=asked).next_back().copied());
             }
         }
     }

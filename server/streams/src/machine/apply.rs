@@ -1,12 +1,14 @@
 //! Each command to its effect.
 
 use super::command::{Command, Outcome, Purge};
-use super::state::{CLOCK_STEP_MAX, Chore, Machine};
+use super::state::{CLOCK_STEP_MAX, Chore, Counters, Machine};
 use crate::budget::Budget;
 use crate::config::source::Source;
 use crate::config::stream::{Storage, StreamConfig};
+use crate::consumer::progress::{Standing, Update};
 use crate::error::Error;
 use crate::filter::Filter;
+use crate::index::page::Entry;
 use crate::json;
 use std::collections::BTreeSet;
 use std::task::{Poll, ready};
@@ -22,6 +24,9 @@ impl Machine {
             self.cursor = None;
         }
         ready!(self.do_chores(budget));
+        if matches!(command, Command::Purge(_)) {
+            self.consumers.purged(self.first(), budget);
+        }
         Poll::Ready(self.outcome.take().expect("it was begun"))
     }
 
@@ -37,15 +42,19 @@ impl Machine {
         match *command {
             Command::Publish(message) => return self.publish(time, message, budget),
             Command::Copy { origin, after, at, message } => {
-                return Poll::Ready(self.copy(time, origin, (after, at), message, budget));
+                return self.copy(time, origin, (after, at), message, budget);
             }
-            Command::Remove(sequence) => return Poll::Ready(self.remove_one(sequence, budget)),
+            Command::Remove(sequence) => {
+                return self.messages.get(sequence).map(|entry| self.remove_one(sequence, entry, budget));
+            }
             Command::Release(ref sequences) => {
                 for (place, &sequence) in sequences.iter().enumerate().skip(self.cursor.unwrap_or(0) as usize)
                 {
                     self.cursor = Some(place as u64);
                     ready!(budget.take(1));
-                    self.messages.get(sequence).into_iter().for_each(|entry| self.remove(entry, budget));
+                    ready!(self.messages.get(sequence))
+                        .into_iter()
+                        .for_each(|entry| self.remove(entry, budget));
                 }
             }
             Command::Purge(ref purge) => return Poll::Ready(self.purge(purge)),
@@ -61,27 +70,44 @@ impl Machine {
                 return Poll::Ready(self.consumers.remove(name).map_or(Outcome::Done, Outcome::Dismissed));
             }
             Command::Progress(name, ref update) => {
-                if let Some(key) =
-                    self.consumers.find(name).filter(|&key| self.consumers.all[key].progress.lacks(update))
-                {
-                    self.restore_progress(key, update);
+                if let Some(key) = self.consumers.find(name) {
+                    ready!(self.commit_progress(key, update, budget));
                 }
+            }
+            Command::Copiers(ref patterns) => {
+                budget.charge(4 * patterns.len());
+                self.set_counters(Counters { copied: patterns.clone(), ..self.counters.clone() });
             }
         }
         Poll::Ready(Outcome::Done)
     }
 
-    pub fn restore_progress(&mut self, key: usize, update: &crate::consumer::progress::Update) {
-        self.consumers.change(key, |consumer| {
-            consumer.progress.restore(update, |sequence| {
-                sequence > self.counters.last || self.messages.get(sequence).is_some()
-            });
-            consumer.count_anew();
-        });
+    /// Applies an update, then settles the messages that were removed after the update was proposed.
+    fn commit_progress(&mut self, key: usize, update: &Update, budget: &mut Budget) -> Poll<()> {
+        let Machine { consumers, messages, cursor, counters, .. } = self;
+        consumers.change(key, |consumer| {
+            let (progress, standings) = (consumer.committed_mut(), &update.standings);
+            for step in cursor.unwrap_or(0) as usize..=2 * standings.len() {
+                *cursor = Some(step as u64);
+                ready!(budget.take(2));
+                match step.checked_sub(standings.len()) {
+                    None => progress.set(standings[step].0, standings[step].1),
+                    Some(0) => (progress.delivered, progress.floor) = (update.delivered, update.floor),
+                    Some(checked) => {
+                        let (sequence, standing) = standings[checked - 1];
+                        let is_open = !matches!(standing, Standing::Settled) && sequence <= counters.last;
+                        if is_open && !ready!(messages.contains(sequence)) {
+                            progress.set(sequence, Standing::Settled);
+                        }
+                    }
+                }
+            }
+            Poll::Ready(())
+        })
     }
 
-    fn remove_one(&mut self, sequence: u64, budget: &mut Budget) -> Outcome {
-        match self.messages.get(sequence) {
+    fn remove_one(&mut self, sequence: u64, entry: Option<Entry>, budget: &mut Budget) -> Outcome {
+        match entry {
             Some(entry) => self.remove(entry, budget),
             None if sequence >= self.end() && self.config.storage == Storage::File => {
                 return Outcome::Refused(Error::new(10057, "stream store EOF"));
@@ -115,6 +141,7 @@ impl Machine {
         self.chore = Some(if is_thinner { Chore::Thin(0) } else { Chore::Expire(time) });
         let origins: BTreeSet<String> = config.origins().map(Source::key).collect();
         self.counters.positions.retain(|origin, _| origins.contains(origin));
+        self.messages.set_subject_limit(config.max_msgs_per_subject);
         (self.config, self.config_text) = (config, text.to_owned());
     }
 }

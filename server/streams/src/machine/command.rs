@@ -1,6 +1,8 @@
 //! What the log holds, each with the time at which it was ordered. The order of variants is part of the
 //! format.
 
+use crate::config::consumer::ConsumerConfig;
+use crate::config::stream::StreamConfig;
 use crate::consumer::progress::Update;
 use crate::consumer::state::{Consumer, Definition};
 use crate::error::Error;
@@ -62,6 +64,8 @@ pub enum Command<'a> {
     Define(Definition),
     Dismiss(&'a str),
     Progress(&'a str, Update),
+    /// Sets the subject patterns that mirrors and sources copy from this stream.
+    Copiers(Vec<String>),
 }
 
 #[derive(Debug)]
@@ -76,7 +80,35 @@ pub enum Outcome {
     Refused(Error),
 }
 
-/// The first of some commands with its time, and the others.
-pub fn read(bytes: &[u8]) -> ((u64, Command<'_>), &[u8]) {
-    postcard::take_from_bytes(bytes).expect("commands are written by this code, and have a checksum")
+impl Command<'_> {
+    /// Whether the JSON that the command carries parses.
+    pub fn is_well_formed(&self) -> bool {
+        match self {
+            Command::Create(_, config) | Command::Configure(config) => {
+                serde_json::from_str::<StreamConfig>(config).is_ok()
+            }
+            Command::Define(definition) => serde_json::from_str::<ConsumerConfig>(&definition.config).is_ok(),
+            _ => true,
+        }
+    }
+}
+
+/// A command with its time, and the bytes after it.
+pub type Decoded<'a> = ((u64, Command<'a>), &'a [u8]);
+
+/// Decodes a command that this process wrote or has validated.
+pub fn read(bytes: &[u8]) -> Decoded<'_> {
+    postcard::take_from_bytes(bytes).expect("the command is valid")
+}
+
+/// Decodes a command that another process wrote.
+pub fn try_read(bytes: &[u8]) -> Option<Decoded<'_>> {
+    postcard::take_from_bytes(bytes).ok().filter(|((_, command), _): &Decoded<'_>| command.is_well_formed())
+}
+
+pub fn are_valid(mut commands: &[u8]) -> bool {
+    while let Some((_, rest)) = try_read(commands) {
+        commands = rest;
+    }
+    commands.is_empty()
 }

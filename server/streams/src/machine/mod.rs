@@ -1,7 +1,7 @@
 //! The state of a stream, and the commands that change it.
 //!
-//! Applying a command looks at that state and at the command, and at nothing else: no clock, setting, disk or
-//! other stream, and not how many steps a turn has. So a replay of the log arrives at the same state.
+//! The result of a command depends only on that state and the command: not on a clock, a setting, another
+//! stream, what is cached or how many steps a turn has. A replay of the log therefore reaches the same state.
 
 mod apply;
 pub mod command;

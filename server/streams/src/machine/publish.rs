@@ -6,8 +6,8 @@ use crate::budget::Budget;
 use crate::config::stream::{Discard, Retention};
 use crate::error::{Result, SEALED, refuse};
 use crate::filter::Filter;
-use crate::index::chunk::{IS_AGELESS, IS_MARKER};
 use crate::index::messages::Fresh;
+use crate::index::page::{Entry, IS_AGELESS, IS_MARKER};
 use crate::time::{SECOND, parse_duration};
 use crate::turn::{put_headers, without_headers};
 use std::task::{Poll, ready};
@@ -98,7 +98,10 @@ impl Machine {
         budget.charge(message.headers.len() / 32);
         self.cursor = Some(end);
         Poll::Ready(match ready!(screened) {
-            Ok(None) => self.accept(self.stamp(time), message, &asked, budget),
+            Ok(None) => {
+                let previous = ready!(self.previous_for_republish(message.subject, budget));
+                self.accept((self.stamp(time), previous), message, &asked, budget)
+            }
             Ok(Some(first)) => Outcome::Duplicate(first),
             Err(error) => Outcome::Refused(error),
         })
@@ -122,14 +125,16 @@ impl Machine {
             let mut range = 0..*end;
             let found = self.messages.next_back(&filter, &mut range, budget);
             *end = range.end;
-            last_of_subject = ready!(found).map_or(0, |entry| entry.sequence);
+            last_of_subject = ready!(found).unwrap_or(0);
+            // A later check may be interrupted, and the search must then find the same message.
+            *end = last_of_subject + 1;
         }
         self.check_expectations(message, asked, last_of_subject)?;
         if let Some(first) = self.duplicate_of(asked, time) {
             return Poll::Ready(Ok(Some(first)));
         }
         self.check_form(message, asked)?;
-        Poll::Ready(self.check_room(message, asked, budget).map(|()| None))
+        self.check_room(message, asked, budget).map_ok(|()| None)
     }
 
     fn duplicate_of(&self, asked: &Asked<'_>, time: u64) -> Option<u64> {
@@ -186,19 +191,24 @@ impl Machine {
         Ok(())
     }
 
-    fn check_room(&self, message: Message<'_>, asked: &Asked<'_>, budget: &mut Budget) -> Result<()> {
+    fn check_room(&self, message: Message<'_>, asked: &Asked<'_>, budget: &mut Budget) -> Poll<Result<()>> {
         let (config, messages) = (&self.config, &self.messages);
         let is_limited = config.max_msgs > 0 || config.max_bytes > 0 || config.discard_new_per_subject;
         if config.discard == Discard::Old || !is_limited || self.is_unwanted(message.subject, budget) {
-            return Ok(());
+            return Poll::Ready(Ok(()));
         }
-        let siblings = messages.subjects.sequences(message.subject);
-        let replaces = siblings.count() >= config.max_msgs_per_subject as u64;
-        let freed = siblings
-            .at_least(0)
-            .filter(|_| replaces)
-            .and_then(|first| messages.get(first))
-            .map_or(0, |first| messages.size_of(first));
+        let is_full =
+            |&subject: &u32| messages.occurrences(subject).count() >= config.max_msgs_per_subject as u64;
+        let replaced = match messages.subjects.number(message.subject).filter(is_full) {
+            Some(subject) => ready!(messages.first_of(subject, budget)),
+            None => None,
+        };
+        Poll::Ready(self.check_limits(message, asked, replaced))
+    }
+
+    fn check_limits(&self, message: Message<'_>, asked: &Asked<'_>, replaced: Option<Entry>) -> Result<()> {
+        let (config, messages) = (&self.config, &self.messages);
+        let (replaces, freed) = (replaced.is_some(), replaced.map_or(0, |entry| messages.size_of(entry)));
         let size = messages.size(
             message.subject,
             !message.headers.is_empty(),
@@ -217,6 +227,18 @@ impl Machine {
     fn is_unwanted(&self, subject: &str, budget: &mut Budget) -> bool {
         self.config.retention == Retention::Interest
             && self.consumers.matching(subject, budget).next().is_none()
+            && !self.copied.as_ref().is_some_and(|filter| {
+                budget.charge(filter.steps(subject));
+                filter.matches(subject)
+            })
+    }
+
+    /// The last sequence of a subject, which only the headers of a republished message need.
+    fn previous_for_republish(&self, subject: &str, budget: &mut Budget) -> Poll<u64> {
+        if self.config.republish.is_none() {
+            return Poll::Ready(0);
+        }
+        self.messages.last_of(subject, budget).map(Option::unwrap_or_default)
     }
 
     /// Stamps rise, unless the clock has gone back far.
@@ -244,7 +266,7 @@ impl Machine {
 
     fn accept(
         &mut self,
-        stamp: u64,
+        (stamp, previous): (u64, u64),
         message: Message<'_>,
         asked: &Asked<'_>,
         budget: &mut Budget,
@@ -257,11 +279,6 @@ impl Machine {
         if let Some((raised, seconds)) = &raised {
             (headers, ttl_seconds) = (raised, *seconds);
         }
-        let before = self
-            .config
-            .republish
-            .as_ref()
-            .and_then(|_| self.messages.subjects.sequences(subject).at_most(sequence));
         let is_kept = self.store(stamp, Fresh { subject, headers, payload, flags, ttl_seconds }, budget);
         if let Some(id) = asked.id {
             self.counters.last_id = id.to_vec();
@@ -273,7 +290,7 @@ impl Machine {
             let filter = if asked.rolls_up(b"all") { Filter::default() } else { Filter::only(subject) };
             self.chore = Some(Chore::Purge(filter, 0..sequence, 0));
         }
-        Outcome::Stored(sequence, is_kept.then_some(before.unwrap_or(0)))
+        Outcome::Stored(sequence, is_kept.then_some(previous))
     }
 
     /// Gives a message the next sequence. Returns whether it is kept.
@@ -284,8 +301,8 @@ impl Machine {
             return false;
         }
         let entry = self.messages.push(self.counters.last, stamp, message, budget);
-        self.consumers.stored(entry.sequence, message.subject, budget);
-        self.thin(entry.subject, budget);
+        self.consumers.stored(entry, message.subject, budget);
+        self.overfull_subject = Some(entry.subject).filter(|&subject| self.is_overfull(subject));
         true
     }
 
@@ -297,23 +314,25 @@ impl Machine {
         (after, at): (Position, Position),
         message: Message<'_>,
         budget: &mut Budget,
-    ) -> Outcome {
+    ) -> Poll<Outcome> {
         let (asked, is_mirror) = (Asked::read(message.headers), self.config.mirror.is_some());
         if self.counters.positions.get(origin).copied().unwrap_or_default() != after {
-            return Outcome::Done;
+            return Poll::Ready(Outcome::Done);
         }
         if let Err(error) =
-            SEALED.when(self.config.sealed).and_then(|()| self.check_room(message, &asked, budget))
+            SEALED.when(self.config.sealed).and(ready!(self.check_room(message, &asked, budget)))
         {
-            return Outcome::Refused(error);
+            return Poll::Ready(Outcome::Refused(error));
         }
+        let previous = ready!(self.previous_for_republish(message.subject, budget));
         self.counters.positions.insert(origin.to_owned(), at);
         if if is_mirror { at.sequence < self.end() } else { self.duplicate_of(&asked, time).is_some() } {
-            return Outcome::Done;
+            return Poll::Ready(Outcome::Done);
         }
         if is_mirror {
             self.counters.last = at.sequence - 1;
         }
-        self.accept(if is_mirror { at.time } else { self.stamp(time) }, message, &asked, budget)
+        let stamp = if is_mirror { at.time } else { self.stamp(time) };
+        Poll::Ready(self.accept((stamp, previous), message, &asked, budget))
     }
 }

@@ -4,8 +4,8 @@ use super::command::Outcome;
 use super::state::{Chore, Machine, Marker};
 use crate::budget::Budget;
 use crate::config::stream::Discard;
-use crate::index::chunk::{Entry, IS_AGELESS, IS_MARKER};
 use crate::index::messages::Fresh;
+use crate::index::page::{Entry, IS_AGELESS, IS_MARKER};
 use crate::scheduler::earliest;
 use crate::time::{SECOND, duration_text};
 use std::task::{Poll, ready};
@@ -15,6 +15,10 @@ const IDS_GRACE: u64 = 10 * SECOND;
 
 impl Machine {
     pub(super) fn do_chores(&mut self, budget: &mut Budget) -> Poll<()> {
+        if let Some(subject) = self.overfull_subject {
+            ready!(self.remove_oldest(subject, budget));
+            self.overfull_subject = None;
+        }
         // The limits of the whole come before a rollup, and before those of subjects.
         if matches!(self.chore, Some(Chore::Purge(..) | Chore::Thin(_))) {
             ready!(self.trim(budget));
@@ -34,7 +38,7 @@ impl Machine {
             && (self.messages.count > count_max || self.messages.bytes > bytes_max)
         {
             ready!(budget.take(1));
-            self.remove(self.messages.at_least(0).expect("there are too many"), budget);
+            self.remove(ready!(self.messages.at_least(0)).expect("there are too many"), budget);
         }
         Poll::Ready(())
     }
@@ -44,19 +48,22 @@ impl Machine {
             Chore::Purge(filter, range, keep) => {
                 while *keep > 0 && ready!(self.messages.next_back(filter, range, budget)).is_some() {
                     *keep -= 1;
+                    ready!(budget.take(1));
                 }
                 while let Some(entry) = ready!(self.messages.next(filter, range, budget)) {
                     self.remove(entry, budget);
-                    if let Some(Outcome::Purged(count)) = &mut self.outcome {
-                        *count += 1;
-                    }
+                    self.count_purged(1);
                 }
             }
             Chore::Clear(end, key) => return self.clear(*end, key, budget),
             Chore::Thin(number) => {
                 while *number < self.messages.subjects.numbers() {
                     ready!(budget.take(1));
-                    *number += u32::from(!self.thin(*number, budget));
+                    if self.is_overfull(*number) {
+                        ready!(self.remove_oldest(*number, budget));
+                    } else {
+                        *number += 1;
+                    }
                 }
             }
             Chore::Expire(time) => return self.expire(*time, budget),
@@ -68,39 +75,54 @@ impl Machine {
         while *key < self.consumers.all.capacity() {
             if self.consumers.all.contains(*key) {
                 ready!(self.consumers.change(*key, |consumer| consumer.forget_below(end, budget)));
-                self.consumers.agenda.wake(*key);
             }
             *key += 1;
         }
-        while let Some(entry) = self.messages.at_least(0).filter(|entry| entry.sequence < end) {
+        if self.messages.span().end <= end {
+            self.count_purged(self.messages.count);
+            return self.messages.purge(budget);
+        }
+        while self.first() < end {
             ready!(budget.take(1));
+            let Some(entry) = ready!(self.messages.at_least(0)) else { break };
             self.messages.remove(entry, budget);
-            self.counters.releasing.remove(entry.sequence);
-            if let Some(Outcome::Purged(count)) = &mut self.outcome {
-                *count += 1;
-            }
+            self.count_purged(1);
         }
         Poll::Ready(())
     }
 
-    /// Removes the oldest message of a subject that has too many. Returns whether it had.
-    pub(super) fn thin(&mut self, subject: u32, budget: &mut Budget) -> bool {
-        let sequences = &self.messages.subjects.at(subject).sequences;
-        let is_over = sequences.count() > self.config.max_msgs_per_subject as u64;
-        if is_over && let Some(oldest) = sequences.at_least(0).and_then(|first| self.messages.get(first)) {
-            self.remove(oldest, budget);
+    fn count_purged(&mut self, more: u64) {
+        if let Some(Outcome::Purged(count)) = &mut self.outcome {
+            *count += more;
         }
-        is_over
     }
 
-    /// The message that `max_age` comes to next, and when.
-    fn aging(&self) -> Option<(u64, Entry)> {
-        let entry = (self.config.max_age > 0).then(|| self.messages.at_least(self.aged_to))??;
-        let is_ageless = entry.flags & IS_AGELESS != 0;
-        Some((
-            if is_ageless { 0 } else { self.aged((entry.sequence, entry.time), self.config.max_age) },
-            entry,
-        ))
+    pub(super) fn is_overfull(&self, subject: u32) -> bool {
+        self.messages.occurrences(subject).count() > self.config.max_msgs_per_subject as u64
+    }
+
+    fn remove_oldest(&mut self, subject: u32, budget: &mut Budget) -> Poll<()> {
+        let oldest = ready!(self.messages.first_of(subject, budget));
+        self.remove(oldest.expect("the subject has messages"), budget);
+        Poll::Ready(())
+    }
+
+    /// The message that `max_age` reaches next, and when.
+    fn aging(&self) -> Poll<Option<(u64, Entry)>> {
+        let next = if self.config.max_age > 0 { ready!(self.messages.at_least(self.aged_to)) } else { None };
+        Poll::Ready(next.map(|entry| {
+            let is_ageless = entry.flags & IS_AGELESS != 0;
+            (if is_ageless { 0 } else { self.aged((entry.sequence, entry.time), self.config.max_age) }, entry)
+        }))
+    }
+
+    /// When `max_age` may next remove a message. If that needs a page, its arrival wakes the stream.
+    fn aging_due(&self) -> Option<u64> {
+        let first = self.messages.first().filter(|_| self.config.max_age > 0)?;
+        if self.aged_to <= first.0 {
+            return Some(self.aged(first, self.config.max_age));
+        }
+        if let Poll::Ready(Some((due, _))) = self.aging() { Some(due) } else { None }
     }
 
     fn oldest_id_ends(&self) -> Option<u64> {
@@ -110,8 +132,8 @@ impl Machine {
     /// When there is something to expire, by the wall clock.
     pub fn expiry(&self) -> Option<u64> {
         earliest([
-            self.aging().map(|(due, _)| due),
-            self.messages.deadlines.first().filter(|_| !self.config.sealed).map(|&(due, _)| due),
+            self.aging_due(),
+            self.messages.chunks.deadlines.first().filter(|_| !self.config.sealed).map(|&(due, _)| due),
             self.oldest_id_ends().map(|end| end.saturating_add(IDS_GRACE)),
         ])
     }
@@ -119,20 +141,15 @@ impl Machine {
     fn expire(&mut self, time: u64, budget: &mut Budget) -> Poll<()> {
         loop {
             ready!(budget.take(2));
-            if let Some((_, entry)) = self.aging().filter(|&(due, _)| due <= time) {
+            if let Some((_, entry)) = ready!(self.aging()).filter(|&(due, _)| due <= time) {
                 self.aged_to = entry.sequence + 1;
                 if entry.flags & IS_AGELESS == 0 {
                     self.expire_one(entry, time, budget);
                 }
-            } else if let Some(&(due, sequence)) = self.messages.deadlines.first()
-                && due <= time
-                && !self.config.sealed
+            } else if !self.config.sealed
+                && let Some(entry) = ready!(self.messages.expired(time, budget))
             {
-                self.expire_one(
-                    self.messages.get(sequence).expect("a deadline goes with its message"),
-                    time,
-                    budget,
-                );
+                self.expire_one(entry, time, budget);
             } else if self.oldest_id_ends().is_some_and(|end| end <= time) {
                 self.duplicates.forget_oldest();
             } else {
@@ -144,7 +161,7 @@ impl Machine {
     fn expire_one(&mut self, entry: Entry, time: u64, budget: &mut Budget) {
         let ttl = self.config.subject_delete_marker_ttl as u64;
         let leaves_marker =
-            ttl > 0 && entry.flags & IS_MARKER == 0 && self.messages.siblings(entry).count() == 1;
+            ttl > 0 && entry.flags & IS_MARKER == 0 && self.messages.occurrences(entry.subject).count() == 1;
         let subject = leaves_marker.then(|| self.messages.subject(entry).to_owned());
         self.remove(entry, budget);
         if let Some(subject) = subject {

@@ -5,10 +5,11 @@ use crate::budget::Budget;
 use crate::config::stream::StreamConfig;
 use crate::consumer::set::Consumers;
 use crate::filter::Filter;
-use crate::index::chunk::Entry;
 use crate::index::duplicates::Duplicates;
 use crate::index::messages::Messages;
-use crate::index::sequences::Sequences;
+use crate::index::page::Entry;
+use crate::index::pager::Load;
+use crate::index::tally::Tally;
 use crate::json::without_empty;
 use crate::time::{SECOND, Time};
 use serde::{Deserialize, Serialize};
@@ -34,8 +35,8 @@ pub struct Counters {
     pub positions: BTreeMap<String, Position>,
     /// Sequences whose entries or index could not be recovered.
     pub lost: Vec<Range<u64>>,
-    /// Their removal is ordered. A checkpoint has the acknowledgements, so it must have these too.
-    pub releasing: Sequences,
+    /// The subject patterns that mirrors and sources copy. They count as interest.
+    pub copied: Vec<String>,
 }
 
 /// It says that the last message of a subject has expired.
@@ -67,16 +68,24 @@ pub struct Machine {
     /// The same as JSON.
     pub config_text: String,
     pub counters: Counters,
+    /// The value of [`Counters::index`] that a checkpoint last saved.
+    pub saved_index: u64,
     pub messages: Messages,
     pub duplicates: Duplicates,
     pub consumers: Consumers,
     pub is_deleted: bool,
+    /// An index page is lost. Commands could have different results without it, so none may be applied.
+    pub is_broken: bool,
     /// Those that the last call of `apply` has stored, if they are to be republished.
     pub markers: Vec<Marker>,
     /// Of the command that is being applied: its outcome once that is known, and what is left to do.
     pub(super) outcome: Option<Outcome>,
     pub(super) chore: Option<Chore>,
     pub(super) cursor: Option<u64>,
+    /// The subject of the message just stored, if it now exceeds its limit.
+    pub(super) overfull_subject: Option<u32>,
+    /// [`Counters::copied`] as a filter, unless it is empty.
+    pub(super) copied: Option<Filter>,
     /// All messages below are ageless.
     pub(super) aged_to: u64,
 }
@@ -84,21 +93,49 @@ pub struct Machine {
 impl Machine {
     pub fn new(birth: Birth, config_text: &str, chunk_bytes: usize) -> Machine {
         let config: StreamConfig = serde_json::from_str(config_text).expect("it was written from one");
+        let mut messages = Messages::new(config.storage, birth.seed, chunk_bytes);
+        messages.set_subject_limit(config.max_msgs_per_subject);
         Machine {
             counters: Counters { last: config.first_seq.saturating_sub(1), ..Counters::default() },
-            messages: Messages::new(config.storage, birth.seed, chunk_bytes),
+            messages,
             duplicates: Duplicates::new(birth.seed),
             consumers: Consumers::default(),
             config_text: config_text.to_owned(),
             is_deleted: false,
+            is_broken: false,
             markers: Vec::new(),
             outcome: None,
             chore: None,
             cursor: None,
+            overfull_subject: None,
+            copied: None,
             aged_to: 0,
+            saved_index: 0,
             birth,
             config,
         }
+    }
+
+    pub fn set_counters(&mut self, counters: Counters) {
+        let patterns = counters.copied.iter().map(String::as_str);
+        self.copied = (!counters.copied.is_empty()).then(|| Filter::new(patterns));
+        self.counters = counters;
+    }
+
+    /// Gives up a chunk whose page cannot be read. Returns the message for the operator.
+    pub fn lose(&mut self, page: Load, index_file: impl std::fmt::Display) -> String {
+        self.counters.lost.push(self.messages.lose(page));
+        (self.is_broken, self.chore) = (true, None);
+        self.consumers.change_all(|consumer| consumer.backlog.tally = Tally::EMPTY);
+        format!(
+            "stream {:?} has lost messages: neither {index_file} nor its segment can be read",
+            self.config.name
+        )
+    }
+
+    /// Whether a purge is removing messages without telling the consumers about each.
+    pub fn is_clearing(&self) -> bool {
+        matches!(self.chore, Some(Chore::Clear(..)))
     }
 
     /// The sequence of the next message.
@@ -108,12 +145,18 @@ impl Machine {
 
     /// That of the first; the next, if there is none.
     pub fn first(&self) -> u64 {
-        self.messages.at_least(0).map_or(self.end(), |entry| entry.sequence)
+        self.messages.first().map_or(self.end(), |(sequence, _)| sequence)
     }
 
+    /// Memory that eviction does not free.
     pub fn held_bytes(&self) -> usize {
+        self.resident_bytes() + self.messages.chunks.weight[1]
+    }
+
+    /// Memory that a checkpoint does not free either.
+    pub fn resident_bytes(&self) -> usize {
         16 * self.config_text.len()
-            + self.messages.held_bytes()
+            + self.messages.resident_bytes()
             + self.duplicates.bytes()
             + self.consumers.bytes
     }
@@ -127,7 +170,6 @@ impl Machine {
     pub(super) fn remove(&mut self, entry: Entry, budget: &mut Budget) {
         self.consumers.removing(entry, &self.messages, budget);
         self.messages.remove(entry, budget);
-        self.counters.releasing.remove(entry.sequence);
     }
 
     /// Takes a sequence out of those that are reported as lost. Returns whether it was one.
@@ -150,7 +192,7 @@ impl Machine {
         let mut state = json!({
             "messages": messages.count, "bytes": messages.bytes,
             "first_seq": if counters.last == 0 && self.config.first_seq != 1 { 0 } else { self.first() },
-            "first_ts": Time(messages.at_least(0).map_or(0, |entry| entry.time)),
+            "first_ts": Time(messages.first().map_or(0, |(_, time)| time)),
             "last_seq": counters.last, "last_ts": Time(counters.last_time),
             "num_subjects": messages.subjects.count(),
             "num_deleted": self.end() - self.first() - messages.count,
@@ -165,21 +207,18 @@ impl Machine {
                 .chain(messages.unreadable.iter())
                 .take(LOST_SHOWN_MAX)
                 .collect();
-            let bytes: u64 = lost
-                .iter()
-                .filter_map(|&sequence| messages.get(sequence))
-                .map(|entry| messages.size_of(entry))
-                .sum();
+            let bytes = messages.unreadable_bytes;
             state["lost"] = json!({ "msgs": lost, "bytes": bytes });
         }
         without_empty(state, "messages bytes first_seq last_seq consumer_count")
     }
 
-    /// Recounts every running sum.
-    pub fn check(&self) {
-        self.messages.check();
+    /// Recomputes every total. `entries` are those of all live messages, if they are available.
+    pub fn check(&self, entries: Option<&[Entry]>) {
+        self.messages.chunks.check();
+        entries.inspect(|entries| self.messages.check(entries));
         for (_, consumer) in &self.consumers.all {
-            consumer.check(&self.messages);
+            entries.inspect(|entries| consumer.check(&self.messages, entries));
             assert!(
                 consumer.progress.delivered.stream_seq < self.end().max(consumer.definition.start),
                 "no consumer is ahead of its stream"

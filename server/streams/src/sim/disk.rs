@@ -43,6 +43,9 @@ pub struct Disk {
     pub fuse: Option<usize>,
     /// Sabotage: syncs of such files, or with `None` of the directory, do nothing.
     pub lies: BTreeSet<Option<FileKind>>,
+    /// This many reads fail.
+    pub read_errors: usize,
+    pub written_bytes: BTreeMap<FileKind, usize>,
     pub syncs: u64,
     pub segment_reads: u64,
 }
@@ -114,6 +117,7 @@ impl Disk {
                 {
                     return Err(Failure::Full);
                 }
+                *self.written_bytes.entry(name.kind).or_default() += bytes.len();
                 (offset as usize, bytes, sync)
             }
             Action::Punch { offset, bytes } => {
@@ -160,6 +164,10 @@ impl Files for Disk {
     fn run(&mut self, name: FileName, action: Action) -> Result<Vec<u8>, Failure> {
         if let Action::Read { offset, bytes } = action {
             self.segment_reads += u64::from(name.kind == FileKind::Segment);
+            if self.read_errors > 0 {
+                self.read_errors -= 1;
+                return Err(broken());
+            }
             let rest =
                 self.files.get(&name).ok_or_else(broken)?.seen.get(offset as usize..).unwrap_or_default();
             return Ok(rest[..bytes.min(rest.len())].to_vec());

@@ -2,9 +2,12 @@
 
 mod dice;
 mod disk;
+mod inspect;
 
+pub use crate::store::flush::{HardState, Record};
 pub use dice::Dice;
 pub use disk::{Disk, Fault, File, SECTOR};
+pub use inspect::{check, describe, log_bounds, records, replicate, reseal_flush};
 
 use crate::engine::Streams;
 use crate::settings::Settings;

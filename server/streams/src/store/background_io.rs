@@ -1,46 +1,64 @@
-//! Sequences of background disk operations, each small enough not to delay a flush for long.
+//! Writes a file in operations small enough not to delay a flush for long.
 
 use super::disk::{Action, BLOCK_BYTES, FileName};
-use super::frame::{self, HEAD_BYTES};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-const WRITE_BYTES_MAX: usize = 128 << 10;
+const WRITE_BYTES_MAX: u64 = 256 << 10;
 
-/// What is to be in a new file. Nothing is copied or summed before it is written.
-#[derive(Clone, Debug, Default)]
-pub struct Content {
-    /// With the seed of its frame, if it has one.
-    pieces: VecDeque<(Arc<Vec<u8>>, Option<u64>)>,
-    /// What the pieces leave of it is zeros.
-    pub bytes: u64,
+/// Appends to a file. The bytes are shared with their owner until they are written.
+#[derive(Debug)]
+pub struct Appender {
+    pub file: FileName,
+    pieces: VecDeque<Arc<Vec<u8>>>,
+    /// The length of the file with all pieces. Zeros fill what they leave of it.
+    pub length: u64,
     written: u64,
-    /// Of the first piece.
+    /// How much of the first piece is written.
     taken: usize,
+    pub has_created: bool,
 }
 
-impl Content {
-    pub fn zeros(bytes: u64) -> Content {
-        Content { bytes, ..Content::default() }
+impl Appender {
+    /// At offset 0, the file is created before the first write.
+    pub fn new(file: FileName, offset: u64) -> Appender {
+        Appender {
+            file,
+            pieces: VecDeque::new(),
+            length: offset,
+            written: offset,
+            taken: 0,
+            has_created: false,
+        }
     }
 
-    pub fn push(&mut self, piece: Arc<Vec<u8>>, seed: Option<u64>) {
-        self.bytes += (piece.len() + seed.map_or(0, |_| HEAD_BYTES)) as u64;
-        self.pieces.push_back((piece, seed));
+    pub fn zeros(file: FileName, length: u64) -> Appender {
+        Appender { length, ..Appender::new(file, 0) }
     }
 
-    fn next_write(&mut self) -> Action {
-        let length =
-            ((self.bytes - self.written) as usize).min(WRITE_BYTES_MAX).next_multiple_of(BLOCK_BYTES);
+    pub fn push(&mut self, piece: &Arc<Vec<u8>>) {
+        self.length += piece.len() as u64;
+        self.pieces.push_back(Arc::clone(piece));
+    }
+
+    pub fn is_backlogged(&self) -> bool {
+        self.length.saturating_sub(self.written) > 2 * WRITE_BYTES_MAX
+    }
+
+    /// The next operation. The last write also syncs the file, so it waits for `is_complete`.
+    pub fn next(&mut self, is_complete: bool) -> Option<(FileName, Action)> {
+        let left = self.length.saturating_sub(self.written);
+        if left <= if is_complete { 0 } else { WRITE_BYTES_MAX } {
+            return None;
+        }
+        if self.written == 0 && !std::mem::replace(&mut self.has_created, true) {
+            return Some((self.file, Action::Create));
+        }
+        let length = (left.min(WRITE_BYTES_MAX) as usize).next_multiple_of(BLOCK_BYTES);
         let (offset, mut bytes) = (self.written, Vec::with_capacity(length));
         while bytes.len() < length
-            && let Some((piece, seed)) = self.pieces.front_mut()
+            && let Some(piece) = self.pieces.front()
         {
-            if let Some(seed) = seed.take() {
-                let head = frame::head(seed, piece).to_vec();
-                self.pieces.push_front((Arc::new(head), None));
-                continue;
-            }
             let end = piece.len().min(self.taken + length - bytes.len());
             bytes.extend_from_slice(&piece[self.taken..end]);
             self.taken = end;
@@ -51,45 +69,32 @@ impl Content {
         }
         bytes.resize(length, 0);
         self.written += length as u64;
-        Action::Write { offset, bytes, sync: self.written >= self.bytes }
+        Some((self.file, Action::Write { offset, bytes, sync: self.written >= self.length }))
     }
 }
 
+/// Files that become durable together.
 #[derive(Debug)]
-enum Step {
-    Act(Action),
-    Fill(Content),
+pub struct FileSet<const N: usize> {
+    pub files: [Appender; N],
+    is_directory_synced: bool,
 }
 
-#[derive(Debug, Default)]
-pub struct Script(VecDeque<(FileName, Step)>);
-
-impl Script {
-    /// Makes those of these files that have some content, durably.
-    pub fn making(files: impl IntoIterator<Item = (FileName, Content)>) -> Script {
-        let mut script = Script::default();
-        for (file, content) in files.into_iter().filter(|(_, content)| content.bytes > 0) {
-            script.0.extend([(file, Step::Act(Action::Create)), (file, Step::Fill(content))]);
-        }
-        let last = script.0.back().expect("there is something to make").0;
-        script.0.push_back((last, Step::Act(Action::SyncDirectory)));
-        script
+impl<const N: usize> FileSet<N> {
+    pub fn new(files: [Appender; N]) -> FileSet<N> {
+        FileSet { files, is_directory_synced: false }
     }
-}
 
-impl Iterator for Script {
-    type Item = (FileName, Action);
+    pub fn created(&self) -> impl Iterator<Item = FileName> {
+        self.files.iter().filter(|appender| appender.has_created).map(|appender| appender.file)
+    }
 
-    fn next(&mut self) -> Option<(FileName, Action)> {
-        match self.0.pop_front()? {
-            (file, Step::Act(action)) => Some((file, action)),
-            (file, Step::Fill(mut content)) => {
-                let write = content.next_write();
-                if content.written < content.bytes {
-                    self.0.push_front((file, Step::Fill(content)));
-                }
-                Some((file, write))
-            }
-        }
+    /// The next operation. `None` with `is_complete` means that everything is durable.
+    pub fn next(&mut self, is_complete: bool) -> Option<(FileName, Action)> {
+        self.files.iter_mut().find_map(|appender| appender.next(is_complete)).or_else(|| {
+            let file = self.created().next().filter(|_| is_complete && !self.is_directory_synced)?;
+            self.is_directory_synced = true;
+            Some((file, Action::SyncDirectory))
+        })
     }
 }

@@ -1,185 +1,307 @@
-//! A picture of each stream of a volume, taken between two of its entries, and the files that hold them.
+//! Saves what changed in each stream of a volume since the last checkpoint, over as many turns as that takes.
+//!
+//! A stream is saved in two passes. The first writes the bulk at the pace of the disk while the stream keeps
+//! changing. The second runs between two entries, with applying paused, and writes what changed meanwhile.
 
-use super::background_io::{Content, Script};
-use super::disk::{FileKind, FileName};
+use super::background_io::{Appender, FileSet};
+use super::disk::{Action, BLOCK_BYTES, FileKind, FileName};
 use super::flush::Mark;
-use super::frame::{self, HEAD_BYTES, Place};
+use super::frame::{self, HEAD_BYTES};
+use super::pages;
+use super::replica::Replica;
 use super::root::Root;
+use super::segments::Segments;
+use super::state::{Header, Item};
 use crate::budget::Budget;
-use crate::consumer::progress::Update;
-use crate::consumer::state::Definition;
-use crate::index::chunk::{Chunk, Removed};
-use crate::machine::command::Birth;
-use crate::machine::state::{Counters, Machine};
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
-use std::ops::Range;
+use crate::index::chunk::{BodiesPlace, Chunk, PagePlace, Summary};
+use crate::index::messages::Messages;
+use crate::index::pager::{Load, Part};
+use crate::machine::state::Machine;
+use std::borrow::Cow;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 
-/// With more segments than this that are small, those are merged.
-const SMALL_SEGMENTS_MAX: usize = 16;
-
-/// A chunk on disk.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Extent {
-    pub stream: u64,
-    pub key: u64,
-    pub sequences: Range<u64>,
-    pub place: Place,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Picture {
-    pub stream: u64,
-    pub birth: Birth,
-    pub config: String,
-    pub counters: Counters,
-    pub chunks: Vec<(Extent, Removed)>,
-    pub consumers: Vec<(Definition, Update)>,
-    /// Frames of message ids that follow it.
-    pub pages: usize,
-}
-
-/// The frames of a state file.
-#[derive(Debug, Serialize, Deserialize)]
-pub enum Part {
-    Stream(Box<Picture>),
-    End(BTreeMap<u64, Segment>),
-}
-
-/// Its length, and how much of that is messages that are still there.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct Segment {
-    bytes: u64,
-    live: u64,
-}
-
-/// What a state names.
-#[derive(Debug, Default)]
-pub struct Layout {
-    pub extents: Vec<Extent>,
-    pub segments: BTreeMap<u64, Segment>,
-    pub state_bytes: u64,
-}
-
-#[derive(Debug, Default)]
-pub struct Checkpoint {
-    pub number: u64,
-    /// Every picture has all flushes up to this one.
-    pub mark: Mark,
-    root: Root,
-    segment: Content,
-    index: Content,
-    state: Content,
-    pub layout: Layout,
-
-    /// The chunks that it writes, and their versions.
-    pub fresh: Vec<(Extent, u64)>,
-}
-
-pub const SEGMENT_KINDS: [FileKind; 2] = [FileKind::Segment, FileKind::Index];
 pub const STATE_KINDS: [FileKind; 2] = [FileKind::State, FileKind::StateCopy];
+const FRAME_BYTES: usize = 32 << 10;
+
+/// How far one stream is saved.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Cursor {
+    /// The checkpoint must include the entries up to this index.
+    pub index: u64,
+    pub has_begun: bool,
+    is_second_pass: bool,
+    subject: u32,
+    chunk: u64,
+    consumer: usize,
+}
+
+impl Cursor {
+    pub fn new(index: u64) -> Cursor {
+        Cursor { index, ..Cursor::default() }
+    }
+}
+
+/// A chunk that a checkpoint writes.
+#[derive(Debug)]
+pub struct Written {
+    pub stream: u64,
+    pub page: Load,
+    pub places: (BodiesPlace, PagePlace),
+}
+
+#[derive(Debug)]
+pub struct Checkpoint {
+    /// The volume's root, with this checkpoint's numbers.
+    root: Root,
+    /// It starts new state files instead of appending to them.
+    pub is_full: bool,
+    /// The state, its copy, the segment and the index.
+    files: FileSet<4>,
+    frame: Vec<u8>,
+    stream: Option<u64>,
+    subject: String,
+    is_complete: bool,
+    pub written: Vec<Written>,
+}
 
 impl Checkpoint {
-    pub fn new(root: &Root, number: u64, mark: Mark) -> Checkpoint {
-        Checkpoint { number, mark, root: root.clone(), ..Checkpoint::default() }
-    }
-
-    pub fn add(&mut self, stream: u64, machine: &mut Machine, budget: &mut Budget) {
-        let chunks = machine
-            .messages
-            .chunks
-            .all()
-            .iter()
-            .map(|(&key, chunk)| (self.add_chunk(stream, key, chunk), chunk.removed()))
-            .collect();
-        let logged = machine.consumers.all.iter_mut().filter(|(_, consumer)| consumer.is_logged);
-        let consumers =
-            logged.map(|(_, consumer)| (consumer.definition.clone(), consumer.progress.save())).collect();
-        let (birth, config, counters, pages) = (
-            machine.birth.clone(),
-            machine.config_text.clone(),
-            machine.counters.clone(),
-            machine.duplicates.save(),
-        );
-        let picture = frame::encode(&Part::Stream(Box::new(Picture {
-            stream,
-            birth,
-            config,
-            counters,
-            chunks,
-            consumers,
-            pages: pages.len(),
-        })));
-        budget.charge(picture.len() / 8);
-        [Arc::new(picture)].into_iter().chain(pages).for_each(|piece| self.add_to_state(piece));
-    }
-
-    fn add_to_state(&mut self, piece: Arc<Vec<u8>>) {
-        self.state
-            .push(piece, Some(frame::seed(self.root.salt(FileKind::State), self.number, self.state.bytes)));
-    }
-
-    fn add_chunk(&mut self, stream: u64, key: u64, chunk: &Chunk) -> Extent {
-        let place = chunk.place.unwrap_or(Place {
-            segment: self.number,
-            offset: self.segment.bytes,
-            bytes: chunk.bytes(),
-            index_offset: self.index.bytes,
-            index_bytes: HEAD_BYTES + chunk.index.len(),
-        });
-        let extent = Extent {
-            stream,
-            key,
-            sequences: chunk.entry(0).sequence..chunk.entry(chunk.slots() - 1).sequence + 1,
-            place,
-        };
-        if chunk.place.is_none() {
-            let seed = Some(frame::seed(self.root.salt(FileKind::Index), place.segment, place.index_offset));
-            self.segment.push(chunk.bodies.clone().expect("what is not on disk is in memory"), None);
-            self.segment.push(Arc::clone(&chunk.index), seed);
-            self.index.push(Arc::clone(&chunk.index), seed);
-            self.fresh.push((extent.clone(), chunk.version));
+    /// The checkpoint includes every flush up to `mark`.
+    pub fn new(root: &Root, mark: Mark, is_full: bool) -> Checkpoint {
+        let mut root = root.clone();
+        (root.checkpoint, root.checkpointed) = (root.checkpoint + 1, mark);
+        if is_full {
+            (root.state, root.state_bytes) = (root.checkpoint, 0);
         }
-        self.layout.segments.entry(place.segment).or_default().live +=
-            (chunk.live_bytes + place.index_bytes * chunk.count / chunk.slots()) as u64;
-        self.layout.extents.push(extent.clone());
-        extent
-    }
-
-    pub fn files(&self) -> impl Iterator<Item = FileName> {
-        SEGMENT_KINDS.into_iter().chain(STATE_KINDS).map(|kind| kind.named(self.root.volume, self.number))
-    }
-
-    /// All pictures are there: what writes them.
-    pub fn script(&mut self, before: &Layout) -> Script {
-        for (number, segment) in &mut self.layout.segments {
-            segment.bytes = before.segments.get(number).map_or(self.segment.bytes, |old| old.bytes);
+        let [state, copy] =
+            STATE_KINDS.map(|kind| Appender::new(kind.named(root.volume, root.state), root.state_bytes));
+        let new = |kind: FileKind| Appender::new(kind.named(root.volume, root.checkpoint), 0);
+        Checkpoint {
+            files: FileSet::new([state, copy, new(FileKind::Segment), new(FileKind::Index)]),
+            root,
+            is_full,
+            frame: vec![0; HEAD_BYTES],
+            stream: None,
+            subject: String::new(),
+            is_complete: false,
+            written: Vec::new(),
         }
-        self.add_to_state(Arc::new(frame::encode(&Part::End(self.layout.segments.clone()))));
-        self.layout.state_bytes = self.state.bytes;
-        let [segment, index, state] =
-            [&mut self.segment, &mut self.index, &mut self.state].map(std::mem::take);
-        Script::making(self.files().zip([segment, index, state.clone(), state]))
     }
-}
 
-impl Layout {
-    /// The chunks of segments that are mostly dead, or small, the emptiest first, up to about so many bytes.
-    pub fn to_relocate(&self, bytes_max: u64) -> Vec<Extent> {
-        let is_small = |segment: &&Segment| segment.bytes < bytes_max / 32;
-        let merges = self.segments.values().filter(is_small).count() > SMALL_SEGMENTS_MAX;
-        let is_wasteful =
-            |(_, segment): &(&u64, &Segment)| 2 * segment.live < segment.bytes || merges && is_small(segment);
-        let mut wasteful: Vec<(&u64, &Segment)> = self.segments.iter().filter(is_wasteful).collect();
-        wasteful.sort_by_key(|(_, segment)| segment.live * 1024 / segment.bytes);
-        let (mut chosen, mut bytes) = (std::collections::BTreeSet::new(), 0);
-        for (number, segment) in wasteful {
-            if bytes < bytes_max {
-                chosen.insert(number);
+    /// Whether first passes have to wait for the disk.
+    pub fn is_backlogged(&self) -> bool {
+        self.files.files[..2].iter().any(Appender::is_backlogged)
+    }
+
+    fn put(&mut self, stream: u64, item: &Item<'_>, budget: &mut Budget) {
+        let before = self.frame.len();
+        if self.stream.replace(stream) != Some(stream) {
+            frame::append(&Item::Stream(stream), &mut self.frame);
+        }
+        frame::append(item, &mut self.frame);
+        budget.charge((self.frame.len() - before) / if matches!(item, Item::Ids(_)) { 128 } else { 16 });
+        if self.frame.len() >= FRAME_BYTES {
+            self.end_frame();
+        }
+    }
+
+    fn end_frame(&mut self) {
+        let seed = frame::seed(self.root.salt(FileKind::State), self.root.state, self.files.files[0].length);
+        frame::seal(&mut self.frame, seed);
+        let frame = Arc::new(std::mem::replace(&mut self.frame, vec![0; HEAD_BYTES]));
+        self.files.files[..2].iter_mut().for_each(|file| file.push(&frame));
+    }
+
+    pub fn put_deletion(&mut self, stream: u64) {
+        self.put(stream, &Item::Deleted, &mut Budget::unbounded());
+    }
+
+    fn pace(&self, cursor: &Cursor, budget: &mut Budget) -> Poll<()> {
+        if !cursor.is_second_pass && self.is_backlogged() { Poll::Pending } else { budget.take(1) }
+    }
+
+    pub fn first_pass(
+        &mut self,
+        stream: u64,
+        machine: &mut Machine,
+        cursor: &mut Cursor,
+        budget: &mut Budget,
+    ) -> Poll<()> {
+        if cursor.is_second_pass {
+            return Poll::Ready(());
+        }
+        if !std::mem::replace(&mut cursor.has_begun, true) && self.is_full {
+            machine.messages.subjects.mark_all_unsaved();
+            machine.duplicates.unsaved = machine.duplicates.count;
+        }
+        let chunks = &mut machine.messages.chunks;
+        while self.is_full
+            && let Some((&key, chunk)) = chunks.all().range(cursor.chunk..).next()
+        {
+            cursor.chunk = key + 1;
+            if chunk.summary.is_written() {
+                self.put(stream, &Item::Chunk(key, Some(chunk.summary.clone())), budget);
+            } else {
+                chunks.change(key, |chunk| chunk.is_unsaved = true);
             }
-            bytes += segment.live;
+            ready!(self.pace(cursor, budget));
         }
-        self.extents.iter().filter(|extent| chosen.contains(&extent.place.segment)).cloned().collect()
+        cursor.chunk = u64::MAX;
+        ready!(self.put_tables(stream, machine, cursor, budget));
+        (cursor.is_second_pass, cursor.subject) = (true, 0);
+        Poll::Ready(())
+    }
+
+    /// No command may be applied from the first call until this is ready and the header is put.
+    pub fn second_pass(
+        &mut self,
+        stream: u64,
+        machine: &mut Machine,
+        cursor: &mut Cursor,
+        budget: &mut Budget,
+    ) -> Poll<()> {
+        ready!(self.put_tables(stream, machine, cursor, budget));
+        while cursor.consumer < machine.consumers.all.capacity() {
+            let consumer = machine.consumers.all.get_mut(cursor.consumer);
+            cursor.consumer += 1;
+            if let Some(consumer) = consumer.filter(|consumer| consumer.is_logged)
+                && (std::mem::take(&mut consumer.is_unsaved) || self.is_full)
+            {
+                let (definition, progress) = (consumer.definition.clone(), consumer.committed().save());
+                self.put(stream, &Item::Consumer(&consumer.config.name, definition, progress), budget);
+                ready!(budget.take(1));
+            }
+        }
+        while let Some(key) = machine.messages.chunks.pop_unsaved() {
+            self.put_chunk(stream, key, &mut machine.messages, budget);
+            ready!(budget.take(4));
+        }
+        Poll::Ready(())
+    }
+
+    fn put_tables(
+        &mut self,
+        stream: u64,
+        machine: &mut Machine,
+        cursor: &mut Cursor,
+        budget: &mut Budget,
+    ) -> Poll<()> {
+        let subjects = &mut machine.messages.subjects;
+        if std::mem::take(&mut subjects.was_cleared) {
+            self.put(stream, &Item::ClearSubjects, budget);
+        }
+        while let Some(number) = subjects.pop_unsaved(cursor.subject) {
+            let (name, occurrences) =
+                (&subjects.at(number).name, Cow::Borrowed(&subjects.at(number).occurrences));
+            let shared = name.bytes().zip(self.subject.bytes()).take_while(|(own, last)| own == last).count();
+            let shared = name.floor_char_boundary(shared);
+            self.put(stream, &Item::Subject { number, shared, suffix: &name[shared..], occurrences }, budget);
+            name.as_str().clone_into(&mut self.subject);
+            cursor.subject = number + 1;
+            ready!(self.pace(cursor, budget));
+        }
+        cursor.subject = u32::MAX;
+        while let Some(records) = machine.duplicates.pop_unsaved() {
+            self.put(stream, &Item::Ids(records.into()), budget);
+            if machine.duplicates.unsaved > 0 {
+                ready!(self.pace(cursor, budget));
+            }
+        }
+        Poll::Ready(())
+    }
+
+    fn put_chunk(&mut self, stream: u64, key: u64, messages: &mut Messages, budget: &mut Budget) {
+        let summary = match messages.chunks.all().get(&key).map(|chunk| &chunk.summary) {
+            // The rewritten chunk and the old key are both unsaved again.
+            Some(summary) if summary.bodies_at.is_none() && summary.is_sparse() => {
+                return messages.rewrite(key, None, budget);
+            }
+            Some(summary) if !summary.is_written() => {
+                Some(messages.chunks.change(key, |chunk| self.write_chunk(stream, key, chunk, budget)))
+            }
+            summary => summary.cloned(),
+        };
+        self.put(stream, &Item::Chunk(key, summary), budget);
+    }
+
+    /// The chunk itself learns its places only once the checkpoint is durable.
+    fn write_chunk(&mut self, stream: u64, key: u64, chunk: &mut Chunk, budget: &mut Budget) -> Summary {
+        chunk.seal();
+        let ([_, _, file, index], segment) = (&mut self.files.files, self.root.checkpoint);
+        let bodies_at = chunk.summary.bodies_at.unwrap_or_else(|| {
+            let offset = file.length;
+            chunk.loaded().blocks.iter().flatten().for_each(|block| file.push(&block.bytes));
+            BodiesPlace { segment, offset, encoding: 0 }
+        });
+        let page =
+            Arc::new(pages::encode(&chunk.loaded().page, pages::seed(&self.root, segment, index.length)));
+        let page_at =
+            PagePlace { segment, offset: file.length, index_offset: index.length, bytes: page.len() as u32 };
+        file.push(&page);
+        index.push(&page);
+        budget.charge_bytes(page.len());
+        self.written.push(Written {
+            stream,
+            page: Load::new(key, chunk, Part::Page),
+            places: (bodies_at, page_at),
+        });
+        let mut summary = chunk.summary.clone();
+        (summary.bodies_at, summary.page_at) = (Some(bodies_at), Some(page_at));
+        summary
+    }
+
+    pub fn put_header(
+        &mut self,
+        stream: u64,
+        machine: &Machine,
+        replica: Option<Replica>,
+        budget: &mut Budget,
+    ) {
+        let logged = machine.consumers.all.iter().filter(|(_, consumer)| consumer.is_logged);
+        let header = Header {
+            birth: machine.birth.clone(),
+            config: machine.config_text.clone(),
+            counters: machine.counters.clone(),
+            bytes: machine.messages.bytes,
+            ids: machine.duplicates.count,
+            consumers: logged
+                .map(|(_, consumer)| (consumer.config.name.clone(), consumer.backlog.tally))
+                .collect(),
+            replica,
+        };
+        self.put(stream, &Item::Header(Box::new(header)), budget);
+    }
+
+    /// The number and length of the new segment, if there is one.
+    pub fn segment(&self) -> Option<(u64, u64)> {
+        Some((self.root.checkpoint, self.files.files[2].length)).filter(|&(_, bytes)| bytes > 0)
+    }
+
+    /// Call this once all streams are saved.
+    pub fn complete(&mut self, segments: &Segments) {
+        if !std::mem::replace(&mut self.is_complete, true) {
+            let old = segments
+                .0
+                .iter()
+                .take_while(|_| self.is_full)
+                .map(|(&number, segment)| (number, segment.bytes));
+            frame::append(&Item::End(old.chain(self.segment()).collect()), &mut self.frame);
+            self.end_frame();
+        }
+    }
+
+    pub fn next_operation(&mut self) -> Option<(FileName, Action)> {
+        self.files.next(self.is_complete)
+    }
+
+    pub fn created_files(&self) -> impl Iterator<Item = FileName> {
+        self.files.created()
+    }
+
+    /// Makes a root name this checkpoint.
+    pub fn enter_in(&self, root: &mut Root) {
+        (root.state, root.checkpoint, root.checkpointed) =
+            (self.root.state, self.root.checkpoint, self.root.checkpointed);
+        root.state_bytes = self.files.files[0].length.next_multiple_of(BLOCK_BYTES as u64);
     }
 }

@@ -1,4 +1,4 @@
-//! What one write adds to a log: a frame of a header and entries, padded to whole blocks.
+//! What one write adds to a log: a frame of a header and records, padded to whole blocks.
 
 use super::disk::BLOCK_BYTES;
 use super::frame::{self, HEAD_BYTES};
@@ -10,33 +10,56 @@ pub const OVERHEAD_BYTES: usize = 64;
 /// A flush among all that were ever written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct Mark {
-    /// Counted without gaps. Numbers behind the end that a start found come again, in a later term.
+    /// Counted without gaps. Numbers behind the end that a start found come again, in a later epoch.
     pub number: u64,
     /// Starts of the volume so far.
-    pub term: u64,
+    pub epoch: u64,
+}
+
+impl Mark {
+    pub fn is_after(self, other: Mark) -> bool {
+        (self.epoch, self.number) > (other.epoch, other.number)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Header {
     pub mark: Mark,
-    pub previous_term: u64,
+    pub previous_epoch: u64,
     /// All up to this number had been synced when it was written.
     pub durable: u64,
 }
 
-/// Commands of one stream. Without any, it only bears witness to the entry before.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Entry<'a> {
-    pub stream: u64,
-    /// Counts the stream's entries from 1.
-    pub index: u64,
-    /// The stream's last sequence before it.
-    pub anchor: u64,
-    #[serde(with = "serde_bytes")]
-    pub commands: &'a [u8],
+/// Raft's persistent state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct HardState {
+    pub term: u64,
+    pub vote: u64,
+    pub commit: u64,
 }
 
-/// To which entries are appended.
+/// What a flush says about one stream, whose number precedes the record. The order of variants is part of
+/// the format.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Record<'a> {
+    /// Commands that become durable together. With term 0 the stream is not replicated, and the entry is
+    /// committed once written. Otherwise it replaces all entries from its index on, and waits for a commit.
+    Entry {
+        term: u64,
+        index: u64,
+        #[serde(with = "serde_bytes")]
+        commands: &'a [u8],
+    },
+    HardState(HardState),
+    /// The stream's last sequence after the entry at `index`. If that entry is damaged, a repair uses this to
+    /// keep the sequences of later messages.
+    Witness {
+        index: u64,
+        last: u64,
+    },
+}
+
+/// Returns a buffer to which records are appended.
 pub fn begin(header: Header) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(BLOCK_BYTES);
     bytes.resize(HEAD_BYTES, 0);
@@ -45,12 +68,11 @@ pub fn begin(header: Header) -> Vec<u8> {
 }
 
 pub fn seal(bytes: &mut Vec<u8>, seed: u64) {
-    let (head, content) = bytes.split_at_mut(HEAD_BYTES);
-    head.copy_from_slice(&frame::head(seed, content));
+    frame::seal(bytes, seed);
     bytes.resize(bytes.len().next_multiple_of(BLOCK_BYTES), 0);
 }
 
-/// The header and the entries of the flush that the bytes begin with, and its length, if it is whole.
+/// The header and the records of the flush that the bytes begin with, and its length, if it is whole.
 pub fn read(seed: u64, bytes: &[u8]) -> Option<(Header, &[u8], usize)> {
     let content = frame::read(seed, bytes)?;
     let (header, entries) = postcard::take_from_bytes(content).ok()?;
@@ -58,10 +80,13 @@ pub fn read(seed: u64, bytes: &[u8]) -> Option<(Header, &[u8], usize)> {
         .filter(|flush| flush.2 <= bytes.len())
 }
 
-pub fn entries(mut bytes: &[u8]) -> impl Iterator<Item = Entry<'_>> {
-    std::iter::from_fn(move || {
-        let entry;
-        (entry, bytes) = postcard::take_from_bytes(bytes).ok()?;
-        Some(entry)
-    })
+/// Returns `None` if some record does not decode.
+pub fn records(mut bytes: &[u8]) -> Option<Vec<(u64, Record<'_>)>> {
+    let mut records = Vec::new();
+    while !bytes.is_empty() {
+        let record;
+        (record, bytes) = postcard::take_from_bytes(bytes).ok()?;
+        records.push(record);
+    }
+    Some(records)
 }

@@ -1,19 +1,9 @@
-//! Bytes behind their length and checksum, and where they are.
+//! Bytes behind their length and checksum.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use twox_hash::XxHash3_64;
 
 pub const HEAD_BYTES: usize = 16;
-
-/// Where a chunk is. Its index is a frame in the index file, and again behind its bodies in the segment.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Place {
-    pub segment: u64,
-    pub offset: u64,
-    pub bytes: usize,
-    pub index_offset: u64,
-    pub index_bytes: usize,
-}
 
 /// What a checksum begins with, so that nothing is valid in another store or at another place.
 pub fn seed(salt: u64, file: u64, offset: u64) -> u64 {
@@ -24,6 +14,17 @@ pub fn seed(salt: u64, file: u64, offset: u64) -> u64 {
 pub fn head(seed: u64, content: &[u8]) -> [u8; HEAD_BYTES] {
     let sum = XxHash3_64::oneshot_with_seed(seed, content);
     (u128::from(sum) << 64 | u128::from(content.len() as u64 ^ seed)).to_le_bytes()
+}
+
+/// Fills in the head of a frame, for which the first bytes are reserved.
+pub fn seal(frame: &mut [u8], seed: u64) {
+    let (own, content) = frame.split_at_mut(HEAD_BYTES);
+    own.copy_from_slice(&head(seed, content));
+}
+
+/// The length that the frame at the start of `bytes` claims to have, with its head.
+pub fn length(seed: u64, bytes: &[u8]) -> Option<usize> {
+    ((u64::from_le_bytes(*bytes.first_chunk()?) ^ seed) as usize).checked_add(HEAD_BYTES)
 }
 
 /// The content of the frame that the bytes begin with, if that is whole.

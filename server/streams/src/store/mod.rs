@@ -1,14 +1,18 @@
-//! What is on disk. A *volume* is one log with its checkpoints, shared by some streams of one shard.
+//! The files of a store. A *volume* is one write-ahead log with its checkpoints, shared by many streams.
 //!
-//! The log holds commands since the last checkpoint. A checkpoint is a state, and segments with the bodies of
-//! messages. The root names both. All but the log and the bodies is written twice.
+//! The log holds the commands since the last checkpoint. A checkpoint writes new messages to a segment and
+//! appends all other changes to the state. The root names both. See `docs/reference/storage-format.md`.
 
 pub mod background_io;
 pub mod checkpoint;
 pub mod disk;
 pub mod flush;
 pub mod frame;
+pub mod pages;
 pub mod recovery;
+pub mod replica;
 pub mod root;
+pub mod segments;
+pub mod state;
 pub mod volume;
 pub mod wal;

@@ -7,7 +7,7 @@ use super::frame;
 use serde::{Deserialize, Serialize};
 
 /// Of all files, and of the rules by which commands are applied.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Root {
@@ -18,14 +18,22 @@ pub struct Root {
     /// How many the store has.
     volumes: u16,
     pub(crate) generation: u64,
-    pub(crate) term: u64,
+    /// How often the volume was started.
+    pub(crate) epoch: u64,
     /// The lengths of the log's files.
     pub(crate) wal: Vec<u64>,
-    /// The number of the last checkpoint, 0 if there is none, and the last flush that it has.
+    /// The number of the state files, 0 if there are none, and the last flush that they include.
     pub(crate) state: u64,
     pub(crate) checkpointed: Mark,
     /// The log does not end before this flush.
     pub(crate) durable: u64,
+    /// A bit for each extension that a reader must know, such as compression. None is defined.
+    features: u64,
+    /// The number of the last checkpoint, and the length of the state up to its end.
+    pub(crate) checkpoint: u64,
+    pub(crate) state_bytes: u64,
+    /// Flushes up to this epoch are in format 1.
+    pub(crate) format1_epoch: u64,
     /// The copy that is to be overwritten first: it is not the newer one.
     #[serde(skip)]
     older: u64,
@@ -71,13 +79,30 @@ impl Root {
         Ok(())
     }
 
+    /// Whether the last checkpoint was written in format 1.
+    pub(crate) fn has_format1_state(&self) -> bool {
+        self.state > 0 && self.state_bytes == 0
+    }
+
+    fn decode(content: &[u8]) -> Option<Root> {
+        // A format 1 root lacks the last four fields, which these zeros supply.
+        let root: Root = postcard::from_bytes(&[content, &[0; 4]].concat()).ok()?;
+        match (root.format, root.features) {
+            (1, 0) => {
+                Some(Root { format: FORMAT, checkpoint: root.state, format1_epoch: root.epoch, ..root })
+            }
+            (FORMAT, 0) => Some(root),
+            _ => None,
+        }
+    }
+
     fn read(files: &mut dyn Files, volume: u16) -> Result<Option<Root>, String> {
         let mut copies = Vec::new();
         for copy in 0..2 {
             let file = FileKind::Root.named(volume, copy);
             let bytes = files.run(file, Action::Read { offset: 0, bytes: BLOCK_BYTES }).unwrap_or_default();
             let Some(content) = frame::read(volume.into(), &bytes) else { continue };
-            let root = postcard::from_bytes::<Root>(content).ok().filter(|root| root.format == FORMAT);
+            let root = Root::decode(content);
             copies.push(Root {
                 older: 1 - copy,
                 ..root.ok_or_else(|| format!("{file} was written by another version of ringbolt"))?

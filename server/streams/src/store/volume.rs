@@ -1,16 +1,19 @@
 //! A volume at work: its log grows, checkpoints are written, roots name them, and old files go. One such
 //! operation is in flight at a time, beside the log's own.
 
-use super::background_io::{Content, Script};
-use super::checkpoint::{Checkpoint, Extent, Layout, SEGMENT_KINDS, STATE_KINDS};
+use super::background_io::{Appender, FileSet};
+use super::checkpoint::{Checkpoint, Cursor, STATE_KINDS, Written};
 use super::disk::{Action, Failure, FileKind, FileName, Operation, Tag};
+use super::flush::Record;
 use super::root::Root;
+use super::segments::{SEGMENT_KINDS, Segments};
 use super::wal::Wal;
 use crate::error::{DISK_FULL, READ_ONLY, Result};
+use crate::index::chunks::{Chunks, Retired, UsageChanges};
 use crate::scheduler::earliest;
 use crate::settings::{Sizes, SyncPolicy};
 use crate::time::SECOND;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// What has changed is in a checkpoint after so long, however little it is.
 const CHECKPOINT_NANOS: u64 = 30 * SECOND;
@@ -30,7 +33,9 @@ pub struct Volume {
     /// As both copies have it.
     pub root: Root,
     pub wal: Wal,
-    pub layout: Layout,
+    pub segments: Segments,
+    /// The length of the last full checkpoint. With 0, the next checkpoint must be a full one.
+    pub full_state_bytes: u64,
     /// Nothing is written any more.
     pub has_failed: bool,
     /// Messages are refused until a checkpoint has found room.
@@ -41,17 +46,25 @@ pub struct Volume {
     /// Since when something is not in a checkpoint.
     pub changed_since: Option<u64>,
     pub checkpoints: u64,
-    /// Streams that have an entry for the next flush, and those whose last entry no flush bears witness to.
+    /// Streams that have records for the next flush.
     pub waiting: VecDeque<u64>,
-    pub unwitnessed: BTreeSet<u64>,
-    /// The checkpoint under way, and the streams that it has no picture of yet.
+    pub witnesses: VecDeque<(u64, Record<'static>)>,
+    /// The checkpoint under way, the streams that it has yet to save, and those that wait for its writes.
     pub checkpoint: Option<Checkpoint>,
-    pub unpictured: BTreeSet<u64>,
-    pub relocating: Vec<Extent>,
+    pub unsaved: BTreeMap<u64, Cursor>,
+    pub throttled: BTreeSet<u64>,
+    /// Streams whose deletion the next checkpoint records.
+    pub deleted: Vec<(u64, UsageChanges)>,
+    /// The segments being compacted, and for each stream the key of the next chunk to look at.
+    pub compacting: BTreeSet<u64>,
+    pub relocating: BTreeMap<u64, u64>,
+    /// By segment: dead bodies with their streams, which can be punched out if the disk fills up.
+    pub retired: BTreeMap<u64, Vec<(u64, Retired)>>,
+    /// How many of their bytes were added since the last checkpoint began.
+    retired_bytes: u64,
     /// Nothing depends on these.
     pub tidying: VecDeque<(FileName, Action)>,
-    writing: Option<Script>,
-    growth: Option<(Script, u64)>,
+    growth: Option<FileSet<1>>,
     /// The next root, and which copy is next.
     rooting: Option<(Root, u64)>,
     flight: Option<(Job, FileName)>,
@@ -92,23 +105,54 @@ impl Volume {
         let of_log = earliest([self.wal.vouch_due, self.sync_due(policy)]).filter(|_| self.wal.is_idle());
         let of_checkpoint =
             self.changed_since.filter(|_| self.checkpoint.is_none()).map(|since| since + CHECKPOINT_NANOS);
-        earliest([of_log, self.retry_at.or(of_checkpoint), self.relocating.first().map(|_| 0)])
-            .filter(|_| !self.has_failed)
+        earliest([of_log, self.retry_at.or(of_checkpoint), self.shrink_due()]).filter(|_| !self.has_failed)
+    }
+
+    fn shrink_due(&self) -> Option<u64> {
+        let is_idle = self.changed_since.is_none() && self.checkpoint.is_none() && self.flight.is_none();
+        self.wal.shrink_due().filter(|_| is_idle && self.retry_at.is_none())
+    }
+
+    /// Gives up a file of an idle log, after a checkpoint if that is needed.
+    pub fn shrink_log(&mut self, now: u64) {
+        let is_busy = self.rooting.is_some() || self.growth.is_some() || !self.tidying.is_empty();
+        if is_busy || self.shrink_due().is_none_or(|due| due > now) {
+            return;
+        }
+        if self.wal.written.number > self.root.checkpointed.number {
+            return self.changed_since = Some(0);
+        }
+        let mut root = self.root.clone();
+        root.wal.pop();
+        self.wal.shrink();
+        self.begin_root(root);
+    }
+
+    pub fn take_retired(&mut self, stream: u64, chunks: &mut Chunks) {
+        for retired in std::mem::take(&mut chunks.retired) {
+            self.retired_bytes += retired.bytes;
+            self.retired.entry(retired.place.segment).or_default().push((stream, retired));
+        }
     }
 
     pub fn wants_checkpoint(&self, sizes: Sizes, is_urgent: bool, now: u64) -> bool {
-        // A large state is written less often, so that it is not most of what is written.
-        let bytes = (2 * self.layout.state_bytes).clamp(sizes.checkpoint_bytes, 4 * sizes.checkpoint_bytes);
-        let is_due = self
-            .changed_since
-            .is_some_and(|since| is_urgent || self.wal.bytes >= bytes || now >= since + CHECKPOINT_NANOS);
+        let is_large = self.wal.bytes.max(self.retired_bytes) >= sizes.checkpoint_bytes;
+        let is_due =
+            self.changed_since.is_some_and(|since| is_urgent || is_large || now >= since + CHECKPOINT_NANOS);
         let frees_log = self.wal.starving.is_some() && self.wal.wanted(&self.root, sizes).is_none();
         self.checkpoint.is_none() && self.retry_at.is_none() && (is_due || frees_log || self.is_full)
     }
 
-    pub fn begin_checkpoint(&mut self, streams: BTreeSet<u64>) {
-        self.checkpoint = Some(Checkpoint::new(&self.root, self.root.state + 1, self.wal.written));
-        (self.unpictured, self.changed_since, self.wal.bytes) = (streams, None, 0);
+    /// `live_bytes` is an upper estimate of what a full checkpoint would write to the state.
+    pub fn begin_checkpoint(&mut self, streams: BTreeMap<u64, Cursor>, live_bytes: u64, sizes: Sizes) {
+        let bytes_max = 2 * self.full_state_bytes.min(live_bytes) + sizes.wal_bytes / 2;
+        let is_full = self.full_state_bytes == 0 || self.root.state_bytes > bytes_max;
+        let checkpoint = self.checkpoint.insert(Checkpoint::new(&self.root, self.wal.written, is_full));
+        for (stream, changes) in self.deleted.drain(..) {
+            checkpoint.put_deletion(stream);
+            self.segments.apply(changes);
+        }
+        (self.unsaved, self.changed_since, self.wal.bytes, self.retired_bytes) = (streams, None, 0, 0);
     }
 
     /// The next operation in the background, if none is in flight.
@@ -136,26 +180,34 @@ impl Volume {
             && let Some(bytes) = self.wal.wanted(&self.root, sizes)
         {
             let file = FileKind::Wal.named(self.root.volume, self.root.wal.len() as u64);
-            self.growth = Some((Script::making([(file, Content::zeros(bytes))]), bytes));
+            self.growth = Some(FileSet::new([Appender::zeros(file, bytes)]));
         }
         let mut root;
-        if let Some((script, bytes)) = &mut self.growth {
-            if let Some(step) = script.next() {
+        if let Some(growth) = &mut self.growth {
+            if let Some(step) = growth.next(true) {
                 return Some((Job::Growth, step));
             }
             root = self.root.clone();
-            root.wal.push(*bytes);
+            root.wal.push(growth.files[0].length);
         } else {
-            let checkpoint = self.checkpoint.as_mut().filter(|_| self.unpictured.is_empty())?;
-            if let Some(step) = self.writing.get_or_insert_with(|| checkpoint.script(&self.layout)).next() {
-                return Some((Job::Checkpoint, step));
+            let checkpoint = self.checkpoint.as_mut()?;
+            if self.unsaved.is_empty() {
+                checkpoint.complete(&self.segments);
+            }
+            let step = checkpoint.next_operation();
+            if step.is_some() || !self.unsaved.is_empty() {
+                return Some((Job::Checkpoint, step?));
             }
             root = self.root.clone();
-            (root.state, root.checkpointed) = (checkpoint.number, checkpoint.mark);
+            checkpoint.enter_in(&mut root);
         }
+        self.begin_root(root);
+        self.next_step(sizes)
+    }
+
+    fn begin_root(&mut self, mut root: Root) {
         (root.generation, root.durable) = (root.generation + 1, self.wal.durable);
         self.rooting = Some((root, 0));
-        self.next_step(sizes)
     }
 
     /// Returns the chunks of a checkpoint that counts from now on. The error is for the operator.
@@ -164,10 +216,10 @@ impl Volume {
         result: std::result::Result<(), Failure>,
         sizes: Sizes,
         now: u64,
-    ) -> std::result::Result<Vec<(Extent, u64)>, String> {
+    ) -> std::result::Result<Option<Vec<Written>>, String> {
         let (job, file) = self.flight.take().expect("it was in flight");
         let Err(failure) = result else {
-            return Ok(if job == Job::Root { self.rooted(sizes) } else { Vec::new() });
+            return Ok(if job == Job::Root { self.rooted(sizes) } else { None });
         };
         match job {
             Job::Tidying => return Err(format!("{file}: {failure}")),
@@ -178,9 +230,10 @@ impl Volume {
             }
             Job::Checkpoint => {
                 let checkpoint = self.checkpoint.take().expect("it was being written");
-                self.tidying.extend(checkpoint.files().map(|file| (file, Action::Remove)));
-                (self.writing, self.changed_since, self.wal.bytes) =
-                    (None, Some(now), 4 * sizes.checkpoint_bytes);
+                self.tidying.extend(checkpoint.created_files().map(|file| (file, Action::Remove)));
+                // The streams have forgotten which of their changes were in it.
+                (self.full_state_bytes, self.unsaved) = (0, BTreeMap::new());
+                (self.changed_since, self.wal.bytes) = (Some(now), sizes.checkpoint_bytes);
             }
         }
         Err(format!("{file}: {}", self.suffer(&failure, now)))
@@ -202,28 +255,41 @@ impl Volume {
         format!("{failure}; the streams of volume {} {until}", self.root.volume)
     }
 
-    fn rooted(&mut self, sizes: Sizes) -> Vec<(Extent, u64)> {
+    fn rooted(&mut self, sizes: Sizes) -> Option<Vec<Written>> {
         let (root, copy) = self.rooting.take().expect("it was being written");
         if copy == 0 {
             self.rooting = Some((root, 1));
-            return Vec::new();
+            return None;
         }
         let before = std::mem::replace(&mut self.root, root);
         self.wal.starving = None;
         if self.growth.take().is_some() {
             self.wal.lasts.push(0);
-            return Vec::new();
+            return None;
         }
-        let checkpoint = self.checkpoint.take().expect("a root names a new file or a new state");
-        let dead =
-            self.layout.segments.keys().filter(|number| !checkpoint.layout.segments.contains_key(number));
-        let old = dead.map(|&number| (SEGMENT_KINDS, number)).chain([(STATE_KINDS, before.state)]);
-        self.tidying.extend(old.flat_map(|(kinds, number)| {
+        if self.root.wal.len() < before.wal.len() {
+            let file = FileKind::Wal.named(before.volume, self.root.wal.len() as u64);
+            self.tidying.extend([(file, Action::Remove), (file, Action::SyncDirectory)]);
+            return None;
+        }
+        let checkpoint = self.checkpoint.take().expect("a root names other log files or a checkpoint");
+        let removals = |kinds: [FileKind; 2], number| {
             kinds.map(|kind| (kind.named(before.volume, number), Action::Remove))
-        }));
-        self.relocating = checkpoint.layout.to_relocate(sizes.checkpoint_bytes);
-        (self.layout, self.writing, self.is_full) = (checkpoint.layout, None, false);
-        self.checkpoints += 1;
-        checkpoint.fresh
+        };
+        for number in self.segments.remove_unused() {
+            self.retired.remove(&number);
+            self.tidying.extend(removals(SEGMENT_KINDS, number));
+        }
+        if checkpoint.is_full {
+            self.full_state_bytes = self.root.state_bytes;
+            self.tidying.extend(removals(STATE_KINDS, before.state));
+        }
+        if self.relocating.is_empty() {
+            self.compacting = self.segments.to_compact(sizes.checkpoint_bytes);
+        }
+        // The streams report their use of the new segment to the next checkpoint.
+        checkpoint.segment().into_iter().for_each(|(number, bytes)| self.segments.add(number, bytes));
+        (self.is_full, self.checkpoints) = (false, self.checkpoints + 1);
+        Some(checkpoint.written)
     }
 }

@@ -5,11 +5,14 @@ use super::flush::{self, Header, Mark};
 use super::frame;
 use super::root::Root;
 use crate::settings::Sizes;
-use crate::time::MILLISECOND;
+use crate::time::{MILLISECOND, SECOND};
 
 /// So long after its last sync an idle log says so in an empty flush: damage to the last real one is then not
 /// taken for a torn write.
 const VOUCH_NANOS: u64 = 50 * MILLISECOND;
+/// A log that is idle for this long gives up all but its first files.
+const IDLE_NANOS: u64 = 60 * SECOND;
+const FILES_MIN: usize = 2;
 const DOUBLINGS_MAX: usize = 4;
 
 #[derive(Debug)]
@@ -39,6 +42,7 @@ pub struct Wal {
     flight: Option<Flight>,
     /// The write in flight found no room, and is to be repeated.
     pub is_stuck: bool,
+    last_used: u64,
     pub flushes: u64,
     pub flush_nanos: u64,
 }
@@ -53,7 +57,7 @@ impl Wal {
         let is_free = |&file: &usize| {
             self.lasts[file] <= root.checkpointed.number && self.at.is_none_or(|(own, _)| own != file)
         };
-        (0..root.wal.len()).filter(is_free).max_by_key(|&file| root.wal[file])
+        (0..self.lasts.len()).filter(is_free).max_by_key(|&file| root.wal[file])
     }
 
     /// Bytes that the next flush may have. Messages leave the end of the last file to what frees room.
@@ -84,9 +88,33 @@ impl Wal {
             .then(|| (sizes.wal_bytes << root.wal.len().min(DOUBLINGS_MAX)).max(needed.next_power_of_two()))
     }
 
+    /// When the last file may be given up.
+    pub fn shrink_due(&self) -> Option<u64> {
+        (self.lasts.len() > FILES_MIN && self.is_idle() && self.starving.is_none())
+            .then_some(self.last_used + IDLE_NANOS)
+    }
+
+    /// Stops using the last file. A checkpoint must include every flush.
+    pub fn shrink(&mut self) {
+        self.lasts.pop();
+        if self.at.take_if(|(file, _)| *file == self.lasts.len()).is_some() {
+            (self.durable, self.unsynced_since, self.vouch_due) = (self.written.number, None, None);
+        }
+    }
+
+    /// The last flush that was started.
+    pub fn started(&self, root: &Root) -> Mark {
+        match &self.flight {
+            Some(flight) if flight.operation.action != Action::Sync => {
+                Mark { number: self.written.number + 1, epoch: root.epoch }
+            }
+            _ => Mark { epoch: root.epoch, ..self.written },
+        }
+    }
+
     pub fn begin(&self, root: &Root) -> Vec<u8> {
-        let mark = Mark { number: self.written.number + 1, term: root.term };
-        flush::begin(Header { mark, previous_term: self.written.term, durable: self.durable })
+        let mark = Mark { number: self.written.number + 1, epoch: root.epoch };
+        flush::begin(Header { mark, previous_epoch: self.written.epoch, durable: self.durable })
     }
 
     pub fn write(
@@ -138,8 +166,9 @@ impl Wal {
         result?;
         let Flight { operation, streams, began } = self.flight.take().expect("it was in flight");
         (self.flushes, self.flush_nanos) = (self.flushes + 1, self.flush_nanos + (now - began));
+        self.last_used = now;
         if operation.action != Action::Sync {
-            self.written = Mark { number: self.written.number + 1, term: root.term };
+            self.written = Mark { number: self.written.number + 1, epoch: root.epoch };
         }
         if !matches!(operation.action, Action::Write { sync: false, .. }) {
             (self.durable, self.unsynced_since) = (self.written.number, None);

@@ -30,15 +30,20 @@ impl Stream {
             && self.calls.front().is_some_and(|&(after, _)| self.log.has_applied(after))
     }
 
-    pub fn do_calls(&mut self, turn: &mut Turn<'_>) {
-        while self.has_call_to_do() && !turn.budget.is_spent() {
+    pub fn do_calls(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
+        while self.has_call_to_do() {
+            ready!(turn.budget.take(0));
             let mut step = std::mem::take(&mut self.step);
             match self.advance(&mut step, turn) {
-                Poll::Pending => self.step = step,
+                Poll::Pending => {
+                    self.step = step;
+                    return Poll::Pending;
+                }
                 Poll::Ready(Ok(())) => {}
                 Poll::Ready(Err(error)) => self.answer(Err(error), turn),
             }
         }
+        Poll::Ready(())
     }
 
     /// Answers the first call, or sets its next step.
@@ -143,14 +148,7 @@ impl Stream {
         let mut answer = json!({ "success": true });
         match (outcome, self.first_call().verb) {
             (Outcome::Refused(error), _) => return self.answer(Err(error), turn),
-            (Outcome::Purged(count), _) => {
-                let (first, consumers) = (self.machine.first(), &mut self.machine.consumers);
-                turn.budget.charge(consumers.all.len());
-                for key in consumers.names.values().copied().collect::<Vec<usize>>() {
-                    consumers.change(key, |consumer| consumer.purged(first));
-                }
-                answer["purged"] = count.into();
-            }
+            (Outcome::Purged(count), _) => answer["purged"] = count.into(),
             (Outcome::Defined(key), _) => return self.defined(key, turn),
             (Outcome::Dismissed(mut consumer), _) => self.dismissed(&mut consumer, turn),
             (_, verb @ (Verb::Create | Verb::Update | Verb::Delete)) => {

@@ -109,13 +109,13 @@ impl Stream {
             DeliverPolicy::New => end,
             DeliverPolicy::ByStartSequence => config.opt_start_seq.max(first),
             DeliverPolicy::ByStartTime => {
-                config.opt_start_time.and_then(|time| messages.since(time.0)).unwrap_or(end)
+                ready!(messages.since(config.opt_start_time.map_or(u64::MAX, |time| time.0))).unwrap_or(end)
             }
             DeliverPolicy::Last if config.patterns().next().is_none() => first.max(end - 1),
             DeliverPolicy::Last => {
                 let last = messages.next_back(&Filter::new(config.patterns()), range, &mut turn.budget);
                 turn.budget.charge(4 * config.filter_subjects.len());
-                ready!(last).map_or(first, |entry| entry.sequence)
+                ready!(last).unwrap_or(first)
             }
         };
         let is_logged = !config.mem_storage || self.machine.config.retention != Retention::Limits;
@@ -143,7 +143,7 @@ impl Stream {
         if is_new {
             self.announce(&self.machine.consumers.all[key], ("CREATED", "create"), turn);
         } else {
-            self.sweep_anew();
+            self.releases.sweep_anew();
         }
         self.step = Step::Showing(key);
     }
@@ -160,9 +160,7 @@ impl Stream {
     }
 
     fn count(&mut self, key: usize, turn: &mut Turn<'_>) -> Poll<()> {
-        self.with_consumer(key, |consumer, origin| {
-            consumer.count(origin.messages, origin.end, &mut turn.budget)
-        })
+        self.with_consumer(key, |consumer, origin| consumer.count(origin.messages, &mut turn.budget))
     }
 
     pub fn show(&mut self, key: usize, turn: &mut Turn<'_>) -> Poll<Value> {
@@ -243,6 +241,6 @@ impl Stream {
         if !self.machine.is_deleted {
             self.announce(consumer, ("DELETED", "delete"), turn);
         }
-        self.sweep_anew();
+        self.releases.sweep_anew();
     }
 }

@@ -38,13 +38,13 @@ impl Listed {
             let subject = messages.subjects.at(self.number);
             ready!(budget.take(4 + subject.name.len() / 32 + self.filter.steps(&subject.name)));
             self.number += 1;
-            if subject.sequences.count() > 0 && self.filter.matches(&subject.name) {
+            if subject.occurrences.count() > 0 && self.filter.matches(&subject.name) {
                 if (offset..offset + SUBJECTS_A_PAGE).contains(&self.total)
                     && self.subjects.len() < SUBJECTS_BYTES_MAX
                 {
                     self.listed += 1;
                     self.subjects +=
-                        &format!(",{}:{}", json!(subject.name.as_str()), subject.sequences.count());
+                        &format!(",{}:{}", json!(subject.name.as_str()), subject.occurrences.count());
                 }
                 self.total += 1;
             }
@@ -53,7 +53,7 @@ impl Listed {
         let has_gaps = machine.first() + messages.count < machine.end();
         while self.asked.deleted_details && has_gaps && self.sequence < machine.end() {
             ready!(budget.take(2));
-            if messages.get(self.sequence).is_none() {
+            if !ready!(messages.contains(self.sequence)) {
                 self.deleted += &format!(",{}", self.sequence);
             }
             self.sequence += 1;

@@ -1,9 +1,11 @@
-//! The seam between ordering and applying. Commands are proposed, gathered into entries, and applied once
-//! their entry is committed: by a flush, or at once for a stream in memory.
+//! The entries of one stream between proposing and applying. An entry is gathered, handed to a flush, written
+//! and applied, and several entries can be in each of these stages.
 
 use crate::host::Reply;
 use crate::machine::command::{self, Command};
+use crate::store::flush::{HardState, Mark, Record};
 use crate::store::frame;
+use crate::store::replica::Replica;
 use std::collections::VecDeque;
 
 /// Who is told the outcome of a command.
@@ -43,8 +45,9 @@ pub enum Need {
 
 #[derive(Debug, Default)]
 pub struct Batch {
+    term: u64,
     pub commands: Vec<u8>,
-    /// One for each command, with its number among all that the stream has proposed.
+    /// One for each command that was proposed here, with its number among all of those.
     pub waiters: VecDeque<(u64, Waiter)>,
     pub need: Need,
     pub has_messages: bool,
@@ -56,26 +59,94 @@ pub struct Batch {
 #[derive(Debug, Default)]
 pub struct Log {
     pub entry_bytes_max: usize,
-    /// The first may be in flight or committed; then nothing is added to it.
     batches: VecDeque<Batch>,
-    stage: Stage,
+    /// The index of the last applied entry.
+    applied: u64,
+    /// How many of the batches were handed to a flush, and how many of those are written.
+    handed: usize,
+    written: usize,
+    follower: Option<Box<Follower>>,
     /// Bytes and commands of the entry that was last handed over: the next will be like it.
     last: (usize, usize),
     pub proposed: u64,
     pub bytes: usize,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Stage {
-    #[default]
-    Gathering,
-    Flushing,
-    Committed,
+/// The state of a log that receives its entries from a leader.
+#[derive(Debug, Default)]
+struct Follower {
+    hard_state: HardState,
+    /// The hard state as last handed to a flush, and the commit index as last written.
+    handed: HardState,
+    commit: u64,
+    applied_term: u64,
 }
 
 impl Log {
-    pub fn new(entry_bytes_max: usize) -> Log {
-        Log { entry_bytes_max, ..Log::default() }
+    pub fn new(entry_bytes_max: usize, applied: u64) -> Log {
+        Log { entry_bytes_max, applied, ..Log::default() }
+    }
+
+    /// Makes an empty log a follower's, with the given durable state.
+    pub fn follow(&mut self, Replica { hard_state, applied_term, tail, .. }: Replica) {
+        let commit = hard_state.commit;
+        self.follower = Some(Box::new(Follower { hard_state, handed: hard_state, commit, applied_term }));
+        tail.into_iter().for_each(|(term, commands)| self.push_replicated(term, commands.into_vec()));
+        (self.handed, self.written) = (self.batches.len(), self.batches.len());
+    }
+
+    pub fn is_follower(&self) -> bool {
+        self.follower.is_some()
+    }
+
+    fn push_replicated(&mut self, term: u64, commands: Vec<u8>) {
+        let bytes = commands.len();
+        self.bytes += bytes;
+        self.batches.push_back(Batch {
+            term,
+            commands,
+            need: Need::Sync,
+            has_messages: true,
+            bytes,
+            ..Batch::default()
+        });
+    }
+
+    /// Takes a record from the leader. Returns false, and changes nothing, if the record is malformed, leaves
+    /// a gap, or would undo something committed.
+    pub fn append(&mut self, record: Record<'_>) -> bool {
+        let last = self.applied + self.batches.len() as u64;
+        let Some(Follower { hard_state, .. }) = self.follower.as_deref_mut() else { return false };
+        let commit = hard_state.commit.max(self.applied);
+        match record {
+            Record::HardState(new)
+                if new.term >= hard_state.term && (commit..=last).contains(&new.commit) =>
+            {
+                *hard_state = new;
+            }
+            Record::Entry { term: term @ 1.., index, commands }
+                if (commit + 1..=last + 1).contains(&index) && command::are_valid(commands) =>
+            {
+                self.truncate((index - self.applied - 1) as usize);
+                self.push_replicated(term, commands.to_vec());
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    fn truncate(&mut self, kept: usize) -> VecDeque<Batch> {
+        let dropped = self.batches.split_off(kept);
+        self.bytes -= dropped.iter().map(|batch| batch.bytes).sum::<usize>();
+        (self.handed, self.written) = (self.handed.min(kept), self.written.min(kept));
+        dropped
+    }
+
+    /// What a checkpoint saves of a follower's log. `reflects` is the last flush that was started.
+    pub fn replica(&self, reflects: Mark) -> Option<Replica> {
+        let &Follower { hard_state, applied_term, .. } = self.follower.as_deref()?;
+        let tail = self.batches.iter().map(|batch| (batch.term, batch.commands.clone().into())).collect();
+        Some(Replica { hard_state, applied_term, tail, reflects })
     }
 
     pub fn is_empty(&self) -> bool {
@@ -95,7 +166,7 @@ impl Log {
     }
 
     fn add(&mut self, number: u64, time: u64, command: &Command<'_>, waiter: Waiter) {
-        let is_open = self.batches.len() > usize::from(self.stage != Stage::Gathering);
+        let is_open = self.batches.len() > self.handed;
         if !is_open || self.batches.back().is_some_and(|last| last.commands.len() >= self.entry_bytes_max) {
             let (bytes, count) = self.last;
             self.batches.push_back(Batch {
@@ -120,46 +191,70 @@ impl Log {
         (batch.bytes, self.bytes) = (batch.bytes + bytes, self.bytes + bytes);
     }
 
-    /// The next entry, once all before it are applied: only then is its anchor known.
-    pub fn offered(&self) -> Option<&Batch> {
-        self.batches.front().filter(|_| self.stage == Stage::Gathering)
+    /// The next record for a flush, what commits it, and whether it adds messages.
+    pub fn offered(&self) -> Option<(Record<'_>, Need, bool)> {
+        let last = self.applied + self.handed as u64;
+        // The first entry creates the stream, and a commit index must follow the entries that it covers.
+        if let Some(follower) = self.follower.as_ref().filter(|_| last > 0) {
+            let hard_state =
+                HardState { commit: follower.hard_state.commit.min(last), ..follower.hard_state };
+            if hard_state != follower.handed {
+                return Some((Record::HardState(hard_state), Need::Sync, false));
+            }
+        }
+        let Batch { term, commands, need, has_messages, .. } = self.batches.get(self.handed)?;
+        Some((Record::Entry { term: *term, index: last + 1, commands }, *need, *has_messages))
     }
 
+    /// A flush has taken the offered record.
     pub fn hand_over(&mut self) {
-        assert!(self.offered().is_some(), "one entry of a stream is in flight");
-        self.last = (self.batches[0].commands.len().min(self.entry_bytes_max), self.batches[0].waiters.len());
-        self.stage = Stage::Flushing;
+        if let Some((Record::HardState(hard_state), ..)) = self.offered() {
+            return self.follower.as_mut().expect("only a follower has a hard state").handed = hard_state;
+        }
+        let batch = &self.batches[self.handed];
+        self.last = (batch.commands.len().min(self.entry_bytes_max), batch.waiters.len());
+        self.handed += 1;
     }
 
-    pub fn commit(&mut self) {
-        assert_eq!(self.stage, Stage::Flushing, "what is committed was handed over");
-        self.stage = Stage::Committed;
+    /// Everything that was handed over is written.
+    pub fn flushed(&mut self) {
+        self.written = self.handed;
+        self.follower.iter_mut().for_each(|follower| follower.commit = follower.handed.commit);
     }
 
-    pub fn is_applying(&self) -> bool {
-        self.stage == Stage::Committed
+    /// The index of the last entry that may be applied.
+    pub fn commit_index(&self) -> u64 {
+        (self.applied + self.written as u64)
+            .min(self.follower.as_ref().map_or(u64::MAX, |follower| follower.commit))
     }
 
+    /// The next entry to apply.
     pub fn committed(&mut self) -> Option<&mut Batch> {
-        self.batches.front_mut().filter(|_| self.stage == Stage::Committed)
+        (self.commit_index() > self.applied).then(|| &mut self.batches[0])
     }
 
-    pub fn finish(&mut self) -> Batch {
-        let batch = self.batches.pop_front().expect("there is one");
-        (self.bytes, self.stage) = (self.bytes - batch.bytes, Stage::Gathering);
-        batch
+    /// The first entry is applied.
+    pub fn finish(&mut self) {
+        let batch = self.batches.pop_front().expect("an entry was being applied");
+        (self.bytes, self.applied) = (self.bytes - batch.bytes, self.applied + 1);
+        (self.handed, self.written) = (self.handed - 1, self.written - 1);
+        self.follower.iter_mut().for_each(|follower| follower.applied_term = batch.term);
     }
 
-    /// Gives up the entry in flight, which may or may not be on disk.
-    pub fn abandon(&mut self) -> Option<Batch> {
-        (self.stage == Stage::Flushing).then(|| self.finish())
+    /// Gives up the entries in flight, which may or may not be on disk, and with `all` the written ones too.
+    /// Returns whether an API call waited for one of them.
+    pub fn abandon(&mut self, all: bool) -> bool {
+        let mut unsent = self.batches.split_off(self.handed);
+        let abandoned = self.truncate(if all { 0 } else { self.written });
+        self.batches.append(&mut unsent);
+        abandoned.iter().flat_map(|batch| &batch.waiters).any(|(_, waiter)| matches!(waiter, Waiter::Caller))
     }
 
     /// Takes back the commands that were not handed over and whose waiters are such.
     pub fn withdraw(&mut self, goes: impl Fn(&Waiter) -> bool) -> Vec<Waiter> {
         let mut gone = Vec::new();
-        for batch in self.batches.split_off(usize::from(self.stage != Stage::Gathering)) {
-            self.bytes -= batch.bytes;
+        // A follower never skips a command.
+        for batch in self.truncate(if self.is_follower() { self.batches.len() } else { self.handed }) {
             let mut rest = &batch.commands[..];
             for (number, waiter) in batch.waiters {
                 let ((time, command), more) = command::read(rest);

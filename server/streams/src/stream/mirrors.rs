@@ -2,6 +2,7 @@
 //! is applied. An origin without new messages replies when it has some.
 
 use super::log::{Log, Waiter};
+use super::release::Releases;
 use crate::budget::Budget;
 use crate::config::source::Source;
 use crate::config::stream::StreamConfig;
@@ -47,6 +48,8 @@ struct Follower {
     fetched: Fetched,
     bytes: usize,
     until: u64,
+    /// Its position was checked and its start was found.
+    is_placed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -120,6 +123,7 @@ impl Copies {
                 account: machine.birth.account.clone(),
                 origin: source.name.clone(),
                 target,
+                source: copier.key.clone(),
                 ticket: copier.ticket,
                 is_mirror: machine.config.mirror.is_some(),
                 position: copier.position,
@@ -178,30 +182,33 @@ impl Copies {
     }
 
     /// Another stream asks this one.
-    pub fn admit(&mut self, mut fetch: Fetch, machine: &Machine, turn: &mut Turn<'_>) {
-        let Position { created, sequence, time } = fetch.position;
-        let is_same = created == machine.birth.created;
-        // A lazy origin may have lost messages with its power, and given their sequences again.
-        let has_diverged = sequence >= machine.end()
-            || machine.messages.get(sequence).is_some_and(|entry| entry.time != time);
-        if sequence > 0 && if is_same { has_diverged } else { fetch.is_mirror } {
-            return fetch
-                .answer(Err(Error::new(10029, "the origin stream no longer has the copied messages")), turn);
-        }
-        fetch.from = if is_same {
-            sequence + 1
-        } else {
-            fetch.from.max(machine.messages.since(fetch.since).unwrap_or(machine.end()))
-        };
+    pub fn admit(&mut self, fetch: Fetch, turn: &Turn<'_>) {
         let filter = Filter::new(fetch.patterns.iter().map(String::as_str));
         // Both sides learn that the other is still there.
         let until = turn.clock.now + if fetch.ticket == 1 { 0 } else { 10 * SECOND };
-        self.followers.push_front(Follower { fetch, filter, fetched: Fetched::default(), bytes: 0, until });
+        self.followers.push_front(Follower {
+            fetch,
+            filter,
+            fetched: Fetched::default(),
+            bytes: 0,
+            until,
+            is_placed: false,
+        });
         self.unserved += 1;
     }
 
+    /// A read from disk has completed.
+    pub fn thaw(&mut self) {
+        self.unserved = self.followers.len();
+    }
+
     /// Returns when there is more to do.
-    pub fn serve(&mut self, machine: &mut Machine, turn: &mut Turn<'_>) -> Option<u64> {
+    pub fn serve(
+        &mut self,
+        machine: &mut Machine,
+        releases: &mut Releases,
+        turn: &mut Turn<'_>,
+    ) -> Option<u64> {
         let now = turn.clock.now;
         if std::mem::replace(&mut self.end, machine.end()) != self.end
             || self.followers_due.is_some_and(|due| due <= now)
@@ -215,7 +222,8 @@ impl Copies {
             let gathered = if machine.is_deleted {
                 Poll::Ready(Err(crate::error::NO_STREAM))
             } else {
-                follower.gather(machine, &mut turn.budget)
+                machine.messages.take_miss();
+                follower.gather(machine, releases, &mut turn.budget)
             };
             self.unserved -= 1;
             let due = match gathered {
@@ -229,8 +237,8 @@ impl Copies {
                     continue;
                 }
                 Poll::Ready(Ok(())) => follower.until,
-                Poll::Pending if turn.budget.is_spent() => now,
-                Poll::Pending => now + SECOND / 2000,
+                Poll::Pending if machine.messages.take_miss() => now + SECOND,
+                Poll::Pending => now,
             };
             self.followers.push_back(follower);
             self.followers_due = earliest([self.followers_due, Some(due)]);
@@ -243,8 +251,36 @@ impl Copies {
 }
 
 impl Follower {
-    /// Pending also while it waits for the disk.
-    fn gather(&mut self, machine: &mut Machine, budget: &mut Budget) -> Poll<Result<()>> {
+    /// Checks the copier's position, finds where it continues, and reports what it no longer needs.
+    fn place(&mut self, machine: &Machine, releases: &mut Releases) -> Poll<Result<()>> {
+        let Position { created, sequence, time } = self.fetch.position;
+        let (is_same, id) =
+            (created == machine.birth.created, (self.fetch.target, self.fetch.source.clone()));
+        let diverged = Error::new(10029, "the origin stream no longer has the copied messages");
+        if sequence > 0 && !is_same && self.fetch.is_mirror {
+            releases.copied(&id, u64::MAX..u64::MAX);
+            return Poll::Ready(Err(diverged));
+        }
+        // An origin that syncs lazily may have lost messages in a power cut and reused their sequences.
+        let last = if is_same { ready!(machine.messages.get(sequence)) } else { None };
+        diverged
+            .when(is_same && sequence >= machine.end() || last.is_some_and(|entry| entry.time != time))?;
+        let start =
+            self.fetch.from.max(ready!(machine.messages.since(self.fetch.since)).unwrap_or(machine.end()));
+        (self.fetch.from, self.is_placed) = (if is_same { sequence + 1 } else { start }, true);
+        releases.copied(&id, start..self.fetch.from);
+        Poll::Ready(Ok(()))
+    }
+
+    fn gather(
+        &mut self,
+        machine: &mut Machine,
+        releases: &mut Releases,
+        budget: &mut Budget,
+    ) -> Poll<Result<()>> {
+        if !self.is_placed {
+            ready!(self.place(machine, releases))?;
+        }
         while self.bytes < FETCHED_BYTES_MAX {
             let mut range = self.fetch.from..machine.end();
             let found = machine.messages.next(&self.filter, &mut range, budget);
@@ -266,7 +302,7 @@ impl Follower {
                         whole: message.whole.to_vec().into(),
                     });
                 }
-                Err(Unread::Cold) => {
+                Err(Unread::Cold | Unread::Failing) => {
                     self.fetch.from = entry.sequence;
                     return Poll::Pending;
                 }

@@ -3,9 +3,12 @@
 mod api_calls;
 mod consumers;
 mod details;
+mod housekeeping;
 mod ingest;
 pub mod log;
 mod mirrors;
+pub mod persistence;
 mod reads;
+mod release;
 pub mod state;
 mod work;

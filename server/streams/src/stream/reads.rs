@@ -8,6 +8,8 @@ use crate::error::{Error, LOST, NO_MESSAGE, TOO_MANY};
 use crate::filter::Filter;
 use crate::host::{Address, Reach, Reply};
 use crate::index::messages::{Messages, Stored, Unread};
+use crate::index::search::SubjectCursor;
+use crate::index::tally::Tally;
 use crate::json::without_empty;
 use crate::machine::state::Machine;
 use crate::scheduler::earliest;
@@ -20,6 +22,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::task::{Poll, ready};
 
+/// Reads that wait for the disk at once. More would evict each other's pages before using them.
+const COLD_MAX: usize = 64;
 const LASTS_MAX: usize = 1024;
 const BATCH_BYTES: i64 = 64 << 20;
 const END_OF_BATCH: Status = Status::new(204, "EOB");
@@ -27,12 +31,12 @@ const NOT_FOUND: Status = Status::new(404, "Message Not Found");
 
 #[derive(Debug)]
 enum Search {
-    Last,
+    Last(Option<u64>),
     Next,
-    /// A batch counts from there on before it begins.
-    Counting(u64),
+    /// A batch counts its messages before it begins.
+    Counting(Tally),
     /// The subjects from that one on are yet to be looked at.
-    Collecting(usize, Vec<u64>),
+    Collecting(SubjectCursor, Vec<u64>),
     /// The highest first.
     Listed(Vec<u64>),
 }
@@ -45,6 +49,8 @@ pub struct Read {
     no_headers: bool,
     filter: Filter,
     range: Range<u64>,
+    /// Times that are yet to be turned into the start and the end of the range.
+    times: [Option<Time>; 2],
     search: Search,
     /// Of a batch: messages and bytes that may still be sent.
     batch: Option<(i64, i64)>,
@@ -88,7 +94,7 @@ impl Reads {
     }
 
     pub fn thaw(&mut self) {
-        self.ready.extend(self.cold.drain(..));
+        self.cold.drain(..).rev().for_each(|read| self.ready.push_front(read));
     }
 
     /// Their stream was deleted.
@@ -108,9 +114,12 @@ impl Reads {
             self.ready.extend(self.resting.drain(..));
         }
         while !turn.budget.is_spent()
+            && self.cold.len() < COLD_MAX
             && let Some(mut read) = self.ready.pop_front()
         {
+            machine.messages.take_miss();
             match read.serve(machine, turn) {
+                Poll::Pending if machine.messages.take_miss() => self.cold.push(read),
                 Poll::Pending => self.ready.push_back(read),
                 Poll::Ready(Halt::Cold) => self.cold.push(read),
                 Poll::Ready(Halt::Until(due)) => {
@@ -123,26 +132,26 @@ impl Reads {
         if self.bytes == 0 && self.ready.capacity() > 1024 {
             *self = Reads::default();
         }
-        if self.ready.is_empty() { self.rested } else { Some(0) }
+        if self.ready.is_empty() || self.cold.len() >= COLD_MAX { self.rested } else { Some(0) }
     }
 }
 
 impl Read {
     pub fn new(get: &Get, reply: Reply, is_direct: bool, machine: &Machine) -> Read {
-        let since = |time: Time| machine.messages.since(time.0).unwrap_or(machine.end());
-        let start = get.start_time.map_or(get.seq, since);
+        let (start, times) =
+            (get.seq, [get.start_time, get.up_to_time.filter(|_| !get.multi_last.is_empty())]);
         let (filter, end, search) = if !get.multi_last.is_empty() {
-            let end = if get.up_to_seq > 0 {
-                get.up_to_seq.saturating_add(1)
-            } else {
-                get.up_to_time.map_or(machine.end(), since)
-            };
-            (Filter::new(get.multi_last.iter().map(String::as_str)), end, Search::Collecting(0, Vec::new()))
+            let end = if get.up_to_seq > 0 { get.up_to_seq.saturating_add(1) } else { machine.end() };
+            (
+                Filter::new(get.multi_last.iter().map(String::as_str)),
+                end,
+                Search::Collecting(SubjectCursor::default(), Vec::new()),
+            )
         } else if !get.last_by_subj.is_empty() {
-            (Filter::new([get.last_by_subj.as_str()]), u64::MAX, Search::Last)
+            (Filter::new([get.last_by_subj.as_str()]), u64::MAX, Search::Last(None))
         } else {
             let is_exact = get.seq > 0 && get.next_by_subj.is_empty() && get.batch <= 0;
-            let search = if get.batch > 0 { Search::Counting(start) } else { Search::Next };
+            let search = if get.batch > 0 { Search::Counting(Tally::EMPTY) } else { Search::Next };
             (
                 Filter::new([get.next_by_subj.as_str()]),
                 if is_exact { start.saturating_add(1) } else { u64::MAX },
@@ -158,6 +167,7 @@ impl Read {
             no_headers: get.no_hdr,
             filter,
             range: start..end,
+            times,
             search,
             batch,
             pending: 0,
@@ -180,6 +190,11 @@ impl Read {
     }
 
     fn serve(&mut self, machine: &mut Machine, turn: &mut Turn<'_>) -> Poll<Halt> {
+        for (time, bound) in self.times.iter_mut().zip([&mut self.range.start, &mut self.range.end]) {
+            if let Some(Time(nanos)) = *time {
+                (*bound, *time) = (ready!(machine.messages.since(nanos)).unwrap_or(machine.end()), None);
+            }
+        }
         let status = loop {
             let sequence = match ready!(self.find(&machine.messages, machine.end(), &mut turn.budget)) {
                 Ok(sequence) => sequence,
@@ -198,7 +213,9 @@ impl Read {
             {
                 Ok(message) => message,
                 Err(Unread::Cold) => return Poll::Ready(Halt::Cold),
-                Err(Unread::Lost | Unread::Absent) => break Status::new(500, "Message Unreadable"),
+                Err(Unread::Lost | Unread::Failing | Unread::Absent) => {
+                    break Status::new(500, "Message Unreadable");
+                }
             };
             self.pending = self.pending.saturating_sub(1);
             self.send(message, &machine.config.name, to, turn);
@@ -217,21 +234,26 @@ impl Read {
     /// The next to be sent, which is found again until it was.
     fn find(&mut self, messages: &Messages, end: u64, budget: &mut Budget) -> Poll<Result<u64, Status>> {
         let found = match &mut self.search {
-            Search::Last => {
-                // What is found may be replaced before it is read: then the search begins anew.
-                let found = ready!(messages.next_back(&self.filter, &mut self.range, budget));
-                self.range.end = u64::MAX;
-                found
+            Search::Last(found) => {
+                // If the message was replaced while its body was being loaded, the search starts again.
+                if found.is_none() || !ready!(messages.contains(found.unwrap_or(0))) {
+                    *found = None;
+                    *found = ready!(messages.next_back(&self.filter, &mut self.range, budget));
+                    self.range.end = u64::MAX;
+                }
+                *found
             }
-            Search::Next => ready!(messages.next(&self.filter, &mut self.range, budget))
-                .inspect(|entry| self.range.start = entry.sequence),
-            Search::Counting(from) => {
-                ready!(messages.count_from(&self.filter, (from, end), &mut self.pending, budget));
-                (self.search, self.range.end) = (Search::Next, end);
+            Search::Next => {
+                let found = ready!(messages.next(&self.filter, &mut self.range, budget));
+                found.map(|entry| entry.sequence).inspect(|&sequence| self.range.start = sequence)
+            }
+            Search::Counting(tally) => {
+                ready!(tally.move_to(self.range.start, &self.filter, messages, budget));
+                (self.pending, self.search, self.range.end) = (tally.count, Search::Next, end);
                 return self.find(messages, end, budget);
             }
             Search::Collecting(next, lasts) => {
-                ready!(collect(&self.filter, self.range.end - 1, (next, lasts), messages, budget))?;
+                ready!(collect(&self.filter, self.range.end, (next, lasts), messages, budget))?;
                 lasts.retain(|&last| last >= self.range.start);
                 lasts.sort_unstable_by(|one, other| other.cmp(one));
                 (self.pending, self.search) = (lasts.len() as u64, Search::Listed(std::mem::take(lasts)));
@@ -239,13 +261,15 @@ impl Read {
             }
             Search::Listed(lasts) => {
                 ready!(budget.take(1));
-                while lasts.pop_if(|last| *last < self.range.start || messages.get(*last).is_none()).is_some()
+                while let Some(&last) = lasts.last()
+                    && (last < self.range.start || !ready!(messages.contains(last)))
                 {
+                    lasts.pop();
                 }
                 return Poll::Ready(lasts.last().copied().ok_or(NOT_FOUND));
             }
         };
-        Poll::Ready(found.map(|entry| entry.sequence).ok_or(NOT_FOUND))
+        Poll::Ready(found.ok_or(NOT_FOUND))
     }
 
     fn send(&self, message: Stored<'_>, stream: &str, to: Address<'_>, turn: &mut Turn<'_>) {
@@ -302,25 +326,16 @@ impl Read {
     }
 }
 
-/// The last sequence up to `to` of each subject that matches.
+/// The last sequence below `end` of each subject that matches.
 fn collect(
     filter: &Filter,
-    to: u64,
-    (next, lasts): (&mut usize, &mut Vec<u64>),
+    end: u64,
+    (next, lasts): (&mut SubjectCursor, &mut Vec<u64>),
     messages: &Messages,
     budget: &mut Budget,
 ) -> Poll<Result<(), Status>> {
-    let subjects = &messages.subjects;
-    while *next < if filter.is_literal() { filter.literals.len() } else { subjects.numbers() as usize } {
-        ready!(budget.take(1));
-        if filter.is_literal() {
-            lasts.extend(subjects.sequences(&filter.literals[*next]).at_most(to));
-        } else {
-            let subject = subjects.at(*next as u32);
-            budget.charge(filter.steps(&subject.name));
-            lasts.extend(subject.sequences.at_most(to).filter(|_| filter.matches(&subject.name)));
-        }
-        *next += 1;
+    while let Some(last) = ready!(messages.next_last(filter, 0..end, next, budget)) {
+        lasts.push(last);
         if lasts.len() > LASTS_MAX {
             return Poll::Ready(Err(Status::new(413, "Too Many Results")));
         }

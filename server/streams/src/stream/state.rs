@@ -4,8 +4,9 @@ use super::details::Listed;
 use super::log::Log;
 use super::mirrors::Copies;
 use super::reads::Reads;
+use super::release::Releases;
 use crate::api::requests::{Call, Define, Page};
-use crate::config::stream::{Retention, Storage};
+use crate::config::stream::Storage;
 use crate::consumer::delivery::Origin;
 use crate::consumer::state::Consumer;
 use crate::host::{Reply, StreamId};
@@ -48,13 +49,19 @@ pub struct Stream {
     pub republish: Option<Transform>,
     /// How its acknowledgements begin.
     pub ack_head: String,
-    /// What consumers are done with, and who waits until that is durable.
-    pub settled: Vec<u64>,
+    pub releases: Releases,
+    /// The last command that a sweep has proposed.
+    pub swept: u64,
+    /// The patterns of the last proposed `Command::Copiers`.
+    pub copied: Vec<String>,
+    /// Clients that wait until their acknowledgements are durable.
     pub acknowledgers: Vec<Reply>,
-    /// Some of the machine's `releasing` are not in the log.
-    pub has_put_off: bool,
-    /// From where on messages may be there that nobody needs.
-    pub sweep: Option<u64>,
+    /// The index and last sequence after each applied entry, until the volume takes them.
+    pub witnesses: Vec<(u64, u64)>,
+    /// An entry is partly applied.
+    pub is_applying: bool,
+    /// While a checkpoint saves the stream, no entry after this index is started.
+    pub pause_at: Option<u64>,
     pub progress_due: Option<u64>,
     /// The last command to expire messages, and when it was proposed.
     pub expiring: (u64, u64),
@@ -77,7 +84,7 @@ impl Stream {
             if domain.is_empty() { String::new() } else { format!(r#","domain":{}"#, json!(domain)) };
         let mut stream = Box::new(Stream {
             id,
-            log: Log::new(sizes.wal_bytes as usize / 4),
+            log: Log::new(sizes.wal_bytes as usize / 4, machine.counters.index),
             calls: VecDeque::new(),
             calls_bytes: 0,
             step: Step::Waiting,
@@ -86,10 +93,13 @@ impl Stream {
             transform: None,
             republish: None,
             ack_head: format!(r#"{{"stream":{}{domain},"seq":"#, json!(machine.config.name)),
-            settled: Vec::new(),
-            has_put_off: true,
+            releases: Releases::default(),
+            copied: machine.counters.copied.clone(),
+            witnesses: Vec::new(),
+            is_applying: false,
+            pause_at: None,
+            swept: 0,
             acknowledgers: Vec::new(),
-            sweep: None,
             progress_due: None,
             expiring: (0, 0),
             cold: BTreeSet::new(),
@@ -101,6 +111,7 @@ impl Stream {
             is_gone: false,
             machine,
         });
+        stream.releases.have_copiers_changed = true;
         stream.configured();
         stream
     }
@@ -112,11 +123,7 @@ impl Stream {
             config.subject_transform.as_ref().and_then(|own| Transform::new(&own.src, &own.dest).ok());
         self.republish = config.republish.as_ref().and_then(|own| Transform::new(&own.src, &own.dest).ok());
         self.copies.follow(config);
-        self.sweep_anew();
-    }
-
-    pub fn sweep_anew(&mut self) {
-        self.sweep = (self.machine.config.retention == Retention::Interest).then_some(0);
+        self.releases.sweep_anew();
     }
 
     pub fn account(&self) -> &str {
@@ -128,7 +135,7 @@ impl Stream {
     }
 
     pub fn backlog_bytes(&self) -> usize {
-        self.log.bytes + self.calls_bytes + self.reads.bytes
+        self.log.bytes + self.calls_bytes + self.reads.bytes + self.releases.bytes()
     }
 
     pub fn with_consumer<R>(
@@ -136,17 +143,26 @@ impl Stream {
         key: usize,
         act: impl FnOnce(&mut Consumer, &mut Origin<'_>) -> R,
     ) -> R {
-        let end = self.machine.end();
+        let (end, is_clearing, settled) =
+            (self.machine.end(), self.machine.is_clearing(), &mut self.releases.settled);
         let Machine { birth, config, messages, consumers, .. } = &mut self.machine;
         let mut origin =
-            Origin { account: &birth.account, name: &config.name, messages, end, settled: &mut self.settled };
+            Origin { account: &birth.account, name: &config.name, messages, end, is_clearing, settled };
         consumers.change(key, |consumer| act(consumer, &mut origin))
+    }
+
+    /// Runs resumable work. Returns whether it can continue at once, as opposed to being done or waiting for
+    /// the disk.
+    pub fn has_more(&mut self, work: impl FnOnce(&mut Stream) -> std::task::Poll<()>) -> bool {
+        self.machine.messages.take_miss();
+        work(self).is_pending() && !self.machine.messages.take_miss()
     }
 
     /// The disk has given something.
     pub fn thaw(&mut self) {
         std::mem::take(&mut self.cold).into_iter().for_each(|key| self.machine.consumers.agenda.wake(key));
         self.reads.thaw();
+        self.copies.thaw();
     }
 
     /// `is_alone`: it is not in a list.

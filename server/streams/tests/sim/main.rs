@@ -4,9 +4,14 @@
 
 mod bounds;
 mod client;
+mod copiers;
+mod disk_errors;
+mod follower;
 mod memory;
 mod model;
+mod paging;
 mod random;
 mod reports;
 mod schedules;
+mod upgrade;
 mod world;

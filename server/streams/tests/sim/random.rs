@@ -119,9 +119,14 @@ impl Run {
             6..9 => world.send_from("W", &format!("$JS.API.CONSUMER.MSG.NEXT.W.{name}"), "", b"3"),
             9..12 => {
                 for sent in world.take("W").iter().filter(|sent| !sent.reply.is_empty()) {
-                    let words = world.dice.pick(&["", "-NAK", "+TERM", "+WPI"]);
+                    let words =
+                        world.dice.pick(&["", "-NAK", "+TERM", "+WPI", r#"-NAK {"delay":5000000000}"#]);
                     world.send_from("", &sent.reply, "", words.as_bytes());
                 }
+            }
+            12 if dice.one_in(3) => {
+                let purge = dice.pick(&[json!({}), json!({ "keep": 2 }), json!({ "filter": subject })]);
+                world.call("STREAM.PURGE.W", purge);
             }
             _ => {
                 let lines = dice.pick(&[
@@ -189,7 +194,7 @@ impl Run {
         }
         world.disk.fuse = None;
         world.turn_steps = world.dice.pick(&[1, 40, 10_000]);
-        world.settings.sizes.chunk_bytes = world.dice.pick(&[128, 512, 8192]);
+        world.settings.sizes.chunk_bytes = world.dice.pick(&[16, 128, 512, 8192]);
         let shards = 1 + world.dice.below(3) as u16;
         world.start(shards);
         self.tally[1] += 1;
@@ -369,6 +374,7 @@ fn run(seed: u64, lies: &[Option<FileKind>]) -> [u64; 4] {
     world.settings.sync =
         world.dice.pick(&[SyncPolicy::Always, SyncPolicy::Always, SyncPolicy::Every(SECOND), SyncPolicy::Os]);
     world.disk.lies.extend(lies);
+    world.entries = lies.is_empty().then(Default::default);
     let mut run = Run {
         is_lazy: world.settings.sync != SyncPolicy::Always,
         world,
@@ -380,6 +386,7 @@ fn run(seed: u64, lies: &[Option<FileKind>]) -> [u64; 4] {
     run.world.settings.sync = SyncPolicy::Always;
     run.crash_at_rest();
     run.nothing_is_skipped();
+    crate::follower::assert_logs_reproduce_streams(&mut run.world);
     run.flip();
     run.tally
 }

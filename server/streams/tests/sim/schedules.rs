@@ -159,12 +159,12 @@ fn s08_any_one_file_that_is_gone_cut_or_flipped_is_reported() {
             3 => world.disk.flip((name, 20)),
             _ => world.disk.spoil(name, |bytes| bytes.truncate((how - 1) * 20)),
         }
+        world.recover(0, Mode::Check).expect("it can be checked");
+        let checked = world.findings.clone();
         world.start(1);
-        assert!(
-            world.findings.iter().any(|words| words.contains(&name.to_string())),
-            "{name} {how}: {:?}",
-            world.findings
-        );
+        // A start reads no index pages, so only a check or their first use finds a flipped bit.
+        let findings = if (name.kind, how) == (FileKind::Index, 3) { &checked } else { &world.findings };
+        assert!(findings.iter().any(|words| words.contains(&name.to_string())), "{name} {how}: {findings:?}");
         let (after, lost) = (world.contents("S"), world.gauge(|gauges| gauges.lost) as usize);
         assert!(
             after.iter().all(|(sequence, message)| before.get(sequence) == Some(message)),

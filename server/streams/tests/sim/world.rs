@@ -1,8 +1,7 @@
 //! Shards that are started, take steps in any order, and end in any way.
 
 use ringbolt_protocol::subject::{Pattern, Subject};
-use ringbolt_streams::sim::Dice;
-use ringbolt_streams::sim::Disk;
+use ringbolt_streams::sim::{self, Dice, Disk, Record};
 use ringbolt_streams::{
     AccountLimits, Address, Asker, Clock, Done, Files, Gauges, Host, Incident, Incoming, Mode, Operation,
     Outgoing, Reach, Recovered, Settings, Sizes, StreamId, Streams,
@@ -11,7 +10,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 pub const MILLISECOND: u64 = 1_000_000;
 pub const SECOND: u64 = 1000 * MILLISECOND;
-const ACCOUNT: &str = "A";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sent {
@@ -96,6 +94,9 @@ pub struct World {
     pub turns: u64,
     /// No operation of the disk ends.
     pub is_stalled: bool,
+    pub account: &'static str,
+    /// If set, it collects the entries that flushes carry.
+    pub entries: Option<BTreeMap<StreamId, Vec<Vec<u8>>>>,
     inboxes: u64,
 }
 
@@ -120,6 +121,8 @@ impl World {
             steps_max: 0,
             turns: 0,
             is_stalled: false,
+            account: "A",
+            entries: None,
             inboxes: 0,
         }
     }
@@ -136,7 +139,11 @@ impl World {
 
     pub fn start(&mut self, shards: u16) {
         assert!(self.shards.is_empty(), "one process has the store");
-        let mut all = self.recover(shards, Mode::Serve).expect("it starts");
+        let all = self.recover(shards, Mode::Serve).expect("it starts");
+        self.serve(all, shards);
+    }
+
+    pub fn serve(&mut self, mut all: Vec<Recovered>, shards: u16) {
         let listings: Vec<_> = all.iter().flat_map(Recovered::listings).collect();
         for shard in 0..shards {
             let (own, seed) = (
@@ -201,7 +208,10 @@ impl World {
         let choice = self.dice.below(choices);
         let steps = if let Some(&shard) = due.get(choice) {
             (bus.shard, self.turns) = (shard as u16, self.turns + 1);
-            self.shards[shard].work(self.turn_steps, bus, self.clock)
+            let before = bus.flying.len();
+            let steps = self.shards[shard].work(self.turn_steps, bus, self.clock);
+            self.collect_entries(before);
+            steps
         } else if let Some((&(_, shard), notes)) = bus.notes.iter_mut().nth(choice - due.len()) {
             let note = notes.pop_front().expect("empty ones are dropped");
             bus.notes.retain(|_, notes| !notes.is_empty());
@@ -218,6 +228,28 @@ impl World {
         };
         self.steps_max = self.steps_max.max(steps);
         true
+    }
+
+    fn collect_entries(&mut self, first_operation: usize) {
+        let Some(entries) = &mut self.entries else { return };
+        for (shard, operation) in &self.bus.flying[first_operation..] {
+            for (number, record) in sim::records(&self.shards[usize::from(*shard)], operation) {
+                if let Record::Entry { index, commands, .. } = record {
+                    // An index is used again if a crash has lost its entry.
+                    let log = entries.entry(StreamId { volume: operation.file.volume, number }).or_default();
+                    log.truncate(index as usize - 1);
+                    log.push(commands.to_vec());
+                }
+            }
+        }
+    }
+
+    pub fn shard_of(&self, id: StreamId) -> &Streams {
+        &self.shards[usize::from(id.shard(self.shards.len() as u16))]
+    }
+
+    pub fn describe(&self, id: StreamId) -> Vec<String> {
+        sim::describe(self.shard_of(id), id, &self.disk)
     }
 
     /// Returns whether there were so many to take.
@@ -244,7 +276,7 @@ impl World {
     }
 
     pub fn check(&self) {
-        self.shards.iter().for_each(Streams::check);
+        self.shards.iter().for_each(|streams| sim::check(streams, &self.disk));
     }
 
     pub fn gauge(&self, of: fn(Gauges) -> u64) -> u64 {
@@ -262,7 +294,7 @@ impl World {
     pub fn send_from(&mut self, reply: &str, subject: &str, lines: &str, payload: &[u8]) {
         let headers = if lines.is_empty() { String::new() } else { format!("NATS/1.0\r\n{lines}\r\n\r\n") };
         let incoming = Incoming {
-            account: ACCOUNT,
+            account: self.account,
             asker: Asker::default(),
             subject,
             reply,
@@ -271,11 +303,12 @@ impl World {
         };
         let matches = |pattern: &str| Pattern::trusted(pattern, true).matches(&Subject::trusted(subject));
         if ringbolt_streams::is_request(subject.as_bytes()) {
-            self.bus.shard = self.shards[0].shard_of(ACCOUNT, subject);
+            self.bus.shard = self.shards[0].shard_of(self.account, subject);
             self.shards[usize::from(self.bus.shard)].request(incoming, &mut self.bus, self.clock);
             return;
         }
-        let Some((_, id)) = self.shards[0].patterns(ACCOUNT).find(|(pattern, _)| matches(pattern)) else {
+        let Some((_, id)) = self.shards[0].patterns(self.account).find(|(pattern, _)| matches(pattern))
+        else {
             return;
         };
         self.bus.shard = id.shard(self.shards.len() as u16);

@@ -1,0 +1,165 @@
+//! The messages that a consumer has yet to deliver for the first time, and their number.
+
+use crate::budget::Budget;
+use crate::filter::Filter;
+use crate::index::messages::Messages;
+use crate::index::occurrences::Hint;
+use crate::index::page::Entry;
+use crate::index::search::SubjectCursor;
+use crate::index::sequences::Sequences;
+use crate::index::tally::Tally;
+use std::task::{Poll, ready};
+
+/// Methods that take an entry expect one that matches the consumer's filter.
+#[derive(Debug)]
+pub struct Backlog {
+    next: u64,
+    /// Below this sequence, only the last message of each subject is delivered.
+    lasts_end: u64,
+    lasts: Sequences,
+    /// Set while `lasts` is incomplete.
+    listing: Option<SubjectCursor>,
+    /// Counts the messages after `lasts`.
+    pub tally: Tally,
+}
+
+impl Backlog {
+    /// `tally` must be valid for the consumer's filter, at any position.
+    pub fn new(next: u64, lasts_end: u64, tally: Tally) -> Backlog {
+        let listing = (next < lasts_end).then(SubjectCursor::default);
+        Backlog { next, lasts_end, lasts: Sequences::None, listing, tally }
+    }
+
+    /// No message below this sequence is in the backlog.
+    pub fn next(&self) -> u64 {
+        self.next
+    }
+
+    /// The number of messages, once they are counted.
+    pub fn count(&self) -> u64 {
+        self.lasts.count() + self.tally.count
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        self.lasts.heap_bytes()
+    }
+
+    /// Every matching message from this sequence on is in the backlog.
+    pub fn all_from(&self) -> u64 {
+        self.next.max(self.lasts_end)
+    }
+
+    pub fn is_listing(&self) -> bool {
+        self.listing.is_some()
+    }
+
+    pub fn is_counted(&self) -> bool {
+        !self.is_listing() && self.tally.is_at(self.all_from())
+    }
+
+    pub fn finish_counting(&mut self, filter: &Filter, messages: &Messages, budget: &mut Budget) -> Poll<()> {
+        if self.is_counted() {
+            return Poll::Ready(());
+        }
+        // If each subject has one message, all of them are last ones.
+        if self.is_listing() && messages.count == messages.subjects.count() as u64 {
+            *self = Backlog::new(self.next, 0, self.tally);
+        }
+        while let Some(cursor) = &mut self.listing {
+            match ready!(messages.next_last(filter, self.next..self.lasts_end, cursor, budget)) {
+                Some(sequence) => self.lasts.insert(sequence),
+                None => self.listing = None,
+            }
+        }
+        self.tally.move_to(self.all_from(), filter, messages, budget)
+    }
+
+    /// While the last messages are being listed, this errs towards true.
+    pub fn contains(&self, entry: Entry) -> bool {
+        entry.sequence >= if self.is_listing() { self.next } else { self.all_from() }
+            || self.lasts.contains(entry.sequence)
+    }
+
+    /// Moves past sequences that hold no message of a counted backlog.
+    fn skip_to(&mut self, next: u64) {
+        self.next = self.next.max(next);
+        self.tally.from = self.all_from();
+    }
+
+    /// The first message of a counted backlog. `end` is the stream's next sequence.
+    pub fn first(
+        &mut self,
+        filter: &Filter,
+        messages: &Messages,
+        end: u64,
+        budget: &mut Budget,
+    ) -> Poll<Option<Entry>> {
+        while let Some(sequence) = self.lasts.at_least(0) {
+            match ready!(messages.get(sequence)) {
+                None => self.pop(sequence),
+                found => return Poll::Ready(found),
+            }
+        }
+        let mut range = if self.tally.count > 0 { self.all_from() } else { end }..end;
+        let found =
+            if range.is_empty() { Poll::Ready(None) } else { messages.next(filter, &mut range, budget) };
+        self.skip_to(if let Poll::Ready(Some(entry)) = found { entry.sequence } else { range.start });
+        // Only the loss of an index page makes counted messages disappear.
+        if matches!(found, Poll::Ready(None)) {
+            self.tally.count = 0;
+        }
+        found
+    }
+
+    /// Removes the first message.
+    pub fn pop(&mut self, sequence: u64) {
+        if !self.lasts.remove(sequence) {
+            self.tally.count -= 1;
+        }
+        self.skip_to(sequence + 1);
+    }
+
+    pub fn stored(&mut self, entry: Entry) {
+        if self.count() == 0 && self.is_counted() {
+            self.skip_to(entry.sequence);
+        }
+        self.tally.count += u64::from(self.tally.includes(entry));
+    }
+
+    /// Call this before the message is removed.
+    pub fn removing(&mut self, entry: Entry, messages: &Messages) {
+        self.tally.count -= u64::from(self.tally.includes(entry));
+        if !self.lasts.remove(entry.sequence) || messages.occurrences(entry.subject).count() == 1 {
+            return;
+        }
+        // The previous message becomes the subject's last.
+        match messages.occurrences(entry.subject).before(entry.sequence) {
+            Some(Hint::At(previous)) if previous >= self.next => self.lasts.insert(previous),
+            Some(Hint::Within(range)) if range.end > self.next.max(messages.span().start) => {
+                self.listing = Some(SubjectCursor::default());
+            }
+            _ => {}
+        }
+    }
+
+    /// Drops the messages below `end`, which are about to be removed without further notice.
+    pub fn forget_below(&mut self, end: u64) {
+        if self.next.min(self.tally.from) < end {
+            *self = Backlog::new(self.next.max(end), self.lasts_end, Tally::EMPTY);
+        }
+    }
+
+    /// Recounts from the entries of all matching messages.
+    pub fn check(&self, entries: impl Iterator<Item = Entry> + Clone) {
+        let counted = entries.clone().filter(|&entry| self.tally.includes(entry));
+        assert_eq!(self.tally.count, counted.count() as u64, "num_pending");
+        let early = entries.filter(|entry| (self.next..self.lasts_end).contains(&entry.sequence));
+        let lasts: std::collections::BTreeMap<u32, u64> =
+            early.map(|entry| (entry.subject, entry.sequence)).collect();
+        let listed = lasts.values().filter(|&&last| self.lasts.contains(last)).count();
+        assert!(
+            listed as u64 == self.lasts.count() && (self.is_listing() || listed == lasts.len()),
+            "last messages"
+        );
+    }
+}

@@ -1,0 +1,139 @@
+//! Reads the pages and bodies that streams request into the cache, and retries reads that fail.
+
+use super::read_queue::Read;
+use super::state::Engine;
+use crate::host::{Incident, StreamId};
+use crate::index::pager::{Load, Location, Part};
+use crate::store::disk::{Action, Failure, Operation, Tag};
+use crate::store::pages;
+use crate::time::{MILLISECOND, SECOND};
+use crate::turn::Turn;
+
+const EVICTION_STEPS: i64 = 2048;
+const IN_FLIGHT_MAX: usize = 32;
+/// Further attempts are a second apart, and gets fail instead of waiting for them.
+const QUICK_ATTEMPTS: u32 = 4;
+/// After this many errors, a page is given up.
+const PAGE_ATTEMPTS_MAX: u32 = QUICK_ATTEMPTS + 30;
+
+impl Engine {
+    /// Makes a part that is both in memory and on disk evictable.
+    pub fn add_to_cache(&mut self, stream: StreamId, load: Load, now: u64) {
+        if let Some(bytes) = self.streams[&stream].0.machine.messages.cached_bytes(load) {
+            self.cache.add(stream, load, bytes, now);
+        }
+    }
+
+    /// Returns when there is more to evict.
+    pub fn evict(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        let (bytes_max, now) = (self.cache_bytes_max(turn), turn.clock.now);
+        let mut cache = (self.cache.bytes() > bytes_max).then(|| std::mem::take(&mut self.cache))?;
+        let stays = |id, load, is_recent| {
+            self.change(id, |stream| stream.machine.messages.evict(load, is_recent)) == Some(true)
+        };
+        let due = turn.background(EVICTION_STEPS, |budget| cache.shrink(bytes_max, now, budget, stays));
+        self.cache = cache;
+        due
+    }
+
+    /// Returns when a read is to be retried.
+    pub fn start_reads(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        while self.reads.retries.first().is_some_and(|&(due, _)| due <= turn.clock.now) {
+            self.reads.queued.extend(self.reads.retries.pop_first().map(|(_, read)| read));
+        }
+        while self.may_start_read(turn)
+            && let Some(read) = self.reads.queued.pop_front()
+        {
+            let Some(location) = self.locate(read) else { continue };
+            let (file, offset, bytes) = pages::extent(read.stream.volume, location, read.attempt);
+            let tag = Tag::Read(self.reads.in_flight.insert((read, bytes)));
+            turn.host.disk(Operation { tag, file, action: Action::Read { offset, bytes } });
+            self.reads.in_flight_bytes += bytes;
+            self.reads.started += 1;
+        }
+        self.reads.retries.first().map(|&(due, _)| due)
+    }
+
+    /// Reads slow down while the readers have not used what was loaded for them.
+    fn may_start_read(&self, turn: &Turn<'_>) -> bool {
+        self.reads.in_flight.is_empty()
+            || self.reads.in_flight.len() < IN_FLIGHT_MAX
+                && self.cache.bytes() + self.reads.in_flight_bytes <= self.cache_bytes_max(turn) / 4 * 5
+    }
+
+    /// Ends the read if its chunk is gone.
+    fn locate(&mut self, read: Read) -> Option<Location> {
+        let location = self.streams.get(&read.stream)?.0.machine.messages.locate(read.load);
+        if location.is_none() {
+            self.rouse(read.stream, |stream| {
+                stream.machine.messages.pager.finish(read.load);
+                stream.thaw();
+            });
+        }
+        location
+    }
+
+    pub fn read_done(&mut self, tag: usize, result: Result<Vec<u8>, Failure>, turn: &mut Turn<'_>) {
+        let (read @ Read { stream: id, load, .. }, bytes) = self.reads.in_flight.remove(tag);
+        self.reads.in_flight_bytes -= bytes;
+        let Some(location) = self.locate(read) else { return };
+        match (result, location) {
+            (Err(Failure::Busy), _) => {
+                self.reads.retries.insert((turn.clock.now + 10 * MILLISECOND, read));
+                return;
+            }
+            (Err(failure), _) => return self.read_failed(read, location, &failure.to_string(), turn),
+            (Ok(bytes), Location::Page(place)) => {
+                turn.budget.charge_bytes(bytes.len());
+                let Some(page) = pages::decode(&self.volumes[&id.volume].root, place, &bytes) else {
+                    let read = Read { damaged: read.damaged + 1, ..read };
+                    return self.read_failed(read, location, "an index page is damaged", turn);
+                };
+                self.change(id, |stream| stream.machine.messages.install_page(load, page, read.attempt > 0));
+            }
+            (Ok(bytes), Location::Bodies { .. }) => {
+                self.change(id, |stream| {
+                    stream.machine.messages.install_bodies(load, bytes, &mut turn.budget);
+                });
+            }
+        }
+        self.rouse(id, |stream| stream.thaw());
+        self.add_to_cache(id, load, turn.clock.now);
+    }
+
+    fn read_failed(&mut self, mut read: Read, location: Location, why: &str, turn: &mut Turn<'_>) {
+        let (id, load, now) = (read.stream, read.load, turn.clock.now);
+        let (name, (file, ..)) =
+            (&self.streams[&id].0.machine.config.name, pages::extent(id.volume, location, read.attempt));
+        read.attempt = read.attempt.saturating_add(1);
+        if load.part == Part::Page && (read.damaged >= QUICK_ATTEMPTS || read.attempt >= PAGE_ATTEMPTS_MAX) {
+            return self.lose_page(read, location, turn);
+        }
+        turn.host.report(Incident::Disk, format_args!("stream {name:?} cannot read {file}: {why}"));
+        if read.attempt < QUICK_ATTEMPTS {
+            return self.reads.queued.push_back(read);
+        }
+        // Compaction leaves the chunk where it is. Readers never skip a message because of an error.
+        let gives_up = load.part == Part::Bodies;
+        self.reads.retries.extend((!gives_up).then_some((now + SECOND, read)));
+        self.rouse(id, |stream| {
+            stream.machine.messages.pager.set_failing(load);
+            gives_up.then(|| stream.machine.messages.pager.finish(load));
+            stream.thaw();
+        });
+    }
+
+    fn lose_page(&mut self, Read { stream: id, load, .. }: Read, location: Location, turn: &mut Turn<'_>) {
+        let finding = self.rouse(id, |stream| {
+            stream.thaw();
+            stream.machine.lose(load, pages::extent(id.volume, location, 0).0)
+        });
+        self.volume(id.volume).has_failed = true;
+        let advice = "is read-only: check the disk, stop the server and run `ringbolt-server streams check`";
+        self.troubled(
+            id.volume,
+            &format!("{}; volume {} {advice}", finding.unwrap_or_default(), id.volume),
+            turn,
+        );
+    }
+}

@@ -1,0 +1,227 @@
+//! The index of one chunk: a row per message, with each column as narrow as its values allow.
+//!
+//! Rows have the same layout in memory and on disk, so loading a page does not decode them.
+
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// The checksum and header length that precede each body.
+pub const BODY_HEAD_BYTES: usize = 8;
+
+pub const HAS_HEADERS: u8 = 1;
+/// The message marks the removal of a subject's messages, and leaves no marker itself.
+pub const IS_MARKER: u8 = 2;
+/// `max_age` does not apply to the message.
+pub const IS_AGELESS: u8 = 4;
+
+/// The number of sequences skipped since the first row.
+const GAP: usize = 0;
+/// Nanoseconds since the first row.
+const TIME: usize = 1;
+const SUBJECT: usize = 2;
+/// The offset at which the body ends.
+const END: usize = 3;
+const FLAGS: usize = 4;
+const TTL: usize = 5;
+const COLUMNS: usize = 6;
+/// Follows the last row, so that every value can be accessed as eight bytes.
+const PADDING: usize = 8;
+
+/// A message without its body.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Entry {
+    pub sequence: u64,
+    pub time: u64,
+    /// The subject's number, valid until the message is removed.
+    pub subject: u32,
+    pub flags: u8,
+    /// The length of headers and payload.
+    pub bytes: usize,
+    pub ttl_seconds: u64,
+}
+
+impl Entry {
+    /// The time at which the message's TTL ends, and its sequence.
+    pub fn deadline(self) -> Option<(u64, u64)> {
+        let end = self.time.saturating_add(self.ttl_seconds.saturating_mul(crate::time::SECOND));
+        (self.ttl_seconds > 0).then_some((end, self.sequence))
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Page {
+    first_sequence: u64,
+    first_time: u64,
+    rows: usize,
+    /// Where each column starts in a row, followed by the length of a row.
+    offsets: [u8; COLUMNS + 1],
+    #[serde(with = "serde_bytes")]
+    data: Vec<u8>,
+}
+
+impl Page {
+    /// An empty page with the column widths and capacity that `previous` needed.
+    pub fn after(previous: &Page) -> Page {
+        let mut page = Page { data: Vec::with_capacity(previous.data.len()), ..Page::default() };
+        page.widen(previous.row(previous.rows - 1));
+        page
+    }
+
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        self.data.capacity()
+    }
+
+    fn row_bytes(&self) -> usize {
+        self.offsets[COLUMNS].into()
+    }
+
+    fn width(&self, column: usize) -> u8 {
+        self.offsets[column + 1] - self.offsets[column]
+    }
+
+    fn mask(&self, column: usize) -> u64 {
+        !u64::MAX.unbounded_shl(8 * u32::from(self.width(column)))
+    }
+
+    #[inline]
+    fn value(&self, row: usize, column: usize) -> u64 {
+        let bytes = &self.data[row * self.row_bytes() + usize::from(self.offsets[column])..];
+        u64::from_le_bytes(*bytes.first_chunk().expect("rows are padded")) & self.mask(column)
+    }
+
+    fn row(&self, row: usize) -> [u64; COLUMNS] {
+        std::array::from_fn(|column| self.value(row, column))
+    }
+
+    pub fn sequence(&self, row: usize) -> u64 {
+        self.first_sequence + row as u64 + self.value(row, GAP)
+    }
+
+    pub fn time(&self, row: usize) -> u64 {
+        self.first_time.wrapping_add(self.value(row, TIME))
+    }
+
+    pub fn subject(&self, row: usize) -> u32 {
+        self.value(row, SUBJECT) as u32
+    }
+
+    /// The total length of the bodies before `row`.
+    pub fn offset(&self, row: usize) -> usize {
+        row.checked_sub(1).map_or(0, |previous| self.value(previous, END) as usize)
+    }
+
+    /// The position of a row's body among the chunk's bodies.
+    pub fn span(&self, row: usize) -> Range<usize> {
+        self.offset(row)..self.offset(row + 1)
+    }
+
+    #[inline]
+    pub fn entry(&self, row: usize) -> Entry {
+        Entry {
+            sequence: self.sequence(row),
+            time: self.time(row),
+            subject: self.subject(row),
+            flags: self.value(row, FLAGS) as u8,
+            bytes: self.span(row).len() - BODY_HEAD_BYTES,
+            ttl_seconds: self.value(row, TTL),
+        }
+    }
+
+    /// The first row for which `is_before` is false, by binary search.
+    pub fn partition_point(&self, is_before: impl Fn(usize) -> bool) -> usize {
+        let (mut low, mut high) = (0, self.rows);
+        while low < high {
+            let middle = low.midpoint(high);
+            (low, high) = if is_before(middle) { (middle + 1, high) } else { (low, middle) };
+        }
+        low
+    }
+
+    /// The number of rows with a lower sequence.
+    pub fn rank(&self, sequence: u64) -> usize {
+        if self.width(GAP) == 0 {
+            return (sequence.saturating_sub(self.first_sequence) as usize).min(self.rows);
+        }
+        self.partition_point(|row| self.sequence(row) < sequence)
+    }
+
+    pub fn push(&mut self, entry: Entry) {
+        if self.rows == 0 {
+            (self.first_sequence, self.first_time) = (entry.sequence, entry.time);
+        }
+        let values = [
+            entry.sequence - self.first_sequence - self.rows as u64,
+            entry.time.wrapping_sub(self.first_time),
+            entry.subject.into(),
+            (self.offset(self.rows) + BODY_HEAD_BYTES + entry.bytes) as u64,
+            entry.flags.into(),
+            entry.ttl_seconds,
+        ];
+        if (0..COLUMNS).any(|column| values[column] > self.mask(column)) {
+            self.widen(values);
+        }
+        self.append(values);
+    }
+
+    fn append(&mut self, values: [u64; COLUMNS]) {
+        let start = self.rows * self.row_bytes();
+        self.data.resize(start + self.row_bytes() + PADDING, 0);
+        for (value, offset) in values.into_iter().zip(self.offsets) {
+            self.data[start + usize::from(offset)..][..8].copy_from_slice(&value.to_le_bytes());
+        }
+        self.rows += 1;
+    }
+
+    /// Rewrites all rows with columns that can hold `values`.
+    #[cold]
+    fn widen(&mut self, values: [u64; COLUMNS]) {
+        let old = self.clone();
+        for (column, value) in values.into_iter().enumerate() {
+            let needed = (u64::BITS - value.leading_zeros()).div_ceil(8) as u8;
+            self.offsets[column + 1] = self.offsets[column] + old.width(column).max(needed);
+        }
+        self.rows = 0;
+        (0..old.rows).for_each(|row| self.append(old.row(row)));
+    }
+
+    /// Frees unused capacity. It copies the rows, because an allocator may keep a shrunk allocation whole.
+    pub fn shrink(&mut self) {
+        if self.data.capacity() > self.data.len() / 8 * 9 {
+            self.data = self.data.clone();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim::Dice;
+
+    #[test]
+    fn entries_survive_widening_and_encoding() {
+        for seed in 0..200 {
+            let (mut dice, mut page, mut entries) = (Dice(seed), Page::default(), Vec::<Entry>::new());
+            for row in 0..64 {
+                let mut value = |bits: usize| dice.below(1 << bits.min(row)) as u64;
+                entries.push(Entry {
+                    sequence: entries.last().map_or(7, |last| last.sequence) + 1 + seed % 2 * value(40),
+                    time: (1 << 40) ^ value(63),
+                    subject: value(32) as u32,
+                    flags: value(8) as u8,
+                    bytes: value(25) as usize,
+                    ttl_seconds: value(63),
+                });
+                page.push(entries[row]);
+            }
+            let page: Page = postcard::from_bytes(&crate::store::frame::encode(&page)).expect("a page");
+            for (row, entry) in entries.into_iter().enumerate() {
+                assert_eq!(page.entry(row), entry);
+                assert_eq!([page.rank(entry.sequence), page.rank(entry.sequence + 1)], [row, row + 1]);
+            }
+        }
+    }
+}

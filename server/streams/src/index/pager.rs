@@ -1,0 +1,101 @@
+//! The reads from disk that a stream has requested.
+
+use super::chunk::{Chunk, PagePlace, Recency};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::task::Poll;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Part {
+    Page,
+    Block(usize),
+    /// All bodies, in order to rewrite the chunk.
+    Bodies,
+}
+
+/// A part of one version of a chunk.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Load {
+    pub key: u64,
+    pub(super) version: u64,
+    pub part: Part,
+}
+
+impl Load {
+    pub fn new(key: u64, chunk: &Chunk, part: Part) -> Load {
+        Load { key, version: chunk.version, part }
+    }
+
+    pub fn with(self, part: Part) -> Load {
+        Load { part, ..self }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Location {
+    Page(PagePlace),
+    Bodies { segment: u64, offset: u64, bytes: usize },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Status {
+    Prefetched,
+    Awaited,
+    Failing,
+}
+
+/// A stream's reads from disk. Lookups add to it through a shared reference.
+#[derive(Debug, Default)]
+pub struct Pager {
+    unfinished: RefCell<BTreeMap<Load, Status>>,
+    /// The loads that the engine has not taken yet.
+    requests: RefCell<Vec<Load>>,
+    pub(super) has_missed: Cell<bool>,
+    /// The last message found damaged, until the engine reports it.
+    pub damaged: Option<u64>,
+}
+
+impl Pager {
+    /// Returns false if the disk keeps failing to read it.
+    pub(super) fn request(&self, load: Load, is_awaited: bool) -> bool {
+        let mut unfinished = self.unfinished.borrow_mut();
+        let status = unfinished.entry(load).or_insert_with(|| {
+            self.requests.borrow_mut().push(load);
+            Status::Prefetched
+        });
+        if is_awaited {
+            self.has_missed.set(true);
+            *status = Status::Awaited.max(*status);
+        }
+        *status != Status::Failing
+    }
+
+    /// Whether some bodies of this page's chunk are being loaded.
+    pub(super) fn needs(&self, page: Load) -> bool {
+        self.unfinished.borrow().range(page..=page.with(Part::Bodies)).next().is_some()
+    }
+
+    pub fn take_requests(&mut self) -> Vec<Load> {
+        self.requests.take()
+    }
+
+    pub fn set_failing(&mut self, load: Load) {
+        self.unfinished.get_mut().insert(load, Status::Failing);
+    }
+
+    /// Ends a load, whether or not it succeeded.
+    pub fn finish(&mut self, load: Load) -> Recency {
+        match self.unfinished.get_mut().remove(&load) {
+            Some(Status::Awaited | Status::Failing) => Recency::Awaited,
+            Some(Status::Prefetched) | None => Recency::Idle,
+        }
+    }
+
+    pub(super) fn await_relocation(&self) -> Poll<()> {
+        if self.unfinished.borrow().keys().all(|load| load.part != Part::Bodies) {
+            return Poll::Ready(());
+        }
+        self.has_missed.set(true);
+        Poll::Pending
+    }
+}

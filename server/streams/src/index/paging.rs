@@ -1,0 +1,184 @@
+//! Moves index pages and bodies between disk and memory. The engine performs the reads.
+
+use super::chunk::{self, Block, BodiesPlace, Chunk, PagePlace, Recency, Resident};
+use super::messages::{Messages, Stored, Unread};
+use super::page::Page;
+use super::pager::{Load, Location, Part};
+use crate::budget::Budget;
+use std::cell::Cell;
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::Poll;
+
+const READ_AHEAD_BLOCKS: usize = 8;
+
+impl Messages {
+    /// Whether a lookup has had to wait for the disk since the last call.
+    pub fn take_miss(&self) -> bool {
+        self.pager.has_missed.take()
+    }
+
+    #[inline]
+    pub(super) fn page<'a>(&self, key: u64, chunk: &'a Chunk) -> Poll<&'a Page> {
+        let Some(resident) = &chunk.resident else {
+            self.pager.request(Load::new(key, chunk, Part::Page), true);
+            return Poll::Pending;
+        };
+        resident.recency.set(Recency::Used);
+        Poll::Ready(&resident.page)
+    }
+
+    /// With `ahead`, the following messages are prefetched.
+    pub fn read(&mut self, sequence: u64, ahead: bool) -> Result<Stored<'_>, Unread> {
+        let Poll::Ready(found) = self.find(sequence) else { return Err(Unread::Cold) };
+        let (key, _, row) = found.ok_or(Unread::Absent)?;
+        if self.unreadable.contains(sequence) {
+            return Err(Unread::Lost);
+        }
+        let chunk = &self.chunks.all()[&key];
+        let Poll::Ready(page) = self.page(key, chunk) else { return Err(Unread::Cold) };
+        let (resident, span) = (chunk.loaded(), page.span(row));
+        let number = span.start / self.block_size;
+        let block = resident.block(number).ok_or_else(|| {
+            let is_coming = self.pager.request(Load::new(key, chunk, Part::Block(number)), true);
+            if is_coming { Unread::Cold } else { Unread::Failing }
+        })?;
+        block.recency.set(Recency::Used);
+        if ahead && span.start == block.offset {
+            self.prefetch(key, number + 1);
+        }
+        let (entry, body) =
+            (page.entry(row), &block.bytes[span.start - block.offset..span.end - block.offset]);
+        if resident.is_from_disk && !chunk::is_intact(entry, body) {
+            self.unreadable.insert(sequence);
+            self.unreadable_bytes += self.size_of(entry);
+            self.pager.damaged = Some(sequence);
+            return Err(Unread::Lost);
+        }
+        let ((header_bytes, whole), subject) =
+            (chunk::split_body(body), &self.subjects.at(entry.subject).name);
+        Ok(Stored { sequence, time: entry.time, subject, header_bytes, whole })
+    }
+
+    fn prefetch(&self, key: u64, mut first_block: usize) {
+        let mut left = READ_AHEAD_BLOCKS;
+        for (&key, chunk) in self.chunks.all().range(key..).take(READ_AHEAD_BLOCKS) {
+            let Some(resident @ Resident { page, .. }) = chunk.resident.as_deref() else {
+                self.pager.request(Load::new(key, chunk, Part::Page), false);
+                return;
+            };
+            for number in std::mem::take(&mut first_block)..=page.offset(page.rows() - 1) / self.block_size {
+                if resident.block(number).is_none() && !self.block_span(page, number).is_empty() {
+                    self.pager.request(Load::new(key, chunk, Part::Block(number)), false);
+                }
+                left -= 1;
+                if left == 0 {
+                    return;
+                }
+            }
+        }
+    }
+
+    fn block_span(&self, page: &Page, number: usize) -> Range<usize> {
+        let start =
+            |number| page.offset(page.partition_point(|row| page.offset(row) < number * self.block_size));
+        start(number)..start(number + 1)
+    }
+
+    fn current(&self, load: Load) -> Option<&Chunk> {
+        self.chunks.all().get(&load.key).map(|chunk| &**chunk).filter(|chunk| chunk.version == load.version)
+    }
+
+    /// Returns `None` if the chunk was removed or rewritten since the load was requested.
+    pub fn locate(&self, load: Load) -> Option<Location> {
+        let chunk = self.current(load)?;
+        let span = match load.part {
+            Part::Page => return chunk.summary.page_at.map(Location::Page),
+            Part::Block(number) => self.block_span(&chunk.loaded().page, number),
+            Part::Bodies => 0..chunk.summary.bytes as usize,
+        };
+        let BodiesPlace { segment, offset, .. } = chunk.summary.bodies_at?;
+        Some(Location::Bodies { segment, offset: offset + span.start as u64, bytes: span.len() })
+    }
+
+    /// Completes a load of a page. If one copy was unreadable, the next checkpoint writes both again.
+    pub fn install_page(&mut self, load: Load, page: Page, is_degraded: bool) {
+        let recency = self.pager.finish(load);
+        self.chunks.change(load.key, |chunk| {
+            chunk.resident.insert(Resident::new(page)).recency.set(recency);
+            if is_degraded {
+                (chunk.summary.page_at, chunk.is_unsaved) = (None, true);
+            }
+        });
+    }
+
+    /// Completes a load of bodies. Bytes missing from a truncated file fail their checksums later.
+    pub fn install_bodies(&mut self, load: Load, mut bytes: Vec<u8>, budget: &mut Budget) {
+        let (recency, chunk) = (Cell::new(self.pager.finish(load)), &self.chunks.all()[&load.key]);
+        let Part::Block(number) = load.part else {
+            if bytes.len() == chunk.summary.bytes as usize {
+                self.rewrite(load.key, Some(&bytes), budget);
+            }
+            return;
+        };
+        let span = self.block_span(&chunk.loaded().page, number);
+        bytes.resize(span.len(), 0);
+        self.chunks.change(load.key, |chunk| {
+            let resident = chunk.resident.as_mut().expect("a load keeps its page in memory");
+            resident.set_block(number, Some(Block { offset: span.start, bytes: Arc::new(bytes), recency }));
+            resident.is_from_disk = true;
+        });
+    }
+
+    /// Drops a chunk whose page is unreadable, and returns its sequences. The totals of subjects and bytes
+    /// are then too high, so no command may be applied until a repair has recomputed them.
+    pub fn lose(&mut self, load: Load) -> Range<u64> {
+        self.pager.finish(load);
+        let summary = self.chunks.remove(load.key).summary;
+        self.count -= u64::from(summary.live_rows);
+        summary.first.0..summary.end
+    }
+
+    /// Records where a checkpoint has written a chunk. Returns the parts that can now be evicted.
+    pub fn written(&mut self, page: Load, (bodies_at, page_at): (BodiesPlace, PagePlace)) -> Vec<Load> {
+        let Some(chunk) = self.current(page) else { return Vec::new() };
+        let blocks = if chunk.summary.bodies_at.is_none() { chunk.loaded().blocks.len() } else { 0 };
+        self.chunks.change(page.key, |chunk| {
+            (chunk.summary.bodies_at, chunk.summary.page_at) = (Some(bodies_at), Some(page_at));
+        });
+        (0..blocks).map(|number| page.with(Part::Block(number))).chain([page]).collect()
+    }
+
+    /// The memory of a part that is both on disk and in memory.
+    pub fn cached_bytes(&self, load: Load) -> Option<usize> {
+        let Chunk { summary, resident, .. } = self.current(load)?;
+        match load.part {
+            Part::Page => summary.page_at.and(Some(resident.as_ref()?.page_bytes())),
+            Part::Block(number) => Some(resident.as_ref()?.block(number)?.bytes.capacity()),
+            Part::Bodies => None,
+        }
+    }
+
+    /// Evicts a part unless it was used since the last call or, with `keeps_awaited`, a reader is about to
+    /// use it. A page takes its blocks with it. Returns whether the part stays.
+    pub fn evict(&mut self, load: Load, keeps_awaited: bool) -> bool {
+        if self.cached_bytes(load).is_none() {
+            return false;
+        }
+        let is_awaited = |recency: &Cell<Recency>| keeps_awaited && recency.get() == Recency::Awaited;
+        let stays = |recency: &Cell<Recency>| is_awaited(recency) || recency.take() == Recency::Used;
+        let is_loading = self.pager.needs(load);
+        self.chunks.change(load.key, |chunk| {
+            let resident = chunk.resident.as_mut().expect("the part is in memory");
+            if let Part::Block(number) = load.part {
+                if !resident.block(number).is_some_and(|block| stays(&block.recency)) {
+                    resident.set_block(number, None);
+                }
+                return resident.block(number).is_some();
+            }
+            let is_needed =
+                is_loading || resident.blocks.iter().flatten().any(|block| is_awaited(&block.recency));
+            chunk.resident.take_if(|resident| !is_needed && !stays(&resident.recency)).is_none()
+        })
+    }
+}

@@ -1,0 +1,129 @@
+//! Counts the messages that match a filter from some sequence on.
+
+use super::messages::Messages;
+use super::page::Entry;
+use super::search::{Direction, Matcher};
+use crate::budget::Budget;
+use crate::filter::Filter;
+use serde::{Deserialize, Serialize};
+use std::task::{Poll, ready};
+
+/// The count stays exact, even while it is incomplete, if its owner adjusts it for each matching message that
+/// is stored or removed and that the tally [includes](Tally::includes).
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Tally {
+    pub from: u64,
+    pub count: u64,
+    /// While counting by subject: the first subject number that is not counted yet.
+    next_subject: Option<u32>,
+}
+
+impl Tally {
+    pub const EMPTY: Tally = Tally::at(u64::MAX, 0);
+
+    const fn at(from: u64, count: u64) -> Tally {
+        Tally { from, count, next_subject: None }
+    }
+
+    pub fn is_at(&self, from: u64) -> bool {
+        self.from == from && self.next_subject.is_none()
+    }
+
+    pub fn includes(&self, entry: Entry) -> bool {
+        entry.sequence >= self.from && self.next_subject.is_none_or(|next| entry.subject < next)
+    }
+
+    /// Counts from `target` on. It starts from the current count, from zero at the end of the stream or from
+    /// the totals of the subjects, whichever leaves the fewest messages to scan.
+    pub fn move_to(
+        &mut self,
+        target: u64,
+        filter: &Filter,
+        messages: &Messages,
+        budget: &mut Budget,
+    ) -> Poll<()> {
+        let span = messages.span();
+        let distance =
+            |from: u64| from.clamp(span.start, span.end).abs_diff(target.clamp(span.start, span.end));
+        if filter.is_all() && span.end - span.start == messages.count {
+            *self = Tally::at(target, distance(u64::MAX));
+            return Poll::Ready(());
+        }
+        messages.with_matcher(filter, budget, |matcher, budget| {
+            let (cost, totals) = match matcher {
+                Matcher::All => (1, Tally::at(0, messages.count)),
+                Matcher::Numbers(numbers) => (
+                    1,
+                    Tally::at(0, numbers.iter().map(|&number| messages.occurrences(number).count()).sum()),
+                ),
+                Matcher::Names(_) => (
+                    messages.subjects.numbers().max(1).into(),
+                    Tally { next_subject: Some(0), ..Tally::at(0, 0) },
+                ),
+            };
+            if distance(u64::MAX) < distance(self.from) {
+                *self = Tally::EMPTY;
+            }
+            if cost + distance(0) <= distance(self.from) {
+                *self = totals;
+            }
+            ready!(self.count_subjects(filter, messages, budget));
+            while distance(self.from) > 0 {
+                ready!(self.scan_towards(target, matcher, messages, budget));
+            }
+            self.from = target;
+            Poll::Ready(())
+        })
+    }
+
+    fn count_subjects(&mut self, filter: &Filter, messages: &Messages, budget: &mut Budget) -> Poll<()> {
+        while let Some(number) = self.next_subject.filter(|&number| number < messages.subjects.numbers()) {
+            let subject = messages.subjects.at(number);
+            ready!(budget.take(filter.steps(&subject.name)));
+            self.count += if filter.matches(&subject.name) { subject.occurrences.count() } else { 0 };
+            self.next_subject = Some(number + 1);
+        }
+        self.next_subject = None;
+        Poll::Ready(())
+    }
+
+    fn scan_towards(
+        &mut self,
+        target: u64,
+        matcher: Matcher<'_>,
+        messages: &Messages,
+        budget: &mut Budget,
+    ) -> Poll<()> {
+        let (direction, mut range, chunk) = if self.from < target {
+            (Direction::Forward, self.from..target, messages.chunks.at_least(self.from))
+        } else {
+            (Direction::Backward, target..self.from, messages.chunks.at_most(self.from - 1))
+        };
+        let mut found = 0;
+        // Without a filter, go chunk by chunk: a whole chunk is counted without its page.
+        if let (Matcher::All, Some((key, chunk))) = (matcher, chunk) {
+            let (summary, mut rest) = (&chunk.summary, range.clone());
+            direction.pass(&mut rest, key..summary.end);
+            if range.start <= summary.first.0 && summary.end <= range.end {
+                ready!(budget.take(2));
+                self.advance(direction, rest, summary.live_rows.into());
+                return Poll::Ready(());
+            }
+            range =
+                if direction == Direction::Forward { range.start..rest.start } else { rest.end..range.end };
+        }
+        let scanned = messages.scan((matcher, direction), &mut range, budget, |_, _| {
+            found += 1;
+            None::<()>
+        });
+        self.advance(direction, range, found);
+        scanned.map(drop)
+    }
+
+    fn advance(&mut self, direction: Direction, rest: std::ops::Range<u64>, found: u64) {
+        (self.from, self.count) = match direction {
+            Direction::Forward => (rest.start, self.count.saturating_sub(found)),
+            Direction::Backward => (rest.end, self.count + found),
+        };
+    }
+}

@@ -1,0 +1,114 @@
+//! Lets tests read a stream's log and state, and feed a follower.
+
+use super::disk::Disk;
+use crate::engine::Streams;
+use crate::host::StreamId;
+use crate::index::chunk::PagePlace;
+use crate::index::page::Entry;
+use crate::index::page::Page;
+use crate::index::pager::Location;
+use crate::store::disk::{Action, FileKind, FileName, Operation};
+use crate::store::flush::{self, Record};
+use crate::store::root::Root;
+use crate::store::{frame, pages};
+use crate::stream::state::Stream;
+use twox_hash::XxHash3_64;
+
+fn seed(root: &Root, file: FileName, offset: u64) -> u64 {
+    frame::seed(root.salt(FileKind::Wal), file.number, offset)
+}
+
+/// The records that an operation adds to the log.
+pub fn records<'a>(
+    streams: &Streams,
+    Operation { file, action, .. }: &'a Operation,
+) -> Vec<(u64, Record<'a>)> {
+    let Action::Write { offset, bytes, .. } = action else { return Vec::new() };
+    let flush = flush::read(seed(&streams.engine.volumes[&file.volume].root, *file, *offset), bytes);
+    flush.and_then(|(_, content, _)| flush::records(content)).unwrap_or_default()
+}
+
+/// Gives a flush whose bytes were changed a valid checksum.
+pub fn reseal_flush(disk: &mut Disk, root: &Root, file: FileName, offset: usize) {
+    let seed = seed(root, file, offset as u64);
+    disk.spoil(file, |bytes| {
+        let length = frame::length(seed, &bytes[offset..]).expect("a flush starts there");
+        frame::seal(&mut bytes[offset..][..length], seed);
+    });
+}
+
+/// Appends a record to a follower's log, and returns whether it was accepted.
+pub fn replicate(streams: &mut Streams, id: StreamId, record: Record<'_>) -> bool {
+    streams.due = Some(0);
+    streams.engine.replicate(id, record, &streams.common.settings)
+}
+
+/// A stream's applied index and, for a follower, its hard state and the terms of its unapplied entries.
+pub fn log_bounds(streams: &Streams, id: StreamId) -> Option<(u64, super::HardState, Vec<u64>)> {
+    let (stream, _) = streams.engine.streams.get(&id)?;
+    let replica = stream.log.replica(flush::Mark::default()).unwrap_or_default();
+    Some((
+        stream.machine.counters.index,
+        replica.hard_state,
+        replica.tail.iter().map(|entry| entry.0).collect(),
+    ))
+}
+
+fn read_page(root: &Root, place: PagePlace, disk: &Disk) -> Option<Page> {
+    (0..2).find_map(|copy| {
+        let (file, offset, _) = pages::extent(root.volume, Location::Page(place), copy);
+        pages::decode(root, place, disk.files.get(&file)?.seen.get(offset as usize..)?)
+    })
+}
+
+fn entries(streams: &Streams, stream: &Stream, disk: &Disk) -> Vec<Entry> {
+    let root = &streams.engine.volumes[&stream.id.volume].root;
+    stream.machine.messages.entries(|place| read_page(root, place, disk)).expect("every page is readable")
+}
+
+/// Like [`Streams::check`], and includes the pages that are only on disk.
+pub fn check(streams: &Streams, disk: &Disk) {
+    streams.check();
+    for (stream, _) in streams.engine.streams.values() {
+        if !stream.machine.is_deleted && !stream.machine.is_broken {
+            stream.machine.check(Some(&entries(streams, stream, disk)));
+        }
+    }
+}
+
+/// All of a stream's state that its log determines, a line per item.
+pub fn describe(streams: &Streams, id: StreamId, disk: &Disk) -> Vec<String> {
+    let Some((stream, _)) = streams.engine.streams.get(&id) else { return Vec::new() };
+    let (machine, messages) = (&stream.machine, &stream.machine.messages);
+    let mut lines = vec![format!("{:?} {} {:?}", machine.birth, machine.config_text, machine.counters)];
+    for chunk in messages.chunks.all().values() {
+        let root = &streams.engine.volumes[&id.volume].root;
+        let page = chunk.summary.page_at.and_then(|place| read_page(root, place, disk));
+        let page = page.as_ref().unwrap_or_else(|| &chunk.loaded().page);
+        let bodies: &[u8] = match chunk.summary.bodies_at {
+            Some(at) => {
+                &disk.files[&FileKind::Segment.named(id.volume, at.segment)].seen[at.offset as usize..]
+            }
+            None => &chunk
+                .loaded()
+                .blocks
+                .iter()
+                .flatten()
+                .map(|block| &block.bytes[..])
+                .collect::<Vec<_>>()
+                .concat(),
+        };
+        lines.extend(chunk.summary.live().map(|row| {
+            let (entry, hash) = (page.entry(row), XxHash3_64::oneshot(&bodies[page.span(row)]));
+            format!("{} {:?} {hash}", messages.subject(entry), Entry { subject: 0, ..entry })
+        }));
+    }
+    lines.extend(machine.duplicates.records().map(|id| format!("{id:?}")));
+    let consumers = machine.consumers.names.values().map(|&key| &machine.consumers.all[key]);
+    lines.extend(
+        consumers
+            .filter(|own| own.is_logged)
+            .map(|own| format!("{:?} {:?}", own.definition, own.committed().save())),
+    );
+    lines
+}

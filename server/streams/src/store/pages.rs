@@ -1,0 +1,43 @@
+//! How index pages and bodies are found in segment and index files.
+
+use super::disk::{Action, FileKind, FileName, Files};
+use super::frame::{self, HEAD_BYTES};
+use super::root::Root;
+use crate::index::chunk::PagePlace;
+use crate::index::page::Page;
+use crate::index::pager::Location;
+
+pub fn seed(root: &Root, segment: u64, index_offset: u64) -> u64 {
+    frame::seed(root.salt(FileKind::Index), segment, index_offset)
+}
+
+pub fn encode(page: &Page, seed: u64) -> Vec<u8> {
+    let mut bytes = vec![0; HEAD_BYTES];
+    frame::append(page, &mut bytes);
+    frame::seal(&mut bytes, seed);
+    bytes
+}
+
+pub fn decode(root: &Root, place: PagePlace, bytes: &[u8]) -> Option<Page> {
+    postcard::from_bytes(frame::read(seed(root, place.segment, place.index_offset), bytes)?).ok()
+}
+
+/// The file, offset and length to read. Successive attempts at a page alternate between its two copies.
+pub fn extent(volume: u16, location: Location, attempt: u32) -> (FileName, u64, usize) {
+    let (kind, segment, offset, bytes) = match location {
+        Location::Page(at) if attempt.is_multiple_of(2) => {
+            (FileKind::Index, at.segment, at.index_offset, at.bytes as usize)
+        }
+        Location::Page(at) => (FileKind::Segment, at.segment, at.offset, at.bytes as usize),
+        Location::Bodies { segment, offset, bytes } => (FileKind::Segment, segment, offset, bytes),
+    };
+    (kind.named(volume, segment), offset, bytes)
+}
+
+/// Reads a page with blocking calls. Also returns whether its first copy was unreadable.
+pub fn read(files: &mut dyn Files, root: &Root, place: PagePlace) -> Option<(Page, bool)> {
+    (0..4).find_map(|attempt| {
+        let (file, offset, bytes) = extent(root.volume, Location::Page(place), attempt);
+        Some((decode(root, place, &files.run(file, Action::Read { offset, bytes }).ok()?)?, attempt % 2 == 1))
+    })
+}

@@ -1,0 +1,105 @@
+//! What the steps of a recovery share, and its result.
+
+use super::format1;
+use crate::host::StreamId;
+use crate::index::messages::Messages;
+use crate::index::pager::Load;
+use crate::machine::state::Machine;
+use crate::peer_message::Listing;
+use crate::settings::Sizes;
+use crate::store::disk::{Action, FileKind, FileName, Files};
+use crate::store::replica::Replica;
+use crate::store::root::Root;
+use crate::store::volume::Volume;
+use std::collections::{BTreeMap, VecDeque};
+
+const READ_ATTEMPTS: usize = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mode {
+    /// What is believed is made durable. A damaged volume is not touched, and is read-only.
+    Serve,
+    /// Nothing is written, and the bodies are read too.
+    Check,
+    /// What is damaged is given up and recorded as lost.
+    Repair,
+}
+
+#[derive(Debug)]
+pub struct Recovered {
+    pub(crate) store: Volume,
+    pub(crate) machines: BTreeMap<u64, Machine>,
+    pub(crate) replicas: BTreeMap<u64, Replica>,
+    /// What is wrong, for the operator.
+    pub findings: Vec<String>,
+}
+
+impl Recovered {
+    pub fn volume(&self) -> u16 {
+        self.store.root.volume
+    }
+
+    pub fn is_damaged(&self) -> bool {
+        self.store.has_failed
+    }
+
+    pub fn listings(&self) -> Vec<Listing> {
+        let listing = |(&number, machine): (&u64, &Machine)| {
+            Listing::new(StreamId { volume: self.volume(), number }, &machine.birth.account, &machine.config)
+        };
+        // A follower serves no clients.
+        self.machines.iter().filter(|(number, _)| !self.replicas.contains_key(number)).map(listing).collect()
+    }
+}
+
+pub struct Recovery<'a> {
+    pub files: &'a mut dyn Files,
+    pub lengths: BTreeMap<FileName, u64>,
+    pub sizes: Sizes,
+    pub mode: Mode,
+    pub root: Root,
+    pub made: Recovered,
+    pub format1: format1::Leftovers,
+    /// The pages that were loaded for the replay, with their streams, oldest first.
+    pub pages: VecDeque<(u64, Load)>,
+}
+
+/// The error for data that has a valid checksum and does not decode.
+pub fn unintelligible(file: FileName, offset: u64) -> String {
+    format!(
+        "{file} has a record at byte {offset} that this version of ringbolt does not understand; \
+         the volume was not changed"
+    )
+}
+
+impl Recovery<'_> {
+    pub fn name(&self, kind: FileKind, number: u64) -> FileName {
+        kind.named(self.root.volume, number)
+    }
+
+    pub fn length(&self, file: FileName) -> u64 {
+        self.lengths.get(&file).copied().unwrap_or(0)
+    }
+
+    /// Returns nothing if the disk keeps failing, which callers treat as damage.
+    pub fn read(&mut self, file: FileName, offset: u64, bytes: usize) -> Vec<u8> {
+        let bytes = bytes.min(self.length(file).saturating_sub(offset) as usize);
+        let mut attempts = (0..READ_ATTEMPTS).filter(|_| bytes > 0);
+        attempts.find_map(|_| self.files.run(file, Action::Read { offset, bytes }).ok()).unwrap_or_default()
+    }
+
+    pub fn messages(&mut self, stream: u64) -> &mut Messages {
+        &mut self.made.machines.get_mut(&stream).expect("the stream exists").messages
+    }
+
+    pub fn find(&mut self, words: String) {
+        if self.made.findings.last() != Some(&words) {
+            self.made.findings.push(words);
+        }
+    }
+
+    pub fn damage(&mut self, words: String) {
+        self.made.store.has_failed = true;
+        self.find(words);
+    }
+}

@@ -1,0 +1,120 @@
+//! Looks for damaged pages and bodies. A normal start only compares them with the lengths of their files.
+
+use super::context::{Mode, Recovery};
+use crate::index::chunk::is_intact;
+use crate::index::occurrences::Occurrences;
+use crate::index::page::Entry;
+use crate::index::pager::{Load, Location, Part};
+use crate::store::disk::FileKind;
+use crate::store::pages;
+
+/// How many pages stay in memory during recovery: about 16 MiB.
+const PAGES_MAX: usize = 512;
+
+impl Recovery<'_> {
+    /// Makes sure that a page is in memory. Returns false, and breaks the stream, if it is unreadable.
+    pub(super) fn load_page(&mut self, stream: u64, load: Load) -> bool {
+        let chunk = &self.messages(stream).chunks.all()[&load.key];
+        let Some(place) = chunk.summary.page_at.filter(|_| chunk.resident.is_none()) else { return true };
+        let [index, segment] =
+            [FileKind::Index, FileKind::Segment].map(|kind| self.name(kind, place.segment));
+        let Some((page, is_degraded)) = pages::read(self.files, &self.root, place) else {
+            let finding = self.made.machines.get_mut(&stream).expect("the stream exists").lose(load, index);
+            self.damage(finding);
+            return false;
+        };
+        if is_degraded {
+            self.find(format!("{index} is damaged: the copy in {segment} is used"));
+            self.made.store.changed_since = Some(0);
+        }
+        self.evict_pages(PAGES_MAX);
+        self.messages(stream).install_page(load, page, is_degraded);
+        self.pages.push_back((stream, load));
+        true
+    }
+
+    pub(super) fn evict_pages(&mut self, kept: usize) {
+        while self.pages.len() > kept
+            && let Some((stream, page)) = self.pages.pop_front()
+        {
+            if self.messages(stream).evict(page, false) {
+                self.pages.push_back((stream, page));
+            }
+        }
+    }
+
+    fn all_chunks(&self, stream: u64) -> Vec<Load> {
+        let chunks = self.made.machines[&stream].messages.chunks.all();
+        chunks.iter().map(|(&key, chunk)| Load::new(key, chunk, Part::Page)).collect()
+    }
+
+    fn is_cut_off(&self, location: Location) -> bool {
+        let (file, offset, bytes) = pages::extent(self.root.volume, location, 0);
+        self.length(file) < offset + bytes as u64
+    }
+
+    pub(super) fn verify_pages(&mut self) {
+        for stream in self.made.machines.keys().copied().collect::<Vec<u64>>() {
+            for page in self.all_chunks(stream) {
+                let location = self.messages(stream).locate(page);
+                if location.is_some_and(|location| self.mode != Mode::Serve || self.is_cut_off(location)) {
+                    self.load_page(stream, page);
+                }
+            }
+            if self.made.machines[&stream].is_broken {
+                self.recount(stream);
+            }
+        }
+    }
+
+    /// Recomputes the totals of a stream and of its subjects from the pages that are left.
+    fn recount(&mut self, stream: u64) {
+        let machine = self.made.machines.get_mut(&stream).expect("the stream exists");
+        let (messages, seed) = (&mut machine.messages, machine.birth.seed);
+        (machine.is_broken, messages.bytes) = (false, 0);
+        for number in 0..messages.subjects.numbers() {
+            messages.subjects.change(number, |subject| subject.occurrences = Occurrences::None);
+        }
+        for page in self.all_chunks(stream) {
+            if self.load_page(stream, page) {
+                let messages = self.messages(stream);
+                let chunk = &messages.chunks.all()[&page.key];
+                let entries: Vec<Entry> =
+                    chunk.summary.live().map(|row| chunk.loaded().page.entry(row)).collect();
+                messages.count -= entries.len() as u64;
+                entries.into_iter().for_each(|entry| messages.count_in(entry));
+            }
+        }
+        self.messages(stream).subjects.reindex(seed);
+    }
+
+    pub(super) fn verify_bodies(&mut self) {
+        for stream in self.made.machines.keys().copied().collect::<Vec<u64>>() {
+            for page in self.all_chunks(stream) {
+                if let Some(location) = self.messages(stream).locate(page.with(Part::Bodies))
+                    && (self.mode == Mode::Check || self.is_cut_off(location))
+                    && self.load_page(stream, page)
+                {
+                    self.verify_chunk(stream, page.key, location);
+                }
+            }
+        }
+    }
+
+    fn verify_chunk(&mut self, stream: u64, key: u64, location: Location) {
+        let (file, offset, bytes) = pages::extent(self.root.volume, location, 0);
+        let (bodies, messages) = (self.read(file, offset, bytes), self.messages(stream));
+        let (chunk, before) = (&messages.chunks.all()[&key], messages.unreadable.count());
+        for row in chunk.summary.live() {
+            let (entry, span) = (chunk.loaded().page.entry(row), chunk.loaded().page.span(row));
+            if !bodies.get(span).is_some_and(|body| is_intact(entry, body)) {
+                messages.unreadable.insert(entry.sequence);
+                messages.unreadable_bytes += messages.size_of(entry);
+            }
+        }
+        if messages.unreadable.count() > before {
+            let name = &self.made.machines[&stream].config.name;
+            self.find(format!("stream {name:?} has messages that cannot be read in {file}"));
+        }
+    }
+}

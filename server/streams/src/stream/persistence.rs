@@ -1,0 +1,85 @@
+//! A file stream's part in the flushes, checkpoints and compaction of its volume.
+
+use super::state::Stream;
+use crate::budget::Budget;
+use crate::store::flush::Record;
+use crate::store::volume::Volume;
+use crate::turn::Turn;
+use std::task::{Poll, ready};
+
+/// What each kind of background work may add to a stream's turn.
+const BACKGROUND_STEPS: i64 = 2048;
+
+/// Does a file stream's share of checkpoints and compaction, and queues its records for the next flush.
+/// Returns whether it needs another turn.
+pub fn serve_volume(stream: &mut Stream, volume: &mut Volume, has_memory: bool, turn: &mut Turn<'_>) -> bool {
+    let number = stream.id.number;
+    let compacts = stream.has_more(|stream| {
+        turn.background(BACKGROUND_STEPS, |budget| compact(stream, volume, has_memory, budget))
+    });
+    let saves = turn.background(BACKGROUND_STEPS, |budget| save(stream, volume, budget));
+    let chunks = &mut stream.machine.messages.chunks;
+    volume.take_retired(number, chunks);
+    if stream.is_gone {
+        volume.deleted.push((number, std::mem::take(&mut chunks.usage_changes)));
+    }
+    if chunks.has_unsaved() && !volume.unsaved.contains_key(&number) {
+        volume.changed_since.get_or_insert(turn.clock.now);
+    }
+    volume
+        .witnesses
+        .extend(stream.witnesses.drain(..).map(|(index, last)| (number, Record::Witness { index, last })));
+    if stream.log.offered().is_some() && !std::mem::replace(&mut stream.is_lined_up, true) {
+        volume.waiting.push_back(number);
+    }
+    compacts || saves
+}
+
+/// Continues saving a stream to the checkpoint under way. Returns whether the stream needs another turn.
+fn save(stream: &mut Stream, volume: &mut Volume, budget: &mut Budget) -> bool {
+    let number = stream.id.number;
+    let (Some(checkpoint), Some(cursor)) = (&mut volume.checkpoint, volume.unsaved.get_mut(&number)) else {
+        return stream.pause_at.take().is_some();
+    };
+    let (machine, is_follower) = (&mut stream.machine, stream.log.is_follower());
+    let index = machine.counters.index.max(cursor.index);
+    let has_changed =
+        index != machine.saved_index || stream.is_applying || machine.messages.chunks.has_unsaved();
+    if machine.is_deleted {
+        checkpoint.put_deletion(number);
+    } else if has_changed || is_follower || cursor.has_begun || checkpoint.is_full && index > 0 {
+        if checkpoint.first_pass(number, machine, cursor, budget).is_pending() {
+            volume.throttled.extend(checkpoint.is_backlogged().then_some(number));
+            return stream.pause_at.take().is_some() || !checkpoint.is_backlogged();
+        }
+        stream.pause_at = Some(cursor.index);
+        if !stream.is_paused()
+            || checkpoint.second_pass(number, &mut stream.machine, cursor, budget).is_pending()
+        {
+            return stream.is_paused();
+        }
+        checkpoint.put_header(
+            number,
+            &stream.machine,
+            stream.log.replica(volume.wal.started(&volume.root)),
+            budget,
+        );
+        stream.machine.saved_index = stream.machine.counters.index;
+    }
+    volume.segments.apply(std::mem::take(&mut stream.machine.messages.chunks.usage_changes));
+    volume.unsaved.remove(&number);
+    stream.pause_at.take().is_some()
+}
+
+/// Continues moving a stream's chunks out of the segments being compacted. If memory does not allow that, the
+/// segments are chosen again after the next checkpoint.
+fn compact(stream: &mut Stream, volume: &mut Volume, has_memory: bool, budget: &mut Budget) -> Poll<()> {
+    let Some(from) = volume.relocating.get_mut(&stream.id.number) else { return Poll::Ready(()) };
+    let is_chosen = |segment| volume.compacting.contains(&segment);
+    while has_memory
+        && !stream.machine.is_deleted
+        && ready!(stream.machine.messages.relocate_next(from, is_chosen, budget))
+    {}
+    volume.relocating.remove(&stream.id.number);
+    Poll::Ready(())
+}

@@ -1,0 +1,168 @@
+//! Decides which messages of an interest stream or work queue nobody needs any more. Mirrors and sources
+//! count as consumers: a message stays until each of them has stored it.
+
+use crate::budget::Budget;
+use crate::config::stream::Retention;
+use crate::filter::Filter;
+use crate::host::StreamId;
+use crate::index::page::Entry;
+use crate::index::sequences::Sequences;
+use crate::machine::state::Machine;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::task::{Poll, ready};
+
+/// A stream that copies this one, and the key of that source in its configuration.
+pub type CopierId = (StreamId, String);
+
+#[derive(Debug)]
+struct Copier {
+    patterns: Vec<String>,
+    filter: Filter,
+    /// Messages that it has stored and that were not examined since. It needs those from the end on.
+    stored: Range<u64>,
+}
+
+#[derive(Debug, Default)]
+pub struct Releases {
+    /// Messages that a consumer has finished with in this turn, and in earlier turns.
+    pub settled: Vec<u64>,
+    postponed: Sequences,
+    /// Messages of a work queue that only a copier still needs.
+    held: Sequences,
+    /// From where on to examine all messages of an interest stream, or the held ones of a work queue.
+    sweep: Option<u64>,
+    /// Their positions are not logged: after a start each needs everything until it reports one.
+    copiers: BTreeMap<CopierId, Copier>,
+    /// The logged patterns of the copiers may be out of date.
+    pub have_copiers_changed: bool,
+}
+
+impl Releases {
+    pub fn bytes(&self) -> usize {
+        self.postponed.heap_bytes() + self.held.heap_bytes()
+    }
+
+    pub fn sweep_anew(&mut self) {
+        self.sweep = Some(0);
+    }
+
+    /// Replaces the sources, given by key and patterns, with which `target` copies this stream.
+    pub fn set_copiers(&mut self, target: StreamId, sources: BTreeMap<String, Vec<String>>) {
+        self.copiers.retain(|(stream, key), _| *stream != target || sources.contains_key(key));
+        for (key, patterns) in sources {
+            let filter = Filter::new(patterns.iter().map(String::as_str));
+            self.copiers.entry((target, key)).or_insert(Copier { patterns, filter, stored: 0..0 });
+        }
+        self.have_copiers_changed = true;
+        self.sweep_anew();
+    }
+
+    pub fn copied_patterns(&self) -> Vec<String> {
+        let patterns: BTreeSet<&String> = self.copiers.values().flat_map(|copier| &copier.patterns).collect();
+        patterns.into_iter().cloned().collect()
+    }
+
+    /// A copier has stored its messages in `range`, and wants none before it.
+    pub fn copied(&mut self, id: &CopierId, range: Range<u64>) {
+        let Some(Copier { stored, .. }) = self.copiers.get_mut(id) else { return };
+        let is_first_report = stored.end == 0;
+        *stored = if is_first_report { range.start } else { stored.start }..range.end;
+        if is_first_report {
+            self.sweep_anew();
+        }
+    }
+
+    pub fn postpone(&mut self, retention: Retention) {
+        let settled = self.settled.drain(..).filter(|_| retention != Retention::Limits);
+        settled.for_each(|sequence| self.postponed.insert(sequence));
+    }
+
+    pub fn has_postponed(&self) -> bool {
+        self.postponed.count() > 0
+    }
+
+    /// Adds the settled messages that can be removed to `unneeded`.
+    pub fn examine_settled(
+        &mut self,
+        machine: &Machine,
+        unneeded: &mut Vec<u64>,
+        budget: &mut Budget,
+    ) -> Poll<()> {
+        let retention = machine.config.retention;
+        if retention == Retention::WorkQueue && self.copiers.is_empty() {
+            unneeded.append(&mut self.settled);
+        }
+        self.postpone(retention);
+        while let Some(sequence) = self.postponed.at_least(0) {
+            ready!(budget.take(2));
+            if retention != Retention::Limits
+                && let Some(entry) = ready!(machine.messages.get(sequence))
+            {
+                self.examine(entry, machine, unneeded, budget);
+            }
+            self.postponed.remove(sequence);
+        }
+        Poll::Ready(())
+    }
+
+    /// Adds the messages that copiers have stored, or whose consumers are gone, to `unneeded`.
+    pub fn sweep(&mut self, machine: &Machine, unneeded: &mut Vec<u64>, budget: &mut Budget) -> Poll<()> {
+        let (messages, retention) = (&machine.messages, machine.config.retention);
+        if retention == Retention::Limits {
+            return Poll::Ready(());
+        }
+        while let Some(copier) = self.copiers.values_mut().find(|copier| !copier.stored.is_empty()) {
+            if let Some(entry) = ready!(messages.next(&copier.filter, &mut copier.stored, budget)) {
+                self.examine(entry, machine, unneeded, budget);
+            }
+        }
+        let end = self.sweep.map_or(0, |_| self.all_needed_from(machine));
+        while let Some(from) = self.sweep {
+            ready!(budget.take(2));
+            let next = match retention {
+                Retention::Interest if from < end => {
+                    ready!(messages.at_least(from)).map(|entry| entry.sequence)
+                }
+                _ => self.held.at_least(from),
+            };
+            if let Some(sequence) = next {
+                match ready!(messages.get(sequence)) {
+                    Some(entry) => self.examine(entry, machine, unneeded, budget),
+                    None => _ = self.held.remove(sequence),
+                }
+            }
+            self.sweep = next.map(|sequence| sequence + 1);
+        }
+        // Limits and purges also remove held messages.
+        while let Some(gone) = self.held.at_least(0).filter(|&held| held < machine.first()) {
+            ready!(budget.take(1));
+            self.held.remove(gone);
+        }
+        Poll::Ready(())
+    }
+
+    /// Where the backlog of the slowest reader without a filter begins. A sweep can stop there.
+    fn all_needed_from(&self, machine: &Machine) -> u64 {
+        let consumers = machine.consumers.all.iter().map(|(_, own)| (&own.filter, own.backlog.all_from()));
+        let all = consumers.chain(self.copiers.values().map(|copier| (&copier.filter, copier.stored.end)));
+        all.filter(|(filter, _)| filter.is_all()).map(|(_, from)| from).min().unwrap_or(u64::MAX)
+    }
+
+    fn examine(&mut self, entry: Entry, machine: &Machine, unneeded: &mut Vec<u64>, budget: &mut Budget) {
+        self.held.remove(entry.sequence);
+        if machine.consumers.need(entry, &machine.messages, budget) {
+            return;
+        }
+        let subject = machine.messages.subject(entry);
+        let needs = |copier: &Copier| {
+            budget.charge(copier.filter.steps(subject));
+            entry.sequence >= copier.stored.end && copier.filter.matches(subject)
+        };
+        if !self.copiers.values().any(needs) {
+            unneeded.push(entry.sequence);
+        } else if machine.config.retention == Retention::WorkQueue {
+            self.held.insert(entry.sequence);
+        }
+    }
+}
