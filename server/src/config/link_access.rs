@@ -25,7 +25,8 @@ impl Config {
         if let Some(listener) = &mut settings.leaf_listener {
             listener.access = self.leaf_access();
             // The WebSocket listener must not be a way around the only check of either listener.
-            let is_guarded = self.access.required(Transport::WebSocket)
+            let is_guarded = self.access.asks_everyone(Transport::WebSocket)
+                || self.access.websocket_no_auth_user.is_some()
                 || self.tls.get(&Listener::Leaf).is_some_and(|tls| tls.clients.are_required());
             links.accepts_websocket_leaves = self.leaves_need_login() || !is_guarded;
         }
@@ -65,7 +66,7 @@ impl Config {
     }
 
     pub(super) fn leaves_need_login(&self) -> bool {
-        !self.links.leaf_users.is_empty() || self.access.required(Transport::Tcp)
+        !self.links.leaf_users.is_empty() || self.access.asks_everyone(Transport::Tcp)
     }
 
     /// The users of the leaf listener: its own, or else the clients' users that may be leaf nodes.
@@ -80,7 +81,7 @@ impl Config {
             let account = access.add_account(if account.is_empty() { GLOBAL_ACCOUNT } else { account });
             access.add_user(User { account: account.expect("the account was checked"), ..user.clone() });
         }
-        if !self.links.leaf_users.is_empty() || !self.leaves_need_login() {
+        if !self.links.leaf_users.is_empty() || !self.access.required(Transport::Tcp) {
             return access;
         }
         access.delegation = self.access.delegation.clone();
@@ -93,7 +94,10 @@ impl Config {
             let needs_certificate =
                 user.credential == no_password && self.access.by_certificate != Transports::NONE;
             if ways != Transports::NONE && (is_mapped || !needs_certificate) {
-                access.add_user(User { ways, ..user.clone() });
+                let number = access.add_user(User { ways, ..user.clone() });
+                if self.access.no_auth_user == Some(user.number) && ways == Transports::ALL {
+                    access.no_auth_user = Some(number);
+                }
             }
         }
         access
