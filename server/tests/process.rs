@@ -1,6 +1,7 @@
 //! Tests that run the real server over loopback, some of them next to nats-server.
 
 mod checks;
+mod clustering;
 mod end_to_end;
 mod exposure;
 mod harness;

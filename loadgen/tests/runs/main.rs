@@ -1,5 +1,6 @@
 //! The real generator: against the real server, against servers that lie or stall, and what it writes.
 
+mod clusters;
 mod comparing;
 mod demo;
 mod fallback;

@@ -1,0 +1,167 @@
+//! Logins of leaf nodes, and delegated authentication across a cluster.
+
+use super::support::{Certificates, LISTEN, RINGBOLT, assert_connected, both_ways, remote};
+use crate::harness::cluster::{Node, await_interest, cluster};
+use crate::harness::raw_nats::RawNats;
+use crate::harness::server::{await_some, scratch};
+use crate::identity::callout;
+use crate::identity::mint::{Creds, Operator, with};
+use crate::identity::wire::Nats;
+use nkeys::KeyPair;
+use serde_json::{Value, json};
+
+fn await_message(mut publisher: Nats, mut subscriber: Nats) {
+    subscriber.ask("SUB across 1\r\n");
+    await_some("a message", || {
+        publisher.publish("across", "");
+        subscriber.ask("").contains("MSG across").then_some(())
+    });
+}
+
+#[test]
+fn leaves_log_in_with_a_password_or_an_nkey() {
+    let key = KeyPair::new_user();
+    let hash = bcrypt::hash("secret", 4).expect("a hash");
+    both_ways(|hub, leaf| {
+        for (authorization, login, options) in [
+            (format!("users: [{{ user: l, password: {hash:?} }}]"), "l:secret@", String::new()),
+            (format!("nkey: {}", key.public_key()), "", format!("nkey: {}", key.seed().expect("a seed"))),
+        ] {
+            let hub =
+                Node::start(hub, &format!("leafnodes {{ {LISTEN}, authorization {{ {authorization} }} }}"))?;
+            let leaf =
+                Node::start(leaf, &remote(&format!("nats://{login}{}", hub.leaf_address()), &options))?;
+            assert_connected(&hub, &leaf, "");
+        }
+        Some(())
+    });
+}
+
+#[test]
+fn leaves_log_in_with_a_token() {
+    both_ways(|hub, leaf| {
+        let hub = Node::hub(hub, "authorization { token: t0ken }")?;
+        let leaf = Node::start(leaf, &remote(&format!("nats://t0ken@{}", hub.leaf_address()), ""))?;
+        await_message(Nats::named(&leaf, ""), Nats::knock(1, &hub, |_| json!({ "auth_token": "t0ken" })));
+        Some(())
+    });
+}
+
+#[test]
+fn leaves_log_in_with_a_credentials_file_until_revoked() {
+    both_ways(|hub, leaf| {
+        let (operator, account, folder) = (Operator::new(), KeyPair::new_account(), scratch());
+        let file =
+            operator.file(&json!({}), "{ type: full, dir: jwts }", &[operator.account(&account, &json!({}))]);
+        let creds = Creds::new(&account, &json!({ "allowed_connection_types": ["LEAFNODE"] }));
+        let path = folder.path().join("leaf.creds");
+        std::fs::write(&path, creds.file().replace('\n', "\r\n")).expect("writes");
+        let hub = Node::hub(hub, &file)?;
+        let options = format!("account: {}, credentials: \"{}\"", account.public_key(), path.display());
+        let leaf = Node::start(leaf, &(remote(&format!("nats://{}", hub.leaf_address()), &options) + &file))?;
+        hub.await_leaves(1);
+        await_message(Nats::of(&leaf, &Creds::plain(&account)), Nats::of(&hub, &Creds::plain(&account)));
+        assert!(Nats::with(&hub, &creds).is_err(), "the user is only for leaf nodes");
+        let revoked = json!({ "iat": 2000, "revocations": { creds.key.public_key(): 2000 } });
+        assert!(Nats::administrator(&hub, &operator).push(&operator.account(&account, &revoked)));
+        hub.await_leaves(0);
+        Some(())
+    });
+}
+
+/// Whether the hub accepts a leaf node that presents these options.
+fn admits(hub: &Node, options: &Value) -> bool {
+    let options = with(json!({ "name": "raw", "server_id": "RAW", "headers": true }), options);
+    RawNats::connect(&hub.leaf_address(), &options.to_string())
+        .read_until("connect_info")
+        .ends_with("connect_info")
+}
+
+#[test]
+fn client_users_are_leaves_only_as_far_as_their_definition_allows() {
+    let certificates = Certificates::new();
+    for (user, extra, options, is_admitted) in [
+        ("pass: a", "", json!({ "user": "a", "pass": "a" }), true),
+        ("pass: a", "", json!({ "user": "a", "pass": "b" }), false),
+        ("pass: a, connection_types: [LEAFNODE]", "", json!({ "user": "a", "pass": "a" }), true),
+        ("pass: a, connection_types: [LEAFNODE_WS]", "", json!({ "user": "a", "pass": "a" }), false),
+        ("pass: a, connection_types: [STANDARD]", "", json!({ "user": "a", "pass": "a" }), false),
+        ("pass: a, connection_types: [STANDARD]", "", json!({}), false),
+        ("pass: a", "no_auth_user: a", json!({}), true),
+        ("pass: a, connection_types: [STANDARD]", "no_auth_user: a", json!({}), false),
+        ("", &certificates.block("verify_and_map: true"), json!({ "user": "a" }), false),
+    ] {
+        let hub =
+            Node::hub(RINGBOLT, &format!("authorization {{ users: [{{ user: a\n{user} }}] }}\n{extra}"));
+        assert_eq!(admits(&hub.expect("ringbolt"), &options), is_admitted, "{user} {extra} {options}");
+    }
+}
+
+#[test]
+fn account_limit_on_leaves_is_separate_from_that_on_clients() {
+    let (operator, account) = (Operator::new(), KeyPair::new_account());
+    let creds = Creds::new(&account, &json!({ "bearer_token": true }));
+    for leaves in [0, 1] {
+        let jwt = operator.account(&account, &json!({ "limits": { "conn": 1, "leaf": leaves } }));
+        let hub = Node::hub(RINGBOLT, &operator.file(&json!({}), "MEMORY", &[jwt])).expect("ringbolt");
+        let _client = Nats::of(&hub, &creds);
+        assert_eq!(admits(&hub, &json!({ "jwt": creds.jwt })), leaves == 1);
+    }
+}
+
+#[test]
+fn websocket_is_no_way_around_leaf_certificates() {
+    let certificates = Certificates::new();
+    let tls = certificates.block("verify: true");
+    let file = format!("leafnodes {{ {LISTEN}, {tls} }}\nwebsocket {{ {LISTEN}, no_tls: true }}");
+    let hub = Node::start(RINGBOLT, &file).expect("ringbolt");
+    let _leaf = Node::start(RINGBOLT, &remote(&format!("ws://{}", hub.websocket), ""));
+    hub.await_log("leaf nodes need a user to connect over WebSocket");
+    assert_eq!(hub.page("/leafz")["leafnodes"], 0);
+}
+
+#[test]
+fn auth_callout_service_on_another_node_decides() {
+    both_ways(|first, second| {
+        let issuer = KeyPair::new_account();
+        let nodes = cluster(&[first, second], &callout::file(&issuer, ""))?;
+        let mut service = callout::serving(Nats::named(&nodes[0], "auth"));
+        await_interest(&nodes[1], &nodes[0], "auth");
+        let answer =
+            |question: &Value| callout::answer(question, [&issuer; 2], &json!({ "aud": "APP" }), &json!({}));
+        assert_eq!(callout::login(&nodes[1], &mut service, &json!({ "user": "ann" }), answer).err(), None);
+        Some(())
+    });
+}
+
+#[test]
+fn account_jwts_reach_a_new_node_and_updates_reach_all() {
+    both_ways(|first, second| {
+        let (operator, account) = (Operator::new(), KeyPair::new_account());
+        let file = |accounts: &[String]| operator.file(&json!({}), "{ type: full, dir: jwts }", accounts);
+        let first = Node::member(first, &[], &file(&[operator.account(&account, &json!({}))]))?;
+        let second = Node::member(second, &[&first], &file(&[]))?;
+        await_message(Nats::administrator(&second, &operator), Nats::administrator(&first, &operator));
+        let creds = Creds::plain(&account);
+        let publisher = await_some("a login", || Nats::with(&second, &creds).ok());
+        await_message(publisher, Nats::of(&first, &creds));
+        let mut client = Nats::of(&second, &creds);
+        let revoked = json!({ "iat": 2000, "revocations": { "*": 2000 } });
+        assert!(Nats::administrator(&first, &operator).push(&operator.account(&account, &revoked)));
+        assert!(client.rest().ends_with("END\n"));
+        Some(())
+    });
+}
+
+#[test]
+fn node_catches_up_on_a_revocation_that_it_missed() {
+    let (operator, account) = (Operator::new(), KeyPair::new_account());
+    let file = |claims| {
+        operator.file(&json!({}), "{ type: full, dir: jwts }", &[operator.account(&account, &claims)])
+    };
+    let stale = Node::member(RINGBOLT, &[], &file(json!({}))).expect("ringbolt");
+    let mut client = Nats::of(&stale, &Creds::plain(&account));
+    let _current =
+        Node::member(RINGBOLT, &[&stale], &file(json!({ "iat": 2000, "revocations": { "*": 2000 } })));
+    assert!(client.rest().contains("Revoked"));
+}

@@ -1,0 +1,99 @@
+//! JetStream and key-value buckets, used from a server that does not store them.
+
+use super::support::{RINGBOLT, assert_connected, both_ways};
+use crate::harness::cluster::{Kind, Node};
+use crate::harness::server::PATIENCE;
+use async_nats::jetstream::consumer::pull;
+use async_nats::jetstream::{self, Context, kv, stream};
+use futures_util::TryStreamExt;
+
+type Outcome = Result<(), async_nats::Error>;
+
+fn storage(domain: &str) -> String {
+    format!("jetstream {{ store_dir: store, domain: {domain} }}")
+}
+
+fn through_a_leaf(hub: Kind, leaf: Kind, has_own: bool) -> Option<()> {
+    let hub = Node::hub(hub, &storage("hub"))?;
+    let leaf = Node::leaf(leaf, &hub, &if has_own { storage("edge") } else { String::new() })?;
+    use_streams(&leaf, &hub, Some("hub"));
+    if has_own {
+        use_streams(&hub, &leaf, Some("edge"));
+    }
+    Some(())
+}
+
+#[test]
+fn clients_of_a_leaf_use_the_streams_of_the_hub() {
+    both_ways(|hub, leaf| through_a_leaf(hub, leaf, false));
+}
+
+#[test]
+fn hub_and_leaf_use_each_others_domains() {
+    both_ways(|hub, leaf| through_a_leaf(hub, leaf, true));
+    through_a_leaf(RINGBOLT, RINGBOLT, true);
+}
+
+#[test]
+fn clients_of_any_node_use_the_streams_of_one() {
+    let file = "jetstream { store_dir: store }\nringbolt { cluster_streams: local }";
+    let storing = Node::member(RINGBOLT, &[], file).expect("ringbolt");
+    use_streams(&Node::member(RINGBOLT, &[&storing], "").expect("ringbolt"), &storing, None);
+}
+
+fn use_streams(entry: &Node, storing: &Node, domain: Option<&str>) {
+    assert_connected(entry, storing, "");
+    let flows = async {
+        let client = async_nats::connect(&entry.nats).await?;
+        let mut context =
+            domain.map_or(jetstream::new(client.clone()), |domain| jetstream::with_domain(client, domain));
+        context.set_timeout(PATIENCE);
+        stream(&context, &storing.name).await?;
+        bucket(&context).await
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime
+        .block_on(async { tokio::time::timeout(PATIENCE, flows).await })
+        .expect("the flows end")
+        .expect("no error");
+    assert_eq!(storing.page("/jsz")["streams"], 2);
+}
+
+async fn stream(context: &Context, name: &str) -> Outcome {
+    let config =
+        stream::Config { name: name.into(), subjects: vec![format!("{name}.*")], ..Default::default() };
+    let stream = context.create_stream(config).await?;
+    for number in 1..=20 {
+        assert_eq!(context.publish(format!("{name}.{number}"), "body".into()).await?.await?.sequence, number);
+    }
+    let mut consumer =
+        stream.create_consumer(pull::Config { durable_name: Some("C".into()), ..Default::default() }).await?;
+    let mut messages = consumer.messages().await?;
+    for number in 1..=20 {
+        let message = messages.try_next().await?.ok_or("no message")?;
+        assert_eq!(
+            (message.subject.as_str(), message.info()?.stream_sequence),
+            (&*format!("{name}.{number}"), number)
+        );
+        message.double_ack().await?;
+    }
+    assert_eq!(consumer.info().await?.ack_floor.stream_sequence, 20);
+    Ok(())
+}
+
+async fn bucket(context: &Context) -> Outcome {
+    let bucket =
+        context.create_key_value(kv::Config { bucket: "B".into(), history: 5, ..Default::default() }).await?;
+    let mut watch = bucket.watch_all().await?;
+    assert_eq!(bucket.put("key", "one".into()).await?, 1);
+    assert_eq!(bucket.update("key", "two".into(), 1).await?, 2);
+    assert!(bucket.update("key", "stale".into(), 1).await.is_err());
+    assert_eq!(bucket.get("key").await?, Some("two".into()));
+    bucket.delete("key").await?;
+    assert_eq!(bucket.get("key").await?, None);
+    for value in ["one", "two", ""] {
+        let entry = watch.try_next().await?.ok_or("no entry")?;
+        assert_eq!((&*entry.key, &*entry.value), ("key", value.as_bytes()));
+    }
+    Ok(())
+}

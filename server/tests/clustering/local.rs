@@ -1,0 +1,51 @@
+//! `ringbolt-server cluster`.
+
+use crate::harness::raw_nats::RawNats;
+use crate::harness::server::await_some;
+use crate::identity::wire::Place;
+use std::process::Command;
+
+struct Local(Place);
+
+impl Drop for Local {
+    fn drop(&mut self) {
+        self.0.run("cluster stop");
+    }
+}
+
+fn column(table: &str, index: usize) -> Vec<String> {
+    table
+        .lines()
+        .skip(1)
+        .map(|line| line.split_whitespace().nth(index).unwrap_or_default().to_owned())
+        .collect()
+}
+
+#[test]
+fn local_cluster_starts_restarts_a_dead_node_and_stops() {
+    let Local(place) = &Local(Place::with(""));
+    assert!(!place.run("cluster status").0);
+    let table = place.must("cluster start 3 --port 0 -- --cluster-name own");
+    assert_eq!(column(&table, 5), ["2"; 3], "{table}");
+    assert!(Command::new("kill").args(["-9", &column(&table, 1)[0]]).status().expect("it runs").success());
+    await_some("the node to stop", || {
+        (column(&place.must("cluster status"), 1)[0] == "stopped").then_some(())
+    });
+    let again = place.must("cluster start --port 0 -- --cluster-name own");
+    assert_eq!(column(&again, 1)[1..], column(&table, 1)[1..], "the others keep running");
+    let [mut publisher, mut subscriber] = [0, 2].map(|node| RawNats::connect(&column(&again, 2)[node], "{}"));
+    subscriber.say("SUB a 1\r\n");
+    await_some("a message", || {
+        publisher.say("PUB a 0\r\n\r\n");
+        subscriber.settle().contains("MSG a").then_some(())
+    });
+    drop((publisher, subscriber));
+    assert_eq!(place.must("cluster stop"), "stopped 3 nodes\n");
+    assert_eq!(column(&place.must("cluster status"), 1), ["stopped"; 3]);
+}
+
+#[test]
+fn failed_start_shows_the_error_of_the_node() {
+    let (is_done, output) = Local(Place::with("")).0.run("cluster start --port 0 -- --wait never");
+    assert!(!is_done && output.contains("node1 did not start") && output.contains("'never'"), "{output}");
+}

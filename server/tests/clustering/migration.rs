@@ -1,0 +1,180 @@
+//! A nats-server cluster is replaced by ringbolt node by node, and back, while clients publish and request.
+//!
+//! A client that reconnects may miss what was in flight. Between all other clients, nothing may be lost,
+//! repeated or reordered, and no client may get an error from a server.
+
+use super::support::RINGBOLT;
+use crate::harness::cluster::{Kind, Node, await_interest};
+use crate::harness::server::await_some;
+use async_nats::{Client, ConnectOptions, Event};
+use futures_util::StreamExt;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+const NODES: usize = 3;
+const CLIENT_PORT: i32 = 14222;
+
+#[derive(Default)]
+struct Observed {
+    /// By publisher and subscriber: the latest sequence number.
+    latest: [[u64; NODES]; NODES],
+    sent: [u64; NODES],
+    /// By requester.
+    answered: [u64; NODES],
+    /// The pairs of clients with a gap, a repeat or a failed request.
+    disturbed: BTreeSet<[usize; 2]>,
+    disconnected: BTreeSet<usize>,
+    errors: Vec<String>,
+}
+
+#[derive(Clone, Default)]
+struct Record(Arc<Mutex<Observed>>);
+
+impl Record {
+    fn lock(&self) -> MutexGuard<'_, Observed> {
+        self.0.lock().expect("no panic")
+    }
+
+    /// Waits until new messages and requests have passed between all clients.
+    fn await_traffic(&self) {
+        let (sent, answered) = {
+            let now = self.lock();
+            (now.sent, now.answered)
+        };
+        await_some("traffic between all clients", || {
+            let now = self.lock();
+            (0..NODES)
+                .all(|from| {
+                    now.answered[from] > answered[from] + 5
+                        && now.latest[from].iter().all(|&at| at > sent[from] + 100)
+                })
+                .then_some(())
+        });
+    }
+}
+
+/// A loopback address of this process alone, so that a node's successor can take over its ports.
+fn host(index: usize) -> String {
+    let [low, high, ..] = std::process::id().to_le_bytes();
+    format!("127.{high}.{low}.{}", 101 + index)
+}
+
+fn start(kind: Kind, index: usize) -> Option<Node> {
+    let routes: Vec<String> = (0..NODES).map(|index| format!("nats://r:pw@{}:16222", host(index))).collect();
+    let file = format!(
+        "cluster {{ name: m, listen: \"{}:16222\", routes: {routes:?}
+                    authorization {{ user: r, password: pw, timeout: 20 }} }}
+         lame_duck_grace_period: \"100ms\", lame_duck_duration: \"30s\"",
+        host(index)
+    );
+    let mut command = kind.command()?;
+    command.args((kind == RINGBOLT).then_some("-lame_duck_time=200ms"));
+    Some(Node::start_with(command, (&host(index), CLIENT_PORT), &file))
+}
+
+/// The client is given one node, and learns the others from it.
+async fn run_client(own: usize, record: Record) -> Result<(), async_nats::Error> {
+    let events = record.clone();
+    let options = ConnectOptions::new().request_timeout(None).event_callback(move |event| {
+        match event {
+            Event::Disconnected => drop(events.lock().disconnected.insert(own)),
+            Event::ServerError(_) | Event::SlowConsumer(_) => events.lock().errors.push(event.to_string()),
+            _ => {}
+        }
+        async {}
+    });
+    let client = options.connect(format!("{}:{CLIENT_PORT}", host(own))).await?;
+    let mut inbound = futures_util::stream::select(
+        client.subscribe("load").await?,
+        client.subscribe(format!("echo.{own}")).await?,
+    );
+    tokio::spawn(publish(client.clone(), own, record.clone()));
+    tokio::spawn(request(client.clone(), own, record.clone()));
+    while let Some(message) = inbound.next().await {
+        if let Some(reply) = message.reply {
+            client.publish(reply, message.payload).await?;
+            continue;
+        }
+        let (from, sequence): (usize, u64) = serde_json::from_slice(&message.payload)?;
+        let mut record = record.lock();
+        if std::mem::replace(&mut record.latest[from][own], sequence) + 1 != sequence {
+            record.disturbed.insert([from, own]);
+        }
+    }
+    Ok(())
+}
+
+async fn publish(client: Client, own: usize, record: Record) {
+    for sequence in 1..u64::MAX {
+        client.publish("load", format!("[{own},{sequence}]").into()).await.expect("the client runs");
+        record.lock().sent[own] = sequence;
+        if sequence % 10 == 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+}
+
+async fn request(client: Client, own: usize, record: Record) {
+    let other = (own + 1) % NODES;
+    loop {
+        // A request is given up only after a reconnect, so a slow machine cannot fail it.
+        let lost = async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                if !record.lock().disconnected.is_disjoint(&[own, other].into()) {
+                    break;
+                }
+            }
+        };
+        let is_answered = tokio::select! {
+            reply = client.request(format!("echo.{other}"), "ping".into()) => reply.is_ok(),
+            () = lost => false,
+        };
+        record.lock().answered[own] += u64::from(is_answered);
+        record.lock().disturbed.extend((!is_answered).then_some([own, other]));
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Nodes that dial each other at once may replace their first routes, so this waits for complete pools.
+fn await_mesh(nodes: &[Node]) {
+    await_some("all routes", || {
+        nodes.iter().all(|node| node.page("/routez")["num_routes"] == 4 * (NODES - 1)).then_some(())
+    });
+    (0..NODES).for_each(|index| await_interest(&nodes[index], &nodes[(index + 1) % NODES], ""));
+}
+
+#[test]
+fn cluster_is_replaced_under_load_and_back() {
+    let Some(mut nodes) = (0..NODES).map(|index| start(Kind::Nats, index)).collect::<Option<Vec<_>>>() else {
+        return;
+    };
+    await_mesh(&nodes);
+    let record = Record::default();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    (0..NODES).for_each(|own| drop(runtime.spawn(run_client(own, record.clone()))));
+    let replace = move || {
+        record.await_traffic();
+        record.lock().disturbed.clear();
+        let mut reconnects = 0;
+        for (kind, index) in
+            [RINGBOLT, Kind::Nats].into_iter().flat_map(|kind| (0..NODES).map(move |index| (kind, index)))
+        {
+            nodes[index].signal("USR2");
+            assert!(nodes[index].await_exit().success());
+            record.await_traffic();
+            nodes[index] = start(kind, index).expect("it started before");
+            await_mesh(&nodes);
+            record.await_traffic();
+            let mut seen = record.lock();
+            let moved = std::mem::take(&mut seen.disconnected);
+            seen.disturbed.retain(|pair| !pair.iter().any(|client| moved.contains(client)));
+            assert!(seen.disturbed.is_empty(), "node {index} to {kind:?} disturbed {:?}", seen.disturbed);
+            assert_eq!(seen.errors, [""; 0]);
+            reconnects += moved.len();
+        }
+        assert!(reconnects >= 2 * NODES, "each client has left both kinds of server");
+    };
+    runtime.block_on(runtime.spawn_blocking(replace)).expect("the migration succeeds");
+}

@@ -1,0 +1,13 @@
+//! Routes and leaf nodes between real processes, ringbolt and nats-server alike.
+
+mod bad_peers;
+mod credentials;
+mod jetstream;
+mod local;
+mod migration;
+mod monitoring;
+mod partitions;
+mod settings;
+mod support;
+mod topology;
+mod transports;

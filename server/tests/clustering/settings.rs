@@ -1,0 +1,131 @@
+//! Link settings in nats.conf, in flags and in TOML. Files that name other hosts are checked, never run.
+
+use super::support::{Certificates, assert_connected};
+use crate::harness::cluster::{Kind, Node};
+use crate::harness::server::{Server, nats_mode};
+use crate::identity::wire::Place;
+use serde_json::Value;
+
+#[test]
+fn every_option_of_nats_server_is_accepted() {
+    let place = Place::with(
+        r#"accounts { A {} }
+        cluster {
+          name: c, host: 127.0.0.1, port: 6222, advertise: "a.invalid", no_advertise: true
+          routes: ["nats-route://u:p@a.invalid:6222"], connect_retries: 3, connect_backoff: true
+          authorization { user: u, password: p, timeout: 0.5 }, pool_size: 5, accounts: [A]
+          permissions { import: "a.>", export { allow: [b], deny: [c] } }
+          compression { mode: s2_auto, rtt_thresholds: ["10ms"] }
+          ping_interval: "2s", ping_max: 3, write_deadline: "5s", write_timeout: retry
+        }
+        leafnodes {
+          port: 7422, advertise: "a.invalid:1", no_advertise: true, min_version: "2.10.0", isolate: true
+          authorization { timeout: 1, users: [{ user: l, password: p, account: A }] }
+          reconnect: "2s", dial_timeout: "3s", compression: off, write_deadline: "5s"
+          remotes: [{
+            urls: ["ws://a.invalid:80", "ws://b.invalid:80"], account: A, hub: true, no_randomize: true
+            deny_imports: a, deny_exports: [b], ws_compression: true, ws_no_masking: true
+            first_info_timeout: "3s", isolate: true, request_isolation: true, disabled: false
+            ignore_discovered_servers: true, proxy { url: "http://p.invalid:3128", timeout: "9s" }
+          }]
+        }"#,
+    );
+    place.must("nats -t -c conf");
+    if let Some(command) = Kind::Nats.command() {
+        let output = place.within(command).args(["-t", "-c", "conf"]).output().expect("it runs");
+        assert!(output.status.success(), "{output:?}");
+    }
+}
+
+#[test]
+fn mistakes_in_nats_conf_are_named() {
+    for (text, expected) in [
+        ("cluster { port: 6222, rotues: [] }", "conf:1: unknown field \"rotues\""),
+        ("cluster { routes: [\"nats://a:1\"] }", "needs a route listener"),
+        ("cluster { port: 4222 }", "is also the nats address"),
+        ("cluster { port: 1, name: \"a b\" }", "must not contain spaces"),
+        ("cluster { port: 1, authorization { token: t } }", "token is not allowed for routes"),
+        ("cluster { port: 1, pool_size: -1, accounts: [A] }", "needs pooling"),
+        ("cluster { port: 1, compression: zip }", "compression takes off"),
+        ("cluster { port: 1, tls { cert_file: a, key_file: b } }", "routes use mutual TLS"),
+        ("cluster { port: 1 }\njetstream: true", "JetStream is not replicated"),
+        ("leafnodes { port: 1, min_version: \"2.7\" }", "write 2.8.0 or a later version"),
+        ("leafnodes { port: 1, authorization { password: p } }", "needs either a user"),
+        ("leafnodes { remotes: [{}] }", "needs the URL of its hub"),
+        ("leafnodes { remotes: [{ url: a, account: B }] }", "account 'B' is not defined"),
+        ("leafnodes { remotes: [{ url: a, creds: gone }] }", "gone: No such file"),
+        ("leafnodes { remotes: [{ url: a, creds: conf }] }", "conf has no valid user nkey seed"),
+        ("leafnodes { remotes: [{ urls: [a, \"ws://b\"] }] }", "mixes WebSocket and other URLs"),
+    ] {
+        let (is_valid, output) = Place::with(text).run("nats -t -c conf");
+        assert!(!is_valid && output.contains(expected), "{text}: {output}");
+    }
+}
+
+#[test]
+fn mistakes_in_own_settings_are_named() {
+    for (text, expected) in [
+        ("cluster = '0.0.0.0:6222'", "would be open to anyone who can reach it: set cluster_user"),
+        ("leaf = '0.0.0.0:7422'", "would be open to anyone who can reach it: set leaf_user"),
+        ("cluster = '127.0.0.1:6222'\ntls_cluster = 'required'", "needs a certificate"),
+        ("leaf_remote_account = 'A'", "needs the URL of its hub"),
+        ("[[leaf_remotes]]\nulrs = 'a'", "leaf_remotes.ulrs: is not a setting"),
+        (
+            "cluster = '127.0.0.1:1'\ntls_verify = 'yes'\ntls_cert_file = 'a'\ntls_key_file = 'a'\n\
+             tls_ca_file = 'a'",
+            "any client certificate could open a route",
+        ),
+        ("leaf_users = 'a'", "takes a table"),
+    ] {
+        let (is_valid, output) = Place::with(text).run("check-config --config conf");
+        assert!(!is_valid && output.contains(expected), "{text}: {output}");
+    }
+}
+
+#[test]
+fn flags_of_nats_server_form_a_cluster_and_hide_the_password() {
+    let start = |flags: &[&str]| {
+        let mut command = nats_mode(1);
+        command
+            .args(["--cluster", "nats://r:s3cret@127.0.0.1:-1", "--no_advertise", "--connect_retries=2"])
+            .args(flags);
+        Node::start_with(command, ("127.0.0.1", -1), "cluster { compression: s2_fast }")
+    };
+    let first = start(&["--cluster_name", "flags"]);
+    let second = start(&["--routes", &format!("nats://r:s3cret@{}", first.route_address())]);
+    assert_connected(&first, &second, "");
+    let varz = second.page("/varz");
+    assert!(varz["cluster"]["name"] == "flags" && varz["connect_urls"].is_null(), "{varz}");
+    let line = std::fs::read_to_string(format!("/proc/{}/cmdline", second.pid())).expect("it runs");
+    assert!(!(line + &varz.to_string()).contains("s3cret"));
+    second.await_log("compression is not supported");
+    let ignored = start(&["--ignore", "cluster"]);
+    assert!(!ignored.log().contains("route connections"));
+}
+
+#[test]
+fn printed_toml_configures_routes_and_leaves_with_tls() {
+    let certificates = Certificates::new();
+    let [own, key, ca] = ["server", "server-key", "ca"].map(|name| certificates.path(name));
+    let tls = format!("cert_file = '{own}'\nkey_file = '{key}'\nca_file = '{ca}'");
+    let start = |name: &str, text: String| {
+        let place = Place::with(&format!("name = '{name}'\n{text}"));
+        place.write("printed", &place.must("print-config --config conf"));
+        Server::start(&["--config", &place.0.path().join("printed").to_string_lossy()])
+    };
+    let (routes, user) =
+        (format!("cluster = '127.0.0.1:0'\n[cluster_tls]\n{tls}"), "user = 'l'\npassword = 'p'");
+    let hub =
+        start("hub", format!("leaf = '127.0.0.1:0'\n{routes}\n[leaf_tls]\n{tls}\n[[leaf_users]]\n{user}"));
+    let ports: Value =
+        serde_json::from_slice(&std::fs::read(hub.folder.path().join("ports")).expect("a file"))
+            .expect("JSON");
+    let member = start("member", format!("cluster_routes = [{}]\n{routes}", ports["cluster"]));
+    let url = format!("l:p@{}", ports["leaf"].as_str().expect("an address"));
+    assert_connected(&member, &start("leaf", format!("[[leaf_remotes]]\nurls = '{url}'\n{tls}")), "");
+    assert_connected(
+        &member,
+        &Server::start(&["--leaf-remote-urls", &url, "--leaf-remote-ca-file", &ca]),
+        "",
+    );
+}

@@ -1,0 +1,129 @@
+//! Discovery, failover, lame duck mode and reloads.
+
+use super::support::{ACCOUNTS, LISTEN, RINGBOLT, assert_connected, both_ways, remote};
+use crate::harness::cluster::{Kind, Node, await_interest, cluster, cluster_block};
+use crate::harness::nats::Nats;
+use crate::harness::raw_nats::RawNats;
+use crate::harness::server::await_some;
+
+fn mixed_cluster_with_leaves(other: Kind) -> Option<()> {
+    let nodes = cluster(&[other, RINGBOLT, other], &format!("leafnodes {{ {LISTEN} }}"))?;
+    assert_connected(&nodes[0], &nodes[1], "");
+    assert_connected(&nodes[1], &nodes[2], "");
+    let leaves = [Node::leaf(RINGBOLT, &nodes[0], "")?, Node::leaf(other, &nodes[1], "")?];
+    assert_connected(&leaves[0], &leaves[1], "");
+    Some(())
+}
+
+#[test]
+fn messages_cross_a_leaf_a_route_and_a_leaf() {
+    mixed_cluster_with_leaves(RINGBOLT);
+    mixed_cluster_with_leaves(Kind::Nats);
+}
+
+#[test]
+fn nats_server_2_10_is_a_peer_a_hub_and_a_leaf() {
+    mixed_cluster_with_leaves(Kind::Nats2_10);
+}
+
+#[test]
+fn epoll_dials_and_accepts() {
+    let nodes = cluster(&[RINGBOLT; 2], "ringbolt { io: epoll }").expect("ringbolt");
+    assert_connected(&nodes[0], &nodes[1], "");
+}
+
+#[test]
+fn leaf_fails_over_to_a_discovered_hub() {
+    both_ways(|hub, leaf| {
+        let mut hubs = cluster(&[hub; 2], &format!("leafnodes {{ {LISTEN} }}"))?;
+        await_interest(&hubs[0], &hubs[1], "");
+        let leaf = Node::start(leaf, &remote(&format!("nats://{}", hubs[0].leaf_address()), ""))?;
+        assert_connected(&leaf, &hubs[1], "");
+        hubs.remove(0);
+        hubs[0].await_leaves(1);
+        assert_connected(&leaf, &hubs[0], "");
+        Some(())
+    });
+}
+
+#[test]
+fn lame_duck_withdraws_its_url_and_serves_its_last_clients() {
+    let nodes = cluster(&[RINGBOLT; 2], "lame_duck_grace_period: \"1m\"").expect("ringbolt");
+    let urls = || nodes[1].page("/varz")["connect_urls"].as_array().map_or(0, Vec::len);
+    await_some("both URLs", || (urls() == 2).then_some(()));
+    let mut client = RawNats::connect(&nodes[0].nats, r#"{"protocol":1,"verbose":false}"#);
+    client.say("SUB late 1\r\n");
+    client.settle();
+    nodes[0].signal("USR2");
+    let info = await_some("the notice", || {
+        Some(client.read_past("\r\n")).filter(|line| line.contains("\"ldm\":true"))
+    });
+    assert!(info.contains(&nodes[1].nats) && !info.contains(&nodes[0].nats), "{info}");
+    await_some("one URL", || (urls() == 1).then_some(()));
+    let joined = Node::member(RINGBOLT, &[&nodes[0]], "").expect("ringbolt");
+    for node in [&nodes[1], &joined] {
+        let mut publisher = Nats::connect(node, "");
+        await_some("a message", || {
+            publisher.publish("late", "", &[], &node.name);
+            client.settle().contains(&node.name).then_some(())
+        });
+    }
+}
+
+#[test]
+fn reload_adds_routes_and_changes_permissions() {
+    let [first, second] = [(); 2].map(|()| Node::member(RINGBOLT, &[], "").expect("ringbolt"));
+    let mut subscriber = Nats::connect(&first, "");
+    subscriber.subscribe("data.*");
+    subscriber.drain();
+    for (denied, allowed) in [("data.a", "data.b"), ("data.b", "data.a")] {
+        assert!(
+            second
+                .reload(&cluster_block(&[&first], &format!("permissions {{ export {{ deny: {denied} }} }}")))
+        );
+        await_interest(&second, &first, "");
+        let mut publisher = Nats::connect(&second, "");
+        for subject in [denied, allowed] {
+            publisher.publish(subject, "", &[], "");
+        }
+        assert_eq!(subscriber.message("data.*").subject, allowed);
+    }
+    assert!(!second.reload("max_payload: 1024"));
+    second.await_log("adding or removing this listener requires a restart");
+    assert_connected(&first, &second, "");
+}
+
+#[test]
+fn reload_enables_disables_and_revokes_a_leaf() {
+    let listener = |password: &str| {
+        format!(
+            "leafnodes {{ {LISTEN}, authorization {{ user: l, pass: {password}, account: A }} }} {ACCOUNTS}"
+        )
+    };
+    let hub = Node::start(RINGBOLT, &listener("first")).expect("ringbolt");
+    let url = format!("nats://l:first@{}", hub.leaf_address());
+    let file = |is_disabled: bool| remote(&url, &format!("account: A, disabled: {is_disabled}")) + ACCOUNTS;
+    let leaf = Node::start(RINGBOLT, &file(true)).expect("ringbolt");
+    for is_disabled in [false, true, false] {
+        assert!(leaf.reload(&file(is_disabled)));
+        hub.await_leaves(usize::from(!is_disabled));
+    }
+    assert_connected(&hub, &leaf, "a");
+    let id = || hub.page("/leafz")["leafs"][0]["id"].clone();
+    let before = id();
+    assert!(hub.reload(&listener("first")) && leaf.reload(&file(false)));
+    assert_connected(&hub, &leaf, "a");
+    assert_eq!(id(), before, "a reload without changes keeps the link");
+    assert!(hub.reload(&listener("s3cond")));
+    hub.await_leaves(0);
+    assert!(!hub.log().contains("s3cond"));
+}
+
+#[test]
+fn links_do_not_count_as_clients() {
+    let nodes = cluster(&[RINGBOLT; 2], "max_connections: 1").expect("ringbolt");
+    let mut client = Nats::connect(&nodes[0], "");
+    client.drain();
+    assert_eq!(nodes[0].page("/connz")["num_connections"], 1);
+    await_some("one client in /varz", || (nodes[0].page("/varz")["connections"] == 1).then_some(()));
+}
