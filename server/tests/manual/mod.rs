@@ -31,6 +31,7 @@ pages! {
     work_queue_guide_replays_a_durable_dead_letter: "docs/guides/work-queues.md",
     streams_guide_stores_messages_keys_and_objects: "docs/guides/streams.md",
     migration_guide_starts_from_a_nats_conf: "docs/guides/migrating-from-nats.md",
+    clustering_guide_runs_a_local_cluster: "docs/guides/clustering.md",
     browser_guide_downloads_the_client: "docs/guides/browser.md",
     deploy_page_starts_from_a_settings_file: "docs/operating/deploy.md",
     security_page_enables_tls_and_users: "docs/operating/security.md",

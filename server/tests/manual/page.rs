@@ -12,7 +12,7 @@ use ringbolt_server::config::settings::Setting;
 
 const PRELUDE: &str = r#"
 set -eo pipefail
-trap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT
+trap 'kill -9 $(jobs -p) 2>/dev/null || true; "$SERVER" cluster stop &>/dev/null || true' EXIT
 PATH=${SERVER%/*}:$PATH
 python3() { command "$PYTHON" "$@"; }
 await_server() {
