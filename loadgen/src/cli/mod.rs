@@ -17,7 +17,7 @@ use commands::{AbArgs, CompareArgs, DemoArgs, LimitArgs, PeersArgs, ValidateArgs
 use crowd::CrowdArgs;
 use run::{RunArgs, read};
 use std::process::ExitCode;
-use streams::{ScaleArgs, StreamsArgs, read_streams};
+use streams::{CapacityArgs, ScaleArgs, StreamsArgs, read_streams};
 
 const EXIT_NOT_RUN: u8 = 2;
 
@@ -82,6 +82,8 @@ enum Sub {
     Streams(StreamsArgs),
     /// Measure large buckets, idle consumers and restart time
     StreamsScale(ScaleArgs),
+    /// Store, restart and replay far more data than a memory cgroup holds; needs root
+    StreamsCapacity(CapacityArgs),
     /// Run the baseline relay, which only copies bytes
     Limit(LimitArgs),
     /// Print a shell completion script
@@ -128,6 +130,7 @@ pub fn main() -> ExitCode {
         Some(Sub::Limit(args)) => limit::run(&args.plan()?),
         Some(Sub::Peers(args)) => peers::run(&args.plan()?, read, read_streams),
         Some(Sub::Streams(args)) => crate::streams::run(&args.plan()?),
+        Some(Sub::StreamsCapacity(args)) => crate::streams::capacity::run(&args.plan()?),
         Some(Sub::StreamsScale(args)) => crate::streams::scale::run(&args.plan()?),
         Some(Sub::Validate(args)) => validate::run(&args.plan()?, read),
         Some(Sub::Completions { shell }) => Ok(print(&manual::completions(command(), *shell))),

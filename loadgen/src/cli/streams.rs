@@ -1,9 +1,9 @@
-//! The flags of `streams` and `streams-scale`.
+//! The flags of `streams`, `streams-scale` and `streams-capacity`.
 
 use super::run::{cores, resolve, words};
 use crate::dialect::Dialect;
 use crate::parse::{parse_count, parse_time};
-use crate::streams::{Consumer, Crashes, Get, Kind, Plan, Program, Site, scale};
+use crate::streams::{Consumer, Crashes, Get, Kind, Plan, Program, Site, capacity, scale};
 use clap::{Args, Parser, ValueEnum, value_parser};
 use ringbolt_ring::Address;
 use std::path::PathBuf;
@@ -105,6 +105,21 @@ pub struct ScaleArgs {
     /// Messages to delete from the middle of a stream; 0 skips this measurement
     #[arg(long, value_name = "N", default_value = "10M", value_parser = parse_count)]
     deletes: u64,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct CapacityArgs {
+    /// Memory limit of the server's cgroup
+    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = value_parser!(u32).range(16..))]
+    memory: u32,
+    /// Messages in the stream
+    #[arg(long, value_name = "N", default_value = "50M", value_parser = parse_count)]
+    messages: u64,
+    /// Keys in a bucket beside the stream; 0 omits the bucket
+    #[arg(long, value_name = "N", default_value = "1M", value_parser = parse_count)]
+    keys: u64,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -219,6 +234,17 @@ impl ScaleArgs {
         let ScaleArgs { keys, streams, deletes, ref common } = *self;
         let (payload_bytes, duration) = (common.payload as usize, common.duration);
         Ok(scale::Plan { site: common.site()?, keys, streams, deletes, payload_bytes, duration })
+    }
+}
+
+impl CapacityArgs {
+    pub fn plan(&self) -> Result<capacity::Plan, String> {
+        let CapacityArgs { memory: memory_mebibytes, messages, keys, ref common } = *self;
+        if !(1..=u32::MAX.into()).contains(&messages) {
+            return Err(format!("--messages must be 1 to {}", u32::MAX));
+        }
+        let (payload_bytes, duration) = (common.payload as usize, common.duration);
+        Ok(capacity::Plan { site: common.site()?, memory_mebibytes, messages, keys, payload_bytes, duration })
     }
 }
 

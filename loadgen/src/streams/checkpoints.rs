@@ -76,6 +76,11 @@ impl fmt::Display for Checkpoints {
     }
 }
 
+/// The checkpoints that ringbolt has completed since it started.
+pub fn completed(admin: SocketAddr) -> Result<u64, String> {
+    Ok(read(admin)?.0)
+}
+
 fn read(admin: SocketAddr) -> Result<Reading, String> {
     let page = metrics(admin).map_err(|error| format!("{admin}/metrics: {error}"))?;
     let sum = |name: &str| {

@@ -1,5 +1,6 @@
 //! Rounds of load, `kill -9` and restart on one store: what the server promised must hold afterwards.
 
+use super::checkpoints;
 use super::client::{ACKED, Client, Load, PATIENCE, STORED, Session, token, unexpected};
 use super::consume::{Puller, numbers, read_back};
 use super::plan::{Crashes, Plan};
@@ -51,15 +52,19 @@ pub fn run(plan: &Plan, crashes: Crashes, mut server: Server<'_>) -> Result<(), 
         (0..plan.streams).map(|place| Store::new(place, Keys::None, plan.payload_bytes)).collect();
     let mut ledgers: Vec<Ledger> = stores.iter().map(|_| Ledger::default()).collect();
     let began = Instant::now();
-    let rounds = (0..=crashes.rounds).try_for_each(|round| {
+    let rounds = (0..=crashes.rounds).try_fold(0, |checkpoints, round| {
         // From half the time to one and a half, evenly.
         let load = crashes.after.mul_f64(0.5 + (f64::from(round) * 0.618).fract());
         live(plan, &mut server, &stores, &mut ledgers, round, (round < crashes.rounds).then_some(load))
+            .map(|more| checkpoints + more)
             .map_err(|fault| format!("after {round} crashes: {fault}"))
     });
     crate::interrupts::check()?;
+    if let Ok(checkpoints @ 1..) = rounds {
+        say(format_args!("  at least {checkpoints} checkpoints between the crashes\n"));
+    }
     rounds
-        .and_then(|()| conclude(&ledgers, crashes.rounds, began.elapsed()))
+        .and_then(|_| conclude(&ledgers, crashes.rounds, began.elapsed()))
         .map_err(|fault| format!("{fault}; the store is kept in {}", server.keep().display()))
 }
 
@@ -78,6 +83,7 @@ fn conclude(ledgers: &[Ledger], rounds: u32, took: Duration) -> Result<(), Strin
 }
 
 /// One life of the server: what the last one left is checked; then, unless this is the end, load and a crash.
+/// Returns the number of checkpoints seen.
 fn live(
     plan: &Plan,
     server: &mut Server<'_>,
@@ -85,7 +91,7 @@ fn live(
     ledgers: &mut [Ledger],
     round: u32,
     load: Option<Duration>,
-) -> Result<(), String> {
+) -> Result<u64, String> {
     let mut control = Client::connect(server.address())?;
     for (store, ledger) in stores.iter().zip(&mut *ledgers) {
         if round == 0 {
@@ -105,8 +111,11 @@ fn live(
         Publisher::new(stores.iter().zip(ledgers.iter().map(|ledger| ledger.read)), plan.window, plan.batch);
     let mut traffic = Traffic { round, publisher, pullers, ledgers };
     traffic.catch_up(&mut client, &mut control, stores)?;
-    let Some(load) = load else { return Ok(()) };
-    client.press(&mut traffic, load)?;
+    let Some(load) = load else { return Ok(0) };
+    client.press(&mut traffic, load * 3 / 4)?;
+    // Reading metrics interrupts the load, so it must not directly precede the crash.
+    let checkpoints = server.process.admin().and_then(|admin| checkpoints::completed(admin).ok());
+    client.press(&mut traffic, load / 4)?;
     server.process.kill();
     // What it said before it died counts.
     while !client.closed {
@@ -115,7 +124,7 @@ fn live(
     for (writer, ledger) in traffic.publisher.writers.iter().zip(traffic.ledgers) {
         (ledger.promised, ledger.sent) = (writer.acknowledged, writer.sent());
     }
-    server.restart()
+    server.restart().map(|()| checkpoints.unwrap_or(0))
 }
 
 impl Ledger {

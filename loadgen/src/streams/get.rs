@@ -1,8 +1,8 @@
-//! Direct gets from a bucket in which each key was written once.
+//! Direct gets from a bucket in which each key was written once, or from a plain stream by sequence.
 
 use super::client::{GOT, Load, Session, number, token, unexpected};
 use super::plan::Get;
-use super::store::Store;
+use super::store::{Keys, Store};
 use crate::dialect::nats::Delivery;
 use std::ops::Range;
 
@@ -60,6 +60,7 @@ impl Load for Getter<'_> {
             let first = 1 + (((self.random >> 32) * (self.keys - self.count + 1)) >> 32);
             self.subject.truncate(self.api.len());
             let body = match self.get {
+                Get::Key if self.store.keys == Keys::None => format!("{{\"seq\":{first}}}"),
                 Get::Key => {
                     self.subject.push(b'.');
                     self.store.put_subject(first, &mut self.subject);

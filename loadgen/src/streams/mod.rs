@@ -1,6 +1,8 @@
 //! `ringbolt-loadgen streams`: workloads of the JetStream API, every acknowledgement and message checked.
 
 mod bound;
+pub mod capacity;
+mod cgroup;
 mod checkpoints;
 mod client;
 mod consume;

@@ -60,12 +60,23 @@ impl Site {
             }
             Program::Nats { path, sync_always } => {
                 let address = free_address()?;
-                let sync = if *sync_always { ", sync_interval: always" } else { "" };
-                let text = format!("listen: \"{address}\"\njetstream {{ store_dir: {store:?}{sync} }}\n");
-                ServerProcess::command(&with_file(path, &folder.join("nats.conf"), &text)?, cores, address)
+                ServerProcess::command(&nats_command(path, *sync_always, folder, address)?, cores, address)
             }
         }
     }
+}
+
+/// The command line of a nats-server whose configuration and store are in `folder`.
+pub fn nats_command(
+    path: &Path,
+    sync_always: bool,
+    folder: &Path,
+    address: SocketAddr,
+) -> Result<Vec<String>, String> {
+    let store = folder.join("store").display().to_string();
+    let sync = if sync_always { ", sync_interval: always" } else { "" };
+    let text = format!("listen: \"{address}\"\njetstream {{ store_dir: {store:?}{sync} }}\n");
+    with_file(path, &folder.join("nats.conf"), &text)
 }
 
 impl Server<'_> {

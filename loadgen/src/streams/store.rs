@@ -21,6 +21,7 @@ pub struct Store {
     /// Of its subjects; the key follows.
     prefix: String,
     pub keys: Keys,
+    allows_direct: bool,
     place: u16,
     payload_bytes: usize,
     pattern: Pattern,
@@ -33,7 +34,19 @@ impl Store {
             Keys::None => (own.clone(), format!("{own}.")),
             _ => (format!("KV_{own}"), format!("$KV.{own}.")),
         };
-        Store { name, prefix, keys, place, payload_bytes, pattern: Pattern::new(payload_bytes) }
+        Store {
+            name,
+            prefix,
+            keys,
+            allows_direct: keys != Keys::None,
+            place,
+            payload_bytes,
+            pattern: Pattern::new(payload_bytes),
+        }
+    }
+
+    pub fn with_direct_gets(self) -> Store {
+        Store { allows_direct: true, ..self }
     }
 
     pub fn create(&self, client: &mut Client) -> Result<(), String> {
@@ -42,7 +55,7 @@ impl Store {
             "name": self.name, "subjects": [self.subjects()], "storage": "file",
             "max_msgs_per_subject": if bucket { 1 } else { -1 },
             "discard": if bucket { "new" } else { "old" },
-            "allow_direct": bucket, "allow_rollup_hdrs": bucket, "deny_delete": bucket,
+            "allow_direct": self.allows_direct, "allow_rollup_hdrs": bucket, "deny_delete": bucket,
         });
         client.api(&format!("STREAM.CREATE.{}", self.name), &config).map(drop)
     }

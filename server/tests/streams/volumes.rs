@@ -22,7 +22,7 @@ impl Volume {
         let output = Command::new("sh").args(["-c", &script]).current_dir(&volume.0).output().expect("sh");
         if !output.status.success() {
             let why = String::from_utf8_lossy(&output.stderr);
-            ringbolt_testkit::skip(&format!("cannot mount a {kind} image: {}", why.trim()));
+            ringbolt_testkit::skip(format!("cannot mount a {kind} image: {}", why.trim()));
         }
         output.status.success().then_some(volume)
     }

@@ -389,7 +389,7 @@ impl Dispatcher<'_, '_> {
             Envelope::Incoming(target, incoming) => self.submit(target, incoming),
             Envelope::Probe { from, key, bytes } => self.host.on_probe(from, key, bytes, self.streams),
             Envelope::ProbeReturned { key, bytes } => {
-                self.host.return_probe(self.host.bus.sinks.own, key, bytes)
+                self.host.return_probe(self.host.bus.sinks.own, key, bytes);
             }
             Envelope::Note(note) => self.call(|streams, host, clock| streams.note(note, host, clock)),
             Envelope::Reply { from, output: Output { to, message, content } } => {

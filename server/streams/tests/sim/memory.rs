@@ -19,7 +19,7 @@ fn memory_bytes(world: &World) -> usize {
 #[test]
 fn one_stream_can_use_the_memory_of_64_shards_and_two_cannot_use_more() {
     let (mut world, payload) = (start(64, 8 << 20), "x".repeat(64 << 10));
-    ["A", "B"].into_iter().for_each(|name| _ = world.create(name, json!({ "storage": "memory" })));
+    ["A", "B"].into_iter().for_each(|name| world.create(name, json!({ "storage": "memory" })));
     let stored = ["A.a", "B.a"]
         .map(|subject| (1..200).take_while(|&next| world.publish(subject, "", &payload) == next).count());
     assert!(stored[0] > 85 && stored[1] == 0, "{stored:?}");
@@ -34,7 +34,7 @@ fn the_cache_shrinks_when_another_shard_retains_memory() {
     (0..200).for_each(|_| _ = world.publish("F.a", "", &payload));
     world.pass(60 * SECOND);
     (1..=200).for_each(|sequence| {
-        _ = world.ask("$JS.API.DIRECT.GET.F", "", &json!({ "seq": sequence }).to_string())
+        world.ask("$JS.API.DIRECT.GET.F", "", &json!({ "seq": sequence }).to_string());
     });
     assert!(world.shards[0].memory_bytes() > 3 << 19);
     while world.publish("M.a", "", &payload) != 10023 {}

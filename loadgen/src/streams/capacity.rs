@@ -1,0 +1,174 @@
+//! `ringbolt-loadgen streams-capacity`: stores far more than the server's memory limit, restarts the server
+//! and verifies every message.
+
+use super::cgroup::Cgroup;
+use super::client::Client;
+use super::consume::read_back;
+use super::get::Getter;
+use super::measure::timed;
+use super::plan::Get;
+use super::publish::{Publisher, fill};
+use super::server::{Program, Site, nats_command};
+use super::store::{Keys, Store};
+use crate::host::{ProcessUsage, SyncTime};
+use crate::server_process::{ServerProcess, find_ringbolt, free_address, words};
+use crate::words::say;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+const PUBLISH_WINDOW: u64 = 4000;
+const GET_WINDOW: u64 = 64;
+/// Memory is sampled this often in each tenth of the messages.
+const SAMPLES: u64 = 20;
+/// From the first tenth to the last, memory may grow by this fraction of the limit.
+const GROWTH_MAX: f64 = 0.125;
+
+pub struct Plan {
+    pub site: Site,
+    pub memory_mebibytes: u32,
+    pub messages: u64,
+    pub keys: u64,
+    pub payload_bytes: usize,
+    /// Of the random gets.
+    pub duration: Duration,
+}
+
+struct Run<'r> {
+    plan: &'r Plan,
+    command: Vec<String>,
+    address: SocketAddr,
+    stream: Store,
+    bucket: Store,
+}
+
+pub fn run(plan: &Plan) -> Result<ExitCode, String> {
+    say(format_args!("{}\n", SyncTime::measure(&plan.site.directory)?));
+    let folder = TempDir::with_prefix_in("ringbolt-streams-", &plan.site.directory)
+        .map_err(|error| format!("--directory: {error}"))?;
+    let cgroup = Cgroup::create(u64::from(plan.memory_mebibytes) << 20)?;
+    let (address, log) = (free_address()?, folder.path().join("log"));
+    let run = Run {
+        plan,
+        command: cgroup.command(&log, server_command(&plan.site, folder.path(), address)?),
+        address,
+        stream: Store::new(0, Keys::None, plan.payload_bytes).with_direct_gets(),
+        bucket: Store::new(1, Keys::Cycle(plan.keys), plan.payload_bytes),
+    };
+    let outcome = run.measure();
+    crate::interrupts::check()?;
+    let fault = match (outcome, cgroup.oom_kills()) {
+        (Ok(()), 0) => {
+            say("PASS\n");
+            return Ok(ExitCode::SUCCESS);
+        }
+        (Err(fault), 0) => fault,
+        _ => "the server was killed for lack of memory".to_owned(),
+    };
+    say(format_args!("FAIL: {fault}\n{}", std::fs::read_to_string(log).unwrap_or_default()));
+    Ok(ExitCode::FAILURE)
+}
+
+fn server_command(site: &Site, folder: &Path, address: SocketAddr) -> Result<Vec<String>, String> {
+    match &site.program {
+        Program::Nats { path, sync_always } => nats_command(path, *sync_always, folder, address),
+        Program::Ringbolt { flags } => {
+            let (store, address) = (folder.join("store").display().to_string(), address.to_string());
+            let own = [
+                ["--streams-directory", &store],
+                ["--cores", &site.server_cores],
+                ["--nats", &address],
+                ["--native", "127.0.0.1:0"],
+                ["--admin", "127.0.0.1:0"],
+            ];
+            Ok([words(&find_ringbolt()?, own.as_flattened()), flags.clone()].concat())
+        }
+    }
+}
+
+impl Run<'_> {
+    fn measure(&self) -> Result<(), String> {
+        let Plan { messages, keys, duration, .. } = *self.plan;
+        let mut server = self.start()?;
+        let growth = self.drive(|client| self.fill_stream(client, server.pid()))?;
+        if keys > 0 {
+            self.drive(|client| self.bucket.create(client).and_then(|()| fill(client, &self.bucket, keys)))?;
+            figure("resident MiB with the bucket", resident_mebibytes(server.pid())?);
+        }
+        server.kill();
+        server = self.restart("start after kill -9, s")?;
+        if !server.stop() {
+            return Err("the server did not shut down cleanly".to_owned());
+        }
+        server = self.restart("start after a clean stop, s")?;
+        self.drive(|client| {
+            let (replay, ()) = timed(client, None, |client| read_back(client, &self.stream, 1..=messages))?;
+            figure("replayed messages per second", replay.rate());
+            read_back(client, &self.bucket, 1..=keys)?;
+            let mut getter = Getter::new(&self.stream, Get::Key, messages, GET_WINDOW, 1);
+            let (gets, ()) = timed(client, None, |client| client.run(&mut getter, duration))?;
+            figure("random gets per second", gets.rate());
+            Ok(())
+        })?;
+        figure("resident MiB after reading", resident_mebibytes(server.pid())?);
+        say(format_args!("verified {messages} messages and {keys} keys\n"));
+        if growth > GROWTH_MAX * f64::from(self.plan.memory_mebibytes) {
+            return Err(format!("memory grew by {growth:.0} MiB after the first tenth of the messages"));
+        }
+        Ok(())
+    }
+
+    /// Returns the growth of peak memory from the first tenth of the messages to the last, in MiB.
+    fn fill_stream(&self, client: &mut Client, pid: u32) -> Result<f64, String> {
+        self.stream.create(client)?;
+        let mut publisher = Publisher::new([(&self.stream, 0)], PUBLISH_WINDOW, 1);
+        let (began, mut peaks) = (Instant::now(), [0.0_f64; 10]);
+        for sample in 0..10 * SAMPLES {
+            publisher.last = self.plan.messages.saturating_mul(sample + 1) / (10 * SAMPLES);
+            client.finish(&mut publisher)?;
+            let peak = &mut peaks[(sample / SAMPLES) as usize];
+            *peak = peak.max(resident_mebibytes(pid)?);
+        }
+        figure("published messages per second", self.plan.messages as f64 / began.elapsed().as_secs_f64());
+        figure("resident MiB at a tenth of the messages", peaks[0]);
+        figure("resident MiB at all messages", peaks[9]);
+        Ok(peaks[9] - peaks[0])
+    }
+
+    fn start(&self) -> Result<ServerProcess, String> {
+        ServerProcess::command(&self.command, &self.plan.site.server_cores, self.address)
+    }
+
+    /// Starts the server and reports the time until it shows the whole stream.
+    fn restart(&self, label: &str) -> Result<ServerProcess, String> {
+        // The kernel closes the listener of a killed server a moment after the process has ended.
+        let began = Instant::now();
+        while std::net::TcpStream::connect(self.address).is_ok() && began.elapsed() < super::client::PATIENCE
+        {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        let server = self.start()?;
+        self.drive(|client| self.stream.expect_last(client, self.plan.messages))?;
+        figure(label, began.elapsed().as_secs_f64());
+        Ok(server)
+    }
+
+    fn drive<T: Send>(
+        &self,
+        work: impl FnOnce(&mut Client) -> Result<T, String> + Send,
+    ) -> Result<T, String> {
+        self.plan.site.drive(|| work(&mut Client::connect(self.address)?))
+    }
+}
+
+fn resident_mebibytes(pid: u32) -> Result<f64, String> {
+    let usage = ProcessUsage::read(pid).map_err(|error| format!("the server's process: {error}"))?;
+    Ok(usage.resident_bytes as f64 / f64::from(1 << 20))
+}
+
+/// `benches/measure` reads these lines.
+fn figure(label: &str, value: f64) {
+    say(format_args!("  {label}: {value:.2}\n"));
+}
