@@ -1,7 +1,6 @@
 //! The shard's side of [`Host`]: resolves the engine's addresses and reports whether their receivers keep up.
 
 use super::envelope::{ADMINISTRATOR, Envelope, EnvelopeWriter, INTERNAL_INBOX, Output, publisher_of};
-use super::held_probes::HeldProbes;
 use super::output::StreamMessage;
 use crate::accounts::imports::Hop;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, ShardId, StreamTarget};
@@ -11,6 +10,7 @@ use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut, HOPS_MAX};
 use crate::clients::{Client, Clients};
 use crate::event::turn::Turn;
+use crate::mesh::WindowKey;
 use crate::message::source::Source;
 use crate::metrics::Counter;
 use crate::queue_groups::options::durable_name;
@@ -51,6 +51,15 @@ pub struct HostState {
     /// When each kind of incident may be logged again.
     lines_due: [Nanos; 3],
     envelopes: EnvelopeWriter,
+}
+
+/// Probes that wait for a backlogged stream.
+#[derive(Debug, Default)]
+pub struct HeldProbes {
+    /// The bytes to confirm, by sender and window.
+    pub bytes: BTreeMap<(ShardId, WindowKey), usize>,
+    pub order: VecDeque<(ShardId, WindowKey)>,
+    pub due: Option<Nanos>,
 }
 
 pub struct ShardHost<'a, 't> {

@@ -9,7 +9,7 @@ pub mod bridge;
 pub mod dead_letters;
 mod durable_groups;
 mod envelope;
-mod held_probes;
 mod host;
 mod internal_client;
 mod output;
+mod probes;

@@ -3,12 +3,12 @@
 //! Purges and restarts overwrite parts of the log and the roots, which must not need new space. Btrfs
 //! overwrites in place only in files that got the `NOCOW` attribute while they were empty.
 
-use super::directory::Directory;
 use ringbolt_streams::{FileKind, FileName};
 use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 
 const BTRFS_MAGIC: u32 = 0x9123_683e;
 
@@ -28,10 +28,10 @@ pub(super) fn disable_copy_on_write(file: &File) -> io::Result<()> {
 }
 
 /// Replaces files that lack the attribute, such as restored ones, with copies that have it.
-pub(super) fn convert(directory: &Directory) -> io::Result<()> {
-    let temporary = directory.path.join("converting");
-    for (name, _) in directory.list()?.into_iter().filter(|&(name, _)| is_overwritten(name)) {
-        let path = directory.path.join(name.to_string());
+pub(super) fn convert(directory: &Path, files: &[(FileName, u64)]) -> io::Result<()> {
+    let temporary = directory.join("converting");
+    for (name, _) in files.iter().copied().filter(|&(name, _)| is_overwritten(name)) {
+        let path = directory.join(name.to_string());
         let mut file = File::open(&path)?;
         if ioctl_getflags(&file).is_ok_and(|flags| flags.contains(IFlags::NOCOW)) {
             continue;
@@ -50,5 +50,5 @@ pub(super) fn convert(directory: &Directory) -> io::Result<()> {
             break;
         }
     }
-    directory.file.sync_all()
+    File::open(directory)?.sync_all()
 }

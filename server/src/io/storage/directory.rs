@@ -38,7 +38,7 @@ impl Directory {
             directory.lock_file = lock_file(path, true)?;
         }
         if directory.is_btrfs {
-            btrfs::convert(&directory)?;
+            btrfs::convert(path, &directory.list()?)?;
         }
         if directory.list()?.is_empty() {
             // The parent directories may be unsynced, for example after an interrupted start.

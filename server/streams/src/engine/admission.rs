@@ -30,20 +30,20 @@ impl Engine {
         self.footprint().retained + self.usage.others.retained
     }
 
-    /// Pending data and the cache each get a third of the memory that is not retained; clients keep the rest.
-    /// A shard may use what the `others` leave of that third, and at least an equal share.
-    fn spare_bytes(&self, others: usize, common: &Common) -> usize {
-        let pool = (common.memory_bytes_max() - self.retained_bytes().min(common.retained_bytes_max())) / 3;
-        pool.saturating_sub(others).max(pool / usize::from(common.shards))
+    /// Pending data and the cache get a third of the memory that is not retained. Clients and the allocator
+    /// need the rest.
+    fn spare_bytes(&self, common: &Common) -> usize {
+        (common.memory_bytes_max() - self.retained_bytes().min(common.retained_bytes_max())) / 3
     }
 
     fn pending_bytes_max(&self, common: &Common) -> usize {
-        self.spare_bytes(self.usage.others.pending, common).min(PENDING_BYTES_MAX)
+        share_of(self.spare_bytes(common), self.usage.others.pending, common).min(PENDING_BYTES_MAX)
     }
 
     pub fn cache_bytes_max(&self, turn: &Turn<'_>) -> usize {
-        self.spare_bytes(self.usage.others.cached, turn.common)
-            .min(turn.common.settings.sizes.cache_bytes_max)
+        let (spare, others) = (self.spare_bytes(turn.common), self.usage.others);
+        let pool = spare.saturating_sub(self.usage.all.here.pending() + others.pending).max(spare / 4);
+        share_of(pool, others.cached, turn.common).min(turn.common.settings.sizes.cache_bytes_max)
     }
 
     /// Whether a checkpoint must start now, so that it can finish before publishers have to pause.
@@ -110,4 +110,9 @@ impl Engine {
 
 fn reserve_bytes(common: &Common) -> usize {
     common.retained_bytes_max() / 32
+}
+
+/// A shard may use what the `others` leave of a pool, and at least an equal share.
+fn share_of(pool: usize, others: usize, common: &Common) -> usize {
+    pool.saturating_sub(others).max(pool / usize::from(common.shards))
 }

@@ -1,23 +1,14 @@
-//! The receiving side of stream flow control: probes wait here while their stream is backlogged.
+//! Sends and returns the probes of stream windows. A probe is held while its stream is backlogged.
 
 use super::envelope::Envelope;
 use super::host::ShardHost;
 use crate::base::ids::{Nanos, ShardId};
 use crate::mesh::WindowKey;
 use ringbolt_streams::Streams;
-use std::collections::{BTreeMap, VecDeque};
 
 /// Probes checked per turn. If there are more, a timer brings further turns.
 const CHECKED_MAX: usize = 256;
 const CHECK_NANOS: u64 = 1_000_000;
-
-#[derive(Debug, Default)]
-pub struct HeldProbes {
-    /// The bytes to confirm, by sender and window.
-    bytes: BTreeMap<(ShardId, WindowKey), usize>,
-    order: VecDeque<(ShardId, WindowKey)>,
-    pub due: Option<Nanos>,
-}
 
 fn must_wait(key: WindowKey, streams: &Streams) -> bool {
     matches!(key, WindowKey::Messages(id) | WindowKey::Acks(id) if streams.is_backlogged(id))
