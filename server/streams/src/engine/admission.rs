@@ -7,9 +7,10 @@ use super::state::Engine;
 use super::usage::Amount;
 use crate::config::stream::Storage;
 use crate::error::{NOT_ENABLED, Result, SERVER_FULL, TOO_MANY};
-use crate::host::StreamId;
+use crate::host::{Incoming, StreamId};
 use crate::peer_message::Footprint;
 use crate::turn::{Common, Turn};
+use ringbolt_protocol::headers;
 
 /// More would add latency and no throughput.
 const LOG_BACKLOG_BYTES_MAX: usize = 16 << 20;
@@ -86,13 +87,27 @@ impl Engine {
 
     /// Whether a stream may store this many more bytes. It is decided once, before they enter the log.
     pub fn room(&self, id: StreamId, bytes: usize, turn: &mut Turn<'_>) -> Result<()> {
+        self.admit(id, bytes, false, turn)
+    }
+
+    /// Like [`Engine::room`], but a message that adds no subject and no id needs no memory in a file stream.
+    pub fn room_for(&self, id: StreamId, incoming: Incoming<'_>, turn: &mut Turn<'_>) -> Result<()> {
+        let is_known = self.streams.get(&id).is_some_and(|(stream, _)| {
+            let mapped = stream.transform.as_ref().and_then(|transform| transform.apply(incoming.subject));
+            stream.machine.messages.subjects.number(mapped.as_deref().unwrap_or(incoming.subject)).is_some()
+        });
+        let retains_nothing = is_known && headers::find(incoming.headers, "Nats-Msg-Id").is_none();
+        self.admit(id, incoming.bytes() - incoming.reply.len(), retains_nothing, turn)
+    }
+
+    fn admit(&self, id: StreamId, bytes: usize, retains_nothing: bool, turn: &mut Turn<'_>) -> Result<()> {
         let Some((stream, _)) = self.streams.get(&id) else { return Ok(()) };
         let (storage, limits) =
             (stream.machine.config.storage, turn.host.allowance(stream.account()).ok_or(NOT_ENABLED)?);
-        let left = self.memory_for(stream.account(), turn).0;
+        let (left, is_tight) = self.memory_for(stream.account(), turn);
         if storage == Storage::File {
             self.volumes[&id.volume].takes_messages()?;
-            SERVER_FULL.when(left == 0)?;
+            SERVER_FULL.when(is_tight || left == 0 && !retains_nothing)?;
             TOO_MANY.when(self.usage.all.here.pending() > turn.overflow_bytes())?;
         } else {
             // Full memory streams leave file streams some memory for their indexes.

@@ -148,7 +148,7 @@ impl Streams {
             let ample = engine
                 .room(id, bytes + CREDIT_BYTES, turn)
                 .inspect(|()| engine.credit = Some((id, CREDIT_BYTES)));
-            let room = ample.or_else(|_| engine.room(id, incoming.bytes() - incoming.reply.len(), turn));
+            let room = ample.or_else(|_| engine.room_for(id, incoming, turn));
             if !turn.host.pauses_publishers() && engine.is_backlogged(id, turn.common) {
                 engine.credit = None;
                 turn.host.slow_down(incoming.asker, incoming.bytes());

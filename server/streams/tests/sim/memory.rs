@@ -50,3 +50,11 @@ fn a_mirror_copies_more_than_fits_in_memory_without_refusals() {
     world.pass(SECOND / 10);
     assert_eq!((&world.state("M")["messages"], world.bus.incidents.len()), (&json!(400), 0));
 }
+
+#[test]
+fn a_bucket_that_fills_the_memory_refuses_only_new_keys() {
+    let (mut world, key) = (start(1, 1 << 20), |number: usize| format!("K.{number:01000}"));
+    world.create("K", json!({ "max_msgs_per_subject": 1 }));
+    assert!((0..2000).any(|number| world.publish(&key(number), "", "") == 10023));
+    assert!(world.publish(&key(0), "", "an update") < 2000);
+}
