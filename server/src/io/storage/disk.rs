@@ -5,7 +5,7 @@ use super::descriptors::{Descriptors, OpenMode};
 use super::directory::Directory;
 use super::power_cut::Covered;
 use ringbolt_ring::{FileCall, FileOutcome, FlushForm, Ring};
-use ringbolt_streams::{Action, Done, Failure, FileName, Operation, Tag};
+use ringbolt_streams::{Action, BLOCK_BYTES, Done, Failure, FileName, Operation, Tag};
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
@@ -182,7 +182,14 @@ impl Disk {
             }
             Action::Sync => FileCall::SyncData,
             Action::Read { offset, bytes } => FileCall::Read { offset, bytes },
-            Action::Punch { offset, bytes } => FileCall::Punch { offset, bytes },
+            Action::Punch { offset, bytes } => {
+                // Zeroing part of a block frees nothing, and needs free space on btrfs.
+                let block = BLOCK_BYTES as u64;
+                match (offset.next_multiple_of(block), (offset + bytes) / block * block) {
+                    (start, end) if start < end => FileCall::Punch { offset: start, bytes: end - start },
+                    _ => FileCall::Punch { offset, bytes },
+                }
+            }
         };
         job.is_opening = matches!(call, FileCall::Open { .. });
         self.jobs[ticket as usize] = Some(job);

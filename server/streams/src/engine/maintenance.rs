@@ -67,11 +67,16 @@ impl Engine {
                 stream.and_then(|(stream, _)| stream.machine.messages.chunks.at_least(sequences.start));
             next.is_none_or(|(_, chunk)| chunk.summary.first.0 >= sequences.end)
         };
-        for (_, Retired { place, bytes, .. }) in
-            volume.retired.values_mut().flat_map(|all| all.extract_if(.., is_dead))
-        {
-            let punch = Action::Punch { offset: place.offset, bytes };
-            volume.tidying.push_back((FileKind::Segment.named(number, place.segment), punch));
+        for (&segment, retired) in &mut volume.retired {
+            let dead = retired.extract_if(.., is_dead);
+            let mut holes: Vec<_> = dead.map(|(_, dead)| (dead.place.offset, dead.bytes)).collect();
+            holes.sort_unstable();
+            // Adjacent holes are joined, because btrfs frees an extent only when none of it is in use.
+            for run in holes.chunk_by(|(offset, bytes), (next, _)| offset + bytes == *next) {
+                let punch =
+                    Action::Punch { offset: run[0].0, bytes: run.iter().map(|(_, bytes)| bytes).sum() };
+                volume.tidying.push_back((FileKind::Segment.named(number, segment), punch));
+            }
         }
     }
 

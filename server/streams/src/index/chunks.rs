@@ -7,7 +7,8 @@ use std::ops::Range;
 /// Changes of live bytes, by segment.
 pub type UsageChanges = BTreeMap<u64, i64>;
 
-/// Bodies on disk whose chunk was emptied or is being rewritten.
+/// Bodies on disk whose chunk was emptied or is being rewritten, with the spare copy of their page that
+/// follows them. The copy in the index file stays, because a replay may need it.
 #[derive(Clone, Debug)]
 pub struct Retired {
     pub sequences: Range<u64>,
@@ -108,8 +109,11 @@ impl Chunks {
         let chunk = self.all.remove(&key).or_else(|| self.purged.remove(&key)).expect("the chunk exists");
         self.replace(&Contribution::of(&chunk), &Contribution::default());
         self.unsaved.extend(self.is_durable.then_some(key));
-        let (sequences, bytes) = (key..chunk.summary.end, chunk.summary.bytes.into());
-        self.retired.extend(chunk.summary.bodies_at.map(|place| Retired { sequences, place, bytes }));
+        if let Some(place) = chunk.summary.bodies_at {
+            let page = chunk.summary.page_at.filter(|page| page.segment == place.segment);
+            let bytes = u64::from(chunk.summary.bytes) + page.map_or(0, |page| page.bytes.into());
+            self.retired.push(Retired { sequences: key..chunk.summary.end, place, bytes });
+        }
         chunk
     }
 
