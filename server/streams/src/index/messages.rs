@@ -72,6 +72,8 @@ pub struct Messages {
     pub unreadable: Sequences,
     pub unreadable_bytes: u64,
     pub pager: Pager,
+    /// The key from which on small chunks are being merged.
+    pub(super) merge_from: Option<u64>,
     versions: u64,
 }
 

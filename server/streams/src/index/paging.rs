@@ -146,6 +146,7 @@ impl Messages {
         self.chunks.change(page.key, |chunk| {
             (chunk.summary.bodies_at, chunk.summary.page_at) = (Some(bodies_at), Some(page_at));
         });
+        self.plan_merge(page.key);
         (0..blocks).map(|number| page.with(Part::Block(number))).chain([page]).collect()
     }
 

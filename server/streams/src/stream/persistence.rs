@@ -2,6 +2,7 @@
 
 use super::state::Stream;
 use crate::budget::Budget;
+use crate::index::chunk::Summary;
 use crate::store::flush::Record;
 use crate::store::volume::Volume;
 use crate::turn::Turn;
@@ -74,8 +75,13 @@ fn save(stream: &mut Stream, volume: &mut Volume, budget: &mut Budget) -> bool {
 /// Continues moving a stream's chunks out of the segments being compacted. If memory does not allow that, the
 /// segments are chosen again after the next checkpoint.
 fn compact(stream: &mut Stream, volume: &mut Volume, has_memory: bool, budget: &mut Budget) -> Poll<()> {
+    if has_memory {
+        ready!(stream.machine.messages.merge(budget));
+    }
     let Some(from) = volume.relocating.get_mut(&stream.id.number) else { return Poll::Ready(()) };
-    let is_chosen = |segment| volume.compacting.contains(&segment);
+    let is_chosen = |summary: &Summary| {
+        summary.disk_usage().iter().flatten().any(|(segment, _)| volume.compacting.contains(segment))
+    };
     while has_memory
         && !stream.machine.is_deleted
         && ready!(stream.machine.messages.relocate_next(from, is_chosen, budget))

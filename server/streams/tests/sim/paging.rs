@@ -124,6 +124,21 @@ fn memory_does_not_grow_with_the_number_of_messages() {
 }
 
 #[test]
+fn a_quiet_stream_beside_a_busy_one_does_not_keep_a_chunk_per_message() {
+    let mut world = World::with(json!({}));
+    world.create("BUSY", json!({}));
+    for _ in 0..300 {
+        world.fill("S", 1, 1);
+        world.fill("BUSY", 120, 1);
+        world.checkpoint();
+    }
+    let before = world.shards[0].memory_bytes();
+    assert_eq!(world.must("STREAM.PURGE.S", json!({}))["purged"], 300);
+    let freed = before - world.shards[0].memory_bytes();
+    assert!(freed < 16 << 10, "{freed}");
+}
+
+#[test]
 fn a_checkpoint_writes_only_changes_and_in_short_turns() {
     let mut world = with_small_cache(json!({ "max_msgs_per_subject": 1 }));
     world.fill("S", 60_000, 60_000);
