@@ -1,6 +1,6 @@
 //! The definition of the command line: the subcommands, and one flag per setting.
 
-use super::{audit, cluster, dev_certs, dlq, keys, manual, replay, streams};
+use super::{audit, backup, cluster, dev_certs, dlq, keys, manual, replay, streams};
 use crate::config::settings::{Setting, TOPICS};
 use clap::{Arg, Command};
 
@@ -61,7 +61,11 @@ pub(super) fn documented() -> Command {
             with_settings(dlq::command(), &["config", "admin", "admin_token_file"])
                 .mut_arg("admin", |flag| flag.help(annotated("Admin address of the server", find("admin"))))
                 .mut_arg("admin_token_file", |flag| flag.help("File with the administrator's bearer token")),
-            streams::command(),
+            streams::command().subcommands(backup::commands().map(|command| {
+                with_settings(command, &["config", "admin"]).mut_arg("admin", |flag| {
+                    flag.help(annotated("Admin address of the server", find("admin")))
+                })
+            })),
             cluster::command(),
             keys::command(),
             dev_certs::command(),

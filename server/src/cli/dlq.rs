@@ -81,7 +81,7 @@ fn run(name: &str, matches: &ArgMatches, config: &Config) -> Result<String, Stri
 }
 
 /// The local socket of the server at that address, if it is on this host.
-fn connect_locally(address: SocketAddr) -> Option<UnixStream> {
+pub(super) fn connect_locally(address: SocketAddr) -> Option<UnixStream> {
     let everywhere = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
     let hosts =
         [address.ip()].into_iter().chain(everywhere.into_iter().filter(|_| address.ip().is_loopback()));

@@ -1,6 +1,8 @@
 //! The command line: flags from the table of settings, and the subcommands.
 
 mod audit;
+mod backup;
+mod backup_connection;
 mod cluster;
 mod command;
 mod dev_certs;
@@ -57,6 +59,9 @@ pub fn main() -> ExitCode {
     if matches.subcommand_name() == Some("dlq") {
         return dlq::main(&matches, &config);
     }
+    if let Some(action) = matches.subcommand_matches("streams").and_then(ArgMatches::subcommand) {
+        return told(backup::main(action, &config));
+    }
     if let Err(errors) = secured(&sources, &config, &config) {
         return config_errors(&errors);
     }
@@ -84,7 +89,9 @@ fn run_tool(name: &str, matches: &ArgMatches) -> Option<ExitCode> {
         "dev-certs" => dev_certs::main,
         "cluster" => |matches| told(cluster::main(matches)),
         "keys" => |matches| told(keys::main(matches)),
-        "streams" => |matches| told(streams::main(matches)),
+        "streams" if !matches!(matches.subcommand_name(), Some("backup" | "restore")) => {
+            |matches| told(streams::main(matches))
+        }
         "audit" => |matches| told(audit::main(matches)),
         "man" => |_| say(&manual::man_page(command::documented())),
         "completions" => |matches| {

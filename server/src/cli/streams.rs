@@ -7,30 +7,28 @@ use clap::{ArgMatches, Command, arg, value_parser};
 use ringbolt_streams::Mode;
 use std::path::{Path, PathBuf};
 
-const HELP: &str = "\
-Actions:
-  check    Verify all files without changing them; exit with 1 on any problem
-  repair   Discard unreadable data so that damaged volumes accept writes again
-  measure  Time fdatasync and RWF_DSYNC writes, with idle and with busy cores
-
-Stop the server before check or repair, and back up DIR before repair.";
-
 pub fn command() -> Command {
+    let action = |name: &'static str, about: &'static str| {
+        let directory = arg!(<DIR> "The server's streams_directory, or store_dir from nats.conf");
+        Command::new(name).about(about).arg(directory.value_parser(value_parser!(PathBuf)))
+    };
     Command::new("streams")
-        .about("Check or repair stream storage, or measure its disk")
-        .after_help(HELP)
-        .arg(arg!(<ACTION> "Action to perform").value_parser(["check", "repair", "measure"]))
-        .arg(
-            arg!(<DIR> "The server's streams_directory, or store_dir from nats.conf")
-                .value_parser(value_parser!(PathBuf)),
-        )
+        .about("Back up, restore, check or repair streams, or measure their disk")
+        .after_help("Stop the server before check or repair, and copy its directory before repair.")
+        .subcommand_required(true)
+        .subcommands([
+            action("check", "Verify all files without changing them; exit with 1 on any problem"),
+            action("repair", "Discard unreadable data so that damaged volumes accept writes again"),
+            action("measure", "Time fdatasync and RWF_DSYNC writes, with idle and with busy cores"),
+        ])
 }
 
 pub fn main(matches: &ArgMatches) -> Result<String, String> {
+    let (action, matches) = matches.subcommand().expect("clap requires it");
     let given = matches.get_one::<PathBuf>("DIR").expect("clap requires it");
     let below = given.join("jetstream");
     let path = &locate(if below.is_dir() { &below } else { given });
-    match matches.get_one::<String>("ACTION").expect("clap requires it").as_str() {
+    match action {
         "check" => examine(path, Mode::Check),
         "repair" => examine(path, Mode::Repair),
         _ => measure(path).map_err(|error| error.to_string()),

@@ -16,6 +16,7 @@ use crate::settings::AccountLimits;
 use crate::turn::Turn;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::task::{Poll, ready};
 
 /// Of all streams of an account: a subject is compared with all of them in one go.
@@ -41,6 +42,14 @@ impl Directory {
 
     pub fn of(&self, account: &str) -> impl Iterator<Item = &Listing> + Clone + use<'_> {
         self.accounts.get(account).into_iter().flat_map(BTreeMap::values)
+    }
+
+    /// The streams of all accounts that follow this one.
+    pub fn after(&self, account: &str, name: &str) -> impl Iterator<Item = &Listing> {
+        self.accounts.range::<str, _>((Included(account), Unbounded)).flat_map(move |(own, streams)| {
+            let start = if own == account { Excluded(name) } else { Unbounded };
+            streams.range::<str, _>((start, Unbounded)).map(|(_, listing)| listing)
+        })
     }
 
     pub fn insert(&mut self, listing: Listing) {

@@ -24,6 +24,7 @@ pub const REPLICATED: Error = known(10074, "replicas > 1 not supported in non-cl
 pub const DISK_FULL: Error = known(10077, "no space left on device");
 pub const READ_ONLY: Error = known(10077, "the store is read-only after a disk fault");
 pub const LOST: Error = known(10077, "the message cannot be read from disk");
+pub const RESTORING: Error = known(10077, "the stream is being restored");
 pub const SEALED: Error = known(10109, "invalid operation on sealed stream");
 pub const TOO_MANY: Error = known(10167, "too many requests");
 

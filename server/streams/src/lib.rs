@@ -5,6 +5,8 @@
 //! only then acknowledged. See `docs/guides/streams.md` and `docs/reference/storage-format.md`.
 
 #[doc(hidden)]
+pub mod backup;
+#[doc(hidden)]
 pub mod sim;
 
 mod api;

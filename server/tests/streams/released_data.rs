@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use tempfile::TempDir;
 
-fn unpack(name: &str) -> TempDir {
+pub fn unpack(name: &str) -> TempDir {
     let archive = format!("{}/tests/fixtures/0.1.0/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     let directory = tempfile::tempdir().expect("a temporary directory");
     let status = Command::new("tar").args(["-xzf", &archive]).current_dir(&directory).status();
@@ -15,13 +15,13 @@ fn unpack(name: &str) -> TempDir {
     directory
 }
 
-fn command_in(directory: &Path) -> Command {
+pub fn command_in(directory: &Path) -> Command {
     let mut command = program();
     command.current_dir(directory);
     command
 }
 
-fn start(directory: &Path, flags: &str) -> Server {
+pub fn start(directory: &Path, flags: &str) -> Server {
     let flags: Vec<&str> = flags.split(' ').collect();
     Server::start_in(tempfile::tempdir().expect("a temporary directory"), command_in(directory), &flags)
 }
@@ -52,7 +52,7 @@ fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
     }
 }
 
-fn assert_recorded_answers(server: &Server, directory: &Path) {
+pub fn assert_recorded_answers(server: &Server, directory: &Path) {
     let answers = std::fs::read_to_string(directory.join("answers.jsonl")).expect("recorded answers");
     assert!(answers.lines().count() > 400);
     let [mut shop, mut lab] = ["shop", "lab"].map(|user| Nats::connect(server, user));
@@ -66,7 +66,7 @@ fn assert_recorded_answers(server: &Server, directory: &Path) {
 }
 
 /// Checks the state that no API call reports: message ids, pending deliveries and mirror positions.
-fn assert_work_resumes(client: &mut Nats, tag: &str) {
+pub fn assert_work_resumes(client: &mut Nats, tag: &str) {
     for (id, sequence) in [("Nats-Msg-Id: id-7", 7), ("Nats-Msg-Id: new", 24)] {
         client.publish(&format!("ORDERS_{tag}.1"), INBOX, &[id], "again");
         let ack: Value = serde_json::from_slice(&client.message(INBOX).payload).expect("JSON");

@@ -52,6 +52,11 @@ impl HttpConnection {
         Ok(next == Next::Peer || next == Next::End && !unpacked.plain.is_empty())
     }
 
+    /// Fills `into` from a connection without TLS.
+    pub async fn read_plain(&mut self, into: &mut [u8]) -> io::Result<()> {
+        self.stream.read_exact(into).await.map(drop)
+    }
+
     /// Empty once the certificate is revoked.
     pub fn names(&self) -> &[String] {
         if self.layer.as_ref().is_some_and(|layer| layer.is_revoked()) { &[] } else { &self.names }

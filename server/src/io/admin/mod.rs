@@ -3,6 +3,7 @@
 //! It reads the counters that shards publish and queries them for the rest. It never touches their state.
 
 mod authorization;
+mod backup;
 mod connection;
 mod cpu_usage;
 mod dead_letters;
@@ -25,6 +26,7 @@ mod system;
 mod tests;
 
 pub use authorization::local_socket;
+pub(crate) use backup::{BACKUP_PATH, RESTORE_PATH};
 pub use hosts::Hosts;
 pub use nats::websocket;
 pub use security_metrics::SecurityMetrics;

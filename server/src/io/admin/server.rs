@@ -1,6 +1,7 @@
 //! The admin listener on a single-threaded tokio runtime, which works with and without io_uring.
 
 use super::authorization::{Caller, Guard, PUBLIC_PATHS, is_admin_path, is_administrator, local_socket};
+use super::backup::{self, Sessions};
 use super::connection::HttpConnection;
 use super::dead_letters;
 use super::http::{self, Method, Parsed, Request};
@@ -118,6 +119,7 @@ struct Context {
     liveness: RefCell<Liveness>,
     guard: RefCell<Guard>,
     clients: RefCell<Vec<Client>>,
+    backups: Sessions,
 }
 
 /// Hands the listener to tokio. Returns the configured address with the actual port.
@@ -141,7 +143,13 @@ async fn serve(
     state: Arc<AdminState>,
 ) {
     let (liveness, guard) = (RefCell::new(state.liveness()), RefCell::new(Guard::new()));
-    let context = Rc::new(Context { state, liveness, guard, clients: RefCell::default() });
+    let context = Rc::new(Context {
+        state,
+        liveness,
+        guard,
+        clients: RefCell::default(),
+        backups: Sessions::default(),
+    });
     spawn_local(accept(listener, Rc::clone(&context)));
     while !context.state.stop.load(Ordering::Relaxed) {
         context.state.observe(&mut context.liveness.borrow_mut());
@@ -222,6 +230,7 @@ async fn serve_connection(
         phase.set(Phase::Waiting(Instant::now()));
         let request = read_request(&mut connection, &mut buffer).await;
         phase.set(Phase::Answering(Instant::now()));
+        let mut session = None;
         let (answer, keep_alive) = match request {
             Parsed::Incomplete => return,
             Parsed::Bad(status) => {
@@ -240,6 +249,9 @@ async fn serve_connection(
             Parsed::Request(request) => {
                 buffer.drain(..request.head_bytes);
                 let answer = answer(&request, caller, connection.names(), context).await;
+                if answer.0 == 200 && backup::is_path(&request.path) {
+                    session = context.backups.open();
+                }
                 let keep_alive =
                     request.keep_alive && answer.0 != 429 && opened.elapsed() < CONNECTION_TIME_MAX;
                 let is_allowed =
@@ -249,6 +261,9 @@ async fn serve_connection(
             }
         };
         let written = timeout(REQUEST_TIME_MAX, connection.write(&answer, !keep_alive)).await;
+        if let Some(session) = session {
+            return session.serve(&mut connection, &context.state).await;
+        }
         if !matches!(written, Ok(Ok(()))) || !keep_alive {
             return;
         }
@@ -277,12 +292,16 @@ async fn answer(request: &Request, caller: Caller, names: &[String], context: &C
         return refusal;
     }
     let was_starting = !state.ready.load(Ordering::Relaxed);
-    let mut answer = route(request.method, path, &query, context).await;
+    let mut answer = if backup::is_path(&request.path) {
+        context.backups.admit(state, caller)
+    } else {
+        route(request.method, path, &query, context).await
+    };
     if was_starting && answer.0 >= 500 && NEED_READINESS.contains(&path) {
         await_ready(state).await;
         answer = route(request.method, path, &query, context).await;
     }
-    if is_admin_path(path) {
+    if is_admin_path(path) || backup::is_path(path) && caller == Caller::Administrator {
         let address = if let Caller::Remote(address) = caller { Some(address) } else { None };
         let about = ["id", "cid"].iter().find_map(|key| query.get(key));
         let (user, status) = (names.first(), answer.0);

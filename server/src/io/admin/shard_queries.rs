@@ -50,7 +50,7 @@ pub(super) fn request(
     let (answer, answers) = mpsc::channel();
     if let Some(query_sender) = &state.query_sender {
         let (account, subject) = (account.to_owned(), format!("$JS.API.{subject}"));
-        query_sender.query(0, ShardQuery::Streams { account, subject, payload, answer });
+        query_sender.query(0, ShardQuery::Streams { account, subject, payload: payload.into(), answer });
     }
     answers
 }

@@ -108,7 +108,7 @@ pub enum ShardQuery {
     Streams {
         account: String,
         subject: String,
-        payload: String,
+        payload: Vec<u8>,
         answer: Sender<Vec<u8>>,
     },
     /// A page of dead letters.

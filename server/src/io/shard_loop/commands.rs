@@ -90,7 +90,7 @@ impl<P: Platform> ShardLoop<P> {
                     let _ = answer.send(self.shard.report_patterns(is_wanted, from, max));
                 }
                 ShardQuery::Streams { account, subject, payload, answer } => {
-                    let (ticket, payload) = (self.stream_io.ticket(answer), payload.as_bytes());
+                    let (ticket, payload) = (self.stream_io.ticket(answer), payload.as_slice());
                     let event = StreamsEvent::Ask { ticket, account: &account, subject: &subject, payload };
                     self.handle(now, Event::Streams(event))?;
                 }

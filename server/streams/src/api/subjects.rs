@@ -1,5 +1,6 @@
 //! What a subject under `$JS` asks for.
 
+use super::backup;
 use crate::consumer::ack::Delivery;
 use ringbolt_protocol::decimal;
 use serde::{Deserialize, Serialize};
@@ -61,6 +62,7 @@ pub enum Asks {
     Flow,
     Next,
     Direct,
+    Backup,
     /// It goes through the catalogue, and is answered with JSON of that type.
     Call(Verb, &'static str),
 }
@@ -99,6 +101,8 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
         ("$JS.API.DIRECT.GET.", Asks::Direct),
         ("$JS.API.CONSUMER.MSG.NEXT.", Asks::Next),
         ("$JS.FC.", Asks::Flow),
+        (backup::CALL, Asks::Backup),
+        (backup::FINISH, Asks::Call(Verb::Update, backup::FINISH_KIND)),
     ] {
         if let Some(names) = subject.strip_prefix(prefix) {
             return target(asks, names);

@@ -14,6 +14,8 @@ use std::collections::BTreeSet;
 
 /// Sequences that a client names are below this, so that counting on never overflows.
 pub const SEQUENCE_MAX: u64 = 1 << 62;
+/// The metadata key that marks a stream whose restore is unfinished.
+pub const RESTORING_KEY: &str = "_ringbolt.restoring";
 /// Each is compared with each.
 const SUBJECTS_MAX: usize = 256;
 const SUBJECTS_BYTES_MAX: usize = 16 << 10;
@@ -308,6 +310,7 @@ impl StreamConfig {
         refuse! {
             self.storage != old.storage => 10052, "{cannot} change storage type";
             is_queue(self) != is_queue(old) => 10052, "{cannot} change retention policy to/from workqueue";
+            self.is_restoring() => 10052, "{cannot} set {RESTORING_KEY}";
             old.sealed && !self.sealed => 10052, "{cannot} unseal a sealed stream";
             old.deny_delete && !self.deny_delete => 10052, "{cannot} cancel deny message deletes";
             old.deny_purge && !self.deny_purge => 10052, "{cannot} cancel deny purge";
@@ -321,6 +324,10 @@ impl StreamConfig {
             (self.deny_delete, self.deny_purge, self.allow_rollup_hdrs) = (true, true, false);
         }
         Ok(())
+    }
+
+    pub fn is_restoring(&self) -> bool {
+        self.metadata.contains_key(RESTORING_KEY)
     }
 
     /// The streams that it copies.

@@ -166,6 +166,9 @@ impl Streams {
                 decimal::parse(text, 9).is_none_or(|level| level > COMPATIBLE_API_LEVEL.into())
             });
             turn.common.is_tight = engine.memory_for(incoming.account, turn).1;
+            if matches!(target.asks, Asks::Backup) {
+                return engine.backup_request(target.stream, incoming, turn);
+            }
             let is_enabled = turn.host.allowance(incoming.account).is_some();
             if let Asks::Call(verb, kind) = target.asks {
                 let [account, kind, stream, rest] =

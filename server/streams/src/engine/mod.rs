@@ -1,6 +1,7 @@
 //! The streams of one shard: the ways in, whose turn it is, and their volumes.
 
 mod admission;
+mod backup;
 mod cache;
 mod disk_reads;
 mod entry_points;

@@ -6,7 +6,7 @@ use twox_hash::XxHash3_64;
 
 /// Beyond so many the oldest are forgotten. A rule of applying commands: another number is another format.
 pub const IDS_MAX: usize = 1 << 20;
-const RECORD_BYTES: usize = 32;
+pub const RECORD_BYTES: usize = 32;
 const PAGE_BYTES: usize = 1024 * RECORD_BYTES;
 
 /// Two words of hash, sequence, time.
@@ -109,6 +109,17 @@ impl Duplicates {
     /// All records, oldest first.
     pub fn records(&self) -> impl Iterator<Item = &[u8]> {
         self.pages.iter().flat_map(|page| page.chunks_exact(RECORD_BYTES)).skip(self.skipped)
+    }
+
+    /// The records of the messages from `sequence` on, oldest first.
+    pub fn since(&self, sequence: u64) -> impl Iterator<Item = Record> {
+        let nth = |place: usize| self.at(self.base.wrapping_add((self.skipped + place) as u32));
+        let (mut low, mut high) = (0, self.count);
+        while low < high {
+            let middle = low.midpoint(high);
+            (low, high) = if nth(middle)[2] < sequence { (middle + 1, high) } else { (low, middle) };
+        }
+        (low..self.count).map(nth)
     }
 
     pub fn restore(&mut self, page: &[u8]) {

@@ -74,6 +74,11 @@ impl Machine {
                     ready!(self.commit_progress(key, update, budget));
                 }
             }
+            Command::Import(records) => {
+                return self
+                    .import(records, budget)
+                    .map(|done| done.err().map_or(Outcome::Done, Outcome::Refused));
+            }
             Command::Copiers(ref patterns) => {
                 budget.charge(4 * patterns.len());
                 self.set_counters(Counters { copied: patterns.clone(), ..self.counters.clone() });
@@ -142,6 +147,7 @@ impl Machine {
         let origins: BTreeSet<String> = config.origins().map(Source::key).collect();
         self.counters.positions.retain(|origin, _| origins.contains(origin));
         self.messages.set_subject_limit(config.max_msgs_per_subject);
+        self.is_restoring = config.is_restoring();
         (self.config, self.config_text) = (config, text.to_owned());
     }
 }

@@ -66,6 +66,8 @@ pub enum Command<'a> {
     Progress(&'a str, Update),
     /// Sets the subject patterns that mirrors and sources copy from this stream.
     Copiers(Vec<String>),
+    /// Snapshot records, for a stream that is being restored.
+    Import(&'a serde_bytes::Bytes),
 }
 
 #[derive(Debug)]

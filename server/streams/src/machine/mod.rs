@@ -5,8 +5,11 @@
 
 mod apply;
 pub mod command;
+pub mod export;
+mod import;
 mod publish;
 mod retention;
+pub mod snapshot;
 pub mod state;
 
 pub use publish::Screened;

@@ -9,6 +9,7 @@ use crate::index::duplicates::Duplicates;
 use crate::index::messages::Messages;
 use crate::index::page::Entry;
 use crate::index::pager::Load;
+use crate::index::sequences::Sequences;
 use crate::index::tally::Tally;
 use crate::json::without_empty;
 use crate::time::{SECOND, Time};
@@ -61,6 +62,13 @@ pub enum Chore {
     Expire(u64),
 }
 
+/// Messages removed behind an export's cursor, other than from the front of the stream.
+#[derive(Debug, Default)]
+pub struct Removals {
+    pub below: u64,
+    pub sequences: Sequences,
+}
+
 #[derive(Debug)]
 pub struct Machine {
     pub birth: Birth,
@@ -74,6 +82,9 @@ pub struct Machine {
     pub duplicates: Duplicates,
     pub consumers: Consumers,
     pub is_deleted: bool,
+    /// Only imports change the stream, and nothing reads it.
+    pub is_restoring: bool,
+    pub removals: Removals,
     /// An index page is lost. Commands could have different results without it, so none may be applied.
     pub is_broken: bool,
     /// Those that the last call of `apply` has stored, if they are to be republished.
@@ -102,6 +113,8 @@ impl Machine {
             consumers: Consumers::default(),
             config_text: config_text.to_owned(),
             is_deleted: false,
+            is_restoring: config.is_restoring(),
+            removals: Removals::default(),
             is_broken: false,
             markers: Vec::new(),
             outcome: None,
@@ -168,6 +181,9 @@ impl Machine {
     }
 
     pub(super) fn remove(&mut self, entry: Entry, budget: &mut Budget) {
+        if entry.sequence < self.removals.below && entry.sequence > self.first() {
+            self.removals.sequences.insert(entry.sequence);
+        }
         self.consumers.removing(entry, &self.messages, budget);
         self.messages.remove(entry, budget);
     }

@@ -4,10 +4,13 @@ use super::details::Listed;
 use super::log::Waiter;
 use super::reads::Read;
 use super::state::{Step, Stream};
+use crate::api::backup::FINISH_KIND;
 use crate::api::requests::{Call, Request};
 use crate::api::subjects::Verb;
 use crate::config::stream::{Retention, StreamConfig};
-use crate::error::{DISK_FULL, NO_CONSUMER, NO_STREAM, READ_ONLY, Result, SEALED, SERVER_FULL, refuse};
+use crate::error::{
+    DISK_FULL, NO_CONSUMER, NO_STREAM, READ_ONLY, RESTORING, Result, SEALED, SERVER_FULL, refuse,
+};
 use crate::json;
 use crate::machine::command::{Command, Outcome};
 use crate::peer_message::{Listing, Note};
@@ -77,6 +80,11 @@ impl Stream {
         let (request, consumer) =
             (call.read(turn.common.settings.strict)?, self.machine.consumers.find(&call.rest));
         NO_STREAM.when(self.machine.is_deleted)?;
+        if call.kind == FINISH_KIND {
+            NO_STREAM.when(!self.machine.is_restoring)?;
+        } else if !matches!(request, Request::Info(_) | Request::Consumers(_) | Request::Delete) {
+            RESTORING.when(self.machine.is_restoring && self.machine.counters.index > 0)?;
+        }
         SEALED.when(config.sealed && matches!(request, Request::Purge(_) | Request::Remove(_)))?;
         match request {
             Request::Create(_) if self.machine.counters.index == 0 => {

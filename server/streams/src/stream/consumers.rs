@@ -17,8 +17,8 @@ use std::ops::Range;
 use std::task::{Poll, ready};
 
 /// Of one stream: each may be asked about each message.
-const CONSUMERS_MAX: i64 = 1 << 14;
-const WILDCARD_BYTES_MAX: usize = 256 << 10;
+pub const CONSUMERS_MAX: i64 = 1 << 14;
+pub const WILDCARD_BYTES_MAX: usize = 256 << 10;
 /// The filters of a work queue's new consumer, times the bytes of the others'.
 const COMPARED_BYTES_MAX: usize = 4 << 20;
 

@@ -93,12 +93,12 @@ impl Stream {
     }
 
     fn log_progress(&mut self, turn: &mut Turn<'_>) {
-        let (now, unix, is_on_disk, consumers) =
-            (turn.clock.now, turn.clock.unix, self.is_on_disk(), &mut self.machine.consumers);
+        let is_needed = self.is_on_disk() || self.export.is_some();
+        let (now, unix, consumers) = (turn.clock.now, turn.clock.unix, &mut self.machine.consumers);
         // A log without room is left to what frees some.
-        let may_wait = !is_on_disk || consumers.moved.is_empty() || self.is_full;
+        let may_wait = !is_needed || consumers.moved.is_empty() || self.is_full;
         self.progress_due = if may_wait { None } else { self.progress_due.or(Some(now + PROGRESS_NANOS)) };
-        if is_on_disk && (!self.acknowledgers.is_empty() || turn.common.is_leaving)
+        if is_needed && (!self.acknowledgers.is_empty() || turn.common.is_leaving)
             || self.progress_due.is_some_and(|due| due <= now)
         {
             let before = self.log.bytes;

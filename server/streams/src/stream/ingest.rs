@@ -7,7 +7,7 @@ use crate::api::requests::Get;
 use crate::api::subjects::{Asks, Target, first};
 use crate::config::consumer::AckPolicy;
 use crate::content::{Content, Response, Status};
-use crate::error::{Error, Result, TOO_MANY};
+use crate::error::{Error, RESTORING, Result, TOO_MANY};
 use crate::host::{Incoming, Reply};
 use crate::json;
 use crate::machine::Screened;
@@ -28,6 +28,9 @@ impl Stream {
         } else {
             incoming.reply()
         };
+        if self.machine.is_restoring {
+            return self.confirm(&reply, 0, &Err(RESTORING), turn);
+        }
         let fits = Error::new(10077, "message too large").when(incoming.bytes() >= MESSAGE_BYTES_MAX);
         if let Err(error) = fits.and(room) {
             let error = turn.refusal(self.account(), &self.machine.config.name, error);
@@ -83,6 +86,9 @@ impl Stream {
     /// Returns whether anybody listens there.
     pub fn request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) -> bool {
         let (reply, (name, more)) = (incoming.reply(), first(target.rest));
+        if self.machine.is_restoring {
+            return false;
+        }
         if matches!(target.asks, Asks::Direct) {
             if self.machine.config.allow_direct
                 && let Err(status) = self.get(target.rest, incoming, reply, turn)

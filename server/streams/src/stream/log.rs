@@ -16,6 +16,7 @@ pub enum Waiter {
     Copier(u64),
     Acknowledger(Reply),
     Caller,
+    Importer(Reply),
 }
 
 impl Waiter {
@@ -29,7 +30,7 @@ impl Waiter {
     }
 
     pub fn adds_message(&self) -> bool {
-        matches!(self, Waiter::Publisher(_) | Waiter::Copier(_))
+        matches!(self, Waiter::Publisher(_) | Waiter::Copier(_) | Waiter::Importer(_))
     }
 }
 

@@ -1,8 +1,10 @@
 //! One stream at work: what is ordered and not applied yet, who waits for what, and whose turn it is.
 
 mod api_calls;
+mod backup;
 mod consumers;
 mod details;
+mod export_session;
 mod housekeeping;
 mod ingest;
 pub mod log;

@@ -36,6 +36,8 @@ pub struct Releases {
     copiers: BTreeMap<CopierId, Copier>,
     /// The logged patterns of the copiers may be out of date.
     pub have_copiers_changed: bool,
+    /// Until then a backup needs what copiers have stored, so their reports are ignored.
+    pub retained_until: Option<u64>,
 }
 
 impl Releases {
@@ -65,6 +67,9 @@ impl Releases {
 
     /// A copier has stored its messages in `range`, and wants none before it.
     pub fn copied(&mut self, id: &CopierId, range: Range<u64>) {
+        if self.retained_until.is_some() {
+            return;
+        }
         let Some(Copier { stored, .. }) = self.copiers.get_mut(id) else { return };
         let is_first_report = stored.end == 0;
         *stored = if is_first_report { range.start } else { stored.start }..range.end;

@@ -1,6 +1,7 @@
 //! All that a shard has of one stream.
 
 use super::details::Listed;
+use super::export_session::ExportSession;
 use super::log::Log;
 use super::mirrors::Copies;
 use super::reads::Reads;
@@ -45,6 +46,7 @@ pub struct Stream {
     pub step: Step,
     pub reads: Reads,
     pub copies: Copies,
+    pub export: Option<Box<ExportSession>>,
     pub transform: Option<Transform>,
     pub republish: Option<Transform>,
     /// How its acknowledgements begin.
@@ -90,6 +92,7 @@ impl Stream {
             step: Step::Waiting,
             reads: Reads::default(),
             copies: Copies::default(),
+            export: None,
             transform: None,
             republish: None,
             ack_head: format!(r#"{{"stream":{}{domain},"seq":"#, json!(machine.config.name)),

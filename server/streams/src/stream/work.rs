@@ -4,6 +4,7 @@
 use super::log::Waiter;
 use super::reads::describe;
 use super::state::{Step, Stream};
+use crate::api::backup::{Answer, answer};
 use crate::api::subjects::is_request;
 use crate::consumer::delivery::Halt;
 use crate::content::Content;
@@ -26,6 +27,9 @@ impl Stream {
     pub fn work(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         let applies = self.has_more(|stream| turn.share(SHARE_STEPS, |turn| stream.apply(turn)));
         let calls = self.has_more(|stream| turn.share(SHARE_STEPS, |turn| stream.do_calls(turn)));
+        if self.machine.is_restoring && !self.machine.is_deleted {
+            return (applies || calls || self.is_behind()).then_some(0);
+        }
         let followers =
             turn.share(SHARE_STEPS, |turn| self.copies.serve(&mut self.machine, &mut self.releases, turn));
         if self.machine.is_deleted {
@@ -38,9 +42,14 @@ impl Stream {
         let reads = turn.share(SHARE_STEPS, |turn| self.reads.serve(&mut self.machine, turn));
         turn.share(SHARE_STEPS, |turn| self.serve_consumers(turn));
         let own = turn.share(SHARE_STEPS, |turn| self.keep_house(turn));
-        let has_new_call = self.has_call_to_do() && matches!(self.step, Step::Waiting);
-        let is_behind = applies || calls || has_new_call || !self.is_on_disk() && !self.log.is_empty();
-        earliest([is_behind.then_some(0), followers, reads, own, self.machine.consumers.agenda.due()])
+        let export = turn.share(SHARE_STEPS, |turn| self.serve_export(turn));
+        let is_behind = applies || calls || self.is_behind();
+        earliest([is_behind.then_some(0), followers, reads, own, export, self.machine.consumers.agenda.due()])
+    }
+
+    fn is_behind(&self) -> bool {
+        self.has_call_to_do() && matches!(self.step, Step::Waiting)
+            || !self.is_on_disk() && !self.log.is_empty() && !self.is_paused_by_export()
     }
 
     fn apply(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
@@ -48,7 +57,7 @@ impl Stream {
             self.log.hand_over();
             self.log.flushed();
         }
-        while self.log.committed().is_some() && !self.is_paused() {
+        while self.log.committed().is_some() && !self.is_paused() && !self.is_paused_by_export() {
             ready!(turn.budget.take(0));
             ready!(self.apply_entry(turn));
         }
@@ -119,6 +128,11 @@ impl Stream {
             }
             (Waiter::Acknowledger(reply), Outcome::Done) => {
                 turn.confirm_ack(reply.within(self.account()));
+            }
+            (Waiter::Importer(reply), outcome) => {
+                let result =
+                    if let Outcome::Refused(error) = outcome { Err(error) } else { Ok(Answer::Done) };
+                answer(reply.within(self.account()), result, turn);
             }
             (Waiter::Caller, outcome) => self.conclude(outcome, turn),
             _ => {}
@@ -208,6 +222,7 @@ impl Stream {
 
     fn dismantle(&mut self, turn: &mut Turn<'_>) {
         self.refuse(true, &crate::error::NO_STREAM, turn);
+        self.end_export(turn);
         self.reads.give_up(&self.machine, turn);
         while turn.budget.take(1).is_ready() {
             let name = self.machine.consumers.names.keys().next().cloned();

@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_macros, reason = "it is told its seeds, and reports")]
 
+mod backup;
 mod bounds;
 mod client;
 mod copiers;

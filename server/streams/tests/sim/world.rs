@@ -28,6 +28,8 @@ pub struct Bus {
     notes: BTreeMap<(u16, u16), VecDeque<Vec<u8>>>,
     pub flying: Vec<(u16, Operation)>,
     pub inboxes: BTreeMap<String, Vec<Sent>>,
+    /// The answer to a backup request.
+    pub answer: Option<Vec<u8>>,
     /// Those not named are ready.
     pub reaches: BTreeMap<String, Reach>,
     pub limits: Option<AccountLimits>,
@@ -36,6 +38,9 @@ pub struct Bus {
 
 impl Host for Bus {
     fn send(&mut self, to: Address<'_>, message: Outgoing<'_>) {
+        if to.subject == "administrator" {
+            return self.answer = Some(message.whole.to_vec());
+        }
         let (headers, payload) = message.whole.split_at(message.header_bytes);
         let [reply, headers, payload] =
             [message.reply, headers, payload].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
@@ -302,7 +307,7 @@ impl World {
             payload,
         };
         let matches = |pattern: &str| Pattern::trusted(pattern, true).matches(&Subject::trusted(subject));
-        if ringbolt_streams::is_request(subject.as_bytes()) {
+        if ringbolt_streams::is_request(subject.as_bytes()) || reply == "administrator" {
             self.bus.shard = self.shards[0].shard_of(self.account, subject);
             self.shards[usize::from(self.bus.shard)].request(incoming, &mut self.bus, self.clock);
             return;

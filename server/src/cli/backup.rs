@@ -1,0 +1,145 @@
+//! `ringbolt-server streams backup` and `streams restore`, against a running server.
+
+use super::backup_connection::Connection;
+use super::words::{complain, say};
+use crate::config::Config;
+use crate::io::admin::{BACKUP_PATH, RESTORE_PATH};
+use crate::io::files::{named, sync_folder_of};
+use clap::{ArgAction, ArgMatches, Command, arg, value_parser};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use ringbolt_shard::DEAD_LETTERS_STREAM;
+use ringbolt_streams::backup::{self, Observer, Reader, Section, Selection};
+use std::fs::{self, File, OpenOptions};
+use std::io::{Write, stderr};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// Between progress lines, if standard error is not a terminal.
+const LINE_INTERVAL: Duration = Duration::from_secs(2);
+
+pub fn commands() -> [Command; 2] {
+    let command = |name: &'static str, about: &'static str| {
+        Command::new(name)
+            .about(about)
+            .after_help("Run on the server's host as root or as the server's user.")
+            .arg(arg!(<FILE> "The backup file").value_parser(value_parser!(PathBuf)))
+            .arg(arg!(--stream <NAME> "Only this stream; may be repeated").action(ArgAction::Append))
+            .arg(arg!(--account <NAME> "Only this account; may be repeated").action(ArgAction::Append))
+    };
+    [
+        command("backup", "Save the streams of a running server to a file")
+            .arg(arg!(--force "Replace FILE if it exists")),
+        command("restore", "Create the streams of a backup on a running server")
+            .arg(arg!(--"skip-existing" "Skip streams that exist instead of failing")),
+    ]
+}
+
+pub fn main((action, matches): (&str, &ArgMatches), config: &Config) -> Result<String, String> {
+    let path = matches.get_one::<PathBuf>("FILE").expect("clap requires it");
+    let names = |flag| matches.get_many::<String>(flag).into_iter().flatten().cloned().collect();
+    let selection = Selection { accounts: names("account"), streams: names("stream") };
+    if action == "restore" {
+        let sections = restore(path, &selection, matches.get_flag("skip-existing"), config)?;
+        report(&sections);
+        return Ok(format!("restored {}; streams: {}\n", path.display(), sections.len()));
+    }
+    let sections = save(path, &selection, matches.get_flag("force"), config)?;
+    report(&sections);
+    if sections.iter().any(|section| section.unreadable > 0 || section.lost > 0) {
+        return Err(format!("{} was written, but lacks the messages reported above", path.display()));
+    }
+    Ok(format!("saved {}; streams: {}\n", path.display(), sections.len()))
+}
+
+fn report(sections: &[Section]) {
+    for section in sections {
+        let (label, lost) = (section.label(), section.lost.saturating_add(section.unreadable));
+        let messages = section.messages.saturating_sub(section.unreadable);
+        say(&format!("{label}: messages: {messages}, consumers: {}\n", section.consumers));
+        if lost > 0 {
+            complain(format_args!("{label}: unreadable or lost messages that are not in the backup: {lost}"));
+        }
+    }
+}
+
+fn save(path: &Path, selection: &Selection, replaces: bool, config: &Config) -> Result<Vec<Section>, String> {
+    match fs::symlink_metadata(path) {
+        Ok(existing) if !existing.is_file() => return Err(named(path)("not a regular file")),
+        Ok(_) if !replaces => return Err(named(path)("the file exists: use --force to replace it")),
+        _ => {}
+    }
+    let mut server = Connection::open(config, BACKUP_PATH)?;
+    let mut streams = backup::list(&mut server, selection)?;
+    // A message that becomes a dead letter during the backup is then in at least one of the two streams.
+    streams.sort_by_key(|stream| stream.name == DEAD_LETTERS_STREAM);
+    let partial = path.with_added_extension("partial");
+    let _left_by_a_crash = fs::remove_file(&partial);
+    let file =
+        OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial).map_err(named(path))?;
+    let saved = backup::save(&mut server, &streams, &file, &mut Progress::new("saving", "messages"));
+    let commit = || {
+        file.sync_all()?;
+        fs::rename(&partial, path)?;
+        sync_folder_of(path)
+    };
+    saved
+        .and_then(|sections| commit().map(|()| sections).map_err(named(path)))
+        .inspect_err(|_| drop(fs::remove_file(&partial)))
+}
+
+fn restore(path: &Path, selection: &Selection, skips: bool, config: &Config) -> Result<Vec<Section>, String> {
+    let file = File::open(path).map_err(named(path))?;
+    let metadata = file.metadata().map_err(named(path))?;
+    if !metadata.is_file() {
+        return Err(named(path)("not a regular file"));
+    }
+    let read_at =
+        |into: &mut [u8], offset| file.read_exact_at(into, offset).map_err(|error| error.to_string());
+    let (mut reader, mut progress) = (
+        Reader::new(metadata.len(), Box::new(read_at)).map_err(named(path))?,
+        Progress::new("checking", "bytes"),
+    );
+    let all = backup::verify(&mut reader, move |bytes| progress.progress("the file", bytes, metadata.len()));
+    let (all, mut server) = (all.map_err(named(path))?, Connection::open(config, RESTORE_PATH)?);
+    let mut progress = Progress::new("restoring", "messages");
+    backup::restore(&mut server, (&mut reader, &all), selection, skips, &mut progress)
+}
+
+/// A bar on a terminal, and otherwise lines.
+struct Progress {
+    bar: ProgressBar,
+    verb: &'static str,
+    unit: &'static str,
+    printed: Option<Instant>,
+}
+
+impl Progress {
+    fn new(verb: &'static str, unit: &'static str) -> Progress {
+        let template =
+            format!("{verb} {{msg}} {{wide_bar}} {{human_pos}}/{{human_len}} {unit}, {{eta}} left");
+        let style = ProgressStyle::with_template(&template).expect("the template is valid");
+        let bar = ProgressBar::new(0).with_style(style).with_finish(ProgressFinish::AndClear);
+        Progress { bar, verb, unit, printed: None }
+    }
+}
+
+impl Observer for Progress {
+    fn progress(&mut self, label: &str, done: u64, total: u64) {
+        if self.bar.message() != label {
+            self.bar.set_message(label.to_owned());
+            self.bar.reset();
+            self.printed = None;
+        }
+        self.bar.set_length(total);
+        self.bar.set_position(done);
+        if self.bar.is_hidden() && self.printed.is_none_or(|printed| printed.elapsed() >= LINE_INTERVAL) {
+            self.printed = Some(Instant::now());
+            let _ = writeln!(stderr(), "{} {label}: {done} of {total} {}", self.verb, self.unit);
+        }
+    }
+
+    fn skipped(&mut self, label: &str, why: &str) {
+        self.bar.suspend(|| complain(format_args!("skipped {label}: {why}")));
+    }
+}

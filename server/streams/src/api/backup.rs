@@ -1,0 +1,56 @@
+//! The requests of `streams backup` and `streams restore`, encoded with postcard.
+//!
+//! Their subjects are outside [`crate::is_request`], so no client's message is routed to them.
+
+use crate::content::{Content, Response};
+use crate::error::Result;
+use crate::host::Address;
+use crate::host::Outgoing;
+use crate::store::frame;
+use crate::turn::Turn;
+use serde::{Deserialize, Serialize};
+use serde_bytes::Bytes;
+
+/// Followed by the stream's name.
+pub const CALL: &str = "$BACKUP.CALL.";
+/// Likewise. It is the only update that a stream accepts while it is being restored.
+pub const FINISH: &str = "$BACKUP.FINISH.";
+pub const FINISH_KIND: &str = "stream_restored";
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Request<'a> {
+    /// Some of the streams of all accounts that follow this account and name.
+    List(&'a str, &'a str),
+    /// Keeps the messages that mirrors and sources copy from now on, until the stream is exported.
+    Retain {
+        is_first: bool,
+    },
+    Export {
+        is_first: bool,
+    },
+    Import(&'a Bytes),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Answer<'a> {
+    Done,
+    /// The request was not carried out: repeat it shortly.
+    Busy,
+    Streams(Vec<Listed>),
+    /// With the number of messages that the stream has now.
+    Records(#[serde(borrow)] &'a Bytes, u64),
+}
+
+/// A stream of a running server.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Listed {
+    pub account: String,
+    pub name: String,
+    /// The streams that it copies.
+    pub origins: Vec<String>,
+}
+
+pub fn answer(to: Address<'_>, result: Result<Answer<'_>>, turn: &mut Turn<'_>) {
+    let message = Outgoing { whole: &frame::encode(&result), ..Outgoing::default() };
+    turn.send(to, message, Content::Response(Response::default()));
+}

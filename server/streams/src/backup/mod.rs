@@ -1,0 +1,14 @@
+//! The client side of online backup and restore. The caller supplies the file and the connection, so the
+//! command line and the simulator run the same code. This module is not part of the supported API.
+
+mod file;
+mod restore;
+mod save;
+mod session;
+
+pub use crate::api::backup::Listed;
+pub use crate::machine::snapshot::BATCH_BYTES_MAX;
+pub use file::{Reader, Section, Writer, verify};
+pub use restore::restore;
+pub use save::{list, save};
+pub use session::{Observer, Selection, Server, label};

@@ -1,0 +1,70 @@
+//! Routes backup requests, and admits imported records under the same limits as published messages.
+
+use super::state::Engine;
+use crate::api::backup::{Answer, Listed, Request, answer};
+use crate::error::{BAD_REQUEST, NO_STREAM, Result};
+use crate::host::{Incoming, StreamId};
+use crate::machine::command::Command;
+use crate::stream::log::Waiter;
+use crate::turn::Turn;
+
+const LISTED_MAX: usize = 256;
+
+impl Engine {
+    pub fn backup_request(&mut self, name: &str, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
+        if let Some(result) = self.try_backup_request(name, incoming, turn).transpose() {
+            answer(incoming.reply().within(incoming.account), result, turn);
+        }
+    }
+
+    /// Returns `None` if the stream answers later.
+    fn try_backup_request(
+        &mut self,
+        name: &str,
+        incoming: Incoming<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Result<Option<Answer<'static>>> {
+        let id = self.directory.get(incoming.account, name).map(|listing| listing.id);
+        let id = id.filter(|&id| self.is_there(id)).ok_or(NO_STREAM);
+        match postcard::from_bytes(incoming.payload).map_err(|_| BAD_REQUEST)? {
+            Request::List(account, name) => {
+                let listed = self.directory.after(account, name).take(LISTED_MAX).map(|listing| Listed {
+                    account: listing.account.clone(),
+                    name: listing.name.clone(),
+                    origins: listing.sources.keys().cloned().collect(),
+                });
+                Ok(Some(Answer::Streams(listed.collect())))
+            }
+            Request::Retain { is_first } => {
+                self.rouse(id?, |stream| stream.retain_copied(is_first, turn)).transpose()?;
+                Ok(Some(Answer::Done))
+            }
+            Request::Export { is_first } => {
+                self.rouse(id?, |stream| stream.request_export(is_first, incoming.reply())).transpose()?;
+                Ok(None)
+            }
+            Request::Import(records) => self.import(id?, records, incoming, turn),
+        }
+    }
+
+    fn import(
+        &mut self,
+        id: StreamId,
+        records: &[u8],
+        incoming: Incoming<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Result<Option<Answer<'static>>> {
+        let (stream, _) = &self.streams[&id];
+        if self.is_backlogged(id, turn.common) {
+            return Ok(Some(Answer::Busy));
+        }
+        let (records, bytes) = stream.screen_import(records, turn)?;
+        if bytes > 0 {
+            // `room` adds the overhead of one message.
+            self.room(id, (bytes - stream.machine.messages.size("", false, 0)) as usize, turn)?;
+        }
+        let (command, waiter) = (Command::Import(records[..].into()), Waiter::Importer(incoming.reply()));
+        self.rouse(id, |stream| stream.log.propose(turn.clock.unix, &command, waiter));
+        Ok(None)
+    }
+}

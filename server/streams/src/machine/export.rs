@@ -1,0 +1,180 @@
+//! Yields the snapshot records of a stream that keeps changing.
+//!
+//! The exporter follows the messages with a cursor and reports removals behind it. Once it has caught up, the
+//! stream pauses between two entries for the counters and consumers. The snapshot is of that moment.
+
+use super::command::Message;
+use super::snapshot::{ITEMS_MAX, Record};
+use super::state::{Counters, Machine, Removals};
+use crate::budget::Budget;
+use crate::consumer::progress::{Progress, Standing, Update};
+use crate::index::messages::Unread;
+use crate::index::page::{Entry, HAS_HEADERS};
+use crate::store::frame::append;
+use std::task::{Poll, ready};
+
+/// A round exports the messages that existed when it began. After this many rounds the stream may grow at
+/// only half the speed of the export, so that the export ends.
+const FREE_ROUNDS: u32 = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Phase {
+    Begin,
+    Following,
+    CaughtUp,
+    Consumer(usize),
+    /// A consumer's deliveries from this sequence on.
+    Progress(usize, u64),
+    Done,
+}
+
+#[derive(Debug)]
+pub struct Exporter {
+    phase: Phase,
+    /// The next sequence whose message, and whose id, is to be exported.
+    cursor: u64,
+    id_cursor: u64,
+    trimmed: u64,
+    rounds: u32,
+    round: std::ops::Range<u64>,
+}
+
+impl Exporter {
+    /// Exports the messages and ids from sequence `from` on. A machine has one exporter at a time; reset
+    /// [`Machine::removals`] when dropping it.
+    pub fn new(machine: &mut Machine, from: u64) -> Exporter {
+        machine.removals = Removals { below: from, ..Removals::default() };
+        let round = from..machine.end();
+        Exporter { phase: Phase::Begin, cursor: from, id_cursor: from, trimmed: 0, rounds: 0, round }
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.phase == Phase::Done
+    }
+
+    /// Whether the machine must not start another entry.
+    pub fn pauses(&self, machine: &Machine) -> bool {
+        let end_max = self.round.end + (self.cursor - self.round.start) / 2;
+        !matches!(self.phase, Phase::Begin | Phase::Following)
+            || self.rounds == FREE_ROUNDS && machine.end() > end_max
+    }
+
+    /// Appends at most one record. Returns `Pending` while it waits for steps, for the disk, or for the end
+    /// of the entry that `is_applying`.
+    pub fn step(
+        &mut self,
+        machine: &mut Machine,
+        is_applying: bool,
+        out: &mut Vec<u8>,
+        budget: &mut Budget,
+    ) -> Poll<()> {
+        ready!(budget.take(1));
+        let before = out.len();
+        match self.phase {
+            Phase::Begin => {
+                append(&Record::Begin { name: &machine.config.name, birth: machine.birth.clone() }, out);
+                self.phase = Phase::Following;
+            }
+            Phase::Following | Phase::CaughtUp => ready!(self.follow(machine, is_applying, out)),
+            Phase::Consumer(key) if key >= machine.consumers.all.capacity() => {
+                append(&Record::End, out);
+                self.phase = Phase::Done;
+            }
+            Phase::Consumer(key) => match machine.consumers.all.get(key).filter(|own| own.is_logged) {
+                Some(consumer) => {
+                    append(&Record::Consumer(consumer.definition.clone()), out);
+                    self.phase = Phase::Progress(key, 0);
+                }
+                None => self.phase = Phase::Consumer(key + 1),
+            },
+            Phase::Progress(key, from) => {
+                let consumer = &machine.consumers.all[key];
+                let update = progress_from(consumer.committed(), from);
+                let last = update.standings.get(ITEMS_MAX - 1);
+                self.phase = last.map_or(Phase::Consumer(key + 1), |last| Phase::Progress(key, last.0 + 1));
+                budget.charge(2 * update.standings.len());
+                append(&Record::Progress(&consumer.config.name, update), out);
+            }
+            Phase::Done => {}
+        }
+        budget.charge_bytes(out.len() - before);
+        Poll::Ready(())
+    }
+
+    fn follow(&mut self, machine: &mut Machine, is_applying: bool, out: &mut Vec<u8>) -> Poll<()> {
+        let first = machine.first().min(self.cursor);
+        if first > self.trimmed {
+            self.trimmed = first;
+            append(&Record::Trim(first), out);
+        } else if let Some(sequence) = machine.removals.sequences.at_least(0) {
+            machine.removals.sequences.remove(sequence);
+            append(&Record::Remove(sequence), out);
+        } else if self.id_cursor + ITEMS_MAX as u64 <= self.cursor {
+            self.put_ids(machine, out);
+        } else if let Some(entry) = ready!(machine.messages.at_least(self.cursor)) {
+            ready!(put_message(machine, entry, out));
+            self.advance(machine, entry.sequence + 1);
+        } else if self.cursor < machine.end() {
+            self.advance(machine, machine.end());
+        } else if self.phase == Phase::Following {
+            self.phase = Phase::CaughtUp;
+        } else if is_applying {
+            return Poll::Pending;
+        } else if self.id_cursor < self.cursor {
+            self.put_ids(machine, out);
+        } else {
+            let (config, counters) =
+                (&machine.config_text, Counters { index: 0, ..machine.counters.clone() });
+            let (messages, ids) = (machine.messages.count, machine.duplicates.count);
+            append(&Record::State { config, counters, messages, ids }, out);
+            self.phase = Phase::Consumer(0);
+        }
+        Poll::Ready(())
+    }
+
+    fn advance(&mut self, machine: &mut Machine, cursor: u64) {
+        (self.cursor, machine.removals.below) = (cursor, cursor);
+        if cursor >= self.round.end && self.rounds < FREE_ROUNDS {
+            (self.rounds, self.round) = (self.rounds + 1, cursor..machine.end());
+        }
+    }
+
+    fn put_ids(&mut self, machine: &Machine, out: &mut Vec<u8>) {
+        let (from, mut ids) = (std::mem::replace(&mut self.id_cursor, self.cursor), Vec::new());
+        for (count, record @ [_, _, sequence, _]) in machine.duplicates.since(from).enumerate() {
+            if count == ITEMS_MAX || sequence >= self.cursor {
+                self.id_cursor = sequence.clamp(from + 1, self.cursor);
+                break;
+            }
+            ids.extend_from_slice(record.map(u64::to_le_bytes).as_flattened());
+        }
+        if !ids.is_empty() {
+            append(&Record::Ids(ids[..].into()), out);
+        }
+    }
+}
+
+fn put_message(machine: &mut Machine, entry: Entry, out: &mut Vec<u8>) -> Poll<()> {
+    let Entry { sequence, time, flags, ttl_seconds, .. } = entry;
+    let record = match machine.messages.read(sequence, true) {
+        Ok(stored) => {
+            let (headers, payload) = stored.parts();
+            let message = Message { subject: stored.subject, headers, payload };
+            Record::Message { sequence, time, flags: flags & !HAS_HEADERS, ttl_seconds, message }
+        }
+        Err(Unread::Cold) => return Poll::Pending,
+        Err(Unread::Failing | Unread::Lost | Unread::Absent) => Record::Unreadable(sequence),
+    };
+    append(&record, out);
+    Poll::Ready(())
+}
+
+fn progress_from(progress: &Progress, from: u64) -> Update {
+    let next = |from: u64| {
+        let pending = progress.pending.range(from..).next().map(|(&at, &own)| (at, Standing::Pending(own)));
+        let exhausted = progress.exhausted.at_least(from).map(|at| (at, Standing::Exhausted));
+        pending.into_iter().chain(exhausted).min_by_key(|&(at, _)| at)
+    };
+    let standings = std::iter::successors(next(from), |last| next(last.0 + 1)).take(ITEMS_MAX).collect();
+    Update { delivered: progress.delivered, floor: progress.floor, standings }
+}
