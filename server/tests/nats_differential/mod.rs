@@ -2,6 +2,7 @@
 //! differences that `docs/reference/nats-compatibility.md` lists.
 
 mod compare;
+mod links;
 mod monitoring;
 mod play;
 mod servers;
