@@ -140,6 +140,9 @@ pub trait Host {
     /// What is published to a pattern on this shard is for that stream from now on, or no longer.
     fn listen(&mut self, account: &str, pattern: &str, stream: StreamId, listens: bool);
 
+    /// A stream was created or deleted, on any shard.
+    fn listed(&mut self, _account: &str, _stream: &str, _exists: bool) {}
+
     /// Notes to a shard, which may be this one, arrive in order.
     fn tell(&mut self, shard: u16, note: &[u8]);
 

@@ -60,6 +60,8 @@ pub struct Imports {
     key: [u64; 4],
     /// Among other servers, the token and dot by which replies find this one.
     server: String,
+    /// The account from which all others import the JetStream API of nats-server peers.
+    api: Option<AccountId>,
 }
 
 impl Imports {
@@ -108,6 +110,27 @@ impl Imports {
     pub fn name_server(&mut self, id: &str) {
         self.server =
             format!("{}.", &id[id.floor_char_boundary(id.len().saturating_sub(SERVER_TOKEN_BYTES))..]);
+    }
+
+    pub fn serve_api_in(&mut self, account: Option<AccountId>) {
+        self.api = account;
+        if let Some(place) = account.map(|account| usize::from(account.0)) {
+            self.by_account.resize_with(self.by_account.len().max(place + 1), Vec::new);
+            self.serving.resize(self.by_account.len(), false);
+            self.serving[place] = true;
+        }
+    }
+
+    /// A request to that API. It has no link, which would take all messages of its account off the fast path.
+    pub fn api_request(&self, from: Hop) -> Option<Hop> {
+        let account = self.api?;
+        let reply =
+            from.reply.and_then(|reply| self.reply_of(from.account, &reply, account)).map(String::into_bytes);
+        Some(Hop { account, reply, depth: DEPTH_MAX, is_request: true, ..from })
+    }
+
+    pub fn serves_api(&self, account: AccountId) -> bool {
+        self.api == Some(account)
     }
 
     /// The pattern of this server's reply subjects, if the account exports a service.
@@ -221,7 +244,7 @@ impl Imports {
         let (account, reply) = open.split_first_chunk()?;
         let account = AccountId(u16::from_le_bytes(*account));
         let asks = |link: &AccountLink| link.kind == LinkKind::Service && link.to == service.0;
-        if !self.of(account).iter().any(asks) {
+        if !self.of(account).iter().any(asks) && !self.serves_api(service) {
             return None;
         }
         Some((account, String::from_utf8(reply.to_vec()).ok()?))

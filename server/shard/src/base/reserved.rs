@@ -17,6 +17,8 @@ pub const SERVER_INBOX: &str = "$SYS._INBOX.";
 pub const ACKNOWLEDGEMENTS: &[u8] = b"$JS.ACK.";
 /// The prefix of service reply subjects. Clients may publish to them but not use them as replies.
 pub const SERVICE_REPLIES: &str = "_R_.";
+/// The prefix of the subjects by which leaf nodes detect loops.
+pub const LOOP_PREFIX: &str = "$LDS.";
 
 /// Whether publishing to a subject is refused, or the server may listen there.
 #[inline]

@@ -95,9 +95,10 @@ impl Bus {
                         publication.parts().1,
                         turn,
                     );
+                let is_api = self.accounts.imports.serves_api(hop.account);
                 let (whole, header_bytes) = requests
-                    .entry(hop.asker.0)
-                    .or_insert_with(|| self.with_request_info(hop.asker, publication, turn));
+                    .entry((hop.asker, is_api))
+                    .or_insert_with(|| self.with_request_info((hop.asker, is_api), publication, turn));
                 // Parse again, as other shards will: the added header may push others past the parse limit.
                 turn.charge(steps_of_header_parsing(*header_bytes));
                 header_options =
@@ -125,15 +126,20 @@ impl Bus {
     /// requesting account and replaces any that the client set.
     fn with_request_info(
         &self,
-        asker: AccountId,
+        (asker, is_api): (AccountId, bool),
         publication: &Publication<'_>,
         turn: &mut Turn<'_>,
     ) -> (Bytes, u32) {
         let (block, payload) = publication.parts();
         turn.charge(steps_of(payload.len()) + steps_of_text(block.len()));
         let name = self.accounts.access().account(asker.0).map(|account| &account.name);
-        let asker = json!({ "acc": name }).to_string();
-        let mut whole = headers::vouched(block, REQUEST_INFO, asker.as_bytes());
+        let mut asker = json!({ "acc": name });
+        if is_api {
+            // nats-server places a stream in the requester's cluster.
+            asker["cluster"] = self.sinks.links.view.name.text.as_str().into();
+            asker["server"] = self.identity.server_name.as_str().into();
+        }
+        let mut whole = headers::vouched(block, REQUEST_INFO, asker.to_string().as_bytes());
         let header_bytes = whole.len() as u32;
         whole.reserve_exact(payload.len());
         whole.extend_from_slice(payload);

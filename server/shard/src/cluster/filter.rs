@@ -1,8 +1,8 @@
 //! The permissions of one direction of a link.
 
-use super::link::LOOP_PREFIX;
 use super::reports::Role;
 use crate::auth::{Rule, Rules};
+use crate::base::reserved::LOOP_PREFIX;
 use ringbolt_protocol::nats::link::SubjectPermission;
 use ringbolt_protocol::subject::{covers, matches, overlap};
 use serde::{Deserialize, Serialize};

@@ -1,9 +1,10 @@
 //! All interest on a server, by who holds it. Each shard derives from its copy what its links announce, so a
 //! link needs no record of what it has sent.
 
-use super::link::{LOOP_PREFIX, Link};
+use super::link::Link;
 use super::reports::Role;
 use crate::base::ids::{AccountId, ShardId, StreamTarget};
+use crate::base::reserved::LOOP_PREFIX;
 use ringbolt_protocol::nats::link::Framing;
 use std::collections::BTreeMap;
 use std::ops::Bound;

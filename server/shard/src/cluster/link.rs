@@ -8,9 +8,6 @@ use ringbolt_protocol::nats::link::Framing;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 
-/// The prefix of the subjects by which leaf nodes detect loops.
-pub const LOOP_PREFIX: &str = "$LDS.";
-
 /// The prefix of queue names that servers use among themselves. Clients' groups of such a name stay local.
 pub const RESERVED_GROUPS: &str = "$RB.";
 
@@ -20,8 +17,8 @@ pub const STREAMS_GROUP: &str = "$RB.streams";
 /// The limit of nats-server on a link's control lines.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// JetStream is reached over a leaf link only through a domain.
-const NOT_FOR_LEAVES: [&str; 3] = ["$JS.API.", "$KV.", "$OBJ."];
+/// The subjects that a JetStream domain stands for.
+pub const JETSTREAM_PREFIXES: [&str; 3] = ["$JS.API.", "$KV.", "$OBJ."];
 
 /// The connection of a link.
 pub type LinkId = PublisherId;
@@ -51,6 +48,8 @@ pub struct Link {
     /// The peer is a member of the cluster, or a server that this one chose to dial.
     pub is_trusted: bool,
     pub is_isolated: bool,
+    /// JetStream is reached over this link only through a domain.
+    pub needs_domain: bool,
     pub takes_headers: bool,
     pub takes_origins: bool,
     pub payload_bytes_max: usize,
@@ -100,7 +99,7 @@ impl Link {
                 || !subject.starts_with("$SYS.") && reserved::is_server_only(subject.as_bytes())
         };
         subject.starts_with(ringbolt_streams::GROUPS)
-            || !self.is_route() && NOT_FOR_LEAVES.iter().any(|prefix| subject.starts_with(prefix))
+            || self.needs_domain && JETSTREAM_PREFIXES.iter().any(|prefix| subject.starts_with(prefix))
             || !is_sender_trusted && is_forged()
     }
 

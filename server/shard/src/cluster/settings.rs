@@ -15,6 +15,15 @@ pub struct LinkSettings {
     pub leaf_remotes: Vec<LeafRemote>,
     /// The interest of one leaf node is not passed to another.
     pub isolates_leaves: bool,
+    /// By account name, the JetStream domain for clients that name none. An empty domain lets `$JS.API`
+    /// cross leaf links.
+    pub default_domains: Vec<(String, String)>,
+}
+
+impl LinkSettings {
+    pub(crate) fn default_domain(&self, account: &str) -> Option<&str> {
+        self.default_domains.iter().find(|(name, _)| name == account).map(|(_, domain)| &**domain)
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]

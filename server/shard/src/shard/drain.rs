@@ -10,7 +10,8 @@ pub struct Drain {
     pub finishing: Option<Finishing>,
     /// All connections are closing.
     pub closing: bool,
-    /// The other shards were told that this one has no clients left.
+    /// When lame duck mode closed the last client, and whether the other shards were told.
+    pub emptied_at: Option<Nanos>,
     pub is_emptied: bool,
     fences_missing: ShardSet,
 }
@@ -48,7 +49,14 @@ impl Drain {
         let mut fences_missing = ShardSet::default();
         (0..shards as ShardId).filter(|&shard| shard != own).for_each(|shard| fences_missing.insert(shard));
         debug_assert_eq!(fences_missing.iter().count(), shards - 1, "one fence per other shard");
-        Drain { leaving: None, finishing: None, closing: false, is_emptied: false, fences_missing }
+        Drain {
+            leaving: None,
+            finishing: None,
+            closing: false,
+            emptied_at: None,
+            is_emptied: false,
+            fences_missing,
+        }
     }
 
     /// Records a shard's fence.

@@ -284,10 +284,12 @@ impl ShardState {
         if !self.bus.sinks.links.is_enabled {
             return true;
         }
-        // The wait for the next tick lets the last clients' messages cross the mesh.
-        if !std::mem::replace(&mut self.drain.is_emptied, true) {
+        // The last clients' messages may still have to cross the mesh or be handed to a peer.
+        let waited = turn.now.since(*self.drain.emptied_at.get_or_insert(turn.now));
+        let hands_over = !self.bus.sinks.links.offers.is_empty() || self.is_behind();
+        let is_done = waited > 0 && !hands_over || waited > self.bus.limits().drain_nanos_max / 2;
+        if is_done && !std::mem::replace(&mut self.drain.is_emptied, true) {
             self.bus.tell_all_shards(Note::Emptied, turn);
-            return false;
         }
         self.bus.sinks.links.emptied_shards == self.bus.limits().shards
     }

@@ -93,6 +93,7 @@ impl Bridge {
             {
                 bus.route_to_stream(account, pattern, (target, true), turn);
             }
+            self.streams.names(&name).for_each(|stream| bus.announce_stream(account, stream, true, turn));
             self.state.accounts.insert(name.clone(), account);
             self.names.push(name);
         }

@@ -266,8 +266,7 @@ impl ShardHost<'_, '_> {
         }
     }
 
-    /// Whether a request that found no consumer here is an acknowledgement for one beyond a leaf link. Each
-    /// server with streams receives all acknowledgements.
+    /// Whether a request that found no consumer here is an acknowledgement for one beyond a leaf link.
     fn may_be_answered_elsewhere(&mut self, Output { to, message, .. }: &Output<'_>) -> bool {
         let asked =
             headers::find(message.whole, "Nats-Subject").filter(|asked| asked.starts_with(ACKNOWLEDGEMENTS));
@@ -400,6 +399,12 @@ impl Host for ShardHost<'_, '_> {
         self.state.routed.0 = None;
         if let Some(&account) = self.state.accounts.get(account) {
             self.bus.route_to_stream(account, pattern, (StreamTarget::Stream(stream), listens), self.turn);
+        }
+    }
+
+    fn listed(&mut self, account: &str, stream: &str, exists: bool) {
+        if let Some(&account) = self.state.accounts.get(account) {
+            self.bus.announce_stream(account, stream, exists, self.turn);
         }
     }
 

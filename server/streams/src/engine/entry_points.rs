@@ -85,6 +85,10 @@ impl Streams {
             .flat_map(|listing| listing.subjects.iter().map(|subject| (subject.as_str(), listing.id)))
     }
 
+    pub fn names(&self, account: &str) -> impl Iterator<Item = &str> {
+        self.engine.directory.of(account).map(|listing| listing.name.as_str())
+    }
+
     pub fn keeps_letters(&self) -> bool {
         self.common.settings.keeps_letters
     }

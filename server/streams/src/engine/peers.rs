@@ -16,6 +16,7 @@ use crate::time::MILLISECOND;
 use crate::turn::Turn;
 use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// How old the other shards' news of what is stored here may be.
 const USAGE_NANOS: u64 = 10 * MILLISECOND;
@@ -113,16 +114,16 @@ impl Engine {
 
     fn settle(&mut self, call: Call, listing: Option<Listing>, result: Result<String>, turn: &mut Turn<'_>) {
         let before = self.directory.remove(&call.account, &call.stream);
-        for (listing, listens) in
-            [(&before, false), (&listing, true)].into_iter().filter(|_| before != listing)
-        {
-            if let Some(listing) = listing {
-                listing
-                    .subjects
-                    .iter()
-                    .for_each(|subject| turn.host.listen(&listing.account, subject, listing.id, listens));
+        for (own, other, listens) in [(&before, &listing, false), (&listing, &before, true)] {
+            let Some(own) = own else { continue };
+            // Other servers would see a gap in a subject that an update keeps.
+            let kept: BTreeSet<_> =
+                other.iter().filter(|other| other.id == own.id).flat_map(|other| &other.subjects).collect();
+            for subject in own.subjects.iter().filter(|subject| !kept.contains(subject)) {
+                turn.host.listen(&own.account, subject, own.id, listens);
             }
         }
+        turn.host.listed(&call.account, &call.stream, listing.is_some());
         listing.iter().for_each(|listing| self.directory.insert(listing.clone()));
         self.update_copiers(before.as_ref(), listing.as_ref(), turn);
         if let Some(next) = turn.common.shard.checked_sub(1) {

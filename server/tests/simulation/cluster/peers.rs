@@ -1,6 +1,6 @@
 //! Peers that are misconfigured, unauthenticated, slow or broken.
 
-use super::world::{SECOND, World, denying, hub, leaf, member, publish, routes, url};
+use super::world::{SECOND, World, accounts, denying, hub, leaf, member, publish, routes, url};
 use ringbolt_server::sim::cluster::{CLIENT_PORT, LEAF_PORT, ROUTE_PORT, Socket};
 use ringbolt_shard::auth::{Credential, Permissions, Secret, User, Verdict};
 use ringbolt_shard::cluster::{LinkSettings, Url};
@@ -212,4 +212,58 @@ fn isolated_leaf_nodes_reach_only_the_hub() {
     let clients = [world.client(0, "", "SUB up 1\r\n"), world.client(1, "", "SUB across 1\r\n")];
     world.client(2, "", &(publish("up", "", "") + &publish("across", "", "")));
     assert_eq!(clients.map(|client| world.messages(client).len()), [1, 0]);
+}
+
+#[test]
+fn a_leaf_node_is_paused_at_the_rate_limit_of_a_client() {
+    for mut world in World::each(3) {
+        (world.rates.messages.connection, world.rates.burst_nanos) = (100, SECOND / 10);
+        world.start(0, &hub(0));
+        let client = world.client(0, "", "SUB s 1\r\n");
+        fake_peer(
+            &mut world,
+            LEAF_PORT,
+            &format!("{LEAF_LOGIN}{}", format!("LMSG s 300\r\n{:300}\r\n", "").repeat(200)),
+        );
+        let counts = [(); 3].map(|()| {
+            world.run(SECOND);
+            world.messages(client).len()
+        });
+        assert!(counts[0] < 150 && counts.iter().sum::<usize>() == 200, "{counts:?}");
+    }
+}
+
+#[test]
+fn jetstream_requests_reach_the_system_account_of_a_nats_server() {
+    let mut world = World::new(2);
+    world.access = accounts(&["A", "$SYS"]);
+    world.cluster(1);
+    let peer = fake_peer(
+        &mut world,
+        ROUTE_PORT,
+        &(ROUTE_LOGIN.replace("ringbolt", "go") + "RS+ $SYS $JS.API.>\r\n"),
+    );
+    let client = world.client(0, "A", &format!("SUB inbox 1\r\n{}", publish("$JS.API.INFO inbox", "", "")));
+    let text = world.text(peer);
+    assert!(
+        text.contains("RS+ $SYS _R_.") && text.contains(r#"{"acc":"A","cluster":"c","server":"n0"}"#),
+        "{text}"
+    );
+    let reply = text.split_once("HMSG $SYS $JS.API.INFO ").and_then(|(_, rest)| rest.split(' ').next());
+    world.say(peer, &format!("RMSG $SYS {} 2\r\nok\r\n", reply.expect("a request")));
+    assert_eq!(world.bodies(client), ["ok"]);
+}
+
+#[test]
+fn a_default_domain_stands_for_the_local_api() {
+    for (domain, subjects) in
+        [("hub", ["$JS.hub.API.INFO", "$JS.hub.API.$KV.b.k"]), ("", ["$JS.API.INFO", "$KV.b.k"])]
+    {
+        let mut world = World::new(2);
+        world.start(0, &LinkSettings { default_domains: vec![("$G".into(), domain.into())], ..hub(0) });
+        let peer = fake_peer(&mut world, LEAF_PORT, &format!("{LEAF_LOGIN}LS+ >\r\n"));
+        world.read(peer);
+        world.client(0, "", &(publish("$JS.API.INFO", "", "") + &publish("$KV.b.k", "", "")));
+        assert_eq!(world.text(peer), subjects.map(|subject| format!("LMSG {subject} 0\r\n\r\n")).concat());
+    }
 }

@@ -1,5 +1,5 @@
 //! Random topologies, clients and faults. At all times no message is duplicated or reordered. Once the faults
-//! end, links and interest converge, and each message reaches every subscription and one member of each group.
+//! end, links and interest converge, and each message reaches every subscription and one member per group.
 
 use super::world::{MILLISECOND, SECOND, World, hub, leaf, member, publish, routes};
 use ringbolt_protocol::subject::matches;
@@ -256,9 +256,9 @@ impl Run {
         assert_eq!(self.total(Counter::LinksLost), lost, "links flap");
         assert_eq!(self.world.logged("Loop detected"), 0);
         if self.hosts().flat_map(|host| self.world.links(host)).all(|link| link.role == Role::Route) {
-            // A router keeps the root of its trie.
-            let roots = 192 * self.world.shards_max * self.servers.len();
-            assert!(self.total(Counter::MemoryInterest) <= roots as u64, "interest has leaked");
+            // A router keeps the freed nodes of its trie.
+            let spare = 192 * self.world.shards_max * self.servers.len();
+            assert!(self.total(Counter::MemoryInterest) <= spare as u64, "interest has leaked");
         }
     }
 }

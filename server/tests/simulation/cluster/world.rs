@@ -6,6 +6,7 @@ use ringbolt_server::sim::{small_limits, some_pieces, some_room, some_steps};
 use ringbolt_shard::auth::{Access, Credential, Rule, Rules, Secret, User};
 use ringbolt_shard::cluster::{Endpoint, LeafListener, LeafRemote, LinkSettings, RouteSettings, Url};
 use ringbolt_shard::internal::random::Random;
+use ringbolt_shard::limits::rates::Rates;
 use ringbolt_shard::limits::{Limits, SlowConsumerPolicy};
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
@@ -71,6 +72,7 @@ pub struct World {
     pub seed: u64,
     pub access: Access,
     pub shards_max: usize,
+    pub rates: Rates,
     dice: Random,
     clients: BTreeMap<Socket, NatsClient>,
 }
@@ -78,7 +80,15 @@ pub struct World {
 impl World {
     pub fn new(seed: u64) -> World {
         let (network, dice) = (Network::new(seed), Random::new(!seed));
-        World { network, seed, access: Access::default(), shards_max: 3, dice, clients: BTreeMap::new() }
+        World {
+            network,
+            seed,
+            access: Access::default(),
+            shards_max: 3,
+            rates: Rates::default(),
+            dice,
+            clients: BTreeMap::new(),
+        }
     }
 
     /// One world for each seed of this test tier.
@@ -101,6 +111,7 @@ impl World {
             client_steps,
             piece_steps: some_pieces(self.seed),
             gathered_bytes_max: some_room(self.seed),
+            rates: self.rates.clone(),
             connections_max: 1024,
             subscriptions_max: 1024,
             outbox_bytes_max: 256 << 10,

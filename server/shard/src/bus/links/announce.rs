@@ -1,15 +1,19 @@
 //! Records interest in the ledger and tells this shard's links of each change.
 
 use crate::base::ids::{AccountId, ShardId, StreamTarget};
+use crate::base::reserved::LOOP_PREFIX;
 use crate::budget::steps::{MEMBER_STEPS, MEMBERS_PER_STEP, steps_of_rules, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::sinks::Sinks;
 use crate::cluster::ledger::{Entry, Holder, Share, Topic};
-use crate::cluster::link::{LINE_BYTES_MAX, LOOP_PREFIX, Link, RESERVED_GROUPS, STREAMS_GROUP};
+use crate::cluster::link::{LINE_BYTES_MAX, Link, RESERVED_GROUPS, STREAMS_GROUP};
 use crate::delivery::Delivery;
 use crate::event::turn::Turn;
 use ringbolt_protocol::nats::link::{Interest, encode, is_word};
 use std::collections::BTreeSet;
+
+/// Acknowledgements and flow control replies, followed by the name of the stream.
+const CONSUMER_REPLIES: [&str; 2] = ["$JS.ACK.", "$JS.FC."];
 
 impl Bus {
     /// Records the number of subscriptions on a shard.
@@ -40,6 +44,25 @@ impl Bus {
         self.edit_router(account, pattern, turn, |router, pattern| {
             router.set_stream(pattern, target, listens);
         });
+        if target != StreamTarget::Api || !CONSUMER_REPLIES.iter().any(|prefix| pattern.starts_with(prefix)) {
+            self.record_stream(account, pattern, (target, listens), turn);
+        }
+    }
+
+    /// Asks other servers for the replies to one stream's consumers. They need not send those of all streams.
+    pub fn announce_stream(&mut self, account: AccountId, name: &str, exists: bool, turn: &mut Turn<'_>) {
+        for prefix in CONSUMER_REPLIES {
+            self.record_stream(account, &format!("{prefix}{name}.>"), (StreamTarget::Api, exists), turn);
+        }
+    }
+
+    fn record_stream(
+        &mut self,
+        account: AccountId,
+        pattern: &str,
+        (target, listens): (StreamTarget, bool),
+        turn: &mut Turn<'_>,
+    ) {
         if self.sinks.links.is_enabled {
             for group in [None, Some(STREAMS_GROUP)] {
                 self.record_interest(

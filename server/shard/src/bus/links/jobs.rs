@@ -39,6 +39,8 @@ impl Bus {
             links.names.push(name.unwrap_or_default());
             links.jobs.push_back(Job::Account { account, is_new: true });
         }
+        let api_account = self.api_account();
+        self.accounts.imports.serve_api_in(api_account);
     }
 
     /// Runs jobs in rotation within the turn's allowance.

@@ -3,6 +3,7 @@
 mod announce;
 mod choice;
 mod inbound;
+mod jetstream;
 mod jobs;
 mod notes;
 mod offers;

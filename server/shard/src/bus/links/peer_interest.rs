@@ -16,6 +16,9 @@ use std::rc::Rc;
 /// Memory of an entry of a port, excluding its text.
 const ENTRY_BYTES: usize = 64;
 
+/// Limit on a leaf node's queue groups per pattern, since each message visits them all in one turn.
+const GROUPS_MAX: usize = 4096;
+
 impl Bus {
     /// Applies an announcement, or returns why it is ignored.
     pub fn receive_interest(
@@ -61,7 +64,9 @@ impl Bus {
             let limited = account.filter(|_| !link.is_trusted);
             let width =
                 limited.and_then(|account| self.accounts.namespace(account).router.widened_by(pattern, None));
-            if !has_room || width.is_some_and(|width| width > WIDTH_MAX / 2) {
+            let has_too_many_groups =
+                !link.is_trusted && group.is_some() && self.groups_of(id, pattern, turn) >= GROUPS_MAX;
+            if !has_room || has_too_many_groups || width.is_some_and(|width| width > WIDTH_MAX / 2) {
                 return Err("maximum subscriptions exceeded");
             }
         }
@@ -76,6 +81,16 @@ impl Bus {
         }
         self.pause_on_interest_backlog(id, turn);
         Ok(())
+    }
+
+    fn groups_of(&self, leaf: ConnectionId, pattern: Pattern<'_>, turn: &mut Turn<'_>) -> usize {
+        let first = format!(" {} ", pattern.as_str());
+        let keys = self.sinks.links.ports[&leaf]
+            .interest
+            .range::<str, _>((Bound::Included(&*first), Bound::Unbounded));
+        let count = keys.take_while(|(key, _)| key.starts_with(&first)).count();
+        turn.charge(count / 4);
+        count
     }
 
     /// The next key of a port, with its weight.

@@ -4,9 +4,10 @@
 //! account and its permissions.
 
 use super::{ADDED_HEADER_BYTES, LinkClient, Outcome, PROTOCOL_VERSION, Phase};
+use crate::base::reserved::LOOP_PREFIX;
 use crate::bus::Bus;
 use crate::cluster::filter::Filter;
-use crate::cluster::link::{LOOP_PREFIX, Link, Place};
+use crate::cluster::link::{Link, Place};
 use crate::cluster::notes::Report;
 use crate::cluster::{Endpoint, LeafRemote, LinkEffect, Role};
 use crate::event::Transport;
@@ -192,6 +193,8 @@ impl LinkClient {
             is_isolated: is_isolated || bus.sinks.links.settings.isolates_leaves,
             takes_headers: info.headers,
             takes_origins: false,
+            needs_domain: bus.sinks.links.settings.default_domain(bus.sinks.links.name_of(account))
+                != Some(""),
             payload_bytes_max: limit
                 .map_or(usize::MAX, |bytes| bytes + usize::from(is_ringbolt) * ADDED_HEADER_BYTES),
             outgoing: outgoing.denying(shared.map(|domain| format!("$JS.{domain}.API.>")).as_slice()),

@@ -230,7 +230,9 @@ impl LinkClient {
     pub fn change_settings(&mut self, before: &LinkSettings, bus: &mut Bus, turn: &mut Turn<'_>) {
         let now = &*bus.sinks.links.settings;
         let is_same = match (&before.routes, &now.routes) {
-            _ if !self.sender.is_route => before.isolates_leaves == now.isolates_leaves,
+            _ if !self.sender.is_route => {
+                before.isolates_leaves == now.isolates_leaves && before.default_domains == now.default_domains
+            }
             (Some(before), Some(now)) => {
                 (before.pool_size, &before.pinned_accounts) == (now.pool_size, &now.pinned_accounts)
                     && (&before.import, &before.export) == (&now.import, &now.export)

@@ -4,6 +4,7 @@ use super::{Fault, LinkClient, Outcome, Phase};
 use crate::base::close_reason::CloseReason;
 use crate::budget::steps::{CONNECT_STEPS, steps_of, steps_of_text};
 use crate::bus::Bus;
+use crate::clients::rate_limit::{Load, Metered};
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::{bare, quoted};
 use bytes::Bytes;
@@ -44,6 +45,11 @@ impl LinkClient {
     #[inline(always)]
     fn next_operation(&mut self, input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> Result<usize, Fault> {
         match parse(input, self.framing, &self.limits).map_err(|error| self.unparsed(error, input))? {
+            Parsed::Op { op, consumed } if self.is_metered() => match self.meter(op, bus, turn) {
+                Metered::Pass => self.operation(op, consumed, None, bus, turn).map(|()| consumed),
+                Metered::Wait => Ok(0),
+                Metered::Drop(_) | Metered::Close => Ok(consumed),
+            },
             Parsed::Op { op: Op::Message(head, payload), consumed } if self.phase == Phase::Established => {
                 turn.charge(steps_of(consumed));
                 Ok(consumed + self.message(&head, (payload, None), input.split_at(consumed), bus, turn))
@@ -80,7 +86,15 @@ impl LinkClient {
         let Parsed::Op { op, .. } = parsed else {
             return buffered(self.sender.put_back(partial, bus)).map(|()| consumed);
         };
+        let metered = if self.is_metered() { self.meter(op, bus, turn) } else { Metered::Pass };
+        if metered == Metered::Wait {
+            partial.truncate(partial.len() - consumed);
+            return buffered(self.sender.put_back(partial, bus)).map(|()| 0);
+        }
         self.sender.finish_reassembly();
+        if metered != Metered::Pass {
+            return Ok(consumed);
+        }
         if partial.len() < bus.limits().shared_payload_bytes_min {
             self.operation(op, partial.len(), None, bus, turn)?;
             bus.sinks.delivery.pool.give_partial(partial);
@@ -92,6 +106,23 @@ impl LinkClient {
             self.operation(op, backing.len(), Some(&backing), bus, turn)?;
         }
         Ok(consumed)
+    }
+
+    /// An accepted leaf node counts as one client for rate limits.
+    #[inline]
+    fn is_metered(&self) -> bool {
+        self.sender.principal.meter.is_some() && self.link.as_ref().is_some_and(|link| !link.is_trusted)
+    }
+
+    /// Only messages count, because dropped interest would not be repeated.
+    #[cold]
+    fn meter(&mut self, op: Op<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Metered {
+        let Op::Message(_, payload) = op else { return Metered::Pass };
+        let metered = self.sender.meter(Load::of(1, payload.len()), bus, turn);
+        if metered == Metered::Close {
+            self.close(CloseReason::Rate, None, bus, turn);
+        }
+        metered
     }
 
     #[cold]

@@ -161,6 +161,7 @@ impl LinkClient {
             is_ringbolt: !self.info.ringbolt.is_empty(),
             is_trusted: true,
             is_isolated: false,
+            needs_domain: false,
             takes_headers: self.info.headers,
             takes_origins: self.info.lnoc,
             payload_bytes_max: usize::MAX,

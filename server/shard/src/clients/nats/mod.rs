@@ -26,7 +26,7 @@ pub struct NatsClient {
     previous_limits: Option<Box<ParseLimits>>,
     /// The subject last published to: most clients stay with one.
     last_subject: SubjectId,
-    /// Announce a new payload limit or new URLs after the next `PONG`. Clients expect no `INFO` before the first.
+    /// Announce changed limits or URLs after the next `PONG`. Clients expect no `INFO` before the first.
     needs_info: bool,
     has_pinged: bool,
     /// For the client to sign, in hexadecimal.

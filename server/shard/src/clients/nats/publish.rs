@@ -8,7 +8,7 @@ use crate::bus::Bus;
 use crate::clients::sender::Stage;
 use crate::delivery::run::{Form, Run};
 use crate::event::turn::Turn;
-use crate::message::{Payload, Publication, SanitizedMessage};
+use crate::message::{HeaderOptions, Payload, Publication, SanitizedMessage};
 use crate::metrics::Counter;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
@@ -32,7 +32,7 @@ impl NatsClient {
     ) {
         self.sender.count(1, publish.payload.len(), turn);
         let SubjectRef::Literal(text) = publish.subject else { return };
-        if text.first() == Some(&b'$') && self.acknowledge(text, publish, bus, turn) {
+        if text.first() == Some(&b'$') && self.intercept(text, publish, bus, turn) {
             return;
         }
         let subject = self.look_up(text, bus, turn);
@@ -84,8 +84,9 @@ impl NatsClient {
         bus.accounts.namespace(self.sender.account).subjects.is(self.last_subject, text)
     }
 
+    /// Handles the acknowledgements of ack groups, and requests for the streams of other servers.
     #[cold]
-    fn acknowledge(
+    fn intercept(
         &mut self,
         subject: &[u8],
         publish: &Publish<'_>,
@@ -102,7 +103,35 @@ impl NatsClient {
         if is {
             self.answer_ok(bus, turn);
         }
-        is
+        is || bus.sinks.links.is_enabled && self.ask_other_servers(subject, publish, bus, turn)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn ask_other_servers(
+        &mut self,
+        subject: &[u8],
+        publish: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let Some(hop) = bus.jetstream_detour(self.sender.account, subject, publish.reply) else {
+            return false;
+        };
+        if bus.draining
+            || !self.sender.may_publish_to(subject, turn)
+            || publish.reply.is_some_and(reserved::refuses_reply)
+        {
+            return false;
+        }
+        self.answer_ok(bus, turn);
+        self.last_subject = SubjectId::NONE;
+        let sanitized = SanitizedMessage::new(publish.payload, publish.header_bytes);
+        let publication = sanitized.of(&self.publication(SubjectId::NONE, bus), &HeaderOptions::PLAIN);
+        if !bus.take_detour(hop, &publication, turn) && publish.reply.is_some() {
+            self.no_responders(publish, bus, turn);
+        }
+        true
     }
 
     #[inline]
