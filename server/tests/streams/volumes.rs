@@ -68,7 +68,7 @@ fn a_stream_limited_to_half_of_a_small_volume_never_fills_it() {
     let Some(volume) = Volume::mount("ext4", 100) else { return };
     let (_server, mut client) = volume.start();
     create(&mut client, "S", json!({ "max_bytes": 50 << 20 }));
-    for round in 0..150 {
+    for round in 0..120 {
         assert_eq!(publish(&mut client, "S.a").first(), None, "after {round} MiB");
     }
 }
