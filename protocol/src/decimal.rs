@@ -17,15 +17,24 @@ pub fn put(out: &mut Vec<u8>, number: u64) {
         1000..10_000 => return out.extend_from_slice(&[1000, 100, 10, 1].map(|unit| digit(number / unit))),
         _ => {}
     }
-    let mut digits = [0u8; DIGITS_MAX];
-    let mut place = digits.len();
-    let mut rest = number;
-    while rest > 0 {
-        place -= 1;
-        digits[place] = b'0' + (rest % 10) as u8;
-        rest /= 10;
+    put_long(out, number);
+}
+
+fn put_long(out: &mut Vec<u8>, mut number: u64) {
+    const PAIRS: [[u8; 2]; 100] = {
+        let (mut pairs, mut pair) = ([[0; 2]; 100], 0);
+        while pair < 100 {
+            pairs[pair as usize] = [b'0' + pair / 10, b'0' + pair % 10];
+            pair += 1;
+        }
+        pairs
+    };
+    let (mut groups, length) = ([[[0; 2]; 2]; DIGITS_MAX / 4], number.ilog10() as usize + 1);
+    for group in groups.iter_mut().rev().take(length.div_ceil(4)) {
+        let low = (number % 10_000) as usize;
+        (*group, number) = ([PAIRS[low / 100], PAIRS[low % 100]], number / 10_000);
     }
-    out.extend_from_slice(&digits[place..]);
+    out.extend_from_slice(&groups.as_flattened().as_flattened()[DIGITS_MAX - length..]);
 }
 
 /// Reads a number of 1 to `digits_max` digits (at most 19) and nothing else.

@@ -92,15 +92,24 @@ impl Router {
         self.change(pattern, None, |entry| entry.set_peer(interest))
     }
 
-    /// Computes a subject's match set, replacing the previous contents.
-    pub fn match_into(&self, subject: Subject<'_>, match_set: &mut MatchSet) {
+    /// Whether a pattern without wildcards equals the subject.
+    pub fn has_exact(&self, subject: &str) -> bool {
+        !self.exact.is_empty() && self.exact.get(subject).is_some()
+    }
+
+    /// Computes a subject's match set, replacing the previous contents. If it returns true, subjects that
+    /// differ only in their last token have the same set, unless they [have an exact
+    /// match](Router::has_exact).
+    pub fn match_into(&self, subject: Subject<'_>, match_set: &mut MatchSet) -> bool {
         match_set.clear();
-        if let Some(entry) = self.exact.get(subject.as_str()) {
+        let exact = self.exact.get(subject.as_str());
+        if let Some(entry) = exact {
             debug_assert!(!entry.is_empty(), "empty entries are removed");
             match_set.merge(entry);
         }
-        let nodes = self.wildcards.matches(subject, |entry| match_set.merge(entry));
+        let (nodes, ignores_last_token) = self.wildcards.matches(subject, |entry| match_set.merge(entry));
         match_set.settle(nodes);
+        ignores_last_token && exact.is_none()
     }
 
     /// The current generation of a subject bucket.

@@ -152,14 +152,46 @@ impl Trie {
         width
     }
 
-    /// Calls `found` with each matching entry, which may be empty. Returns the number of nodes visited.
-    pub(super) fn matches<'t>(&'t self, subject: Subject<'_>, mut found: impl FnMut(&'t Entry)) -> usize {
+    /// Calls `found` with each matching entry, which may be empty. Returns the number of nodes visited, and
+    /// true if any other last token is known to match the same entries.
+    pub(super) fn matches<'t>(
+        &'t self,
+        subject: Subject<'_>,
+        mut found: impl FnMut(&'t Entry),
+    ) -> (usize, bool) {
+        // Most subjects follow a single path.
+        let (mut node, mut rest, mut nodes) = (&*self.nodes[ROOT as usize], subject.as_str(), 0);
+        loop {
+            let dot = rest.bytes().position(|byte| byte == b'.');
+            let token = &rest[..dot.unwrap_or(rest.len())];
+            let literal = node.literals.as_ref().and_then(|literals| literals.nodes.get(token).copied());
+            if literal.is_some() && node.star.is_some() {
+                return (nodes + self.match_below(node, rest, found), false);
+            }
+            step_check::record(1);
+            found(&node.rest);
+            nodes += 1;
+            let ignores_last_token = dot.is_some() || node.literals.is_none();
+            let Some(child) = literal.or(node.star.map(NonZero::get)) else {
+                return (nodes, ignores_last_token);
+            };
+            node = &self.nodes[child as usize];
+            let Some(dot) = dot else {
+                step_check::record(1);
+                found(&node.here);
+                return (nodes + 1, ignores_last_token);
+            };
+            rest = &rest[dot + 1..];
+        }
+    }
+
+    fn match_below<'t>(&'t self, node: &'t Node, tokens: &str, mut found: impl FnMut(&'t Entry)) -> usize {
         // Breadth first, in short loops, to overlap the cache misses that a depth-first search would take one
         // by one.
-        let mut level: SmallVec<[&Node; 8]> = smallvec![&*self.nodes[ROOT as usize]];
+        let mut level: SmallVec<[&Node; 8]> = smallvec![node];
         let mut below: SmallVec<[NodeId; 8]> = SmallVec::new();
         let mut nodes = 0;
-        for token in subject.tokens() {
+        for token in tokens.split('.') {
             nodes += level.len();
             let tables = || level.iter().filter_map(|node| node.literals.as_ref()).map(|next| &next.nodes);
             std::hint::black_box(tables().map(HashMap::len).sum::<usize>());

@@ -18,6 +18,7 @@ use crate::router::{MatchSet, Target};
 use bytes::Bytes;
 use ringbolt_protocol::headers;
 use ringbolt_protocol::subject::Subject;
+use ringbolt_protocol::swar;
 use ringbolt_streams::{
     ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Operation, Outgoing, Reach,
     Response, StreamId,
@@ -41,6 +42,8 @@ pub struct HostState {
     /// The last route looked up, and its key. Reply subjects are used once and would flush the subject cache.
     pub match_set: MatchSet,
     pub routed: (Option<AccountId>, String),
+    /// Where the key's last token starts, if other last tokens have the same route, as in a client's inbox.
+    varies_from: Option<usize>,
     /// Subjects that other shards have reported as congested.
     pub congested: BTreeSet<(ShardId, AccountId, String)>,
     /// Subjects that this shard has reported as congested, with their queue group.
@@ -106,16 +109,25 @@ impl ShardHost<'_, '_> {
 
     /// Looks up a subject into [`HostState::match_set`]. Returns false if the subject or account is invalid.
     pub fn match_subject(&mut self, account: AccountId, subject: &str) -> bool {
-        let HostState { match_set, routed, .. } = self.state;
-        if routed.0 == Some(account) && routed.1 == subject {
+        let HostState { match_set, routed, varies_from, .. } = self.state;
+        if routed.0 == Some(account) && swar::same(routed.1.as_bytes(), subject.as_bytes()) {
             return true;
         }
-        let (Ok(valid), Some(namespace)) =
-            (Subject::relaxed(subject.as_bytes()), self.bus.accounts.known_namespace(account))
-        else {
-            return false;
-        };
-        namespace.router.match_into(valid, match_set);
+        let Some(namespace) = self.bus.accounts.known_namespace(account) else { return false };
+        if let Some(start) = varies_from.filter(|_| routed.0 == Some(account))
+            && let Some(token) = subject.strip_prefix(&routed.1[..start])
+            && !token.is_empty()
+            && token.bytes().all(|byte| byte != b'.')
+            && !namespace.router.has_exact(subject)
+        {
+            self.turn.charge(1 + steps_of_text(subject.len()));
+            routed.1.truncate(start);
+            routed.1.push_str(token);
+            return true;
+        }
+        let Ok(valid) = Subject::relaxed(subject.as_bytes()) else { return false };
+        let last_token = || subject.bytes().rposition(|byte| byte == b'.').map_or(0, |dot| dot + 1);
+        *varies_from = namespace.router.match_into(valid, match_set).then(last_token);
         self.turn.charge(match_set.walk_steps() + steps_of_text(subject.len()));
         routed.0 = Some(account);
         subject.clone_into(&mut routed.1);
@@ -261,8 +273,9 @@ impl ShardHost<'_, '_> {
             return;
         }
         let shared = OnceCell::new();
-        for there in [&found].into_iter().chain(&self.importers(&found)) {
-            self.fan_out(there, output, &shared, Scope::AllShards);
+        self.fan_out(&found, output, &shared, Scope::AllShards);
+        for there in self.importers(&found) {
+            self.fan_out(&there, output, &shared, Scope::AllShards);
         }
     }
 

@@ -92,10 +92,16 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
         Some(Target { asks, stream, rest })
     };
     if let Some(names) = subject.strip_prefix("$JS.ACK.") {
-        let mut numbers = names.as_bytes().split(|&byte| byte == b'.').skip(2);
-        let mut number = || decimal::parse(numbers.next()?, 19);
+        let (stream, rest) = first(names);
+        let mut numbers = first(rest).1.as_bytes();
+        let mut number = || {
+            let dot = numbers.iter().position(|&byte| byte == b'.')?;
+            decimal::parse(&numbers.split_off(..=dot)?[..dot], 19)
+        };
         let delivery = Delivery { deliveries: number()?, sequence: number()?, consumer_seq: number()? };
-        return target(Asks::Acknowledge(delivery), names).filter(|_| numbers.count() == 2);
+        let has_two_more =
+            numbers.iter().rposition(|&byte| byte == b'.').is_some_and(|dot| !numbers[..dot].contains(&b'.'));
+        return has_two_more.then_some(Target { asks: Asks::Acknowledge(delivery), stream, rest });
     }
     for (prefix, asks) in [
         ("$JS.API.DIRECT.GET.", Asks::Direct),

@@ -37,6 +37,10 @@ impl Consumer {
             return false;
         }
         self.times.active = Some(now);
+        if matches!(words, b"" | b"+ACK") {
+            self.settle(delivery, origin, turn);
+            return true;
+        }
         let about =
             || json!({ "consumer_seq": consumer_seq, "stream_seq": sequence, "deliveries": deliveries });
         // nats-server ignores `+ACK` and `+WPI` with an argument. Members of a group may add their load.
@@ -104,8 +108,7 @@ impl Consumer {
             self.progress.set(first, Standing::Settled);
             origin.settled.push(first);
         }
-        if self.progress.is_open(last) {
-            self.progress.set(last, Standing::Settled);
+        if self.progress.settle(last) {
             origin.settled.push(last);
         }
         if self.config.ack_policy == AckPolicy::All && last > floor.stream_seq {

@@ -33,6 +33,16 @@ pub enum Next {
     Line(u64),
 }
 
+impl Next {
+    fn due(self) -> Option<u64> {
+        match self {
+            Next::Unknown => Some(0),
+            Next::Timer(due) => Some(due),
+            Next::Line(_) => None,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Pending {
     /// Of its first delivery.
@@ -78,7 +88,10 @@ pub struct Progress {
     pub condemned: usize,
     /// Delivered as often as they may be. They stay in the stream.
     pub exhausted: Sequences,
+    /// The due times and sequences of pending messages, except for those in the line or above `timed`.
     timers: BTreeSet<(u64, u64)>,
+    /// Messages above this sequence are due in order, so most deliveries need no entry in `timers`.
+    timed: u64,
     line: BTreeMap<u64, u64>,
     /// The last sequence that an update has covered, and the sequences up to it that changed since.
     updated: u64,
@@ -99,7 +112,27 @@ impl Progress {
         self.pending.contains_key(&sequence) || self.exhausted.contains(sequence)
     }
 
+    /// Returns whether the message was open.
+    pub fn settle(&mut self, sequence: u64) -> bool {
+        // Acknowledgements mostly arrive in order.
+        let is_open = self.pending.first_key_value().is_some_and(|(&first, _)| first == sequence)
+            || self.is_open(sequence);
+        if is_open {
+            self.set(sequence, Standing::Settled);
+        }
+        is_open
+    }
+
     pub fn set(&mut self, sequence: u64, standing: Standing) {
+        if let Standing::Pending(pending) = standing
+            && sequence > self.timed
+            && !self.is_due_last(sequence, pending.next)
+        {
+            let untimed = self.pending.range(self.timed + 1..=sequence);
+            self.timers
+                .extend(untimed.filter_map(|(&sequence, pending)| Some((pending.next.due()?, sequence))));
+            self.timed = sequence;
+        }
         let before = match standing {
             Standing::Pending(pending) => self.pending.insert(sequence, pending),
             Standing::Exhausted | Standing::Settled => self.pending.remove(&sequence),
@@ -108,6 +141,7 @@ impl Progress {
             self.redelivered -= u64::from(before.deliveries > 1);
             self.condemned -= usize::from(before.death.is_some());
             match before.next {
+                _ if sequence > self.timed => {}
                 Next::Timer(due) => drop(self.timers.remove(&(due, sequence))),
                 Next::Line(place) => drop(self.line.remove(&place)),
                 Next::Unknown => drop(self.timers.remove(&(0, sequence))),
@@ -118,6 +152,7 @@ impl Progress {
                 self.redelivered += u64::from(pending.deliveries > 1);
                 self.condemned += usize::from(pending.death.is_some());
                 match pending.next {
+                    _ if sequence > self.timed => {}
                     Next::Timer(due) => drop(self.timers.insert((due, sequence))),
                     Next::Line(place) => drop(self.line.insert(place, sequence)),
                     Next::Unknown => drop(self.timers.insert((0, sequence))),
@@ -132,6 +167,13 @@ impl Progress {
         if before.is_some() {
             self.raise_floor(sequence);
         }
+    }
+
+    fn is_due_last(&self, sequence: u64, next: Next) -> bool {
+        let follows = |(&last, pending): (&u64, &Pending)| {
+            last <= self.timed || last < sequence && pending.next.due() <= next.due()
+        };
+        next.due().is_some() && self.pending.last_key_value().is_none_or(follows)
     }
 
     fn raise_floor(&mut self, left: u64) {
@@ -184,7 +226,9 @@ impl Progress {
 
     /// When the next wait ends, and for which sequence.
     pub fn timer(&self) -> Option<(u64, u64)> {
-        self.timers.first().copied()
+        let untimed = self.pending.range(self.timed + 1..).next();
+        let untimed = untimed.and_then(|(&sequence, pending)| Some((pending.next.due()?, sequence)));
+        untimed.into_iter().chain(self.timers.first().copied()).min()
     }
 
     /// The changes since the last update.
@@ -223,7 +267,14 @@ impl Progress {
     }
 
     pub fn check(&self) {
-        assert_eq!(self.pending.len(), self.timers.len() + self.line.len(), "each waits for one thing");
+        let dues =
+            self.pending.iter().filter_map(|(&sequence, pending)| Some((pending.next.due()?, sequence)));
+        assert_eq!(self.timer(), dues.min(), "the next timer");
+        assert_eq!(
+            self.pending.range(..=self.timed).count(),
+            self.timers.len() + self.line.len(),
+            "each waits for one thing"
+        );
         let again = self.pending.values().filter(|pending| pending.deliveries > 1);
         assert_eq!(self.redelivered, again.count() as u64, "redeliveries");
         assert!(

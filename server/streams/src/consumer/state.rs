@@ -1,7 +1,7 @@
 //! One consumer: what it is, which messages it wants, and how many of them there are.
 
 use super::backlog::Backlog;
-use super::progress::{Next, Pending, Progress, Standing};
+use super::progress::{Next, Pending, Progress};
 use super::pull::Pulls;
 use super::push::Window;
 use crate::budget::Budget;
@@ -157,12 +157,8 @@ impl Consumer {
     /// Call this before a message that the filter matches is removed.
     pub fn removing(&mut self, entry: Entry, messages: &Messages) {
         self.backlog.removing(entry, messages);
-        if self.progress.is_open(entry.sequence) {
-            self.progress.set(entry.sequence, Standing::Settled);
-        }
-        if self.committed.is_open(entry.sequence) {
-            self.committed_mut().set(entry.sequence, Standing::Settled);
-        }
+        self.progress.settle(entry.sequence);
+        self.is_unsaved |= self.committed.settle(entry.sequence);
     }
 
     /// Call this before all messages below `end` are removed.

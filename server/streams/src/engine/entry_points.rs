@@ -164,6 +164,19 @@ impl Streams {
     /// A message to a subject of which [`crate::is_request`] holds.
     pub fn request(&mut self, incoming: Incoming<'_>, host: &mut dyn Host, clock: Clock) -> usize {
         let Some(target) = subjects::read(incoming.subject) else { return 0 };
+        // Like messages, consecutive acknowledgements are counted together.
+        if matches!(target.asks, Asks::Acknowledge(_))
+            && incoming.headers.is_empty()
+            && let Some((stream, _)) = self.engine.credit.and_then(|(id, _)| self.engine.streams.get_mut(&id))
+            && stream.machine.config.name == target.stream
+            && stream.account() == incoming.account
+        {
+            let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(INTAKE_STEPS) };
+            if !stream.request(target, incoming, &mut turn) {
+                no_responders(incoming, &mut turn);
+            }
+            return (INTAKE_STEPS - turn.budget.0) as usize;
+        }
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
             let level = headers::find(incoming.headers, "Nats-Required-Api-Level");
             let is_too_new = level.is_some_and(|text| {
@@ -201,7 +214,10 @@ impl Streams {
                     &Status::new(412, "Required Api Level"),
                 ),
                 Some(id)
-                    if engine.rouse(id, |stream| stream.request(target, incoming, turn)) == Some(true) => {}
+                    if engine.rouse(id, |stream| stream.request(target, incoming, turn)) == Some(true) =>
+                {
+                    engine.credit = Some((id, 0));
+                }
                 _ => no_responders(incoming, turn),
             }
         })

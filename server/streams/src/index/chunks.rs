@@ -65,11 +65,21 @@ impl Chunks {
 
     /// The last chunk that starts at or before `sequence`.
     pub fn at_most(&self, sequence: u64) -> Option<(u64, &Chunk)> {
-        self.all.range(..=sequence).next_back().map(|(&key, chunk)| (key, &**chunk))
+        // Most lookups are at one of the ends, and these need no search.
+        let found = self.all.last_key_value().filter(|(key, _)| **key <= sequence);
+        let found = found.or_else(|| {
+            self.all.first_key_value().filter(|(key, chunk)| (**key..chunk.summary.end).contains(&sequence))
+        });
+        found.or_else(|| self.all.range(..=sequence).next_back()).map(|(&key, chunk)| (key, &**chunk))
     }
 
     /// The first chunk that ends after `sequence`.
     pub fn at_least(&self, sequence: u64) -> Option<(u64, &Chunk)> {
+        if let Some((&key, first)) =
+            self.all.first_key_value().filter(|(_, first)| sequence < first.summary.end)
+        {
+            return Some((key, first));
+        }
         let later = || self.all.range(sequence..).next().map(|(&key, chunk)| (key, &**chunk));
         self.at_most(sequence).filter(|(_, chunk)| sequence < chunk.summary.end).or_else(later)
     }
@@ -80,14 +90,19 @@ impl Chunks {
             .filter(|(_, chunk)| (chunk.summary.first.0..chunk.summary.end).contains(&sequence))
     }
 
-    #[inline]
+    #[inline(always)]
     fn replace(&mut self, before: &Contribution, after: &Contribution) {
         self.weight =
             std::array::from_fn(|kind| self.weight[kind] + after.weight[kind] - before.weight[kind]);
-        if before.deadline != after.deadline {
-            before.deadline.inspect(|deadline| _ = self.deadlines.remove(deadline));
-            self.deadlines.extend(after.deadline);
+        if before.deadline != after.deadline || before.usage != after.usage {
+            self.replace_indexed(before, after);
         }
+    }
+
+    #[cold]
+    fn replace_indexed(&mut self, before: &Contribution, after: &Contribution) {
+        before.deadline.inspect(|deadline| _ = self.deadlines.remove(deadline));
+        self.deadlines.extend(after.deadline);
         if before.usage != after.usage {
             for (usage, sign) in [(before.usage, -1), (after.usage, 1)] {
                 for (segment, bytes) in usage.into_iter().flatten() {

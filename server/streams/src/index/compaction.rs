@@ -77,7 +77,7 @@ impl Messages {
             *from = key;
             ready!(budget.take(1));
             if is_chosen(&chunk.summary) {
-                ready!(self.page(key, chunk));
+                ready!(self.pager.page(key, chunk));
                 *from = key + 1;
                 if chunk.has_all_bodies() {
                     self.rewrite(key, None, budget);

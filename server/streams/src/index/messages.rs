@@ -135,31 +135,21 @@ impl Messages {
         self.first().zip(self.chunks.last()).map_or(0..0, |((first, _), (_, last))| first..last.summary.end)
     }
 
-    /// Returns the key, the chunk and the row of a live message.
-    pub(super) fn find(&self, sequence: u64) -> Poll<Option<(u64, &Chunk, usize)>> {
-        let Some((key, chunk)) = self.chunks.around(sequence) else { return Poll::Ready(None) };
-        let row = if chunk.summary.end - key == u64::from(chunk.summary.rows) {
-            Some((sequence - key) as usize)
-        } else {
-            let page = ready!(self.page(key, chunk));
-            Some(page.rank(sequence)).filter(|&row| page.sequence(row) == sequence)
-        };
-        Poll::Ready(row.filter(|&row| chunk.summary.is_live(row)).map(|row| (key, chunk, row)))
-    }
-
     pub fn contains(&self, sequence: u64) -> Poll<bool> {
-        self.find(sequence).map(|found| found.is_some())
+        self.pager.find(&self.chunks, sequence).map(|found| found.is_some())
     }
 
     pub fn get(&self, sequence: u64) -> Poll<Option<Entry>> {
-        let Some((key, chunk, row)) = ready!(self.find(sequence)) else { return Poll::Ready(None) };
-        self.page(key, chunk).map(|page| Some(page.entry(row)))
+        let Some((key, chunk, row)) = ready!(self.pager.find(&self.chunks, sequence)) else {
+            return Poll::Ready(None);
+        };
+        self.pager.page(key, chunk).map(|page| Some(page.entry(row)))
     }
 
     /// The first message from `sequence` on.
     pub fn at_least(&self, sequence: u64) -> Poll<Option<Entry>> {
         let Some((key, chunk)) = self.chunks.at_least(sequence) else { return Poll::Ready(None) };
-        let page = ready!(self.page(key, chunk));
+        let page = ready!(self.pager.page(key, chunk));
         match chunk.summary.live_from(page.rank(sequence.max(chunk.summary.first.0))) {
             Some(row) => Poll::Ready(Some(page.entry(row))),
             None => self.at_least(chunk.summary.end),
@@ -170,7 +160,7 @@ impl Messages {
     pub fn expired(&mut self, time: u64, budget: &mut Budget) -> Poll<Option<Entry>> {
         while let Some(&(_, sequence)) = self.chunks.deadlines.first().filter(|(due, _)| *due <= time) {
             let (key, chunk) = self.chunks.at_most(sequence).expect("a deadline belongs to a chunk");
-            ready!(self.page(key, chunk));
+            ready!(self.pager.page(key, chunk));
             if let Some(entry) = ready!(self.get(sequence)) {
                 return Poll::Ready(Some(entry));
             }

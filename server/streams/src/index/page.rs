@@ -24,8 +24,12 @@ const END: usize = 3;
 const FLAGS: usize = 4;
 const TTL: usize = 5;
 const COLUMNS: usize = 6;
-/// Follows the last row, so that every value can be accessed as eight bytes.
-const PADDING: usize = 8;
+/// No column starts this late in a row.
+const OFFSET_LIMIT: usize = 32;
+/// A row is accessed through this many bytes, with one bounds check. As many follow the last row.
+const WINDOW: usize = OFFSET_LIMIT + 8;
+/// Values whose widths nearly every page needs.
+const TYPICAL: [u64; COLUMNS] = [0, 1 << 24, 0, 1 << 8, 0, 0];
 
 /// A message without its body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -55,6 +59,8 @@ pub struct Page {
     rows: usize,
     /// Where each column starts in a row, followed by the length of a row.
     offsets: [u8; COLUMNS + 1],
+    /// The largest value of each column.
+    masks: [u64; COLUMNS],
     #[serde(with = "serde_bytes")]
     data: Vec<u8>,
 }
@@ -79,18 +85,12 @@ impl Page {
         self.offsets[COLUMNS].into()
     }
 
-    fn width(&self, column: usize) -> u8 {
-        self.offsets[column + 1] - self.offsets[column]
-    }
-
-    fn mask(&self, column: usize) -> u64 {
-        !u64::MAX.unbounded_shl(8 * u32::from(self.width(column)))
-    }
-
-    #[inline]
+    #[inline(always)]
     fn value(&self, row: usize, column: usize) -> u64 {
-        let bytes = &self.data[row * self.row_bytes() + usize::from(self.offsets[column])..];
-        u64::from_le_bytes(*bytes.first_chunk().expect("rows are padded")) & self.mask(column)
+        let window: &[u8; WINDOW] =
+            self.data[row * self.row_bytes()..].first_chunk().expect("rows are padded");
+        let bytes = window[usize::from(self.offsets[column]) % OFFSET_LIMIT..].first_chunk();
+        u64::from_le_bytes(*bytes.expect("a column is within its window")) & self.masks[column]
     }
 
     fn row(&self, row: usize) -> [u64; COLUMNS] {
@@ -110,11 +110,13 @@ impl Page {
     }
 
     /// The total length of the bodies before `row`.
+    #[inline]
     pub fn offset(&self, row: usize) -> usize {
         row.checked_sub(1).map_or(0, |previous| self.value(previous, END) as usize)
     }
 
     /// The position of a row's body among the chunk's bodies.
+    #[inline]
     pub fn span(&self, row: usize) -> Range<usize> {
         self.offset(row)..self.offset(row + 1)
     }
@@ -143,7 +145,7 @@ impl Page {
 
     /// The number of rows with a lower sequence.
     pub fn rank(&self, sequence: u64) -> usize {
-        if self.width(GAP) == 0 {
+        if self.masks[GAP] == 0 {
             return (sequence.saturating_sub(self.first_sequence) as usize).min(self.rows);
         }
         self.partition_point(|row| self.sequence(row) < sequence)
@@ -161,17 +163,21 @@ impl Page {
             entry.flags.into(),
             entry.ttl_seconds,
         ];
-        if (0..COLUMNS).any(|column| values[column] > self.mask(column)) {
+        if (0..COLUMNS).any(|column| values[column] > self.masks[column]) {
             self.widen(values);
         }
         self.append(values);
     }
 
+    #[inline]
     fn append(&mut self, values: [u64; COLUMNS]) {
         let start = self.rows * self.row_bytes();
-        self.data.resize(start + self.row_bytes() + PADDING, 0);
-        for (value, offset) in values.into_iter().zip(self.offsets) {
-            self.data[start + usize::from(offset)..][..8].copy_from_slice(&value.to_le_bytes());
+        self.data.extend_from_slice(&[0; WINDOW]);
+        self.data.truncate(start + self.row_bytes() + WINDOW);
+        let window: &mut [u8; WINDOW] = self.data[start..].first_chunk_mut().expect("rows are padded");
+        for (column, value) in values.iter().enumerate() {
+            window[usize::from(self.offsets[column]) % OFFSET_LIMIT..][..8]
+                .copy_from_slice(&value.to_le_bytes());
         }
         self.rows += 1;
     }
@@ -181,10 +187,13 @@ impl Page {
     fn widen(&mut self, values: [u64; COLUMNS]) {
         let old = self.clone();
         for (column, value) in values.into_iter().enumerate() {
-            let needed = (u64::BITS - value.leading_zeros()).div_ceil(8) as u8;
-            self.offsets[column + 1] = self.offsets[column] + old.width(column).max(needed);
+            let width =
+                (u64::BITS - (value | old.masks[column] | TYPICAL[column]).leading_zeros()).div_ceil(8);
+            self.offsets[column + 1] = self.offsets[column] + width as u8;
+            self.masks[column] = !u64::MAX.unbounded_shl(8 * width);
         }
         self.rows = 0;
+        self.data.resize(WINDOW, 0);
         (0..old.rows).for_each(|row| self.append(old.row(row)));
     }
 

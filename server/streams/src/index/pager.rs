@@ -1,9 +1,11 @@
 //! The reads from disk that a stream has requested.
 
 use super::chunk::{Chunk, PagePlace, Recency};
+use super::chunks::Chunks;
+use super::page::Page;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::task::Poll;
+use std::task::{Poll, ready};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Part {
@@ -73,6 +75,32 @@ impl Pager {
     /// Whether some bodies of this page's chunk are being loaded.
     pub(super) fn needs(&self, page: Load) -> bool {
         self.unfinished.borrow().range(page..=page.with(Part::Bodies)).next().is_some()
+    }
+
+    #[inline]
+    pub(super) fn page<'a>(&self, key: u64, chunk: &'a Chunk) -> Poll<&'a Page> {
+        let Some(resident) = &chunk.resident else {
+            self.request(Load::new(key, chunk, Part::Page), true);
+            return Poll::Pending;
+        };
+        resident.recency.set(Recency::Used);
+        Poll::Ready(&resident.page)
+    }
+
+    /// Returns the key, the chunk and the row of a live message.
+    pub(super) fn find<'a>(
+        &self,
+        chunks: &'a Chunks,
+        sequence: u64,
+    ) -> Poll<Option<(u64, &'a Chunk, usize)>> {
+        let Some((key, chunk)) = chunks.around(sequence) else { return Poll::Ready(None) };
+        let row = if chunk.summary.end - key == u64::from(chunk.summary.rows) {
+            Some((sequence - key) as usize)
+        } else {
+            let page = ready!(self.page(key, chunk));
+            Some(page.rank(sequence)).filter(|&row| page.sequence(row) == sequence)
+        };
+        Poll::Ready(row.filter(|&row| chunk.summary.is_live(row)).map(|row| (key, chunk, row)))
     }
 
     pub fn take_requests(&mut self) -> Vec<Load> {

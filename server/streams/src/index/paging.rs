@@ -18,25 +18,14 @@ impl Messages {
         self.pager.has_missed.take()
     }
 
-    #[inline]
-    pub(super) fn page<'a>(&self, key: u64, chunk: &'a Chunk) -> Poll<&'a Page> {
-        let Some(resident) = &chunk.resident else {
-            self.pager.request(Load::new(key, chunk, Part::Page), true);
-            return Poll::Pending;
-        };
-        resident.recency.set(Recency::Used);
-        Poll::Ready(&resident.page)
-    }
-
     /// With `ahead`, the following messages are prefetched.
     pub fn read(&mut self, sequence: u64, ahead: bool) -> Result<Stored<'_>, Unread> {
-        let Poll::Ready(found) = self.find(sequence) else { return Err(Unread::Cold) };
-        let (key, _, row) = found.ok_or(Unread::Absent)?;
+        let Poll::Ready(found) = self.pager.find(&self.chunks, sequence) else { return Err(Unread::Cold) };
+        let (key, chunk, row) = found.ok_or(Unread::Absent)?;
         if self.unreadable.contains(sequence) {
             return Err(Unread::Lost);
         }
-        let chunk = &self.chunks.all()[&key];
-        let Poll::Ready(page) = self.page(key, chunk) else { return Err(Unread::Cold) };
+        let Poll::Ready(page) = self.pager.page(key, chunk) else { return Err(Unread::Cold) };
         let (resident, span) = (chunk.loaded(), page.span(row));
         let number = span.start / self.block_size;
         let block = resident.block(number).ok_or_else(|| {

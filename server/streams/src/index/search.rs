@@ -99,7 +99,7 @@ impl Messages {
                 return Poll::Ready(None);
             };
             ready!(budget.take(1));
-            let (summary, page) = (&chunk.summary, ready!(self.page(key, chunk)));
+            let (summary, page) = (&chunk.summary, ready!(self.pager.page(key, chunk)));
             let (mut rows, mut compared) = (page.rank(start)..page.rank(end), 0);
             while let Some(row) =
                 if is_forward { summary.live_from(rows.start) } else { summary.live_before(rows.end) }
@@ -231,7 +231,7 @@ impl Messages {
             }
         }
         if let Some((key, chunk)) = earlier {
-            let page = ready!(self.page(key, chunk));
+            let page = ready!(self.pager.page(key, chunk));
             if let Some(row) = chunk.summary.live_from(page.partition_point(|row| page.time(row) < time)) {
                 return Poll::Ready(Some(page.sequence(row)));
             }

@@ -33,6 +33,9 @@ struct Asked<'a> {
 impl<'a> Asked<'a> {
     fn read(block: &'a [u8]) -> Asked<'a> {
         let mut asked = Asked::default();
+        if block.is_empty() {
+            return asked;
+        }
         for line in block.split(|&byte| byte == b'\n') {
             let Some(colon) = line.iter().position(|&byte| byte == b':') else { continue };
             let value = line[colon + 1..].trim_ascii();
@@ -116,6 +119,11 @@ impl Machine {
         end: &mut u64,
         budget: &mut Budget,
     ) -> Poll<Screened> {
+        let config = &self.config;
+        let is_plain = message.headers.is_empty() && message.payload.len() <= config.max_msg_size as usize;
+        if is_plain && !config.sealed && config.discard == Discard::Old {
+            return Poll::Ready(Ok(None));
+        }
         let mut last_of_subject = 0;
         if asked.last_of_subject.is_some() {
             let filter = asked.subject.map_or_else(
