@@ -97,3 +97,15 @@ fn stalled_peer_is_dropped_while_the_others_get_every_message() {
     nodes[1].signal("CONT");
     hub.await_leaves(1);
 }
+
+#[test]
+fn failed_leaf_logins_over_websocket_do_not_lock_out_clients_either() {
+    let file = format!(
+        "authorization {{ user: a, pass: a }}, websocket {{ {LISTEN}, no_tls: true }}
+         ringbolt {{ trusted_addresses: none, address_failures_per_minute_max: 1 }}"
+    );
+    let hub = Node::hub(RINGBOLT, &file).expect("ringbolt");
+    let _leaves = [(); 3].map(|()| start(&remote(&format!("ws://a:b@{}", hub.websocket), "")));
+    hub.await_log("connection refused");
+    assert!(Nats::connect(&hub, "a").drain().is_empty());
+}

@@ -127,3 +127,21 @@ fn links_do_not_count_as_clients() {
     assert_eq!(nodes[0].page("/connz")["num_connections"], 1);
     await_some("one client in /varz", || (nodes[0].page("/varz")["connections"] == 1).then_some(()));
 }
+
+#[test]
+fn reload_changes_the_password_the_name_and_the_pool() {
+    let login = |password: &str| format!("authorization {{ user: r, password: {password} }}\n");
+    let first = Node::start(RINGBOLT, &cluster_block(&[], &login("old"))).expect("ringbolt");
+    let second = Node::start(RINGBOLT, &cluster_block(&[&first], &login("old"))).expect("ringbolt");
+    first.await_peers(1);
+    assert!(first.reload(&cluster_block(&[], &login("new"))));
+    first.await_peers(0);
+    for (node, seeds) in [(&first, &[][..]), (&second, &[&first])] {
+        assert!(
+            node.reload(&cluster_block(seeds, &(login("new") + "pool_size: 1")).replace("test", "renamed"))
+        );
+    }
+    await_some("the new pool", || (second.page("/routez")["num_routes"] == 2).then_some(()));
+    assert_connected(&first, &second, "");
+    assert_eq!(first.page("/varz")["cluster"]["name"], "renamed");
+}

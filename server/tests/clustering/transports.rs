@@ -109,3 +109,18 @@ fn leaf_with_tls_never_falls_back_to_plaintext() {
     leaf.await_log("the hub does not offer it");
     assert_eq!(hub.page("/leafz")["leafnodes"], 0);
 }
+
+#[test]
+fn reloaded_pins_close_dialled_and_accepted_routes() {
+    let certificates = Certificates::new();
+    let (open, pinned) =
+        (certificates.block(""), certificates.block(&format!("pinned_certs: [{:?}]", "a".repeat(64))));
+    let first = Node::start(RINGBOLT, &cluster_block(&[], &open)).expect("ringbolt");
+    let second = Node::start(RINGBOLT, &cluster_block(&[&first], &open)).expect("ringbolt");
+    for (node, seeds) in [(&second, &[&first][..]), (&first, &[])] {
+        node.await_peers(1);
+        assert!(node.reload(&cluster_block(seeds, &pinned)));
+        node.await_peers(0);
+        assert!(node.reload(&cluster_block(seeds, &open)));
+    }
+}

@@ -6,7 +6,7 @@ use super::state::client_log::log_opened;
 use crate::audit;
 use crate::io::platform::{Buffer, Platform, Ring, Transport as _};
 use crate::io::transport::connection::{AdmissionState, CloseState, ConnectionKind};
-use crate::io::transport::connection_limiter::Limit;
+use crate::io::transport::connection_limiter::{ConnectionLimiter, Limit};
 use crate::io::transport::layer::Layer;
 use ringbolt_protocol::proxy;
 use ringbolt_ring::{AcceptOutcome, Slot};
@@ -17,6 +17,7 @@ use ringbolt_shard::{
 use serde_json::json;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 /// A refused connection is closed after this delay, which slows a reconnect loop. Only a limited number wait.
 const REFUSAL_NANOS: u64 = 100_000_000;
@@ -129,9 +130,10 @@ impl<P: Platform> ShardLoop<P> {
         if self.control.shared().refuses_connections() {
             return self.refuse(now, id, peer.map_or(UNKNOWN, |peer| peer.ip()), Limit::Audit);
         }
+        let limiter = self.listeners.link_of(&accepted).map(|link| Arc::clone(&link.limiter));
         let unknown = (!self.listeners.of(&accepted).is_local).then_some(UNKNOWN);
         if let Some(address) = peer.map(|peer| peer.ip()).or(unknown)
-            && !self.acquire_permit(now, id, address)?
+            && !self.acquire_permit(now, id, address, limiter.as_ref())?
         {
             return Ok(());
         }
@@ -190,9 +192,9 @@ impl<P: Platform> ShardLoop<P> {
         now: Nanos,
         id: ConnectionId,
         address: IpAddr,
+        link_limiter: Option<&Arc<ConnectionLimiter>>,
     ) -> io::Result<bool> {
-        let link = self.connections.get(id).and_then(|connection| self.listeners.link_of(connection));
-        let permit = match link.map_or(self.admission.limiter(), |link| &link.limiter).acquire(address, now) {
+        let permit = match link_limiter.unwrap_or(self.admission.limiter()).acquire(address, now) {
             Ok(Some(permit)) => permit,
             Ok(None) => return Ok(true),
             Err(limit) => return self.refuse(now, id, address, limit).map(|()| false),

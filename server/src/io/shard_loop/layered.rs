@@ -77,12 +77,11 @@ impl<P: Platform> ShardLoop<P> {
         if let Some(fault) = unpacked.fault.take() {
             self.log_layer_error(now, id, &fault);
         }
-        let is_leaf = std::mem::take(&mut unpacked.is_leaf);
-        if is_leaf && !self.links.settings.accepts_websocket_leaves {
-            self.log_layer_error(now, id, "leaf nodes need a user to connect over WebSocket: define one");
-            return self.disconnect(now, id);
-        }
         if !unpacked.hops.is_empty() && !self.apply_forwarded_for(now, id, &mut unpacked)? {
+            return Ok(());
+        }
+        let is_leaf = std::mem::take(&mut unpacked.is_leaf);
+        if is_leaf && !self.accept_websocket_leaf(now, id)? {
             return Ok(());
         }
         let Some((layered, connection)) = self.layers.get(id).zip(self.connections.get(id)) else {
@@ -150,7 +149,20 @@ impl<P: Platform> ShardLoop<P> {
         };
         let Some(client) = self.admission.limiter().client_of(peer.ip(), &hops) else { return Ok(true) };
         *peer = SocketAddr::new(client, peer.port());
-        self.acquire_permit(now, id, client)
+        self.acquire_permit(now, id, client, None)
+    }
+
+    /// Moves a connection under the limits of the leaf listener. Returns whether it stays open.
+    #[cold]
+    fn accept_websocket_leaf(&mut self, now: Nanos, id: ConnectionId) -> io::Result<bool> {
+        let Some(limiter) =
+            self.listeners.leaf_limiter().filter(|_| self.links.settings.accepts_websocket_leaves)
+        else {
+            self.log_layer_error(now, id, "leaf nodes need a user to connect over WebSocket: define one");
+            return self.disconnect(now, id).map(|()| false);
+        };
+        let peer = self.layers.get(id).and_then(|layered| layered.peer.as_deref().copied());
+        peer.map_or(Ok(true), |peer| self.acquire_permit(now, id, peer.ip(), Some(&limiter)))
     }
 
     fn wait_for(&mut self, now: Nanos, id: ConnectionId, next: Next) -> io::Result<()> {

@@ -117,8 +117,18 @@ fn body_bytes(line: &[u8]) -> usize {
     match (parse(line, &limits), client::parse(line, &client::Limits::NONE)) {
         (Ok(Parsed::IncompletePayload { bytes_needed }), _)
         | (_, Ok(client::Parsed::IncompletePayload { bytes_needed, .. })) => bytes_needed - line.len(),
-        _ => 0,
+        _ => link_body_bytes(line).unwrap_or(0),
     }
+}
+
+/// The same for a route or leaf connection. Its fields depend on the link, but the size is always the last.
+fn link_body_bytes(line: &[u8]) -> Option<usize> {
+    let mut words = line.trim_ascii().split(u8::is_ascii_whitespace);
+    let (verb, size) = (words.next()?, str::from_utf8(words.next_back()?).ok()?.parse::<u32>().ok()?);
+    [b"RMSG", b"LMSG", b"HMSG"]
+        .iter()
+        .any(|known| verb.eq_ignore_ascii_case(*known))
+        .then_some(size as usize + END_BYTES)
 }
 
 fn format_line(line: &[u8]) -> String {
@@ -176,6 +186,16 @@ mod tests {
             decoder.feed(chunk, payload_bytes_max, |text| output.push(text.to_owned()));
         }
         output
+    }
+
+    #[test]
+    fn callout_payloads_on_links_are_hidden() {
+        for head in
+            ["RMSG A $SYS.REQ.USER.AUTH r", "LMSG $SYS.REQ.USER.AUTH", "HMSG A $SYS.REQ.USER.AUTH + r q 0"]
+        {
+            let lines = trace(&[format!("{head} 6\r\nSECRET\r\nPING\r\n").as_bytes()], 100);
+            assert_eq!(lines[1..], ["MSG_PAYLOAD: [\"...\"]", "[PING]"]);
+        }
     }
 
     #[test]

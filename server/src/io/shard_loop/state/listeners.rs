@@ -2,9 +2,11 @@
 
 use crate::io::platform::Ring;
 use crate::io::transport::connection::{Connection, ListenerSpec};
+use crate::io::transport::connection_limiter::ConnectionLimiter;
 use crate::io::transport::listeners::LinkListener;
 use ringbolt_shard::cluster::LinkOpening;
 use std::io;
+use std::sync::Arc;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -42,6 +44,13 @@ impl Listeners {
     /// The route or leaf listener that accepted a connection, if one did.
     pub fn link_of(&self, connection: &Connection) -> Option<&LinkListener> {
         self.link(connection.listener?.into())
+    }
+
+    pub fn leaf_limiter(&self) -> Option<Arc<ConnectionLimiter>> {
+        self.of_links
+            .iter()
+            .find(|link| link.opening == LinkOpening::AcceptedLeaf)
+            .map(|link| Arc::clone(&link.limiter))
     }
 
     fn link(&self, number: u32) -> Option<&LinkListener> {
