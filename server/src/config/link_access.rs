@@ -55,7 +55,9 @@ impl Config {
             .iter()
             .map(|(_, account)| account)
             .chain(settings.leaf_listener.iter().map(|listener| &listener.account));
-        if let Some(name) = remotes.chain(accepted).find(|name| !is_known(name)) {
+        let with_domain =
+            settings.default_domains.iter().map(|(account, _)| account).filter(|_| self.links.is_enabled);
+        if let Some(name) = remotes.chain(accepted).chain(with_domain).find(|name| !is_known(name)) {
             return error(format!("account '{name}' is not defined: add it to accounts"));
         }
         let mut names = BTreeSet::new();

@@ -26,6 +26,7 @@ impl Reader<'_> {
         self.check_link_ports(&links);
         links.settings.cluster_name = self.word("cluster_name");
         links.settings.isolates_leaves = self.is_yes("leaf_isolate");
+        links.settings.default_domains = self.default_domains();
         let routes = self.routes(tls.get(&Listener::Cluster));
         if cluster.is_none() && !routes.0.urls.is_empty() {
             self.fail(
@@ -154,6 +155,23 @@ impl Reader<'_> {
             access,
             urls.iter().map(|link| &link.url).find(|url| !url.user.is_empty()).cloned().unwrap_or_default(),
         )
+    }
+
+    fn default_domains(&mut self) -> Vec<(String, String)> {
+        let (key, mut pairs) = ("leaf_default_domains", Vec::new());
+        let is_token = |text: &str| !text.contains(|next: char| next.is_whitespace() || ".*>".contains(next));
+        for text in self.list(key) {
+            match text.rsplit_once('=').map(|(account, domain)| (account.trim(), domain.trim())) {
+                Some((account, domain)) if !account.is_empty() && is_token(domain) => {
+                    pairs.push((account.to_owned(), domain.to_owned()))
+                }
+                _ => self.fail(
+                    key,
+                    format!("'{text}' is not valid: write ACCOUNT=DOMAIN, with one token as the domain"),
+                ),
+            }
+        }
+        pairs
     }
 
     fn leaf_listener(&mut self) -> LeafListener {

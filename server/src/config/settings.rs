@@ -198,6 +198,10 @@ settings! {
             "Overrides `send_stall_time_max` for leaf connections.";
     }
     "Leaf node remote" {
+        leaf_default_domains: "LIST" = "",
+            "JetStream domain that the clients of an account without local streams reach if they name none, \
+             as ACCOUNT=DOMAIN pairs. The global account is `$G`. An empty domain, set on both sides, passes \
+             the JetStream API over leaf connections unchanged.";
         leaf_remote_urls: "LIST" = "",
             "Hub to connect to as a leaf node, as `[SCHEME://][USER:PASSWORD@]HOST[:PORT]` or with \
              `TOKEN@`. The schemes are nats, tls, ws and wss. Several URLs are alternatives. For more hubs \

@@ -1,11 +1,14 @@
 //! JetStream and key-value buckets, used from a server that does not store them.
 
-use super::support::{RINGBOLT, assert_connected, both_ways};
+use super::support::{RINGBOLT, assert_connected, both_ways, private_host};
 use crate::harness::cluster::{Kind, Node};
-use crate::harness::server::PATIENCE;
+use crate::harness::nats::{INBOX, Nats};
+use crate::harness::server::{PATIENCE, await_some};
 use async_nats::jetstream::consumer::pull;
 use async_nats::jetstream::{self, Context, kv, stream};
 use futures_util::TryStreamExt;
+use serde_json::Value;
+use std::time::Duration;
 
 type Outcome = Result<(), async_nats::Error>;
 
@@ -39,6 +42,56 @@ fn clients_of_any_node_use_the_streams_of_one() {
     let file = "jetstream { store_dir: store }\nringbolt { cluster_streams: local }";
     let storing = Node::member(RINGBOLT, &[], file).expect("ringbolt");
     use_streams(&Node::member(RINGBOLT, &[&storing], "").expect("ringbolt"), &storing, None);
+}
+
+#[test]
+fn default_domain_serves_clients_that_name_none() {
+    both_ways(|hub, leaf| {
+        let hub = Node::hub(hub, &storage("hub"))?;
+        use_streams(&Node::leaf(leaf, &hub, "default_js_domain { \"$G\": hub }")?, &hub, None);
+        Some(())
+    });
+}
+
+/// Repeats a request until it succeeds, because nats-server ignores or refuses it while it elects leaders.
+fn eventually(node: &Node, subject: &str, payload: &str) -> Value {
+    let mut client = Nats::connect(node, "");
+    await_some(subject, || {
+        client.publish(subject, INBOX, &["Nats-Msg-Id: 1"], payload);
+        std::thread::sleep(Duration::from_millis(100));
+        client
+            .drain()
+            .iter()
+            .filter_map(|reply| serde_json::from_slice::<Value>(&reply.payload).ok())
+            .find(|reply| reply["error"].is_null())
+    })
+}
+
+#[test]
+fn members_and_leaves_use_the_replicated_streams_of_nats_server() {
+    let hosts = [111, 112].map(private_host);
+    let routes = hosts.each_ref().map(|host| format!("nats://{host}:16222"));
+    let start = |host: &String| {
+        let cluster = format!("cluster {{ name: test, listen: \"{host}:16222\", routes: {routes:?} }}\n");
+        Node::hub(Kind::Nats, &(cluster + &storage("hub")))
+    };
+    let [Some(first), Some(_second)] = hosts.each_ref().map(start) else { return };
+    eventually(&first, "$JS.API.STREAM.NAMES", "");
+    let member = Node::member(RINGBOLT, &[&first], "").expect("ringbolt");
+    let leaf = Node::leaf(RINGBOLT, &first, "").expect("ringbolt");
+    for (node, api, name) in [(&member, "$JS.API", "M"), (&leaf, "$JS.hub.API", "L")] {
+        let created = eventually(
+            node,
+            &format!("{api}.STREAM.CREATE.{name}"),
+            &format!(r#"{{"name":"{name}","num_replicas":2}}"#),
+        );
+        assert_eq!(created["config"]["num_replicas"], 2);
+        assert_eq!(eventually(node, name, "abc")["seq"], 1);
+        assert_eq!(
+            eventually(node, &format!("{api}.STREAM.MSG.GET.{name}"), r#"{"seq":1}"#)["message"]["data"],
+            "YWJj"
+        );
+    }
 }
 
 fn use_streams(entry: &Node, storing: &Node, domain: Option<&str>) {

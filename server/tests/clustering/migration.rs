@@ -3,7 +3,7 @@
 //! A client that reconnects may miss what was in flight. Between all other clients, nothing may be lost,
 //! repeated or reordered, and no client may get an error from a server.
 
-use super::support::RINGBOLT;
+use super::support::{RINGBOLT, private_host};
 use crate::harness::cluster::{Kind, Node, await_interest};
 use crate::harness::server::await_some;
 use async_nats::{Client, ConnectOptions, Event};
@@ -54,10 +54,9 @@ impl Record {
     }
 }
 
-/// A loopback address of this process alone, so that a node's successor can take over its ports.
+/// A node's successor takes over its address.
 fn host(index: usize) -> String {
-    let [low, high, ..] = std::process::id().to_le_bytes();
-    format!("127.{high}.{low}.{}", 101 + index)
+    private_host(101 + index)
 }
 
 fn start(kind: Kind, index: usize) -> Option<Node> {

@@ -36,6 +36,12 @@ pub fn assert_connected(one: &Server, other: &Server, user: &str) {
     }
 }
 
+/// A loopback address of this process alone, for nodes that need fixed ports. Each test has its own numbers.
+pub fn private_host(number: usize) -> String {
+    let [low, high, ..] = std::process::id().to_le_bytes();
+    format!("127.{high}.{low}.{number}")
+}
+
 pub fn remote(url: &str, options: &str) -> String {
     format!("leafnodes {{ reconnect: \"100ms\", remotes: [{{ url: {url:?}\n{options} }}] }}\n")
 }

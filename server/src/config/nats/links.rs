@@ -138,6 +138,16 @@ pub(super) fn leaf_nodes(section: &Entry, surroundings: &dyn Surroundings, conte
     }
 }
 
+/// `default_js_domain { ACCOUNT: DOMAIN }`
+pub(super) fn default_domains(section: &Entry, context: &mut Context<'_>) {
+    let pairs: Vec<String> = context
+        .block(&section.node)
+        .iter()
+        .filter_map(|entry| Some(format!("{}={}", entry.key, context.text(&entry.node)?)))
+        .collect();
+    set_list("leaf_default_domains", &pairs, section, context);
+}
+
 /// Reads the options that both blocks share, and returns the others.
 fn listener<'e>(
     section: &'e Entry,

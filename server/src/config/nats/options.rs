@@ -55,7 +55,6 @@ const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     // Who is told that there are none sends none; who sends some all the same has them delivered.
     ("no_header_support", Kind::Switch),
     ("server_metadata", Kind::Any),
-    ("default_js_domain", Kind::Any),
 ];
 
 /// Keys of [`Context::entry`] that an access file may use.
@@ -272,6 +271,7 @@ impl Context<'_> {
             "jetstream" => jetstream::server(entry, self),
             "store_dir" | "storedir" => jetstream::store_directory(entry, self),
             "accounts" => authorization::accounts(node, access, self),
+            "default_js_domain" => links::default_domains(entry, self),
             "websocket" | "ws" => listening.websocket = websocket::websocket(entry, self),
             key if SECTIONS_NOT_SUPPORTED.contains(&key) => self.unsupported(entry),
             key => match WITHOUT_EFFECT.iter().find(|(name, _)| *name == key) {
