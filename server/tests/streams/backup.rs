@@ -21,7 +21,7 @@ fn assert_run(server: &Server, directory: &Path, arguments: &str, code: i32, wor
 
 #[test]
 fn a_running_server_is_backed_up_and_restored_on_another() {
-    let directory = unpack("store-stopped");
+    let directory = unpack("0.1.0/store-stopped");
     let directory = directory.path();
     let [old, new] = ["store", "new"].map(|store| start(directory, &format!("{FLAGS} {store}")));
     assert_run(&old, directory, "backup all --stream TYPO", 1, "no matching stream");
@@ -46,7 +46,7 @@ fn a_running_server_is_backed_up_and_restored_on_another() {
 /// The fixture is the output of `streams backup` for `store-stopped`.
 #[test]
 fn a_backup_in_format_1_is_restored_whole_and_survives_a_kill() {
-    let directory = unpack("store-stopped");
+    let directory = unpack("0.1.0/store-stopped");
     let (directory, flags) = (directory.path(), format!("{FLAGS} new"));
     fs::write(directory.join("all"), include_bytes!("../fixtures/format-1.backup")).expect("it is written");
     let mut server = start(directory, &flags);

@@ -1,4 +1,4 @@
-//! Stores and audit logs written by version 0.1.0 open with all their contents.
+//! Stores and audit logs written by version 0.1.0, and stores of later formats, open with all their contents.
 
 use super::wire::{INBOX, Nats};
 use crate::harness::server::{Server, await_some, program};
@@ -8,7 +8,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 pub fn unpack(name: &str) -> TempDir {
-    let archive = format!("{}/tests/fixtures/0.1.0/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let archive = format!("{}/tests/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     let directory = tempfile::tempdir().expect("a temporary directory");
     let status = Command::new("tar").args(["-xzf", &archive]).current_dir(&directory).status();
     assert!(status.expect("tar runs").success(), "{archive} unpacks");
@@ -108,17 +108,22 @@ fn assert_store_opens(fixture: &str, tags: &[&str]) {
 
 #[test]
 fn store_of_a_stopped_server_opens_whole() {
-    assert_store_opens("store-stopped", &["A"]);
+    assert_store_opens("0.1.0/store-stopped", &["A"]);
 }
 
 #[test]
 fn store_of_a_killed_server_opens_whole() {
-    assert_store_opens("store-killed", &["A", "B"]);
+    assert_store_opens("0.1.0/store-killed", &["A", "B"]);
+}
+
+#[test]
+fn format_2_store_opens_whole() {
+    assert_store_opens("format-2/store-killed", &["A", "B", "C"]);
 }
 
 #[test]
 fn audit_log_verifies_and_can_be_continued() {
-    let directory = unpack("audit");
+    let directory = unpack("0.1.0/audit");
     let (directory, verify) = (directory.path(), "audit verify --key first.key audit.log");
     let log = directory.join("audit.log");
     let recorded = std::fs::read_to_string(&log).expect("the log");
