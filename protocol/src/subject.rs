@@ -247,7 +247,7 @@ const ORDINARY_BYTES_MAX: usize = 2 * TOKENS_MAX;
 #[inline]
 fn is_ordinary(text: &[u8]) -> bool {
     let Some(last) = text.last_chunk::<WORD_BYTES>() else { return false };
-    if text.len() > ORDINARY_BYTES_MAX {
+    if text.len() > ORDINARY_BYTES_MAX && has_too_many_tokens(text) {
         return false;
     }
     let (words, _) = text.as_chunks::<WORD_BYTES>();
@@ -264,6 +264,11 @@ fn is_ordinary(text: &[u8]) -> bool {
     let dots = word.places_of(b'.');
     odd |= word.odd_places() | dots & dots << 8 | dots & 0x80 << 56;
     odd == 0
+}
+
+#[cold]
+fn has_too_many_tokens(text: &[u8]) -> bool {
+    memchr::memchr_iter(b'.', text).count() >= TOKENS_MAX
 }
 
 /// Token by token: what is wrong, or where the wildcards are.
