@@ -132,6 +132,8 @@ pub struct Fetched {
     pub messages: Vec<Copied>,
     /// Sequences of the origin behind these.
     pub lag: u64,
+    /// The origin may remove these messages when the next fetch arrives, so they must be synced before it.
+    pub needs_sync: bool,
 }
 
 /// Those that every shard is to see go from the last shard down to shard 0.

@@ -79,6 +79,12 @@ impl Machine {
                     .import(records, budget)
                     .map(|done| done.err().map_or(Outcome::Done, Outcome::Refused));
             }
+            Command::Handover(ref held, ref examined) => {
+                budget.charge(held.len() + 4 * examined.len());
+                let first = self.first();
+                held.iter().filter(|&&held| held >= first).for_each(|&held| self.handover.held.insert(held));
+                self.handover.examined.clone_from(examined);
+            }
             Command::Copiers(ref patterns) => {
                 budget.charge(4 * patterns.len());
                 self.set_counters(Counters { copied: patterns.clone(), ..self.counters.clone() });

@@ -6,7 +6,9 @@ use crate::config::stream::StreamConfig;
 use crate::consumer::progress::Update;
 use crate::consumer::state::{Consumer, Definition};
 use crate::error::Error;
+use crate::host::StreamId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Message<'a> {
@@ -25,6 +27,9 @@ pub struct Birth {
     /// Of its hashes; no client knows it.
     pub seed: u64,
 }
+
+/// A stream that copies this one, and the key of that source in its configuration.
+pub type CopierId = (StreamId, String);
 
 /// A message of another stream, and when that stream was made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -68,6 +73,8 @@ pub enum Command<'a> {
     Copiers(Vec<String>),
     /// Snapshot records, for a stream that is being restored.
     Import(&'a serde_bytes::Bytes),
+    /// Adds to the held messages of a work queue, and replaces its copiers' positions.
+    Handover(Vec<u64>, BTreeMap<CopierId, u64>),
 }
 
 #[derive(Debug)]

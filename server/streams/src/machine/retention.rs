@@ -79,6 +79,10 @@ impl Machine {
             }
             *key += 1;
         }
+        while let Some(sequence) = self.handover.held.at_least(0).filter(|&sequence| sequence < end) {
+            ready!(budget.take(1));
+            self.handover.held.remove(sequence);
+        }
         if self.messages.span().end <= end {
             self.count_purged(self.messages.count);
             return self.messages.purge(budget);

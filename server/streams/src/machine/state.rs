@@ -1,6 +1,6 @@
 //! All that a stream is, and how it is shown.
 
-use super::command::{Birth, Outcome, Position};
+use super::command::{Birth, CopierId, Outcome, Position};
 use crate::budget::Budget;
 use crate::config::stream::StreamConfig;
 use crate::consumer::set::Consumers;
@@ -38,6 +38,15 @@ pub struct Counters {
     pub lost: Vec<Range<u64>>,
     /// The subject patterns that mirrors and sources copy. They count as interest.
     pub copied: Vec<String>,
+}
+
+/// What a work queue remembers about the streams that copy it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Handover {
+    /// For each copier: below this sequence, its copies have had their effect on the queue.
+    pub examined: BTreeMap<CopierId, u64>,
+    /// Messages that stay only because a copier needs them.
+    pub held: Sequences,
 }
 
 /// It says that the last message of a subject has expired.
@@ -78,6 +87,7 @@ pub struct Machine {
     pub counters: Counters,
     /// The value of [`Counters::index`] that a checkpoint last saved.
     pub saved_index: u64,
+    pub handover: Handover,
     pub messages: Messages,
     pub duplicates: Duplicates,
     pub consumers: Consumers,
@@ -123,6 +133,7 @@ impl Machine {
             overfull_subject: None,
             copied: None,
             aged_to: 0,
+            handover: Handover::default(),
             saved_index: 0,
             birth,
             config,
@@ -171,6 +182,7 @@ impl Machine {
         16 * self.config_text.len()
             + self.messages.resident_bytes()
             + self.duplicates.bytes()
+            + self.handover.held.heap_bytes()
             + self.consumers.bytes
     }
 
@@ -186,6 +198,7 @@ impl Machine {
         }
         self.consumers.removing(entry, &self.messages, budget);
         self.messages.remove(entry, budget);
+        self.handover.held.remove(entry.sequence);
     }
 
     /// Takes a sequence out of those that are reported as lost. Returns whether it was one.

@@ -103,6 +103,7 @@ pub fn describe(streams: &Streams, id: StreamId, disk: &Disk) -> Vec<String> {
             format!("{} {:?} {hash}", messages.subject(entry), Entry { subject: 0, ..entry })
         }));
     }
+    lines.extend(machine.handover.held.iter().map(|sequence| format!("held {sequence}")));
     lines.extend(machine.duplicates.records().map(|id| format!("{id:?}")));
     let consumers = machine.consumers.names.values().map(|&key| &machine.consumers.all[key]);
     lines.extend(

@@ -262,6 +262,7 @@ impl Checkpoint {
             birth: machine.birth.clone(),
             config: machine.config_text.clone(),
             counters: machine.counters.clone(),
+            handover: machine.handover.clone(),
             bytes: machine.messages.bytes,
             ids: machine.duplicates.count,
             consumers: logged

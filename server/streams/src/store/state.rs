@@ -7,7 +7,7 @@ use crate::index::chunk::Summary;
 use crate::index::occurrences::Occurrences;
 use crate::index::tally::Tally;
 use crate::machine::command::Birth;
-use crate::machine::state::Counters;
+use crate::machine::state::{Counters, Handover};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -41,6 +41,7 @@ pub struct Header {
     pub birth: Birth,
     pub config: String,
     pub counters: Counters,
+    pub handover: Handover,
     /// The size of all messages, as limits count it.
     pub bytes: u64,
     /// How many of the newest message ids are remembered.

@@ -67,7 +67,8 @@ impl Stream {
             let patterns = self.releases.copied_patterns();
             if patterns != self.copied {
                 self.copied.clone_from(&patterns);
-                self.log.propose(turn.clock.unix, &Command::Copiers(patterns), Waiter::Nobody);
+                // A sweep must also see the messages that are stored for the old patterns.
+                self.swept = self.log.propose(turn.clock.unix, &Command::Copiers(patterns), Waiter::Nobody);
             }
         }
     }
@@ -87,6 +88,11 @@ impl Stream {
         }
         if unneeded.len() > before {
             self.swept = self.log.proposed;
+        }
+        if self.machine.config.retention == Retention::WorkQueue
+            && let Some(command) = self.releases.handover()
+        {
+            self.log.propose(turn.clock.unix, &command, Waiter::Nobody);
         }
         ready!(settled);
         swept.unwrap_or(Poll::Ready(()))

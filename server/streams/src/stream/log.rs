@@ -166,6 +166,11 @@ impl Log {
         self.proposed
     }
 
+    /// Makes the last proposed command wait for a sync, whatever the policy.
+    pub fn require_sync(&mut self) {
+        self.batches.back_mut().into_iter().for_each(|batch| batch.need = Need::Sync);
+    }
+
     fn add(&mut self, number: u64, time: u64, command: &Command<'_>, waiter: Waiter) {
         let is_open = self.batches.len() > self.handed;
         if !is_open || self.batches.back().is_some_and(|last| last.commands.len() >= self.entry_bytes_max) {
@@ -181,7 +186,7 @@ impl Log {
         frame::append(&(time, command), &mut batch.commands);
         let bytes = batch.commands.len() - before + waiter.bytes();
         batch.need = batch.need.max(match command {
-            Command::Progress(..) => Need::Write,
+            Command::Progress(..) | Command::Handover(..) => Need::Write,
             Command::Publish(_) | Command::Copy { .. } | Command::Release(_) | Command::Expire => {
                 Need::Policy
             }

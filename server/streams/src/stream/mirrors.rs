@@ -5,7 +5,7 @@ use super::log::{Log, Waiter};
 use super::release::Releases;
 use crate::budget::Budget;
 use crate::config::source::Source;
-use crate::config::stream::StreamConfig;
+use crate::config::stream::{Retention, StreamConfig};
 use crate::error::{Error, Result};
 use crate::filter::Filter;
 use crate::host::StreamId;
@@ -176,6 +176,9 @@ impl Copies {
                 &Command::Copy { origin: &copier.key, after, at, message },
                 Waiter::Copier(ticket),
             );
+            if fetched.needs_sync {
+                log.require_sync();
+            }
         }
         (copier.lag, copier.heard, copier.error, copier.next) =
             (fetched.lag, Some(turn.clock.now), None, Some((0, log.proposed)));
@@ -232,6 +235,7 @@ impl Copies {
                     continue;
                 }
                 _ if follower.bytes > 0 || gathered.is_ready() && follower.until <= now => {
+                    follower.fetched.needs_sync = machine.config.retention != Retention::Limits;
                     follower.fetched.lag = machine.end().saturating_sub(follower.fetch.from);
                     follower.fetch.answer(Ok(follower.fetched), turn);
                     continue;
@@ -250,25 +254,40 @@ impl Copies {
     }
 }
 
+/// Whether the origin has lost a copied message and may have used its sequence again. That happens when it is
+/// restored from a backup, or loses power while it syncs lazily.
+fn has_diverged(Position { sequence, time, .. }: Position, machine: &Machine) -> Poll<bool> {
+    let times_rise = machine.counters.stepped.0 == 0 && machine.config.mirror.is_none();
+    Poll::Ready(match ready!(machine.messages.get(sequence)) {
+        Some(entry) => entry.time != time,
+        None if sequence >= machine.end() => true,
+        None => times_rise && ready!(machine.messages.since(time)).is_some_and(|later| later < sequence),
+    })
+}
+
 impl Follower {
     /// Checks the copier's position, finds where it continues, and reports what it no longer needs.
     fn place(&mut self, machine: &Machine, releases: &mut Releases) -> Poll<Result<()>> {
         let Position { created, sequence, time } = self.fetch.position;
         let (is_same, id) =
             (created == machine.birth.created, (self.fetch.target, self.fetch.source.clone()));
-        let diverged = Error::new(10029, "the origin stream no longer has the copied messages");
-        if sequence > 0 && !is_same && self.fetch.is_mirror {
-            releases.copied(&id, u64::MAX..u64::MAX);
-            return Poll::Ready(Err(diverged));
+        let has_diverged = is_same && ready!(has_diverged(self.fetch.position, machine));
+        if self.fetch.is_mirror && (sequence > 0 && !is_same || has_diverged || releases.is_detached(&id)) {
+            releases.detach(&id);
+            return Poll::Ready(Err(Error::new(
+                10029,
+                "the origin stream no longer has the copied messages",
+            )));
         }
-        // An origin that syncs lazily may have lost messages in a power cut and reused their sequences.
-        let last = if is_same { ready!(machine.messages.get(sequence)) } else { None };
-        diverged
-            .when(is_same && sequence >= machine.end() || last.is_some_and(|entry| entry.time != time))?;
-        let start =
-            self.fetch.from.max(ready!(machine.messages.since(self.fetch.since)).unwrap_or(machine.end()));
-        (self.fetch.from, self.is_placed) = (if is_same { sequence + 1 } else { start }, true);
-        releases.copied(&id, start..self.fetch.from);
+        let starts = !is_same || has_diverged;
+        self.fetch.from = if starts {
+            let since = if has_diverged { time.saturating_add(1) } else { self.fetch.since };
+            self.fetch.from.max(ready!(machine.messages.since(since)).unwrap_or(machine.end()))
+        } else {
+            sequence + 1
+        };
+        self.is_placed = true;
+        releases.copied(&id, self.fetch.from, starts);
         Poll::Ready(Ok(()))
     }
 

@@ -22,6 +22,7 @@ pub fn serve_volume(stream: &mut Stream, volume: &mut Volume, has_memory: bool, 
     let chunks = &mut stream.machine.messages.chunks;
     volume.take_retired(number, chunks);
     if stream.is_gone {
+        volume.relocating.remove(&number);
         volume.deleted.push((number, std::mem::take(&mut chunks.usage_changes)));
     }
     if chunks.has_unsaved() && !volume.unsaved.contains_key(&number) {

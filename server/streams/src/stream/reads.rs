@@ -52,6 +52,9 @@ pub struct Read {
     /// Times that are yet to be turned into the start and the end of the range.
     times: [Option<Time>; 2],
     search: Search,
+    /// The stream's end when a search for the latest messages began, and whether one was replaced since.
+    searched_end: Option<u64>,
+    is_stale: bool,
     /// Of a batch: messages and bytes that may still be sent.
     batch: Option<(i64, i64)>,
     /// What matches and was not sent, the last that was, and when.
@@ -168,6 +171,9 @@ impl Read {
             filter,
             range: start..end,
             times,
+            searched_end: (get.multi_last.is_empty() || get.up_to_seq == 0 && times[1].is_none())
+                .then(|| machine.end()),
+            is_stale: false,
             search,
             batch,
             pending: 0,
@@ -235,11 +241,16 @@ impl Read {
     fn find(&mut self, messages: &Messages, end: u64, budget: &mut Budget) -> Poll<Result<u64, Status>> {
         let found = match &mut self.search {
             Search::Last(found) => {
-                // If the message was replaced while its body was being loaded, the search starts again.
-                if found.is_none() || !ready!(messages.contains(found.unwrap_or(0))) {
-                    *found = None;
-                    *found = ready!(messages.next_back(&self.filter, &mut self.range, budget));
-                    self.range.end = u64::MAX;
+                if let Some(sequence) = *found
+                    && !ready!(messages.contains(sequence))
+                {
+                    (*found, self.range, self.searched_end) = (None, 0..u64::MAX, Some(end));
+                }
+                // A long search ends with the messages that were stored meanwhile.
+                while let Some(searched_end) = self.searched_end {
+                    *found = ready!(messages.next_back(&self.filter, &mut self.range, budget)).or(*found);
+                    (self.range, self.searched_end) =
+                        (searched_end..u64::MAX, (searched_end < end).then_some(end));
                 }
                 *found
             }
@@ -253,6 +264,9 @@ impl Read {
                 return self.find(messages, end, budget);
             }
             Search::Collecting(next, lasts) => {
+                if self.searched_end.is_some() {
+                    self.range.end = end;
+                }
                 ready!(collect(&self.filter, self.range.end, (next, lasts), messages, budget))?;
                 lasts.retain(|&last| last >= self.range.start);
                 lasts.sort_unstable_by(|one, other| other.cmp(one));
@@ -264,7 +278,15 @@ impl Read {
                 while let Some(&last) = lasts.last()
                     && (last < self.range.start || !ready!(messages.contains(last)))
                 {
+                    self.is_stale |= last >= self.range.start;
                     lasts.pop();
+                }
+                if let Some(start) =
+                    self.searched_end.filter(|&start| start < end && self.is_stale && lasts.is_empty())
+                {
+                    (self.range, self.searched_end, self.is_stale) = (start..end, Some(end), false);
+                    self.search = Search::Collecting(SubjectCursor::default(), Vec::new());
+                    return self.find(messages, end, budget);
                 }
                 return Poll::Ready(lasts.last().copied().ok_or(NOT_FOUND));
             }

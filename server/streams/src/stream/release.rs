@@ -7,13 +7,11 @@ use crate::filter::Filter;
 use crate::host::StreamId;
 use crate::index::page::Entry;
 use crate::index::sequences::Sequences;
-use crate::machine::state::Machine;
+use crate::machine::command::{Command, CopierId};
+use crate::machine::state::{Handover, Machine};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::task::{Poll, ready};
-
-/// A stream that copies this one, and the key of that source in its configuration.
-pub type CopierId = (StreamId, String);
 
 #[derive(Debug)]
 struct Copier {
@@ -21,6 +19,8 @@ struct Copier {
     filter: Filter,
     /// Messages that it has stored and that were not examined since. It needs those from the end on.
     stored: Range<u64>,
+    /// It is a mirror that can never continue, and so needs nothing.
+    is_detached: bool,
 }
 
 #[derive(Debug, Default)]
@@ -30,9 +30,12 @@ pub struct Releases {
     postponed: Sequences,
     /// Messages of a work queue that only a copier still needs.
     held: Sequences,
+    /// Those that are not proposed as held yet, and the positions that were last proposed.
+    newly_held: Vec<u64>,
+    examined: BTreeMap<CopierId, u64>,
     /// From where on to examine all messages of an interest stream, or the held ones of a work queue.
     sweep: Option<u64>,
-    /// Their positions are not logged: after a start each needs everything until it reports one.
+    /// After a start, each needs everything until it reports its position.
     copiers: BTreeMap<CopierId, Copier>,
     /// The logged patterns of the copiers may be out of date.
     pub have_copiers_changed: bool,
@@ -41,6 +44,10 @@ pub struct Releases {
 }
 
 impl Releases {
+    pub fn new(Handover { examined, held }: Handover) -> Releases {
+        Releases { examined, held, have_copiers_changed: true, ..Releases::default() }
+    }
+
     pub fn bytes(&self) -> usize {
         self.postponed.heap_bytes() + self.held.heap_bytes()
     }
@@ -54,25 +61,60 @@ impl Releases {
         self.copiers.retain(|(stream, key), _| *stream != target || sources.contains_key(key));
         for (key, patterns) in sources {
             let filter = Filter::new(patterns.iter().map(String::as_str));
-            self.copiers.entry((target, key)).or_insert(Copier { patterns, filter, stored: 0..0 });
+            self.copiers.entry((target, key)).or_insert(Copier {
+                patterns,
+                filter,
+                stored: 0..0,
+                is_detached: false,
+            });
         }
         self.have_copiers_changed = true;
         self.sweep_anew();
     }
 
     pub fn copied_patterns(&self) -> Vec<String> {
-        let patterns: BTreeSet<&String> = self.copiers.values().flat_map(|copier| &copier.patterns).collect();
+        let patterns: BTreeSet<&String> = self
+            .copiers
+            .values()
+            .filter(|copier| !copier.is_detached)
+            .flat_map(|copier| &copier.patterns)
+            .collect();
         patterns.into_iter().cloned().collect()
     }
 
-    /// A copier has stored its messages in `range`, and wants none before it.
-    pub fn copied(&mut self, id: &CopierId, range: Range<u64>) {
-        if self.retained_until.is_some() {
+    pub fn is_detached(&self, id: &CopierId) -> bool {
+        self.copiers.get(id).is_some_and(|copier| copier.is_detached)
+    }
+
+    pub fn detach(&mut self, id: &CopierId) {
+        if let Some(copier) = self.copiers.get_mut(id).filter(|copier| !copier.is_detached) {
+            (copier.is_detached, copier.stored, self.have_copiers_changed) = (true, u64::MAX..u64::MAX, true);
+            self.sweep_anew();
+        }
+    }
+
+    /// The command that logs what a work queue must remember, if that has changed.
+    pub fn handover(&mut self) -> Option<Command<'static>> {
+        let positions = self.copiers.iter().filter_map(|(id, Copier { stored, .. })| {
+            Some((id, if stored.end == 0 { self.examined.get(id)? } else { &stored.start }))
+        });
+        if self.newly_held.is_empty() && positions.clone().eq(&self.examined) {
+            return None;
+        }
+        self.examined = positions.map(|(id, &position)| (id.clone(), position)).collect();
+        Some(Command::Handover(std::mem::take(&mut self.newly_held), self.examined.clone()))
+    }
+
+    /// A copier needs nothing below `from`. Unless it `starts` there, it has stored the messages before.
+    pub fn copied(&mut self, id: &CopierId, from: u64, starts: bool) {
+        if self.retained_until.is_some() && !starts {
             return;
         }
         let Some(Copier { stored, .. }) = self.copiers.get_mut(id) else { return };
         let is_first_report = stored.end == 0;
-        *stored = if is_first_report { range.start } else { stored.start }..range.end;
+        // Without a logged position, as after an upgrade, earlier copies remove nothing from a work queue.
+        let examined = if is_first_report { self.examined.get(id).copied() } else { Some(stored.start) };
+        *stored = examined.filter(|_| !starts).unwrap_or(from).min(from)..from;
         if is_first_report {
             self.sweep_anew();
         }
@@ -155,7 +197,7 @@ impl Releases {
     }
 
     fn examine(&mut self, entry: Entry, machine: &Machine, unneeded: &mut Vec<u64>, budget: &mut Budget) {
-        self.held.remove(entry.sequence);
+        let was_held = self.held.remove(entry.sequence);
         if machine.consumers.need(entry, &machine.messages, budget) {
             return;
         }
@@ -168,6 +210,7 @@ impl Releases {
             unneeded.push(entry.sequence);
         } else if machine.config.retention == Retention::WorkQueue {
             self.held.insert(entry.sequence);
+            self.newly_held.extend((!was_held).then_some(entry.sequence));
         }
     }
 }

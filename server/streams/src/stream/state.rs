@@ -96,7 +96,7 @@ impl Stream {
             transform: None,
             republish: None,
             ack_head: format!(r#"{{"stream":{}{domain},"seq":"#, json!(machine.config.name)),
-            releases: Releases::default(),
+            releases: Releases::new(machine.handover.clone()),
             copied: machine.counters.copied.clone(),
             witnesses: Vec::new(),
             is_applying: false,
@@ -114,7 +114,6 @@ impl Stream {
             is_gone: false,
             machine,
         });
-        stream.releases.have_copiers_changed = true;
         stream.configured();
         stream
     }

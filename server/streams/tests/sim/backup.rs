@@ -404,3 +404,20 @@ fn mutated_records_never_panic_at_import_use_or_replay() {
     }
     assert!(accepted > 0);
 }
+
+#[test]
+fn a_source_continues_with_the_new_messages_of_a_restored_origin() {
+    let mut world = World::with(json!({ "retention": "workqueue" }));
+    world.consume("S", json!({}));
+    let file = save(&mut world);
+    world.create("M", json!({ "sources": [{ "name": "S" }] }));
+    world.fill("S", 3, 1);
+    world.pass(SECOND);
+    world.must("STREAM.DELETE.S", json!({}));
+    restore(&mut world, &file).expect("it is restored");
+    world.fill("S", 10, 1);
+    world.pass(SECOND);
+    world.pull("S", 10).iter().for_each(|sent| drop(world.ask(&sent.reply, "", "")));
+    world.pass(60 * SECOND);
+    assert_eq!((world.sequences("S").len(), world.sequences("M").len()), (0, 13));
+}

@@ -242,3 +242,51 @@ fn a_delayed_message_is_redelivered_when_due_across_restarts() {
     world.pass(4 * SECOND);
     assert_eq!(world.pulled("S"), [1]);
 }
+
+#[test]
+fn a_crash_while_the_log_shrinks_leaves_a_store_that_opens() {
+    for count in [16, 20, 36, 40] {
+        let mut world = World::new(0);
+        world.settings.sizes.checkpoint_bytes = 1 << 20;
+        let mut world = world.having(json!({ "persist_mode": "async" }));
+        for _ in 0..count {
+            world.publish("S.a", "", "x");
+        }
+        world.kill();
+        world.disk.keep_sectors(|write, _| write > 0);
+        world.start(1);
+        assert_eq!(world.findings, [""; 0]);
+        for _ in 0..4 {
+            world.jump(61 * SECOND);
+            while world.step() {
+                let mut other = World::new(1);
+                other.disk = world.disk.clone();
+                other.start(1);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_get_finds_a_key_that_is_overwritten_while_it_waits_for_the_disk() {
+    let mut bad = vec![];
+    for body in [json!({"last_by_subj":"S.k.*"}), json!({"multi_last":["S.k.a"]})] {
+        let mut world = World::with(json!({ "max_msgs_per_subject": 1 }));
+        world.publish("S.k.a", "", "old");
+        world.fill("S", 2000, 2000);
+        world.stop();
+        world.start(1);
+        world.settle();
+        let inbox = world.call("DIRECT.GET.S", body.clone());
+        if body["multi_last"].is_null() {
+            world.steps(6);
+        }
+        world.send("S.k.a", "", "new");
+        world.settle();
+        let got = world.take(&inbox);
+        if got[0].payload.is_empty() {
+            bad.push((body, got[0].headers.clone()));
+        }
+    }
+    assert!(bad.is_empty(), "{bad:?}");
+}

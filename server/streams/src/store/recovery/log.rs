@@ -106,6 +106,8 @@ impl Recovery<'_> {
                 let flush = flush::read(frame::seed(salt, file as u64, offset), rest);
                 if let Some((header, _, bytes)) =
                     flush.filter(|(header, ..)| header.mark.number > self.root.checkpointed.number)
+                    // A file that the log has given up may hold flushes that an earlier start discarded.
+                    && (length.is_some() || header.mark.epoch >= self.root.epoch)
                 {
                     if length.is_none() || header.mark.epoch > self.root.epoch {
                         return Err(format!("{name} is newer than both roots of its volume"));

@@ -140,6 +140,7 @@ impl Recovery<'_> {
         let mut machine =
             is_valid.then(|| Machine::new(header.birth, &header.config, self.sizes.chunk_bytes))?;
         machine.set_counters(header.counters);
+        machine.handover = header.handover;
         (image.duplicates.seed, image.duplicates.unsaved) = (seed, 0);
         image.subjects.reindex(seed);
         (machine.duplicates, machine.messages.subjects) = (image.duplicates, image.subjects);
