@@ -5,8 +5,9 @@ use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_protocol::native::encode;
 use ringbolt_shard::auth::{Access, Credential, Permissions, Rule, Rules, User};
+use ringbolt_shard::cluster::{LinkEvent, LinkOpening, LinkSettings, RouteSettings};
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{ConnectionId, Event, Nanos, StreamsEvent};
+use ringbolt_shard::{ConnectionId, Dialect, Event, Nanos, Opening, StreamsEvent};
 use ringbolt_streams::{AccountLimits, Settings, sim};
 
 /// One round of a case is what is said again and again.
@@ -37,6 +38,10 @@ pub const CASES: &[(&str, Make)] = &[
     ("nats publish to a memory stream, 128 B", stream_publish),
     ("nats to another shard, 128 B", || sending(nats_pair())),
     ("nats from another shard, 128 B", || receiving(nats_pair())),
+    ("to a route, one subject, 128 B", || over_a_route(true, 1)),
+    ("to a route, subjects in turn, 128 B", || over_a_route(true, 8)),
+    ("from a route, one subject, 128 B", || over_a_route(false, 1)),
+    ("from a route, subjects in turn, 128 B", || over_a_route(false, 8)),
     ("native 1 to 1, one subject, 16 B", || native(Core::new(), 1, 64, 16)),
     ("native 1 to 1, one message at a time, 16 B", || native(Core::new(), 1, 1, 16)),
     ("native 1 to 16, one subject, 128 B", || native(Core::new(), 16, 64, 128)),
@@ -243,6 +248,28 @@ fn stream_publish() -> Case {
     assert!(acks.ends_with(format!("\"seq\":{MESSAGES}}}\r\n").as_bytes()), "the stream stores the messages");
     let round = Box::new(move |core: &mut Core| exchange(core, client, &input, |_, _| {}));
     Case { core, round, messages: MESSAGES, counter: Counter::MessagesOut }
+}
+
+/// One server's half of a hop between two.
+fn over_a_route(is_sender: bool, subjects: u64) -> Case {
+    let (mut core, route) = (Core::new(), ConnectionId { slot: 1, generation: 1 });
+    let settings = LinkSettings { routes: Some(RouteSettings::default()), ..LinkSettings::default() };
+    core.handle(Event::Link(&LinkEvent::Configure(Box::new(settings))));
+    let client = core.connect_nats(0, if is_sender { "" } else { "SUB orders.* 1\r\n" });
+    let opening = Opening { dialect: Dialect::Nats, ..Opening::NATIVE };
+    core.handle(Event::LinkOpened(route, opening, LinkOpening::AcceptedRoute));
+    core.send(|_, _| {});
+    core.say(route, b"CONNECT {}\r\nINFO {\"server_id\":\"B\",\"server_name\":\"b\",\"headers\":true}\r\n");
+    core.effects.clear();
+    core.handle(Event::Continue);
+    core.send(|_, _| {});
+    core.effects.clear();
+    let input = publishes(64, |n| format!("orders.{}", n % subjects), 128);
+    if is_sender {
+        core.say(route, b"RS+ $G orders.*\r\n");
+        return Case::says(core, client, input, 64);
+    }
+    Case::says(core, route, String::from_utf8_lossy(&input).replace("PUB", "RMSG $G").into(), 64)
 }
 
 /// Two shards, the first with a publisher and what it says, the second with a subscriber.

@@ -86,7 +86,7 @@ impl Deliverable for Message<'_> {
 
 impl FanOut<'_> {
     /// Sends to the whole match set. Returns whether any recipient took the message.
-    #[inline]
+    #[inline(always)]
     pub fn everyone(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let taken = self.plain(match_set, message, turn);
         taken | self.elsewhere(match_set, message, turn)
@@ -106,7 +106,7 @@ impl FanOut<'_> {
     }
 
     /// Sends to other shards and servers, streams and one member of each queue group.
-    #[inline]
+    #[inline(always)]
     pub fn elsewhere(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let mut taken = self.other_shards(match_set, message, turn);
         if match_set.by_receiver && match_set.peers.is_empty() {
