@@ -149,6 +149,10 @@ impl Network {
         self.cores(host).for_each(|core| self.handle(core, Event::LameDuck));
     }
 
+    pub fn drain(&mut self, host: Host) {
+        self.cores(host).for_each(|core| self.handle(core, Event::Drain));
+    }
+
     pub fn kill(&mut self, host: Host) {
         let server = self.running.remove(&host).expect("the host runs a server");
         self.servers[server].shards.clear();

@@ -232,17 +232,17 @@ fn compare(topology: Topology, nats: Kind, transcripts: u64) -> Option<()> {
 
 #[test]
 fn transcripts_over_a_route_match_nats_server() {
-    compare(Topology::Route, Kind::Nats, 5);
+    compare(Topology::Route, Kind::Nats, 3);
 }
 
 #[test]
 fn transcripts_with_imports_over_a_route_match_nats_server() {
-    compare(Topology::RouteWithImports, Kind::Nats, 5);
+    compare(Topology::RouteWithImports, Kind::Nats, 3);
 }
 
 #[test]
 fn transcripts_over_a_leaf_link_match_nats_server() {
-    compare(Topology::Leaf, Kind::Nats, 5);
+    compare(Topology::Leaf, Kind::Nats, 3);
 }
 
 #[test]

@@ -53,19 +53,27 @@ impl Filter {
             || EXEMPT_SUBJECTS.iter().any(|prefix| subject.starts_with(prefix))
     }
 
+    /// Whether the rules allow a message for a queue group or for plain interest, without exemptions.
+    pub fn allows_strictly(&self, subject: &str, group: Option<&str>) -> bool {
+        let applies = |rule: &Rule| matches(&rule.pattern, subject) && names_group(rule, group);
+        self.0.allow.as_ref().is_none_or(|rules| rules.iter().any(applies))
+            && !self.0.deny.iter().any(applies)
+    }
+
     /// As in nats-server, a leaf link also carries interest that is wider than its permissions.
     pub fn allows_interest(&self, pattern: &str, group: Option<&str>, role: Role) -> bool {
-        let names_group = |rule: &Rule| {
-            rule.group.as_deref().is_none_or(|wanted| group.is_some_and(|name| matches(wanted, name)))
-        };
         let fits = if role == Role::Route { matches } else { overlap };
-        let allows = |rule: &Rule| fits(&rule.pattern, pattern) && names_group(rule);
+        let allows = |rule: &Rule| fits(&rule.pattern, pattern) && names_group(rule, group);
         self.0.allow.as_ref().is_none_or(|rules| rules.iter().any(allows))
-            && !self.0.deny.iter().any(|rule| covers(&rule.pattern, pattern) && names_group(rule))
+            && !self.0.deny.iter().any(|rule| covers(&rule.pattern, pattern) && names_group(rule, group))
             || EXEMPT_INTEREST.iter().any(|prefix| pattern.starts_with(prefix))
     }
 }
 
 fn parse(texts: &[String]) -> impl Iterator<Item = Rule> {
     texts.iter().filter_map(|text| Rule::parse(text))
+}
+
+fn names_group(rule: &Rule, group: Option<&str>) -> bool {
+    rule.group.as_deref().is_none_or(|wanted| group.is_some_and(|name| matches(wanted, name)))
 }

@@ -75,7 +75,8 @@ impl Holder {
         }
         // Two servers that are each other's hub form a loop.
         let is_mutual = detects_loops && !from.is_route() && from.role != to.role;
-        let is_echo = !is_mutual && (from.has_same_end(to) || origin == Some(&to.origin));
+        let is_imported = !from.is_route() && from.place != to.place;
+        let is_echo = !is_mutual && (from.has_same_end(to) || origin == Some(&to.origin) && !is_imported);
         let is_hidden = to.is_isolated && (!from.is_route() || origin.is_some());
         // Each server of a spoke cluster has its own link to the hub.
         let is_passed_on = to.role == Role::Hub || from.role == Role::Hub;

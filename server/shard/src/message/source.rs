@@ -65,6 +65,8 @@ impl Source<'_> {
         let goes_on = |from: &Link| match (from.role, to.role) {
             (Role::Route | Role::Spoke, Role::Route) => false,
             (Role::Route, Role::Spoke) if !subject.starts_with(SERVICE_REPLIES) => false,
+            // An import may lead back to the same leaf cluster, in another account.
+            _ if self.is_imported && from.place != to.place && !from.is_route() => !from.has_same_end(to),
             _ => {
                 !from.has_same_end(to) && peer.origin.as_ref().is_none_or(|own| own.as_bytes() != self.origin)
             }
@@ -73,5 +75,7 @@ impl Source<'_> {
             && !(self.is_imported && to.is_route())
             && self.link.is_none_or(goes_on)
             && to.may_send(subject)
+// A leaf node's interest may be wider than its permissions.
+ && (to.is_trusted || to.outgoing.allows_strictly(subject, peer.group.as_deref()))
     }
 }

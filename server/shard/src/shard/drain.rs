@@ -13,6 +13,8 @@ pub struct Drain {
     /// When lame duck mode closed the last client, and whether the other shards were told.
     pub emptied_at: Option<Nanos>,
     pub is_emptied: bool,
+    /// A drain waits until ack groups have handed their messages to other servers.
+    pub awaits_hand_over: bool,
     fences_missing: ShardSet,
 }
 
@@ -55,6 +57,7 @@ impl Drain {
             closing: false,
             emptied_at: None,
             is_emptied: false,
+            awaits_hand_over: false,
             fences_missing,
         }
     }

@@ -261,6 +261,9 @@ impl ShardState {
             self.for_each_link(|link, bus| link.tick(bus, turn));
             self.bus.sinks.expire_offers(turn);
             self.coordinate(turn, Coordinator::tick);
+            if self.drain.awaits_hand_over {
+                self.hand_over_and_finish(turn);
+            }
         }
     }
 
@@ -270,6 +273,27 @@ impl ShardState {
             self.bus.run_link_jobs(turn);
             self.budget.spend(turn.taken());
             turn.allow(UNBOUNDED);
+        }
+    }
+
+    /// Starts a drain. Members of ack groups are closed first, while links can still carry their messages.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn hand_over_and_finish(&mut self, turn: &mut Turn<'_>) {
+        let (links, delivery) = (&self.bus.sinks.links, &self.bus.sinks.delivery);
+        if links.directory.values().any(|link| link.is_ringbolt) {
+            turn.charge(delivery.subscriptions.len());
+            let members = delivery.subscriptions.iter().filter(|(_, own)| own.ack_group().is_some());
+            let ids = members.filter_map(|(_, own)| delivery.receivers.id_at(own.details.slot));
+            for id in ids.collect::<BTreeSet<_>>() {
+                if self.clients.get(id).is_some_and(|client| !client.sender().is_deferred()) {
+                    self.close_client(id, CloseReason::Shutdown, turn);
+                }
+            }
+        }
+        self.drain.awaits_hand_over = !self.release_links(turn);
+        if !self.drain.awaits_hand_over {
+            self.finish(turn);
         }
     }
 
@@ -286,8 +310,9 @@ impl ShardState {
         }
         // The last clients' messages may still have to cross the mesh or be handed to a peer.
         let waited = turn.now.since(*self.drain.emptied_at.get_or_insert(turn.now));
-        let hands_over = !self.bus.sinks.links.offers.is_empty() || self.is_behind();
-        let is_done = waited > 0 && !hands_over || waited > self.bus.limits().drain_nanos_max / 2;
+        let hands_over =
+            !self.bus.sinks.links.offers.is_empty() || !self.teardowns.is_empty() || self.bus.is_behind();
+        let is_done = waited > 0 && !hands_over || waited > self.bus.limits().drain_nanos_max / 4;
         if is_done && !std::mem::replace(&mut self.drain.is_emptied, true) {
             self.bus.tell_all_shards(Note::Emptied, turn);
         }

@@ -204,7 +204,7 @@ impl Shard {
             Event::LameDuck => state.begin_lame_duck(turn),
             Event::Drain => {
                 state.bus.sinks.ack_groups.accepts_acks = false;
-                state.finish(turn);
+                state.hand_over_and_finish(turn);
             }
         }
         state.run_follow_ups(turn);

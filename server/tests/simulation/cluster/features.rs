@@ -259,3 +259,39 @@ fn a_client_with_many_subscriptions_is_announced_to_a_late_peer() {
         assert_eq!(world.count(1, Counter::MemoryInterest), 0);
     }
 }
+
+#[test]
+fn a_draining_server_hands_its_unacknowledged_messages_over() {
+    for mut world in World::each(6) {
+        world.cluster(2);
+        world.client(0, "", &format!("SUB s w;ack 1\r\n{}", plain("s", 300)));
+        world.client(1, "", "SUB s w;ack 1\r\n");
+        world.drain(0);
+        world.run(3 * SECOND);
+        assert_eq!((world.is_running(0), world.count(1, Counter::WorkMessages)), (false, 300));
+    }
+}
+
+#[test]
+fn an_import_on_the_hub_connects_two_accounts_of_one_leaf_node() {
+    let (mut world, mut settings, mut spoke) = (World::new(2), hub(0), leaf(leaf(hub(1), 0), 0));
+    world.access = accounts(&["A", "B"]);
+    settings.leaf_listener.as_mut().expect("a hub").access = world.access.clone();
+    for (remote, name) in spoke.leaf_remotes.iter_mut().zip(["A", "B"]) {
+        (remote.account, remote.urls[0].user, remote.urls[0].password) =
+            (name.into(), name.into(), "p".into());
+    }
+    world.start(1, &spoke);
+    world.access.links.push(AccountLink {
+        kind: LinkKind::Stream,
+        from: 1,
+        pattern: "s".into(),
+        to: 2,
+        mapping: Mapping::Same,
+    });
+    world.start(0, &settings);
+    world.run(3 * SECOND);
+    let subscriber = world.client(1, "B", "SUB s 1\r\n");
+    world.client(1, "A", &plain("s", 10));
+    assert_eq!(world.messages(subscriber).len(), 10);
+}

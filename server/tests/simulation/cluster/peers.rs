@@ -2,7 +2,7 @@
 
 use super::world::{SECOND, World, accounts, denying, hub, leaf, member, publish, routes, url};
 use ringbolt_server::sim::cluster::{CLIENT_PORT, LEAF_PORT, ROUTE_PORT, Socket};
-use ringbolt_shard::auth::{Credential, Permissions, Secret, User, Verdict};
+use ringbolt_shard::auth::{Credential, Permissions, Rule, Rules, Secret, User, Verdict};
 use ringbolt_shard::cluster::{LinkSettings, Url};
 use ringbolt_shard::metrics::Counter;
 
@@ -266,4 +266,38 @@ fn a_default_domain_stands_for_the_local_api() {
         world.client(0, "", &(publish("$JS.API.INFO", "", "") + &publish("$KV.b.k", "", "")));
         assert_eq!(world.text(peer), subjects.map(|subject| format!("LMSG {subject} 0\r\n\r\n")).concat());
     }
+}
+
+#[test]
+fn a_leaf_node_cannot_get_around_its_permissions() {
+    let (mut world, mut settings) = (World::new(2), hub(0));
+    let rules =
+        Rules { allow: ["ok.>", "jobs w"].into_iter().map(Rule::parse).collect(), ..denying("ok.q v") };
+    let permissions = Some(Permissions { publish: rules.clone(), subscribe: rules, responses: None });
+    for name in ["u", "other"] {
+        let user = User {
+            permissions: permissions.clone(),
+            ..User::new(name, Credential::Password(Secret::new("p")), 0)
+        };
+        settings.leaf_listener.as_mut().expect("a hub").access.add_user(user);
+    }
+    world.start(0, &settings);
+    let (client, peer) = (world.client(0, "", "SUB > 1\r\n"), fake_peer(&mut world, LEAF_PORT, LEAF_LOGIN));
+    fake_peer(&mut world, LEAF_PORT, &LEAF_LOGIN.replace("\"u\"", "\"other\""));
+    for (subjects, body, arrives) in [
+        ("$JS.ACK.S.C.1.0.0.0.0 ok.in", "+ACK", 1),
+        ("$JS.ACK.S.C.1.0.0.0.0 ok.in", "+NXT", 0),
+        ("ok.x $JS.ACK.a.b.1.1.1.1.1@ok.y", "", 1),
+        ("ok.x $JS.ACK.a.b.1.1.1.1.1@admin", "", 0),
+        ("ok.x $SYS.REQ.SERVER.x.LDM", "", 0),
+        (&format!("ok.x {}", "r".repeat(600)), "", 0),
+        ("ok.x", &"x".repeat(4097), 0),
+    ] {
+        world.say(peer, &format!("LMSG {subjects} {}\r\n{body}\r\n", body.len()));
+        assert_eq!(world.messages(client).len(), arrives, "{subjects}");
+    }
+    world.say(peer, "LS+ >\r\nLS+ ok.* v 1\r\n");
+    world.read(peer);
+    world.say(client, &["_R_.x", "jobs", "ok.q"].map(|subject| publish(subject, "", "")).concat());
+    assert_eq!(world.text(peer), "LMSG ok.q 0\r\n\r\n");
 }

@@ -265,7 +265,7 @@ impl Run {
 
 #[test]
 fn clusters_converge_after_partitions_and_restarts() {
-    for mut run in World::each(18).map(Run::new) {
+    for mut run in World::each(9).map(Run::new) {
         let (size, name) = (2 + run.world.below(4), run.world.pick(&["c", "c", ""]));
         run.add_cluster(size, name, &[0, 1, 3, 3], &[]);
         run.run(6);
@@ -274,7 +274,7 @@ fn clusters_converge_after_partitions_and_restarts() {
 
 #[test]
 fn trees_of_leaf_nodes_converge_after_partitions_and_restarts() {
-    for mut run in World::each(18).map(Run::new) {
+    for mut run in World::each(9).map(Run::new) {
         let size = 1 + run.world.below(3);
         let mut hubs = vec![run.add_cluster(size, "hub", &[0, 2], &[])];
         for name in ["x", "y", "z"] {

@@ -12,7 +12,7 @@ use crate::cluster::notes::Report;
 use crate::cluster::{Endpoint, LeafRemote, LinkEffect, Role};
 use crate::event::Transport;
 use crate::event::turn::Turn;
-use crate::monitoring::incidents::quoted;
+use crate::monitoring::incidents::{Severity, quoted};
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use ringbolt_protocol::nats::link::{Connect, Framing, Info, Interest, encode};
 use std::cell::Cell;
@@ -74,6 +74,11 @@ impl LinkClient {
             ..self.hub_info(bus)
         };
         self.send_info(&answer, bus, turn);
+        if permissions.responses.is_some() {
+            let line =
+                || "allow_responses does not apply to a leaf node: allow its reply subjects".to_owned();
+            bus.incidents.report(self.sender.id, Severity::Error, true, line, turn);
+        }
         self.info = Info {
             server_id: if connect.server_id.is_empty() {
                 format!("lid:{}", self.sender.number)
@@ -203,7 +208,8 @@ impl LinkClient {
             is_congested: Cell::new(false),
         };
         let name = if info.server_name.is_empty() { &info.server_id } else { &info.server_name };
-        let identity = format!("{:?}", (name, &info.cluster, account, &info.remote_account));
+        let user = self.user.as_ref().map(|user| &*user.name).or(self.sender.user_name(bus));
+        let identity = format!("{:?}", (user, name, &info.cluster, account, &info.remote_account));
         bus.tell_coordinator(Report::Leaf { link: link.id, ticket: self.ticket(), identity }, turn);
         (self.has_reported, self.account) = (true, Some(account));
         let subject = self.loop_subject(bus);

@@ -1,6 +1,7 @@
 //! Publishes the messages that arrive on a link.
 
-use super::LinkClient;
+use super::{ADDED_HEADER_BYTES, LinkClient};
+use crate::ack_groups::ack_format::task_of;
 use crate::base::ids::AccountId;
 use crate::base::reserved;
 use crate::budget::steps::steps_of_text;
@@ -36,6 +37,10 @@ impl LinkClient {
             turn.counters.add(if bus.draining { Counter::DropsDraining } else { Counter::DropsLink }, 1);
             return 0;
         };
+        if !link.is_trusted && !self.screen(link, head, &payload[head.header_bytes..], bus, turn) {
+            turn.counters.add(Counter::DropsLink, 1);
+            return 0;
+        }
         let origin = if link.is_route() { head.origin } else { link.origin.as_bytes() };
         let source = &Source { link: Some(link), origin, queues: head.queues, ..Source::LOCAL };
         let reply = Some(head.reply).filter(|reply| !reply.is_empty());
@@ -79,6 +84,31 @@ impl LinkClient {
         turn.counters.add(Counter::LinkBytesIn, payload_bytes as u64);
     }
 
+    /// Holds an accepted leaf node to the limits and rights of a client. Returns whether the message passes.
+    #[inline(never)]
+    fn screen(
+        &mut self,
+        link: &Link,
+        head: &Head<'_>,
+        body: &[u8],
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        if head.subject.len() + head.reply.len() > bus.limits().control_line_bytes_max
+            || body.len() + ADDED_HEADER_BYTES > self.limits.payload_bytes_max
+        {
+            let line =
+                || format!("Message to {} exceeds max_payload or max_control_line", quoted(head.subject));
+            self.complain(line, bus, turn);
+            return false;
+        }
+        let is_refused = exceeds_rights(link, head, body);
+        if is_refused {
+            self.sender.deny_publish("Reply", head.reply, bus, turn);
+        }
+        !is_refused
+    }
+
     /// The account and subject of a message that is valid and permitted.
     #[inline]
     fn look_up(
@@ -101,7 +131,7 @@ impl LinkClient {
             self.last_subject = subjects.resolve_relaxed(head.subject)?;
         }
         turn.charge(link.incoming.steps());
-        if link.may_receive(subjects.text(self.last_subject)) && (link.is_trusted || !is_forged(head.reply)) {
+        if link.may_receive(subjects.text(self.last_subject)) {
             return Some((account, self.last_subject));
         }
         if !link.is_trusted {
@@ -132,7 +162,7 @@ impl LinkClient {
     ) -> usize {
         let limits = ParseLimits {
             line_bytes_max: LINE_BYTES_MAX,
-            payload_bytes_max: self.limits.payload_bytes_max,
+            payload_bytes_max: self.limits.payload_bytes_max - ADDED_HEADER_BYTES,
             headers: false,
         };
         let payload_bytes_max = bus.limits().shared_payload_bytes_min.saturating_sub(1);
@@ -148,11 +178,22 @@ impl LinkClient {
     }
 }
 
-/// Whether a reply would make a responder speak as the server, or acknowledge a message that it holds.
-#[inline]
-fn is_forged(reply: &[u8]) -> bool {
-    reply.starts_with(b"$")
-        && (reserved::is_server_only(reply) || crate::ack_groups::ack_format::task_of(reply).is_some())
+/// Whether a leaf node's message would do what its user could not do as a client.
+#[inline(never)]
+fn exceeds_rights(link: &Link, head: &Head<'_>, body: &[u8]) -> bool {
+    let is_permitted =
+        |subject| str::from_utf8(subject).is_ok_and(|text| link.incoming.allows_strictly(text, None));
+    // Acknowledgements are exempt from permissions, but this kind also fetches messages.
+    let pulls =
+        head.subject.starts_with(reserved::ACKNOWLEDGEMENTS) && body.trim_ascii_start().starts_with(b"+NXT");
+    // A responder must not be made to speak as the server, to command it, or to acknowledge its own work.
+    let is_reserved = |reply: &[u8]| {
+        reserved::is_server_only(reply) || reply.starts_with(b"$SYS.REQ.") || task_of(reply).is_some()
+    };
+    pulls && !is_permitted(head.subject)
+        || head.reply.starts_with(b"$") && is_reserved(head.reply)
+        || split_delivery_reply(head.reply)
+            .is_some_and(|(_, shown)| reserved::is_server_only(shown) || !is_permitted(shown))
 }
 
 /// Handles headers, offers, stream deliveries and requests to the server.
