@@ -2,7 +2,8 @@
 //!
 //! Each node has its own subdirectory, with a log, a ports file and a lock that it holds while it lives.
 
-use crate::io::files::named;
+use crate::io::files::{named, replace};
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -65,15 +66,42 @@ pub fn main(matches: &ArgMatches) -> Result<String, String> {
     }
 }
 
+/// The arguments of `cluster start`.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Plan {
+    nodes: u16,
+    port: u16,
+    flags: Vec<String>,
+}
+
+/// While any node runs, omitted arguments keep their earlier values, so a revived node is like the others.
+fn plan(directory: &Path, matches: &ArgMatches) -> Result<Plan, String> {
+    let [nodes, port] = ["nodes", "port"].map(|key| *matches.get_one::<u16>(key).expect("it has a default"));
+    let flags = matches.get_many::<String>("flags").into_iter().flatten().cloned().collect();
+    if !Node::all(directory).any(|node| node.is_running()) {
+        return Ok(Plan { nodes, port, flags });
+    }
+    let earlier =
+        std::fs::read(directory.join("plan")).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    let earlier: Plan = earlier.ok_or("an earlier start did not finish: run `cluster stop` first")?;
+    let is_given = |key| matches.value_source(key) == Some(ValueSource::CommandLine);
+    Ok(Plan {
+        nodes: if is_given("nodes") { nodes } else { earlier.nodes },
+        port: if is_given("port") { port } else { earlier.port },
+        flags: if is_given("flags") { flags } else { earlier.flags },
+    })
+}
+
 fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> Result<(), String> {
-    let [count, port] = ["nodes", "port"].map(|key| *matches.get_one::<u16>(key).expect("it has a default"));
+    let plan = plan(directory, matches)?;
+    let (count, port) = (plan.nodes, plan.port);
     let running = || Node::all(directory).filter_map(|node| node.ports()).collect::<Vec<Value>>();
     for (index, node) in (0..count).zip(Node::all(directory)).filter(|(_, node)| !node.is_running()) {
         let routes: Vec<String> = running().iter().map(|ports| text(&ports["cluster"])).collect();
         let mut command = node
             .command(if port == 0 { 0 } else { port + index }, &routes.join(","))
             .map_err(named(&node.folder))?;
-        command.args(matches.get_many::<String>("flags").into_iter().flatten());
+        command.args(&plan.flags);
         children.push(command.spawn().map_err(|error| format!("cannot start {}: {error}", node.name))?);
         // The command has a copy of the lock.
         drop(command);
@@ -82,7 +110,8 @@ fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> R
             return Err(format!("{} did not start:\n{}", node.name, log.trim_end()));
         }
     }
-    let all = running();
+    let (all, file) = (running(), directory.join("plan"));
+    replace(&file, &serde_json::json!(plan).to_string()).map_err(named(&file))?;
     let is_connected = |ports: &Value| {
         let page = varz(ports);
         let pool = page["cluster"]["pool_size"].as_u64().unwrap_or(0);

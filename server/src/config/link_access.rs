@@ -24,11 +24,7 @@ impl Config {
         }
         if let Some(listener) = &mut settings.leaf_listener {
             listener.access = self.leaf_access();
-            // The WebSocket listener must not be a way around the only check of either listener.
-            let is_guarded = self.access.asks_everyone(Transport::WebSocket)
-                || self.access.websocket_no_auth_user.is_some()
-                || self.tls.get(&Listener::Leaf).is_some_and(|tls| tls.clients.are_required());
-            links.accepts_websocket_leaves = self.leaves_need_login() || !is_guarded;
+            links.accepts_websocket_leaves = self.accepts_websocket_leaves();
         }
         links
     }
@@ -67,8 +63,25 @@ impl Config {
             .map_or(Ok(()), |(user, _)| error(format!("user '{}' is defined twice: remove one", user.name)))
     }
 
+    /// A leaf node on the WebSocket listener must not get around the checks of either listener.
+    fn accepts_websocket_leaves(&self) -> bool {
+        let [leaf, websocket] = [Listener::Leaf, Listener::WebSocket].map(|listener| {
+            self.tls
+                .get(&listener)
+                .filter(|tls| tls.clients.are_required())
+                .map(|tls| (&tls.ca_file, &tls.crl_file, &tls.pinned_keys))
+        });
+        let has_own_users =
+            self.access.asks_everyone(Transport::WebSocket) || self.access.websocket_no_auth_user.is_some();
+        if leaf.is_some() { leaf == websocket } else { self.leaves_need_login() || !has_own_users }
+    }
+
+    /// Whether every leaf node must prove a secret. A user name alone is none.
     pub(super) fn leaves_need_login(&self) -> bool {
-        !self.links.leaf_users.is_empty() || self.access.asks_everyone(Transport::Tcp)
+        match &self.links.leaf_users[..] {
+            [] => self.access.asks_everyone(Transport::Tcp),
+            users => users.iter().all(|(user, _)| user.credential != Credential::Password(Secret::new(""))),
+        }
     }
 
     /// The users of the leaf listener: its own, or else the clients' users that may be leaf nodes.

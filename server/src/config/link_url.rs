@@ -3,6 +3,9 @@
 use percent_encoding::percent_decode_str;
 use ringbolt_shard::cluster::{Endpoint, Url};
 
+const INVALID: &str = "invalid URL: write [SCHEME://][USER:PASSWORD@]HOST:PORT, with an IPv6 host in \
+                       brackets and a comma in a password as %2C";
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LinkUrl {
     /// In lower case; empty if none was given.
@@ -13,7 +16,8 @@ pub struct LinkUrl {
 }
 
 impl LinkUrl {
-    /// Parses `[scheme://][user[:password]@]host[:port][/path]`. The error omits the credentials.
+    /// Parses `[scheme://][user[:password]@]host[:port][/path]`. The error quotes nothing,
+    /// because any part of a malformed URL may be a password.
     pub fn parse(text: &str, default_port: u16) -> Result<LinkUrl, String> {
         let (scheme, rest) = text.trim().split_once("://").unwrap_or(("", text.trim()));
         let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
@@ -26,7 +30,7 @@ impl LinkUrl {
             Endpoint::parse(&if has_port { address.to_owned() } else { format!("{address}:{default_port}") })
                 .filter(|endpoint| address.starts_with('[') || !endpoint.host.contains(':'))
                 .filter(|_| path.bytes().all(|byte| byte.is_ascii_graphic()))
-                .ok_or_else(|| format!("{place:?} is not an address: write HOST:PORT, or [IPV6]:PORT"))?;
+                .ok_or_else(|| INVALID.to_owned())?;
         let (url, path) = (Url { endpoint, user, password }, path.trim_end_matches('/').to_owned());
         Ok(LinkUrl { scheme: scheme.to_ascii_lowercase(), url, path })
     }
@@ -58,6 +62,7 @@ mod tests {
 
     #[test]
     fn errors_omit_the_password() {
+        assert!(!LinkUrl::parse("nats://a:s3cret", 1).expect_err("no host").contains("s3cret"));
         for place in ["", "hub:70000", "hub:x", "fe80::1:2", "a b", "hub/a\r\nb"] {
             let error = LinkUrl::parse(&format!("nats://a:s3cret@{place}"), 1).expect_err(place);
             assert!(!error.contains("s3cret"), "{error}");

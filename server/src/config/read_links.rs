@@ -285,10 +285,13 @@ impl Reader<'_> {
     }
 
     fn urls(&mut self, key: &str, default_port: u16) -> Vec<LinkUrl> {
-        let texts = self.list(key);
+        let texts = (1..).zip(self.list(key));
         texts
-            .iter()
-            .filter_map(|text| LinkUrl::parse(text, default_port).map_err(|error| self.fail(key, error)).ok())
+            .filter_map(|(number, text)| {
+                LinkUrl::parse(&text, default_port)
+                    .map_err(|error| self.fail(key, format!("entry {number}: {error}")))
+                    .ok()
+            })
             .collect()
     }
 

@@ -112,11 +112,11 @@ fn account_limit_on_leaves_is_separate_from_that_on_clients() {
 #[test]
 fn websocket_is_no_way_around_leaf_certificates() {
     let certificates = Certificates::new();
-    let tls = certificates.block("verify: true");
+    let tls = certificates.block("verify: true") + ", authorization { user: l, password: p }";
     let file = format!("leafnodes {{ {LISTEN}, {tls} }}\nwebsocket {{ {LISTEN}, no_tls: true }}");
     let hub = Node::start(RINGBOLT, &file).expect("ringbolt");
-    let _leaf = Node::start(RINGBOLT, &remote(&format!("ws://{}", hub.websocket), ""));
-    hub.await_log("leaf nodes need a user to connect over WebSocket");
+    let _leaf = Node::start(RINGBOLT, &remote(&format!("ws://l:p@{}", hub.websocket), ""));
+    hub.await_log("over WebSocket it would skip a certificate");
     assert_eq!(hub.page("/leafz")["leafnodes"], 0);
 }
 

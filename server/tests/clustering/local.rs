@@ -31,7 +31,7 @@ fn local_cluster_starts_restarts_a_dead_node_and_stops() {
     await_some("the node to stop", || {
         (column(&place.must("cluster status"), 1)[0] == "stopped").then_some(())
     });
-    let again = place.must("cluster start --port 0 -- --cluster-name own");
+    let again = place.must("cluster start");
     assert_eq!(column(&again, 1)[1..], column(&table, 1)[1..], "the others keep running");
     let [mut publisher, mut subscriber] = [0, 2].map(|node| RawNats::connect(&column(&again, 2)[node], "{}"));
     subscriber.say("SUB a 1\r\n");

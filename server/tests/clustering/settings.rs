@@ -75,6 +75,8 @@ fn mistakes_in_own_settings_are_named() {
              tls_ca_file = 'a'",
             "any client certificate could open a route",
         ),
+        ("leaf = '0.0.0.0:7422'\nleaf_user = 'a'", "would be open to anyone"),
+        ("leaf_remote_urls = 'a:1,u:pass,word@a'", "entry 2: invalid URL"),
         ("leaf_users = 'a'", "takes a table"),
     ] {
         let (is_valid, output) = Place::with(text).run("check-config --config conf");

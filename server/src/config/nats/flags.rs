@@ -268,7 +268,7 @@ mod tests {
         for (line, told) in [
             ("run", "'run' is not a flag"),
             ("--jetstrem", "-jetstrem is neither a nats-server flag nor a ringbolt setting"),
-            ("--cluster nats://a:b", "-cluster: \"a:b\" is not an address"),
+            ("--cluster nats://a:b", "-cluster: invalid URL"),
             ("-p", "-p needs a value: PORT"),
             ("-p x", "-p needs a number, not 'x'"),
         ] {

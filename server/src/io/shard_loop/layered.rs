@@ -158,7 +158,8 @@ impl<P: Platform> ShardLoop<P> {
         let Some(limiter) =
             self.listeners.leaf_limiter().filter(|_| self.links.settings.accepts_websocket_leaves)
         else {
-            self.log_layer_error(now, id, "leaf nodes need a user to connect over WebSocket: define one");
+            let error = "leaf node refused: over WebSocket it would skip a certificate or password check";
+            self.log_layer_error(now, id, error);
             return self.disconnect(now, id).map(|()| false);
         };
         let peer = self.layers.get(id).and_then(|layered| layered.peer.as_deref().copied());
