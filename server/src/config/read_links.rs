@@ -163,7 +163,7 @@ impl Reader<'_> {
         for text in self.list(key) {
             match text.rsplit_once('=').map(|(account, domain)| (account.trim(), domain.trim())) {
                 Some((account, domain)) if !account.is_empty() && is_token(domain) => {
-                    pairs.push((account.to_owned(), domain.to_owned()))
+                    pairs.push((account.to_owned(), domain.to_owned()));
                 }
                 _ => self.fail(
                     key,

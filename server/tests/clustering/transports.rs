@@ -82,6 +82,7 @@ fn untrusted_certificates_are_refused_on_both_sides() {
     start(&[&seed], other.block("")).await_log("add the peer's CA to ca_file");
     start(&[&seed], trusted.block(&format!("pinned_certs: [{:?}]", "a".repeat(64))))
         .await_log("certificate not pinned");
+    start(&[&seed], String::new()).await_log("closed without an answer: check the TLS settings");
     let _insecure = start(&[&seed], other.block("insecure: true"));
     seed.await_log("the client certificate is not signed by a valid CA");
     assert_eq!(seed.page("/routez")["num_routes"], 0);

@@ -170,6 +170,10 @@ impl<P: Platform> ShardLoop<P> {
         // A half-closed peer still reads, so it is sent everything that is queued for it.
         let may_read = departure != Departure::Failed && connection.departure != Departure::Failed;
         let id = connection.id;
+        if connection.is_open() && connection.listener.is_none() && connection.received_in_turn == 0 {
+            let error = "the dialled server closed without an answer: check the TLS settings of both sides";
+            self.log.layer_failed(now, &self.shard.who(id), error);
+        }
         match connection.close_state {
             CloseState::Open if may_read && connection.announced => self.leave(now, id, CloseReason::Client),
             CloseState::Flushing if may_read => self.advance_close(now, slot),
