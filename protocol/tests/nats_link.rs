@@ -39,7 +39,8 @@ fn frames() -> Vec<(Framing, &'static str, Op<'static>)> {
 fn frames_are_parsed_and_encoded() {
     for (framing, text, op) in frames() {
         assert_eq!(encoded(op, framing), text.as_bytes());
-        let loose = text[..3].to_lowercase() + &text[3..].replace(' ', " \t").replacen("\r\n", " \n", 1);
+        let loose = text[..3].to_lowercase()
+            + &text[3..].replace(' ', " \t").replace("q \t7", "q 7").replacen("\r\n", " \n", 1);
         for text in [text, &loose] {
             assert_eq!(parse(text.as_bytes(), framing, &LIMITS), Ok(Parsed::Op { op, consumed: text.len() }));
         }

@@ -61,7 +61,7 @@ mod tests {
     /// The nodes that a subject visits, and their groups.
     fn met(trie: &Trie, subject: &str) -> (usize, usize) {
         let mut groups = 0;
-        let nodes = trie.matches(Subject::trusted(subject), |entry: &Entry| groups += entry.groups());
+        let (nodes, _) = trie.matches(Subject::trusted(subject), |entry: &Entry| groups += entry.groups());
         (nodes, groups)
     }
 
