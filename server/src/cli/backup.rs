@@ -83,9 +83,14 @@ fn save(path: &Path, selection: &Selection, replaces: bool, config: &Config) -> 
         fs::rename(&partial, path)?;
         sync_folder_of(path)
     };
-    saved
+    let sections = saved
         .and_then(|sections| commit().map(|()| sections).map_err(named(path)))
-        .inspect_err(|_| drop(fs::remove_file(&partial)))
+        .inspect_err(|_| drop(fs::remove_file(&partial)))?;
+    if !backup::is_healthy(&mut server)? {
+        report(&sections);
+        return Err(named(path)("written, but a volume is damaged, so messages may be missing: see the log"));
+    }
+    Ok(sections)
 }
 
 fn restore(path: &Path, selection: &Selection, skips: bool, config: &Config) -> Result<Vec<Section>, String> {

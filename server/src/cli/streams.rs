@@ -46,7 +46,7 @@ fn examine(path: &Path, mode: Mode) -> Result<String, String> {
     }
     if let Some(damaged) = volumes.iter().find(|volume| volume.is_damaged()) {
         return Err(format!(
-            "volume {} is damaged: make a backup, then run `streams repair` to discard unreadable data",
+            "volume {} is damaged: copy the directory, then run `streams repair` to discard unreadable data",
             damaged.volume()
         ));
     }

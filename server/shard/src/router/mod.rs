@@ -210,3 +210,34 @@ impl Router {
 fn exact_bytes(text: &str) -> usize {
     EXACT_BYTES + if text.len() > size_of::<CompactString>() { text.len() } else { 0 }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringbolt_protocol::subject::matches;
+
+    #[test]
+    fn a_match_set_is_shared_only_by_subjects_that_match_the_same_patterns() {
+        const PATTERNS: [&str; 8] = ["a.b", "a.*", "*.b", "*.*", "a.>", ">", "a.b.*", "*.c.>"];
+        let mut shared = 0;
+        for chosen in 0..1 << PATTERNS.len() {
+            let patterns =
+                || (0..PATTERNS.len()).filter(|bit| chosen >> bit & 1 == 1).map(|bit| PATTERNS[bit]);
+            let mut router = Router::new(HashSeed::new(1));
+            for text in patterns() {
+                router.set_stream(Pattern::new(text.as_bytes()).expect("a pattern"), StreamTarget::Api, true);
+            }
+            for (one, other) in
+                [("a.b", "a.c"), ("a.c", "a.b"), ("x.c", "x.b"), ("a", "x"), ("a.b.c", "a.b.d")]
+            {
+                if router.match_into(Subject::trusted(one), &mut MatchSet::default())
+                    && !router.has_exact(other)
+                {
+                    assert!(patterns().all(|pattern| matches(pattern, one) == matches(pattern, other)));
+                    shared += 1;
+                }
+            }
+        }
+        assert!(shared > 100);
+    }
+}

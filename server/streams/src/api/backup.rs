@@ -29,6 +29,8 @@ pub enum Request<'a> {
         is_first: bool,
     },
     Import(&'a Bytes),
+    /// Fails if a volume is damaged or has failed.
+    Health,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

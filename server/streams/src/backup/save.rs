@@ -41,6 +41,11 @@ pub fn list(server: &mut dyn Server, selection: &Selection) -> Result<Vec<Listed
     selection.pick(&all, |stream| [&stream.account, &stream.name])
 }
 
+/// Whether all volumes are intact. A damaged one may hold messages and streams that the server does not show.
+pub fn is_healthy(server: &mut dyn Server) -> Result<bool, String> {
+    Ok(call(server, ("", ""), Request::Health, &mut Vec::new())?.is_ok())
+}
+
 /// Keeps the order of `streams`, except that each is preceded by those that copy it.
 fn copiers_first(streams: &[Listed]) -> Vec<&Listed> {
     let mut copiers = BTreeMap::<Key<'_>, Vec<&Listed>>::new();

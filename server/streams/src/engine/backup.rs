@@ -2,7 +2,7 @@
 
 use super::state::Engine;
 use crate::api::backup::{Answer, Listed, Request, answer};
-use crate::error::{BAD_REQUEST, NO_STREAM, Result};
+use crate::error::{BAD_REQUEST, NO_STREAM, READ_ONLY, Result};
 use crate::host::{Incoming, StreamId};
 use crate::machine::command::Command;
 use crate::stream::log::Waiter;
@@ -43,6 +43,7 @@ impl Engine {
                 self.rouse(id?, |stream| stream.request_export(is_first, incoming.reply())).transpose()?;
                 Ok(None)
             }
+            Request::Health => READ_ONLY.when(!self.catalogue.failed.is_empty()).map(|()| Some(Answer::Done)),
             Request::Import(records) => self.import(id?, records, incoming, turn),
         }
     }

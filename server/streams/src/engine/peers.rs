@@ -51,13 +51,9 @@ impl Engine {
                     turn,
                 );
                 self.rouse(id, |stream| match room.and(fetched) {
-                    Ok(fetched) => stream.copies.take(
-                        ticket,
-                        fetched,
-                        stream.machine.config.mirror.is_some(),
-                        &mut stream.log,
-                        turn,
-                    ),
+                    Ok(fetched) => {
+                        stream.copies.take(ticket, fetched, &stream.machine.config, &mut stream.log, turn);
+                    }
                     Err(error) => stream.copies.failed(ticket, error, turn.clock.now),
                 });
             }

@@ -147,16 +147,22 @@ impl Copies {
         &mut self,
         ticket: u64,
         fetched: Fetched,
-        is_mirror: bool,
+        config: &StreamConfig,
         log: &mut Log,
         turn: &mut Turn<'_>,
     ) {
         let Some(copier) = self.copiers.iter_mut().find(|copier| copier.ticket == ticket) else { return };
+        let (mut lag, mut error) = (fetched.lag + fetched.messages.len() as u64, None);
         for Copied { at, subject, header_bytes, whole } in fetched.messages {
+            if whole.len() > config.max_msg_size as usize {
+                error = Some(Error::new(10054, "message size exceeds maximum allowed"));
+                break;
+            }
+            lag -= 1;
             turn.budget.charge(16 + copier.transforms.len() + header_bytes / 32);
             let (block, payload) = whole.split_at(header_bytes);
             let mut headers = without_headers(block, &["Nats-Expected-", "Nats-Batch-"]);
-            if !is_mirror {
+            if config.mirror.is_none() {
                 let (name, mappings) = copier.key.split_once(' ').expect("a key begins with a name");
                 let others = without_headers(&std::mem::take(&mut headers), &["Nats-Stream-Source:"]);
                 put_headers(
@@ -180,8 +186,9 @@ impl Copies {
                 log.require_sync();
             }
         }
+        let next = if error.is_some() { turn.clock.now + RETRY_NANOS } else { 0 };
         (copier.lag, copier.heard, copier.error, copier.next) =
-            (fetched.lag, Some(turn.clock.now), None, Some((0, log.proposed)));
+            (lag, Some(turn.clock.now), error, Some((next, log.proposed)));
     }
 
     /// Another stream asks this one.

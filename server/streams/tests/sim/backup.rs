@@ -421,3 +421,15 @@ fn a_source_continues_with_the_new_messages_of_a_restored_origin() {
     world.pass(60 * SECOND);
     assert_eq!((world.sequences("S").len(), world.sequences("M").len()), (0, 13));
 }
+
+#[test]
+fn a_backup_learns_that_a_volume_is_damaged() {
+    let mut world = World::with(json!({}));
+    assert_eq!(["damaged", "hidden"].map(|payload| world.publish("S.a", "", payload)), [1, 2]);
+    assert_eq!(backup::is_healthy(&mut Client(&mut world, &mut |_, _| true)), Ok(true));
+    world.kill();
+    world.disk.flip(world.disk.find(FileKind::Wal, "damaged"));
+    world.start(2);
+    world.settle();
+    assert_eq!(backup::is_healthy(&mut Client(&mut world, &mut |_, _| true)), Ok(false));
+}

@@ -158,3 +158,19 @@ fn changing_the_start_of_a_source_releases_no_uncopied_job() {
     world.pass(SECOND);
     assert_eq!(before, world.sequences("S"), "M has {:?}", world.sequences("M"));
 }
+
+#[test]
+fn a_copier_waits_at_a_message_above_its_size_limit() {
+    for mut config in copying() {
+        let mut world = World::with(json!({ "retention": "workqueue" }));
+        config["max_msg_size"] = 200.into();
+        world.create("M", config.clone());
+        [1, 500, 1].into_iter().for_each(|bytes| drop(world.send("S.a", "", "x".repeat(bytes))));
+        world.pass(2 * SECOND);
+        assert_eq!((world.sequences("M"), world.sequences("S")), (vec![1], vec![2, 3]));
+        config["max_msg_size"] = 500.into();
+        world.must("STREAM.UPDATE.M", stream_config("M", config));
+        world.pass(2 * SECOND);
+        assert_eq!((world.sequences("M"), world.sequences("S")), (vec![1, 2, 3], vec![]));
+    }
+}

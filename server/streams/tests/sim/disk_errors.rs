@@ -98,3 +98,18 @@ fn a_record_with_a_valid_checksum_that_does_not_decode_is_refused() {
         assert_eq!(world.disk.fuse, Some(1), "nothing is written");
     }
 }
+
+#[test]
+fn check_and_repair_name_a_damaged_message() {
+    let mut world = cold();
+    world.kill();
+    world.disk.flip(world.disk.find(FileKind::Segment, "00000041"));
+    for mode in [Mode::Check, Mode::Repair] {
+        world.recover(0, mode).expect("the store opens");
+        assert!(
+            matches!(&world.findings[..], [only] if only.contains("message 42 ")),
+            "{:?}",
+            world.findings
+        );
+    }
+}

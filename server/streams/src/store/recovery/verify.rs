@@ -92,7 +92,7 @@ impl Recovery<'_> {
         for stream in self.made.machines.keys().copied().collect::<Vec<u64>>() {
             for page in self.all_chunks(stream) {
                 if let Some(location) = self.messages(stream).locate(page.with(Part::Bodies))
-                    && (self.mode == Mode::Check || self.is_cut_off(location))
+                    && (self.mode != Mode::Serve || self.is_cut_off(location))
                     && self.load_page(stream, page)
                 {
                     self.verify_chunk(stream, page.key, location);
@@ -112,9 +112,12 @@ impl Recovery<'_> {
                 messages.unreadable_bytes += messages.size_of(entry);
             }
         }
-        if messages.unreadable.count() > before {
+        let count = messages.unreadable.count() - before;
+        if let Some(first) = messages.unreadable.at_least(key) {
             let name = &self.made.machines[&stream].config.name;
-            self.find(format!("stream {name:?} has messages that cannot be read in {file}"));
+            self.find(format!(
+                "stream {name:?} cannot read message {first} in {file} ({count} in its chunk)"
+            ));
         }
     }
 }
