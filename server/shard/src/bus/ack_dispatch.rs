@@ -364,7 +364,7 @@ impl Sinks {
             turn.charge(self.ack_groups.changing.len());
         }
         self.ack_groups.tick();
-        if self.limits.shards > 1 {
+        if self.limits.shards > 1 || self.links.is_enabled {
             self.ack_groups.schedule_probes();
         }
         self.run_due_work(turn);

@@ -5,7 +5,7 @@
 //! shard holds the message at all times. A message that no shard accepts is delivered locally.
 
 use super::Bus;
-use super::fan_out::balancing_key;
+use super::fan_out::{FanOut, balancing_key};
 use super::sinks::Sinks;
 use crate::ack_groups::hand_over::{STEPS_AT_ONCE, Taker};
 use crate::ack_groups::members::Member;
@@ -81,7 +81,7 @@ impl Bus {
         let Some(cause) = waiting.and_then(|task| task.relocation) else { return };
         let mut task = ack_groups.tasks.remove(&id).expect("the task was just found");
         let taker = if !ack_groups.accepts_acks
-            || self.sinks.limits.shards == 1
+            || self.sinks.limits.shards == 1 && !self.sinks.links.is_enabled
             || !self.accounts.has(task.account)
         {
             Taker::Nobody
@@ -137,6 +137,13 @@ impl Bus {
         });
         let is_preferred = |shard| home.map_or_else(|| is_untried(shard), |home| home == shard);
         let taker = ack_groups.taker(members, (task, group.changes_elsewhere), is_preferred, turn);
+        if taker == Taker::Nobody {
+            let publication = &Publication { deliveries: task.attempts, ..publication };
+            let (peers, message) =
+                (match_set.peers.of(Some(&members.name)), Message { subject: &task.subject, publication });
+            let mut fan_out = FanOut { sinks: &mut self.sinks, subject_hash, hops: 0, foreign: false };
+            return fan_out.offer_to_peer(peers, (id, task.group, Some(cause)), &message, turn);
+        }
         let Taker::Shard(shard) = taker else { return taker };
         let tried_here = task.tried.iter().map(|&connection| (*own, connection));
         let tried = tried_here.chain(task.tried_elsewhere.iter().copied()).collect();
@@ -188,7 +195,7 @@ impl Bus {
     }
 
     /// Takes an offered message if a local member is likely to process it. Returns its new id.
-    fn adopt(
+    pub(super) fn adopt(
         &mut self,
         offer: MeshPublish<'_>,
         cause: Cause,

@@ -295,3 +295,22 @@ fn an_import_on_the_hub_connects_two_accounts_of_one_leaf_node() {
     world.client(1, "A", &plain("s", 10));
     assert_eq!(world.messages(subscriber).len(), 10);
 }
+
+#[test]
+fn the_messages_of_a_failing_member_move_to_another_server() {
+    for mut world in World::each(6) {
+        world.cluster(2);
+        let [failing, healthy] =
+            [0, 1].map(|host| world.client(host, "", "SUB s w;ack;wait=1s;inflight=8 1\r\n"));
+        world.client(0, "", &plain("s", 100));
+        let mut done = Vec::new();
+        for _ in 0..100 {
+            if world.seed.is_multiple_of(2) {
+                answer(&mut world, failing, "-NAK");
+            }
+            done.extend(answer(&mut world, healthy, "+ACK"));
+            world.run(100 * MILLISECOND);
+        }
+        assert_eq!((done.len(), BTreeSet::from_iter(&done).len()), (100, 100));
+    }
+}

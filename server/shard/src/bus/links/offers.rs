@@ -1,4 +1,4 @@
-//! Hands an ack group's messages to another ringbolt server when this one has no member left for them.
+//! Hands an ack group's messages to another ringbolt server when this one has no working member for them.
 //!
 //! An offer is a message frame with the queue list `$RB.offer TICKET DELIVERIES GROUP`, which no subscriber
 //! sees. The answer is an empty frame with `$RB.taken TICKET` or `$RB.refused TICKET`. The sender keeps the
@@ -17,12 +17,15 @@ use crate::collections::slot_map::Key;
 use crate::event::turn::Turn;
 use crate::limits::SHARDS_MAX;
 use crate::message::mesh_batch::{MeshPublish, OfferAnswer, Recipient, Routing};
-use crate::message::retained::TaskId;
+use crate::message::retained::{Cause, TaskId};
 use crate::message::source::Source;
 use crate::message::{Message, Publication};
 use crate::router::PeerInterest;
 
 const OFFER: &str = "$RB.offer";
+/// These replace the first word if the sender has members, but they fail.
+const RETRY: &str = "$RB.retry";
+const BACKLOG: &str = "$RB.backlog";
 const TAKEN: &str = "$RB.taken";
 const REFUSED: &str = "$RB.refused";
 
@@ -37,7 +40,7 @@ impl FanOut<'_> {
     pub fn offer_to_peer(
         &mut self,
         members: &[PeerInterest],
-        (task, group): (TaskId, Key),
+        (task, group, cause): (TaskId, Key, Option<Cause>),
         message: &Message<'_>,
         turn: &mut Turn<'_>,
     ) -> Taker {
@@ -54,7 +57,8 @@ impl FanOut<'_> {
         let Some(link) = self.draw(0, &able, super::choice::balancing_key(name, message, turn), turn) else {
             return Taker::Nobody;
         };
-        let queues = format!("{OFFER} {}.{task} {} {name}", self.sinks.own, message.publication.deliveries);
+        let verb = cause.map_or(OFFER, |cause| if cause == Cause::Retry { RETRY } else { BACKLOG });
+        let queues = format!("{verb} {}.{task} {} {name}", self.sinks.own, message.publication.deliveries);
         if link.is_congested.get()
             || !self.sinks.ack_groups.offers.admits(PEERS, group)
             || !self.send_on(link, queues.as_bytes(), message, turn)
@@ -70,6 +74,13 @@ impl Sinks {
     pub(super) fn close_offer(&mut self, link: LinkId, task: TaskId, is_taken: bool) {
         if self.links.offers.get(&task).is_some_and(|&(asked, _)| asked == link) {
             self.links.offers.remove(&task);
+            let ack_groups = &mut self.ack_groups;
+            if let Some(moved) =
+                ack_groups.tasks.get(&task).filter(|own| is_taken && own.relocation == Some(Cause::Backlog))
+            {
+                ack_groups.relocations.probes.push(moved.group);
+                ack_groups.unsettled = true;
+            }
             self.ack_groups.offer_answered(
                 PEERS,
                 task,
@@ -94,12 +105,15 @@ impl Bus {
     #[cold]
     pub fn receive_offer(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> Option<()> {
         let mut words = str::from_utf8(publication.source().queues).ok()?.split(' ');
-        let (verb, ticket) =
-            (words.next().filter(|verb| [OFFER, TAKEN, REFUSED].contains(verb))?, words.next()?);
+        let (verb, ticket) = (
+            words.next().filter(|verb| [OFFER, RETRY, BACKLOG, TAKEN, REFUSED].contains(verb))?,
+            words.next()?,
+        );
         let (shard, task) = ticket.split_once('.')?;
         let (shard, task): (ShardId, TaskId) = (shard.parse().ok()?, task.parse().ok()?);
         turn.charge(RETAIN_STEPS);
-        if verb != OFFER {
+        let cause = (verb != OFFER).then_some(if verb == RETRY { Cause::Retry } else { Cause::Backlog });
+        if verb == TAKEN || verb == REFUSED {
             let note = Note::OfferAnswered { link: publication.publisher, task, is_taken: verb == TAKEN };
             return (usize::from(shard) < self.limits().shards).then(|| self.tell_shard(shard, note, turn));
         }
@@ -116,19 +130,31 @@ impl Bus {
         });
         let message = Message { subject: &subject, publication: &publication };
         if !shard.is_some_and(|shard| {
-            shard != own && fan_out.relay((shard, Some(name)), &Relay::Offer(ticket), &message, turn)
+            shard != own && fan_out.relay((shard, Some(name)), &Relay::Offer(ticket, cause), &message, turn)
         }) {
             let way =
                 Routing { subject_hash, plain: false, recipient: Some(Recipient::Group(name)), hops: 0 };
-            self.answer_offer(ticket, MeshPublish { subject: subject.as_bytes(), publication, way }, turn);
+            self.answer_offer(
+                (ticket, cause),
+                MeshPublish { subject: subject.as_bytes(), publication, way },
+                turn,
+            );
         }
         Some(())
     }
 
-    pub(super) fn answer_offer(&mut self, ticket: &str, offer: MeshPublish<'_>, turn: &mut Turn<'_>) {
+    pub(super) fn answer_offer(
+        &mut self,
+        (ticket, cause): (&str, Option<Cause>),
+        offer: MeshPublish<'_>,
+        turn: &mut Turn<'_>,
+    ) {
         let Publication { publisher: link, account, .. } = offer.publication;
-        let is_taken =
-            self.sinks.ack_groups.accepts_acks && self.take_over(offer, turn) == OfferAnswer::Taken;
+        let is_taken = self.sinks.ack_groups.accepts_acks
+            && match cause {
+                None => self.take_over(offer, turn) == OfferAnswer::Taken,
+                Some(cause) => self.adopt(offer, cause, Default::default(), turn).is_ok(),
+            };
         let queues = format!("{} {ticket}", if is_taken { TAKEN } else { REFUSED });
         // Permissions exempt this subject.
         let answer =

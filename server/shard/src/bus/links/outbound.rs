@@ -12,6 +12,7 @@ use crate::delivery::write_link::Frames;
 use crate::event::turn::Turn;
 use crate::mesh::Forwarded;
 use crate::message::mesh_batch::{Forward, Recipient, Record, Routing};
+use crate::message::retained::Cause;
 use crate::message::{Message, Payload, Publication};
 use crate::metrics::Counter;
 use crate::router::MatchSet;
@@ -31,7 +32,7 @@ pub enum Relay<'a> {
     /// Deliver it under the stored subject that its reply carries.
     Delivery,
     /// Take it into an ack group, and answer the peer with this ticket.
-    Offer(&'a str),
+    Offer(&'a str, Option<Cause>),
 }
 
 impl FanOut<'_> {
