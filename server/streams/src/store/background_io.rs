@@ -5,6 +5,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 const WRITE_BYTES_MAX: u64 = 256 << 10;
+/// Each write of zeros delays one flush, and makes room for one per block. At this size, fewer than one flush
+/// in a hundred is delayed.
+const ZEROS_BYTES_MAX: u64 = 1 << 20;
 
 /// Appends to a file. The bytes are shared with their owner until they are written.
 #[derive(Debug)]
@@ -54,7 +57,8 @@ impl Appender {
         if self.written == 0 && !std::mem::replace(&mut self.has_created, true) {
             return Some((self.file, Action::Create));
         }
-        let length = (left.min(WRITE_BYTES_MAX) as usize).next_multiple_of(BLOCK_BYTES);
+        let bytes_max = if self.pieces.is_empty() { ZEROS_BYTES_MAX } else { WRITE_BYTES_MAX };
+        let length = (left.min(bytes_max) as usize).next_multiple_of(BLOCK_BYTES);
         let (offset, mut bytes) = (self.written, Vec::with_capacity(length));
         while bytes.len() < length
             && let Some(piece) = self.pieces.front()
