@@ -134,11 +134,12 @@ impl Delivery {
         }
     }
 
-    /// Throttles a publisher, unless the subscriber has stalled.
+    /// Throttles a publisher, unless the subscriber has stalled. A link carries other clients' messages too,
+    /// so it is throttled only when memory runs short and messages would be dropped.
     fn throttle_for(&mut self, slot: u32, publisher: PublisherId, bytes: usize, turn: &mut Turn<'_>) {
         let stuck_nanos = self.receivers.at(slot).map(|receiver| receiver.outbox.stuck_nanos(turn.now));
         if stuck_nanos.is_none_or(|nanos| nanos < STALLED_AFTER_NANOS)
-            && !self.link_publishers.contains(&publisher)
+            && (self.pressure.is_throttling() || !self.link_publishers.contains(&publisher))
         {
             self.throttle(publisher, bytes, turn);
         }

@@ -301,3 +301,18 @@ fn a_leaf_node_cannot_get_around_its_permissions() {
     world.say(client, &["_R_.x", "jobs", "ok.q"].map(|subject| publish(subject, "", "")).concat());
     assert_eq!(world.text(peer), "LMSG ok.q 0\r\n\r\n");
 }
+
+#[test]
+fn a_route_is_throttled_before_a_steady_reader_loses_messages_to_memory_pressure() {
+    let mut world = World::new(2);
+    (world.shards_max, world.memory_bytes_max) = (1, 256 << 10);
+    world.cluster(1);
+    let (reader, route) =
+        (world.client(0, "", "SUB s 1\r\n"), fake_peer(&mut world, ROUTE_PORT, ROUTE_LOGIN));
+    world.write(route, format!("RMSG $G s 2000\r\n{:2000}\r\n", "!").repeat(500).as_bytes());
+    let received = (0..1000).map(|_| {
+        world.run(SECOND / 200);
+        world.text(reader).matches('!').count()
+    });
+    assert_eq!(received.sum::<usize>(), 500);
+}

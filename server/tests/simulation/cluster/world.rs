@@ -73,6 +73,7 @@ pub struct World {
     pub access: Access,
     pub shards_max: usize,
     pub rates: Rates,
+    pub memory_bytes_max: usize,
     dice: Random,
     clients: BTreeMap<Socket, NatsClient>,
 }
@@ -86,6 +87,7 @@ impl World {
             access: Access::default(),
             shards_max: 3,
             rates: Rates::default(),
+            memory_bytes_max: 1 << 30,
             dice,
             clients: BTreeMap::new(),
         }
@@ -112,6 +114,7 @@ impl World {
             piece_steps: some_pieces(self.seed),
             gathered_bytes_max: some_room(self.seed),
             rates: self.rates.clone(),
+            memory_bytes_max: self.memory_bytes_max,
             connections_max: 1024,
             subscriptions_max: 1024,
             outbox_bytes_max: 256 << 10,
