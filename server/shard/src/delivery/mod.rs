@@ -29,6 +29,7 @@ pub(crate) use buffer_pool::BufferPool;
 pub use segment::Segment;
 
 use crate::base::ids::{ConnectionId, HashSeed, Nanos, PublisherId, ShardId};
+use crate::base::lanes::Lane;
 use crate::budget::steps::TurnLength;
 use crate::collections::slot_map::Key;
 use crate::event::follow_up::FollowUp;
@@ -414,6 +415,16 @@ impl Delivery {
         let (lane, keeps_up) = (message.publication.lane(), receiver.outbox.keeps_up(turn.now));
         if exceeds_share && self.pressure.sheds_of(lane, keeps_up) {
             turn.counters.add(Counter::DropsEmergency, 1);
+            // Remote publishers are not held back until memory is short. A subscriber that expects every
+            // message is disconnected, as for a full outbox, so that it learns of the gap.
+            let policy = || policy.unwrap_or_else(|| self.limits.slow_consumer_for(message.subject));
+            if self.link_publishers.contains(&message.publication.publisher)
+                && lane as usize <= Lane::Normal as usize
+                && matches!(policy(), SlowConsumerPolicy::Hold | SlowConsumerPolicy::Disconnect)
+            {
+                let id = receiver.id;
+                self.disconnect(id, SlowConsumerCause::Memory, turn);
+            }
             return false;
         }
         let id = receiver.id;

@@ -303,16 +303,18 @@ fn a_leaf_node_cannot_get_around_its_permissions() {
 }
 
 #[test]
-fn a_route_is_throttled_before_a_steady_reader_loses_messages_to_memory_pressure() {
-    let mut world = World::new(2);
-    (world.shards_max, world.memory_bytes_max) = (1, 256 << 10);
-    world.cluster(1);
-    let (reader, route) =
-        (world.client(0, "", "SUB s 1\r\n"), fake_peer(&mut world, ROUTE_PORT, ROUTE_LOGIN));
-    world.write(route, format!("RMSG $G s 2000\r\n{:2000}\r\n", "!").repeat(500).as_bytes());
-    let received = (0..1000).map(|_| {
-        world.run(SECOND / 200);
-        world.text(reader).matches('!').count()
-    });
-    assert_eq!(received.sum::<usize>(), 500);
+fn under_memory_pressure_a_reader_gets_all_messages_of_a_route_or_is_disconnected() {
+    for (pause, keeps_up) in [(SECOND / 200, true), (SECOND / 20, false)] {
+        let mut world = World::new(2);
+        (world.shards_max, world.memory_bytes_max) = (1, 256 << 10);
+        world.cluster(1);
+        let reader = world.client(0, "", "SUB s 1\r\n");
+        let route = fake_peer(&mut world, ROUTE_PORT, ROUTE_LOGIN);
+        world.write(route, format!("RMSG $G s 2000\r\n{:2000}\r\n", "!").repeat(500).as_bytes());
+        let received = (0..1000).map(|_| {
+            world.run(pause);
+            world.text(reader).matches('!').count()
+        });
+        assert_eq!((received.sum::<usize>() == 500, world.is_closed(reader)), (keeps_up, !keeps_up));
+    }
 }
