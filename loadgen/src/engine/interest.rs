@@ -100,7 +100,11 @@ impl Probe {
                 None => packed.append(&mut self.out),
             }
             self.stream.write_all(&packed)?;
-            let length = self.stream.read(&mut buffer)?;
+            let length = match self.stream.read(&mut buffer) {
+                // Closing an io_uring instance interrupts the thread that used it.
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
+                result => result?,
+            };
             self.unparsed.extend_from_slice(match &mut self.wire {
                 _ if length == 0 => return Err("the server closed the connection".into()),
                 Some(wire) => wire.unpack(&mut buffer[..length], &mut plain).map(|()| &plain)?,
