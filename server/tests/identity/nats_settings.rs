@@ -41,6 +41,8 @@ fn every_setting_is_reachable_by_flag_then_file_then_environment() {
         ] {
             let parsed = flags::parse(line.split_whitespace().map(str::to_owned)).expect("known flags");
             let (sources, _, errors) = sources(&parsed, &given);
+            // `-cluster` is also a flag of nats-server, and takes a URL with a default port.
+            let expected = if (flag, expected) == ("cluster", "flag") { "flag:6222" } else { expected };
             assert_eq!((sources.value(setting.key), errors), (Some(expected), Vec::new()), "{flag}: {line}");
         }
         assert!(flags::help().contains(&format!(" -{flag}")), "{flag}");
