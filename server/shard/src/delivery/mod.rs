@@ -413,21 +413,11 @@ impl Delivery {
         let more = if self.pressure.is_over() { bytes } else { 0 };
         let exceeds_share = receiver.outbox.held_bytes() + more > fair_bytes;
         let (lane, keeps_up) = (message.publication.lane(), receiver.outbox.keeps_up(turn.now));
+        let id = receiver.id;
         if exceeds_share && self.pressure.sheds_of(lane, keeps_up) {
-            turn.counters.add(Counter::DropsEmergency, 1);
-            // Remote publishers are not held back until memory is short. A subscriber that expects every
-            // message is disconnected, as for a full outbox, so that it learns of the gap.
-            let policy = || policy.unwrap_or_else(|| self.limits.slow_consumer_for(message.subject));
-            if self.link_publishers.contains(&message.publication.publisher)
-                && lane as usize <= Lane::Normal as usize
-                && matches!(policy(), SlowConsumerPolicy::Hold | SlowConsumerPolicy::Disconnect)
-            {
-                let id = receiver.id;
-                self.disconnect(id, SlowConsumerCause::Memory, turn);
-            }
+            self.shed(id, policy, message, turn);
             return false;
         }
-        let id = receiver.id;
         let most = self.limits.outbox_bytes_max;
         for _ in 0..EXPIRED_FOR_ROOM_MAX {
             if receiver.outbox.queued_bytes() + bytes <= most {
@@ -468,6 +458,26 @@ impl Delivery {
                 // The publisher may be this subscriber, and the FLOW frame may have overflowed its outbox.
                 self.receivers.at(slot).is_some_and(|receiver| receiver.open)
             }
+        }
+    }
+
+    /// Drops a message under memory pressure.
+    fn shed(
+        &mut self,
+        id: ConnectionId,
+        policy: Option<SlowConsumerPolicy>,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        turn.counters.add(Counter::DropsEmergency, 1);
+        // Remote publishers are not held back until memory is short. A subscriber that expects every
+        // message is disconnected, as for a full outbox, so that it learns of the gap.
+        let policy = || policy.unwrap_or_else(|| self.limits.slow_consumer_for(message.subject));
+        if self.link_publishers.contains(&message.publication.publisher)
+            && message.publication.lane() as usize <= Lane::Normal as usize
+            && matches!(policy(), SlowConsumerPolicy::Hold | SlowConsumerPolicy::Disconnect)
+        {
+            self.disconnect(id, SlowConsumerCause::Memory, turn);
         }
     }
 

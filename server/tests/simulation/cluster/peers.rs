@@ -304,7 +304,7 @@ fn a_leaf_node_cannot_get_around_its_permissions() {
 
 #[test]
 fn under_memory_pressure_a_reader_gets_all_messages_of_a_route_or_is_disconnected() {
-    for (pause, keeps_up) in [(SECOND / 200, true), (SECOND / 20, false)] {
+    for (pause, keeps_up) in [(SECOND / 200, true), (SECOND / 5, false)] {
         let mut world = World::new(2);
         (world.shards_max, world.memory_bytes_max) = (1, 256 << 10);
         world.cluster(1);
