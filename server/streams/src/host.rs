@@ -1,6 +1,7 @@
 //! All that streams can ask of the shard they live on.
 
 use crate::content::Content;
+use crate::node::{Lane, NodeId};
 use crate::settings::AccountLimits;
 use crate::store::disk::Operation;
 use serde::{Deserialize, Serialize};
@@ -161,6 +162,17 @@ pub trait Host {
     fn allowance(&mut self, account: &str) -> Option<AccountLimits>;
 
     fn report(&mut self, incident: Incident, words: std::fmt::Arguments<'_>);
+
+    /// Sends a frame to [`crate::Streams::receive`] on another node. It may be lost, but never duplicated.
+    fn send_to_node(&mut self, _node: NodeId, _lane: Lane, _frame: Vec<u8>) {}
+
+    /// Whether this shard has several megabytes of frames queued for a node. Senders poll it.
+    fn is_congested(&mut self, _node: NodeId) -> bool {
+        false
+    }
+
+    /// Logs an event of the cluster.
+    fn log(&mut self, _is_warning: bool, _words: std::fmt::Arguments<'_>) {}
 }
 
 /// Of one shard.

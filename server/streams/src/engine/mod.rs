@@ -3,6 +3,7 @@
 mod admission;
 mod backup;
 mod cache;
+mod cluster_entry_points;
 mod disk_reads;
 mod entry_points;
 mod group_commit;

@@ -47,6 +47,11 @@ pub(crate) fn run(files: &mut dyn Files, file: FileName, action: Action) -> Resu
 }
 
 impl Root {
+    /// The id under which this store takes part in a cluster.
+    pub fn node_id(&self) -> crate::node::NodeId {
+        crate::node::NodeId(frame::seed(self.store, u64::MAX, 0))
+    }
+
     pub(crate) fn salt(&self, kind: FileKind) -> u64 {
         frame::seed(self.store, self.volume.into(), kind as u64)
     }

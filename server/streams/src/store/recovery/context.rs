@@ -43,6 +43,11 @@ impl Recovered {
         self.store.has_failed
     }
 
+    /// Whether the volume has been part of a cluster. Only [`crate::Streams::clustered`] can serve it.
+    pub fn is_clustered(&self) -> bool {
+        !self.replicas.is_empty()
+    }
+
     pub fn listings(&self) -> Vec<Listing> {
         let listing = |(&number, machine): (&u64, &Machine)| {
             Listing::new(StreamId { volume: self.volume(), number }, &machine.birth.account, &machine.config)
