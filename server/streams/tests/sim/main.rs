@@ -5,6 +5,7 @@
 mod backup;
 mod bounds;
 mod client;
+mod cluster;
 mod copiers;
 mod disk_errors;
 mod follower;

@@ -1,0 +1,93 @@
+//! The queues of all pending events, and the links between nodes.
+
+use crate::world::MILLISECOND;
+use ringbolt_streams::sim::Dice;
+use ringbolt_streams::{Lane, NodeId, Operation, Tag};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+const CONGESTED_BYTES: usize = 4 << 20;
+
+/// Events of one channel keep their order. Different channels interleave at random.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Channel {
+    Client,
+    Notes { from: u16, to: u16 },
+    Frames { node: usize, shard: u16, lane: Lane },
+    Disk { shard: u16, tag: Tag },
+}
+
+pub struct Request {
+    pub subject: String,
+    pub reply: String,
+    pub headers: String,
+    pub payload: String,
+}
+
+pub enum Event {
+    Request(Request),
+    Note(Vec<u8>),
+    Frame(NodeId, Vec<u8>),
+    Disk(Operation),
+}
+
+#[derive(Default)]
+pub struct Network {
+    /// Events and their arrival times, by receiving node. No queue is empty.
+    pub queues: BTreeMap<(usize, Channel), VecDeque<(u64, Event)>>,
+    /// The nodes that run as cluster members.
+    pub addresses: BTreeMap<NodeId, usize>,
+    /// Links, as sender and receiver, that drop frames, hold them back, or report congestion.
+    pub cut: BTreeSet<(usize, usize)>,
+    pub held: BTreeSet<(usize, usize)>,
+    pub congested: BTreeSet<(usize, usize)>,
+    /// A frame takes up to this long, plus the time for its bytes.
+    pub latency: u64,
+    pub nanos_per_byte: u64,
+    pub loss_percent: usize,
+    pub frames_sent: u64,
+    pub bytes_sent: usize,
+    /// If set, it collects the frames that are sent.
+    pub captured: Option<Vec<Vec<u8>>>,
+}
+
+impl Network {
+    pub fn new() -> Network {
+        Network { latency: MILLISECOND, nanos_per_byte: 1, ..Network::default() }
+    }
+
+    pub fn push(&mut self, node: usize, channel: Channel, at: u64, event: Event) {
+        self.queues.entry((node, channel)).or_default().push_back((at, event));
+    }
+
+    pub fn pop(&mut self, node: usize, channel: Channel) -> Event {
+        let queue = self.queues.get_mut(&(node, channel)).expect("the channel has a queue");
+        let (_, event) = queue.pop_front().expect("no queue is empty");
+        if queue.is_empty() {
+            self.queues.remove(&(node, channel));
+        }
+        event
+    }
+
+    pub fn arrival(&self, key: (usize, Channel), bytes: usize, now: u64, dice: &mut Dice) -> u64 {
+        let previous = self.queues.get(&key).and_then(VecDeque::back).map_or(0, |(at, _)| *at);
+        previous.max(now + jitter(self.latency, dice)) + bytes as u64 * self.nanos_per_byte
+    }
+
+    pub fn is_congested(&self, (node, shard): (usize, u16), to: usize) -> bool {
+        let queue = self.queues.get(&(to, Channel::Frames { node, shard, lane: Lane::Data }));
+        let lengths = queue.into_iter().flatten().map(|(_, event)| match event {
+            Event::Frame(_, frame) => frame.len(),
+            _ => 0,
+        });
+        self.congested.contains(&(node, to)) || lengths.sum::<usize>() > CONGESTED_BYTES
+    }
+
+    pub fn has_route(&self, one: usize, other: usize) -> bool {
+        !self.cut.contains(&(one, other)) && !self.cut.contains(&(other, one))
+    }
+}
+
+/// A duration between a quarter of `most` and all of it.
+pub fn jitter(most: u64, dice: &mut Dice) -> u64 {
+    most - dice.below((most * 3 / 4) as usize + 1) as u64
+}
