@@ -7,7 +7,10 @@ use ringbolt_streams::sim::{Disk, Fault};
 use ringbolt_streams::{FileKind, FileName, Mode, Reach, Sizes, StreamId};
 use std::process::Command;
 
-fn fixture(name: &str) -> Disk {
+/// Just after the fixtures were recorded, so that nothing in them expires.
+pub const RECORDED: u64 = 1_798_533_730 * SECOND;
+
+pub fn fixture(name: &str) -> Disk {
     let archive = format!("{}/../tests/fixtures/0.1.0/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     let tar = |arguments: &[&str]| Command::new("tar").args(arguments).output().expect("tar runs").stdout;
     let mut disk = Disk::default();
@@ -22,8 +25,7 @@ fn fixture(name: &str) -> Disk {
 fn world_on(disk: &Disk, seed: usize) -> World {
     let mut world = World::new(seed as u64);
     (world.disk, world.settings.sizes, world.account) = (disk.clone(), Sizes::default(), "SHOP");
-    // Just after the fixtures were recorded, so that nothing in them expires.
-    world.clock.unix = 1_798_533_730 * SECOND;
+    world.clock.unix = RECORDED;
     world.bus.reaches.extend(["pushed", "$GROUP.A", "$GROUP.B"].map(|to| (to.to_owned(), Reach::Nobody)));
     world
 }

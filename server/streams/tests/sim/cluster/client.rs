@@ -223,6 +223,24 @@ impl Cluster {
         std::array::from_fn(|offset| (leader + offset) % self.nodes.len())
     }
 
+    #[track_caller]
+    pub fn move_leader(&mut self, name: &str, to: usize) {
+        self.wait_for("a leadership transfer", |cluster| {
+            if cluster.current_leader(name) != Some(to) {
+                let body = json!({ "placement": { "preferred": format!("n{to}") } });
+                cluster.api(to, &format!("STREAM.LEADER.STEPDOWN.{name}"), body);
+            }
+            cluster.pass(SECOND / 10);
+            cluster.current_leader(name) == Some(to)
+        });
+    }
+
+    /// The nodes that store a stream.
+    pub fn holders(&self, name: &str) -> Vec<usize> {
+        let holds = |(streams, id)| sim::log_bounds(streams, id).is_some();
+        self.all().filter(|&node| self.nodes[node].locate(name).is_some_and(holds)).collect()
+    }
+
     /// The running nodes that the leader counts as voters.
     pub fn voters(&self, name: &str) -> Vec<usize> {
         let view = self.current_leader(name).and_then(|leader| self.nodes[leader].view(name));

@@ -67,6 +67,7 @@ impl Node {
 
 #[derive(Default)]
 pub struct Invariants {
+    pub is_disabled: bool,
     views: BTreeMap<(usize, String), View>,
 }
 

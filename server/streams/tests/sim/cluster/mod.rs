@@ -3,10 +3,18 @@
 
 #![allow(dead_code)]
 
+mod adoption;
 mod basics;
 mod client;
 mod faults;
+mod history;
 mod host;
 mod invariants;
+mod load_schedules;
+mod log_schedules;
+mod membership_schedules;
 mod network;
+mod operations;
+mod random;
+mod workload;
 mod world;

@@ -10,7 +10,8 @@ use ringbolt_streams::{Clock, ClusterSettings, Done, Files, Incoming, NodeId, Op
 use ringbolt_testkit::seeds;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-pub const ACCOUNT: &str = "A";
+/// The account of the format 1 fixtures.
+pub const ACCOUNT: &str = "SHOP";
 /// More events than this at one instant are a busy loop.
 const BURST_MAX: u64 = 300_000;
 /// How long a healthy cluster may take to reach an expected state.
@@ -28,6 +29,7 @@ pub struct Node {
     pub listeners: Listeners,
     pub disk: Disk,
     pub disk_latency: u64,
+    pub disk_operations: u64,
     pub is_disk_hung: bool,
     pub is_paused: bool,
     /// How far the node's clocks are ahead of simulated time.
@@ -92,6 +94,7 @@ impl Cluster {
             listeners: Listeners::new(),
             disk: Disk::default(),
             disk_latency: MILLISECOND,
+            disk_operations: 0,
             is_disk_hung: false,
             is_paused: false,
             skew: Clock { now: 0, unix: 1_800_000_000 * SECOND + dice.below(2000) as u64 * MILLISECOND },
@@ -191,6 +194,7 @@ impl Cluster {
             }
             (Channel::Disk { shard, .. }, Event::Disk(Operation { tag, file, action })) => {
                 self.env.trace(3, node, format_args!("{tag:?} {file}"));
+                self.nodes[node].disk_operations += 1;
                 let done = Done { tag, result: self.nodes[node].disk.run(file, action) };
                 self.enter((node, shard), |streams, host, clock| streams.disk(done, host, clock));
             }

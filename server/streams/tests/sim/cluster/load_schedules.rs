@@ -1,0 +1,153 @@
+//! Failure schedules with degraded disks, degraded links and heavy load.
+
+use super::client::is_success;
+use super::invariants::META;
+use super::world::{Cluster, each_seed};
+use crate::client::stream_config;
+use crate::world::{MILLISECOND, SECOND};
+use ringbolt_streams::Sizes;
+use serde_json::json;
+
+fn terms(cluster: &Cluster) -> [Option<u64>; 2] {
+    ["S", META].map(|name| cluster.nodes.iter().filter_map(|node| Some(node.view(name)?.term)).max())
+}
+
+fn with_real_sizes(seed: u64) -> Cluster {
+    let mut cluster = Cluster::new(seed, 3);
+    cluster.nodes.iter_mut().for_each(|node| node.settings.sizes = Sizes::default());
+    cluster.form();
+    cluster.create("S", json!({ "num_replicas": 3 }));
+    cluster
+}
+
+#[test]
+fn s13_writes_proceed_when_one_disk_fills_slows_or_hangs() {
+    each_seed(6, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({}));
+        let roles: [usize; 3] = cluster.roles("S");
+        let victim = &mut cluster.nodes[roles[seed as usize % 2]];
+        match seed % 3 {
+            0 => victim.disk.capacity = Some(0),
+            1 => victim.disk_latency = 400 * MILLISECOND,
+            _ => victim.is_disk_hung = true,
+        }
+        let stored = (0..60).flat_map(|_| cluster.fill(roles[2], "S", 5)).collect();
+        cluster.heal();
+        cluster.assert_holds("S", 3, &stored);
+    });
+}
+
+#[test]
+fn s13_slow_disks_neither_depose_a_leader_nor_prevent_an_election() {
+    each_seed(3, |seed| {
+        let mut cluster = with_real_sizes(seed);
+        cluster.nodes.iter_mut().for_each(|node| node.disk_latency = 400 * MILLISECOND);
+        let (before, [leader, other]) = (terms(&cluster), cluster.roles("S"));
+        (0..5).for_each(|_| drop(cluster.fill(other, "S", 2)));
+        assert_eq!(terms(&cluster), before);
+        cluster.kill(leader);
+        assert_eq!(cluster.fill(other, "S", 1).keys().next(), Some(&11));
+    });
+}
+
+#[test]
+fn s13_a_leaderless_group_does_not_pin_the_log_of_its_volume() {
+    each_seed(2, |seed| {
+        let mut cluster = Cluster::new(seed, 3);
+        cluster.nodes.iter_mut().for_each(|node| node.shard_count = 1);
+        cluster.form();
+        cluster.create("S", json!({ "num_replicas": 3 }));
+        cluster.create("BUSY", json!({ "max_msgs": 10 }));
+        let (node, stored) = (cluster.holders("BUSY")[0], cluster.fill(0, "S", 3));
+        cluster.move_leader("S", node);
+        cluster.isolate(&[node]);
+        cluster.send(node, "S.a", "", "uncommitted");
+        for _ in 0..400 {
+            assert!(is_success(&cluster.publish(node, "BUSY.a", "", &"x".repeat(8000))));
+            cluster.pass(10 * MILLISECOND);
+        }
+        assert!(cluster.nodes[node].disk.used() < 1 << 20);
+        cluster.heal();
+        cluster.assert_holds("S", 3, &stored);
+    });
+}
+
+#[test]
+fn s14_one_way_cuts_cause_no_election_storm() {
+    each_seed(12, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({}));
+        cluster.pass(seed / 6 % 2 * 3 * SECOND);
+        let [leader, follower, client] = cluster.roles("S");
+        let cuts = [
+            [(leader, follower); 2],
+            [(follower, leader); 2],
+            [(leader, follower), (leader, client)],
+            [(follower, leader), (client, leader)],
+            [(leader, follower), (client, follower)],
+            [(follower, leader), (follower, client)],
+        ];
+        cuts[seed as usize % 6].into_iter().for_each(|(from, to)| cluster.cut(from, to));
+        let (before, mut stored) = (terms(&cluster), cluster.fill(client, "S", 1));
+        for _ in 0..4 {
+            cluster.pass(2 * SECOND);
+            stored.extend(cluster.fill(client, "S", 1));
+        }
+        cluster.heal();
+        cluster.assert_holds("S", 3, &stored);
+        for (before, after) in before.into_iter().zip(terms(&cluster)) {
+            assert!(after <= before.map(|term| term + 4), "from term {before:?} to {after:?}");
+        }
+    });
+}
+
+#[test]
+fn s14_a_flood_and_a_32_mib_message_cause_no_election() {
+    each_seed(1, |seed| {
+        let mut cluster = with_real_sizes(seed);
+        cluster.invariants.is_disabled = true;
+        // The large message occupies a link for two election timeouts.
+        cluster.env.network.nanos_per_byte = 10;
+        let (before, [_, client]) = (terms(&cluster), cluster.roles("S"));
+        cluster.fill(client, "S", 10_000);
+        let ack = cluster.publish(client, "S.large", "", &"x".repeat((32 << 20) - 100));
+        assert_eq!(ack["seq"], 10_001, "{ack}");
+        let inbox = cluster.call(client, "DIRECT.GET.S", json!({ "seq": 10_001 }));
+        assert_eq!(cluster.answer(&inbox).map(|sent| sent.payload.len()), Some((32 << 20) - 100));
+        cluster.converge("S", 3);
+        assert_eq!(terms(&cluster), before);
+    });
+}
+
+#[test]
+fn s14_the_death_of_a_node_with_many_quiesced_groups_costs_one_election_each() {
+    let groups = if ringbolt_testkit::is_long() { 10_000 } else { 200 };
+    let mut cluster = with_real_sizes(ringbolt_testkit::seeds::first());
+    cluster.invariants.is_disabled = true;
+    let frames_per_second = |cluster: &mut Cluster| {
+        cluster.pass(5 * SECOND);
+        let before = cluster.env.network.frames_sent;
+        cluster.pass(SECOND);
+        cluster.env.network.frames_sent - before
+    };
+    let names: Vec<String> = (0..groups).map(|number| format!("G{number}")).collect();
+    for batch in names.chunks(50) {
+        let create = |name: &String| {
+            let config = stream_config(name, json!({ "num_replicas": 3 }));
+            cluster.call(0, &format!("STREAM.CREATE.{name}"), config)
+        };
+        for inbox in batch.iter().map(create).collect::<Vec<String>>() {
+            let answer = cluster.json_answer(&inbox);
+            assert!(is_success(&answer), "{answer}");
+        }
+    }
+    assert!(frames_per_second(&mut cluster) < 1000);
+    assert!(cluster.gauge(|gauges| gauges.quiesced) >= 3 * groups);
+    let led: u64 = cluster.nodes[0].shards.iter().map(|streams| streams.cluster_gauges().leaders).sum();
+    cluster.kill(0);
+    let before = cluster.gauge(|gauges| gauges.elections_won);
+    assert!(frames_per_second(&mut cluster) < 1000);
+    assert!(names.iter().all(|name| cluster.current_leader(name).is_some()));
+    let elections = cluster.gauge(|gauges| gauges.elections_won) - before;
+    assert!(led > groups / 5 && elections <= led + led / 20 + 1, "{elections} elections for {led} groups");
+    assert!(cluster.gauge(|gauges| gauges.quiesced) >= 2 * groups, "groups quiesce without the dead node");
+}

@@ -1,0 +1,172 @@
+//! Random faults under a random workload, on three and five nodes.
+
+use super::invariants::META;
+use super::workload::{PERMANENT, Workload};
+use super::world::{Cluster, each_seed};
+use crate::world::{MILLISECOND, SECOND};
+use ringbolt_streams::sim::Fault;
+use ringbolt_streams::{FileKind, SyncPolicy};
+use std::panic::catch_unwind;
+
+const ACTIONS: usize = 200;
+
+fn break_network(cluster: &mut Cluster, node: usize) {
+    let (count, dice, network) = (cluster.nodes.len(), &mut cluster.env.dice, &mut cluster.env.network);
+    let other = (node + 1 + dice.below(count - 1)) % count;
+    match dice.below(9) {
+        0..3 => cluster.isolate(&[node]),
+        3 => cluster.isolate(&[node, other]),
+        4 => cluster.cut(node, other),
+        5 => drop(network.held.insert(dice.pick(&[(node, other), (other, node)]))),
+        6 => drop(network.congested.insert((node, other))),
+        7 => network.loss_percent = dice.pick(&[2, 10, 40]),
+        _ => network.latency = dice.pick(&[10, 100]) * MILLISECOND,
+    }
+    let network = &cluster.env.network;
+    let state = (&network.held, &network.congested, network.loss_percent, network.latency);
+    cluster.env.trace(1, node, format_args!("== held, congested, loss, latency: {state:?}"));
+}
+
+fn degrade_node(cluster: &mut Cluster, node: usize) {
+    let (own, dice) = (&mut cluster.nodes[node], &mut cluster.env.dice);
+    let fault = dice.pick(&["pause", "pause", "hung disk", "slow disk", "full disk", "disk error", "clock"]);
+    match fault {
+        "pause" => own.is_paused = true,
+        "hung disk" => own.is_disk_hung = true,
+        "slow disk" => own.disk_latency = dice.pick(&[20, 400]) * MILLISECOND,
+        "full disk" => own.disk.capacity = Some(own.disk.used() + dice.below(9000)),
+        "disk error" => {
+            let kinds = [Fault::Write, Fault::Short, Fault::Sync, Fault::Full, Fault::Busy];
+            own.disk.fault = Some((dice.below(6), dice.pick(&kinds)));
+        }
+        _ => own.skew.unix = own.skew.unix + dice.below(200) as u64 * SECOND - 100 * SECOND,
+    }
+    cluster.env.trace(1, node, format_args!("== {fault}"));
+}
+
+fn inject_fault(cluster: &mut Cluster, may_wipe: &mut bool) {
+    let dice = &mut cluster.env.dice;
+    let (any, name) = (dice.below(cluster.nodes.len()), dice.pick(&PERMANENT));
+    let (name, choice) = (dice.pick(&[name, name, META, ""]), dice.below(24));
+    let node = cluster.current_leader(name).unwrap_or(any);
+    match choice {
+        _ if !cluster.is_up(node) => cluster.start(node),
+        0..5 => break_network(cluster, node),
+        5..9 => degrade_node(cluster, node),
+        9 => cluster.kill(node),
+        10 => cluster.lose_power(node),
+        11 | 12 => cluster.reboot(node),
+        13 => cluster.all().for_each(|node| cluster.reboot(node)),
+        14 | 15 if std::mem::take(may_wipe) => {
+            cluster.wipe(node);
+            cluster.start(node);
+        }
+        16 => {
+            cluster.heal();
+            cluster.stop(node);
+        }
+        17 => cluster.heal_network(),
+        _ => cluster.heal(),
+    }
+}
+
+/// Ends all faults. A volume that had an I/O error needs a restart.
+fn recover(cluster: &mut Cluster) {
+    cluster.heal();
+    for node in cluster.all() {
+        if cluster.nodes[node].shards.iter().any(|streams| streams.gauges().volumes_failed > 0) {
+            cluster.reboot(node);
+        }
+    }
+    cluster.form();
+}
+
+pub fn cluster_for(seed: u64) -> Cluster {
+    let mut cluster = Cluster::new(seed, if seed % 4 == 3 { 5 } else { 3 });
+    for node in &mut cluster.nodes {
+        node.turn_steps = cluster.env.dice.pick(&[40, 10_000, 10_000]);
+        node.settings.sizes.chunk_bytes = cluster.env.dice.pick(&[128, 512, 8192]);
+        node.settings.sizes.checkpoint_bytes = cluster.env.dice.pick(&[48 << 10, 256 << 10]);
+    }
+    cluster
+}
+
+/// Returns the number of answers that were checked during the faults.
+pub fn run(cluster: &mut Cluster) -> u64 {
+    // A stream with one replica survives neither a wipe nor a lazy sync policy.
+    let has_r1 = cluster.env.dice.one_in(3);
+    for node in cluster.nodes.iter_mut().filter(|_| !has_r1) {
+        node.settings.sync =
+            cluster.env.dice.pick(&[SyncPolicy::Always, SyncPolicy::Every(SECOND), SyncPolicy::Os]);
+    }
+    let counts = [3, cluster.nodes.len(), 1, 2][..if has_r1 { 4 } else { 2 }].to_vec();
+    cluster.form();
+    let (mut workload, mut may_wipe) = (Workload::new(cluster, counts), !has_r1);
+    let calm = cluster.env.dice.pick(&[6, 12, 30]);
+    for _ in 0..ACTIONS {
+        if cluster.env.dice.one_in(calm) {
+            inject_fault(cluster, &mut may_wipe);
+        }
+        workload.act(cluster);
+        match cluster.env.dice.below(200) {
+            0 => cluster.pass(3 * SECOND),
+            1..12 => cluster.pass(300 * MILLISECOND),
+            12..60 => cluster.pass(5 * MILLISECOND),
+            choice => cluster.steps(choice % 24),
+        }
+        workload.collect(cluster);
+    }
+    let answers = workload.answers;
+    recover(cluster);
+    workload.verify(cluster);
+    cluster.converge(META, cluster.nodes.len());
+    assert_eq!(cluster.gauge(|gauges| gauges.invalid_frames), 0);
+    answers
+}
+
+#[test]
+fn random_faults_break_no_promise_of_replication() {
+    let (mut runs, mut answers, mut events, mut nanos) = (0, 0, 0, 0);
+    each_seed(40, |seed| {
+        let mut cluster = cluster_for(seed);
+        answers += run(&mut cluster);
+        (runs, events, nanos) = (runs + 1, events + cluster.events, nanos + cluster.env.now);
+    });
+    println!("{runs} seeds: {answers} answers during faults, {events} events, {} s", nanos / SECOND);
+    assert!(runs < 20 || answers > runs * ACTIONS as u64 / 5, "too few requests succeed to test anything");
+}
+
+#[test]
+fn a_seed_determines_every_frame_and_answer() {
+    each_seed(4, |seed| {
+        let [first, second] = [seed; 2].map(cluster_for).map(|mut cluster| {
+            run(&mut cluster);
+            (cluster.events, cluster.env.digest)
+        });
+        assert_eq!(first, second);
+    });
+}
+
+#[test]
+fn the_history_check_detects_disks_that_ignore_syncs() {
+    let reports_loss = |seed| {
+        let mut cluster = Cluster::new(seed, 3);
+        // No checkpoint may save the messages, and only the clients may notice the loss.
+        cluster.nodes.iter_mut().for_each(|node| node.settings.sizes = Default::default());
+        cluster.invariants.is_disabled = true;
+        cluster.form();
+        let mut workload = Workload::new(&mut cluster, vec![3]);
+        cluster.pass(SECOND);
+        cluster.nodes.iter_mut().for_each(|node| node.disk.lies.extend([Some(FileKind::Wal)]));
+        (0..20).for_each(|_| workload.act(&mut cluster));
+        cluster.pass(SECOND);
+        for node in cluster.all() {
+            cluster.kill(node);
+            cluster.nodes[node].disk.keep_sectors(|_, _| false);
+        }
+        cluster.form();
+        let panic = catch_unwind(std::panic::AssertUnwindSafe(|| workload.verify(&mut cluster))).err();
+        panic.and_then(|panic| panic.downcast::<String>().ok()).is_some_and(|text| text.contains("lost"))
+    };
+    assert!((0..3).all(reports_loss));
+}

@@ -1,0 +1,304 @@
+//! Concurrent random clients, and the check of all their streams after a recovery.
+
+use super::client::{NO_LEADER, error_code, is_success, status};
+use super::history::{History, Read, Write};
+use super::world::Cluster;
+use crate::client::stream_config;
+use crate::world::{MILLISECOND, SECOND, Sent};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A log that is purged, its mirror, a KV bucket, and a work queue or interest stream.
+const LOG: &str = "L";
+const MIRROR: &str = "M";
+const BUCKET: &str = "K";
+const QUEUE: &str = "Q";
+/// One stream is created during the faults, one is deleted, and one is both, repeatedly.
+const NEW: &str = "N";
+const OLD: &str = "O";
+const CHURNED: &str = "X";
+pub const PERMANENT: [&str; 4] = [LOG, MIRROR, BUCKET, QUEUE];
+
+const ACK_WAIT: u64 = 500 * MILLISECOND;
+const WRONG_SEQUENCE: u64 = 10071;
+const NOT_FOUND: u64 = 10059;
+
+#[derive(Clone, Debug)]
+enum Pending {
+    Publish(String),
+    Get { subject: String, floor: u64 },
+    Pull { number: u64 },
+    Ack(u64),
+    Purge(u64),
+    Create,
+    Delete,
+}
+
+#[derive(Default)]
+pub struct Workload {
+    configs: BTreeMap<&'static str, Value>,
+    histories: BTreeMap<&'static str, History>,
+    /// By inbox.
+    pending: BTreeMap<String, (&'static str, Pending)>,
+    deliveries: Vec<Sent>,
+    replica_counts: Vec<usize>,
+    /// Streams whose creation or deletion was confirmed.
+    created: BTreeSet<&'static str>,
+    deleted: BTreeSet<&'static str>,
+    /// Answers that were checked.
+    pub answers: u64,
+}
+
+impl Workload {
+    /// Updates choose among `replica_counts`.
+    pub fn new(cluster: &mut Cluster, replica_counts: Vec<usize>) -> Workload {
+        let mut workload = Workload { replica_counts, ..Workload::default() };
+        for name in [LOG, MIRROR, BUCKET, QUEUE, NEW, OLD, CHURNED] {
+            let dice = &mut cluster.env.dice;
+            let mut config = match name {
+                MIRROR => json!({ "mirror": { "name": LOG } }),
+                BUCKET => json!({ "max_msgs_per_subject": 1000 }),
+                QUEUE => json!({ "retention": dice.pick(&["workqueue", "interest"]) }),
+                _ => json!({}),
+            };
+            if name != MIRROR {
+                config["duplicate_window"] = (86_400 * SECOND).into();
+            }
+            config["num_replicas"] = dice.pick(&workload.replica_counts).into();
+            // A memory stream with one replica does not survive a restart.
+            if dice.one_in(4) && !workload.replica_counts.contains(&1) {
+                config["storage"] = "memory".into();
+            }
+            if ![NEW, CHURNED].contains(&name) {
+                cluster.create(name, config.clone());
+            }
+            workload.configs.insert(name, stream_config(name, config));
+        }
+        workload.created.extend(PERMANENT);
+        cluster.consume(QUEUE, json!({ "ack_wait": ACK_WAIT }));
+        workload
+    }
+
+    fn history(&mut self, name: &'static str) -> &mut History {
+        self.histories.entry(name).or_default()
+    }
+
+    /// Bucket writes have no id, so a request that the cluster sends twice is stored twice.
+    fn publish(&mut self, cluster: &mut Cluster, node: usize, name: &'static str) -> String {
+        let (history, dice) = (self.history(name), &mut cluster.env.dice);
+        let (count, floor) = (history.writes.len(), history.floor());
+        let back = if name != BUCKET && dice.one_in(4) { dice.below(count.min(8) + 1) } else { 0 };
+        let (payload, subject) = (format!("{name}#{}", count - back), format!("{name}.{}", dice.below(2)));
+        let expected = (name == BUCKET && dice.one_in(2)).then(|| history.last_of(&subject, floor));
+        let new = Write { subject, expected, floor, attempts: 0 };
+        let write = history.writes.entry(payload.clone()).or_insert(new);
+        write.attempts += 1;
+        let lines = match expected {
+            Some(last) => format!("Nats-Expected-Last-Subject-Sequence: {last}"),
+            None if name == BUCKET => String::new(),
+            None => format!("Nats-Msg-Id: {payload}"),
+        };
+        let padding = " ".repeat(if dice.one_in(30) { dice.below(9000) } else { dice.below(60) });
+        let inbox = cluster.send(node, &write.subject, &lines, &format!("{payload}{padding}"));
+        self.pending.insert(inbox.clone(), (name, Pending::Publish(payload)));
+        inbox
+    }
+
+    /// Sends one request to any node, even a paused one.
+    pub fn act(&mut self, cluster: &mut Cluster) {
+        let dice = &mut cluster.env.dice;
+        let node = dice.below(cluster.nodes.len());
+        let (name, pending, inbox) = match dice.below(100) {
+            0..20 => {
+                let (subject, floor) = (format!("{BUCKET}.{}", dice.below(2)), self.history(BUCKET).floor());
+                let words = format!("{}.{BUCKET}", dice.pick(&["DIRECT.GET", "STREAM.MSG.GET"]));
+                let inbox = cluster.call(node, &words, json!({ "last_by_subj": subject }));
+                (BUCKET, Pending::Get { subject, floor }, inbox)
+            }
+            20..28 => {
+                let body = json!({ "batch": 1 + dice.below(3), "expires": 300 * MILLISECOND });
+                let inbox = cluster.call(node, &format!("CONSUMER.MSG.NEXT.{QUEUE}.C"), body);
+                (QUEUE, Pending::Pull { number: cluster.requests }, inbox)
+            }
+            28..38 if !self.deliveries.is_empty() => {
+                let delivery = self.deliveries.swap_remove(dice.below(self.deliveries.len()));
+                if dice.one_in(5) {
+                    return drop(cluster.send(node, &delivery.reply, "", "-NAK"));
+                }
+                self.history(QUEUE).acks_sent.insert(delivery.sequence());
+                (QUEUE, Pending::Ack(delivery.sequence()), cluster.send(node, &delivery.reply, "", ""))
+            }
+            38 if self.history(LOG).floor() > 4 => {
+                let history = self.history(LOG);
+                let below = history.floor() / 2;
+                history.purge_sent = below;
+                let inbox = cluster.call(node, &format!("STREAM.PURGE.{LOG}"), json!({ "seq": below }));
+                (LOG, Pending::Purge(below), inbox)
+            }
+            39..47 => return self.administer(cluster, node),
+            _ => {
+                let name = dice.pick(&[LOG, LOG, BUCKET, BUCKET, BUCKET, QUEUE, QUEUE, NEW]);
+                return drop(self.publish(cluster, node, name));
+            }
+        };
+        self.pending.insert(inbox, (name, pending));
+    }
+
+    fn administer(&mut self, cluster: &mut Cluster, node: usize) {
+        let dice = &mut cluster.env.dice;
+        let (verb, name) = match dice.below(12) {
+            0..3 => ("CREATE", dice.pick(&[NEW, CHURNED])),
+            3..5 => ("DELETE", dice.pick(&[OLD, CHURNED, CHURNED])),
+            5..8 => ("UPDATE", dice.pick(&[LOG, MIRROR, BUCKET, QUEUE, OLD, CHURNED])),
+            8 => ("LEADER.STEPDOWN", dice.pick(&PERMANENT)),
+            9 => ("PEER.REMOVE", dice.pick(&PERMANENT)),
+            10 => return drop(cluster.send(node, &format!("{CHURNED}.a"), "", "old")),
+            _ => {
+                let words = dice.pick(&["$CLUSTER.STEPDOWN", "$CLUSTER.BALANCE", "STREAM.LIST"]);
+                return drop(cluster.call(node, words, json!({})));
+            }
+        };
+        let mut body = self.configs[name].clone();
+        match verb {
+            "CREATE" => {}
+            "UPDATE" => body["num_replicas"] = dice.pick(&self.replica_counts).into(),
+            "PEER.REMOVE" => body = json!({ "peer": format!("n{}", dice.below(cluster.nodes.len())) }),
+            _ => body = json!({}),
+        }
+        let inbox = cluster.call(node, &format!("STREAM.{verb}.{name}"), body);
+        match (verb, name) {
+            ("CREATE", NEW) => self.pending.insert(inbox, (name, Pending::Create)),
+            ("DELETE", OLD) => self.pending.insert(inbox, (name, Pending::Delete)),
+            _ => None,
+        };
+    }
+
+    /// Records the answers that have arrived.
+    pub fn collect(&mut self, cluster: &mut Cluster) {
+        for (inbox, answers) in std::mem::take(&mut cluster.env.inboxes) {
+            let Some((name, pending)) = self.pending.get(&inbox).cloned() else { continue };
+            for sent in answers {
+                self.record(name, pending.clone(), sent, cluster.requests);
+            }
+        }
+    }
+
+    fn record(&mut self, name: &'static str, pending: Pending, sent: Sent, requests: u64) {
+        let (answer, history) = (sent.json(), self.history(name));
+        let code = error_code(&answer);
+        match pending {
+            Pending::Publish(payload) if is_success(&answer) => {
+                history.see(answer["seq"].as_u64().expect("an ack has a sequence"), &payload);
+            }
+            Pending::Publish(payload) if matches!(code, Some(NO_LEADER | WRONG_SEQUENCE)) => {
+                let write = history.writes.get_mut(&payload).expect("it was sent");
+                write.attempts -= 1;
+                let description = answer["error"]["description"].as_str().unwrap_or_default();
+                let Some(last) = description.strip_prefix("wrong last sequence: ") else { return };
+                let sequence = last.parse().expect("a sequence");
+                assert_ne!(write.expected, Some(sequence));
+                history.reads.push(Read { subject: write.subject.clone(), floor: write.floor, sequence });
+            }
+            Pending::Get { subject, floor } => {
+                let direct = sent.header("Nats-Sequence").and_then(|text| text.parse().ok());
+                direct.into_iter().for_each(|sequence| history.see(sequence, &sent.payload));
+                let absent = (status(&sent) == Some(404) || answer["error"]["code"] == 404).then_some(0);
+                let Some(sequence) = direct.or(answer["message"]["seq"].as_u64()).or(absent) else { return };
+                history.reads.push(Read { subject, floor, sequence });
+            }
+            Pending::Pull { number } if !sent.reply.is_empty() => {
+                history.see_delivery(sent.sequence(), &sent.payload, number);
+                self.deliveries.push(sent);
+            }
+            Pending::Ack(sequence) if sent.headers.is_empty() && sent.payload.is_empty() => {
+                history.acks_confirmed.entry(sequence).or_insert(requests);
+            }
+            Pending::Purge(below) if is_success(&answer) => {
+                history.purge_confirmed = history.purge_confirmed.max(below);
+            }
+            Pending::Create if is_success(&answer) => drop(self.created.insert(name)),
+            Pending::Delete if is_success(&answer) => drop(self.deleted.insert(name)),
+            _ => return,
+        }
+        self.answers += 1;
+    }
+
+    /// Waits until a stream has its configured replicas, or is gone from all nodes. Returns which.
+    fn await_replicas(cluster: &mut Cluster, name: &str) -> bool {
+        let mut count = 0;
+        cluster.wait_for(&format!("full replication of {name}"), |cluster| {
+            let node = cluster.any_node();
+            let info = cluster.api(node, &format!("STREAM.INFO.{name}"), json!({}));
+            let listed = cluster.nodes.iter().filter(|node| node.locate(name).is_some()).count();
+            count = info["config"]["num_replicas"].as_u64().unwrap_or(0) as usize;
+            match count {
+                0 => error_code(&info) == Some(NOT_FOUND) && listed == 0,
+                _ if listed < cluster.nodes.len() || cluster.holders(name).len() != count => false,
+                _ => count == 1 || cluster.is_replicated(name, count),
+            }
+        });
+        if count > 1 {
+            cluster.converge(name, count);
+        }
+        count > 0
+    }
+
+    /// Checks a healed cluster: streams are fully replicated, take writes, and match their histories.
+    pub fn verify(&mut self, cluster: &mut Cluster) {
+        for name in [LOG, MIRROR, BUCKET, QUEUE, NEW, OLD, CHURNED] {
+            self.collect(cluster);
+            if !Workload::await_replicas(cluster, name) {
+                assert!(!self.created.contains(name), "lost: the stream {name}");
+                continue;
+            }
+            assert!(!self.deleted.contains(name), "the deleted stream {name} has come back");
+            if [LOG, BUCKET, QUEUE, NEW].contains(&name) {
+                let (node, floor) = (cluster.any_node(), self.history(name).floor());
+                cluster.wait_for(&format!("a write to {name}"), |cluster| {
+                    let inbox = self.publish(cluster, node, name);
+                    cluster.run_until(SECOND, |cluster| cluster.env.inboxes.contains_key(&inbox));
+                    self.collect(cluster);
+                    self.history(name).floor() > floor
+                });
+                self.history(name).check(&cluster.messages(node, name));
+            }
+        }
+        self.verify_mirror(cluster);
+        self.drain_queue(cluster);
+        let node = cluster.any_node();
+        cluster.wait_for("a name to be reusable", |cluster| {
+            let deletion = cluster.api(node, &format!("STREAM.DELETE.{CHURNED}"), json!({}));
+            let config = self.configs[CHURNED].clone();
+            (is_success(&deletion) || error_code(&deletion) == Some(NOT_FOUND))
+                && is_success(&cluster.api(node, &format!("STREAM.CREATE.{CHURNED}"), config))
+        });
+        assert_eq!(cluster.messages(node, CHURNED).len(), 0, "a recreated stream has old data");
+    }
+
+    fn verify_mirror(&mut self, cluster: &mut Cluster) {
+        let (node, history) = (cluster.any_node(), self.history(LOG));
+        cluster.wait_for("the mirror to have every message", |cluster| {
+            let copies = cluster.messages(node, MIRROR);
+            copies.iter().for_each(|(&sequence, payload)| history.see(sequence, payload));
+            history.seen.range(history.purge_sent..).all(|(sequence, _)| copies.contains_key(sequence))
+        });
+    }
+
+    /// The queue empties only if its consumer skipped nothing.
+    fn drain_queue(&mut self, cluster: &mut Cluster) {
+        let node = cluster.any_node();
+        cluster.wait_for("the queue to drain", |cluster| {
+            for delivery in cluster.pull(node, QUEUE, 1000) {
+                let (sequence, history) = (delivery.sequence(), self.history(QUEUE));
+                history.see_delivery(sequence, &delivery.payload, u64::MAX);
+                history.acks_sent.insert(sequence);
+                let inbox = cluster.send(node, &delivery.reply, "", "");
+                self.pending.insert(inbox, (QUEUE, Pending::Ack(sequence)));
+            }
+            cluster.pass(ACK_WAIT / 5);
+            self.collect(cluster);
+            cluster.messages(node, QUEUE).is_empty()
+        });
+        self.history(QUEUE).check(&BTreeMap::new());
+    }
+}
