@@ -253,6 +253,36 @@ counters! {
         Counter "stream_clock_steps",
             "Large backward jumps of the system clock detected by streams." => StreamClockSteps;
     }
+    "Clustered streams" {
+        Gauge "cluster_nodes", "Nodes in the metadata." => ClusterNodes;
+        Gauge "cluster_nodes_down", "Nodes that the failure detector has declared down." => ClusterNodesDown;
+        Gauge "cluster_nodes_unhealthy", "Nodes that are up but unhealthy." => ClusterNodesUnhealthy;
+        Gauge "cluster_metadata_current",
+            "1 if this node has the current metadata and is in contact with its leader." => ClusterMetadataCurrent;
+        Gauge "cluster_metadata_leader", "1 if this node leads the metadata." => ClusterMetadataLeader;
+        Gauge "cluster_replicas", "Stream replicas on the shard." => ClusterReplicas;
+        Gauge "cluster_leaders", "Replicas that lead their stream." => ClusterLeaders;
+        Gauge "cluster_leaderless", "Replicas that know no leader." => ClusterLeaderless;
+        Gauge "cluster_quiesced", "Idle replicas that exchange no heartbeats." => ClusterQuiesced;
+        Gauge "cluster_catching_up",
+            "Replicas that are being copied from their leader." => ClusterCatchingUp;
+        Gauge "cluster_under_replicated",
+            "Streams led here that have fewer current replicas than configured." => ClusterUnderReplicated;
+        Counter "cluster_elections_won", "Elections won." => ClusterElectionsWon;
+        Counter "cluster_catch_ups", "Replica copies from a leader." => ClusterCatchUps;
+        Counter "cluster_forwarded",
+            "Messages and requests forwarded to a leader on another node." => ClusterForwarded;
+        Counter "cluster_refused_without_leader",
+            "Messages and requests refused for lack of a leader." => ClusterRefusedWithoutLeader;
+        Counter "cluster_invalid_frames",
+            "Invalid frames received from other nodes." => ClusterInvalidFrames;
+        Gauge "cluster_channels",
+            "Connections on which the shard sends frames to other nodes." => ClusterChannels;
+        Counter "cluster_bytes_in", "Bytes of frames received from other nodes." => ClusterBytesIn;
+        Counter "cluster_bytes_out", "Bytes of frames queued for other nodes." => ClusterBytesOut;
+        Counter "cluster_frames_dropped",
+            "Frames dropped because a node was unreachable or too slow." => ClusterFramesDropped;
+    }
     "Memory" {
         Gauge "memory_bytes", "Accounted memory, by use. The sum determines memory pressure." =>
             OutboxBytes by "outboxes": "Messages queued for clients.",

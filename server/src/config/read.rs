@@ -52,6 +52,9 @@ impl Config {
             trust: Default::default(),
             rates: read.rates(),
             server_name: read.server_name(&links),
+            server_tags: read.server_tags(),
+            zone: read.zone(),
+            streams: streams(read, &links),
             links,
             file: ConfigFile::default(),
             log: read.log_filter("log"),
@@ -94,7 +97,6 @@ impl Config {
             memory_bytes_max: read.memory("memory_bytes_max", 1 << 20, 1 << 44),
             dead_letters_bytes_max: read.size("dead_letters_bytes_max", 0, 1 << 40),
             capture: read.capture(),
-            streams: streams(read),
         }
     }
 }

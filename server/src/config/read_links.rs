@@ -35,12 +35,6 @@ impl Reader<'_> {
             );
         }
         (links.settings.routes, links.routes) = cluster.map(|_| routes).unzip();
-        let allows_streams = self.choice("cluster_streams", &[("refuse", false), ("local", true)]);
-        if cluster.is_some() && self.path("streams_directory").is_some() && !allows_streams {
-            let message = "JetStream is not replicated across a cluster: disable it, or keep it on one node \
-                           and start that node with --cluster-streams local";
-            self.fail("cluster", message.to_owned());
-        }
         let listener = self.leaf_listener();
         let mut remotes = self.sections(Section::LeafRemote, |own| {
             let tls = own.tls_settings();

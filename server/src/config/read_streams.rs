@@ -1,10 +1,10 @@
 //! The settings about streams, from text to values.
 
-use super::StreamSettings;
 use super::parse::{Reader, YES_OR_NO};
-use ringbolt_streams::{Settings, SyncPolicy};
+use super::{Links, StreamSettings};
+use ringbolt_streams::{ClusterSettings, Settings, SyncPolicy};
 
-pub(super) fn streams(read: &mut Reader<'_>) -> Option<StreamSettings> {
+pub(super) fn streams(read: &mut Reader<'_>, links: &Links) -> Option<StreamSettings> {
     let sync = match read.text("streams_sync").as_str() {
         time if time.starts_with(|letter: char| letter.is_ascii_digit()) => {
             SyncPolicy::Every(read.duration("streams_sync"))
@@ -42,10 +42,46 @@ pub(super) fn streams(read: &mut Reader<'_>) -> Option<StreamSettings> {
     if rules.keeps_letters && read.path("streams_directory").is_none() {
         read.fail("dead_letters", "'stream' requires streams: set streams_directory".to_owned());
     }
+    let cluster = read.stream_cluster(links);
     let directory = read.path("streams_directory")?;
     if read.path("capture_directory").is_some() {
         let message = "captures do not work with streams: unset this setting or streams_directory";
         read.fail("capture_directory", message.to_owned());
     }
-    Some(StreamSettings { directory, rules })
+    Some(StreamSettings { directory, rules, cluster })
+}
+
+impl Reader<'_> {
+    fn stream_cluster(&mut self, links: &Links) -> Option<ClusterSettings> {
+        let mut cluster = ClusterSettings::default();
+        cluster.name.clone_from(&links.settings.cluster_name);
+        (cluster.tags, cluster.zone) = (self.server_tags(), self.zone());
+        cluster.unique_tag = self.text("cluster_unique_tag").trim().to_lowercase();
+        cluster.election_nanos = self.duration("cluster_election_timeout");
+        if !(100_000_000..=60_000_000_000).contains(&cluster.election_nanos) {
+            self.fail("cluster_election_timeout", "must be between 100ms and 1m".to_owned());
+        }
+        let is_shared = self.choice("cluster_streams", &[("shared", true), ("local", false)]);
+        links.cluster.and(self.path("streams_directory")).filter(|_| is_shared)?;
+        if self.is_default("name") || self.text("name").is_empty() {
+            let message = "clustered streams need a unique server name: set name (server_name in nats.conf)";
+            self.fail("cluster", message.to_owned());
+        }
+        if cluster.name.is_empty() {
+            let message =
+                "clustered streams need a cluster name: set cluster_name (cluster.name in nats.conf)";
+            self.fail("cluster", message.to_owned());
+        }
+        Some(cluster)
+    }
+
+    pub(super) fn server_tags(&mut self) -> Vec<String> {
+        self.list("server_tags").iter().map(|tag| tag.to_lowercase()).collect()
+    }
+
+    pub(super) fn zone(&mut self) -> String {
+        let (zone, tags) = (self.text("zone"), self.server_tags());
+        let tagged = tags.iter().find_map(|tag| tag.strip_prefix("az:").or(tag.strip_prefix("zone:")));
+        if zone.is_empty() { tagged.unwrap_or_default().to_owned() } else { zone }
+    }
 }

@@ -53,6 +53,7 @@ impl Setting {
             "admin_token_file" | "admin_reader_token_file" | "admin_operators" | "admin_readers" => true,
             "tls_watch" | "tls_handshake_threads" | "tls_native" | "tls_websocket" | "tls_admin" => false,
             "tls_cluster" | "tls_leaf" | "cluster_streams" => false,
+            "cluster_election_timeout" | "cluster_unique_tag" => false,
             key if key.starts_with("cluster_") || key.starts_with("leaf_") => true,
             key => key.starts_with("tls_") || RELOADABLE.contains(&key),
         }
@@ -163,9 +164,19 @@ settings! {
             "Accept a route only if the peer's certificate is valid for a host in `cluster_routes`.";
         cluster_tls_insecure: "yes|no" = "no",
             "Do not verify the certificates of dialled nodes. For tests only.";
-        cluster_streams: "refuse|local" = "refuse",
-            "Streams are not replicated, so a node with both `cluster` and `streams_directory` refuses to \
-             start. With `local` it starts and stores the only copy. Use that on one node of a cluster.";
+        cluster_streams: "shared|local" = "shared",
+            "With `shared`, the nodes that have streams serve them together and can replicate them. Each \
+             needs `name` and `cluster_name`. With `local`, this node keeps the only copy of its streams: \
+             use that if no other node has any.";
+        cluster_election_timeout: "TIME" = "150ms",
+            "A replica starts an election after one to two times this long without its leader. From 100ms \
+             to 1m. Use the same value on all nodes, at least ten times their round-trip time.";
+        cluster_unique_tag: "TEXT" = "",
+            "Tag prefix, such as `az:`. The replicas of a stream must be on nodes that differ in this tag.";
+        server_tags: "LIST" = "", "Tags of this node, which a stream's `placement` can require.";
+        zone: "TEXT" = "",
+            "Failure domain of this node. Replicas are spread over zones. If unset, it is taken from a tag \
+             `az:NAME` or `zone:NAME`.";
     }
     "Leaf node listener" {
         leaf: "ADDR|off" = "off",

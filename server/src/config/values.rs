@@ -66,6 +66,9 @@ pub struct Config {
     pub rates: Rates,
     /// Empty: as its id.
     pub server_name: String,
+    /// In lower case.
+    pub server_tags: Vec<String>,
+    pub zone: String,
     /// Where the settings were read.
     pub file: ConfigFile,
     pub log: String,
@@ -117,6 +120,8 @@ pub struct StreamSettings {
     pub directory: PathBuf,
     /// The start adds what follows from the host: the server's name, memory, limits that are `auto`.
     pub rules: ringbolt_streams::Settings,
+    /// Set if the streams are clustered.
+    pub cluster: Option<ringbolt_streams::ClusterSettings>,
 }
 
 /// Checked settings of the WebSocket listener.

@@ -35,6 +35,8 @@ sparse_json! {
         version: String,
         /// The version of ringbolt. Empty for nats-server.
         ringbolt: String,
+        /// The node id of a ringbolt server with clustered streams.
+        ringbolt_node: Option<u64>,
         proto: u32,
         host: String,
         port: u16,
@@ -106,6 +108,7 @@ sparse_json! {
         version: String,
         /// The version of ringbolt. Empty for nats-server.
         ringbolt: String,
+        ringbolt_channel: Option<ChannelLogin>,
         protocol: u32,
         cluster: String,
         cluster_dynamic: bool,
@@ -122,6 +125,16 @@ sparse_json! {
         lang: String,
         gateway: String,
     }
+}
+
+/// Turns a connection to the route port of ringbolt into a channel for the frames of clustered streams.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ChannelLogin {
+    /// The sender's node id.
+    pub node: u64,
+    /// Of a server's connections with one number, that with the highest serial replaces the others.
+    pub number: u32,
+    pub serial: u64,
 }
 
 /// Secrets stay out of logs.

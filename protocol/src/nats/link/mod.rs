@@ -6,5 +6,5 @@ mod handshake;
 mod parse;
 
 pub use frames::{Framing, Head, Interest, Op, is_word, pool_index, split_delivery_reply, words};
-pub use handshake::{Connect, Info, SubjectPermission};
+pub use handshake::{ChannelLogin, Connect, Info, SubjectPermission};
 pub use parse::{Limits, Parsed, parse};

@@ -3,8 +3,8 @@
 
 use super::dialler::{Dialler, Kind, Target};
 use super::link::{LinkId, Place};
-use super::notes::{Dismissal, Gossip, Order, Peer, Report, Urls, View};
-use super::settings::LinkSettings;
+use super::notes::{Dismissal, Gossip, Nodes, Order, Peer, Report, Urls, View};
+use super::settings::{LinkSettings, Url};
 use crate::base::ids::{Nanos, ShardId};
 use crate::base::random::Random;
 use core::net::IpAddr;
@@ -44,6 +44,7 @@ pub struct Coordinator {
     shards: ShardId,
     settings: Rc<LinkSettings>,
     view: View,
+    nodes: Nodes,
     dialler: Dialler,
     members: BTreeMap<String, Member>,
     accepted_leaves: BTreeMap<String, LinkId>,
@@ -65,6 +66,7 @@ impl Coordinator {
             shards: shards as ShardId,
             settings: Rc::default(),
             view,
+            nodes: Nodes::default(),
             dialler: Dialler::default(),
             members: BTreeMap::new(),
             accepted_leaves: BTreeMap::new(),
@@ -195,7 +197,7 @@ impl Coordinator {
         let Some(target) = self.dialler.targets.get_mut(&ticket) else {
             return self.close(link, Dismissal::Removed);
         };
-        (target.is_busy, target.failures) = (false, 0);
+        (target.is_busy, target.failures, target.is_own) = (false, 0, peer.id == self.server_id);
         // A name may lead to another server each time, so only an address is given up as this server's own.
         let is_own_name = peer.id == self.server_id && target.url.endpoint.host.parse::<IpAddr>().is_err();
         let before = std::mem::replace(&mut target.peer, (!is_own_name).then(|| peer.id.clone()));
@@ -254,6 +256,12 @@ impl Coordinator {
                 Place::Only | Place::Pooled(0) => self.gossip(&peer, ticket, ""),
                 _ => {}
             }
+        }
+        if is_new && peer.node.is_some() {
+            // A new cluster waits for all configured routes, and one of them probably leads to this peer.
+            let unanswered = self.dialler.targets.values_mut().filter(|target| target.peer.is_none());
+            let routes = unanswered.filter(|target| matches!(target.kind, Kind::Route(_)));
+            routes.for_each(|target| target.due = self.now);
         }
         if is_new {
             self.collect_urls();
@@ -373,6 +381,31 @@ impl Coordinator {
         if urls != self.view.urls {
             self.view.urls = urls;
             self.publish_view();
+        }
+    }
+
+    /// Tells all shards if the peers with clustered streams, or their addresses, have changed.
+    pub fn publish_nodes(&mut self) {
+        let Some(routes) = &self.settings.routes else { return };
+        let mut nodes = Nodes { have_all_routes_answered: true, ..Nodes::default() };
+        let mut add = |peer: &Peer, url: Option<Url>| {
+            let Some(node) = peer.node else { return };
+            let address = nodes.addresses.entry(node).or_default();
+            address.name.clone_from(&peer.name);
+            address.urls.extend(url.filter(|url| !address.urls.contains(url)));
+        };
+        for target in self.dialler.targets.values().filter(|target| matches!(target.kind, Kind::Route(_))) {
+            match target.peer.as_ref().and_then(|id| self.members.get(id)) {
+                Some(member) => add(&member.peer, Some(target.url.clone())),
+                None => nodes.have_all_routes_answered &= target.is_own,
+            }
+        }
+        for Member { peer, .. } in self.members.values() {
+            add(peer, peer.endpoint.clone().map(|endpoint| Url { endpoint, ..routes.login.clone() }));
+        }
+        if nodes != self.nodes {
+            self.orders.extend((0..self.shards).map(|shard| (shard, Order::Nodes(nodes.clone()))));
+            self.nodes = nodes;
         }
     }
 

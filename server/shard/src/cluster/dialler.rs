@@ -25,6 +25,8 @@ pub struct Target {
     pub kind: Kind,
     /// The server that last answered at a route's address.
     pub peer: Option<String>,
+    /// That server was this one.
+    pub is_own: bool,
     /// An attempt is under way, or a leaf link is up.
     pub is_busy: bool,
     pub due: Nanos,
@@ -73,8 +75,17 @@ impl Dialler {
     fn add(&mut self, kind: Kind) -> &mut Target {
         self.tickets += 1;
         let (hub_urls, url) = Default::default();
-        let target =
-            Target { kind, peer: None, is_busy: false, due: Nanos(0), failures: 0, hub_urls, turn: 0, url };
+        let target = Target {
+            kind,
+            peer: None,
+            is_own: false,
+            is_busy: false,
+            due: Nanos(0),
+            failures: 0,
+            hub_urls,
+            turn: 0,
+            url,
+        };
         self.targets.entry(self.tickets).or_insert(target)
     }
 
@@ -130,7 +141,7 @@ impl Target {
         };
         self.is_busy = true;
         let dial = Dial { ticket, target, endpoint: self.url.endpoint.clone(), is_discovered };
-        Attempt { dial, login: self.url.clone(), gossip, remote: leaf }
+        Attempt { dial, login: self.url.clone(), gossip, remote: leaf, channel: None }
     }
 
     pub fn learn_hub_urls(&mut self, mut urls: Vec<Endpoint>, random: &mut Random) {

@@ -3,10 +3,12 @@
 //! This module holds the settings, the events and the state that needs no connection.
 //! `docs/internals/clustering.md` describes the whole.
 
+pub(crate) mod channels;
 pub(crate) mod coordinator;
 mod dialler;
 mod events;
 pub(crate) mod filter;
+pub(crate) mod frame_reader;
 pub(crate) mod ledger;
 pub(crate) mod link;
 pub(crate) mod notes;

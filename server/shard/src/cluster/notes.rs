@@ -1,10 +1,13 @@
 //! What the shards of one server tell each other about links.
 
+use super::channels::ChannelId;
 use super::events::Dial;
 use super::link::{Link, LinkId, Place};
 use super::settings::{Endpoint, LeafRemote, Url};
 use crate::base::ids::{AccountId, ConnectionId};
+use ringbolt_streams::NodeId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Note {
@@ -41,6 +44,8 @@ pub struct Peer {
     /// Its route listener.
     pub endpoint: Option<Endpoint>,
     pub is_ringbolt: bool,
+    /// Set if its streams are clustered.
+    pub node: Option<NodeId>,
     pub is_leaving: bool,
     pub requires_auth: bool,
     pub pool_size: u16,
@@ -88,6 +93,20 @@ pub struct View {
     pub name: ClusterName,
     /// Of all peers that are not leaving.
     pub urls: Urls,
+}
+
+/// The peers with clustered streams.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Nodes {
+    pub addresses: BTreeMap<NodeId, NodeAddress>,
+    pub have_all_routes_answered: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct NodeAddress {
+    pub name: String,
+    /// The configured URLs that have led to the node, then the address that it advertises.
+    pub urls: Vec<Url>,
 }
 
 /// From a link's shard to the coordinator.
@@ -140,6 +159,14 @@ pub enum Order {
     /// Announce these servers on a route. The account is that of a pinned route, or empty.
     Gossip(ConnectionId, Vec<Peer>, String),
     View(View),
+    Nodes(Nodes),
+    /// From the shard that accepted a channel, to all shards.
+    ChannelAccepted {
+        server_id: String,
+        node: NodeId,
+        number: u32,
+        serial: u64,
+    },
     Log(String),
 }
 
@@ -150,6 +177,7 @@ pub struct Attempt {
     pub login: Url,
     pub gossip: Gossip,
     pub remote: Option<LeafRemote>,
+    pub channel: Option<ChannelId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -224,7 +224,7 @@ impl Outbox {
     /// Appends complete frames that were encoded elsewhere.
     #[inline(always)]
     pub fn push(&mut self, frames: Segment, pool: &mut BufferPool) {
-        debug_assert!(!frames.frames().is_empty(), "empty frame");
+        debug_assert!(!frames.bytes().is_empty(), "empty frame");
         pool.seal(&mut self.queue);
         if self.queue.capacity() == 0 {
             self.queue = pool.take_queue();

@@ -1,6 +1,6 @@
 //! Writes to the outbox of a link to another server.
 
-use super::{ANSWERS_SLACK_BYTES, Delivery};
+use super::{ANSWERS_SLACK_BYTES, Delivery, Segment};
 use crate::base::ids::{ConnectionId, Nanos};
 use crate::budget::steps::DEADLINE_STEPS;
 use crate::event::turn::Turn;
@@ -83,6 +83,17 @@ impl Delivery {
         turn.counters.add(Counter::LinkMessagesOut, frames.messages);
         turn.counters.add(Counter::LinkBytesOut, frames.payload_bytes);
         Some(queued)
+    }
+
+    /// Queues bytes on a channel. The caller bounds their amount.
+    pub fn write_opaque(&mut self, id: ConnectionId, bytes: Bytes, turn: &mut Turn<'_>) {
+        let Some(receiver) = self.receivers.get_mut(id).filter(|receiver| receiver.open) else { return };
+        let written = bytes.len();
+        receiver.outbox.push(Segment::Shared(bytes), &mut self.pool);
+        self.outbox_bytes += written;
+        if receiver.outbox.wrote(written) {
+            turn.effects.send.push(id);
+        }
     }
 
     /// Queues a control line ahead of all lanes, so that no request overtakes the interest in its reply.

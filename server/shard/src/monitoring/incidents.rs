@@ -22,6 +22,7 @@ pub struct Incident {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Severity {
     Error,
+    Warning,
     Notice,
 }
 

@@ -91,8 +91,12 @@ impl ShardState {
         match event {
             LinkEvent::Configure(settings) => self.configure_links(settings, turn),
             &LinkEvent::DialFailed { ticket, ref error } => {
-                self.bus.sinks.links.attempts.remove(&ticket);
-                self.bus.tell_coordinator(Report::DialFailed { ticket, error: error.clone() }, turn);
+                match self.bus.sinks.links.attempts.remove(&ticket).and_then(|attempt| attempt.channel) {
+                    Some(id) => self.bus.sinks.channel_ended(id, error, turn),
+                    None => {
+                        self.bus.tell_coordinator(Report::DialFailed { ticket, error: error.clone() }, turn)
+                    }
+                }
             }
             LinkEvent::Signed { connection, jwt, nkey, signature } => {
                 self.with_link(*connection, |link, bus| {
@@ -192,6 +196,9 @@ impl ShardState {
         turn.charge(CONNECT_STEPS);
         coordinator.is_leaving = self.drain.finishing.is_some();
         act(coordinator, turn.now);
+        if self.bus.sinks.links.channels.node.is_some() {
+            coordinator.publish_nodes();
+        }
         for (shard, order) in coordinator.orders.drain(..) {
             self.bus.tell_shard(shard, Note::Order(Box::new(order)), turn);
         }
@@ -211,6 +218,11 @@ impl ShardState {
             // Its routes close first, but clients and leaf nodes of a stopping server need the other URLs.
             Order::View(_) if self.drain.finishing.is_some() => {}
             Order::View(view) => self.change_view(view, turn),
+            Order::Nodes(nodes) => self.change_nodes(&nodes, turn),
+            Order::ChannelAccepted { server_id, node, number, serial } => {
+                self.bus.sinks.links.channels.retry_now(node);
+                self.close_earlier_channels((&server_id, number), serial, turn);
+            }
             Order::Log(words) => {
                 turn.effects.incidents.push(Incident { connection: None, severity: Severity::Error, words });
             }
@@ -261,9 +273,16 @@ impl ShardState {
             self.for_each_link(|link, bus| link.tick(bus, turn));
             self.bus.sinks.expire_offers(turn);
             self.coordinate(turn, Coordinator::tick);
+            self.dial_channels(turn);
             if self.drain.awaits_hand_over {
                 self.hand_over_and_finish(turn);
             }
+        } else {
+            self.for_each_link(|link, bus| {
+                if link.is_channel() {
+                    link.tick(bus, turn);
+                }
+            });
         }
     }
 

@@ -1,5 +1,6 @@
 //! The shard: its public interface and event dispatch.
 
+mod channels;
 mod client_status;
 mod client_sweep;
 mod control_commands;
@@ -125,6 +126,7 @@ impl Shard {
         );
         state.bus.stream_hooks =
             Some(StreamHooks { domain: streams.domain().to_owned(), ..StreamHooks::default() });
+        state.bus.sinks.links.channels.node = streams.node_id();
         state.streams = Some(Box::new(Bridge::new(streams)));
         state.register_accounts(&mut Turn::new(
             Nanos(0),
@@ -399,6 +401,9 @@ impl ShardState {
             }
             Client::Link(client) => {
                 client.sender.record_input(turn.now);
+                if client.frames().is_some() {
+                    return self.receive_frames(id, input, turn);
+                }
                 if client.sender.is_deferred() || !goes_on {
                     return self.on_late_input(id, input, turn);
                 }

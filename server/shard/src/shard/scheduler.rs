@@ -29,7 +29,9 @@ impl ShardState {
     #[cold]
     #[inline(never)]
     pub(super) fn on_paused_input(&mut self, id: ConnectionId, input: &[u8], turn: &mut Turn<'_>) {
-        if self.drain.finishing.is_some() {
+        // Streams need their channels to finish writes and to hand over leadership.
+        let is_channel = |client: &Client| matches!(client, Client::Link(link) if link.is_channel());
+        if self.drain.finishing.is_some() && !self.clients.get(id).is_some_and(is_channel) {
             return self.refuse_input(id, input, turn);
         }
         if !self.is_paused(id) {

@@ -8,6 +8,7 @@ use crate::base::ids::{AccountId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::clients::Clients;
+use crate::cluster::frame_reader::FrameReader;
 use crate::event::StreamsEvent;
 use crate::event::turn::Turn;
 use crate::mesh::WindowKey;
@@ -16,7 +17,7 @@ use crate::message::mesh_batch::MeshBatch;
 use crate::message::mesh_batch::{MeshPublish, Read, Recipient, Record};
 use crate::metrics::{Counter, Counters};
 use ringbolt_protocol::headers::{self, ServerHeaders};
-use ringbolt_streams::{Address, Asker, Clock, Done, Host, Incoming, Reach, Streams};
+use ringbolt_streams::{Address, Asker, Clock, Done, Host, Incoming, NodeId, Reach, Streams};
 use std::borrow::Cow;
 use std::cell::OnceCell;
 
@@ -123,6 +124,7 @@ impl Bridge {
             internal_client: &mut self.internal_client,
             clock,
         });
+        bus.sinks.flush_channels(turn);
         bus.sinks.count_window_excess();
         bus.sinks.delivery.pressure.leave_to_streams(self.streams.average_memory_bytes());
     }
@@ -174,6 +176,23 @@ impl Bridge {
         }
     }
 
+    pub fn receive_frames(
+        &mut self,
+        (from, reader): (NodeId, &mut FrameReader),
+        input: &[u8],
+        clients: &Clients,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), String> {
+        let mut result = Ok(());
+        self.enter(clients, bus, turn, |dispatcher| {
+            result = reader.read(input, |frame| {
+                dispatcher.call(|streams, host, clock| streams.receive(from, frame, host, clock));
+            });
+        });
+        result
+    }
+
     pub fn leave(&mut self, clients: &Clients, bus: &mut Bus, turn: &mut Turn<'_>) {
         self.enter(clients, bus, turn, |dispatcher| {
             dispatcher.streams.leave(&mut dispatcher.host, dispatcher.clock);
@@ -181,25 +200,7 @@ impl Bridge {
     }
 
     pub fn refresh_gauges(&self, counters: &mut Counters) {
-        let gauges = self.streams.gauges();
-        for (counter, value) in [
-            (Counter::Streams, gauges.streams),
-            (Counter::StreamConsumers, gauges.consumers),
-            (Counter::StreamMessages, gauges.messages),
-            (Counter::StreamBytesMemory, gauges.stored_bytes[0]),
-            (Counter::StreamBytesFile, gauges.stored_bytes[1]),
-            (Counter::StreamMessagesLost, gauges.lost),
-            (Counter::MemoryStreams, self.streams.memory_bytes() as u64),
-            (Counter::StreamFlushes, gauges.flushes),
-            (Counter::StreamFlushNanos, gauges.flush_nanos),
-            (Counter::StreamCheckpoints, gauges.checkpoints),
-            (Counter::StreamCheckpointing, gauges.checkpointing),
-            (Counter::StreamColdReads, gauges.cold_reads),
-            (Counter::StreamVolumesFull, gauges.volumes_full),
-            (Counter::StreamVolumesFailed, gauges.volumes_failed),
-        ] {
-            counters.set(counter, value);
-        }
+        super::gauges::refresh(&self.streams, counters);
     }
 }
 

@@ -9,10 +9,12 @@ use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut, HOPS_MAX};
 use crate::clients::{Client, Clients};
+use crate::cluster::channels::ChannelId;
 use crate::event::turn::Turn;
 use crate::mesh::WindowKey;
 use crate::message::source::Source;
 use crate::metrics::Counter;
+use crate::monitoring::incidents::{self, Severity};
 use crate::queue_groups::options::durable_name;
 use crate::router::{MatchSet, Target};
 use bytes::Bytes;
@@ -20,8 +22,8 @@ use ringbolt_protocol::headers;
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::swar;
 use ringbolt_streams::{
-    ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Operation, Outgoing, Reach,
-    Response, StreamId,
+    ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Lane, NodeId, Operation,
+    Outgoing, Reach, Response, StreamId,
 };
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -423,6 +425,20 @@ impl Host for ShardHost<'_, '_> {
 
     fn tell(&mut self, shard: u16, note: &[u8]) {
         self.send_envelope(shard, &Envelope::Note(note.into()));
+    }
+
+    fn send_to_node(&mut self, node: NodeId, lane: Lane, frame: Vec<u8>) {
+        self.bus.sinks.queue_frame(ChannelId::new(node, lane), frame, self.turn);
+    }
+
+    fn is_congested(&mut self, node: NodeId) -> bool {
+        self.bus.sinks.is_channel_congested(ChannelId::new(node, Lane::Data))
+    }
+
+    fn log(&mut self, is_warning: bool, words: std::fmt::Arguments<'_>) {
+        let severity = if is_warning { Severity::Warning } else { Severity::Notice };
+        let words = format!("Streams: {}", headers::one_line(&words.to_string()));
+        self.turn.effects.incidents.push(incidents::Incident { connection: None, severity, words });
     }
 
     fn disk(&mut self, operation: Operation) {

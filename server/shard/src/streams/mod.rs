@@ -9,6 +9,7 @@ pub mod bridge;
 pub mod dead_letters;
 mod durable_groups;
 mod envelope;
+mod gauges;
 mod host;
 mod internal_client;
 mod output;

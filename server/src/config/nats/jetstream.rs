@@ -7,7 +7,6 @@ use std::path::PathBuf;
 
 /// For clusters, or for queues that there are not.
 const WITHOUT_EFFECT: &[&str] = &[
-    "unique_tag",
     "max_outstanding_catchup",
     "max_buffered_size",
     "max_buffered_msgs",
@@ -42,6 +41,7 @@ pub(super) fn server(section: &Entry, context: &mut Context<'_>) {
                 }
                 _ => context.time_to("streams_sync", entry),
             },
+            "unique_tag" => context.text_to("cluster_unique_tag", entry),
             "domain" => context.text_to("streams_domain", entry),
             "strict" => {
                 let word = if context.flag(&entry.node) { "yes" } else { "no" };

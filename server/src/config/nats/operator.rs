@@ -42,6 +42,7 @@ pub(super) fn entry(
         }
         "server_tags" => {
             context.trust.tags = context.texts(node).iter().map(|tag| tag.to_lowercase()).collect();
+            context.set("server_tags", context.trust.tags.join(","), entry);
         }
         _ => return false,
     }

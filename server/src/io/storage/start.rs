@@ -9,7 +9,7 @@ use crate::config::nats::temporary_store;
 use ringbolt_ring::Ring;
 use ringbolt_shard::Shard;
 use ringbolt_shard::limits::Limits;
-use ringbolt_streams::{Listing, Mode, Recovered, Settings, Streams, SyncPolicy};
+use ringbolt_streams::{ClusterSettings, Listing, Mode, Recovered, Settings, Streams, SyncPolicy};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -28,6 +28,7 @@ pub struct ShardStore {
     directory: Directory,
     write_mode: WriteMode,
     settings: Settings,
+    cluster: Option<ClusterSettings>,
     shards: u16,
     core: usize,
     own: Vec<Recovered>,
@@ -61,6 +62,11 @@ impl Store {
         });
         write_mode.is_lazy = self.settings.rules.sync != SyncPolicy::Always;
         let mut volumes = recover_all(&self.directory, shards, Mode::Serve)?;
+        if self.settings.cluster.is_none() && volumes.iter().any(Recovered::is_clustered) {
+            let problem = "this store belongs to a cluster, and serving it alone would split its streams: \
+                           start the server with its cluster settings, or use another directory";
+            return Err(problem.to_owned());
+        }
         for volume in &volumes {
             volume.findings.iter().for_each(|finding| tracing::warn!("Streams: {finding}"));
             if volume.is_damaged() {
@@ -78,6 +84,7 @@ impl Store {
             directory: self.directory.clone(),
             write_mode,
             settings: Settings { server_name: server_name.to_owned(), ..self.settings.rules.clone() },
+            cluster: self.settings.cluster.clone(),
             shards,
             core,
             own: volumes.extract_if(.., |volume| volume.volume() % shards == shard).collect(),
@@ -93,13 +100,13 @@ impl ShardStore {
         if let Err(error) = ring.pin_workers(self.core) {
             tracing::warn!("Streams: cannot pin the disk workers to core {}: {error}", self.core);
         }
-        shard.start_streams(Streams::new(
-            self.settings,
-            (shard.id(), self.shards),
-            secret(),
-            self.own,
-            self.all,
-        ));
+        let shards = (shard.id(), self.shards);
+        shard.start_streams(match self.cluster {
+            Some(cluster) => {
+                Streams::clustered((self.settings, cluster), shards, secret(), self.own, self.all)
+            }
+            None => Streams::new(self.settings, shards, secret(), self.own, self.all),
+        });
         Disk::new(ring, self.directory, self.write_mode)
     }
 }

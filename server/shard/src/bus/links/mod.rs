@@ -1,6 +1,7 @@
 //! Messages and interest on their way to and from other servers.
 
 mod announce;
+mod channels;
 mod choice;
 mod inbound;
 mod jetstream;

@@ -2,6 +2,7 @@
 
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::cluster::LinkSettings;
+use crate::cluster::channels::Channels;
 use crate::cluster::ledger::{Holder, Ledger, Topic};
 use crate::cluster::link::{Link, LinkId, Place};
 use crate::cluster::notes::{Attempt, View};
@@ -28,6 +29,7 @@ pub struct Links {
     leaves: u64,
     /// This shard's dials that have no result yet.
     pub attempts: BTreeMap<u64, Attempt>,
+    pub channels: Channels,
     pub ledger: Ledger,
     /// The interest of the server itself.
     pub server_interest: BTreeMap<AccountId, Vec<(String, Holder)>>,
@@ -121,6 +123,8 @@ impl Links {
     pub fn refresh_gauges(&self, counters: &mut Counters) {
         counters.set(Counter::Routes, self.routes);
         counters.set(Counter::Leaves, self.leaves);
+        let channels = self.channels.all.values().filter(|channel| channel.connection.is_some());
+        counters.set(Counter::ClusterChannels, channels.count() as u64);
         counters.set(Counter::LinkInterest, self.interest_count as u64);
     }
 

@@ -1,5 +1,6 @@
 //! The input side of a connection to another server.
 
+mod channel;
 mod leaf;
 mod login;
 mod messages;
@@ -13,6 +14,7 @@ use crate::base::close_reason::CloseReason;
 use crate::base::ids::{AccountId, Nanos};
 use crate::budget::steps::INFO_STEPS;
 use crate::bus::Bus;
+use crate::cluster::frame_reader::FrameReader;
 use crate::cluster::link::{LINE_BYTES_MAX, Link, LinkId};
 use crate::cluster::notes::{Attempt, Dismissal, Report};
 use crate::cluster::{LinkSettings, Liveness};
@@ -48,6 +50,10 @@ enum Phase {
     /// The coordinator's decision on a route.
     Place,
     Established,
+    /// The phases of an accepted channel, and the last of a dialled one.
+    ChannelPing,
+    Receiving,
+    Sending,
 }
 
 /// An error that closes the link.
@@ -83,6 +89,7 @@ pub struct LinkClient {
     framing: Framing,
     limits: Limits,
     nonce: u128,
+    frame_reader: FrameReader,
     /// The coordinator knows this link.
     has_reported: bool,
     /// The link ended with an error that an early reconnect would repeat.
@@ -107,6 +114,7 @@ impl LinkClient {
             round_trip_nanos: 0,
             limits: Limits { line_bytes_max: LINE_BYTES_MAX, payload_bytes_max: 0 },
             nonce,
+            frame_reader: FrameReader::default(),
             has_reported: false,
             is_fatal: false,
             account: None,
@@ -273,6 +281,8 @@ impl LinkClient {
         if receiver.outbox.stuck_nanos(turn.now) > stall_nanos {
             let (time_max, pending_bytes) = (Duration::from_nanos(stall_nanos), receiver.outbox.held_bytes());
             bus.sinks.delivery.disconnect(id, SlowConsumerCause::Stalled { time_max, pending_bytes }, turn);
+        } else if matches!(self.phase, Phase::Sending | Phase::Receiving) {
+            self.tick_channel(bus, turn);
         } else if self.phase != Phase::Established {
             // The I/O layer enforces the timeout of TLS.
             let is_timed = !self.sender.awaits_tls() && (is_read || self.phase == Phase::Verdict);
@@ -292,6 +302,7 @@ impl LinkClient {
     fn awaited(&self) -> &'static str {
         match self.phase {
             Phase::Tls => "TLS",
+            Phase::ChannelPing | Phase::Sending | Phase::Receiving => "a heartbeat",
             Phase::Connect => "CONNECT",
             Phase::Info => "INFO (does only one side use TLS?)",
             Phase::Confirmation => "the answer to CONNECT",
@@ -335,7 +346,7 @@ impl LinkClient {
         let partial = self.sender.take_partial(bus);
         bus.sinks.delivery.pool.give_partial(partial);
         self.sender.discard_deferred(&mut bus.sinks.memory);
-        if let Some(error) = error {
+        if let Some(error) = error.filter(|_| self.phase != Phase::Sending) {
             bus.sinks.delivery.write_reply(self.sender.id, |out| encode::error(out, error), turn);
         }
         bus.end(self.sender.id, reason, turn);
@@ -343,6 +354,9 @@ impl LinkClient {
 
     /// Tells the other shards that the connection has ended.
     pub fn closed(&mut self, why: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if self.is_channel() {
+            return self.dialled_channel().into_iter().for_each(|id| bus.sinks.channel_ended(id, why, turn));
+        }
         let ticket = self.ticket().filter(|_| !self.has_reported);
         if self.link.is_some() || ticket.is_some() {
             let when = if self.link.is_some() {

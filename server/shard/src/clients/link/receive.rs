@@ -195,11 +195,17 @@ impl LinkClient {
                     self.on_hub_info(info, bus, turn)
                 };
             }
-            (Op::Ping, _) => bus.reply_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn),
+            (Op::Ping, phase) if phase != Phase::Sending => {
+                self.phase = if phase == Phase::ChannelPing { Phase::Receiving } else { phase };
+                bus.reply_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
+            }
             (Op::Pong, phase) => {
                 self.round_trip_nanos = turn.now.since(self.sender.pinged_at).max(1);
                 if phase == Phase::Confirmation && self.sender.is_route {
-                    self.claim_place(None, bus, turn);
+                    match self.dialled_channel() {
+                        Some(id) => self.begin_sending(id, bus, turn),
+                        None => self.claim_place(None, bus, turn),
+                    }
                 }
             }
             (Op::Ignored, _) => {}

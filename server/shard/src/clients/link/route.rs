@@ -13,6 +13,7 @@ use crate::event::Transport;
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::quoted;
 use ringbolt_protocol::nats::link::{Connect, Framing, Info};
+use ringbolt_streams::NodeId;
 use std::cell::Cell;
 
 /// Limits on what one peer announces.
@@ -37,6 +38,7 @@ impl LinkClient {
             ws_connect_urls: advertised(&routes.websocket_urls),
             leafnode_urls: hub.map(|listener| listener.advertise.to_string()).collect(),
             ldm: links.is_leaving,
+            ringbolt_node: links.channels.node.map(|node| node.0),
             import: Filter::to_wire(&routes.import),
             export: Filter::to_wire(&routes.export),
             lnoc: true,
@@ -50,6 +52,7 @@ impl LinkClient {
         let login = &self.attempt.as_ref().expect("this server dialled").login;
         let connect = Connect {
             echo: Some(true),
+            ringbolt_channel: self.channel_login(bus),
             user: login.user.clone(),
             pass: login.password.clone(),
             name: bus.identity.server_id.clone(),
@@ -64,7 +67,8 @@ impl LinkClient {
 
     pub(super) fn on_route_login(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
         self.enter(Phase::Info, turn.now);
-        agree_on_name(&self.connect.cluster, self.connect.cluster_dynamic, bus, turn)
+        agree_on_name(&self.connect.cluster, self.connect.cluster_dynamic, bus, turn)?;
+        self.connect.ringbolt_channel.map_or(Ok(()), |login| self.accept_channel(login, bus, turn))
     }
 
     pub(super) fn on_route_info(&mut self, info: Info, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
@@ -81,6 +85,9 @@ impl LinkClient {
                 quoted(info.server_name.as_bytes())
             )
             .into());
+        }
+        if !is_self && bus.sinks.links.channels.node.is_some_and(|own| info.ringbolt_node == Some(own.0)) {
+            return Err("both servers have a copy of the same store: empty one streams directory".into());
         }
         if info.route_pool_size > POOL_SIZE_MAX {
             return Err(format!("the peer's pool size exceeds {POOL_SIZE_MAX}").into());
@@ -210,6 +217,7 @@ fn peer_of(info: &Info) -> Peer {
         name: info.server_name.clone(),
         endpoint: Endpoint::parse(&info.ip),
         is_ringbolt: !info.ringbolt.is_empty(),
+        node: info.ringbolt_node.map(NodeId),
         is_leaving: info.ldm,
         requires_auth: info.auth_required,
         pool_size: info.route_pool_size.clamp(0, POOL_SIZE_MAX) as u16,

@@ -101,7 +101,7 @@ fn statistics(infos: &[Value]) -> Value {
 }
 
 /// `config` and `limits`.
-fn configuration(StreamSettings { directory, rules }: &StreamSettings) -> (Value, Value) {
+fn configuration(StreamSettings { directory, rules, .. }: &StreamSettings) -> (Value, Value) {
     let [memory, storage] = rules.stored_bytes_max.map(|max| max.map_or(json!(-1), Value::from));
     let interval = if let SyncPolicy::Every(nanos) = rules.sync { Some(nanos) } else { None };
     let config = json!({

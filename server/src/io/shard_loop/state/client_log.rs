@@ -75,6 +75,7 @@ pub fn log_incident(shard: &Shard, incident: &Incident) {
     let who = incident.connection.map(|id| shard.who(id) + " - ").unwrap_or_default();
     match incident.severity {
         Severity::Error => tracing::error!("{who}{}", incident.words),
+        Severity::Warning => tracing::warn!("{who}{}", incident.words),
         Severity::Notice => tracing::info!("{who}{}", incident.words),
     }
 }

@@ -1,0 +1,42 @@
+//! Copies the engine's counts into the shard's metrics.
+
+use crate::metrics::{Counter, Counters};
+use ringbolt_streams::Streams;
+
+pub fn refresh(streams: &Streams, counters: &mut Counters) {
+    let (gauges, cluster) = (streams.gauges(), streams.cluster_gauges());
+    for (counter, value) in [
+        (Counter::Streams, gauges.streams),
+        (Counter::StreamConsumers, gauges.consumers),
+        (Counter::StreamMessages, gauges.messages),
+        (Counter::StreamBytesMemory, gauges.stored_bytes[0]),
+        (Counter::StreamBytesFile, gauges.stored_bytes[1]),
+        (Counter::StreamMessagesLost, gauges.lost),
+        (Counter::MemoryStreams, streams.memory_bytes() as u64),
+        (Counter::StreamFlushes, gauges.flushes),
+        (Counter::StreamFlushNanos, gauges.flush_nanos),
+        (Counter::StreamCheckpoints, gauges.checkpoints),
+        (Counter::StreamCheckpointing, gauges.checkpointing),
+        (Counter::StreamColdReads, gauges.cold_reads),
+        (Counter::StreamVolumesFull, gauges.volumes_full),
+        (Counter::StreamVolumesFailed, gauges.volumes_failed),
+        (Counter::ClusterNodes, cluster.nodes),
+        (Counter::ClusterNodesDown, cluster.nodes_down),
+        (Counter::ClusterNodesUnhealthy, cluster.nodes_unhealthy),
+        (Counter::ClusterMetadataCurrent, cluster.metadata_current),
+        (Counter::ClusterMetadataLeader, cluster.metadata_leader),
+        (Counter::ClusterReplicas, cluster.replicas),
+        (Counter::ClusterLeaders, cluster.leaders),
+        (Counter::ClusterLeaderless, cluster.leaderless),
+        (Counter::ClusterQuiesced, cluster.quiesced),
+        (Counter::ClusterCatchingUp, cluster.catching_up),
+        (Counter::ClusterUnderReplicated, cluster.under_replicated),
+        (Counter::ClusterElectionsWon, cluster.elections_won),
+        (Counter::ClusterCatchUps, cluster.catch_ups),
+        (Counter::ClusterForwarded, cluster.forwarded),
+        (Counter::ClusterRefusedWithoutLeader, cluster.refused_without_leader),
+        (Counter::ClusterInvalidFrames, cluster.invalid_frames),
+    ] {
+        counters.set(counter, value);
+    }
+}
