@@ -254,11 +254,13 @@ counters! {
             "Large backward jumps of the system clock detected by streams." => StreamClockSteps;
     }
     "Clustered streams" {
+        Gauge "cluster_started",
+            "1 once the shard has stopped waiting for the metadata and accepts clients." => ClusterStarted;
         Gauge "cluster_nodes", "Nodes in the metadata." => ClusterNodes;
         Gauge "cluster_nodes_down", "Nodes that the failure detector has declared down." => ClusterNodesDown;
         Gauge "cluster_nodes_unhealthy", "Nodes that are up but unhealthy." => ClusterNodesUnhealthy;
         Gauge "cluster_metadata_current",
-            "1 if this node has the current metadata and is in contact with its leader." => ClusterMetadataCurrent;
+            "1 if this node's metadata is current and has a leader." => ClusterMetadataCurrent;
         Gauge "cluster_metadata_leader", "1 if this node leads the metadata." => ClusterMetadataLeader;
         Gauge "cluster_replicas", "Stream replicas on the shard." => ClusterReplicas;
         Gauge "cluster_leaders", "Replicas that lead their stream." => ClusterLeaders;

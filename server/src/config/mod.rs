@@ -41,5 +41,5 @@ pub use security::{AdminCredentials, AdminToken, Audit, GateSettings, Networks, 
 pub use sources::{Origin, Sources};
 pub use tls::{ClientCertificates, HandshakeFirst, TlsSettings, TlsVersion};
 pub use values::{
-    Capture, Config, ConfigFile, Cookies, LogFormat, StreamSettings, TRACED, WaitMode, WebSocket,
+    Capture, Config, ConfigFile, Cookies, Labels, LogFormat, StreamSettings, TRACED, WaitMode, WebSocket,
 };

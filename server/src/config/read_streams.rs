@@ -1,7 +1,7 @@
 //! The settings about streams, from text to values.
 
 use super::parse::{Reader, YES_OR_NO};
-use super::{Links, StreamSettings};
+use super::{Labels, Links, StreamSettings};
 use ringbolt_streams::{ClusterSettings, Settings, SyncPolicy};
 
 pub(super) fn streams(read: &mut Reader<'_>, links: &Links) -> Option<StreamSettings> {
@@ -55,7 +55,7 @@ impl Reader<'_> {
     fn stream_cluster(&mut self, links: &Links) -> Option<ClusterSettings> {
         let mut cluster = ClusterSettings::default();
         cluster.name.clone_from(&links.settings.cluster_name);
-        (cluster.tags, cluster.zone) = (self.server_tags(), self.zone());
+        Labels { tags: cluster.tags, zone: cluster.zone } = self.labels();
         cluster.unique_tag = self.text("cluster_unique_tag").trim().to_lowercase();
         cluster.election_nanos = self.duration("cluster_election_timeout");
         if !(100_000_000..=60_000_000_000).contains(&cluster.election_nanos) {
@@ -75,13 +75,10 @@ impl Reader<'_> {
         Some(cluster)
     }
 
-    pub(super) fn server_tags(&mut self) -> Vec<String> {
-        self.list("server_tags").iter().map(|tag| tag.to_lowercase()).collect()
-    }
-
-    pub(super) fn zone(&mut self) -> String {
-        let (zone, tags) = (self.text("zone"), self.server_tags());
+    pub(super) fn labels(&mut self) -> Labels {
+        let tags: Vec<String> = self.list("server_tags").iter().map(|tag| tag.to_lowercase()).collect();
+        let zone = self.text("zone");
         let tagged = tags.iter().find_map(|tag| tag.strip_prefix("az:").or(tag.strip_prefix("zone:")));
-        if zone.is_empty() { tagged.unwrap_or_default().to_owned() } else { zone }
+        Labels { zone: if zone.is_empty() { tagged.unwrap_or_default().to_owned() } else { zone }, tags }
     }
 }

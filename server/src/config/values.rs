@@ -66,9 +66,7 @@ pub struct Config {
     pub rates: Rates,
     /// Empty: as its id.
     pub server_name: String,
-    /// In lower case.
-    pub server_tags: Vec<String>,
-    pub zone: String,
+    pub labels: Labels,
     /// Where the settings were read.
     pub file: ConfigFile,
     pub log: String,
@@ -112,6 +110,14 @@ pub struct Config {
     pub dead_letters_bytes_max: usize,
     pub capture: Option<Capture>,
     pub streams: Option<StreamSettings>,
+}
+
+/// What placement knows of this server.
+#[derive(Clone, Debug)]
+pub struct Labels {
+    /// In lower case.
+    pub tags: Vec<String>,
+    pub zone: String,
 }
 
 /// Where streams are kept, and how. Only a start reads this.

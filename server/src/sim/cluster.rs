@@ -11,8 +11,10 @@ use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{
     Close, ConnectionId, Departure, Dialect, Effects, Event, Nanos, Opening, Receive, ServerIdentity, Shard,
-    ShardId, TICK_NANOS,
+    ShardId, StreamsEvent, TICK_NANOS,
 };
+use ringbolt_streams::sim::{Dice, Disk};
+use ringbolt_streams::{ClusterSettings, Done, Files, Mode, Operation, Recovered, Settings, Sizes, Streams};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -51,6 +53,9 @@ enum Step {
     Send(Socket),
     Receive(Socket),
     Verify(Socket),
+    Streams(Core),
+    StreamsTimer(Core, Nanos),
+    Disk(Core),
 }
 
 #[derive(Debug)]
@@ -82,6 +87,9 @@ pub struct Network {
     pub events_per_check: u32,
     /// The result of checking a hashed password or a signature.
     pub verdict: Verdict,
+    /// A host with a disk runs clustered streams.
+    pub disks: BTreeMap<Host, Disk>,
+    operations: BTreeMap<Core, VecDeque<Operation>>,
     random: Random,
     servers: Vec<Server>,
     running: BTreeMap<Host, usize>,
@@ -103,6 +111,8 @@ impl Network {
             events_per_check: 4,
             verdict: Verdict::Proven,
             random: Random::new(seed),
+            disks: BTreeMap::new(),
+            operations: BTreeMap::new(),
             servers: Vec::new(),
             running: BTreeMap::new(),
             ends: Vec::new(),
@@ -127,7 +137,10 @@ impl Network {
             websocket: None,
         };
         let shard = |id| Shard::new(id, limits, access, identity.clone(), seed, self.random.number());
-        let shards = (0..limits.shards as ShardId).map(shard).collect();
+        let mut shards: Vec<Shard> = (0..limits.shards as ShardId).map(shard).collect();
+        if let Some(disk) = self.disks.get_mut(&host) {
+            start_streams(&mut shards, disk, [&identity.server_name, &settings.cluster_name], seed);
+        }
         self.servers.push(Server { host, shards, drained: BTreeSet::new(), limits: limits.clone() });
         assert!(self.running.insert(host, server).is_none(), "host {host} is in use");
         for core in self.cores(host) {
@@ -156,6 +169,9 @@ impl Network {
     pub fn kill(&mut self, host: Host) {
         let server = self.running.remove(&host).expect("the host runs a server");
         self.servers[server].shards.clear();
+        if let Some(disk) = self.disks.get_mut(&host) {
+            disk.lose_power(&mut Dice(self.random.number()));
+        }
         for (_, socket) in
             self.sockets.extract_if(.., |(core, _), _| core.server == server).collect::<Vec<_>>()
         {
@@ -234,11 +250,9 @@ impl Network {
 
     /// Runs until only timers remain.
     pub fn settle(&mut self) {
-        while self
-            .scheduled
-            .iter()
-            .any(|step| !matches!(step, Step::Tick(_) | Step::Timer(..) | Step::Dial(..)))
-        {
+        while self.scheduled.iter().any(|step| {
+            !matches!(step, Step::Tick(_) | Step::Timer(..) | Step::Dial(..) | Step::StreamsTimer(..))
+        }) {
             self.run(2_000_000);
         }
     }
@@ -293,6 +307,17 @@ impl Network {
                 let socket = self.pair();
                 self.open(socket, core, Some(LinkOpening::Dialled(ticket)), host);
                 self.accept(socket ^ 1, (host, dial.endpoint.port), self.servers[core.server].host);
+            }
+            Step::Streams(core) | Step::StreamsTimer(core, _) => {
+                self.shard(core)?.streams_due().filter(|&due| due <= self.now)?;
+                self.handle(core, Event::Streams(StreamsEvent::Turn));
+            }
+            Step::Disk(core) => {
+                self.shard(core)?;
+                let Operation { tag, file, action } = self.operations.get_mut(&core)?.pop_front()?;
+                let result = self.disks.get_mut(&self.servers[core.server].host)?.run(file, action);
+                self.handle(core, Event::Streams(StreamsEvent::Disk(&mut Done { tag, result })));
+                self.soon(step);
             }
             Step::Send(socket) => self.send(socket)?,
             Step::Receive(socket) => self.receive(socket)?,
@@ -401,6 +426,7 @@ impl Network {
         }
         server.drained.extend(effects.drained.then_some(core.shard));
         let (is_behind, due, host) = (shard.is_behind(), shard.due(), server.host);
+        let streams_due = shard.streams_due();
         if server.drained.len() == server.shards.len() {
             return self.kill(host);
         }
@@ -409,10 +435,19 @@ impl Network {
         } else if let Some(due) = due {
             self.schedule(Step::Timer(core, due), due.since(self.now).max(1));
         }
+        match streams_due {
+            Some(due) if due <= self.now => self.soon(Step::Streams(core)),
+            Some(due) => self.schedule(Step::StreamsTimer(core, due), due.since(self.now)),
+            None => {}
+        }
         self.apply(core, effects);
     }
 
     fn apply(&mut self, core: Core, effects: Effects) {
+        for operation in effects.disk {
+            self.operations.entry(core).or_default().push_back(operation);
+            self.soon(Step::Disk(core));
+        }
         for id in effects.send {
             self.soon(Step::Send(self.sockets[&(core, id.slot)]));
         }
@@ -439,5 +474,33 @@ impl Network {
             }
             assert!(self.dials.insert((core, dial.ticket), dial).is_none(), "one dial per ticket at a time");
         }
+    }
+}
+
+fn start_streams(shards: &mut [Shard], disk: &mut Disk, [server, name]: [&str; 2], seed: u64) {
+    let (count, mut cluster) = (shards.len() as u16, ClusterSettings::default());
+    let sizes = Sizes { wal_bytes: 64 << 10, ..Sizes::default() };
+    let settings = Settings {
+        server_name: server.to_owned(),
+        memory_bytes_max: 256 << 20,
+        sizes,
+        ..Settings::default()
+    };
+    cluster.name = name.to_owned();
+    let roots = ringbolt_streams::open(disk, count, seed).expect("the store opens");
+    let recover =
+        |root| ringbolt_streams::recover(disk, root, sizes, Mode::Serve).expect("the volume recovers");
+    let mut volumes: Vec<Recovered> = roots.into_iter().map(recover).collect();
+    let all: Vec<_> = volumes.iter().flat_map(Recovered::listings).collect();
+    for (id, shard) in (0..).zip(shards) {
+        let own = volumes.extract_if(.., |volume| volume.volume() % count == id).collect();
+        let settings = (settings.clone(), cluster.clone());
+        shard.start_streams(Streams::clustered(
+            settings,
+            (id, count),
+            seed ^ u64::from(id),
+            own,
+            all.clone(),
+        ));
     }
 }

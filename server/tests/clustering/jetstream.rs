@@ -94,7 +94,7 @@ fn members_and_leaves_use_the_replicated_streams_of_nats_server() {
     }
 }
 
-fn use_streams(entry: &Node, storing: &Node, domain: Option<&str>) {
+pub fn use_streams(entry: &Node, storing: &Node, domain: Option<&str>) {
     assert_connected(entry, storing, "");
     let flows = async {
         let client = async_nats::connect(&entry.nats).await?;

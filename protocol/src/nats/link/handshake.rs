@@ -36,7 +36,7 @@ sparse_json! {
         /// The version of ringbolt. Empty for nats-server.
         ringbolt: String,
         /// The node id of a ringbolt server with clustered streams.
-        ringbolt_node: Option<u64>,
+        stream_node: Option<u64>,
         proto: u32,
         host: String,
         port: u16,
@@ -108,7 +108,7 @@ sparse_json! {
         version: String,
         /// The version of ringbolt. Empty for nats-server.
         ringbolt: String,
-        ringbolt_channel: Option<ChannelLogin>,
+        stream_channel: Option<ChannelLogin>,
         protocol: u32,
         cluster: String,
         cluster_dynamic: bool,

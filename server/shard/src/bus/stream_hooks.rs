@@ -45,6 +45,8 @@ pub struct DurableJoin {
     pub group: String,
     pub options: AckOptions,
     pub args: SubscribeArgs,
+    /// How often the setup has started again for lack of a leader.
+    pub retries: u8,
 }
 
 /// The dialect-specific arguments of the subscription.

@@ -64,10 +64,20 @@ pub fn submit(
     payload: &[u8],
     turn: &mut Turn<'_>,
 ) -> bool {
-    let service = service(bus, account, subject).filter(|_| bus.sinks.delivery.is_open(client));
-    let Some(service) = service else { return false };
+    service(bus, account, subject)
+        .is_some_and(|service| submit_to(service, bus, (client, account), (subject, reply), payload, turn))
+}
+
+pub fn submit_to(
+    service: Service,
+    bus: &mut Bus,
+    (client, account): (ConnectionId, AccountId),
+    (subject, reply): (&[u8], Option<&[u8]>),
+    payload: &[u8],
+    turn: &mut Turn<'_>,
+) -> bool {
     let port = bus.sinks.links.ports.get_mut(&client);
-    if port.is_some() && service == Service::Own {
+    if !bus.sinks.delivery.is_open(client) || port.is_some() && service == Service::Own {
         return false;
     }
     turn.counters.add(Counter::SystemRequests, 1);

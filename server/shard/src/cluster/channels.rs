@@ -4,10 +4,10 @@
 //! another lane. After the login, a channel carries frames in one direction, each behind its length.
 
 use super::events::{Dial, DialTarget};
+use super::link::ChannelId;
 use super::notes::{Attempt, Gossip, NodeAddress};
 use crate::base::ids::{ConnectionId, Nanos};
-use ringbolt_streams::{Lane, NodeId};
-use serde::{Deserialize, Serialize};
+use ringbolt_streams::NodeId;
 use std::collections::BTreeMap;
 
 /// The delay after a failed dial doubles from the first to the second.
@@ -22,18 +22,6 @@ const COPIED_BYTES_MAX: usize = 4 << 10;
 const BUFFER_BYTES: usize = 32 << 10;
 /// Keeps the tickets of channels apart from those of the coordinator.
 const FIRST_TICKET: u64 = 1 << 48;
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub struct ChannelId {
-    pub node: NodeId,
-    pub is_data: bool,
-}
-
-impl ChannelId {
-    pub fn new(node: NodeId, lane: Lane) -> ChannelId {
-        ChannelId { node, is_data: lane == Lane::Data }
-    }
-}
 
 #[derive(Debug, Default)]
 pub struct Channel {

@@ -158,7 +158,8 @@ impl Coordinator {
         for ticket in due {
             let target = self.dialler.targets.get_mut(&ticket).expect("the target was just found");
             self.last_shard = (self.last_shard + 1) % self.shards;
-            self.orders.push((self.last_shard, Order::Dial(target.begin_attempt(ticket, &self.settings))));
+            self.orders
+                .push((self.last_shard, Order::Dial(target.begin_attempt(ticket, &self.settings).into())));
         }
     }
 

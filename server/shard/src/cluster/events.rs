@@ -10,6 +10,8 @@ pub enum LinkEvent {
     Configure(Box<LinkSettings>),
     /// No connection came of a [`Dial`].
     DialFailed { ticket: u64, error: String },
+    /// The load of all shards together, for shard 0.
+    Load { cpu_percent: u8, memory_bytes: u64, queued_bytes: u64 },
     /// Answers [`LinkEffect::Sign`]. Either `jwt` or `nkey` is set.
     Signed { connection: ConnectionId, jwt: String, nkey: String, signature: String },
 }

@@ -63,7 +63,8 @@ impl Holder {
     pub fn origin_on(&self, to: &Link, topic: &Topic) -> Option<&str> {
         let (from, origin) = match self {
             Holder::Clients(_) | Holder::Server => return Some(""),
-            Holder::Stream(_) => return (to.is_route() == topic.group.is_some()).then_some(""),
+            Holder::Stream(_) if to.shares_streams => return None,
+            Holder::Stream(_) => return (to.streams_group.is_some() == topic.group.is_some()).then_some(""),
             Holder::Import => return (!to.is_route()).then_some(""),
             Holder::Peer(from, origin) => (from, origin.as_deref()),
         };

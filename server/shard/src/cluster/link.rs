@@ -5,6 +5,7 @@ use super::reports::Role;
 use crate::base::ids::{AccountId, PublisherId};
 use crate::base::reserved;
 use ringbolt_protocol::nats::link::Framing;
+use ringbolt_streams::{Lane, NodeId};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 
@@ -13,6 +14,11 @@ pub const RESERVED_GROUPS: &str = "$RB.";
 
 /// On routes, streams appear as this queue group, so that one server stores each message.
 pub const STREAMS_GROUP: &str = "$RB.streams";
+
+/// Whether a group is [`STREAMS_GROUP`], or that of a leaf cluster, which appends its name.
+pub fn is_streams_group(name: &str) -> bool {
+    name.starts_with(STREAMS_GROUP)
+}
 
 /// The limit of nats-server on a link's control lines.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
@@ -45,6 +51,12 @@ pub struct Link {
     pub origin: String,
     pub remote_account: String,
     pub is_ringbolt: bool,
+    /// Both ends are nodes with clustered streams, so each ingests the messages of its own clients.
+    pub shares_streams: bool,
+    /// The queue group under which streams are announced, if the peer must choose one of several servers.
+    pub streams_group: Option<String>,
+    /// A leaf link announces this subject, and peers pass it on. If it comes back, the links form a loop.
+    pub loop_subject: String,
     /// The peer is a member of the cluster, or a server that this one chose to dial.
     pub is_trusted: bool,
     pub is_isolated: bool,
@@ -98,7 +110,7 @@ impl Link {
             subject == reserved::CALLOUT
                 || !subject.starts_with("$SYS.") && reserved::is_server_only(subject.as_bytes())
         };
-        subject.starts_with(ringbolt_streams::GROUPS)
+        !self.shares_streams && subject.starts_with(ringbolt_streams::GROUPS)
             || self.needs_domain && JETSTREAM_PREFIXES.iter().any(|prefix| subject.starts_with(prefix))
             || !is_sender_trusted && is_forged()
     }
@@ -107,5 +119,18 @@ impl Link {
     #[inline]
     pub fn has_same_end(&self, other: &Link) -> bool {
         self == other || self.server_id == other.server_id && self.remote_account == other.remote_account
+    }
+}
+
+/// A channel of one shard.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct ChannelId {
+    pub node: NodeId,
+    pub is_data: bool,
+}
+
+impl ChannelId {
+    pub fn new(node: NodeId, lane: Lane) -> ChannelId {
+        ChannelId { node, is_data: lane == Lane::Data }
     }
 }

@@ -1,8 +1,7 @@
 //! What the shards of one server tell each other about links.
 
-use super::channels::ChannelId;
 use super::events::Dial;
-use super::link::{Link, LinkId, Place};
+use super::link::{ChannelId, Link, LinkId, Place};
 use super::settings::{Endpoint, LeafRemote, Url};
 use crate::base::ids::{AccountId, ConnectionId};
 use ringbolt_streams::NodeId;
@@ -32,6 +31,8 @@ pub enum Note {
     },
     /// A shard in lame duck mode has closed its last client.
     Emptied,
+    /// Clustered streams are ready for clients, or have had their time.
+    StreamsStarted,
     Report(Box<Report>),
     Order(Box<Order>),
 }
@@ -153,7 +154,7 @@ pub enum Report {
 /// From the coordinator to a shard.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Order {
-    Dial(Attempt),
+    Dial(Box<Attempt>),
     Admit(ConnectionId, Place),
     Close(ConnectionId, Dismissal),
     /// Announce these servers on a route. The account is that of a pinned route, or empty.

@@ -2,7 +2,7 @@
 
 use crate::base::reserved::SERVICE_REPLIES;
 use crate::cluster::Role;
-use crate::cluster::link::{Link, STREAMS_GROUP};
+use crate::cluster::link::Link;
 use crate::router::PeerInterest;
 use ringbolt_protocol::nats::link::words;
 use std::cell::Cell;
@@ -50,7 +50,7 @@ impl Source<'_> {
 
     /// Whether this server's streams store the message.
     pub fn is_stored(&self) -> bool {
-        !self.is_route() || self.serves(STREAMS_GROUP)
+        self.link.and_then(|link| link.streams_group.as_deref()).is_none_or(|group| self.serves(group))
     }
 
     #[inline]
@@ -75,7 +75,7 @@ impl Source<'_> {
             && !(self.is_imported && to.is_route())
             && self.link.is_none_or(goes_on)
             && to.may_send(subject)
-// A leaf node's interest may be wider than its permissions.
- && (to.is_trusted || to.outgoing.allows_strictly(subject, peer.group.as_deref()))
+            // A leaf node's interest may be wider than its permissions.
+            && (to.is_trusted || to.outgoing.allows_strictly(subject, peer.group.as_deref()))
     }
 }

@@ -28,6 +28,8 @@ pub struct AckOptions {
     pub balance: Balance,
     /// Enables the circuit breakers.
     pub breaker: bool,
+    /// Replicas of a durable group's stream.
+    pub replicas: u8,
 }
 
 impl Default for AckOptions {
@@ -42,6 +44,7 @@ impl Default for AckOptions {
             poison_members: 3,
             balance: Balance::Least,
             breaker: true,
+            replicas: 1,
         }
     }
 }
@@ -111,6 +114,10 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
             "reserve" | "poison" | "balance" | "breaker" | "key" if is_durable => {
                 return Err(OptionError(format!("a durable group has no option '{key}'")));
             }
+            "replicas" if !is_durable => {
+                return Err(OptionError("'replicas' needs the option 'durable'".to_owned()));
+            }
+            "replicas" => number(value, 1, 5).map(|count| options.replicas = count as u8),
             "wait" => time(value).map(|nanos| options.wait_nanos = nanos),
             "max" => number(value, 1, u16::MAX.into()).map(|most| options.deliveries_max = most as u16),
             "inflight" => number(value, 1, PENDING_MAX).map(|most| options.in_flight_max = most),
@@ -133,7 +140,7 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
             return Err(OptionError(format!(
                 "'{part}' is not a valid group option: use wait=TIME, max=N, inflight=N, pending=N, \
                  reserve=N, poison=N, backoff=TIME..TIME, balance=NAME, \
-                 key=HEADER, breaker=off or durable"
+                 key=HEADER, breaker=off, replicas=1..5 or durable"
             )));
         }
     }
@@ -148,7 +155,7 @@ pub fn resembles_options(text: &str) -> bool {
     const KEYS: [&str; 10] =
         ["wait", "max", "inflight", "pending", "reserve", "poison", "backoff", "balance", "breaker", "key"];
     text.split(';').skip(1).any(|part| match part.split_once('=') {
-        Some((key, _)) => KEYS.contains(&key),
+        Some((key, _)) => KEYS.contains(&key) || key == "replicas",
         None => matches!(part, "ack" | "durable"),
     })
 }
@@ -207,6 +214,7 @@ mod tests {
             poison_members: 2,
             balance: Balance::Adaptive,
             breaker: false,
+            replicas: 1,
         };
         let text = "w;ack;wait=250ms;max=3;inflight=1;pending=10;reserve=3;backoff=1ms..2s;poison=2;\
                     balance=adaptive;breaker=off";
@@ -230,6 +238,8 @@ mod tests {
             ("w;ack;colour=red", "colour=red"),
             ("w;ack;balance=fair", "balance=fair"),
             ("w;ack;key=", "key="),
+            ("w;ack;replicas=3", "durable"),
+            ("w;ack;durable;replicas=6", "replicas=6"),
             ("w;ack;", "''"),
         ] {
             let error = parse_group(text).expect_err(text).to_string();

@@ -1,17 +1,47 @@
-//! Dials channels, and passes their frames to the streams engine.
+//! Connects the streams engine to its cluster: the start, the peers, the load and the frames of channels.
 
-use super::ShardState;
+use super::{Shard, ShardState};
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::ConnectionId;
 use crate::clients::Client;
 use crate::cluster::LinkEffect;
 use crate::cluster::coordinator::COORDINATOR;
-use crate::cluster::notes::Nodes;
+use crate::cluster::notes::{Nodes, Note};
 use crate::event::turn::{Turn, UNBOUNDED};
 use crate::metrics::Counter;
-use ringbolt_streams::NodeId;
+use ringbolt_streams::{NodeId, NodeLoad};
+
+/// Without a quorum, core messaging starts after this many ticks, within the connect timeout of clients.
+const START_TICKS_MAX: u32 = 14;
+
+impl Shard {
+    /// Whether clients should wait, because this node may not know all streams of its cluster yet.
+    pub fn is_starting(&self) -> bool {
+        let links = &self.state.bus.sinks.links;
+        links.channels.node.is_some() && !links.have_streams_started
+    }
+}
 
 impl ShardState {
+    pub(super) fn continue_start(&mut self, turn: &mut Turn<'_>) {
+        let links = &mut self.bus.sinks.links;
+        let waits =
+            self.coordinator.is_some() && links.channels.node.is_some() && !links.have_streams_started;
+        let Some(bridge) = self.streams.as_ref().filter(|_| waits) else { return };
+        links.start_ticks += 1;
+        if links.start_ticks > START_TICKS_MAX || bridge.streams.cluster_gauges().metadata_current > 0 {
+            self.bus.tell_all_shards(Note::StreamsStarted, turn);
+        }
+    }
+
+    pub(super) fn set_load(&mut self, cpu_percent: u8, memory_bytes: u64, queued_bytes: u64) {
+        let limit = (self.bus.limits().memory_bytes_max * self.bus.limits().shards) as u64;
+        let memory_percent = (100 * memory_bytes / limit).min(100) as u8;
+        if let Some(bridge) = &mut self.streams {
+            bridge.streams.set_load(NodeLoad { cpu_percent, memory_percent, queued_bytes });
+        }
+    }
+
     pub(super) fn change_nodes(&mut self, nodes: &Nodes, turn: &mut Turn<'_>) {
         self.bus.sinks.links.channels.set_addresses(&nodes.addresses);
         if let Some(bridge) = self.streams.as_mut().filter(|_| self.bus.sinks.own == COORDINATOR) {
@@ -37,7 +67,7 @@ impl ShardState {
     pub(super) fn close_earlier_channels(&mut self, channel: (&str, u32), serial: u64, turn: &mut Turn<'_>) {
         turn.charge(self.bus.sinks.links.connections.len());
         self.for_each_link(|link, bus| {
-            let (name, login) = (&*link.connect.name, link.connect.ringbolt_channel);
+            let (name, login) = (&*link.connect.name, link.connect.stream_channel);
             if login.is_some_and(|login| (name, login.number) == channel && login.serial < serial) {
                 bus.close_now(link.sender.id, CloseReason::Client, turn);
             }

@@ -94,9 +94,12 @@ impl ShardState {
                 match self.bus.sinks.links.attempts.remove(&ticket).and_then(|attempt| attempt.channel) {
                     Some(id) => self.bus.sinks.channel_ended(id, error, turn),
                     None => {
-                        self.bus.tell_coordinator(Report::DialFailed { ticket, error: error.clone() }, turn)
+                        self.bus.tell_coordinator(Report::DialFailed { ticket, error: error.clone() }, turn);
                     }
                 }
+            }
+            &LinkEvent::Load { cpu_percent, memory_bytes, queued_bytes } => {
+                self.set_load(cpu_percent, memory_bytes, queued_bytes);
             }
             LinkEvent::Signed { connection, jwt, nkey, signature } => {
                 self.with_link(*connection, |link, bus| {
@@ -207,7 +210,7 @@ impl ShardState {
     #[inline(never)]
     pub(super) fn follow_order(&mut self, order: Order, turn: &mut Turn<'_>) {
         match order {
-            Order::Dial(attempt) => self.dial(attempt, turn),
+            Order::Dial(attempt) => self.dial(*attempt, turn),
             Order::Admit(id, place) => self.with_link(id, |link, bus| link.admit_route(place, bus, turn)),
             Order::Close(id, why) => self.with_link(id, |link, bus| link.dismiss(why, bus, turn)),
             Order::Gossip(id, peers, account) => {
@@ -274,6 +277,7 @@ impl ShardState {
             self.bus.sinks.expire_offers(turn);
             self.coordinate(turn, Coordinator::tick);
             self.dial_channels(turn);
+            self.continue_start(turn);
             if self.drain.awaits_hand_over {
                 self.hand_over_and_finish(turn);
             }

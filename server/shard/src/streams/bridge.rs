@@ -305,6 +305,9 @@ impl Dispatcher<'_, '_> {
         }) else {
             return;
         };
+        if target == StreamTarget::Api && self.host.takes_system_request(&subject, publication) {
+            return;
+        }
         let asker = Asker {
             flags: publication.flags.0,
             correlation_id: publication.correlation_id,

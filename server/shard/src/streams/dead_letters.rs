@@ -17,10 +17,11 @@ pub const DEAD_LETTERS_STREAM: &str = "DEAD_LETTERS";
 pub const REPLAY_DEAD_LETTER: &str = "LETTER.REPLAY";
 
 /// The request that creates the stream, large enough for any one dead letter.
-pub fn creation(limits: &Limits) -> (String, Value) {
+pub fn creation(limits: &Limits, replicas: u8) -> (String, Value) {
     let config = json!({
         "name": DEAD_LETTERS_STREAM, "subjects": [format!("{DEAD_LETTERS}>")], "storage": "file",
         "max_bytes": limits.dead_letters_bytes_max.max(limits.payload_bytes_max + (64 << 10)),
+        "num_replicas": replicas,
     });
     (format!("$JS.API.STREAM.CREATE.{DEAD_LETTERS_STREAM}"), config)
 }

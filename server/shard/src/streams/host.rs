@@ -9,7 +9,7 @@ use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut, HOPS_MAX};
 use crate::clients::{Client, Clients};
-use crate::cluster::channels::ChannelId;
+use crate::cluster::link::ChannelId;
 use crate::event::turn::Turn;
 use crate::mesh::WindowKey;
 use crate::message::source::Source;
@@ -331,6 +331,9 @@ impl ShardHost<'_, '_> {
             &mut FanOut { sinks: &mut self.bus.sinks, subject_hash: 0, hops: HOPS_MAX, foreign: false };
         if to.subject.starts_with(GROUPS) || scope == Scope::ThisShard && !to.group.is_empty() {
             match (match_set.group(to.group), scope) {
+                (_, Scope::AllShards) if !match_set.peers.is_empty() => {
+                    message.across_servers(fan_out, match_set, (&Source::LOCAL, None), turn);
+                }
                 (Some(group), Scope::AllShards) => _ = fan_out.member(group, message, turn),
                 (Some(group), Scope::ThisShard) => fan_out.chosen(group, message, turn),
                 (None, _) => turn.counters.add(Counter::DropsNoQueueMember, 1),

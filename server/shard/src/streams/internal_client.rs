@@ -15,6 +15,10 @@ use std::collections::BTreeMap;
 
 /// A request or its answer may be dropped between shards.
 const TIMEOUT_NANOS: u64 = 8_000_000_000;
+/// In a cluster, a request is lost with its leader, which is just when members reconnect. Joins try again.
+const CLUSTER_TIMEOUT_NANOS: u64 = 3_000_000_000;
+const JOIN_RETRIES_MAX: u8 = 10;
+const NO_LEADER: u64 = 10008;
 /// With this many requests outstanding, dead letters wait in memory.
 const FILING_MAX: usize = 64;
 
@@ -109,7 +113,8 @@ impl InternalClient {
     fn begin(&mut self, account: AccountId, pending: Pending, host: &ShardHost<'_, '_>) -> u64 {
         debug_assert!(self.request.is_none(), "the previous request was not dispatched");
         self.tickets += 1;
-        self.outstanding.insert(self.tickets, (Nanos(host.turn.now.0 + TIMEOUT_NANOS), account, pending));
+        let timeout = host.bus.sinks.links.channels.node.map_or(TIMEOUT_NANOS, |_| CLUSTER_TIMEOUT_NANOS);
+        self.outstanding.insert(self.tickets, (Nanos(host.turn.now.0 + timeout), account, pending));
         self.tickets
     }
 
@@ -134,7 +139,12 @@ impl InternalClient {
         host: &mut ShardHost<'_, '_>,
     ) {
         let is_done = answer.is_object() && answer["error"].is_null();
+        let lacks_leader =
+            streams.node_id().is_some() && (answer.is_null() || answer["error"]["err_code"] == NO_LEADER);
         match pending {
+            Pending::Join(join, _) if lacks_leader && join.retries < JOIN_RETRIES_MAX => {
+                self.join(DurableJoin { retries: join.retries + 1, ..join }, None, host);
+            }
             Pending::Join(durable_join, stage) => self.join(durable_join, Some((stage, answer)), host),
             Pending::Prepare(number) => self.file(number, false, streams, host),
             Pending::File(number) if is_done => drop(host.bus.sinks.ack_groups.dead_letters.take(number)),
@@ -171,12 +181,13 @@ impl InternalClient {
     ) {
         let Some(client) = host.clients.get(durable_join.client) else { return };
         let next = answered.map_or(Ok(Some(Stage::Look)), |(stage, answer)| {
-            let (creation, _) = Stage::Stream.request(&durable_join, host.bus.limits());
+            let (creation, _) = Stage::Stream.request(&durable_join, answer, host.bus.limits());
             stage.next(&durable_join, answer, client.sender().may_publish_to(creation.as_bytes(), host.turn))
         });
         match next {
             Ok(Some(stage)) => {
-                let request = stage.request(&durable_join, host.bus.limits());
+                let answer = answered.map_or(&Value::Null, |(_, answer)| answer);
+                let request = stage.request(&durable_join, answer, host.bus.limits());
                 self.ask(client.sender().account, request, Pending::Join(durable_join, stage), host);
             }
             verdict => self.verdicts.push((durable_join, verdict.map(drop))),
@@ -206,7 +217,13 @@ impl InternalClient {
                 (self.begin(account, Pending::File(number), host), task.parts().1.to_vec());
             self.request = Some(Request { ticket, account, stream, subject, headers, payload });
         } else if prepares {
-            self.ask(account, dead_letters::creation(host.bus.limits()), Pending::Prepare(number), host);
+            let replicas = if streams.available_nodes() >= 3 { 3 } else { 1 };
+            self.ask(
+                account,
+                dead_letters::creation(host.bus.limits(), replicas),
+                Pending::Prepare(number),
+                host,
+            );
         }
     }
 }

@@ -12,5 +12,6 @@ mod envelope;
 mod gauges;
 mod host;
 mod internal_client;
+mod operators;
 mod output;
 mod probes;

@@ -114,6 +114,9 @@ impl StreamMessage<'_> {
                 turn,
             );
         }
+        if to.subject.starts_with(GROUPS) {
+            return fan_out.durable_member((match_set, to.group), self, framed, turn);
+        }
         fan_out.other_shards(match_set, self, turn);
         fan_out.groups_and_peers(match_set, self, framed, turn);
     }

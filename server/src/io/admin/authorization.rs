@@ -1,6 +1,7 @@
 //! Authentication, roles and rate limits of the admin API. Loopback is not trusted: every local user, browser
 //! page and URL-fetching service connects from there.
 
+use super::cluster;
 use super::dead_letters;
 use super::operations;
 use super::state::{AdminState, Response, TEXT};
@@ -42,7 +43,9 @@ pub(super) fn is_administrator(stream: &UnixStream) -> bool {
 
 /// Whether a path changes state or exposes messages.
 pub(super) fn is_admin_path(path: &str) -> bool {
-    path.starts_with(dead_letters::PATH) || [operations::RELOAD, operations::KICK].contains(&path)
+    path.starts_with(dead_letters::PATH)
+        || [operations::RELOAD, operations::KICK].contains(&path)
+        || cluster::OPERATIONS.contains(&path)
 }
 
 /// Applies rate limits and access rules to callers.

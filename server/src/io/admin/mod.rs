@@ -4,6 +4,7 @@
 
 mod authorization;
 mod backup;
+mod cluster;
 mod connection;
 mod cpu_usage;
 mod dead_letters;
@@ -27,6 +28,7 @@ mod tests;
 
 pub use authorization::local_socket;
 pub(crate) use backup::{BACKUP_PATH, RESTORE_PATH};
+pub use cluster::report_load;
 pub use hosts::Hosts;
 pub use nats::websocket;
 pub use security_metrics::SecurityMetrics;

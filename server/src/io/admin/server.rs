@@ -2,6 +2,7 @@
 
 use super::authorization::{Caller, Guard, PUBLIC_PATHS, is_admin_path, is_administrator, local_socket};
 use super::backup::{self, Sessions};
+use super::cluster;
 use super::connection::HttpConnection;
 use super::dead_letters;
 use super::http::{self, Method, Parsed, Request};
@@ -303,7 +304,10 @@ async fn answer(request: &Request, caller: Caller, names: &[String], context: &C
     }
     if is_admin_path(path) || backup::is_path(path) && caller == Caller::Administrator {
         let address = if let Caller::Remote(address) = caller { Some(address) } else { None };
-        let about = ["id", "cid"].iter().find_map(|key| query.get(key));
+        let about = match cluster::OPERATIONS.contains(&path) {
+            true => Some(query.0.into()),
+            false => ["id", "cid"].iter().find_map(|key| query.get(key)),
+        };
         let (user, status) = (names.first(), answer.0);
         let data =
             json!({ "path": path, "about": about, "status": status, "address": address, "user": user });
@@ -331,6 +335,11 @@ async fn route(method: Method, path: &str, query: &Query<'_>, context: &Context)
         (Method::Get, dead_letters::PATH) => dead_letters::list(state, query).await,
         (Method::Post, dead_letters::REPLAY) => dead_letters::replay(state, query).await,
         (Method::Post, dead_letters::PURGE) => dead_letters::purge(state, query).await,
+        (Method::Get, cluster::STATUS) => cluster::to_response(cluster::status(state).await),
+        (Method::Get, cluster::STREAMS) => cluster::to_response(cluster::streams(state).await),
+        (Method::Post, _) if cluster::OPERATIONS.contains(&path) => {
+            cluster::to_response(cluster::operate(state, path, query).await)
+        }
         (Method::Post, _) => (405, TEXT, "method not allowed: use GET or HEAD\n".to_owned()),
         _ => nats::page(state, path, query)
             .await

@@ -47,10 +47,19 @@ pub(super) fn request(
     subject: &str,
     payload: String,
 ) -> Receiver<Vec<u8>> {
+    send_request(state, account, format!("$JS.API.{subject}"), payload.into())
+}
+
+pub(super) fn send_request(
+    state: &AdminState,
+    account: &str,
+    subject: String,
+    payload: Vec<u8>,
+) -> Receiver<Vec<u8>> {
     let (answer, answers) = mpsc::channel();
     if let Some(query_sender) = &state.query_sender {
-        let (account, subject) = (account.to_owned(), format!("$JS.API.{subject}"));
-        query_sender.query(0, ShardQuery::Streams { account, subject, payload: payload.into(), answer });
+        let account = account.to_owned();
+        query_sender.query(0, ShardQuery::Streams { account, subject, payload, answer });
     }
     answers
 }

@@ -27,10 +27,12 @@ use std::time::{Instant, SystemTime};
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 pub(super) const JSON: &str = "application/json";
 
-const STREAM_PROBLEMS: [(Counter, &str); 3] = [
+const STREAM_PROBLEMS: [(Counter, &str); 5] = [
     (Counter::StreamVolumesFailed, "stream volumes that are damaged or on a failed disk"),
     (Counter::StreamVolumesFull, "stream volumes whose disk is full"),
     (Counter::StreamMessagesLost, "lost stream messages"),
+    (Counter::ClusterLeaderless, "stream replicas without a leader"),
+    (Counter::ClusterCatchingUp, "stream replicas that are catching up"),
 ];
 
 /// Status, content type and body.
@@ -206,6 +208,21 @@ impl AdminState {
         }
     }
 
+    pub fn is_clustered(&self) -> bool {
+        self.info.streams.as_ref().is_some_and(|streams| streams.cluster.is_some())
+    }
+
+    /// Whether all shards accept clients.
+    fn has_started(&self) -> bool {
+        self.ready.load(Ordering::Relaxed)
+            && (!self.is_clustered() || self.sum().get(Counter::ClusterStarted) == self.counters.len() as u64)
+    }
+
+    pub(super) fn metadata_problem(&self) -> Option<String> {
+        let is_behind = self.is_clustered() && self.sum().get(Counter::ClusterMetadataCurrent) == 0;
+        is_behind.then(|| "JetStream is not current with the meta leader".to_owned())
+    }
+
     /// Why streams are not fully available, if they are not.
     pub(super) fn streams_problem(&self) -> Option<String> {
         self.info.streams.as_ref()?;
@@ -213,8 +230,10 @@ impl AdminState {
             return Some("streams are being recovered".to_owned());
         }
         let sum = self.sum();
-        let (counter, text) = STREAM_PROBLEMS.iter().find(|(counter, _)| sum.get(*counter) > 0)?;
-        Some(format!("{text}: {}", sum.get(*counter)))
+        let found = STREAM_PROBLEMS.iter().find(|(counter, _)| sum.get(*counter) > 0);
+        found
+            .map(|(counter, text)| format!("{text}: {}", sum.get(*counter)))
+            .or_else(|| self.metadata_problem())
     }
 
     /// Status, content type and body of a path.
@@ -228,7 +247,7 @@ impl AdminState {
             ),
             "/healthz" => self.health(liveness),
             "/readyz" if self.draining.load(Ordering::Relaxed) => (503, TEXT, "draining\n".to_owned()),
-            "/readyz" if self.ready.load(Ordering::Relaxed) => (200, TEXT, "ready\n".to_owned()),
+            "/readyz" if self.has_started() => (200, TEXT, "ready\n".to_owned()),
             "/readyz" => (503, TEXT, "starting\n".to_owned()),
             "/metrics" => {
                 let mut body = String::new();

@@ -1,6 +1,7 @@
 //! `$SYS.REQ.SERVER.…`, `$SYS.REQ.ACCOUNT.…` and `$SYS.REQ.USER.INFO`: the monitoring pages as messages, in
 //! the forms of nats-server.
 
+use super::cluster;
 use super::nats;
 use super::operations;
 use super::query::Query;
@@ -82,6 +83,9 @@ fn start() -> Option<Runtime> {
 
 /// Returns `None` if the request is for other servers or is unknown.
 async fn answer(request: &Request, server: &ServerKeys, state: &AdminState) -> Option<Vec<u8>> {
+    if request.message.subject.starts_with("$JS.API.") {
+        return cluster::answer_system(state, request).await;
+    }
     let error = |code: u16, text: &str| {
         server.encode_message(json!({ "error": { "code": code, "description": text } }), unix_nanos())
     };

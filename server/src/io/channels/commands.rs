@@ -65,6 +65,8 @@ pub struct CommandReceiver {
 /// A message for one shard. Admin queries have a reply channel.
 #[derive(Debug)]
 pub enum ShardQuery {
+    /// An event that has no answer.
+    Link(ringbolt_shard::cluster::LinkEvent),
     /// A page of connections, and the cursor of the next page.
     Connections {
         from_slot: u32,

@@ -68,6 +68,9 @@ pub fn open(
     spawn("events", Box::new(move |server, state| events::run(file, &events, server, state)))?;
     spawn("system", Box::new(move |server, state| admin::serve_requests(&system, true, server, state)))?;
     spawn("accounts", Box::new(move |server, state| admin::serve_requests(&own, false, server, state)))?;
+    if state.is_clustered() {
+        spawn("load", Box::new(|_, state| admin::report_load(state)))?;
+    }
     apply_settings(control, config, &config.access);
     Ok(ControlPlane(Arc::clone(control)))
 }

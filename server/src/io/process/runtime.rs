@@ -225,7 +225,7 @@ fn captures(config: &Config, shards: usize) -> Result<Vec<Option<CaptureFile>>, 
 fn identity(config: &Config, seeds: &Seeds, bound: &Bound) -> (Arc<ServerKeys>, ServerIdentity) {
     let nats = advertised_address(config.nats_advertise.as_ref(), bound.nats);
     // Tags may also stand in an access file.
-    let tags = if config.trust.tags.is_empty() { &config.server_tags } else { &config.trust.tags };
+    let tags = if config.trust.tags.is_empty() { &config.labels.tags } else { &config.trust.tags };
     let mut server = ServerKeys::new(&config.server_name, nats.as_ref().map_or("", |(host, _)| host), tags);
     server.streams_domain = config.streams.as_ref().map(|streams| streams.rules.domain.clone());
     server.set_cluster(config.links.settings.cluster_name.clone());

@@ -82,6 +82,7 @@ impl<P: Platform> ShardLoop<P> {
                     let _ = answer.send(self.shard.cluster_status());
                 }
                 ShardQuery::Dialled { ticket, result } => self.dialled(now, ticket, result)?,
+                ShardQuery::Link(event) => self.handle(now, Event::Link(&event))?,
                 ShardQuery::Past { answer } => {
                     let _ = answer.send(self.shard.report_past());
                 }

@@ -164,6 +164,7 @@ impl<P: Platform> ShardLoop<P> {
             log: ClientLog::new(setup.traced_payload_bytes_max),
             usage: Usage::new(setup.shared),
         };
+        shard_loop.listeners.accepts_only_routes = shard_loop.shard.is_starting();
         shard_loop.listeners.arm(&mut shard_loop.ring)?;
         shard_loop.fit_window();
         shard_loop.set_transfer_sizes();

@@ -21,6 +21,7 @@ impl<P: Platform> ShardLoop<P> {
         self.expire_openings(now)?;
         self.close_excess(now)?;
         self.expire_closes(now)?;
+        self.listeners.accepts_only_routes = self.shard.is_starting();
         self.listeners.arm(&mut self.ring)?;
         self.fit_window();
         self.publish_counters();

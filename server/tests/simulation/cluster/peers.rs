@@ -204,6 +204,31 @@ fn a_loop_of_leaf_nodes_is_broken_in_any_start_order() {
 }
 
 #[test]
+fn an_echoed_loop_subject_disconnects_nobody_else() {
+    for mut world in World::each(6) {
+        world.cluster(2);
+        let settings = leaf(hub(2), world.pick(&[0, 1]));
+        world.start(2, &settings);
+        world.run(SECOND);
+        let peer = fake_peer(&mut world, LEAF_PORT, LEAF_LOGIN);
+        let mut links = [0, 1].into_iter().flat_map(|host| world.links(host)).flat_map(|link| link.interest);
+        let subject = links.find(|(_, pattern, _)| pattern.starts_with("$LDS.")).expect("a loop subject").1;
+        drop(links);
+        assert!(world.text(peer).contains(&subject));
+        world.say(peer, &format!("LS+ {subject}\r\n"));
+        assert!(world.is_closed(peer) && world.count(2, Counter::LinksLost) == 0);
+        // Nor does it help to announce the subject while its owner is away.
+        let access = world.access.clone();
+        world.reload(2, &access, &hub(2));
+        world.run(SECOND);
+        fake_peer(&mut world, LEAF_PORT, &format!("{LEAF_LOGIN}LS+ {subject}\r\n"));
+        world.reload(2, &access, &settings);
+        world.run(SECOND);
+        assert_eq!([Counter::Leaves, Counter::LinksLost].map(|counter| world.count(2, counter)), [1, 1]);
+    }
+}
+
+#[test]
 fn isolated_leaf_nodes_reach_only_the_hub() {
     let mut world = World::new(0);
     world.start(0, &LinkSettings { isolates_leaves: true, ..hub(0) });

@@ -205,7 +205,9 @@ fn write(
     weight: u64,
     turn: &mut Turn<'_>,
 ) {
-    let (pattern, queue) = (topic.pattern.as_bytes(), topic.group.as_deref().unwrap_or_default().as_bytes());
+    let group = topic.group.as_deref().unwrap_or_default();
+    let group = link.streams_group.as_deref().filter(|_| group == STREAMS_GROUP).unwrap_or(group);
+    let (pattern, queue) = (topic.pattern.as_bytes(), group.as_bytes());
     turn.charge(2 + link.incoming.steps() + steps_of_text(pattern.len() + queue.len()));
     let fits = is_word(pattern)
         && (queue.is_empty() || is_word(queue))

@@ -2,7 +2,7 @@
 
 use crate::budget::steps::steps_of;
 use crate::bus::sinks::Sinks;
-use crate::cluster::channels::ChannelId;
+use crate::cluster::link::ChannelId;
 use crate::event::turn::Turn;
 use crate::metrics::Counter;
 use crate::monitoring::incidents::{Incident, Severity, quoted};

@@ -5,7 +5,7 @@ use crate::base::random::Random;
 use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
 use crate::bus::fan_out::{Deliverable, FanOut};
 use crate::cluster::Role;
-use crate::cluster::link::{LINE_BYTES_MAX, Link, STREAMS_GROUP};
+use crate::cluster::link::{LINE_BYTES_MAX, Link, STREAMS_GROUP, is_streams_group};
 use crate::event::turn::Turn;
 use crate::message::{Message, parsed_prefix, steps_of_header_parsing};
 use crate::metrics::Counter;
@@ -90,6 +90,30 @@ impl FanOut<'_> {
         taken | self.send_to_chosen(&mut chosen, message, turn)
     }
 
+    /// Sends a durable group's delivery to one member on any node. Nobody else receives it.
+    pub fn durable_member(
+        &mut self,
+        (match_set, name): (&MatchSet, &str),
+        local: &impl Deliverable,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let (source, group, peers) =
+            (message.publication.source(), match_set.group(name), match_set.peers.of(Some(name)));
+        turn.charge(MEMBER_STEPS + peers.len());
+        let is_able =
+            |peer: &&PeerInterest| !peer.link.is_congested.get() && source.reaches(peer, message.subject);
+        let able: SmallVec<[_; 8]> = peers.iter().filter(is_able).collect();
+        let link = self.draw(group.map_or(0, GroupMatch::members), &able, None, turn);
+        if link.is_none() && group.is_some_and(|group| self.member(group, local, turn)) {
+            return;
+        }
+        match link.or_else(|| self.draw(0, &able, None, turn)) {
+            Some(link) => _ = self.send_on(link, name.as_bytes(), message, turn),
+            None => turn.counters.add(Counter::DropsNoQueueMember, group.is_none().into()),
+        }
+    }
+
     fn send_to_chosen(
         &mut self,
         chosen: &mut [(&Link, &str)],
@@ -153,8 +177,8 @@ impl FanOut<'_> {
 /// requests and acknowledgements stay together.
 pub(super) fn balancing_key<'a>(group: &str, message: &Message<'a>, turn: &mut Turn<'_>) -> Option<&'a [u8]> {
     let publication = message.publication;
-    if group == STREAMS_GROUP || publication.header_bytes == 0 {
-        return (group == STREAMS_GROUP).then_some(b"");
+    if is_streams_group(group) || publication.header_bytes == 0 {
+        return is_streams_group(group).then_some(b"");
     }
     turn.charge(steps_of_header_parsing(publication.header_bytes));
     let key =

@@ -7,21 +7,38 @@ use crate::budget::steps::steps_of;
 use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut};
 use crate::bus::sinks::Sinks;
+use crate::bus::stream_hooks::StreamHooks;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::{MeshPublish, Reader, Routing, TEXT_BYTES_MAX};
 use crate::message::source::Source;
-use crate::message::{HeaderOptions, Message, Publication};
+use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
 use crate::router::Target;
 use crate::router::subjects::SubjectId;
 use ringbolt_protocol::command::{Flags, Priority};
+use ringbolt_protocol::native::streams::StreamAnswer;
 use ringbolt_protocol::nats::link::split_delivery_reply;
-use ringbolt_protocol::subject::Subject;
+use ringbolt_protocol::subject::{Subject, covers};
+use ringbolt_streams::GROUPS;
 
 /// A consumer's delivery. It is routed by the deliver subject, and subscribers see the stored one.
 struct StreamDelivery<'a> {
     routed: Message<'a>,
     shown: Message<'a>,
+    hooks: Option<&'a StreamHooks>,
+}
+
+/// Encodes a delivery for a native inbox. Its position in the stream is read from the ack subject.
+fn native_answer(publication: &Publication<'_>) -> Option<Vec<u8>> {
+    let (mut tokens, (headers, payload)) =
+        (str::from_utf8(publication.reply?).ok()?.rsplit('.'), publication.parts());
+    let mut number = || tokens.next()?.parse().ok();
+    let [pending, unix_nanos, consumer_sequence, sequence, deliveries] =
+        [number()?, number()?, number()?, number()?, number()?];
+    let stored =
+        StreamAnswer { is_message: true, headers, payload, sequence, unix_nanos, ..StreamAnswer::default() };
+    let (consumer, stream) = (tokens.next()?, tokens.next()?);
+    Some(StreamAnswer { stream, consumer, deliveries, consumer_sequence, pending, ..stored }.to_bytes())
 }
 
 impl Deliverable for StreamDelivery<'_> {
@@ -37,7 +54,31 @@ impl Deliverable for StreamDelivery<'_> {
             turn.counters.add(Counter::DropsNativeLimits, 1);
             return false;
         }
-        delivery.deliver_from_stream(target, shown, true, memory, turn)
+        if let Some(&lane) = self.hooks.and_then(|hooks| hooks.inboxes.get(&target.subscription)) {
+            let Some(answer) = native_answer(shown.publication) else { return false };
+            let (flags, payload) =
+                (Flags::new(lane, shown.publication.flags.compression()), Payload::Copied(&answer));
+            let header_options = &HeaderOptions { flags, ..*shown.publication.header_options };
+            let publication = &Publication {
+                flags,
+                header_options,
+                header_bytes: 0,
+                payload,
+                backing: None,
+                ..*shown.publication
+            };
+            return delivery.deliver_from_stream(
+                target,
+                &Message { publication, ..*shown },
+                true,
+                memory,
+                turn,
+            );
+        }
+        // A durable group may have been recreated with other subjects since this member joined.
+        let pattern = &delivery.subscriptions.at(target.subscription).details.pattern;
+        (!self.routed.subject.starts_with(GROUPS) || covers(pattern, shown.subject))
+            && delivery.deliver_from_stream(target, shown, true, memory, turn)
     }
 
     fn forward(
@@ -57,7 +98,7 @@ impl Bus {
     pub fn publish_delivery(&mut self, subject: &str, publication: &Publication<'_>, turn: &mut Turn<'_>) {
         let source = *publication.source();
         self.route_delivery(subject, publication, source, None, turn);
-        if !self.accounts.imports.involves(publication.account) {
+        if !self.accounts.imports.involves(publication.account) || subject.starts_with(GROUPS) {
             return;
         }
         let mut hops = self.next_hops(&Hop::first(publication.account, subject, None), turn);
@@ -101,7 +142,7 @@ impl Bus {
         let flags = Flags::new(Priority::Normal, publication.flags.compression());
         let header_options = &HeaderOptions {
             flags,
-            permission_subject: Some(subject),
+            permission_subject: Some(subject).filter(|_| !subject.starts_with(GROUPS)),
             source: Some(&source),
             ..HeaderOptions::PLAIN
         };
@@ -113,6 +154,7 @@ impl Bus {
             ..*publication
         };
         let message = &StreamDelivery {
+            hooks: self.stream_hooks.as_ref(),
             routed: Message { subject, publication: &routed },
             shown: Message {
                 subject: stored.as_str(),
@@ -124,6 +166,10 @@ impl Bus {
         match way.and_then(|way| way.group()).map(|name| match_set.group(name)) {
             Some(Some(group)) => fan_out.chosen(group, message, turn),
             Some(None) => turn.counters.add(Counter::DropsNoQueueMember, 1),
+            None if subject.starts_with(GROUPS) => {
+                let name = str::from_utf8(source.queues).unwrap_or_default();
+                return fan_out.durable_member((match_set, name), message, &message.routed, turn);
+            }
             None => match_set.plain.iter().for_each(|&target| _ = message.deliver(fan_out, target, turn)),
         }
         if way.is_none() {

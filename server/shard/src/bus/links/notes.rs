@@ -67,6 +67,7 @@ impl Bus {
                 links.directory.remove(&link);
             }
             Note::OfferAnswered { link, task, is_taken } => self.sinks.close_offer(link, task, is_taken),
+            Note::StreamsStarted => links.have_streams_started = true,
             Note::Emptied => links.emptied_shards += 1,
             Note::Report(report) => turn.follow_ups.push(FollowUp::LinkReport(report)),
             Note::Order(order) => turn.follow_ups.push(FollowUp::LinkOrder(order)),

@@ -3,13 +3,15 @@
 use crate::base::ids::{AccountId, ConnectionId};
 use crate::budget::memory_accounting::may_have;
 use crate::bus::Bus;
+use crate::bus::subscriptions::address_of;
 use crate::cluster::ledger::{Holder, Topic};
-use crate::cluster::link::{Link, LinkId, Place, RESERVED_GROUPS, STREAMS_GROUP};
+use crate::cluster::link::{Link, LinkId, Place, RESERVED_GROUPS, is_streams_group};
 use crate::cluster::notes::Note;
 use crate::event::turn::Turn;
+use crate::queue_groups::options::durable_name;
 use crate::router::{PeerInterest, Router, WIDTH_MAX};
 use ringbolt_protocol::nats::link::{Framing, Interest};
-use ringbolt_protocol::subject::Pattern;
+use ringbolt_protocol::subject::{Pattern, overlap};
 use std::ops::Bound;
 use std::rc::Rc;
 
@@ -41,7 +43,10 @@ impl Bus {
                 Err("Permissions Violation")
             };
         }
-        if queue.starts_with(RESERVED_GROUPS) && queue != STREAMS_GROUP {
+        let is_durable = durable_name(queue).is_some() && overlap(pattern.as_str(), &address_of(">"));
+        if queue.starts_with(RESERVED_GROUPS) && !is_streams_group(queue)
+            || is_durable && !link.shares_streams
+        {
             return Err("the queue name is reserved");
         }
         let (name, origin) = match &link.place {

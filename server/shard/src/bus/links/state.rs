@@ -30,6 +30,9 @@ pub struct Links {
     /// This shard's dials that have no result yet.
     pub attempts: BTreeMap<u64, Attempt>,
     pub channels: Channels,
+    /// Whether clients may use clustered streams, and the ticks that shard 0 has waited for that.
+    pub have_streams_started: bool,
+    pub start_ticks: u32,
     pub ledger: Ledger,
     /// The interest of the server itself.
     pub server_interest: BTreeMap<AccountId, Vec<(String, Holder)>>,
@@ -123,6 +126,7 @@ impl Links {
     pub fn refresh_gauges(&self, counters: &mut Counters) {
         counters.set(Counter::Routes, self.routes);
         counters.set(Counter::Leaves, self.leaves);
+        counters.set(Counter::ClusterStarted, self.have_streams_started.into());
         let channels = self.channels.all.values().filter(|channel| channel.connection.is_some());
         counters.set(Counter::ClusterChannels, channels.count() as u64);
         counters.set(Counter::LinkInterest, self.interest_count as u64);

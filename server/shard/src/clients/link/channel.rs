@@ -1,12 +1,12 @@
 //! The handshake and the heartbeats of a channel.
 //!
-//! A channel logs in like a route, with `ringbolt_channel` in its `CONNECT`. Frames follow the first `PONG`.
+//! A channel logs in like a route, with `stream_channel` in its `CONNECT`. Frames follow the first `PONG`.
 
 use super::{LinkClient, Outcome, Phase};
 use crate::base::close_reason::CloseReason;
 use crate::bus::Bus;
-use crate::cluster::channels::ChannelId;
 use crate::cluster::frame_reader::FrameReader;
+use crate::cluster::link::ChannelId;
 use crate::cluster::notes::{Note, Order};
 use crate::event::turn::Turn;
 use bytes::Bytes;
@@ -26,7 +26,7 @@ impl LinkClient {
     }
 
     pub fn is_channel(&self) -> bool {
-        self.dialled_channel().is_some() || self.sender.is_route && self.connect.ringbolt_channel.is_some()
+        self.dialled_channel().is_some() || self.sender.is_route && self.connect.stream_channel.is_some()
     }
 
     pub(super) fn channel_login(&self, bus: &Bus) -> Option<ChannelLogin> {
@@ -50,7 +50,7 @@ impl LinkClient {
     }
 
     pub(super) fn begin_sending(&mut self, id: ChannelId, bus: &mut Bus, turn: &mut Turn<'_>) {
-        if self.info.ringbolt_node != Some(id.node.0) {
+        if self.info.stream_node != Some(id.node.0) {
             // The address stands for several nodes, or the node was wiped.
             return self.close(CloseReason::Client, None, bus, turn);
         }
@@ -64,7 +64,7 @@ impl LinkClient {
     /// The sender and the reader, if the input of this connection is frames.
     #[inline]
     pub fn frames(&mut self) -> Option<(NodeId, &mut FrameReader)> {
-        let login = self.connect.ringbolt_channel.as_ref().filter(|_| self.phase == Phase::Receiving)?;
+        let login = self.connect.stream_channel.as_ref().filter(|_| self.phase == Phase::Receiving)?;
         Some((NodeId(login.node), &mut self.frame_reader))
     }
 

@@ -7,7 +7,8 @@ use super::{ADDED_HEADER_BYTES, LinkClient, Outcome, PROTOCOL_VERSION, Phase};
 use crate::base::reserved::LOOP_PREFIX;
 use crate::bus::Bus;
 use crate::cluster::filter::Filter;
-use crate::cluster::link::{Link, Place};
+use crate::cluster::ledger::{Holder, Share, Topic};
+use crate::cluster::link::{Link, Place, STREAMS_GROUP};
 use crate::cluster::notes::Report;
 use crate::cluster::{Endpoint, LeafRemote, LinkEffect, Role};
 use crate::event::Transport;
@@ -184,6 +185,11 @@ impl LinkClient {
         let shared =
             domain.filter(|own| !own.is_empty() && [&info.domain, &self.connect.domain].contains(own));
         let limit = usize::try_from(info.max_payload).ok().filter(|&bytes| bytes > 0);
+        // Each node of a spoke cluster has its own link, and the hub must use only one of them per message.
+        let is_one_of_many = !is_hub && bus.sinks.links.channels.node.is_some();
+        // Nobody can announce an unpredictable subject in advance.
+        let loop_subject =
+            format!("{LOOP_PREFIX}{}-{}-{}", bus.identity.server_id, self.sender.number, self.nonce());
         let link = Link {
             id: self.id(bus),
             role: if is_hub { Role::Hub } else { Role::Spoke },
@@ -194,6 +200,10 @@ impl LinkClient {
             origin: info.cluster.clone(),
             remote_account: info.remote_account.clone(),
             is_ringbolt,
+            shares_streams: false,
+            streams_group: is_one_of_many
+                .then(|| format!("{STREAMS_GROUP}.{}", bus.sinks.links.view.name.text)),
+            loop_subject,
             is_trusted: self.attempt.is_some(),
             is_isolated: is_isolated || bus.sinks.links.settings.isolates_leaves,
             takes_headers: info.headers,
@@ -212,26 +222,36 @@ impl LinkClient {
         let identity = format!("{:?}", (user, name, &info.cluster, account, &info.remote_account));
         bus.tell_coordinator(Report::Leaf { link: link.id, ticket: self.ticket(), identity }, turn);
         (self.has_reported, self.account) = (true, Some(account));
-        let subject = self.loop_subject(bus);
-        let interest = Interest { pattern: subject.as_bytes(), weight: 1, ..Interest::default() };
-        bus.sinks.delivery.write_ahead(
-            self.sender.id,
-            |out| encode::interest(out, Framing::Leaf, &interest),
-            turn,
-        );
+        let interest = Interest { pattern: link.loop_subject.as_bytes(), weight: 1, ..Interest::default() };
+        let mut line = Vec::new();
+        encode::interest(&mut line, Framing::Leaf, &interest);
         self.establish(link, bus, turn);
+        // The subject may come back on any shard, so it waits until all know the link.
+        bus.reply_in_order(self.sender.id, line.into(), true, turn);
     }
 
-    /// Each leaf link announces this subject, and peers pass it on. If it comes back, the links form a loop.
-    fn loop_subject(&self, bus: &Bus) -> String {
-        format!("{LOOP_PREFIX}{}-{}", bus.identity.server_id, self.sender.account.0)
+    /// Whether the subject is this server's own, or an accepted peer repeats one that came from elsewhere.
+    /// Passing that on would make its owner disconnect, although the peer may have merely echoed it.
+    fn closes_loop(&self, subject: &str, bus: &Bus, turn: &mut Turn<'_>) -> bool {
+        let (Some(link), links) = (&self.link, &bus.sinks.links) else { return false };
+        if subject[LOOP_PREFIX.len()..].starts_with(&bus.identity.server_id) {
+            turn.charge(links.directory.len());
+            let mut own = links.directory.values().filter(|own| own.is_up.get() && own.place == link.place);
+            return own.any(|own| own.loop_subject == subject);
+        }
+        let is_from_elsewhere = |share: &Share| {
+            let Holder::Peer(from, origin) = &share.holder else { return false };
+            from.is_up.get() && !from.has_same_end(link) && origin.as_deref() != Some(&link.origin)
+        };
+        let entry = links.ledger.get(&Topic::new(self.sender.account, subject, None));
+        !link.is_trusted && entry.is_some_and(|entry| entry.shares.iter().any(is_from_elsewhere))
     }
 
-    pub(super) fn detect_loop(&mut self, interest: &Interest<'_>, bus: &Bus) -> Outcome {
+    pub(super) fn detect_loop(&mut self, interest: &Interest<'_>, bus: &Bus, turn: &mut Turn<'_>) -> Outcome {
         self.is_fatal = !self.sender.is_route
             && interest.weight > 0
             && interest.pattern.starts_with(LOOP_PREFIX.as_bytes())
-            && interest.pattern == self.loop_subject(bus).as_bytes();
+            && str::from_utf8(interest.pattern).is_ok_and(|subject| self.closes_loop(subject, bus, turn));
         if !self.is_fatal {
             return Ok(());
         }

@@ -219,7 +219,7 @@ impl LinkClient {
     }
 
     fn interest(&mut self, interest: &Interest<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
-        self.detect_loop(interest, bus)?;
+        self.detect_loop(interest, bus, turn)?;
         let link = self.link.as_ref().expect("the link is established");
         if let Err(why) =
             bus.receive_interest(link, interest, self.sender.principal.subscriptions_max(usize::MAX), turn)

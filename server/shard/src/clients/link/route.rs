@@ -6,7 +6,7 @@
 use super::{LinkClient, Outcome, Phase};
 use crate::bus::Bus;
 use crate::cluster::filter::Filter;
-use crate::cluster::link::{Link, Place};
+use crate::cluster::link::{Link, Place, STREAMS_GROUP};
 use crate::cluster::notes::{ClusterName, Gossip, Peer, Report, Urls};
 use crate::cluster::{Endpoint, Role, RouteSettings};
 use crate::event::Transport;
@@ -38,7 +38,7 @@ impl LinkClient {
             ws_connect_urls: advertised(&routes.websocket_urls),
             leafnode_urls: hub.map(|listener| listener.advertise.to_string()).collect(),
             ldm: links.is_leaving,
-            ringbolt_node: links.channels.node.map(|node| node.0),
+            stream_node: links.channels.node.map(|node| node.0),
             import: Filter::to_wire(&routes.import),
             export: Filter::to_wire(&routes.export),
             lnoc: true,
@@ -52,7 +52,7 @@ impl LinkClient {
         let login = &self.attempt.as_ref().expect("this server dialled").login;
         let connect = Connect {
             echo: Some(true),
-            ringbolt_channel: self.channel_login(bus),
+            stream_channel: self.channel_login(bus),
             user: login.user.clone(),
             pass: login.password.clone(),
             name: bus.identity.server_id.clone(),
@@ -68,7 +68,7 @@ impl LinkClient {
     pub(super) fn on_route_login(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
         self.enter(Phase::Info, turn.now);
         agree_on_name(&self.connect.cluster, self.connect.cluster_dynamic, bus, turn)?;
-        self.connect.ringbolt_channel.map_or(Ok(()), |login| self.accept_channel(login, bus, turn))
+        self.connect.stream_channel.map_or(Ok(()), |login| self.accept_channel(login, bus, turn))
     }
 
     pub(super) fn on_route_info(&mut self, info: Info, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
@@ -86,7 +86,7 @@ impl LinkClient {
             )
             .into());
         }
-        if !is_self && bus.sinks.links.channels.node.is_some_and(|own| info.ringbolt_node == Some(own.0)) {
+        if !is_self && bus.sinks.links.channels.node.is_some_and(|own| info.stream_node == Some(own.0)) {
             return Err("both servers have a copy of the same store: empty one streams directory".into());
         }
         if info.route_pool_size > POOL_SIZE_MAX {
@@ -166,6 +166,9 @@ impl LinkClient {
             origin: String::new(),
             remote_account: String::new(),
             is_ringbolt: !self.info.ringbolt.is_empty(),
+            shares_streams: self.info.stream_node.and(bus.sinks.links.channels.node).is_some(),
+            streams_group: Some(STREAMS_GROUP.to_owned()),
+            loop_subject: String::new(),
             is_trusted: true,
             is_isolated: false,
             needs_domain: false,
@@ -217,7 +220,7 @@ fn peer_of(info: &Info) -> Peer {
         name: info.server_name.clone(),
         endpoint: Endpoint::parse(&info.ip),
         is_ringbolt: !info.ringbolt.is_empty(),
-        node: info.ringbolt_node.map(NodeId),
+        node: info.stream_node.map(NodeId),
         is_leaving: info.ldm,
         requires_auth: info.auth_required,
         pool_size: info.route_pool_size.clamp(0, POOL_SIZE_MAX) as u16,

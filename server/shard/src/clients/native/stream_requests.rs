@@ -16,7 +16,11 @@ pub struct ApiRequest {
     pub whole: Vec<u8>,
 }
 
-pub fn api_request(request: &StreamRequest<'_>, inbox: Option<&str>) -> Result<ApiRequest, &'static str> {
+pub fn api_request(
+    request: &StreamRequest<'_>,
+    inbox: Option<&str>,
+    is_clustered: bool,
+) -> Result<ApiRequest, &'static str> {
     let StreamRequest { operation, stream, consumer, subject, wait_nanos, .. } = *request;
     if stream.len() + consumer.len() + subject.len() + request.message_id.len() > TEXTS_BYTES_MAX {
         return Err("the names and subjects of the request exceed 4096 bytes");
@@ -42,7 +46,8 @@ pub fn api_request(request: &StreamRequest<'_>, inbox: Option<&str>) -> Result<A
             let filter = if subject.contains(['*', '>']) { "" } else { subject };
             let names: Vec<&str> =
                 [stream, consumer, filter].into_iter().take_while(|name| !name.is_empty()).collect();
-            let body = json!({ "stream_name": stream, "config": consumer_of(request, inbox) });
+            let config = consumer_of(request, inbox, is_clustered);
+            let body = json!({ "stream_name": stream, "config": config });
             (format!("$JS.API.CONSUMER.CREATE.{}", names.join(".")), body.to_string())
         }
         Operation::Fetch => {
@@ -87,14 +92,15 @@ fn stream_of(request: &StreamRequest<'_>) -> Value {
     })
 }
 
-fn consumer_of(request: &StreamRequest<'_>, inbox: Option<&str>) -> Value {
+fn consumer_of(request: &StreamRequest<'_>, inbox: Option<&str>, is_clustered: bool) -> Value {
     let mut config = if request.operation == Operation::Consume {
         json!({
             "durable_name": request.consumer, "ack_policy": "explicit", "ack_wait": request.wait_nanos,
             "max_deliver": request.deliveries_max, "max_ack_pending": request.messages_max,
         })
     } else {
-        json!({ "deliver_subject": inbox, "mem_storage": true })
+        // A consumer in memory ends with its leader, and a native client would not notice.
+        json!({ "deliver_subject": inbox, "mem_storage": !is_clustered })
     };
     config["filter_subject"] =
         json!(if request.subject.is_empty() && request.operation == Operation::Watch {

@@ -56,7 +56,8 @@ impl NativeClient {
         }
         let reply = inbox.map(|inbox| &*inbox.details.pattern);
         let ApiRequest { subject, header_bytes, whole } =
-            api_request(request, reply).map_err(|text| (RefusalCode::InvalidSubject, text))?;
+            api_request(request, reply, bus.sinks.links.channels.node.is_some())
+                .map_err(|text| (RefusalCode::InvalidSubject, text))?;
         if whole.len() > self.advertised.payload_bytes_max as usize {
             return Err(TOO_LARGE);
         }

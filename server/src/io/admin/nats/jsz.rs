@@ -2,6 +2,7 @@
 
 use super::clustering;
 use crate::config::StreamSettings;
+use crate::io::admin::cluster::meta_cluster;
 use crate::io::admin::query::Query;
 use crate::io::admin::shard_queries::{request, response};
 use crate::io::admin::state::{AdminState, Response, TEXT};
@@ -41,6 +42,9 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Respon
             (page["config"], page["disabled"]) = (json!({ "max_memory": 0, "max_storage": 0 }), json!(true));
         }
     }
+    if let Some(meta) = meta_cluster(state).await {
+        (page["meta_cluster"], page["ha_assets"]) = (meta, json!(sum.get(Counter::ClusterReplicas)));
+    }
     let wanted = query.text("acc");
     let shown = all
         .iter()
@@ -60,6 +64,9 @@ pub(super) async fn summary(state: &AdminState) -> Value {
     if let Ok(all) = infos(state, None).await {
         summary["stats"] = statistics(&all);
     }
+    if let Some(meta) = meta_cluster(state).await {
+        summary["meta"] = meta;
+    }
     summary
 }
 
@@ -70,6 +77,10 @@ pub(super) async fn infos(state: &AdminState, only: Option<&str>) -> Result<Vec<
     }
     if !state.ready.load(Ordering::Relaxed) {
         return Err((503, TEXT, "streams are being recovered\n".to_owned()));
+    }
+    // Monitoring must not wait for an election.
+    if state.metadata_problem().is_some() {
+        return Ok(Vec::new());
     }
     let system =
         state.system_account().and_then(|system| state.settings().account(system.0).map(str::to_owned));

@@ -52,8 +52,10 @@ fn health(state: &AdminState, query: &Query<'_>) -> Option<Response> {
         return Some(refusal);
     }
     // Liveness probes use these parameters, and a restart fixes neither a full disk nor lost data.
-    let is_of_server = HEALTH_SWITCHES[..4].iter().any(|switch| query.boolean(switch) == Ok(true));
-    let error = state.streams_problem().filter(|_| !is_of_server)?;
+    let is_of_server = HEALTH_SWITCHES[..3].iter().any(|switch| query.boolean(switch) == Ok(true));
+    let is_of_metadata = query.boolean("js-meta-only") == Ok(true);
+    let error = if is_of_metadata { state.metadata_problem() } else { state.streams_problem() };
+    let error = error.filter(|_| !is_of_server)?;
     Some((503, JSON, serde_json::json!({ "status": "unavailable", "error": error }).to_string()))
 }
 

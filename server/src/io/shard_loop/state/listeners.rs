@@ -19,12 +19,19 @@ enum State {
 pub struct Listeners {
     of_clients: Vec<ListenerSpec>,
     of_links: Vec<LinkListener>,
+    /// Other connections wait in the kernel's backlog.
+    pub accepts_only_routes: bool,
     states: Vec<State>,
 }
 
 impl Listeners {
     pub fn new(of_clients: Vec<ListenerSpec>) -> Listeners {
-        Listeners { states: vec![State::Idle; of_clients.len()], of_clients, of_links: Vec::new() }
+        Listeners {
+            states: vec![State::Idle; of_clients.len()],
+            of_clients,
+            of_links: Vec::new(),
+            accepts_only_routes: false,
+        }
     }
 
     pub fn add(&mut self, listener: LinkListener) {
@@ -70,6 +77,12 @@ impl Listeners {
     /// Arms an accept on every open listener that has none.
     pub fn arm(&mut self, ring: &mut impl Ring) -> io::Result<()> {
         for (number, state) in (0..).zip(&mut self.states).filter(|(_, state)| **state == State::Idle) {
+            let link = (number as usize)
+                .checked_sub(self.of_clients.len())
+                .map(|index| self.of_links[index].opening);
+            if self.accepts_only_routes && link != Some(LinkOpening::AcceptedRoute) {
+                continue;
+            }
             ring.accept(number)?;
             *state = State::Armed;
         }
