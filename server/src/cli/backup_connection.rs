@@ -1,6 +1,6 @@
 //! The connection of `streams backup` and `streams restore` to the server's local admin socket.
 
-use super::dlq::connect_locally;
+use super::admin_client::connect_locally;
 use crate::config::Config;
 use ringbolt_streams::backup::Server;
 use serde_bytes::Bytes;

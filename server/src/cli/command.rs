@@ -1,6 +1,6 @@
 //! The definition of the command line: the subcommands, and one flag per setting.
 
-use super::{audit, backup, cluster, dev_certs, dlq, keys, manual, replay, streams};
+use super::{audit, backup, cluster, dev_certs, dlq, keys, manual, nodes, replay, streams};
 use crate::config::settings::{Setting, TOPICS};
 use clap::{Arg, Command};
 
@@ -58,21 +58,26 @@ pub(super) fn documented() -> Command {
             check("check-config", "Validate the configuration"),
             check("print-config", "Print the effective settings and their sources as TOML"),
             check("check-host", "Check that this host can run the server"),
-            with_settings(dlq::command(), &["config", "admin", "admin_token_file"])
-                .mut_arg("admin", |flag| flag.help(annotated("Admin address of the server", find("admin"))))
-                .mut_arg("admin_token_file", |flag| flag.help("File with the administrator's bearer token")),
+            with_admin_settings(dlq::command()),
             streams::command().subcommands(backup::commands().map(|command| {
                 with_settings(command, &["config", "admin"]).mut_arg("admin", |flag| {
                     flag.help(annotated("Admin address of the server", find("admin")))
                 })
             })),
             cluster::command(),
+            with_admin_settings(nodes::command()),
             keys::command(),
             dev_certs::command(),
             audit::command(),
             replay::command(),
         ])
         .subcommands(manual::commands())
+}
+
+fn with_admin_settings(subcommand: Command) -> Command {
+    with_settings(subcommand, &["config", "admin", "admin_token_file"])
+        .mut_arg("admin", |flag| flag.help(annotated("Admin address of the server", find("admin"))))
+        .mut_arg("admin_token_file", |flag| flag.help("File with the administrator's bearer token"))
 }
 
 fn reads_settings(subcommand: &Command) -> bool {

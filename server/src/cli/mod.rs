@@ -1,5 +1,6 @@
 //! The command line: flags from the table of settings, and the subcommands.
 
+mod admin_client;
 mod audit;
 mod backup;
 mod backup_connection;
@@ -10,6 +11,7 @@ mod dlq;
 mod keys;
 mod manual;
 mod nats;
+mod nodes;
 mod realm;
 mod replay;
 mod start;
@@ -61,6 +63,9 @@ pub fn main() -> ExitCode {
     }
     if let Some(action) = matches.subcommand_matches("streams").and_then(ArgMatches::subcommand) {
         return told(backup::main(action, &config));
+    }
+    if let Some(action) = matches.subcommand_matches("nodes").and_then(ArgMatches::subcommand) {
+        return told(nodes::main(action, &config));
     }
     if let Err(errors) = secured(&sources, &config, &config) {
         return config_errors(&errors);
