@@ -87,9 +87,17 @@ pub struct StreamsArgs {
     #[arg(long, value_name = "HOST:PORT", help_heading = "Server")]
     #[arg(conflicts_with_all = ["nats_server", "server_flags"])]
     address: Option<String>,
-    /// Report CPU time and memory of this process
+    /// Report CPU time and memory of these processes together
     #[arg(long, value_name = "PID", requires = "address", help_heading = "Server")]
-    server_pid: Option<u32>,
+    #[arg(value_delimiter = ',')]
+    server_pid: Vec<u32>,
+    /// Replicas of each stream in a cluster
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "address", help_heading = "Server")]
+    #[arg(value_parser = value_parser!(u8).range(1..=5))]
+    replicas: u8,
+    /// Move the leader of each stream to this node first
+    #[arg(long, value_name = "NAME", requires = "replicas", help_heading = "Server")]
+    leader: Option<String>,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -195,7 +203,9 @@ impl StreamsArgs {
             kind,
             site: self.common.site()?,
             address: self.address.as_deref().map(tcp).transpose()?,
-            pid: self.server_pid,
+            pids: self.server_pid.clone(),
+            replicas: self.replicas,
+            leader: self.leader.clone(),
             streams: self.streams,
             keys: (is(Workload::KvPut) || is(Workload::KvGet) || is(Workload::KvWatch)).then_some(self.keys),
             messages: self.messages,

@@ -104,11 +104,11 @@ impl Run<'_> {
         }
         server = self.restart("start after a clean stop, s")?;
         self.drive(|client| {
-            let (replay, ()) = timed(client, None, |client| read_back(client, &self.stream, 1..=messages))?;
+            let (replay, ()) = timed(client, &[], |client| read_back(client, &self.stream, 1..=messages))?;
             figure("replayed messages per second", replay.rate());
             read_back(client, &self.bucket, 1..=keys)?;
             let mut getter = Getter::new(&self.stream, Get::Key, messages, GET_WINDOW, 1);
-            let (gets, ()) = timed(client, None, |client| client.run(&mut getter, duration))?;
+            let (gets, ()) = timed(client, &[], |client| client.run(&mut getter, duration))?;
             figure("random gets per second", gets.rate());
             Ok(())
         })?;

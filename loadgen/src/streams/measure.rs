@@ -28,20 +28,24 @@ pub struct Measured {
 /// The outer error: it could not be run. The inner one: it failed.
 pub fn measure(plan: &Plan) -> Result<Result<Measured, String>, String> {
     let server;
-    let (address, pid, admin) = match plan.address {
-        Some(address) => (address, plan.pid, None),
+    let (address, pids, admin) = match plan.address {
+        Some(address) => (address, plan.pids.clone(), None),
         None => {
             server = plan.site.start()?;
-            (server.address(), Some(server.process.pid()), server.process.admin())
+            (server.address(), vec![server.process.pid()], server.process.admin())
         }
     };
     let keys = plan.keys.map_or(Keys::None, Keys::Cycle);
-    let stores: Vec<Store> =
-        (0..plan.streams).map(|place| Store::new(place, keys, plan.payload_bytes)).collect();
+    let stores: Vec<Store> = (0..plan.streams)
+        .map(|place| Store::new(place, keys, plan.payload_bytes).with_replicas(plan.replicas))
+        .collect();
     plan.site.drive(|| {
         let mut client = Client::connect(address)?;
         stores.iter().try_for_each(|store| store.create(&mut client))?;
-        let measured = Run { plan, client: &mut client, pid, admin }.workload(&stores);
+        if let Some(node) = &plan.leader {
+            stores.iter().try_for_each(|store| store.move_leader(&mut client, node))?;
+        }
+        let measured = Run { plan, client: &mut client, pids: &pids, admin }.workload(&stores);
         if plan.address.is_some() && measured.is_ok() {
             for store in &stores {
                 client.api(&format!("STREAM.DELETE.{}", store.name), &Value::Null)?;
@@ -54,7 +58,7 @@ pub fn measure(plan: &Plan) -> Result<Result<Measured, String>, String> {
 struct Run<'r> {
     plan: &'r Plan,
     client: &'r mut Client,
-    pid: Option<u32>,
+    pids: &'r [u32],
     admin: Option<SocketAddr>,
 }
 
@@ -70,7 +74,7 @@ impl Run<'_> {
             Kind::Get(get) => self.steady(&mut Getter::new(store, get, stored, window, batch)),
             Kind::Consume(consumer) => {
                 let mut reader = Reader::create(self.client, store, consumer, 1..=stored, batch)?;
-                let (measured, ()) = timed(self.client, self.pid, |client| client.finish(&mut reader))?;
+                let (measured, ()) = timed(self.client, self.pids, |client| client.finish(&mut reader))?;
                 reader.close(self.client).map(|()| measured)
             }
             Kind::Watch => {
@@ -91,7 +95,7 @@ impl Run<'_> {
         let measured = if plan.kind == Kind::Checkpoints {
             let admin = self.admin.ok_or("the server has no metrics endpoint")?;
             self.client.run(&mut publisher, plan.warm_up)?;
-            let (measured, seen) = timed(self.client, self.pid, |client| {
+            let (measured, seen) = timed(self.client, self.pids, |client| {
                 Checkpoints::measure(client, &mut publisher, admin, plan.duration)
             })?;
             Measured { checkpoints: Some(seen), ..measured }
@@ -106,16 +110,22 @@ impl Run<'_> {
 
     fn steady(&mut self, load: &mut impl Load) -> Result<Measured, String> {
         self.client.run(load, self.plan.warm_up)?;
-        Ok(timed(self.client, self.pid, |client| client.run(load, self.plan.duration))?.0)
+        Ok(timed(self.client, self.pids, |client| client.run(load, self.plan.duration))?.0)
     }
 }
 
 pub fn timed<T>(
     client: &mut Client,
-    pid: Option<u32>,
+    pids: &[u32],
     work: impl FnOnce(&mut Client) -> Result<T, String>,
 ) -> Result<(Measured, T), String> {
-    let usage = || ProcessUsage::read(pid?).ok();
+    let usage = || {
+        let each: Vec<_> = pids.iter().map(|&pid| ProcessUsage::read(pid).ok()).collect::<Option<_>>()?;
+        each.into_iter().reduce(|sum, next| ProcessUsage {
+            cpu_seconds: sum.cpu_seconds + next.cpu_seconds,
+            resident_bytes: sum.resident_bytes + next.resident_bytes,
+        })
+    };
     client.session.latency.reset();
     (client.session.messages, client.idle_nanos, client.spins) = (0, 0, true);
     let (before, began) = (usage(), Instant::now());

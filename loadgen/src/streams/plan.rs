@@ -8,9 +8,12 @@ use std::time::Duration;
 pub struct Plan {
     pub kind: Kind,
     pub site: Site,
-    /// Of a server that runs, and its process; otherwise one is started.
+    /// Of a server that runs, and the processes to measure; otherwise one is started.
     pub address: Option<SocketAddr>,
-    pub pid: Option<u32>,
+    pub pids: Vec<u32>,
+    pub replicas: u8,
+    /// The node that must lead the streams.
+    pub leader: Option<String>,
     pub streams: u16,
     /// Of a bucket; none in a plain stream.
     pub keys: Option<u64>,

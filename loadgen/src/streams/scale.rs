@@ -84,7 +84,7 @@ fn fill_and_get(plan: &Plan, server: &Server<'_>, store: &Store, keys: u64) -> R
         fill(&mut client, store, keys)?;
         let mut getter = Getter::new(store, Get::Key, keys, 1, 1);
         client.run(&mut getter, plan.duration)?;
-        timed(&mut client, None, |client| client.run(&mut getter, plan.duration))
+        timed(&mut client, &[], |client| client.run(&mut getter, plan.duration))
     })?;
     say(format_args!("  get among {keys} keys: {}\n", summary(&measured.latency)));
     Ok((measured.latency.value_at_quantile(0.5) as f64, usage(server)?.resident_bytes))
@@ -128,8 +128,7 @@ fn deletes(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
         let mut client = Client::connect(server.address())?;
         store.create(&mut client)?;
         fill(&mut client, &store, last)?;
-        let info =
-            |_| Ok(1e3 * timed(&mut client, None, |client| store.expect_last(client, last))?.0.seconds);
+        let info = |_| Ok(1e3 * timed(&mut client, &[], |client| store.expect_last(client, last))?.0.seconds);
         (0..INFO_REQUESTS).map(info).collect()
     })?;
     say(format_args!("  the first stream info, ms: {:.2}\n", millis[0]));

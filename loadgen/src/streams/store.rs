@@ -4,6 +4,7 @@ use super::client::{Client, number};
 use crate::payload::{Pattern, Stamp};
 use ringbolt_protocol::decimal;
 use serde_json::{Value, json};
+use std::time::Duration;
 
 /// Which key a sequence is written to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,6 +23,7 @@ pub struct Store {
     prefix: String,
     pub keys: Keys,
     allows_direct: bool,
+    replicas: u8,
     place: u16,
     payload_bytes: usize,
     pattern: Pattern,
@@ -39,6 +41,7 @@ impl Store {
             prefix,
             keys,
             allows_direct: keys != Keys::None,
+            replicas: 1,
             place,
             payload_bytes,
             pattern: Pattern::new(payload_bytes),
@@ -49,10 +52,32 @@ impl Store {
         Store { allows_direct: true, ..self }
     }
 
+    pub fn with_replicas(self, replicas: u8) -> Store {
+        Store { replicas, ..self }
+    }
+
+    pub fn move_leader(&self, client: &mut Client, node: &str) -> Result<(), String> {
+        let mut step_down = Ok(Value::Null);
+        for _ in 0..20 {
+            let info = client.api(&format!("STREAM.INFO.{}", self.name), &Value::Null)?;
+            match info["cluster"]["leader"].as_str() {
+                Some(leader) if leader == node => return Ok(()),
+                Some(_) => {
+                    let request = json!({ "placement": { "preferred": node } });
+                    step_down = client.api(&format!("STREAM.LEADER.STEPDOWN.{}", self.name), &request);
+                }
+                None => {}
+            }
+            std::thread::sleep(Duration::from_millis(250));
+        }
+        step_down.and(Err(format!("--leader: {node} did not become the leader of {}", self.name)))
+    }
+
     pub fn create(&self, client: &mut Client) -> Result<(), String> {
         let bucket = self.keys != Keys::None;
         let config = json!({
             "name": self.name, "subjects": [self.subjects()], "storage": "file",
+            "num_replicas": self.replicas,
             "max_msgs_per_subject": if bucket { 1 } else { -1 },
             "discard": if bucket { "new" } else { "old" },
             "allow_direct": self.allows_direct, "allow_rollup_hdrs": bucket, "deny_delete": bucket,
