@@ -4,7 +4,7 @@
 
 use crate::io::files::{named, replace};
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgMatches, Command, arg, value_parser};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::fs::{File, TryLockError};
@@ -36,6 +36,7 @@ pub fn command() -> Command {
         .about("Start the nodes that are not running, and wait until all are connected")
         .arg(nodes.value_parser(value_parser!(u16).range(1..=i64::from(NODES_MAX))))
         .arg(port.value_parser(value_parser!(u16).range(..=i64::from(u16::MAX - NODES_MAX))))
+        .arg(arg!(--streams "Enable replicated streams, with a store in each node's directory"))
         .arg(
             Arg::new("flags").value_name("FLAG").num_args(0..).last(true).help("Server flags for every node"),
         );
@@ -71,6 +72,8 @@ pub fn main(matches: &ArgMatches) -> Result<String, String> {
 struct Plan {
     nodes: u16,
     port: u16,
+    #[serde(default)]
+    streams: bool,
     flags: Vec<String>,
 }
 
@@ -78,16 +81,21 @@ struct Plan {
 fn plan(directory: &Path, matches: &ArgMatches) -> Result<Plan, String> {
     let [nodes, port] = ["nodes", "port"].map(|key| *matches.get_one::<u16>(key).expect("it has a default"));
     let flags = matches.get_many::<String>("flags").into_iter().flatten().cloned().collect();
+    let streams = matches.get_flag("streams");
     if !Node::all(directory).any(|node| node.is_running()) {
-        return Ok(Plan { nodes, port, flags });
+        return Ok(Plan { nodes, port, streams, flags });
     }
     let earlier =
         std::fs::read(directory.join("plan")).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
     let earlier: Plan = earlier.ok_or("an earlier start did not finish: run `cluster stop` first")?;
+    if streams && !earlier.streams {
+        return Err("the running nodes have no streams: run `cluster stop` first".to_owned());
+    }
     let is_given = |key| matches.value_source(key) == Some(ValueSource::CommandLine);
     Ok(Plan {
         nodes: if is_given("nodes") { nodes } else { earlier.nodes },
         port: if is_given("port") { port } else { earlier.port },
+        streams: earlier.streams,
         flags: if is_given("flags") { flags } else { earlier.flags },
     })
 }
@@ -95,12 +103,19 @@ fn plan(directory: &Path, matches: &ArgMatches) -> Result<Plan, String> {
 fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> Result<(), String> {
     let plan = plan(directory, matches)?;
     let (count, port) = (plan.nodes, plan.port);
+    if plan.streams && count < 2 {
+        return Err("--streams needs at least 2 nodes".to_owned());
+    }
     let running = || Node::all(directory).filter_map(|node| node.ports()).collect::<Vec<Value>>();
     for (index, node) in (0..count).zip(Node::all(directory)).filter(|(_, node)| !node.is_running()) {
         let routes: Vec<String> = running().iter().map(|ports| text(&ports["cluster"])).collect();
         let mut command = node
             .command(if port == 0 { 0 } else { port + index }, &routes.join(","))
             .map_err(named(&node.folder))?;
+        if plan.streams {
+            command.arg("--streams-directory").arg(node.folder.join("store"));
+            command.args(["--cluster-expected-nodes", &count.to_string()]);
+        }
         command.args(&plan.flags);
         children.push(command.spawn().map_err(|error| format!("cannot start {}: {error}", node.name))?);
         // The command has a copy of the lock.
@@ -113,14 +128,21 @@ fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> R
     let (all, file) = (running(), directory.join("plan"));
     replace(&file, &serde_json::json!(plan).to_string()).map_err(named(&file))?;
     let is_connected = |ports: &Value| {
-        let page = varz(ports);
+        let page = page(ports, "/varz");
         let pool = page["cluster"]["pool_size"].as_u64().unwrap_or(0);
         page["remotes"] == all.len() - 1
             && page["routes"].as_u64() >= Some((pool + 1) * (all.len() as u64 - 1))
+            && (!plan.streams || can_place_replicas(ports, all.len()))
     };
     wait_until(|| all.iter().all(is_connected))
         .then_some(())
         .ok_or_else(|| format!("the nodes did not connect: see the logs in {}", directory.display()))
+}
+
+fn can_place_replicas(ports: &Value, count: usize) -> bool {
+    let status = page(ports, "/cluster");
+    let is_ready = |node: &&Value| ["online", "healthy", "current"].iter().all(|key| node[key] == true);
+    status["nodes"].as_array().is_some_and(|nodes| nodes.iter().filter(is_ready).count() >= count)
 }
 
 fn stop(nodes: &[Node]) -> Result<String, String> {
@@ -147,7 +169,7 @@ fn status(nodes: &[Node]) -> String {
     for node in nodes {
         table += &node.ports().map_or(format!("{:<7} stopped\n", node.name), |ports| {
             let [pid, nats, native, admin] = ["pid", "nats", "native", "admin"].map(|key| text(&ports[key]));
-            let page = varz(&ports);
+            let page = page(&ports, "/varz");
             line([
                 node.name.clone(),
                 pid,
@@ -214,12 +236,12 @@ impl Node {
     }
 }
 
-/// A node's `/varz` page, or null if it does not answer.
-fn varz(ports: &Value) -> Value {
+/// A JSON page of a node, or null if it does not answer.
+fn page(ports: &Value, path: &str) -> Value {
     let fetch = || {
         let (mut stream, mut answer) = (TcpStream::connect(ports["admin"].as_str()?).ok()?, String::new());
         stream.set_read_timeout(Some(Duration::from_secs(2))).ok()?;
-        stream.write_all(b"GET /varz HTTP/1.0\r\nHost: localhost\r\n\r\n").ok()?;
+        write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").ok()?;
         stream.read_to_string(&mut answer).ok()?;
         serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
     };

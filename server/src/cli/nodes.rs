@@ -1,4 +1,4 @@
-//! `ringbolt-server nodes`: inspects and changes a cluster with replicated streams, over a node's admin address.
+//! `ringbolt-server nodes`: inspects and changes a cluster with replicated streams.
 
 use super::admin_client::ask;
 use crate::config::Config;
@@ -145,7 +145,8 @@ mod tests {
 
     #[test]
     fn stream_table_shows_lag_and_missing_leaders_without_control_characters() {
-        let cluster = json!({ "leader": "a", "replicas": [{ "name": "b", "lag": 7 }, { "name": "c", "offline": true }] });
+        let followers = json!([{ "name": "b", "lag": 7 }, { "name": "c", "offline": true }]);
+        let cluster = json!({ "leader": "a", "replicas": followers });
         let led = json!({ "account": "A", "name": "S", "messages": 9, "replicas": 3, "cluster": cluster });
         assert_eq!(
             streams(&json!({ "streams": [led], "missing": [{ "account": "A", "name": "T\u{1b}[2J" }] })),

@@ -5,9 +5,9 @@ use super::text;
 use super::tls::TlsSettings;
 use nkeys::KeyPair;
 use ringbolt_shard::auth::User;
-use ringbolt_shard::cluster::LinkSettings;
+use ringbolt_shard::cluster::{Endpoint, LinkSettings};
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::time::Duration;
 use zeroize::Zeroizing;
@@ -21,12 +21,33 @@ pub struct Links {
     /// The core's part. `Config::resolved_links` adds the accounts, and the I/O layer the bound addresses.
     pub settings: LinkSettings,
     pub routes: Option<DialOptions>,
+    pub discovery: Discovery,
     /// In the order of `settings.leaf_remotes`.
     pub remotes: Vec<DialOptions>,
     /// The users that exist only for leaf nodes, with the names of their accounts.
     pub leaf_users: Vec<(User, String)>,
     pub accepts_websocket_leaves: bool,
     pub warnings: Vec<String>,
+}
+
+/// How a node finds others without configured routes.
+#[derive(Clone, Default, Debug)]
+pub struct Discovery {
+    /// Every address of these names is dialled.
+    pub names: Vec<Endpoint>,
+    pub multicast: Option<Multicast>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Multicast {
+    pub group: SocketAddrV4,
+    pub key: aws_lc_rs::hmac::Key,
+}
+
+impl Discovery {
+    pub fn is_enabled(&self) -> bool {
+        !self.names.is_empty() || self.multicast.is_some()
+    }
 }
 
 /// How the I/O layer opens a connection to a peer.
@@ -69,6 +90,7 @@ impl Links {
                 || dial.urls.iter().chain(&dial.proxy).any(|link| !link.url.user.is_empty())
         };
         self.routes_need_login()
+            || self.discovery.multicast.is_some()
             || !self.leaf_users.is_empty()
             || self.routes.iter().chain(&self.remotes).any(has_one)
     }

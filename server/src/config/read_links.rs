@@ -27,7 +27,11 @@ impl Reader<'_> {
         links.settings.cluster_name = self.word("cluster_name");
         links.settings.isolates_leaves = self.is_yes("leaf_isolate");
         links.settings.default_domains = self.default_domains();
-        let routes = self.routes(tls.get(&Listener::Cluster));
+        let mut routes = self.routes(tls.get(&Listener::Cluster));
+        let names = self.urls("cluster_dns", ROUTE_PORT);
+        links.discovery = self.discovery(cluster, &names);
+        // A node that is dialled by address may present a certificate for one of these names.
+        routes.1.urls.extend(names);
         if cluster.is_none() && !routes.0.urls.is_empty() {
             self.fail(
                 "cluster_routes",
@@ -35,6 +39,13 @@ impl Reader<'_> {
             );
         }
         (links.settings.routes, links.routes) = cluster.map(|_| routes).unzip();
+        let lacks_login = links.settings.routes.as_ref().is_some_and(|routes| routes.login.user.is_empty());
+        if links.discovery.is_enabled() && lacks_login && !self.text("cluster_password").is_empty() {
+            self.fail(
+                "cluster_password",
+                "is presented to discovered nodes: give it in plain text".to_owned(),
+            );
+        }
         let listener = self.leaf_listener();
         let mut remotes = self.sections(Section::LeafRemote, |own| {
             let tls = own.tls_settings();
@@ -98,6 +109,7 @@ impl Reader<'_> {
         let settings = RouteSettings {
             advertise: self.advertised("cluster_advertise"),
             urls: urls.iter().map(|link| link.url.clone()).collect(),
+            expected_nodes: self.count("cluster_expected_nodes", 0, 1024),
             login,
             access,
             pool_size: self.count("cluster_pool_size", 0, 64) as u16,

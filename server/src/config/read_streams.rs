@@ -72,6 +72,10 @@ impl Reader<'_> {
                 "clustered streams need a cluster name: set cluster_name (cluster.name in nats.conf)";
             self.fail("cluster", message.to_owned());
         }
+        if links.discovery.is_enabled() && links.settings.routes.as_ref()?.expected_nodes < 2 {
+            let message = "is required with discovery: set the number of nodes that the cluster starts with";
+            self.fail("cluster_expected_nodes", message.to_owned());
+        }
         Some(cluster)
     }
 

@@ -109,7 +109,8 @@ impl Reader<'_> {
                 let message = "routes use mutual TLS: set the CA file that signs the nodes' certificates";
                 self.fail("cluster", message.to_owned());
             }
-            let routes = self.list("cluster_routes").into_iter().filter(|_| checks_hosts);
+            let routes = ["cluster_routes", "cluster_dns"].map(|key| self.list(key)).concat();
+            let routes = routes.into_iter().filter(|_| checks_hosts);
             tls.known_hosts =
                 routes.flat_map(|text| LinkUrl::parse(&text, 0)).map(|link| link.url.endpoint.host).collect();
         }

@@ -53,7 +53,8 @@ impl Setting {
             "admin_token_file" | "admin_reader_token_file" | "admin_operators" | "admin_readers" => true,
             "tls_watch" | "tls_handshake_threads" | "tls_native" | "tls_websocket" | "tls_admin" => false,
             "tls_cluster" | "tls_leaf" | "cluster_streams" => false,
-            "cluster_election_timeout" | "cluster_unique_tag" => false,
+            "cluster_election_timeout" | "cluster_unique_tag" | "cluster_dns" => false,
+            key if key.starts_with("cluster_multicast") => false,
             key if key.starts_with("cluster_") || key.starts_with("leaf_") => true,
             key => key.starts_with("tls_") || RELOADABLE.contains(&key),
         }
@@ -127,6 +128,19 @@ settings! {
         cluster_routes: "LIST" = "",
             "Nodes to connect to, as `[nats://][USER:PASSWORD@]HOST[:PORT]`. The other nodes are discovered \
              through them. The list may include this node.";
+        cluster_dns: "LIST" = "",
+            "Names, as `HOST[:PORT]`, whose addresses are all dialled as routes. They are resolved every \
+             two seconds.";
+        cluster_multicast: "yes|no" = "no",
+            "Announce this node, and discover others, by UDP multicast on the local network.";
+        cluster_multicast_group: "ADDR" = "239.255.42.99:8899",
+            "IPv4 multicast address and port for `cluster_multicast`.";
+        cluster_multicast_key_file: "PATH" = "",
+            "File with the key that signs multicast announcements, the same on all nodes. Create it with \
+             `keys new token`.";
+        cluster_expected_nodes: "N" = "0",
+            "Nodes with streams that must be connected before they first form a cluster. Clustered streams \
+             require it with `cluster_dns` or `cluster_multicast`.";
         cluster_advertise: "ADDR" = "",
             "HOST:PORT at which other nodes reach the route listener, if it is behind NAT.";
         cluster_no_advertise: "yes|no" = "no",
@@ -161,7 +175,8 @@ settings! {
         cluster_send_stall_time_max: "TIME" = "",
             "Overrides `send_stall_time_max` for routes.";
         cluster_tls_known_urls: "yes|no" = "no",
-            "Accept a route only if the peer's certificate is valid for a host in `cluster_routes`.";
+            "Accept a route only if the peer's certificate is valid for a host in `cluster_routes` or \
+             `cluster_dns`.";
         cluster_tls_insecure: "yes|no" = "no",
             "Do not verify the certificates of dialled nodes. For tests only.";
         cluster_streams: "shared|local" = "shared",

@@ -404,6 +404,7 @@ impl Coordinator {
         for Member { peer, .. } in self.members.values() {
             add(peer, peer.endpoint.clone().map(|endpoint| Url { endpoint, ..routes.login.clone() }));
         }
+        nodes.have_all_routes_answered &= nodes.addresses.len() + 1 >= routes.expected_nodes;
         if nodes != self.nodes {
             self.orders.extend((0..self.shards).map(|shard| (shard, Order::Nodes(nodes.clone()))));
             self.nodes = nodes;

@@ -12,6 +12,8 @@ pub enum LinkEvent {
     DialFailed { ticket: u64, error: String },
     /// The load of all shards together, for shard 0.
     Load { cpu_percent: u8, memory_bytes: u64, queued_bytes: u64 },
+    /// DNS or multicast has found a route listener, which may be this server's own.
+    Discovered(Endpoint),
     /// Answers [`LinkEffect::Sign`]. Either `jwt` or `nkey` is set.
     Signed { connection: ConnectionId, jwt: String, nkey: String, signature: String },
 }

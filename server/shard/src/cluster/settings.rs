@@ -102,6 +102,8 @@ pub struct RouteSettings {
     pub advertise: Option<Endpoint>,
     /// The configured routes, which are dialled for ever.
     pub urls: Vec<Url>,
+    /// A new cluster of streams waits for this many nodes with streams, this one included.
+    pub expected_nodes: usize,
     /// The credentials for discovered peers and for URLs without any. Its endpoint is unused.
     pub login: Url,
     /// Who may open a route. Without users, anyone may.
@@ -131,6 +133,7 @@ impl Default for RouteSettings {
             listen: Endpoint::default(),
             advertise: None,
             urls: Vec::new(),
+            expected_nodes: 0,
             login: Url::default(),
             access: Access::default(),
             pool_size: 3,

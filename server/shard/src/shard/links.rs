@@ -12,7 +12,7 @@ use crate::clients::sender::{Sender, Stage};
 use crate::cluster::coordinator::{COORDINATOR, Coordinator};
 use crate::cluster::filter::Filter;
 use crate::cluster::link::Place;
-use crate::cluster::notes::{Attempt, ClusterName, Dismissal, Note, Order, Report, View};
+use crate::cluster::notes::{Attempt, ClusterName, Dismissal, Gossip, Note, Order, Peer, Report, View};
 use crate::cluster::{ClusterStatus, LinkEffect, LinkEvent, LinkOpening, LinkReport, LinkSettings};
 use crate::delivery::receiver::Receiver;
 use crate::event::turn::{Turn, UNBOUNDED};
@@ -100,6 +100,12 @@ impl ShardState {
             }
             &LinkEvent::Load { cpu_percent, memory_bytes, queued_bytes } => {
                 self.set_load(cpu_percent, memory_bytes, queued_bytes);
+            }
+            LinkEvent::Discovered(endpoint) => {
+                // The address stands in for the server's id until the dial reveals that.
+                let (id, endpoint) = (endpoint.to_string(), Some(endpoint.clone()));
+                let peer = Peer { id, endpoint, gossip: Gossip::Always, ..Peer::default() };
+                self.bus.tell_coordinator(Report::Discovered(peer), turn);
             }
             LinkEvent::Signed { connection, jwt, nkey, signature } => {
                 self.with_link(*connection, |link, bus| {

@@ -26,10 +26,12 @@ use crate::io::transport::listeners::{self, Bound};
 use crate::io::transport::tls::{LoadedTls, TlsAcceptors};
 use crate::io::workers::credentials::VerifiedSecrets;
 use crate::io::workers::dialler::Dialler;
+use crate::io::workers::discovery;
 use crate::io::workers::handshake_pool::{self, HandshakePool};
 use crate::io::workers::verification_pool::{self, PoolEndpoint};
 use ringbolt_ring::Doorbell;
 use ringbolt_shard::auth::Verification;
+use ringbolt_shard::cluster::LinkEvent;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::{ServerIdentity, ShardId};
 use signal_hook::iterator::Signals;
@@ -112,7 +114,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     Ok(())
 }
 
-/// Publishes the link settings and starts the dialler, if the server has links.
+/// Publishes the link settings and starts discovery and the dialler, if the server has links.
 fn start_links(
     config: &Config,
     bound: &Bound,
@@ -123,6 +125,10 @@ fn start_links(
         return Ok(None);
     }
     shards.commands.set_links(bound.links(config));
+    let coordinator = shards.clone();
+    let found = move |endpoint| coordinator.query(0, ShardQuery::Link(LinkEvent::Discovered(endpoint)));
+    discovery::start(&Arc::new(bound.links(config)), found)
+        .map_err(|error| failed("cannot start the discovery threads", &error))?;
     let report = move |shard, ticket, result| shards.query(shard, ShardQuery::Dialled { ticket, result });
     Dialler::start(acceptors.clone(), report)
         .map(Some)

@@ -2,5 +2,6 @@
 
 pub mod credentials;
 pub mod dialler;
+pub mod discovery;
 pub mod handshake_pool;
 pub mod verification_pool;
