@@ -4,6 +4,7 @@ pub use crate::base::{lanes, random, reserved, timestamp};
 pub use crate::budget::step_check;
 pub use crate::collections::hash_ring;
 pub use crate::queue_groups::balance;
+pub use crate::registry::api::reads_payload as registry_reads_payload;
 
 pub mod delivery {
     pub use crate::delivery::buffer_pool::BufferPool;

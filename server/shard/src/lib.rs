@@ -25,6 +25,7 @@ mod message;
 pub mod metrics;
 pub mod monitoring;
 mod queue_groups;
+mod registry;
 mod router;
 pub mod shard;
 mod streams;

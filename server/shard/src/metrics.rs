@@ -228,6 +228,15 @@ counters! {
         Counter "links_lost", "Established links that closed." => LinksLost;
         Counter "links_refused", "Links that this server closed because of an error." => LinksRefused;
     }
+    "Agent registry" {
+        Gauge "registry_agents", "Agents that are registered with this server." => RegistryAgents;
+        Gauge "registry_peer_agents", "Agents that this server knows from its peers." => RegistryPeerAgents;
+        Gauge "registry_bytes", "Approximate memory of the agent registry." => RegistryBytes;
+        Counter "registry_requests", "Requests to the agent registry, including calls." => RegistryRequests;
+        Counter "registry_refusals", "Requests to the agent registry that failed." => RegistryRefusals;
+        Counter "registry_calls", "Calls by capability that were passed to an agent." => RegistryCalls;
+        Counter "registry_expired", "Agents that were removed because their TTL ran out." => RegistryExpired;
+    }
     "Streams" {
         Gauge "streams", "Streams owned by the shard." => Streams;
         Gauge "stream_consumers", "Stream consumers." => StreamConsumers;

@@ -30,6 +30,7 @@ enum Item<'a> {
     OfferAnswered(u64, OfferAnswer),
     MembersChanged(AccountId, &'a str),
     Relocation(#[serde(borrow)] &'a Bytes),
+    Registry(#[serde(borrow)] &'a Bytes),
 }
 
 /// What a message has of fixed length.
@@ -81,6 +82,7 @@ pub fn write(batch: &MeshBatch, payloads: Payloads, into: &mut Vec<u8>) {
             Record::Streams { .. } => unreachable!("a server with streams is not captured"),
             Record::Link { .. } | Record::Relay { .. } => unreachable!("a server with links is not captured"),
             Record::Fence => Item::Fence,
+            Record::Registry { bytes } => Item::Registry(Bytes::new(bytes)),
             Record::Relocation { bytes } => Item::Relocation(Bytes::new(bytes)),
             Record::Offer { number } => Item::Offer(number),
             Record::OfferAnswered { number, answer } => Item::OfferAnswered(number, answer),
@@ -178,6 +180,7 @@ fn push(item: &Item<'_>, batch: &mut MeshBatch) {
         Item::Outruns(publisher) => Record::Outruns { publisher },
         Item::Answer(client, account, reply, words) => Record::Answer { client, account, reply, words },
         Item::Fence => Record::Fence,
+        Item::Registry(bytes) => Record::Registry { bytes },
         Item::Relocation(bytes) => Record::Relocation { bytes },
         Item::Offer(number) => Record::Offer { number },
         Item::OfferAnswered(number, answer) => Record::OfferAnswered { number, answer },

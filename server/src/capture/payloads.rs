@@ -17,5 +17,5 @@ const ACKNOWLEDGEMENTS: &[u8] = b"$JS.ACK.";
 
 /// Whether a message to this subject is understood by the server, payload included.
 pub fn is_understood(subject: &[u8]) -> bool {
-    subject.starts_with(ACKNOWLEDGEMENTS)
+    subject.starts_with(ACKNOWLEDGEMENTS) || ringbolt_shard::internal::registry_reads_payload(subject)
 }

@@ -1,5 +1,6 @@
 //! From the text of every setting to checked values, key by key.
 
+use super::links::Links;
 use super::parse::{Reader, YES_OR_NO};
 use super::read_streams::streams;
 use super::{
@@ -30,8 +31,7 @@ impl Config {
 
     fn read(read: &mut Reader<'_>, sources: &Sources) -> Config {
         let ((cores, placement), tls) = (read.placement(), read.tls());
-        let ([native, nats, admin], native_unix, websocket) = listeners(read, &tls);
-        let links = read.links(&tls, &sources.link_warnings);
+        let ([native, nats, admin], native_unix, websocket, links) = listeners(read, &tls, sources);
         Config {
             cores,
             placement,
@@ -75,6 +75,7 @@ impl Config {
             control_line_bytes_max: read.size("control_line_bytes_max", 64, 32 << 10),
             outbox_bytes_max: read.size("outbox_bytes_max", 64 << 10, 16 << 30),
             slow_consumer: read.choice("slow_consumer", SlowConsumerPolicy::NAMES),
+            registry: read.choice("registry", YES_OR_NO),
             pause_publisher_by_clients: read.choice("pause_publisher_by_clients", YES_OR_NO),
             slow_consumer_by_subject: read.policies("slow_consumer_by_subject"),
             shared_payload_bytes_min: read.size("shared_payload_bytes_min", 256, 64 << 20),
@@ -100,15 +101,16 @@ impl Config {
     }
 }
 
-/// The native, the NATS and the admin address, the Unix socket, and WebSocket.
+/// The native, the NATS and the admin address, the Unix socket, WebSocket, and links to other servers.
 fn listeners(
     read: &mut Reader<'_>,
     tls: &BTreeMap<Listener, TlsSettings>,
-) -> ([Option<SocketAddr>; 3], Option<PathBuf>, Option<WebSocket>) {
+    sources: &Sources,
+) -> ([Option<SocketAddr>; 3], Option<PathBuf>, Option<WebSocket>, Links) {
     let [native, nats, admin] = ["native", "nats", "admin"].map(|key| read.optional_address(key));
     let native_unix = read.socket_path("native_unix");
     let websocket = read.websocket(native.is_some() || native_unix.is_some(), tls);
     let by_websocket = websocket.as_ref().map(|websocket| websocket.address);
     read.reachable([native, nats, by_websocket, admin], native_unix.is_some());
-    ([native, nats, admin], native_unix, websocket)
+    ([native, nats, admin], native_unix, websocket, read.links(tls, &sources.link_warnings))
 }

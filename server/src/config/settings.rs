@@ -476,6 +476,10 @@ settings! {
              limit, the oldest are discarded. 0 keeps none in memory. Also the size limit with which the \
              DEAD_LETTERS stream is created.";
     }
+    "Agent registry" {
+        registry: "yes|no" = "yes",
+            "Answer agent registry requests on `$REG.` subjects. With `no`, they are ordinary subjects.";
+    }
     "Memory and buffers" {
         memory_bytes_max: "SIZE" = "auto",
             "Memory limit for messages and client state. `auto` is 3/4 of the cgroup limit, or half of the \

@@ -89,6 +89,7 @@ pub struct Config {
     pub outbox_bytes_max: usize,
     pub slow_consumer: SlowConsumerPolicy,
     pub pause_publisher_by_clients: bool,
+    pub registry: bool,
     pub slow_consumer_by_subject: Vec<(String, SlowConsumerPolicy)>,
     pub shared_payload_bytes_min: usize,
     pub outbox_segment_bytes: usize,

@@ -5,6 +5,7 @@ use ringbolt_shard::auth::{Access, Verdict};
 use ringbolt_shard::cluster::{
     ClusterStatus, Dial, LinkEffect, LinkEvent, LinkOpening, LinkReport, LinkSettings,
 };
+use ringbolt_shard::control::{ControlCommand, RegistrySettings};
 use ringbolt_shard::internal::random::Random;
 use ringbolt_shard::internal::step_check;
 use ringbolt_shard::limits::Limits;
@@ -156,6 +157,12 @@ impl Network {
             self.handle(core, Event::Link(&LinkEvent::Configure(Box::new(settings.clone()))));
             self.run(200_000);
         }
+    }
+
+    /// Must directly follow [`Network::start`].
+    pub fn enable_registry(&mut self, host: Host, zone: &str) {
+        let command = ControlCommand::Registry(RegistrySettings { zone: zone.to_owned() });
+        self.cores(host).for_each(|core| self.handle(core, Event::Decree(&command)));
     }
 
     pub fn lame_duck(&mut self, host: Host) {

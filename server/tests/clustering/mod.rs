@@ -7,6 +7,7 @@ mod local;
 mod migration;
 mod monitoring;
 mod partitions;
+mod registry;
 mod settings;
 mod support;
 mod topology;

@@ -30,6 +30,7 @@ pages! {
     messaging_guide_prioritises_expires_and_gathers: "docs/guides/messaging.md",
     work_queue_guide_replays_a_durable_dead_letter: "docs/guides/work-queues.md",
     streams_guide_stores_messages_keys_and_objects: "docs/guides/streams.md",
+    agent_guide_finds_and_calls_by_capability: "docs/guides/agents.md",
     migration_guide_starts_from_a_nats_conf: "docs/guides/migrating-from-nats.md",
     clustering_guide_runs_a_local_cluster: "docs/guides/clustering.md",
     browser_guide_downloads_the_client: "docs/guides/browser.md",

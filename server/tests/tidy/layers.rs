@@ -18,7 +18,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["accounts", "message"],
             &["event"],
             &["delivery", "mesh"],
-            &["ack_groups"],
+            &["ack_groups", "registry"],
             &["bus"],
             &["clients"],
             &["streams"],

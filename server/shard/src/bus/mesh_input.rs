@@ -75,6 +75,9 @@ impl Bus {
                 self.apply_note(postcard::from_bytes(bytes).expect("a shard wrote the note"), turn);
                 *interest = Some(sequence).filter(|&sequence| sequence > 0).or(*interest);
             }
+            Record::Registry { bytes } => {
+                self.apply_registry_note(postcard::from_bytes(bytes).expect("a shard wrote the note"), turn);
+            }
             Record::InterestInForce { sequence } => {
                 self.sinks.mesh.interest.confirm(from, sequence);
                 self.release_replies(turn);

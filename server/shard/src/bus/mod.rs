@@ -14,6 +14,7 @@ mod links;
 pub mod mesh_input;
 mod publish;
 pub mod rate_limit_buckets;
+mod registry;
 mod requests;
 pub mod sinks;
 pub mod stream_hooks;
@@ -36,6 +37,7 @@ use crate::metrics::{Counter, Counters};
 use crate::monitoring::incidents::{self, SlowConsumerCause};
 use fan_out_queue::FanOutQueue;
 use rate_limit_buckets::Buckets;
+use registry::state::Registry;
 use requests::Requests;
 use serde::{Deserialize, Serialize};
 use sinks::Sinks;
@@ -97,6 +99,7 @@ pub struct Bus {
     pub unadmitted_bytes: usize,
     /// Set if streams are enabled.
     pub stream_hooks: Option<StreamHooks>,
+    pub registry: Registry,
 }
 
 impl Bus {
@@ -122,6 +125,7 @@ impl Bus {
             interned_subjects: 0,
             unadmitted_bytes: 0,
             stream_hooks: None,
+            registry: Registry::default(),
         }
     }
 
@@ -184,7 +188,7 @@ impl Bus {
         let subjects = self.accounts.namespaces().map(|namespace| namespace.subjects.bytes()).sum::<usize>();
         let ack_groups = &self.sinks.ack_groups;
         let bytes = ack_groups.other_bytes() + ack_groups.groups_bytes() + self.requests.bytes() + subjects;
-        let bytes = bytes + closed_bytes + self.sinks.links.bytes();
+        let bytes = bytes + closed_bytes + self.sinks.links.bytes() + self.registry.bytes();
         self.sinks.memory.set(MemoryKind::Others, bytes);
     }
 
@@ -360,6 +364,7 @@ impl Bus {
     pub fn check(&self) {
         self.sinks.check();
         self.requests.check();
+        self.registry.check();
         assert_eq!(self.accounts.check(), self.interned_subjects, "pinned subjects");
         assert!(self.unadmitted_bytes <= UNADMITTED_BYTES_MAX, "unauthenticated input exceeds its limit");
         let receivers = &self.sinks.delivery.receivers;

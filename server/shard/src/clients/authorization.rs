@@ -14,6 +14,7 @@ use crate::control::{Action, ConnectionEvent};
 use crate::delivery::response_permissions::ResponsePermissions;
 use crate::event::follow_up::FollowUp;
 use crate::event::turn::Turn;
+use crate::message::Publication;
 use crate::metrics::Counter;
 use crate::monitoring::incidents::{self, Severity};
 use crate::queue_groups::options::group_name;
@@ -70,6 +71,25 @@ impl Sender {
             system_requests::submit(bus, (self.id, self.account), subject, publish.reply, payload, turn);
         }
         may
+    }
+
+    /// The subject of a permitted request that the agent registry serves.
+    pub fn registry_subject(
+        &self,
+        text: &[u8],
+        publish: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Option<SubjectId> {
+        let is_served = bus.registry_serves(self.account, text, turn)
+            && self.may_publish_to(text, turn)
+            && !publish.reply.is_some_and(reserved::refuses_reply);
+        is_served.then(|| bus.accounts.namespace(self.account).subjects.resolve_relaxed(text))?
+    }
+
+    pub fn ask_registry(&self, publication: &Publication<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let may_publish_reply = publication.reply.is_some_and(|reply| self.may_publish_to(reply, turn));
+        bus.ask_registry(publication, may_publish_reply, turn);
     }
 
     /// Whether the server answers that request.

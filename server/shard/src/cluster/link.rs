@@ -20,6 +20,9 @@ pub fn is_streams_group(name: &str) -> bool {
     name.starts_with(STREAMS_GROUP)
 }
 
+/// To leaf nodes and nats-server peers, the agent registry appears as this queue group.
+pub const REGISTRY_GROUP: &str = "$RB.registry";
+
 /// The limit of nats-server on a link's control lines.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
 
@@ -96,6 +99,11 @@ impl Link {
     pub fn may_receive(&self, subject: &str) -> bool {
         !(subject.starts_with('$') && self.excludes(subject, self.is_trusted))
             && self.incoming.allows(subject)
+    }
+
+    /// Whether the peer's clients use this server's agent registry.
+    pub fn needs_registry(&self) -> bool {
+        self.role == Role::Hub || self.is_route() && !self.is_ringbolt
     }
 
     /// Whether the peer is told of local interest.

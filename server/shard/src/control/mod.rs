@@ -35,6 +35,14 @@ pub enum ControlCommand {
     Lease(Lease),
     /// Sets an account's stream limits.
     Streams(u16, Option<ringbolt_streams::AccountLimits>),
+    /// Enables the agent registry. Every shard gets this before its first connection.
+    Registry(RegistrySettings),
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct RegistrySettings {
+    /// The server's zone, or empty.
+    pub zone: String,
 }
 
 /// A message to or from the server itself.

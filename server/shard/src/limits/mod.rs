@@ -252,6 +252,11 @@ impl Limits {
         self.dead_letters_bytes_max.min(self.memory_bytes_max / 16)
     }
 
+    /// Memory for the agent registry, which one shard holds.
+    pub fn registry_bytes_max(&self) -> usize {
+        self.memory_bytes_max / 4
+    }
+
     /// Memory for tracked requests.
     pub fn requests_bytes_max(&self) -> usize {
         self.memory_bytes_max / 16

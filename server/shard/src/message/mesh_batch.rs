@@ -125,6 +125,10 @@ pub enum Record<'a> {
         sequence: u64,
         bytes: &'a [u8],
     },
+    /// An encoded note of the agent registry.
+    Registry {
+        bytes: &'a [u8],
+    },
     /// Encoded instructions for the message in the next record, which is for or from another server.
     Relay {
         bytes: &'a [u8],
@@ -149,6 +153,7 @@ impl Record<'_> {
             Record::Answer { .. }
             | Record::Offer { .. }
             | Record::Relay { .. }
+            | Record::Registry { .. }
             | Record::Relocation { .. }
             | Record::Streams { .. }
             | Record::Fence => false,
@@ -189,6 +194,7 @@ const STREAMS: u8 = 12;
 const RELOCATION: u8 = 13;
 const LINK: u8 = 20;
 const RELAY: u8 = 21;
+const REGISTRY: u8 = 30;
 
 const PLAIN: u8 = 1;
 const REPLY: u8 = 2;
@@ -259,6 +265,10 @@ impl MeshBatch {
                 self.push_number(LINK, bytes.len() as u64);
                 self.bytes.extend_from_slice(bytes);
                 self.bytes.extend_from_slice(&sequence.to_le_bytes());
+            }
+            Record::Registry { bytes } => {
+                self.push_number(REGISTRY, bytes.len() as u64);
+                self.bytes.extend_from_slice(bytes);
             }
             Record::Relay { bytes } => {
                 self.push_number(RELAY, bytes.len() as u64);
@@ -475,6 +485,7 @@ impl<'a> Reader<'a> {
                 Record::Relocation { bytes: self.short() }
             }
             LINK => Record::Link { bytes: self.long_record(), sequence: self.u64() },
+            REGISTRY => Record::Registry { bytes: self.long_record() },
             RELAY => Record::Relay { bytes: self.long_record() },
             FENCE => {
                 self.take(1);

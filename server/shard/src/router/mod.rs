@@ -97,6 +97,12 @@ impl Router {
         !self.exact.is_empty() && self.exact.get(subject).is_some()
     }
 
+    /// Whether a pattern that does not start with a wildcard matches, and the number of trie nodes visited.
+    pub fn has_named_interest(&self, subject: Subject<'_>) -> (bool, usize) {
+        let (is_found, nodes) = self.wildcards.has_named_match(subject).unwrap_or_default();
+        (is_found || self.has_exact(subject.as_str()), nodes)
+    }
+
     /// Computes a subject's match set, replacing the previous contents. If it returns true, subjects that
     /// differ only in their last token have the same set, unless they [have an exact
     /// match](Router::has_exact).

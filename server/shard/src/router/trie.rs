@@ -185,6 +185,16 @@ impl Trie {
         }
     }
 
+    /// Whether a pattern with a literal first token matches, and the number of nodes visited.
+    pub(super) fn has_named_match(&self, subject: Subject<'_>) -> Option<(bool, usize)> {
+        let (first, rest) = subject.as_str().split_once('.')?;
+        let child = *self.nodes[ROOT as usize].literals.as_ref()?.nodes.get(first)?;
+        let mut is_found = false;
+        let nodes =
+            self.match_below(&self.nodes[child as usize], rest, |entry| is_found |= !entry.is_empty());
+        Some((is_found, nodes))
+    }
+
     fn match_below<'t>(&'t self, node: &'t Node, tokens: &str, mut found: impl FnMut(&'t Entry)) -> usize {
         // Breadth first, in short loops, to overlap the cache misses that a depth-first search would take one
         // by one.

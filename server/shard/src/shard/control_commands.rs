@@ -33,6 +33,7 @@ pub fn apply(
         }
         ControlCommand::Amend(id, ref grant) => amend(clients.get_mut(id)?, grant, bus, turn),
         ControlCommand::Dismiss(id, reason) => clients.get_mut(id)?.dismiss(reason, bus, turn),
+        ControlCommand::Registry(ref settings) => bus.registry.settings = Some(settings.clone()),
         ControlCommand::AskToLeave(id) => {
             if let Client::Nats(client) = clients.get(id)? {
                 client.send_info_again(true, bus, turn);

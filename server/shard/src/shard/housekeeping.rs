@@ -48,6 +48,7 @@ impl ShardState {
         self.bus.incidents.catch_up(turn);
         self.continue_lame_duck(turn);
         self.tick_links(turn);
+        self.bus.tick_registry(turn);
         let due = self.slots_due(elapsed);
         let clients = self.clients.around(self.scanned, due).filter(|client| !client.is_link());
         let found = clients.filter_map(|client| Some((client.id(), self.liveness(client, turn)?)));

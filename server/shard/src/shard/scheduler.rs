@@ -161,6 +161,12 @@ impl ShardState {
         self.budget.restore_min_share();
         self.continue_sweep(turn);
         self.continue_link_jobs(turn);
+        if self.bus.registry.is_behind {
+            turn.allow(self.budget.share());
+            self.bus.run_registry(turn);
+            self.budget.spend(turn.taken());
+            turn.allow(UNBOUNDED);
+        }
         let steps = self.bus.accounts.give_back(self.bus.sinks.delivery.turns);
         turn.charge(steps);
         self.budget.spend(steps as i64);
@@ -188,6 +194,7 @@ impl ShardState {
         let has_waiters = self.budget.is_behind() || !self.bus.fan_outs.is_empty() || self.bus.is_behind();
         has_waiters
             || self.sweep.is_some()
+            || self.bus.registry.is_behind
             || !self.bus.sinks.links.jobs.is_empty()
             || !self.pending_rechecks.is_empty()
             || self.bus.accounts.are_behind()

@@ -45,6 +45,7 @@ impl ShardState {
             );
         }
         self.release(id, turn);
+        self.bus.leave_registry(id, turn);
         let Some(receiver) = self.bus.sinks.delivery.receivers.get(id) else { return };
         debug_assert!(!receiver.open, "the connection must be closed");
         if self.teardowns.contains_key(&id) {
@@ -177,6 +178,7 @@ impl ShardState {
             .is_some_and(|bridge| bridge.has_input(&self.bus) || bridge.streams.is_busy());
         if !unpublished
             && !is_storing
+            && !self.bus.registry.has_pending()
             && !self.is_behind()
             && !self.clients.iter().any(|client| client.sender().is_deferred())
         {

@@ -25,6 +25,7 @@ use crate::io::workers::verification_pool::PoolEndpoint;
 use glommio::{LocalExecutorBuilder, Placement};
 use ringbolt_ring::{Backend, BufferRingConfig, Doorbell, RegionBacking, Ring, RingConfig, descriptor_limit};
 use ringbolt_shard::auth::Access;
+use ringbolt_shard::control::RegistrySettings;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{ServerIdentity, ShardId, TurnLength};
@@ -81,6 +82,7 @@ pub(super) struct ShardOptions {
     /// Whether epoll may replace io_uring on this shard alone.
     may_fall_back: bool,
     open_files: OpenFiles,
+    registry: Option<RegistrySettings>,
 }
 
 impl ShardOptions {
@@ -88,7 +90,16 @@ impl ShardOptions {
         let &Config { wait, turns, traced_payload_bytes_max, huge_pages, .. } = config;
         let may_fall_back = config.placement.io.is_none();
         let open_files = OpenFiles::new(config);
-        ShardOptions { wait, turns, traced_payload_bytes_max, huge_pages, may_fall_back, open_files }
+        let registry = config.registry.then(|| RegistrySettings { zone: config.labels.zone.clone() });
+        ShardOptions {
+            registry,
+            wait,
+            turns,
+            traced_payload_bytes_max,
+            huge_pages,
+            may_fall_back,
+            open_files,
+        }
     }
 }
 
@@ -199,6 +210,7 @@ fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
             traced_payload_bytes_max: setup.options.traced_payload_bytes_max,
         };
         let mut shard_loop = ShardLoop::new(parts)?;
+        setup.options.registry.map(|settings| shard_loop.enable_registry(settings)).transpose()?;
         setup.dialler.map(|dialler| shard_loop.enable_links(dialler, of_links)).transpose()?;
         Ok((shard_loop, memory))
     });

@@ -5,7 +5,7 @@ use super::effects::run_core;
 use crate::io::channels::commands::ShardQuery;
 use crate::io::platform::Platform;
 use ringbolt_shard::cluster::LinkOpening;
-use ringbolt_shard::control::{ControlCommand, ControlEvent};
+use ringbolt_shard::control::{ControlCommand, ControlEvent, RegistrySettings};
 use ringbolt_shard::{DeadLettersDone, Event, Nanos, StreamsEvent};
 use std::io;
 
@@ -13,6 +13,11 @@ use std::io;
 const COMMANDS_PER_TURN: usize = 32;
 
 impl<P: Platform> ShardLoop<P> {
+    /// Must be called before the first turn.
+    pub fn enable_registry(&mut self, settings: RegistrySettings) -> io::Result<()> {
+        self.handle(self.platform.now(), Event::Decree(&ControlCommand::Registry(settings)))
+    }
+
     #[cold]
     pub(super) fn apply_commands(&mut self, now: Nanos) -> io::Result<()> {
         if let Some(changed) = self.commands.take_settings() {

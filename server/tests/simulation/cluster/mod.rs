@@ -3,4 +3,5 @@
 mod features;
 mod peers;
 mod random;
+mod registry;
 mod world;

@@ -6,9 +6,10 @@ use crate::budget::steps::{MEMBER_STEPS, MEMBERS_PER_STEP, steps_of_rules, steps
 use crate::bus::Bus;
 use crate::bus::sinks::Sinks;
 use crate::cluster::ledger::{Entry, Holder, Share, Topic};
-use crate::cluster::link::{LINE_BYTES_MAX, Link, RESERVED_GROUPS, STREAMS_GROUP};
+use crate::cluster::link::{LINE_BYTES_MAX, Link, REGISTRY_GROUP, RESERVED_GROUPS, STREAMS_GROUP};
 use crate::delivery::Delivery;
 use crate::event::turn::Turn;
+use crate::registry::api::PATTERNS;
 use ringbolt_protocol::nats::link::{Interest, encode, is_word};
 use std::collections::BTreeSet;
 
@@ -71,6 +72,21 @@ impl Bus {
                     listens.into(),
                     turn,
                 );
+            }
+        }
+    }
+
+    /// Asks a peer for its clients' registry requests. This interest never changes, so the ledger omits it.
+    pub(super) fn announce_registry(&mut self, link: &Link, account: AccountId, turn: &mut Turn<'_>) {
+        let Sinks { links, delivery, .. } = &mut self.sinks;
+        // Each server of a leaf cluster asks the hub itself.
+        let is_needed = link.needs_registry() && !(link.is_route() && links.has_hub(account));
+        let is_carried =
+            self.accounts.has(account) && links.places_of(account).any(|place| place == link.place);
+        if self.registry.settings.is_some() && is_needed && is_carried {
+            for pattern in PATTERNS {
+                let topic = Topic::new(account, pattern, Some(REGISTRY_GROUP));
+                write(delivery, (link, ""), (links.name_of(account), &topic), 1, turn);
             }
         }
     }

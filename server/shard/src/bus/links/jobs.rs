@@ -73,7 +73,9 @@ impl Bus {
             link.is_up.get() && receiver.is_some_and(|receiver| receiver.outbox.queued_bytes() > bytes)
         };
         match job {
-            Job::Announce(link, _) => exceeds(link, self.limits().outbox_bytes_max / 4 * 3),
+            Job::Announce(link, _) | Job::Registry(link, _) => {
+                exceeds(link, self.limits().outbox_bytes_max / 4 * 3)
+            }
             Job::Watch(link) => exceeds(link, self.sinks.congestion_bytes() / 2),
             Job::Withdraw(_) | Job::Adopt(..) => self.sinks.mesh.is_flooded_with_interest(),
             Job::Account { .. } | Job::Review { .. } => false,
@@ -85,6 +87,14 @@ impl Bus {
         let links = &self.sinks.links;
         match job {
             Job::Announce(link, after) => return self.announce_next(link, &after, turn),
+            Job::Registry(link, account) => {
+                let next = account
+                    .0
+                    .checked_add(1)
+                    .filter(|&next| link.is_route() && usize::from(next) < links.names.len());
+                self.announce_registry(&link, account, turn);
+                return next.map(|next| Job::Registry(link, AccountId(next)));
+            }
             Job::Watch(link) if link.is_up.get() => {
                 self.tell_all_shards(Note::Congested(link.id, false), turn);
             }
@@ -111,6 +121,10 @@ impl Bus {
                 turn.charge(links.ports.len());
                 links.jobs.extend(routes.map(|(&id, _)| Job::Adopt(id, account, first.clone())));
                 self.update_server_interest(account, turn);
+                let ports = self.sinks.links.ports.values().filter(|port| is_new && port.link.is_route());
+                for link in ports.map(|port| Rc::clone(&port.link)).collect::<Vec<_>>() {
+                    self.announce_registry(&link, account, turn);
+                }
                 return Some(Job::Review { after: Topic::before(account), is_new });
             }
             Job::Review { after, is_new } => {

@@ -92,6 +92,9 @@ impl Bus {
     pub fn announce_all(&mut self, link: &Rc<Link>) {
         let first = if let Place::Leaf(account) = link.place { account } else { AccountId::GLOBAL };
         self.sinks.links.jobs.push_back(Job::Announce(Rc::clone(link), Topic::before(first)));
+        if self.registry.settings.is_some() && link.needs_registry() {
+            self.sinks.links.jobs.push_back(Job::Registry(Rc::clone(link), first));
+        }
     }
 
     /// Stops using a link at once. Its interest is withdrawn over the next turns.

@@ -4,8 +4,9 @@ use crate::base::ids::{AccountId, ConnectionId};
 use crate::budget::memory_accounting::may_have;
 use crate::bus::Bus;
 use crate::bus::subscriptions::address_of;
+use crate::cluster::Role;
 use crate::cluster::ledger::{Holder, Topic};
-use crate::cluster::link::{Link, LinkId, Place, RESERVED_GROUPS, is_streams_group};
+use crate::cluster::link::{Link, LinkId, Place, REGISTRY_GROUP, RESERVED_GROUPS, is_streams_group};
 use crate::cluster::notes::Note;
 use crate::event::turn::Turn;
 use crate::queue_groups::options::durable_name;
@@ -43,8 +44,12 @@ impl Bus {
                 Err("Permissions Violation")
             };
         }
+        if queue == REGISTRY_GROUP && link.role != Role::Spoke {
+            // Only a hub's registry replaces this server's.
+            return Ok(());
+        }
         let is_durable = durable_name(queue).is_some() && overlap(pattern.as_str(), &address_of(">"));
-        if queue.starts_with(RESERVED_GROUPS) && !is_streams_group(queue)
+        if queue.starts_with(RESERVED_GROUPS) && !is_streams_group(queue) && queue != REGISTRY_GROUP
             || is_durable && !link.shares_streams
         {
             return Err("the queue name is reserved");
@@ -150,7 +155,10 @@ impl Bus {
             listed = router.set_peer(pattern, interest);
         });
         turn.charge(listed / 4);
-        self.record_interest(&Topic::new(account, pattern, group), &holder, weight, turn);
+        // A server with a registry has announced that group to its own leaf nodes for good.
+        if group != Some(REGISTRY_GROUP) || self.registry.settings.is_none() {
+            self.record_interest(&Topic::new(account, pattern, group), &holder, weight, turn);
+        }
         if let Some(group) = group.filter(|_| weight > 0) {
             self.sinks.ack_groups.members_elsewhere(account, group);
         }

@@ -74,6 +74,8 @@ pub struct Port {
 pub enum Job {
     /// Sends the ledger to a new link.
     Announce(Rc<Link>, Topic),
+    /// Offers the agent registry to a new link, from this account on.
+    Registry(Rc<Link>, AccountId),
     /// Withdraws the interest of a closed link.
     Withdraw(ConnectionId),
     /// Updates the server's own interest in an account, and starts the next two jobs.
@@ -103,6 +105,13 @@ impl Links {
             ]
         });
         routes.into_iter().flatten().chain([Place::Leaf(account)])
+    }
+
+    /// Whether this server is configured as a leaf node in an account.
+    pub fn has_hub(&self, account: AccountId) -> bool {
+        let is_named =
+            |name: &str| name == self.name_of(account) || name.is_empty() && account == AccountId::GLOBAL;
+        self.settings.leaf_remotes.iter().any(|remote| is_named(&remote.account))
     }
 
     /// The URLs for a client's `INFO`. A server that is leaving omits its own.

@@ -6,7 +6,7 @@ use crate::base::ids::AccountId;
 use crate::base::reserved;
 use crate::budget::steps::steps_of_text;
 use crate::bus::{Bus, system_requests};
-use crate::cluster::link::{LINE_BYTES_MAX, Link, Place, RESERVED_GROUPS};
+use crate::cluster::link::{LINE_BYTES_MAX, Link, Place, REGISTRY_GROUP, RESERVED_GROUPS};
 use crate::delivery::run::{Form, Run};
 use crate::event::turn::Turn;
 use crate::message::source::Source;
@@ -224,7 +224,8 @@ fn publish_unusual(
     };
     if link.is_ringbolt
         && head.queues.starts_with(RESERVED_GROUPS.as_bytes())
-        && bus.receive_offer(publication, turn).is_some()
+        && (bus.receive_registry_frame(link, head.queues, whole, turn)
+            || bus.receive_offer(publication, turn).is_some())
     {
         return;
     }
@@ -234,6 +235,13 @@ fn publish_unusual(
             publication,
             turn,
         );
+    }
+    if head.subject.starts_with(b"$R")
+        && publication.source().serves(REGISTRY_GROUP)
+        && bus.registry_serves(publication.account, head.subject, turn)
+    {
+        let may_publish_reply = str::from_utf8(head.reply).is_ok_and(|reply| link.may_receive(reply));
+        return bus.ask_registry(publication, may_publish_reply, turn);
     }
     if reserved::is_special(head.subject) {
         let asker = (link.id.connection, publication.account);

@@ -33,7 +33,7 @@ impl NativeClient {
     ) {
         self.sender.count(1, publish.payload.len(), turn);
         if let SubjectRef::Literal(text @ [b'$', ..]) = publish.subject
-            && self.acknowledge(text, publish, bus, turn)
+            && self.intercept(text, publish, bus, turn)
         {
             return;
         }
@@ -82,8 +82,9 @@ impl NativeClient {
         }
     }
 
+    /// Handles the acknowledgements of ack groups, and requests for the registry.
     #[cold]
-    fn acknowledge(
+    fn intercept(
         &mut self,
         subject: &[u8],
         publish: &Publish<'_>,
@@ -97,6 +98,29 @@ impl NativeClient {
             self.sender.principal.permissions().map(|rights| &**rights),
         );
         bus.sinks.acknowledge(client, subject, body, publish.reply, turn)
+            || subject.starts_with(b"$R") && self.ask_registry(subject, publish, bus, turn)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn ask_registry(
+        &mut self,
+        text: &[u8],
+        publish: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let is_valid = publish.payload.len() <= self.advertised.payload_bytes_max as usize
+            && publish.reply.into_iter().chain([text]).all(|subject| Subject::new(subject).is_ok());
+        let Some(subject) = self.sender.registry_subject(text, publish, bus, turn).filter(|_| is_valid)
+        else {
+            return false;
+        };
+        let sanitized = SanitizedMessage::new(publish.payload, publish.header_bytes);
+        let options = sanitized.header_options(bus.identity.unix_epoch_nanos);
+        let publication = sanitized.of(&self.publication(subject, publish, None, bus), &options);
+        self.sender.ask_registry(&publication, bus, turn);
+        true
     }
 
     /// Validates a publish and returns its subject.

@@ -84,7 +84,8 @@ impl NatsClient {
         bus.accounts.namespace(self.sender.account).subjects.is(self.last_subject, text)
     }
 
-    /// Handles the acknowledgements of ack groups, and requests for the streams of other servers.
+    /// Handles the acknowledgements of ack groups, and requests for the registry or for the streams of other
+    /// servers.
     #[cold]
     fn intercept(
         &mut self,
@@ -103,7 +104,34 @@ impl NatsClient {
         if is {
             self.answer_ok(bus, turn);
         }
-        is || bus.sinks.links.is_enabled && self.ask_other_servers(subject, publish, bus, turn)
+        is || subject.starts_with(b"$R") && self.ask_registry(subject, publish, bus, turn)
+            || bus.sinks.links.is_enabled && self.ask_other_servers(subject, publish, bus, turn)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn ask_registry(
+        &mut self,
+        text: &[u8],
+        publish: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let Some(subject) = self.sender.registry_subject(text, publish, bus, turn) else { return false };
+        self.answer_ok(bus, turn);
+        // Further requests must not be taken for a run.
+        self.last_subject = SubjectId::NONE;
+        let sanitized = SanitizedMessage::new(publish.payload, publish.header_bytes);
+        let options = sanitized.header_options(bus.identity.unix_epoch_nanos);
+        let publication = Publication {
+            flags: options.flags,
+            correlation_id: options.correlation_id,
+            reply: publish.reply,
+            foreign: bus.sinks.delivery.is_foreign(publish.reply),
+            ..sanitized.of(&self.publication(subject, bus), &options)
+        };
+        self.sender.ask_registry(&publication, bus, turn);
+        true
     }
 
     #[cold]

@@ -1,0 +1,238 @@
+//! The agents of one account, with a bitmap for each capability, name, zone and state of health.
+
+use super::api::{Health, Pick, Query};
+use super::notes::{Profile, Status};
+use crate::base::random::Random;
+use slab::Slab;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::fmt::Write;
+
+#[derive(Debug)]
+pub struct Agent {
+    pub profile: Profile,
+    pub status: Status,
+}
+
+impl Agent {
+    pub fn write_json(&self, out: &mut String) {
+        let (members, Status { load, healthy }) = (&self.profile.members, self.status);
+        write!(out, "{{{members},\"load\":{load},\"healthy\":{healthy}}}").expect("a string accepts writes");
+    }
+}
+
+/// A set of rows, as the sorted non-zero words of a bitmap with their positions.
+#[derive(Default, Debug)]
+struct Rows(Vec<(usize, u64)>);
+
+impl Rows {
+    fn set(&mut self, row: usize, is_member: bool) {
+        let (position, bit) = (row / 64, 1 << (row % 64));
+        match self.0.binary_search_by_key(&position, |word| word.0) {
+            Ok(at) if is_member => self.0[at].1 |= bit,
+            Ok(at) if self.0[at].1 == bit => {
+                self.0.remove(at);
+                self.0.shrink_to(2 * self.0.len());
+            }
+            Ok(at) => self.0[at].1 &= !bit,
+            Err(at) if is_member => self.0.insert(at, (position, bit)),
+            Err(_) => {}
+        }
+    }
+}
+
+#[derive(Default, Debug)]
+struct Index(BTreeMap<Box<str>, Rows>);
+
+impl Index {
+    fn set(&mut self, term: &str, row: usize, is_member: bool) {
+        let rows = self.0.entry(term.into()).or_default();
+        rows.set(row, is_member);
+        if rows.0.is_empty() {
+            self.0.remove(term);
+        }
+    }
+
+    fn get(&self, term: &str) -> Option<&Rows> {
+        self.0.get(term)
+    }
+}
+
+#[derive(Default, Debug)]
+pub struct Table {
+    pub agents: Slab<Box<Agent>>,
+    pub bytes: usize,
+    /// By row, the reported load plus that of the calls since. A lookup reads only this and the bitmaps.
+    loads: Vec<f32>,
+    capabilities: Index,
+    names: Index,
+    zones: Index,
+    healthy: Rows,
+    unhealthy: Rows,
+}
+
+#[derive(Default, Debug)]
+pub struct Found {
+    /// The best matches, in order.
+    pub rows: Vec<usize>,
+    pub total: usize,
+    pub steps: usize,
+}
+
+impl Table {
+    pub fn insert(&mut self, agent: Agent) -> usize {
+        self.bytes += agent.profile.bytes();
+        let (status, row) = (agent.status, self.agents.insert(Box::new(agent)));
+        self.loads.resize(self.loads.len().max(row + 1), 0.0);
+        self.index(row, true);
+        self.set_status(row, status);
+        row
+    }
+
+    pub fn remove(&mut self, row: usize) -> Agent {
+        self.index(row, false);
+        self.healthy.set(row, false);
+        self.unhealthy.set(row, false);
+        self.bytes -= self.agents[row].profile.bytes();
+        *self.agents.remove(row)
+    }
+
+    pub fn set_status(&mut self, row: usize, status: Status) {
+        self.agents[row].status = status;
+        // Negative zero would sort last.
+        self.loads[row] = status.load.abs() as f32;
+        self.healthy.set(row, status.healthy);
+        self.unhealthy.set(row, !status.healthy);
+    }
+
+    pub fn count_call(&mut self, row: usize) {
+        self.loads[row] += self.agents[row].profile.load_per_call as f32;
+    }
+
+    /// Finds up to `limit` agents, preferring `zone` unless it is empty. `salt` breaks ties.
+    pub fn find(&self, query: &Query, zone: &str, limit: usize, salt: u64) -> Found {
+        let (matches, near) =
+            (self.matches(query), self.union(self.zones.get(zone).filter(|_| !zone.is_empty())));
+        let total = matches.iter().map(|word| word.count_ones() as usize).sum();
+        let rows = match query.pick {
+            Pick::All => {
+                let first = query.cursor.unwrap_or(0) as usize;
+                members(matches.iter().copied()).filter(|&row| row >= first).take(limit).collect()
+            }
+            pick => {
+                let part = |flip: u64| matches.iter().zip(&near).map(move |(all, near)| all & (near ^ flip));
+                let mut rows = self.best(members(part(0)), pick, limit, salt);
+                if rows.len() < limit {
+                    rows.extend(self.best(members(part(u64::MAX)), pick, limit - rows.len(), salt));
+                }
+                rows
+            }
+        };
+        let terms = 3 + query.all.len() + query.any.len() + query.none.len();
+        Found { steps: terms * (2 + near.len() / 32) + total / 16 + 4 * rows.len(), rows, total }
+    }
+
+    fn best(&self, rows: impl Iterator<Item = usize>, pick: Pick, limit: usize, salt: u64) -> Vec<usize> {
+        let (mut best, mut worst) = (BinaryHeap::new(), u64::MAX);
+        rows.for_each(|row| {
+            // Floats that are not negative have the order of their bits.
+            let load = if pick == Pick::Least { u64::from(self.loads[row].to_bits()) << 32 } else { 0 };
+            let rank = || load | Random::new(salt ^ row as u64).number() >> 32;
+            if load < worst && rank() < worst {
+                best.push((rank(), row));
+                if best.len() > limit {
+                    (worst, _) = best.pop().expect("the heap is not empty");
+                }
+            }
+        });
+        best.into_sorted_vec().into_iter().map(|(_, row)| row).collect()
+    }
+
+    fn matches(&self, query: &Query) -> Vec<u64> {
+        let mut matches = match query.health {
+            Health::Healthy => self.union([&self.healthy]),
+            Health::Unhealthy => self.union([&self.unhealthy]),
+            Health::Any => self.union([&self.healthy, &self.unhealthy]),
+        };
+        let any_of =
+            |terms: &[String]| self.union(terms.iter().filter_map(|term| self.capabilities.get(term)));
+        let mut keep = |words: Vec<u64>| matches.iter_mut().zip(words).for_each(|(own, word)| *own &= word);
+        query.name.iter().for_each(|name| keep(self.union(self.names.get(name))));
+        query.all.chunks(1).for_each(|one| keep(any_of(one)));
+        if !query.any.is_empty() {
+            keep(any_of(&query.any));
+        }
+        keep(any_of(&query.none).into_iter().map(|word| !word).collect());
+        matches
+    }
+
+    fn union<'a>(&self, sets: impl IntoIterator<Item = &'a Rows>) -> Vec<u64> {
+        let mut words = vec![0; self.loads.len().div_ceil(64)];
+        sets.into_iter().flat_map(|rows| &rows.0).for_each(|&(position, word)| words[position] |= word);
+        words
+    }
+
+    fn index(&mut self, row: usize, is_member: bool) {
+        let profile = &self.agents[row].profile;
+        self.names.set(&profile.name, row, is_member);
+        self.zones.set(&profile.zone, row, is_member);
+        profile.caps.iter().for_each(|term| self.capabilities.set(term, row, is_member));
+    }
+}
+
+/// The positions of a bitmap's set bits.
+fn members(words: impl Iterator<Item = u64>) -> impl Iterator<Item = usize> {
+    words.enumerate().flat_map(|(position, mut word)| {
+        std::iter::from_fn(move || {
+            let bit = (word != 0).then(|| word.trailing_zeros() as usize)?;
+            word &= word - 1;
+            Some(64 * position + bit)
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn terms(random: &mut Random, most: u32) -> Vec<String> {
+        (0..random.below(most + 1)).map(|_| random.below(6).to_string()).collect()
+    }
+
+    #[test]
+    fn lookups_agree_with_a_scan_while_agents_come_and_go() {
+        let (mut table, random) = (Table::default(), &mut Random::new(1));
+        for _ in 0..1500 {
+            let status = Status { load: random.below(20).into(), healthy: random.below(4) > 0 };
+            let (row, zone) = (random.below(300) as usize, random.below(3).to_string());
+            let profile = Profile { caps: terms(random, 5), name: zone.clone(), zone, ..Profile::default() };
+            match table.agents.contains(row) {
+                true if random.below(2) == 0 => _ = table.remove(row),
+                true => table.set_status(row, status),
+                false => _ = table.insert(Agent { profile, status }),
+            }
+            let [all, any, none, mut name] = [2, 2, 1, 1].map(|most| terms(random, most));
+            let query = Query { all, any, none, name: name.pop(), ..Query::default() };
+            let rank = |row: usize| {
+                let Agent { profile, status } = &*table.agents[row];
+                let has = |term| profile.caps.contains(term);
+                let is_match = query.all.iter().all(has)
+                    && (query.any.is_empty() || query.any.iter().any(has))
+                    && !query.none.iter().any(has)
+                    && query.name.iter().all(|name| *name == profile.name);
+                (is_match && status.healthy).then_some((profile.zone != "1", status.load as u32))
+            };
+            let mut expected: Vec<_> = table.agents.iter().filter_map(|(row, _)| rank(row)).collect();
+            expected.sort_unstable();
+            let found = table.find(&query, "1", 12, random.number());
+            assert_eq!(found.total, expected.len());
+            assert!(
+                found.rows.into_iter().map(rank).eq(expected.into_iter().take(12).map(Some)),
+                "{query:?}"
+            );
+        }
+        while let Some((row, _)) = table.agents.iter().next() {
+            table.remove(row);
+        }
+        assert_eq!(table.bytes + table.capabilities.0.len() + table.names.0.len() + table.healthy.0.len(), 0);
+    }
+}
