@@ -15,6 +15,9 @@ pub const RESERVED_GROUPS: &str = "$RB.";
 /// On routes, streams appear as this queue group, so that one server stores each message.
 pub const STREAMS_GROUP: &str = "$RB.streams";
 
+/// Interest in this group tells the consumers of other nodes to wait. It receives no messages.
+pub const SLOW_GROUP: &str = "$RB.slow";
+
 /// Whether a group is [`STREAMS_GROUP`], or that of a leaf cluster, which appends its name.
 pub fn is_streams_group(name: &str) -> bool {
     name.starts_with(STREAMS_GROUP)
@@ -108,7 +111,9 @@ impl Link {
 
     /// Whether the peer is told of local interest.
     pub fn may_announce(&self, pattern: &str, group: Option<&str>) -> bool {
-        !self.excludes(pattern, true) && self.incoming.allows_interest(pattern, group, self.role)
+        (self.shares_streams || group != Some(SLOW_GROUP))
+            && !self.excludes(pattern, true)
+            && self.incoming.allows_interest(pattern, group, self.role)
     }
 
     /// A leaf node does not speak for its hub, so its dead letters and advisories stay with it.

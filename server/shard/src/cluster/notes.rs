@@ -3,7 +3,7 @@
 use super::events::Dial;
 use super::link::{ChannelId, Link, LinkId, Place};
 use super::settings::{Endpoint, LeafRemote, Url};
-use crate::base::ids::{AccountId, ConnectionId};
+use crate::base::ids::{AccountId, ConnectionId, ShardId};
 use ringbolt_streams::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -31,6 +31,12 @@ pub enum Note {
     },
     /// A shard in lame duck mode has closed its last client.
     Emptied,
+    SlowReader {
+        shard: ShardId,
+        account: AccountId,
+        subject: String,
+        is_slow: bool,
+    },
     /// Clustered streams are ready for clients, or have had their time.
     StreamsStarted,
     Report(Box<Report>),

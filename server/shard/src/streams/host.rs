@@ -9,7 +9,7 @@ use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut, HOPS_MAX};
 use crate::clients::{Client, Clients};
-use crate::cluster::link::ChannelId;
+use crate::cluster::link::{ChannelId, SLOW_GROUP};
 use crate::event::turn::Turn;
 use crate::mesh::WindowKey;
 use crate::message::source::Source;
@@ -229,6 +229,7 @@ impl ShardHost<'_, '_> {
                 && found.only.is_none_or(|only| only == link.id.connection)
             {
                 let is_full = link.is_congested.get()
+                    || match_set.peers.of(Some(SLOW_GROUP)).iter().any(|slow| slow.link == *link)
                     || link.id.shard != sinks.own && sinks.mesh.is_half_full(link.id.shard);
                 elsewhere = elsewhere.max(if is_full { Reach::Full } else { Reach::Ready });
             }
@@ -383,7 +384,15 @@ impl Host for ShardHost<'_, '_> {
                     self.turn.effects.stream_answers.push(answer);
                 }
             }
-            _ => self.resolve(to).into_iter().for_each(|found| self.route_output(found, &output)),
+            asker => {
+                let Some(found) = self.resolve(to) else { return };
+                self.route_output(found, &output);
+                if let (Some(asker), Content::Delivery(_), Some(_)) =
+                    (asker, content, self.bus.sinks.links.channels.node)
+                {
+                    self.bus.sinks.check_reader(asker.slot, self.state.accounts[to.account], to.subject);
+                }
+            }
         }
     }
 

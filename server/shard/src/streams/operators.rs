@@ -13,7 +13,8 @@ impl ShardHost<'_, '_> {
     /// for the engine.
     pub fn takes_system_request(&mut self, subject: &str, publication: &Publication<'_>) -> bool {
         let (Publication { account, publisher, reply, .. }, links) = (*publication, &self.bus.sinks.links);
-        if self.bus.accounts.access().system_account != Some(account.0) {
+        let system = self.bus.accounts.access().system_account;
+        if system.map_or(links.name_of(account) != "$SYS", |system| system != account.0) {
             return false;
         }
         let (block, payload) = publication.parts();
@@ -22,7 +23,7 @@ impl ShardHost<'_, '_> {
             return links.directory.get(&publisher).is_some_and(|link| link.is_route() && !link.is_ringbolt);
         }
         let (asker, subject_bytes) = ((publisher.connection, account), subject.as_bytes());
-        links.channels.node.is_some()
+        links.channels.node.and(system).is_some()
             && OPERATIONS.contains(&subject)
             && self.clients.get(publisher.connection).is_some_and(|client| client.sender().is_in(account))
             && system_requests::submit_to(

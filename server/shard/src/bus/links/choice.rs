@@ -5,7 +5,7 @@ use crate::base::random::Random;
 use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
 use crate::bus::fan_out::{Deliverable, FanOut};
 use crate::cluster::Role;
-use crate::cluster::link::{LINE_BYTES_MAX, Link, STREAMS_GROUP, is_streams_group};
+use crate::cluster::link::{LINE_BYTES_MAX, Link, SLOW_GROUP, STREAMS_GROUP, is_streams_group};
 use crate::event::turn::Turn;
 use crate::message::{Message, parsed_prefix, steps_of_header_parsing};
 use crate::metrics::Counter;
@@ -66,7 +66,7 @@ impl FanOut<'_> {
                 continue;
             };
             turn.charge(MEMBER_STEPS + steps_of_text(source.queues.len()));
-            if !source.serves(name) {
+            if !source.serves(name) || name == SLOW_GROUP {
                 continue;
             }
             // Local streams come before the cluster's, but a hub stores messages independently.

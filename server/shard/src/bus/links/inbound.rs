@@ -172,6 +172,13 @@ impl Bus {
             }
             None => match_set.plain.iter().for_each(|&target| _ = message.deliver(fan_out, target, turn)),
         }
+        // Consumers go at the pace of their fastest reader.
+        if let [only] = match_set.plain[..]
+            && match_set.groups.is_empty()
+            && match_set.remote.is_empty()
+        {
+            fan_out.sinks.check_reader(only.slot, publication.account, subject);
+        }
         if way.is_none() {
             fan_out.other_shards(match_set, message, turn);
             fan_out.groups_and_peers(match_set, message, &message.routed, turn);

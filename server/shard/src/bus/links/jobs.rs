@@ -78,7 +78,11 @@ impl Bus {
             }
             Job::Watch(link) => exceeds(link, self.sinks.congestion_bytes() / 2),
             Job::Withdraw(_) | Job::Adopt(..) => self.sinks.mesh.is_flooded_with_interest(),
-            Job::Account { .. } | Job::Review { .. } => false,
+            Job::UnmarkSlow(reader, _) => {
+                let reader = self.sinks.delivery.receivers.get(*reader).filter(|reader| reader.open);
+                reader.is_some_and(|reader| reader.outbox.queued_bytes() > self.sinks.congestion_bytes() / 2)
+            }
+            Job::MarkSlow(..) | Job::Account { .. } | Job::Review { .. } => false,
         }
     }
 
@@ -99,6 +103,11 @@ impl Bus {
                 self.tell_all_shards(Note::Congested(link.id, false), turn);
             }
             Job::Watch(_) => {}
+            Job::MarkSlow(reader, topic) => {
+                self.mark_slow(&topic, true, turn);
+                return Some(Job::UnmarkSlow(reader, topic));
+            }
+            Job::UnmarkSlow(_, topic) => self.mark_slow(&topic, false, turn),
             Job::Withdraw(id) => {
                 if let Some((key, _)) = self.peer_interest_after(id, "") {
                     self.set_peer_interest(id, &key, (0, None), turn);

@@ -10,4 +10,5 @@ mod notes;
 mod offers;
 mod outbound;
 mod peer_interest;
+mod slow_readers;
 pub mod state;

@@ -6,8 +6,8 @@ use crate::budget::steps::MEMBER_STEPS;
 use crate::bus::Bus;
 use crate::bus::sinks::Sinks;
 use crate::cluster::coordinator::COORDINATOR;
-use crate::cluster::ledger::Topic;
-use crate::cluster::link::{Link, Place};
+use crate::cluster::ledger::{Holder, Topic};
+use crate::cluster::link::{Link, Place, SLOW_GROUP};
 use crate::cluster::notes::{Note, Report};
 use crate::event::follow_up::FollowUp;
 use crate::event::turn::Turn;
@@ -68,6 +68,10 @@ impl Bus {
             }
             Note::OfferAnswered { link, task, is_taken } => self.sinks.close_offer(link, task, is_taken),
             Note::StreamsStarted => links.have_streams_started = true,
+            Note::SlowReader { shard, account, subject, is_slow } => {
+                let topic = Topic::new(account, &subject, Some(SLOW_GROUP));
+                self.record_interest(&topic, &Holder::Clients(shard), is_slow.into(), turn);
+            }
             Note::Emptied => links.emptied_shards += 1,
             Note::Report(report) => turn.follow_ups.push(FollowUp::LinkReport(report)),
             Note::Order(order) => turn.follow_ups.push(FollowUp::LinkOrder(order)),

@@ -6,7 +6,9 @@ use crate::bus::Bus;
 use crate::bus::subscriptions::address_of;
 use crate::cluster::Role;
 use crate::cluster::ledger::{Holder, Topic};
-use crate::cluster::link::{Link, LinkId, Place, REGISTRY_GROUP, RESERVED_GROUPS, is_streams_group};
+use crate::cluster::link::{
+    Link, LinkId, Place, REGISTRY_GROUP, RESERVED_GROUPS, SLOW_GROUP, is_streams_group,
+};
 use crate::cluster::notes::Note;
 use crate::event::turn::Turn;
 use crate::queue_groups::options::durable_name;
@@ -48,10 +50,7 @@ impl Bus {
             // Only a hub's registry replaces this server's.
             return Ok(());
         }
-        let is_durable = durable_name(queue).is_some() && overlap(pattern.as_str(), &address_of(">"));
-        if queue.starts_with(RESERVED_GROUPS) && !is_streams_group(queue) && queue != REGISTRY_GROUP
-            || is_durable && !link.shares_streams
-        {
+        if is_reserved(link, pattern, queue) {
             return Err("the queue name is reserved");
         }
         let (name, origin) = match &link.place {
@@ -163,4 +162,14 @@ impl Bus {
             self.sinks.ack_groups.members_elsewhere(account, group);
         }
     }
+}
+
+/// Whether the peer may not announce this queue group.
+fn is_reserved(link: &Link, pattern: Pattern<'_>, queue: &str) -> bool {
+    let is_durable = durable_name(queue).is_some() && overlap(pattern.as_str(), &address_of(">"));
+    queue.starts_with(RESERVED_GROUPS)
+        && !is_streams_group(queue)
+        && queue != SLOW_GROUP
+        && queue != REGISTRY_GROUP
+        || (is_durable || queue == SLOW_GROUP) && !link.shares_streams
 }

@@ -30,6 +30,8 @@ pub struct Links {
     /// This shard's dials that have no result yet.
     pub attempts: BTreeMap<u64, Attempt>,
     pub channels: Channels,
+    /// The subjects that this shard has marked for their slow readers.
+    pub slow_subjects: BTreeSet<Topic>,
     /// Whether clients may use clustered streams, and the ticks that shard 0 has waited for that.
     pub have_streams_started: bool,
     pub start_ticks: u32,
@@ -79,13 +81,22 @@ pub enum Job {
     /// Withdraws the interest of a closed link.
     Withdraw(ConnectionId),
     /// Updates the server's own interest in an account, and starts the next two jobs.
-    Account { account: AccountId, is_new: bool },
+    Account {
+        account: AccountId,
+        is_new: bool,
+    },
     /// Applies an account's imports, or its removal, to its topics.
-    Review { after: Topic, is_new: bool },
+    Review {
+        after: Topic,
+        is_new: bool,
+    },
     /// Applies the interest that a route announced before the account existed.
     Adopt(ConnectionId, AccountId, Box<str>),
     /// Reports when a congested outbox has drained.
     Watch(Rc<Link>),
+    /// Marks a slow reader's subject, and removes the mark when its outbox has drained.
+    MarkSlow(ConnectionId, Topic),
+    UnmarkSlow(ConnectionId, Topic),
 }
 
 impl Links {
