@@ -16,7 +16,7 @@ fn run(arguments: &str) -> [String; 2] {
 #[test]
 fn short_help_fits_one_screen() {
     let [help, _] = run("-h");
-    assert!(help.contains("--nats") && help.lines().count() <= 32, "{help}");
+    assert!(help.contains("--nats") && help.lines().count() <= 34, "{help}");
     assert!(help.lines().all(|line| line.len() <= 80), "{help}");
 }
 

@@ -67,7 +67,7 @@ fn resolve(links: &Links, found: Found<'_>) -> io::Result<()> {
     for Endpoint { host, port } in &links.discovery.names {
         match (host.as_str(), *port).to_socket_addrs() {
             Ok(all) => {
-                all.for_each(|address| found(Endpoint { host: address.ip().to_string(), port: *port }))
+                all.for_each(|address| found(Endpoint { host: address.ip().to_string(), port: *port }));
             }
             Err(error) => result = Err(io::Error::other(format!("cannot resolve {host}: {error}"))),
         }
