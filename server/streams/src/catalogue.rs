@@ -4,7 +4,7 @@
 
 use crate::api::requests::{Call, INFOS_A_PAGE, NAMES_A_PAGE, Page};
 use crate::api::subjects::Verb;
-use crate::config::stream::{Storage, StreamConfig};
+use crate::config::stream::{PersistMode, Storage, StreamConfig};
 use crate::error::{
     NO_STREAM, NOT_ENABLED, OTHER_NAME, READ_ONLY, REPLICATED, Result, SERVER_FULL, TOO_MANY, refuse,
 };
@@ -117,11 +117,11 @@ impl Catalogue {
     pub fn take(&mut self, call: Call, turn: &mut Turn<'_>) {
         let line = self.lines.entry(call.account.clone()).or_default();
         if line.calls.len() > CALLS_AT_EASE {
-            turn.host.slow_down(call.reply.asker, call.bytes());
+            turn.slow_down(call.reply.asker, call.bytes());
         }
         let is_crowded = line.parked.get(&call.stream).is_some_and(|parked| parked.len() > CALLS_AT_EASE);
         if is_crowded {
-            turn.host.slow_down(call.reply.asker, call.bytes());
+            turn.slow_down(call.reply.asker, call.bytes());
         }
         if line.bytes > turn.common.settings.backlog_bytes_max().saturating_sub(self.bytes) {
             let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
@@ -143,7 +143,17 @@ impl Catalogue {
         line.unpark(&call.stream);
     }
 
-    pub fn work(&mut self, directory: &Directory, turn: &mut Turn<'_>) {
+    /// Reserves the name and subjects of a stream that exists already, until [`Catalogue::settled`].
+pub fn adopt(&mut self, own: Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
+let is_taken = directory.get(&own.account, &own.name).is_some_and(|other| other.id != own.id);
+refuse! { is_taken || self.changing.get(&own.account, &own.name).is_some() => 10058, "stream name already in use"; }
+let mut compared = 0;
+while self.compare(&own, &mut compared, directory, turn)?.is_pending() {}
+self.changing.insert(own);
+Ok(())
+}
+
+pub fn work(&mut self, directory: &Directory, turn: &mut Turn<'_>) {
         while turn.budget.take(8).is_ready()
             && let Some(account) = self.turns.pop_front()
         {
@@ -208,7 +218,7 @@ impl Catalogue {
                 self.changing.insert(listing);
                 id
             }
-            (_, None) => return Poll::Ready(call.read(turn.common.settings.strict).and(Err(NO_STREAM))),
+            (_, None) => return Poll::Ready(call.read(turn.common).and(Err(NO_STREAM))),
             (verb, Some(known)) => {
                 if verb == Verb::Delete {
                     self.changing.insert(known.clone());
@@ -216,7 +226,9 @@ impl Catalogue {
                 known.id
             }
         };
-        Note::Call(id, call.clone(), known.is_none()).send(id.shard(turn.common.shards), turn);
+        // In a cluster, changes go to the controller on this shard.
+let is_controlled = turn.common.network.is_enabled && call.verb.is_change();
+Note::Call(id, call.clone(), known.is_none()).send(if is_controlled { 0 } else { id.shard(turn.common.shards) }, turn);
         Poll::Ready(Ok(()))
     }
 
@@ -237,8 +249,10 @@ impl Catalogue {
         OTHER_NAME.when(config.name != call.stream)?;
         let known = directory.get(&call.account, &call.stream).map(|known| known.id);
         NO_STREAM.when(known.is_none() && call.verb == Verb::Update)?;
-        REPLICATED.when(config.num_replicas > 1)?;
-        READ_ONLY.when(known.is_none() && !self.failed.is_empty())?;
+        let (is_clustered, is_replicated) = (turn.common.network.is_enabled, config.num_replicas > 1);
+REPLICATED.when(is_replicated && !is_clustered)?;
+refuse! { is_replicated && config.persist_mode == PersistMode::Async => 10052, "async persist mode is not supported on replicated streams"; }
+        READ_ONLY.when(known.is_none() && !self.failed.is_empty() && !is_clustered)?;
         if let Some(origin) =
             config.mirror.as_ref().and_then(|mirror| directory.get(&call.account, &mirror.name))
         {
@@ -335,7 +349,8 @@ impl Catalogue {
         let more = own.reserved.saturating_sub(before.map_or(0, |before| before.reserved));
         let of_server = directory.reserved[kind] + self.changing.reserved[kind] + u128::from(more);
         let sums = [
-            (of_server, settings.stored_bytes_max[kind]),
+            // In a cluster, placement checks the limit of each node.
+(of_server, settings.stored_bytes_max[kind].filter(|_| !turn.common.network.is_enabled)),
             (reserved(all.clone(), own.storage).into(), limits.stored_bytes_max()[kind]),
         ];
         let is_over = sums.into_iter().any(|(sum, most)| {
@@ -385,10 +400,10 @@ fn survey(call: &Call, limits: AccountLimits, directory: &Directory, turn: &mut 
         }
         page.of(meant, INFOS_A_PAGE, |listing| listing.config_bytes)
     };
-    let infos = listed.iter().map(|listing| (listing.id, None)).collect();
+    let infos = listed.iter().map(|listing| (listing.name.clone(), None)).collect();
     // For the other shards, which do at once what they are told.
     turn.budget.charge(listed.iter().map(|listing| 2 * json::steps(listing.config_bytes)).sum());
-    Note::Survey(Survey { call: call.clone(), answer: answer.to_string(), infos, sums: [0; 5] })
+    Note::Survey(Survey { call: call.clone(), answer: answer.to_string(), infos, sums: [0; 5], nodes: turn.common.network.reachable_peers(), origin: turn.common.network.node })
         .send_round(turn);
     Ok(())
 }

@@ -14,6 +14,8 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 pub const ACCOUNT_FULL: Error = known(10002, "resource limits exceeded for account");
 pub const BAD_REQUEST: Error = known(10003, "bad request");
+pub const NO_LEADER: Error = known(10008, "JetStream system temporarily unavailable: no quorum of replicas is reachable");
+pub const NOT_CLUSTERED: Error = known(10010, "JetStream clustering support required");
 pub const NO_CONSUMER: Error = known(10014, "consumer not found");
 pub const SERVER_FULL: Error = known(10023, "insufficient resources");
 pub const NO_MESSAGE: Error = known(10037, "no message found");
@@ -45,7 +47,7 @@ const fn status(err_code: u16) -> u16 {
         | 10110
         | 10111
         | 10117 => 500,
-        10010 | 10023 | 10039 | 10077 => 503,
+        10008 | 10010 | 10023 | 10039 | 10077 => 503,
         _ => 400,
     }
 }

@@ -12,6 +12,7 @@ pub mod sim;
 mod api;
 mod budget;
 mod catalogue;
+mod cluster;
 mod config;
 mod consumer;
 mod content;

@@ -1,9 +1,10 @@
 //! The bodies of requests, and what is refused of them whatever their stream is like.
 
+use crate::turn::{Common, Turn};
 use super::subjects::{Verb, first};
 use crate::config::consumer::ConsumerConfig;
-use crate::config::stream::{SEQUENCE_MAX, StreamConfig};
-use crate::error::{BAD_REQUEST, Error, OTHER_NAME, REPLICATED, Result, refuse};
+use crate::config::stream::{Placement, SEQUENCE_MAX, StreamConfig};
+use crate::error::{NOT_CLUSTERED, BAD_REQUEST, Error, OTHER_NAME, REPLICATED, Result, refuse};
 use crate::host::{Address, Reply};
 use crate::json::{self, parse, parse_optional};
 use crate::machine::command::Purge;
@@ -88,6 +89,10 @@ pub struct Define {
     pub pedantic: bool,
 }
 
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct StepDown { pub placement: Placement }
+
 /// What a call asks of its stream.
 #[derive(Debug)]
 pub enum Request {
@@ -100,6 +105,7 @@ pub enum Request {
     Remove(u64),
     Define(Box<Define>),
     Consumers(Page),
+StepDown(StepDown),
     ConsumerInfo,
     Dismiss,
 }
@@ -158,7 +164,19 @@ impl Call {
             + self.payload.len()
     }
 
-    pub fn read(&self, strict: bool) -> Result<Request> {
+    /// Publishes the advisory for a create, an update or a delete.
+pub fn advise_change(&self, turn: &mut Turn<'_>) {
+let (event, action) = match self.verb {
+Verb::Create => ("CREATED", "create"),
+Verb::Update => ("UPDATED", "modify"),
+_ => ("DELETED", "delete"),
+};
+let fields = || json!({ "stream": self.stream, "action": action });
+turn.advise(&self.account, format_args!("STREAM.{event}.{}", self.stream), "stream_action", fields);
+}
+
+pub fn read(&self, common: &Common) -> Result<Request> {
+let (strict, is_clustered) = (common.settings.strict, common.network.is_enabled);
         let (text, is_empty) = (&self.payload, json::is_empty(&self.payload));
         let has_no_body = matches!(self.verb, Verb::Delete | Verb::Dismiss | Verb::ConsumerInfo);
         refuse! { has_no_body && !is_empty => 10038, "expected an empty request payload"; }
@@ -181,15 +199,18 @@ impl Call {
                 Request::Get(get)
             }
             Verb::Remove => Request::Remove(parse::<Removal>(text, strict)?.seq),
-            Verb::Define | Verb::DefineDurable => Request::Define(self.named(parse(text, strict)?)?),
+            Verb::Define | Verb::DefineDurable => { let define = self.named(parse(text, strict)?)?;
+REPLICATED.when(define.config.num_replicas > 1 && !is_clustered)?;
+Request::Define(define) }
             Verb::ConsumerNames | Verb::ConsumerList => Request::Consumers(parse_optional(text, strict)?),
             Verb::ConsumerInfo => Request::ConsumerInfo,
             Verb::Dismiss => Request::Dismiss,
-            Verb::Clustered => return Err(Error::new(10010, "JetStream clustering support required")),
-            Verb::Unsupported => {
+            Verb::StepDown if is_clustered => Request::StepDown(parse_optional(text, strict)?),
+Verb::StepDown | Verb::RemovePeer | Verb::Operate => return Err(NOT_CLUSTERED),
+Verb::Unsupported => {
                 return Err(Error::new(10003, "this request is not supported by this server"));
             }
-            Verb::Account | Verb::Names | Verb::List => unreachable!("they are of no stream"),
+            Verb::Account | Verb::Names | Verb::List => return Err(BAD_REQUEST),
         })
     }
 
@@ -211,7 +232,7 @@ impl Call {
             !filter.is_empty() && filter != config.filter_subject
                 => 10131, "Consumer create request did not match filtered subject from create subject";
         }
-        REPLICATED.when(config.num_replicas > 1)?;
+        
         if !name.is_empty() && (!is_legacy || config.name.is_empty()) {
             config.name = name.to_owned();
         }

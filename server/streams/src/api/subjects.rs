@@ -23,9 +23,16 @@ pub enum Verb {
     ConsumerList,
     ConsumerInfo,
     Dismiss,
-    /// Only a cluster can do it.
-    Clustered,
+    StepDown,
+RemovePeer,
+/// An operator's request under `$CLUSTER`, which no client can send.
+Operate,
     Unsupported,
+}
+
+impl Verb {
+/// The catalogue lets one change of a stream through at a time.
+pub fn is_change(self) -> bool { matches!(self, Verb::Create | Verb::Update | Verb::Delete) }
 }
 
 /// How the subject begins, the verb, how many tokens may follow, and the type of the answer.
@@ -46,9 +53,9 @@ const ENDPOINTS: &[(&str, Verb, [usize; 2], &str)] = &[
     ("CONSUMER.LIST.", Verb::ConsumerList, [1, 1], "consumer_list"),
     ("CONSUMER.INFO.", Verb::ConsumerInfo, [2, 2], "consumer_info"),
     ("CONSUMER.DELETE.", Verb::Dismiss, [2, 2], "consumer_delete"),
-    ("STREAM.LEADER.STEPDOWN.", Verb::Clustered, [1, 1], "stream_leader_stepdown"),
-    ("STREAM.PEER.REMOVE.", Verb::Clustered, [1, 1], "stream_remove_peer"),
-    ("CONSUMER.LEADER.STEPDOWN.", Verb::Clustered, [2, 2], "consumer_leader_stepdown"),
+    ("STREAM.LEADER.STEPDOWN.", Verb::StepDown, [1, 1], "stream_leader_stepdown"),
+    ("STREAM.PEER.REMOVE.", Verb::RemovePeer, [1, 1], "stream_remove_peer"),
+    ("CONSUMER.LEADER.STEPDOWN.", Verb::StepDown, [2, 2], "consumer_leader_stepdown"),
     ("STREAM.SNAPSHOT.", Verb::Unsupported, [1, 1], "stream_snapshot"),
     ("STREAM.RESTORE.", Verb::Unsupported, [1, 1], "stream_restore"),
     ("CONSUMER.PAUSE.", Verb::Unsupported, [2, 2], "consumer_pause"),
@@ -108,6 +115,7 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
         ("$JS.API.CONSUMER.MSG.NEXT.", Asks::Next),
         ("$JS.FC.", Asks::Flow),
         (backup::CALL, Asks::Backup),
+("$CLUSTER.", Asks::Call(Verb::Operate, "cluster")),
         (backup::FINISH, Asks::Call(Verb::Update, backup::FINISH_KIND)),
     ] {
         if let Some(names) = subject.strip_prefix(prefix) {

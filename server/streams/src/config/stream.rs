@@ -68,10 +68,10 @@ pub enum PersistMode {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Placement {
-    cluster: String,
-    tags: Vec<String>,
-    preferred: String,
+pub struct Placement { cluster: String, pub tags: Vec<String>, pub preferred: String }
+
+impl Placement {
+pub fn allows_cluster(&self, name: &str) -> bool { self.cluster.is_empty() || self.cluster == name }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -108,7 +108,7 @@ pub struct StreamConfig {
     pub num_replicas: i64,
     pub no_ack: bool,
     pub duplicate_window: i64,
-    placement: Placement,
+    pub placement: Placement,
     pub mirror: Option<Source>,
     pub sources: Vec<Source>,
     compression: Compression,
@@ -326,7 +326,12 @@ impl StreamConfig {
         Ok(())
     }
 
-    pub fn is_restoring(&self) -> bool {
+    /// Whether any replica may answer direct gets, possibly with stale data.
+pub fn has_local_reads(&self) -> bool {
+self.metadata.get("ringbolt.reads").is_some_and(|value| value == "local")
+}
+
+pub fn is_restoring(&self) -> bool {
         self.metadata.contains_key(RESTORING_KEY)
     }
 

@@ -1,5 +1,7 @@
 //! One consumer: what it is, which messages it wants, and how many of them there are.
 
+use crate::content::Status;
+use crate::turn::Turn;
 use super::backlog::Backlog;
 use super::progress::{Next, Pending, Progress};
 use super::pull::Pulls;
@@ -140,7 +142,16 @@ impl Consumer {
         self.reset_backlog(self.backlog.tally);
     }
 
-    pub fn bytes(&self) -> usize {
+    /// Ends the waiting pulls, because this node no longer serves. Returns whether the consumer is logged.
+pub fn suspend(&mut self, status: &Status, account: &str, turn: &mut Turn<'_>) -> bool {
+while let Some(pull) = self.pulls.pop() {
+pull.end(status, account, turn);
+}
+(self.is_held, self.is_bound, self.times.active) = (false, false, None);
+self.is_logged
+}
+
+pub fn bytes(&self) -> usize {
         // A configuration is there as text, parsed, as a filter and in the index of filters.
         2 * size_of::<Consumer>()
             + 16 * self.definition.config.len()

@@ -5,7 +5,6 @@
 
 use super::state::Engine;
 use super::usage::Amount;
-use crate::config::stream::Storage;
 use crate::error::{NOT_ENABLED, Result, SERVER_FULL, TOO_MANY};
 use crate::host::{Incoming, StreamId};
 use crate::peer_message::Footprint;
@@ -59,6 +58,15 @@ impl Engine {
 
     /// See [`crate::Streams::is_backlogged`].
     pub fn is_backlogged(&self, id: StreamId, common: &Common) -> bool {
+let throttles = || self.streams.get(&id).and_then(|(stream, _)| stream.group()).is_some_and(|group| group.leading.throttles);
+if !common.network.is_enabled {
+return self.is_behind_disk(id, common);
+}
+let is_served = self.streams.get(&id).is_some_and(|(stream, _)| stream.is_serving());
+self.route_is_backlogged(id) || is_served && (throttles() || self.is_behind_disk(id, common))
+}
+
+pub fn is_behind_disk(&self, id: StreamId, common: &Common) -> bool {
         let Some((stream, weight)) = self.streams.get(&id) else { return false };
         let most = self.pending_bytes_max(common);
         // A stream waits only for its own data, because that of a failed volume is never written.
@@ -105,9 +113,10 @@ impl Engine {
         let (storage, limits) =
             (stream.machine.config.storage, turn.host.allowance(stream.account()).ok_or(NOT_ENABLED)?);
         let (left, is_tight) = self.memory_for(stream.account(), turn);
-        if storage == Storage::File {
+        if stream.is_on_disk() {
             self.volumes[&id.volume].takes_messages()?;
             SERVER_FULL.when(is_tight || left == 0 && !retains_nothing)?;
+            SERVER_FULL.when(stream.group().is_some_and(|group| !group.has_room()))?;
             TOO_MANY.when(self.usage.all.here.pending() > turn.overflow_bytes())?;
         } else {
             // Full memory streams leave file streams some memory for their indexes.

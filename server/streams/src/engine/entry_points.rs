@@ -1,12 +1,13 @@
 //! The engine's entry points. Call [`Streams::work`] after each, once [`Streams::due`] has passed.
 
+use crate::cluster::wire::Request;
+use crate::engine::cluster_state::METADATA_ID;
+use crate::engine::intake::no_responders;
 use super::state::Engine;
 use super::usage::Amount;
-use crate::api::requests::Call;
 use crate::api::subjects::{self, Asks, Target};
 use crate::budget::Budget;
-use crate::content::{Content, Status};
-use crate::error::{Error, NOT_ENABLED};
+use crate::content::Status;
 use crate::filter::{covers, is_literal};
 use crate::host::{Gauges, Host, Incoming, StreamId};
 use crate::peer_message::Listing;
@@ -16,25 +17,19 @@ use crate::store::disk::{Done, Tag};
 use crate::store::recovery::Recovered;
 use crate::stream::state::Stream;
 use crate::time::Clock;
-use crate::turn::{Common, Turn, put};
-use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
-use ringbolt_protocol::{decimal, headers};
+use crate::turn::{Common, Turn};
 
 /// Push consumers that a change of interest wakes. Others find out within a second.
 const WOKEN_MAX: usize = 16;
 /// What taking one thing in may spend on what can be put off.
-const INTAKE_STEPS: i64 = 256;
-const CREDIT_BYTES: usize = 16 << 10;
-/// What a message takes in the log beside its own bytes, at most.
-const MESSAGE_OVERHEAD_BYTES: usize = 80;
-
+pub const INTAKE_STEPS: i64 = 256;
 /// The streams of one shard.
 #[derive(Debug)]
 pub struct Streams {
     pub(crate) engine: Engine,
     pub(crate) common: Common,
     pub(crate) due: Option<u64>,
-    is_stopping: bool,
+    
 }
 
 impl Streams {
@@ -49,31 +44,34 @@ impl Streams {
         let mut engine = Engine::default();
         engine.catalogue.last_number = all.iter().map(|listing| listing.id.number).max().unwrap_or(0);
         all.iter().for_each(|listing| engine.directory.insert(listing.clone()));
-        for Recovered { store, machines, mut replicas, .. } in own {
-            let volume = store.root.volume;
-            assert_eq!(volume % shards, shard, "a volume is run by one shard");
-            engine.volumes.insert(volume, store);
-            for (number, machine) in machines {
-                let mut stream =
-                    Stream::new(StreamId { volume, number }, machine, settings.sizes, &settings.domain);
-                replicas.remove(&number).into_iter().for_each(|replica| stream.log.follow(replica));
-                engine.add(stream);
-            }
-            engine.begin_compaction(volume);
-        }
-        for listing in &all {
-            engine.link_copier(None, Some(listing));
-        }
-        assert!(engine.volumes.contains_key(&shard), "each shard has a volume for new streams");
-        Streams {
-            engine,
-            common: Common { settings, shard, shards, seed, ..Common::default() },
-            due: Some(0),
-            is_stopping: false,
-        }
-    }
+        let mut streams = Streams::start(engine, Common { settings, shard, shards, seed, ..Common::default() }, own);
+for listing in &all {
+streams.engine.link_copier(None, Some(listing));
+}
+streams
+}
 
-    pub fn domain(&self) -> &str {
+pub(super) fn start(mut engine: Engine, common: Common, own: Vec<Recovered>) -> Streams {
+for Recovered { store, machines, mut replicas, .. } in own {
+let (volume, settings) = (store.root.volume, &common.settings);
+assert_eq!(volume % common.shards, common.shard, "a volume is run by one shard");
+engine.volumes.insert(volume, store);
+for (number, machine) in machines {
+let mut stream = Stream::new(StreamId { volume, number }, machine, settings.sizes, &settings.domain);
+if common.network.is_enabled {
+engine.add_to_cluster(stream, replicas.remove(&number));
+} else {
+replicas.remove(&number).into_iter().for_each(|replica| stream.log.follow(replica));
+engine.add(stream);
+}
+}
+engine.begin_compaction(volume);
+}
+assert!(engine.volumes.contains_key(&common.shard), "each shard has a volume for new streams");
+Streams { engine, common, due: Some(0) }
+}
+
+pub fn domain(&self) -> &str {
         &self.common.settings.domain
     }
 
@@ -109,17 +107,15 @@ impl Streams {
     }
 
     /// Returns the steps that it took.
-    fn enter(
+    pub(super) fn enter(
         &mut self,
         host: &mut dyn Host,
         clock: Clock,
         steps: i64,
         act: impl FnOnce(&mut Engine, &mut Turn<'_>),
     ) -> usize {
-        if let Some((id, _)) = self.engine.credit.take() {
-            self.engine.change(id, |_| ());
-        }
-        self.common.is_tight = self.engine.retained_bytes() > self.common.retained_bytes_max();
+        self.engine.settle_credit();
+self.common.is_tight = self.engine.retained_bytes() > self.common.retained_bytes_max();
         let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(steps) };
         act(&mut self.engine, &mut turn);
         self.due = Some(0);
@@ -134,31 +130,18 @@ impl Streams {
         host: &mut dyn Host,
         clock: Clock,
     ) -> usize {
-        // Messages that follow one another are admitted and counted together.
-        let bytes = incoming.bytes() + MESSAGE_OVERHEAD_BYTES;
-        if let Some((_, credit)) =
-            self.engine.credit.as_mut().filter(|(own, credit)| *own == id && *credit >= bytes)
-            && let Some((stream, _)) = self.engine.streams.get_mut(&id)
-        {
-            *credit -= bytes;
-            let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(INTAKE_STEPS) };
+        if let Some(stream) = self.engine.use_credit(id, incoming) {
+let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(INTAKE_STEPS) };
             stream.publish(incoming, Ok(()), &mut turn);
             return (INTAKE_STEPS - turn.budget.0) as usize;
         }
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
-            if !engine.is_there(id) {
-                return no_responders(incoming, turn);
-            }
-            let ample = engine
-                .room(id, bytes + CREDIT_BYTES, turn)
-                .inspect(|()| engine.credit = Some((id, CREDIT_BYTES)));
-            let room = ample.or_else(|_| engine.room_for(id, incoming, turn));
-            if !turn.host.pauses_publishers() && engine.is_backlogged(id, turn.common) {
-                engine.credit = None;
-                turn.host.slow_down(incoming.asker, incoming.bytes());
-            }
-            engine.rouse(id, |stream| stream.publish(incoming, room, turn));
-        })
+            if turn.common.network.is_enabled {
+engine.route(engine.cluster.group_of(id), Request::Publish(incoming), turn);
+} else {
+engine.ingest(id, incoming, turn);
+}
+})
     }
 
     /// A message to a subject of which [`crate::is_request`] holds.
@@ -177,53 +160,10 @@ impl Streams {
             }
             return (INTAKE_STEPS - turn.budget.0) as usize;
         }
-        self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
-            let level = headers::find(incoming.headers, "Nats-Required-Api-Level");
-            let is_too_new = level.is_some_and(|text| {
-                decimal::parse(text, 9).is_none_or(|level| level > COMPATIBLE_API_LEVEL.into())
-            });
-            turn.common.is_tight = engine.memory_for(incoming.account, turn).1;
-            if matches!(target.asks, Asks::Backup) {
-                return engine.backup_request(target.stream, incoming, turn);
-            }
-            let is_enabled = turn.host.allowance(incoming.account).is_some();
-            if let Asks::Call(verb, kind) = target.asks {
-                let [account, kind, stream, rest] =
-                    [incoming.account, kind, target.stream, target.rest].map(str::to_owned);
-                let call = Call {
-                    account,
-                    reply: incoming.reply(),
-                    verb,
-                    kind,
-                    stream,
-                    rest,
-                    payload: incoming.payload.to_vec(),
-                };
-                return match Error::new(10185, "JetStream minimum api level required")
-                    .when(is_too_new)
-                    .and(NOT_ENABLED.when(!is_enabled))
-                {
-                    Ok(()) => engine.catalogue.take(call, turn),
-                    Err(error) => turn.answer(call.address(), &call.kind, Err(error)),
-                };
-            }
-            let id = engine.directory.get(incoming.account, target.stream).map(|listing| listing.id);
-            match id.filter(|&id| is_enabled && engine.is_there(id)) {
-                Some(_) if is_too_new => turn.status(
-                    incoming.reply().within(incoming.account),
-                    &Status::new(412, "Required Api Level"),
-                ),
-                Some(id)
-                    if engine.rouse(id, |stream| stream.request(target, incoming, turn)) == Some(true) =>
-                {
-                    engine.credit = Some((id, 0));
-                }
-                _ => no_responders(incoming, turn),
-            }
-        })
-    }
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| engine.take_request(target, incoming, turn))
+}
 
-    /// Reports that a stream has stored the [`Content::DeadLetter`] that had this reply subject. Until then
+/// Reports that a stream has stored the [`Content::DeadLetter`] that had this reply subject. Until then
     /// its consumer keeps the message and resends it. Call this on the shard given by [`Streams::shard_of`].
     pub fn confirm_dead_letter(
         &mut self,
@@ -290,7 +230,7 @@ impl Streams {
 
     /// Takes about so many steps at most, and returns how many it took.
     pub fn work(&mut self, steps: i64, host: &mut dyn Host, clock: Clock) -> usize {
-        let (is_stopping, mut due) = (self.is_stopping, None);
+        let (is_stopping, mut due) = (self.common.is_stopping, None);
         self.common.turn_steps = steps;
         let taken = self.enter(host, clock, steps, |engine, turn| {
             turn.share((steps / 2).max(1), |turn| engine.catalogue.work(&engine.directory, turn));
@@ -303,7 +243,10 @@ impl Streams {
                 }
             });
             due = turn.share(steps, |turn| engine.retry_postponed(turn));
-            let (is_last, mut number) = (is_stopping && engine.agenda.due() != Some(0), turn.common.shard);
+            if turn.common.network.is_enabled && !is_stopping {
+due = earliest([due, engine.work_cluster(turn)]);
+}
+let (is_last, mut number) = (is_stopping && engine.agenda.due() != Some(0), turn.common.shard);
             while engine.volumes.contains_key(&number) {
                 turn.share(steps, |turn| engine.keep_up(number, is_last, turn));
                 due = earliest([due, engine.volume(number).due(turn.common.settings.sync)]);
@@ -337,19 +280,20 @@ impl Streams {
 
     /// Whether something is ordered or asked that is not answered yet.
     pub fn is_busy(&self) -> bool {
-        self.engine.usage.all.here[Amount::Busy] > 0 || self.engine.catalogue.has_work()
+        let hands_over = self.common.network.is_enabled && self.common.is_leaving && self.engine.agenda.due() == Some(0);
+hands_over || self.engine.cluster.routes.values().any(|route| !route.is_idle()) || self.engine.usage.all.here[Amount::Busy] > 0 || self.engine.catalogue.has_work()
     }
 
     /// Nothing more comes: all goes into a checkpoint. Returns whether that is done.
     pub fn stop(&mut self) -> bool {
-        if !std::mem::replace(&mut self.is_stopping, true) {
+        if !std::mem::replace(&mut self.common.is_stopping, true) {
             self.due = Some(0);
         }
         self.due != Some(0) && self.engine.volumes.values().all(|volume| volume.is_at_rest())
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.engine.footprint().total()
+        self.engine.footprint().total() + self.common.network.tail_bytes
     }
 
     /// The memory of the streams of all shards, as last reported, divided by the number of shards.
@@ -374,7 +318,7 @@ impl Streams {
         let (engine, here) = (&self.engine, self.engine.usage.all.here);
         let sum = |of: fn(&crate::store::volume::Volume) -> u64| engine.volumes.values().map(of).sum();
         Gauges {
-            streams: engine.streams.len() as u64,
+            streams: engine.streams.len() as u64 - u64::from(engine.streams.contains_key(&METADATA_ID)),
             consumers: here[Amount::Consumers],
             messages: here[Amount::Messages],
             stored_bytes: [here[Amount::Memory], here[Amount::File]],
@@ -404,12 +348,3 @@ impl Streams {
     }
 }
 
-fn no_responders(incoming: Incoming<'_>, turn: &mut Turn<'_>) {
-    turn.compose(incoming.reply().within(incoming.account), b"", Content::NoResponders, |out| {
-        put(
-            out,
-            format_args!("NATS/1.0 503\r\nNats-Subject: {}\r\n\r\n", headers::one_line(incoming.subject)),
-        );
-        out.len()
-    });
-}

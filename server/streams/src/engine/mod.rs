@@ -3,10 +3,13 @@
 mod admission;
 mod backup;
 mod cache;
+mod cluster;
 mod cluster_entry_points;
+mod cluster_state;
 mod disk_reads;
 mod entry_points;
 mod group_commit;
+mod intake;
 mod maintenance;
 mod peers;
 mod read_queue;
@@ -14,4 +17,5 @@ mod replication;
 mod state;
 mod usage;
 
+pub use cluster_state::METADATA_ID;
 pub use entry_points::Streams;

@@ -1,5 +1,7 @@
 //! Sends and handles messages between the engines of different shards.
 
+use crate::cluster::members::METADATA;
+use crate::cluster::wire::{Message, Request};
 use super::state::Engine;
 use super::usage::Amount;
 use crate::api::requests::Call;
@@ -10,7 +12,7 @@ use crate::host::StreamId;
 use crate::json;
 use crate::machine::command::Birth;
 use crate::machine::state::Machine;
-use crate::peer_message::{Listing, Note, Survey};
+use crate::peer_message::{Fetched, Listing, Note, Survey};
 use crate::stream::state::Stream;
 use crate::time::MILLISECOND;
 use crate::turn::Turn;
@@ -23,9 +25,12 @@ const USAGE_NANOS: u64 = 10 * MILLISECOND;
 
 impl Engine {
     pub fn hear(&mut self, note: Note, turn: &mut Turn<'_>) {
-        match note {
-            Note::Fetched(id, ..) if self.is_backlogged(id, turn.common) => self.postponed.push_back(note),
-            Note::Call(id, call, is_new) => self.call(id, call, is_new, turn),
+        let is_clustered = turn.common.network.is_enabled;
+match note {
+            Note::Cluster(note) => self.hear_cluster_note(note, turn),
+Note::Call(id, call, is_new) if is_clustered && call.verb.is_change() => self.begin_change(id, call, is_new, turn),
+Note::Call(id, call, _) if is_clustered => self.route(self.cluster.group_of(id), Request::Call(Box::new(call), 0), turn),
+Note::Call(id, call, is_new) => self.call(id, call, is_new, turn),
             Note::Settled(call, listing, result) => self.settle(call, listing, result, turn),
             Note::Survey(survey) => self.survey(survey, turn),
             Note::Usage(shard, has_failed, footprint, accounts) => {
@@ -35,7 +40,8 @@ impl Engine {
             }
             Note::Fetch(fetch) => {
                 match self.directory.get(&fetch.account, &fetch.origin).map(|origin| origin.id) {
-                    Some(id) if id.shard(turn.common.shards) != turn.common.shard => {
+                    Some(id) if is_clustered => self.route(self.cluster.group_of(id), Request::Fetch(Box::new(fetch)), turn),
+Some(id) if id.shard(turn.common.shards) != turn.common.shard => {
                         Note::Fetch(fetch).send(id.shard(turn.common.shards), turn);
                     }
                     Some(id) if self.is_there(id) => {
@@ -44,8 +50,16 @@ impl Engine {
                     _ => fetch.answer(Err(NO_STREAM), turn),
                 }
             }
-            Note::Fetched(id, ticket, fetched) => {
-                let room = self.room(
+            Note::Fetched(key, ticket, fetched) if is_clustered => self.route(key.number, Request::Fetched(ticket, fetched), turn),
+Note::Fetched(id, ticket, fetched) => self.take_fetched(id, ticket, fetched, turn),
+}
+}
+
+pub fn take_fetched(&mut self, id: StreamId, ticket: u64, fetched: Result<Fetched>, turn: &mut Turn<'_>) {
+if let Some((stream, _)) = self.streams.get(&id).filter(|_| self.is_backlogged(id, turn.common)) {
+return self.postponed.push_back(Note::Fetched(stream.key, ticket, fetched));
+}
+let room = self.room(
                     id,
                     fetched.iter().flat_map(|some| &some.messages).map(|copied| copied.whole.len()).sum(),
                     turn,
@@ -57,10 +71,8 @@ impl Engine {
                     Err(error) => stream.copies.failed(ticket, error, turn.clock.now),
                 });
             }
-        }
-    }
 
-    /// Retries some of the postponed notes. Returns when to retry the others.
+/// Retries some of the postponed notes. Returns when to retry the others.
     pub fn retry_postponed(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         for _ in 0..self.postponed.len() {
             if turn.budget.take(4).is_pending() {
@@ -76,19 +88,17 @@ impl Engine {
         self.streams.get(&id).is_some_and(|(stream, _)| !stream.machine.is_deleted)
     }
 
-    fn call(&mut self, id: StreamId, call: Call, is_new: bool, turn: &mut Turn<'_>) {
+    pub fn call(&mut self, id: StreamId, call: Call, is_new: bool, turn: &mut Turn<'_>) {
         if is_new && let Err(error) = self.make(id, &call, turn) {
             let error = turn.refusal(&call.account, &call.stream, error);
             return Note::Settled(call, None, Err(error)).send_round(turn);
         }
-        // The catalogue lets one change of a stream through at a time, and waits for its end.
-        let is_change = matches!(call.verb, Verb::Create | Verb::Update | Verb::Delete);
         let (stream, _) = self.streams.get(&id).expect("nothing is passed on behind a deletion");
         let most = if turn.common.is_tight { 64 << 10 } else { turn.common.settings.backlog_bytes_max() };
         if stream.calls.len() > crate::catalogue::CALLS_AT_EASE || stream.calls_bytes > most / 8 {
-            turn.host.slow_down(call.reply.asker, call.bytes());
+            turn.slow_down(call.reply.asker, call.bytes());
         }
-        if stream.calls_bytes > most && !is_change {
+        if stream.calls_bytes > most && !call.verb.is_change() {
             let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
             return turn.answer(call.address(), &call.kind, Err(error));
         }
@@ -108,9 +118,10 @@ impl Engine {
         Ok(())
     }
 
-    fn settle(&mut self, call: Call, listing: Option<Listing>, result: Result<String>, turn: &mut Turn<'_>) {
-        let before = self.directory.remove(&call.account, &call.stream);
-        for (own, other, listens) in [(&before, &listing, false), (&listing, &before, true)] {
+    /// Replaces or removes a listing on this shard.
+pub fn relist(&mut self, account: &str, name: &str, listing: Option<&Listing>, turn: &mut Turn<'_>) {
+let before = self.directory.remove(account, name);
+for (own, other, listens) in [(before.as_ref(), listing, false), (listing, before.as_ref(), true)] {
             let Some(own) = own else { continue };
             // Other servers would see a gap in a subject that an update keeps.
             let kept: BTreeSet<_> =
@@ -119,10 +130,14 @@ impl Engine {
                 turn.host.listen(&own.account, subject, own.id, listens);
             }
         }
-        turn.host.listed(&call.account, &call.stream, listing.is_some());
-        listing.iter().for_each(|listing| self.directory.insert(listing.clone()));
-        self.update_copiers(before.as_ref(), listing.as_ref(), turn);
-        if let Some(next) = turn.common.shard.checked_sub(1) {
+        turn.host.listed(account, name, listing.is_some());
+listing.into_iter().for_each(|listing| self.directory.insert(listing.clone()));
+self.update_copiers(before.as_ref(), listing, turn);
+}
+
+fn settle(&mut self, call: Call, listing: Option<Listing>, result: Result<String>, turn: &mut Turn<'_>) {
+self.relist(&call.account, &call.stream, listing.as_ref(), turn);
+if let Some(next) = turn.common.shard.checked_sub(1) {
             return Note::Settled(call, listing, result).send(next, turn);
         }
         self.catalogue.settled(&call);
@@ -138,14 +153,9 @@ impl Engine {
     fn update_copiers(&mut self, before: Option<&Listing>, now: Option<&Listing>, turn: &Turn<'_>) {
         let mut origins = self.link_copier(before, now);
         if let Some(new) = now.filter(|_| before.is_none())
-            && let Some((stream, _)) = self.streams.get_mut(&new.id)
-        {
-            let copiers = self
-                .directory
-                .of(&new.account)
-                .filter_map(|other| Some((other.id, other.sources.get(&new.name)?)));
-            copiers.for_each(|(target, sources)| stream.releases.set_copiers(target, sources.clone()));
-            origins.push(new.id);
+            {
+self.find_copiers(new.id);
+origins.push(new.id);
         }
         for origin in origins {
             self.rouse(origin, |stream| stream.log_copiers(turn));
@@ -153,20 +163,36 @@ impl Engine {
     }
 
     fn survey(&mut self, mut survey: Survey, turn: &mut Turn<'_>) {
-        for (id, info) in survey.infos.iter_mut().filter(|(id, _)| self.is_there(*id)) {
-            let text = self.streams[id].0.info(false, turn).to_string();
-            turn.budget.charge(json::steps(info.insert(text).len()));
+        for (name, info) in &mut survey.infos {
+let id = self.directory.get(&survey.call.account, name).map(|listing| listing.id);
+let Some(id) = id.filter(|id| self.is_there(*id) && self.streams[id].0.is_serving()) else { continue };
+let text = self.streams[&id].0.info(false, turn).to_string();
+turn.budget.charge(json::steps(info.insert(text).len()));
         }
         let here = self.usage.accounts.get(&survey.call.account).map(|share| share.here).unwrap_or_default();
         let [calls, errors] = turn.common.calls.get(&survey.call.account).copied().unwrap_or_default();
         let own = [here[Amount::Memory], here[Amount::File], here[Amount::Consumers], calls, errors];
-        survey.sums = std::array::from_fn(|place| survey.sums[place] + own[place]);
+        survey.sums = std::array::from_fn(|place| survey.sums[place].saturating_add(own[place]));
         if let Some(next) = turn.common.shard.checked_sub(1) {
             return Note::Survey(survey).send(next, turn);
         }
-        let Survey { call, answer, infos, sums: [memory, storage, consumers, calls, errors] } = survey;
-        let mut answer: Value = answer.parse().expect("it was written from a value");
-        if call.verb == Verb::Account {
+        survey.nodes.retain(|&node| turn.common.network.view.is_reachable(node));
+match survey.nodes.pop().unwrap_or(survey.origin) {
+node if node == turn.common.network.node => self.answer_survey(survey, turn),
+node => _ = Message::Survey(Box::new(survey)).send(node, METADATA, turn),
+}
+}
+
+pub fn answer_survey(&self, survey: Survey, turn: &mut Turn<'_>) {
+let Survey { call, answer, infos, sums: [memory, storage, consumers, calls, errors], .. } = survey;
+let mut answer = Value::Object(answer.parse().unwrap_or_default());
+let missing: Vec<_> = infos.iter().filter(|(_, info)| info.is_none()).map(|(name, _)| name).collect();
+if turn.common.network.is_enabled && !missing.is_empty() {
+// Clients page until they have `total` infos.
+answer["total"] = answer["total"].as_u64().map(|total| total.saturating_sub(missing.len() as u64)).into();
+answer["missing"] = json!(missing);
+}
+if call.verb == Verb::Account {
             (answer["memory"], answer["storage"], answer["consumers"]) =
                 (memory.into(), storage.into(), consumers.into());
             answer["api"] = json!({ "level": COMPATIBLE_API_LEVEL, "total": calls, "errors": errors });

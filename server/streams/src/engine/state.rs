@@ -1,6 +1,7 @@
 //! All that a shard has of streams, and what follows from each change of one.
 
 use super::cache::Cache;
+use super::cluster_state::ClusterState;
 use super::read_queue::ReadQueue;
 use super::usage::{Usage, Weight};
 use crate::catalogue::{Catalogue, Directory};
@@ -30,6 +31,7 @@ pub struct Engine {
     pub bindings: BTreeSet<(String, String, StreamId, usize)>,
     pub reads: ReadQueue,
     pub cache: Cache,
+pub cluster: ClusterState,
     /// The stream that was last published to, and bytes that it may take before it is counted again.
     pub credit: Option<(StreamId, usize)>,
 }
@@ -59,7 +61,9 @@ impl Engine {
     pub fn work(&mut self, id: StreamId, turn: &mut Turn<'_>) {
         turn.common.is_tight =
             self.streams.get(&id).is_some_and(|(stream, _)| self.memory_for(stream.account(), turn).1);
-        let has_memory = !turn.common.is_leaving && self.may_compact(turn);
+        let is_clustered = turn.common.network.is_enabled;
+if is_clustered { self.measure_room(id, turn); }
+let has_memory = !turn.common.is_leaving && self.may_compact(turn);
         let (Some((stream, _)), Some(volume)) = (self.streams.get_mut(&id), self.volumes.get_mut(&id.volume))
         else {
             return;
@@ -68,7 +72,7 @@ impl Engine {
             (stream.is_full, stream.is_cramped) =
                 (volume.is_full, volume.is_cramped(turn.common.settings.sizes));
         }
-        let due = stream.work(turn);
+        let due = if is_clustered { stream.work_in_cluster(turn) } else { stream.work(turn) };
         let has_more = stream.is_on_disk() && serve_volume(stream, volume, has_memory, turn);
         self.agenda.wake_at(id, if has_more { Some(0) } else { due }, turn.clock.now);
         let (name, pager) = (&stream.machine.config.name, &mut stream.machine.messages.pager);
@@ -86,7 +90,8 @@ impl Engine {
                 self.bindings.remove(&binding);
             }
         }
-        if self.change(id, |stream| stream.is_gone) == Some(true) {
+        if is_clustered { self.after_turn(id, turn); }
+if self.change(id, |stream| stream.is_gone) == Some(true) {
             self.streams.remove(&id);
             self.agenda.forget(id);
         }
@@ -101,14 +106,24 @@ impl Engine {
                     continue;
                 };
                 let sources = now.and_then(|now| now.sources.get(name)).cloned().unwrap_or_default();
-                self.rouse(origin, |stream| stream.releases.set_copiers(listing.id, sources));
+                self.rouse(origin, |stream| stream.releases.set_copiers(listing.key, sources));
                 origins.push(origin);
             }
         }
         origins
     }
 
-    pub fn of_volume(&self, volume: u16) -> Vec<StreamId> {
+    /// Tells a stream of this shard about the streams that copy it.
+pub fn find_copiers(&mut self, id: StreamId) {
+let Some((stream, _)) = self.streams.get_mut(&id) else { return };
+for other in self.directory.of(stream.account()) {
+if let Some(sources) = other.sources.get(&stream.machine.config.name) {
+stream.releases.set_copiers(other.key, sources.clone());
+}
+}
+}
+
+pub fn of_volume(&self, volume: u16) -> Vec<StreamId> {
         let all = self.streams.range(StreamId { volume, number: 0 }..=StreamId { volume, number: u64::MAX });
         all.filter(|(_, (stream, _))| stream.is_on_disk()).map(|(&id, _)| id).collect()
     }

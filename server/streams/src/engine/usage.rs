@@ -1,5 +1,6 @@
 //! What streams hold and store: on this shard exactly, on the others as they last said.
 
+use crate::cluster::members::METADATA;
 use crate::error::{ACCOUNT_FULL, Result, SERVER_FULL};
 use crate::peer_message::Footprint;
 use crate::stream::state::Stream;
@@ -44,12 +45,12 @@ impl Weight {
             (machine.messages.chunks.weight, STORED[machine.config.storage as usize]);
         set(Amount::Held, (2 * size_of::<Stream>() + machine.held_bytes() + stream.backlog_bytes()) as u64);
         set(Amount::Cached, cached as u64);
-        set(Amount::Busy, u64::from(!stream.log.is_empty() || !stream.calls.is_empty()));
-        if !machine.is_deleted {
+        set(Amount::Busy, u64::from(stream.is_busy()));
+        if !machine.is_deleted && stream.key.number != METADATA {
             set(stored, machine.messages.bytes);
             set(ordered, stream.log.bytes as u64);
             set(Amount::Messages, machine.messages.count);
-            set(Amount::Consumers, machine.consumers.all.len() as u64);
+            set(Amount::Consumers, if stream.is_serving() { machine.consumers.all.len() as u64 } else { 0 });
             set(Amount::Lost, machine.lost());
             set(Amount::Unwritten, if stream.is_on_disk() { unwritten as u64 } else { 0 });
         }
@@ -90,6 +91,9 @@ pub struct Share {
 }
 
 impl Share {
+/// On all shards of this node.
+pub fn stored(&self) -> [u64; 2] { [0, 1].map(|kind| self.here.stored()[kind] + self.elsewhere[kind]) }
+
     pub fn retained(&self) -> usize {
         self.here.retained() + self.elsewhere[2] as usize
     }
@@ -99,6 +103,8 @@ impl Share {
 pub struct Usage {
     pub all: Share,
     pub accounts: BTreeMap<String, Share>,
+/// The stored bytes of accounts with limits on the other nodes of the cluster.
+pub on_other_nodes: BTreeMap<String, [u64; 2]>,
     /// Accounts of which the other shards have old news.
     pub untold: BTreeSet<String>,
     /// The memory that this shard last reported, the reports of the others, and their sum.
@@ -151,9 +157,10 @@ impl Usage {
         [server, own]: [Option<u64>; 2],
     ) -> Result<()> {
         let exceeds =
-            |share: &Share, most: u64| share.here.stored()[kind] + share.elsewhere[kind] + bytes > most;
+            |share: &Share, most: u64| share.stored()[kind] + bytes > most;
         SERVER_FULL.when(server.is_some_and(|most| exceeds(&self.all, most)))?;
-        ACCOUNT_FULL.when(
+        let own = own.map(|most| most.saturating_sub(self.on_other_nodes.get(account).map_or(0, |stored| stored[kind])));
+ACCOUNT_FULL.when(
             own.is_some_and(|most| self.accounts.get(account).is_some_and(|share| exceeds(share, most))),
         )
     }

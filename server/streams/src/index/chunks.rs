@@ -27,7 +27,7 @@ pub struct Chunks {
     /// The deadline of each summary that has one.
     pub deadlines: BTreeSet<(u64, u64)>,
     /// Whether checkpoints save these chunks.
-    is_durable: bool,
+    pub is_durable: bool,
     /// Keys that were added, changed or dropped since a checkpoint saved them.
     unsaved: BTreeSet<u64>,
     pub usage_changes: UsageChanges,

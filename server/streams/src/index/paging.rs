@@ -23,7 +23,7 @@ impl Messages {
         let Poll::Ready(found) = self.pager.find(&self.chunks, sequence) else { return Err(Unread::Cold) };
         let (key, chunk, row) = found.ok_or(Unread::Absent)?;
         if self.unreadable.contains(sequence) {
-            return Err(Unread::Lost);
+            return Err(if self.has_intact_replica { Unread::Failing } else { Unread::Lost });
         }
         let Poll::Ready(page) = self.pager.page(key, chunk) else { return Err(Unread::Cold) };
         let (resident, span) = (chunk.loaded(), page.span(row));
@@ -42,7 +42,7 @@ impl Messages {
             self.unreadable.insert(sequence);
             self.unreadable_bytes += self.size_of(entry);
             self.pager.damaged = Some(sequence);
-            return Err(Unread::Lost);
+            return Err(if self.has_intact_replica { Unread::Failing } else { Unread::Lost });
         }
         let ((header_bytes, whole), subject) =
             (chunk::split_body(body), &self.subjects.at(entry.subject).name);

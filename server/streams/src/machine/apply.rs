@@ -17,7 +17,8 @@ impl Machine {
     pub fn apply(&mut self, time: u64, command: &Command<'_>, budget: &mut Budget) -> Poll<Outcome> {
         self.markers.clear();
         if self.outcome.is_none() {
-            if self.has_stepped_back(time) {
+            // Local entries have no time.
+if time > 0 && self.has_stepped_back(time) {
                 self.counters.stepped = (self.counters.last, time);
             }
             self.outcome = Some(ready!(self.begin(time, command, budget)));
@@ -60,6 +61,7 @@ impl Machine {
             Command::Purge(ref purge) => return Poll::Ready(self.purge(purge)),
             Command::Expire => self.chore = Some(Chore::Expire(time)),
             Command::Create(..) => {}
+Command::Cluster(ref command) => ready!(self.apply_cluster_command(time, command, budget)),
             Command::Configure(text) => self.configure(text, time, budget),
             Command::Delete => self.is_deleted = true,
             Command::Define(ref definition) => {
@@ -145,7 +147,7 @@ impl Machine {
         Outcome::Purged(0)
     }
 
-    fn configure(&mut self, text: &str, time: u64, budget: &mut Budget) {
+    pub(super) fn configure(&mut self, text: &str, time: u64, budget: &mut Budget) {
         budget.charge(json::steps(text.len()));
         let config: StreamConfig = serde_json::from_str(text).expect("it was written from one");
         let is_thinner = (config.max_msgs_per_subject as u64) < self.config.max_msgs_per_subject as u64;

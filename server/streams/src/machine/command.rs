@@ -1,6 +1,7 @@
 //! What the log holds, each with the time at which it was ordered. The order of variants is part of the
 //! format.
 
+use crate::cluster::members::{Assignment, Base, Members};
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::StreamConfig;
 use crate::consumer::progress::Update;
@@ -75,6 +76,23 @@ pub enum Command<'a> {
     Import(&'a serde_bytes::Bytes),
     /// Adds to the held messages of a work queue, and replaces its copiers' positions.
     Handover(Vec<u64>, BTreeMap<CopierId, u64>),
+Cluster(Box<ClusterCommand<'a>>),
+}
+
+/// The first two are replicated. The others are only in local entries, which Raft does not see.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum ClusterCommand<'a> {
+Assign(Assignment),
+Members(Members),
+Rebase(Base, Members),
+/// Sequences that the leader no longer has.
+Gaps(Vec<std::ops::Range<u64>>),
+/// Snapshot records of what the replica lacks.
+CatchUp(#[serde(borrow)] &'a serde_bytes::Bytes),
+}
+
+impl<'a> From<ClusterCommand<'a>> for Command<'a> {
+fn from(command: ClusterCommand<'a>) -> Command<'a> { Command::Cluster(Box::new(command)) }
 }
 
 #[derive(Debug)]
@@ -97,7 +115,12 @@ impl Command<'_> {
                 serde_json::from_str::<StreamConfig>(config).is_ok()
             }
             Command::Define(definition) => serde_json::from_str::<ConsumerConfig>(&definition.config).is_ok(),
-            _ => true,
+            Command::Cluster(command) => match &**command {
+ClusterCommand::Assign(assignment) => Command::Configure(&assignment.config).is_well_formed(),
+ClusterCommand::Members(members) | ClusterCommand::Rebase(_, members) => members.is_valid(),
+ClusterCommand::Gaps(_) | ClusterCommand::CatchUp(_) => true,
+},
+_ => true,
         }
     }
 }
@@ -113,6 +136,11 @@ pub fn read(bytes: &[u8]) -> Decoded<'_> {
 /// Decodes a command that another process wrote.
 pub fn try_read(bytes: &[u8]) -> Option<Decoded<'_>> {
     postcard::take_from_bytes(bytes).ok().filter(|((_, command), _): &Decoded<'_>| command.is_well_formed())
+}
+
+pub fn add_messages(commands: &[u8]) -> bool {
+std::iter::successors(try_read(commands), |(_, rest)| try_read(rest))
+.any(|((_, command), _)| matches!(command, Command::Publish(_) | Command::Copy { .. } | Command::Import(_)))
 }
 
 pub fn are_valid(mut commands: &[u8]) -> bool {

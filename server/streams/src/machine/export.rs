@@ -37,6 +37,8 @@ pub struct Exporter {
     trimmed: u64,
     rounds: u32,
     round: std::ops::Range<u64>,
+/// Whether to wait for a message that may become readable, instead of recording it as unreadable.
+is_patient: bool,
 }
 
 impl Exporter {
@@ -45,10 +47,15 @@ impl Exporter {
     pub fn new(machine: &mut Machine, from: u64) -> Exporter {
         machine.removals = Removals { below: from, ..Removals::default() };
         let round = from..machine.end();
-        Exporter { phase: Phase::Begin, cursor: from, id_cursor: from, trimmed: 0, rounds: 0, round }
+        Exporter { phase: Phase::Begin, cursor: from, id_cursor: from, trimmed: 0, rounds: 0, round, is_patient: false }
     }
 
-    pub fn is_done(&self) -> bool {
+    /// For a replica that has the messages and ids below these sequences.
+pub fn for_replica(machine: &mut Machine, [from, id_cursor]: [u64; 2]) -> Exporter {
+Exporter { id_cursor, is_patient: true, ..Exporter::new(machine, from) }
+}
+
+pub fn is_done(&self) -> bool {
         self.phase == Phase::Done
     }
 
@@ -112,7 +119,7 @@ impl Exporter {
         } else if self.id_cursor + ITEMS_MAX as u64 <= self.cursor {
             self.put_ids(machine, out);
         } else if let Some(entry) = ready!(machine.messages.at_least(self.cursor)) {
-            ready!(put_message(machine, entry, out));
+            ready!(put_message(machine, entry, self.is_patient, out));
             self.advance(machine, entry.sequence + 1);
         } else if self.cursor < machine.end() {
             self.advance(machine, machine.end());
@@ -154,7 +161,7 @@ impl Exporter {
     }
 }
 
-fn put_message(machine: &mut Machine, entry: Entry, out: &mut Vec<u8>) -> Poll<()> {
+fn put_message(machine: &mut Machine, entry: Entry, is_patient: bool, out: &mut Vec<u8>) -> Poll<()> {
     let Entry { sequence, time, flags, ttl_seconds, .. } = entry;
     let record = match machine.messages.read(sequence, true) {
         Ok(stored) => {
@@ -163,6 +170,7 @@ fn put_message(machine: &mut Machine, entry: Entry, out: &mut Vec<u8>) -> Poll<(
             Record::Message { sequence, time, flags: flags & !HAS_HEADERS, ttl_seconds, message }
         }
         Err(Unread::Cold) => return Poll::Pending,
+Err(Unread::Failing) if is_patient => return Poll::Pending,
         Err(Unread::Failing | Unread::Lost | Unread::Absent) => Record::Unreadable(sequence),
     };
     append(&record, out);

@@ -21,17 +21,19 @@ impl Machine {
         while !rest.is_empty() {
             self.cursor = Some((records.len() - rest.len()) as u64);
             ready!(budget.take(2));
-            ready!(self.import_record(Record::take(&mut rest)?, budget))?;
+            let record = Record::take(&mut rest)?;
+let follows_consumers = matches!(record, Record::Consumer(_) | Record::Progress(..) | Record::End);
+require(follows_consumers || self.consumers.all.is_empty(), "consumers must come last")?;
+require(self.counters.last == 0 || !matches!(record, Record::Begin { .. }), "a stream begins twice")?;
+ready!(self.import_record(record, budget))?;
         }
         Poll::Ready(Ok(()))
     }
 
-    fn import_record(&mut self, record: Record<'_>, budget: &mut Budget) -> Poll<Result<()>> {
-        let follows_consumers = matches!(record, Record::Consumer(_) | Record::Progress(..) | Record::End);
-        require(follows_consumers || self.consumers.all.is_empty(), "consumers must come last")?;
-        match record {
+    pub(super) fn import_record(&mut self, record: Record<'_>, budget: &mut Budget) -> Poll<Result<()>> {
+match record {
             Record::Begin { birth, .. } => {
-                require(self.counters.last == 0, "a stream begins twice")?;
+                
                 (self.birth.created, self.birth.seed) = (birth.created, birth.seed);
                 self.duplicates.seed = birth.seed;
             }
@@ -39,7 +41,8 @@ impl Machine {
                 self.skip_to(sequence)?;
                 let Message { subject, headers, payload } = message;
                 let fresh = Fresh { subject, headers, payload, flags, ttl_seconds };
-                self.messages.push(sequence, time, fresh, budget);
+                let entry = self.messages.push(sequence, time, fresh, budget);
+self.consumers.stored(entry, subject, budget);
             }
             Record::Unreadable(sequence) => {
                 self.skip_to(sequence)?;

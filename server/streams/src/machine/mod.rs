@@ -8,6 +8,7 @@ pub mod command;
 pub mod export;
 mod import;
 mod publish;
+mod replication;
 mod retention;
 pub mod snapshot;
 pub mod state;

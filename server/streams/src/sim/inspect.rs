@@ -1,5 +1,6 @@
 //! Lets tests read a stream's log and state, and feed a follower.
 
+use crate::machine::state::Counters;
 use super::disk::Disk;
 use crate::engine::Streams;
 use crate::host::StreamId;
@@ -80,7 +81,10 @@ pub fn check(streams: &Streams, disk: &Disk) {
 pub fn describe(streams: &Streams, id: StreamId, disk: &Disk) -> Vec<String> {
     let Some((stream, _)) = streams.engine.streams.get(&id) else { return Vec::new() };
     let (machine, messages) = (&stream.machine, &stream.machine.messages);
-    let mut lines = vec![format!("{:?} {} {:?}", machine.birth, machine.config_text, machine.counters)];
+    // A replica counts its local entries too.
+let index = machine.replication.base.map_or(machine.counters.index, |base| base.to_raft(machine.counters.index));
+let counters = Counters { index, ..machine.counters.clone() };
+let mut lines = vec![format!("{:?} {} {:?}", machine.birth, machine.config_text, counters)];
     for chunk in messages.chunks.all().values() {
         let root = &streams.engine.volumes[&id.volume].root;
         let page = chunk.summary.page_at.and_then(|place| read_page(root, place, disk));

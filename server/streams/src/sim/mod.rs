@@ -3,8 +3,11 @@
 mod dice;
 mod disk;
 mod inspect;
+mod replicas;
 
 pub use crate::store::flush::{HardState, Record};
+pub use crate::engine::METADATA_ID as METADATA;
+pub use replicas::{ReplicaView, describe_frame, replica};
 pub use dice::Dice;
 pub use disk::{Disk, Fault, File, SECTOR};
 pub use inspect::{check, describe, log_bounds, records, replicate, reseal_flush};

@@ -270,7 +270,10 @@ impl Checkpoint {
                 .collect(),
             replica,
         };
-        self.put(stream, &Item::Header(Box::new(header)), budget);
+        if machine.replication.is_used() || machine.replication.is_lossy {
+self.put(stream, &Item::Replication(Cow::Borrowed(&machine.replication)), budget);
+}
+self.put(stream, &Item::Header(Box::new(header)), budget);
     }
 
     /// The number and length of the new segment, if there is one.

@@ -57,7 +57,7 @@ impl Stream {
             Step::Placing(define, range) => ready!(self.place(&define.config, range, turn))?,
             Step::Showing(key) => {
                 let info = ready!(self.show(*key, turn));
-                self.answer(Ok(info), turn);
+self.answer(Ok(self.with_cluster(info, turn)), turn);
             }
             Step::Listing(page) => {
                 let list = ready!(self.list(page, turn));
@@ -66,7 +66,7 @@ impl Stream {
             Step::Details(listed) => {
                 ready!(listed.gather(&self.machine, &mut turn.budget))?;
                 let mut info = self.info(true, turn);
-                info["cluster"] = json!({ "leader": turn.common.settings.server_name });
+                info["cluster"]["leader"] = json!(turn.common.settings.server_name);
                 let (members, call) = (listed.finish(&mut info), self.take_call());
                 turn.answer_with(call.address(), &call.kind, Ok(info), (r#""state":{"#, &members));
             }
@@ -78,9 +78,9 @@ impl Stream {
         let (call, config) = (self.first_call(), &self.machine.config);
         turn.budget.charge(json::steps(call.payload.len()));
         let (request, consumer) =
-            (call.read(turn.common.settings.strict)?, self.machine.consumers.find(&call.rest));
+            (call.read(turn.common)?, self.machine.consumers.find(&call.rest));
         NO_STREAM.when(self.machine.is_deleted)?;
-        if call.kind == FINISH_KIND {
+        if call.kind == FINISH_KIND && call.verb == Verb::Update {
             NO_STREAM.when(!self.machine.is_restoring)?;
         } else if !matches!(request, Request::Info(_) | Request::Consumers(_) | Request::Delete) {
             RESTORING.when(self.machine.is_restoring && self.machine.counters.index > 0)?;
@@ -99,7 +99,9 @@ impl Stream {
             }
             Request::Update(wanted) => self.update(*wanted, turn)?,
             Request::Delete => self.order(&Command::Delete, turn)?,
-            Request::Info(details) => self.step = Step::Details(Listed::new(details)),
+            // In a cluster, the answer to a create or an update.
+Request::Info(_) if call.kind != "stream_info" => self.answer(Ok(self.info(true, turn)), turn),
+Request::Info(details) => self.step = Step::Details(Listed::new(details)),
             Request::Purge(purge) => {
                 refuse! { config.deny_purge => 10110, "stream purge not permitted"; }
                 self.order(&Command::Purge(purge), turn)?;
@@ -113,7 +115,12 @@ impl Stream {
                 self.take_call();
             }
             Request::Define(define) => self.define(define, turn)?,
-            Request::Consumers(page) => self.step = Step::Listing(page),
+            Request::StepDown(request) => {
+NO_CONSUMER.when(!call.rest.is_empty() && consumer.is_none())?;
+self.step_down(request, turn)?;
+self.answer(Ok(json!({ "success": true })), turn);
+}
+Request::Consumers(page) => self.step = Step::Listing(page),
             Request::ConsumerInfo => self.step = Step::Showing(consumer.ok_or(NO_CONSUMER)?),
             Request::Dismiss => self.dismiss(consumer.ok_or(NO_CONSUMER)?, turn)?,
         }
@@ -143,15 +150,24 @@ impl Stream {
         refuse! { !over.is_empty() => 10069, "change to limits violates consumers: {over}"; }
         SERVER_FULL.when(turn.common.is_tight && text.len() > self.machine.config_text.len() + 256)?;
         READ_ONLY.when(self.is_read_only)?;
-        // From now on they decide what is stored, so a replay must know them.
-        for consumer in all().filter(|consumer| !consumer.is_logged && config.retention != Retention::Limits)
-        {
-            self.log.propose(turn.clock.unix, &Command::Define(consumer.definition.clone()), Waiter::Nobody);
-        }
-        self.order(&Command::Configure(&text), turn)
-    }
+        if self.cluster.is_some() {
+// The metadata records the update, and then assigns it.
+self.answer(Ok(config.to_json()), turn);
+return Ok(());
+}
+self.log_consumers_for(&config, turn);
+self.order(&Command::Configure(&text), turn)
+}
 
-    /// The command of the first call was applied.
+/// Logs all consumers if they decide what is stored under a new configuration.
+pub fn log_consumers_for(&mut self, config: &StreamConfig, turn: &Turn<'_>) {
+let all = self.machine.consumers.names.values().map(|&key| &self.machine.consumers.all[key]);
+for consumer in all.filter(|consumer| !consumer.is_logged && config.retention != Retention::Limits) {
+self.log.propose(turn.clock.unix, &Command::Define(consumer.definition.clone()), Waiter::Nobody);
+}
+}
+
+/// The command of the first call was applied.
     pub fn conclude(&mut self, outcome: Outcome, turn: &mut Turn<'_>) {
         let mut answer = json!({ "success": true });
         match (outcome, self.first_call().verb) {
@@ -160,20 +176,9 @@ impl Stream {
             (Outcome::Defined(key), _) => return self.defined(key, turn),
             (Outcome::Dismissed(mut consumer), _) => self.dismissed(&mut consumer, turn),
             (_, verb @ (Verb::Create | Verb::Update | Verb::Delete)) => {
-                let (event, action) = match verb {
-                    Verb::Create => ("CREATED", "create"),
-                    Verb::Update => ("UPDATED", "modify"),
-                    _ => ("DELETED", "delete"),
-                };
                 self.configured();
-                let name = &self.machine.config.name;
-                turn.advise(
-                    self.account(),
-                    format_args!("STREAM.{event}.{name}"),
-                    "stream_action",
-                    || json!({ "stream": name, "action": action }),
-                );
-                if verb != Verb::Delete {
+self.first_call().advise_change(turn);
+if verb != Verb::Delete {
                     answer = self.info(true, turn);
                 }
             }
@@ -193,10 +198,16 @@ impl Stream {
 
     pub fn answer(&mut self, mut result: Result<Value>, turn: &mut Turn<'_>) {
         let mut call = self.take_call();
-        match (call.verb, &mut result) {
-            (Verb::Create, Ok(info)) => info["did_create"] = true.into(),
-            (Verb::Create, Err(_)) => self.machine.is_deleted |= self.machine.counters.index == 0,
-            (Verb::Update | Verb::Delete, _) => {}
+        if let (Ok(info), "stream_create") = (&mut result, &*call.kind) {
+info["did_create"] = true.into();
+}
+match (call.verb, &result) {
+(Verb::Update, _) if self.cluster.is_some() => {
+return self.report_prepared(call.rest.parse().unwrap_or(0), result.map(|config| config.to_string()), turn);
+}
+(Verb::Create, _) if self.cluster.is_some() => return turn.answer(call.address(), &call.kind, result),
+(Verb::Create, Err(_)) => self.machine.is_deleted |= self.machine.counters.index == 0,
+            (Verb::Create | Verb::Update | Verb::Delete, _) => {}
             // The stream's own: nobody has asked.
             _ if call.kind.is_empty() => return,
             _ => return turn.answer(call.address(), &call.kind, result),

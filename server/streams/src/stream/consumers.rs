@@ -118,7 +118,8 @@ impl Stream {
                 ready!(last).unwrap_or(first)
             }
         };
-        let is_logged = !config.mem_storage || self.machine.config.retention != Retention::Limits;
+        let is_replicated = config.num_replicas > 1 || config.num_replicas == 0 && self.machine.config.num_replicas > 1 && !config.durable_name.is_empty();
+let is_logged = !config.mem_storage || is_replicated || self.machine.config.retention != Retention::Limits;
         Poll::Ready(self.enact(
             Definition { config: config.to_json().to_string(), created: turn.clock.unix, start, end },
             is_logged,
@@ -196,7 +197,7 @@ impl Stream {
         answer["consumers"] = keys
             .iter()
             .map(|&key| {
-                self.machine.consumers.all[key].info(&self.machine.config.name, false, turn.clock.unix)
+                self.with_cluster(self.machine.consumers.all[key].info(&self.machine.config.name, false, turn.clock.unix), turn)
             })
             .collect();
         Poll::Ready(answer)

@@ -33,7 +33,7 @@ impl Stream {
         // A work queue is not swept after a crash, so its releases must precede the progress in the log.
         let mut progress = None;
         if self.machine.config.retention != Retention::WorkQueue || !self.releases.has_postponed() {
-            self.log_progress(turn);
+            self.log_progress(false, turn);
             progress = self.progress_due.or(self.is_full.then_some(now + SECOND));
         }
         if turn.common.is_leaving {
@@ -47,7 +47,7 @@ impl Stream {
         if expiry.take_if(|due| *due <= now).is_some() {
             self.expiring = (self.log.propose(unix, &Command::Expire, Waiter::Nobody), now);
         }
-        earliest([expiry, progress, releases, self.copies.ask(self.id, &self.machine, &self.log, turn)])
+        earliest([expiry, progress, releases, self.copies.ask(self.key, &self.machine, &self.log, turn)])
     }
 
     /// On a full disk the log does not grow: it is used once a second, and at last not at all.
@@ -63,7 +63,7 @@ impl Stream {
 
     /// Logs the patterns of the streams that copy this one, if they have changed.
     pub fn log_copiers(&mut self, turn: &Turn<'_>) {
-        if !self.is_read_only && std::mem::take(&mut self.releases.have_copiers_changed) {
+        if !self.is_read_only && self.is_serving() && std::mem::take(&mut self.releases.have_copiers_changed) {
             let patterns = self.releases.copied_patterns();
             if patterns != self.copied {
                 self.copied.clone_from(&patterns);
@@ -98,13 +98,20 @@ impl Stream {
         swept.unwrap_or(Poll::Ready(()))
     }
 
-    fn log_progress(&mut self, turn: &mut Turn<'_>) {
-        let is_needed = self.is_on_disk() || self.export.is_some();
-        let (now, unix, consumers) = (turn.clock.now, turn.clock.unix, &mut self.machine.consumers);
+    /// Logs what the next leader needs to continue without redeliveries.
+pub fn log_all_progress(&mut self, turn: &mut Turn<'_>) {
+if self.machine.config.retention != Retention::WorkQueue || self.releases.settled.is_empty() && !self.releases.has_postponed() {
+self.log_progress(true, turn);
+}
+}
+
+fn log_progress(&mut self, is_urgent: bool, turn: &mut Turn<'_>) {
+let is_needed = self.is_on_disk() || self.export.is_some() || self.log.is_replicated();
+let (now, unix, consumers) = (turn.clock.now, turn.clock.unix, &mut self.machine.consumers);
         // A log without room is left to what frees some.
         let may_wait = !is_needed || consumers.moved.is_empty() || self.is_full;
         self.progress_due = if may_wait { None } else { self.progress_due.or(Some(now + PROGRESS_NANOS)) };
-        if is_needed && (!self.acknowledgers.is_empty() || turn.common.is_leaving)
+        if is_urgent || is_needed && (!self.acknowledgers.is_empty() || turn.common.is_leaving)
             || self.progress_due.is_some_and(|due| due <= now)
         {
             let before = self.log.bytes;

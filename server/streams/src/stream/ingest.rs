@@ -8,7 +8,7 @@ use crate::api::subjects::{Asks, Target, first};
 use crate::config::consumer::AckPolicy;
 use crate::content::{Content, Response, Status};
 use crate::error::{Error, RESTORING, Result, TOO_MANY};
-use crate::host::{Incoming, Reply};
+use crate::host::{Address, Incoming, Reply};
 use crate::json;
 use crate::machine::Screened;
 use crate::machine::command::{Command, Message};
@@ -19,6 +19,17 @@ use serde_json::json;
 use std::task::Poll;
 
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
+
+pub fn refuse_publish(to: Address<'_>, stream: &str, error: &Error, turn: &mut Turn<'_>) {
+let description = if *error == TOO_MANY { "Too Many Requests" } else { &error.description };
+let response = Response { status: error.code, error: error.err_code, description, stream, ..Response::default() };
+turn.compose(to, b"", Content::Response(response), |out| {
+let headers = if *error == TOO_MANY { "NATS/1.0 429 Too Many Requests\r\n\r\n" } else { "" };
+let (error, name) = (serde_json::to_string(&error).unwrap_or_default(), json!(stream));
+put(out, format_args!(r#"{headers}{{"error":{error},"stream":{name},"seq":0}}"#));
+headers.len()
+});
+}
 
 impl Stream {
     /// `room`: what the limits of the server and of the account say.
@@ -43,7 +54,8 @@ impl Stream {
             (mapped.as_deref().unwrap_or(incoming.subject), stripped.as_deref().unwrap_or(incoming.headers));
         let message = Message { subject, headers, payload: incoming.payload };
         // With nothing in flight the state is final: what it refuses need not wait for the disk.
-        if self.log.is_empty()
+        // A Raft leader may have been deposed, so it refuses only through its log.
+if self.log.is_empty() && !self.log.is_replicated()
             && let Poll::Ready(screened) = self.machine.foresee(turn.clock.unix, message)
             && screened != Ok(None)
         {
@@ -54,34 +66,18 @@ impl Stream {
 
     /// Tells a publisher what became of its message; some parsers want exactly these bytes.
     pub fn confirm(&self, reply: &Reply, sequence: u64, screened: &Screened, turn: &mut Turn<'_>) {
-        let stream = &self.machine.config.name;
-        let content = match screened {
-            Ok(first) => {
-                Content::PubAck { stream, sequence: first.unwrap_or(sequence), duplicate: first.is_some() }
-            }
-            Err(error) => Content::Response(Response {
-                status: error.code,
-                error: error.err_code,
-                description: if *error == TOO_MANY { "Too Many Requests" } else { &error.description },
-                stream,
-                ..Response::default()
-            }),
-        };
-        turn.compose(reply.within(self.account()), b"", content, |out| match screened {
-            Ok(first) => {
-                out.extend_from_slice(self.ack_head.as_bytes());
-                decimal::put(out, first.unwrap_or(sequence));
-                out.extend_from_slice(if first.is_some() { br#","duplicate": true}"# } else { b"}" });
-                0
-            }
-            Err(error) => {
-                let headers = if *error == TOO_MANY { "NATS/1.0 429 Too Many Requests\r\n\r\n" } else { "" };
-                let (error, name) = (serde_json::to_string(&error).unwrap_or_default(), json!(stream));
-                put(out, format_args!(r#"{headers}{{"error":{error},"stream":{name},"seq":0}}"#));
-                headers.len()
-            }
-        });
-    }
+        let (stream, to) = (&self.machine.config.name, reply.within(self.account()));
+let (sequence, duplicate) = match screened {
+Ok(first) => (first.unwrap_or(sequence), first.is_some()),
+Err(error) => return refuse_publish(to, stream, error, turn),
+};
+turn.compose(to, b"", Content::PubAck { stream, sequence, duplicate }, |out| {
+out.extend_from_slice(self.ack_head.as_bytes());
+decimal::put(out, sequence);
+out.extend_from_slice(if duplicate { br#","duplicate": true}"# } else { b"}" });
+0
+});
+}
 
     /// Returns whether anybody listens there.
     pub fn request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) -> bool {

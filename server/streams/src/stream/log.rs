@@ -17,6 +17,8 @@ pub enum Waiter {
     Acknowledger(Reply),
     Caller,
     Importer(Reply),
+/// The stream itself, which adapts to its new assignment.
+Assigner,
 }
 
 impl Waiter {
@@ -60,27 +62,35 @@ pub struct Batch {
 #[derive(Debug, Default)]
 pub struct Log {
     pub entry_bytes_max: usize,
+/// Its messages may use the room that a full write-ahead log keeps for deletions.
+pub uses_reserve: bool,
     batches: VecDeque<Batch>,
     /// The index of the last applied entry.
     applied: u64,
     /// How many of the batches were handed to a flush, and how many of those are written.
     handed: usize,
     written: usize,
-    follower: Option<Box<Follower>>,
+    replicated: Option<Box<Replicated>>,
     /// Bytes and commands of the entry that was last handed over: the next will be like it.
     last: (usize, usize),
     pub proposed: u64,
     pub bytes: usize,
 }
 
-/// The state of a log that receives its entries from a leader.
+/// The state of a replicated log. Its indexes are the replica's own, not Raft's.
 #[derive(Debug, Default)]
-struct Follower {
-    hard_state: HardState,
-    /// The hard state as last handed to a flush, and the commit index as last written.
-    handed: HardState,
-    commit: u64,
-    applied_term: u64,
+struct Replicated {
+hard_state: HardState,
+/// The hard state as last handed to a flush, and as last written.
+handed: HardState,
+written: HardState,
+/// The commit index is to be written even if no entry follows.
+flushes_commit: bool,
+applied_term: u64,
+/// How many of the last batches Raft has not taken yet.
+unsealed: usize,
+/// No checkpoint has this state.
+is_unsaved: bool,
 }
 
 impl Log {
@@ -88,26 +98,27 @@ impl Log {
         Log { entry_bytes_max, applied, ..Log::default() }
     }
 
-    /// Makes an empty log a follower's, with the given durable state.
-    pub fn follow(&mut self, Replica { hard_state, applied_term, tail, .. }: Replica) {
-        let commit = hard_state.commit;
-        self.follower = Some(Box::new(Follower { hard_state, handed: hard_state, commit, applied_term }));
-        tail.into_iter().for_each(|(term, commands)| self.push_replicated(term, commands.into_vec()));
+    /// Makes an empty log a replicated one, with the given durable state.
+    pub fn follow(&mut self, Replica { mut hard_state, applied_term, tail, .. }: Replica) {
+hard_state.commit = hard_state.commit.clamp(self.applied, self.applied + tail.len() as u64);
+let (handed, written) = (hard_state, hard_state);
+self.replicated = Some(Box::new(Replicated { hard_state, handed, written, applied_term, is_unsaved: true, ..Replicated::default() }));
+tail.into_iter().for_each(|(term, commands)| self.push_replicated(term, commands.into_vec()));
         (self.handed, self.written) = (self.batches.len(), self.batches.len());
     }
 
-    pub fn is_follower(&self) -> bool {
-        self.follower.is_some()
+    pub fn is_replicated(&self) -> bool {
+        self.replicated.is_some()
     }
 
     fn push_replicated(&mut self, term: u64, commands: Vec<u8>) {
-        let bytes = commands.len();
-        self.bytes += bytes;
+        let (bytes, has_messages) = (commands.len(), !self.uses_reserve && command::add_messages(&commands));
+self.bytes += bytes;
         self.batches.push_back(Batch {
             term,
             commands,
             need: Need::Sync,
-            has_messages: true,
+            has_messages,
             bytes,
             ..Batch::default()
         });
@@ -117,36 +128,133 @@ impl Log {
     /// a gap, or would undo something committed.
     pub fn append(&mut self, record: Record<'_>) -> bool {
         let last = self.applied + self.batches.len() as u64;
-        let Some(Follower { hard_state, .. }) = self.follower.as_deref_mut() else { return false };
+        let Some(Replicated { hard_state, .. }) = self.replicated.as_deref_mut() else { return false };
         let commit = hard_state.commit.max(self.applied);
         match record {
             Record::HardState(new)
-                if new.term >= hard_state.term && (commit..=last).contains(&new.commit) =>
-            {
-                *hard_state = new;
-            }
+                if new.term >= hard_state.term && (commit..=last).contains(&new.commit) => { *hard_state = new; self.flush_commit(); }
             Record::Entry { term: term @ 1.., index, commands }
                 if (commit + 1..=last + 1).contains(&index) && command::are_valid(commands) =>
             {
-                self.truncate((index - self.applied - 1) as usize);
-                self.push_replicated(term, commands.to_vec());
+                self.put(term, index, commands);
             }
             _ => return false,
         }
         true
     }
 
-    fn truncate(&mut self, kept: usize) -> VecDeque<Batch> {
+    fn replicated(&mut self) -> &mut Replicated {
+self.replicated.as_deref_mut().expect("the log is replicated")
+}
+
+/// Adds an entry of Raft, unless it is there already. It replaces all from its index on.
+pub fn put(&mut self, term: u64, index: u64, commands: &[u8]) {
+let position = (index - self.applied - 1) as usize;
+if self.batches.get(position).is_none_or(|batch| batch.term != term) {
+self.truncate(position);
+self.push_replicated(term, commands.to_vec());
+}
+}
+
+/// The index of the next local entry.
+pub fn next_local_index(&self) -> u64 {
+self.hard_state().commit + 1
+}
+
+/// Replaces the uncommitted entries with a local one, which is committed once it is written.
+pub fn put_local(&mut self, commands: Vec<u8>) {
+self.truncate((self.hard_state().commit - self.applied) as usize);
+self.push_replicated(0, commands);
+self.replicated().hard_state.commit += 1;
+}
+
+pub fn commit_all(&mut self) {
+self.replicated().hard_state.commit = self.applied + self.sealed() as u64;
+}
+
+pub fn hard_state(&self) -> HardState {
+self.replicated.as_ref().map(|state| state.hard_state).unwrap_or_default()
+}
+
+pub fn set_hard_state(&mut self, hard_state: HardState) {
+self.replicated().hard_state = hard_state;
+}
+
+pub fn written_hard_state(&self) -> HardState {
+self.replicated.as_ref().map(|state| state.written).unwrap_or_default()
+}
+
+pub fn written_index(&self) -> u64 {
+self.applied + self.written as u64
+}
+
+/// Whether a restart would apply all that is applied now.
+pub fn is_commit_written(&self) -> bool {
+self.replicated.as_ref().is_none_or(|state| state.written.commit >= self.applied)
+}
+
+pub fn flush_commit(&mut self) {
+let state = self.replicated();
+state.flushes_commit = state.hard_state != state.handed;
+}
+
+/// Whether the disk or the state machine has work to do on this log.
+pub fn is_draining(&self) -> bool {
+self.written < self.sealed() || self.commit_index() > self.applied
+}
+
+pub fn has_sealed_messages(&self) -> bool {
+        self.batches.range(..self.sealed()).any(|batch| command::add_messages(&batch.commands))
+    }
+
+    /// How many batches may be handed to a flush.
+fn sealed(&self) -> usize {
+self.batches.len() - self.replicated.as_ref().map_or(0, |state| state.unsealed)
+}
+
+/// How many batches take no more commands.
+fn closed(&self) -> usize {
+if self.is_replicated() { self.sealed() } else { self.handed }
+}
+
+/// Closes the next batch of a leader, unless it is the last and `may_wait` for more commands.
+pub fn seal(&mut self, term: u64, may_wait: bool) -> Option<&[u8]> {
+let position = self.sealed();
+let unsealed = &mut self.replicated().unsealed;
+*unsealed = unsealed.checked_sub(1).filter(|&left| left > 0 || !may_wait)?;
+let batch = &mut self.batches[position];
+(batch.term, batch.need) = (term, Need::Sync);
+Some(&batch.commands)
+}
+
+/// Stops telling API calls and copiers their outcomes. Publishers are still told if their entry commits.
+pub fn forget_callers(&mut self) {
+let waiters = self.batches.iter_mut().flat_map(|batch| &mut batch.waiters);
+waiters.filter(|(_, waiter)| matches!(waiter, Waiter::Caller | Waiter::Copier(_))).for_each(|own| own.1 = Waiter::Nobody);
+}
+
+pub fn mark_saved(&mut self) {
+self.replicated.iter_mut().for_each(|state| state.is_unsaved = false);
+}
+
+pub fn is_unsaved(&self) -> bool {
+self.replicated.as_ref().is_some_and(|state| state.is_unsaved)
+}
+
+fn truncate(&mut self, kept: usize) -> VecDeque<Batch> {
         let dropped = self.batches.split_off(kept);
+self.replicated.iter_mut().for_each(|state| state.unsealed = 0);
         self.bytes -= dropped.iter().map(|batch| batch.bytes).sum::<usize>();
         (self.handed, self.written) = (self.handed.min(kept), self.written.min(kept));
         dropped
     }
 
-    /// What a checkpoint saves of a follower's log. `reflects` is the last flush that was started.
+    /// What a checkpoint saves of a replicated log. `reflects` is the last flush that was started.
     pub fn replica(&self, reflects: Mark) -> Option<Replica> {
-        let &Follower { hard_state, applied_term, .. } = self.follower.as_deref()?;
-        let tail = self.batches.iter().map(|batch| (batch.term, batch.commands.clone().into())).collect();
+        let &Replicated { mut hard_state, applied_term, .. } = self.replicated.as_deref()?;
+// Replaying an entry that is flushed later cuts the tail after it.
+hard_state.commit = hard_state.commit.min(self.applied + self.handed as u64);
+let tail = self.batches.range(..self.sealed()).map(|batch| (batch.term, batch.commands.clone().into())).collect();
         Some(Replica { hard_state, applied_term, tail, reflects })
     }
 
@@ -172,9 +280,10 @@ impl Log {
     }
 
     fn add(&mut self, number: u64, time: u64, command: &Command<'_>, waiter: Waiter) {
-        let is_open = self.batches.len() > self.handed;
+        let is_open = self.batches.len() > self.closed();
         if !is_open || self.batches.back().is_some_and(|last| last.commands.len() >= self.entry_bytes_max) {
             let (bytes, count) = self.last;
+self.replicated.iter_mut().for_each(|state| state.unsealed += 1);
             self.batches.push_back(Batch {
                 commands: Vec::with_capacity(bytes),
                 waiters: VecDeque::with_capacity(count),
@@ -201,22 +310,26 @@ impl Log {
     pub fn offered(&self) -> Option<(Record<'_>, Need, bool)> {
         let last = self.applied + self.handed as u64;
         // The first entry creates the stream, and a commit index must follow the entries that it covers.
-        if let Some(follower) = self.follower.as_ref().filter(|_| last > 0) {
+        if let Some(state) = self.replicated.as_ref().filter(|_| last > 0) {
             let hard_state =
-                HardState { commit: follower.hard_state.commit.min(last), ..follower.hard_state };
-            if hard_state != follower.handed {
+                HardState { commit: state.hard_state.commit.min(last), ..state.hard_state };
+            let has_voted = (hard_state.term, hard_state.vote) != (state.handed.term, state.handed.vote);
+if hard_state != state.handed && (has_voted || state.flushes_commit || self.handed < self.sealed()) {
                 return Some((Record::HardState(hard_state), Need::Sync, false));
             }
         }
-        let Batch { term, commands, need, has_messages, .. } = self.batches.get(self.handed)?;
+        let Batch { term, commands, need, has_messages, .. } = self.batches.get(self.handed).filter(|_| self.handed < self.sealed())?;
         Some((Record::Entry { term: *term, index: last + 1, commands }, *need, *has_messages))
     }
 
     /// A flush has taken the offered record.
     pub fn hand_over(&mut self) {
+self.replicated.iter_mut().for_each(|state| state.is_unsaved = true);
         if let Some((Record::HardState(hard_state), ..)) = self.offered() {
-            return self.follower.as_mut().expect("only a follower has a hard state").handed = hard_state;
-        }
+            let state = self.replicated();
+state.flushes_commit &= hard_state != state.hard_state;
+return state.handed = hard_state;
+}
         let batch = &self.batches[self.handed];
         self.last = (batch.commands.len().min(self.entry_bytes_max), batch.waiters.len());
         self.handed += 1;
@@ -225,13 +338,13 @@ impl Log {
     /// Everything that was handed over is written.
     pub fn flushed(&mut self) {
         self.written = self.handed;
-        self.follower.iter_mut().for_each(|follower| follower.commit = follower.handed.commit);
+        self.replicated.iter_mut().for_each(|state| state.written = state.handed);
     }
 
     /// The index of the last entry that may be applied.
     pub fn commit_index(&self) -> u64 {
         (self.applied + self.written as u64)
-            .min(self.follower.as_ref().map_or(u64::MAX, |follower| follower.commit))
+            .min(self.replicated.as_ref().map_or(u64::MAX, |state| state.hard_state.commit))
     }
 
     /// The next entry to apply.
@@ -244,23 +357,26 @@ impl Log {
         let batch = self.batches.pop_front().expect("an entry was being applied");
         (self.bytes, self.applied) = (self.bytes - batch.bytes, self.applied + 1);
         (self.handed, self.written) = (self.handed - 1, self.written - 1);
-        self.follower.iter_mut().for_each(|follower| follower.applied_term = batch.term);
+        self.replicated.iter_mut().for_each(|state| state.applied_term = batch.term);
     }
 
     /// Gives up the entries in flight, which may or may not be on disk, and with `all` the written ones too.
     /// Returns whether an API call waited for one of them.
     pub fn abandon(&mut self, all: bool) -> bool {
-        let mut unsent = self.batches.split_off(self.handed);
+        let mut unsent = self.batches.split_off(self.closed());
         let abandoned = self.truncate(if all { 0 } else { self.written });
-        self.batches.append(&mut unsent);
+        self.replicated.iter_mut().for_each(|state| state.unsealed = unsent.len());
+self.batches.append(&mut unsent);
         abandoned.iter().flat_map(|batch| &batch.waiters).any(|(_, waiter)| matches!(waiter, Waiter::Caller))
     }
 
     /// Takes back the commands that were not handed over and whose waiters are such.
     pub fn withdraw(&mut self, goes: impl Fn(&Waiter) -> bool) -> Vec<Waiter> {
         let mut gone = Vec::new();
-        // A follower never skips a command.
-        for batch in self.truncate(if self.is_follower() { self.batches.len() } else { self.handed }) {
+        // Entries that Raft has taken stay. They must not hold up the deletions that free a full disk.
+let closed = self.closed();
+self.batches.range_mut(..closed).for_each(|batch| batch.has_messages = false);
+for batch in self.truncate(closed) {
             let mut rest = &batch.commands[..];
             for (number, waiter) in batch.waiters {
                 let ((time, command), more) = command::read(rest);

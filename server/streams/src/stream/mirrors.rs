@@ -23,6 +23,8 @@ use std::collections::VecDeque;
 use std::task::{Poll, ready};
 
 const RETRY_NANOS: u64 = SECOND / 2;
+/// In a cluster, a fetch or its answer can be lost.
+const REPEAT_NANOS: u64 = 3 * SECOND;
 const FETCHED_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug)]
@@ -64,7 +66,12 @@ pub struct Copies {
 }
 
 impl Copies {
-    pub fn follow(&mut self, config: &StreamConfig) {
+    /// Forgets all fetches. Answers to those of another tenure match no ticket.
+pub fn restart(&mut self, tenure: u64) {
+*self = Copies { tickets: tenure >> 33 << 32, ..Copies::default() };
+}
+
+pub fn follow(&mut self, config: &StreamConfig) {
         let copier = |source: &Source| Copier {
             key: source.key(),
             transforms: source
@@ -116,7 +123,8 @@ impl Copies {
                 continue;
             }
             self.tickets += 1;
-            (copier.ticket, copier.next) = (self.tickets, None);
+            let repeat_at = turn.common.network.is_enabled.then_some(turn.clock.now + REPEAT_NANOS);
+(copier.ticket, copier.next, due) = (self.tickets, repeat_at.map(|at| (at, 0)), earliest([due, repeat_at]));
             copier.position = machine.counters.positions.get(&copier.key).copied().unwrap_or_default();
             let source = &copier.source;
             let fetch = Fetch {
@@ -195,7 +203,8 @@ impl Copies {
     pub fn admit(&mut self, fetch: Fetch, turn: &Turn<'_>) {
         let filter = Filter::new(fetch.patterns.iter().map(String::as_str));
         // Both sides learn that the other is still there.
-        let until = turn.clock.now + if fetch.ticket == 1 { 0 } else { 10 * SECOND };
+        let wait = if turn.common.network.is_enabled { REPEAT_NANOS / 3 } else { 10 * SECOND };
+let until = turn.clock.now + if fetch.ticket as u32 == 1 { 0 } else { wait };
         self.followers.push_front(Follower {
             fetch,
             filter,

@@ -2,15 +2,19 @@
 
 mod api_calls;
 mod backup;
+mod cluster_calls;
+pub mod clustered;
 mod consumers;
 mod details;
 mod export_session;
 mod housekeeping;
-mod ingest;
+pub mod ingest;
 pub mod log;
 mod mirrors;
 pub mod persistence;
 mod reads;
 mod release;
+pub mod replica;
+mod role;
 pub mod state;
 mod work;

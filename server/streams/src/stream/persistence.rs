@@ -43,13 +43,13 @@ fn save(stream: &mut Stream, volume: &mut Volume, budget: &mut Budget) -> bool {
     let (Some(checkpoint), Some(cursor)) = (&mut volume.checkpoint, volume.unsaved.get_mut(&number)) else {
         return stream.pause_at.take().is_some();
     };
-    let (machine, is_follower) = (&mut stream.machine, stream.log.is_follower());
+    let machine = &mut stream.machine;
     let index = machine.counters.index.max(cursor.index);
     let has_changed =
         index != machine.saved_index || stream.is_applying || machine.messages.chunks.has_unsaved();
     if machine.is_deleted {
         checkpoint.put_deletion(number);
-    } else if has_changed || is_follower || cursor.has_begun || checkpoint.is_full && index > 0 {
+    } else if has_changed || stream.log.is_unsaved() || cursor.has_begun || checkpoint.is_full && (index > 0 || stream.log.is_replicated()) {
         if checkpoint.first_pass(number, machine, cursor, budget).is_pending() {
             volume.throttled.extend(checkpoint.is_backlogged().then_some(number));
             return stream.pause_at.take().is_some() || !checkpoint.is_backlogged();
@@ -66,7 +66,8 @@ fn save(stream: &mut Stream, volume: &mut Volume, budget: &mut Budget) -> bool {
             stream.log.replica(volume.wal.started(&volume.root)),
             budget,
         );
-        stream.machine.saved_index = stream.machine.counters.index;
+        stream.log.mark_saved();
+stream.machine.saved_index = stream.machine.counters.index;
     }
     volume.segments.apply(std::mem::take(&mut stream.machine.messages.chunks.usage_changes));
     volume.unsaved.remove(&number);

@@ -80,7 +80,7 @@ impl Reads {
         let (own, bytes) = (self.by_client.entry(read.client()).or_default(), read.bytes());
         let most = if turn.common.is_tight { 0 } else { turn.common.settings.backlog_bytes_max() / 2 };
         if *own > most / 8 {
-            turn.host.slow_down(read.reply.asker, bytes);
+            turn.slow_down(read.reply.asker, bytes);
         }
         TOO_MANY.when(*own > most.saturating_sub(self.bytes))?;
         (*own, self.bytes) = (*own + bytes, self.bytes + bytes);

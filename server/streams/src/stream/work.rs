@@ -36,11 +36,11 @@ impl Stream {
             turn.share(SHARE_STEPS, |turn| self.dismantle(turn));
             return Some(0);
         }
-        if self.log.is_follower() {
-            return applies.then_some(0);
-        }
         let reads = turn.share(SHARE_STEPS, |turn| self.reads.serve(&mut self.machine, turn));
-        turn.share(SHARE_STEPS, |turn| self.serve_consumers(turn));
+        if !self.is_serving() {
+return earliest([(applies || self.is_behind()).then_some(0), reads]);
+}
+turn.share(SHARE_STEPS, |turn| self.serve_consumers(turn));
         let own = turn.share(SHARE_STEPS, |turn| self.keep_house(turn));
         let export = turn.share(SHARE_STEPS, |turn| self.serve_export(turn));
         let is_behind = applies || calls || self.is_behind();
@@ -49,7 +49,7 @@ impl Stream {
 
     fn is_behind(&self) -> bool {
         self.has_call_to_do() && matches!(self.step, Step::Waiting)
-            || !self.is_on_disk() && !self.log.is_empty() && !self.is_paused_by_export()
+            || !self.is_on_disk() && self.log.offered().is_some() && !self.is_paused_by_export()
     }
 
     fn apply(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
@@ -57,7 +57,11 @@ impl Stream {
             self.log.hand_over();
             self.log.flushed();
         }
-        while self.log.committed().is_some() && !self.is_paused() && !self.is_paused_by_export() {
+        // A catch-up would change what a read has begun to look at.
+if self.reads.bytes > 0 && self.group().is_some_and(|group| group.base.is_partial) {
+self.reads = Default::default();
+}
+while self.log.committed().is_some() && !self.is_paused() && !self.is_paused_by_export() {
             ready!(turn.budget.take(0));
             ready!(self.apply_entry(turn));
         }
@@ -72,16 +76,17 @@ impl Stream {
         let batch = self.log.committed().expect("an entry is committed");
         let (commands, mut waiters, mut applied) =
             (std::mem::take(&mut batch.commands), std::mem::take(&mut batch.waiters), batch.applied);
-        while applied < commands.len() && !turn.budget.is_spent() {
+        // Only the node that proposed an entry has its waiters, and only that node republishes.
+while applied < commands.len() && !turn.budget.is_spent() {
             let ((time, command), rest) = command::read(&commands[applied..]);
-            if self.machine.has_stepped_back(time) {
+            if !waiters.is_empty() && self.machine.has_stepped_back(time) {
                 turn.host.report(
                     Incident::Clock,
                     format_args!("stream {:?}: the system clock moved backwards", self.machine.config.name),
                 );
             }
             let outcome = self.machine.apply(time, &command, &mut turn.budget);
-            for Marker { subject, headers, at, before } in &self.machine.markers {
+            for Marker { subject, headers, at, before } in self.machine.markers.iter().filter(|_| !waiters.is_empty()) {
                 let message = Message { subject, headers: headers.as_bytes(), payload: b"" };
                 self.publish_again(message, *at, *before, turn);
             }
@@ -91,7 +96,7 @@ impl Stream {
             if let (
                 Command::Publish(message) | Command::Copy { message, .. },
                 &Outcome::Stored(_, Some(before)),
-            ) = (&command, &outcome)
+            ) = (&command, &outcome) && !waiters.is_empty()
             {
                 let counters = &self.machine.counters;
                 self.publish_again(*message, (counters.last, counters.last_time), before, turn);
@@ -108,13 +113,13 @@ impl Stream {
         }
         self.machine.counters.index += 1;
         self.log.finish();
-        if self.is_on_disk() && !self.log.is_follower() {
+        if self.is_on_disk() && !self.log.is_replicated() {
             self.witnesses.push((self.machine.counters.index, self.machine.counters.last));
         }
         Poll::Ready(())
     }
 
-    fn tell(&mut self, waiter: Waiter, outcome: Outcome, turn: &mut Turn<'_>) {
+    pub fn tell(&mut self, waiter: Waiter, outcome: Outcome, turn: &mut Turn<'_>) {
         match (waiter, outcome) {
             (Waiter::Publisher(reply), Outcome::Stored(sequence, _)) => {
                 self.confirm(&reply, sequence, &Ok(None), turn);
@@ -134,7 +139,11 @@ impl Stream {
                     if let Outcome::Refused(error) = outcome { Err(error) } else { Ok(Answer::Done) };
                 answer(reply.within(self.account()), result, turn);
             }
-            (Waiter::Caller, outcome) => self.conclude(outcome, turn),
+            (Waiter::Assigner, _) => {
+self.configured();
+self.clustered().group.iter_mut().for_each(|group| group.leading.needs_review = true);
+}
+(Waiter::Caller, outcome) => self.conclude(outcome, turn),
             _ => {}
         }
     }
@@ -152,7 +161,7 @@ impl Stream {
         };
         let hops =
             message.headers.split(|&byte| byte == b'\n').filter(|line| line.starts_with(b"Nats-Stream:"));
-        if self.log.is_follower() || hops.count() >= REPUBLISHED_MAX || is_request(subject.as_bytes()) {
+        if hops.count() >= REPUBLISHED_MAX || is_request(subject.as_bytes()) {
             return;
         }
         let config = &self.machine.config;

@@ -45,15 +45,14 @@ impl Recovered {
 
     /// Whether the volume has been part of a cluster. Only [`crate::Streams::clustered`] can serve it.
     pub fn is_clustered(&self) -> bool {
-        !self.replicas.is_empty()
+        self.machines.values().any(|machine| machine.replication.is_used())
     }
 
     pub fn listings(&self) -> Vec<Listing> {
         let listing = |(&number, machine): (&u64, &Machine)| {
             Listing::new(StreamId { volume: self.volume(), number }, &machine.birth.account, &machine.config)
         };
-        // A follower serves no clients.
-        self.machines.iter().filter(|(number, _)| !self.replicas.contains_key(number)).map(listing).collect()
+        self.machines.iter().map(listing).collect()
     }
 }
 

@@ -31,7 +31,8 @@ pub fn recover(files: &mut dyn Files, mut root: Root, sizes: Sizes, mode: Mode) 
     recovery.read_state()?;
     recovery.verify_pages();
     let log = recovery.read_log()?;
-    recovery.verify_bodies();
+    recovery.finish_replicas();
+recovery.verify_bodies();
     recovery.evict_pages(0);
     recovery.made.machines.values_mut().for_each(|machine| machine.consumers.change_all(Consumer::resume));
     if mode == Mode::Repair && recovery.made.machines.values().any(|machine| machine.is_broken) {
@@ -48,6 +49,12 @@ pub fn recover(files: &mut dyn Files, mut root: Root, sizes: Sizes, mode: Mode) 
 }
 
 impl Recovery<'_> {
+fn finish_replicas(&mut self) {
+for stream in self.made.replicas.keys().copied().collect::<Vec<u64>>() {
+self.apply_committed(stream, Mark { number: 0, epoch: u64::MAX });
+}
+}
+
     /// Flushes that a killed process left in the page cache become visible now, so they must be durable. They
     /// are written again, because the kernel may consider them clean after a failed sync.
     fn resume(&mut self, unsynced: &[log::Found]) -> Result<(), String> {
@@ -96,7 +103,9 @@ impl Recovery<'_> {
             operations.try_for_each(|(file, action)| run(self.files, file, action).map(drop))
         };
         for (&stream, machine) in machines {
-            let cursor = &mut Cursor::default();
+            let has_peers = machine.replication.members.voters.len() > 1;
+machine.replication.is_lossy |= store.has_failed || has_peers && machine.messages.unreadable.count() > 0;
+let cursor = &mut Cursor::default();
             while checkpoint.first_pass(stream, machine, cursor, budget).is_pending()
                 || checkpoint.second_pass(stream, machine, cursor, budget).is_pending()
             {

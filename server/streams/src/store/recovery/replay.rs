@@ -14,7 +14,7 @@ impl Recovery<'_> {
             self.made
                 .machines
                 .entry(stream)
-                .or_insert_with(|| Machine::new(birth, config, self.sizes.chunk_bytes));
+                .or_insert_with(|| Machine::new(birth, config, self.sizes.chunk_bytes).on_disk());
         }
         // An unknown stream was deleted before the checkpoint saved it.
         let Some(machine) = self.made.machines.get(&stream).filter(|machine| !machine.is_broken) else {
@@ -27,7 +27,7 @@ impl Recovery<'_> {
                     self.skip_lost_entries(stream, index, last);
                 }
             }
-            Record::Entry { term: 0, index, commands } => {
+            Record::Entry { term: 0, index, commands } if !self.made.replicas.contains_key(&stream) => {
                 if index == applied.0 + 1
                     || index > applied.0 && self.skip_lost_entries(stream, index - 1, applied.1)
                 {
@@ -74,9 +74,14 @@ impl Recovery<'_> {
             }
             Record::Entry { .. } | Record::Witness { .. } => {}
         }
-        while let Some(replica) = self.made.replicas.get_mut(&stream)
-            && self.made.machines[&stream].counters.index < replica.hard_state.commit
-            && let Some((term, commands)) = replica.tail.pop_front()
+        self.apply_committed(stream, mark);
+}
+
+/// A local entry, which has term 0, commits itself and all entries before it.
+pub(super) fn apply_committed(&mut self, stream: u64, mark: Mark) {
+while let Some(replica) = self.made.replicas.get_mut(&stream)
+&& (self.made.machines[&stream].counters.index < replica.hard_state.commit || replica.tail.iter().any(|entry| entry.0 == 0))
+&& let Some((term, commands)) = replica.tail.pop_front()
         {
             replica.applied_term = term;
             self.apply_entry(stream, &commands, mark);

@@ -1,5 +1,6 @@
 //! Reads the state files frame by frame, taking each frame from a copy in which it is intact.
 
+use crate::cluster::members::Replication;
 use super::context::{Recovery, unintelligible};
 use crate::consumer::progress::{Progress, Saved};
 use crate::consumer::state::Definition;
@@ -18,6 +19,7 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 struct Image {
     header: Option<Box<Header>>,
+replication: Replication,
     subjects: Subjects,
     chunks: BTreeMap<u64, Box<Chunk>>,
     duplicates: Duplicates,
@@ -56,7 +58,8 @@ impl Loader {
                         .chunks
                         .insert(key, Box::new(Chunk { summary, is_sealed: true, ..Chunk::default() }));
                 }
-                Item::Ids(records) => image.duplicates.restore(records),
+                Item::Replication(replication) => image.replication = replication.into_owned(),
+Item::Ids(records) => image.duplicates.restore(records),
                 Item::Consumer(name, definition, saved) => {
                     drop(image.consumers.insert(name.to_owned(), (definition, saved)));
                 }
@@ -138,9 +141,9 @@ impl Recovery<'_> {
     fn restore(&mut self, stream: u64, header: Header, mut image: Image) -> Option<()> {
         let (seed, is_valid) = (header.birth.seed, Command::Configure(&header.config).is_well_formed());
         let mut machine =
-            is_valid.then(|| Machine::new(header.birth, &header.config, self.sizes.chunk_bytes))?;
+            is_valid.then(|| Machine::new(header.birth, &header.config, self.sizes.chunk_bytes).on_disk())?;
         machine.set_counters(header.counters);
-        machine.handover = header.handover;
+        (machine.handover, machine.replication) = (header.handover, image.replication);
         (image.duplicates.seed, image.duplicates.unsaved) = (seed, 0);
         image.subjects.reindex(seed);
         (machine.duplicates, machine.messages.subjects) = (image.duplicates, image.subjects);

@@ -1,6 +1,6 @@
 //! Client requests to a chosen node, and waits for the cluster to converge.
 
-use super::invariants::META;
+use super::invariants::{META, assert_same_state};
 use super::network::{Channel, Event, Request};
 use super::world::{ACCOUNT, Cluster};
 use crate::client::{consumer_config, stream_config};
@@ -266,7 +266,7 @@ impl Cluster {
         let voters = self.voters(name);
         let first = self.nodes[voters[0]].describe(name);
         for node in voters.into_iter().map(|node| &self.nodes[node]) {
-            assert_eq!(node.describe(name), first, "the replicas of {name} differ");
+            assert_same_state(&first, &node.describe(name), format_args!("{name} on {}", node.id));
             node.locate(name).into_iter().for_each(|(streams, _)| sim::check(streams, &node.disk));
         }
     }

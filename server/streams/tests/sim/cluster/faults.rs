@@ -80,7 +80,6 @@ impl Cluster {
             }
             !queue.is_empty()
         });
-        self.invariants.forget(node);
         self.announce_routes();
     }
 

@@ -107,7 +107,6 @@ impl Host for ShardHost<'_> {
         self.env.record(&frame);
         let Environment { network, dice, now, .. } = self.env;
         network.frames_sent += 1;
-        network.bytes_sent += frame.len();
         network.captured.iter_mut().for_each(|frames| frames.push(frame.clone()));
         let Some(&to) = network.addresses.get(&node) else { return };
         if network.cut.contains(&(self.node, to)) || dice.below(100) < network.loss_percent {

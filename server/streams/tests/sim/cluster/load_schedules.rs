@@ -145,9 +145,68 @@ fn s14_the_death_of_a_node_with_many_quiesced_groups_costs_one_election_each() {
     let led: u64 = cluster.nodes[0].shards.iter().map(|streams| streams.cluster_gauges().leaders).sum();
     cluster.kill(0);
     let before = cluster.gauge(|gauges| gauges.elections_won);
-    assert!(frames_per_second(&mut cluster) < 1000);
+    cluster.pass(3 * SECOND);
     assert!(names.iter().all(|name| cluster.current_leader(name).is_some()));
+    // Each leader wakes once more when the node is declared down.
+    cluster.wait_for("the failure detector", |cluster| cluster.gauge(|gauges| gauges.nodes_down) == 2);
+    assert!(frames_per_second(&mut cluster) < 1000);
     let elections = cluster.gauge(|gauges| gauges.elections_won) - before;
     assert!(led > groups / 5 && elections <= led + led / 20 + 1, "{elections} elections for {led} groups");
     assert!(cluster.gauge(|gauges| gauges.quiesced) >= 2 * groups, "groups quiesce without the dead node");
+}
+
+#[test]
+fn s13_a_follower_that_is_short_of_memory_catches_up_after_a_purge() {
+    each_seed(2, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({ "duplicate_window": SECOND }));
+        let [leader, small] = cluster.roles("S");
+        cluster.invariants.is_disabled = true;
+        cluster.nodes[small].settings.memory_bytes_max = 256 << 10;
+        cluster.reboot(small);
+        for number in 0..3000 {
+            cluster.send(leader, &format!("S.{number:0200}"), "", "");
+            cluster.pass(MILLISECOND / 20);
+        }
+        cluster.pass(2 * SECOND);
+        assert!(!cluster.is_replicated("S", 3), "the follower has room for all subjects");
+        cluster.must(leader, "STREAM.PURGE.S", json!({}));
+        let stored = cluster.fill(leader, "S", 3);
+        cluster.assert_holds("S", 3, &stored);
+    });
+}
+
+/// Publishes to new subjects until the stream takes no more, and then purges it.
+fn fill_up_and_purge(cluster: &mut Cluster) {
+    cluster.invariants.is_disabled = true;
+    let is_refused = |round: usize| {
+        let [.., last] = [0, 1, 2, 3]
+            .map(|number| cluster.send(0, &format!("S.{round:0900}.{number}"), "", &"x".repeat(1000)));
+        !is_success(&cluster.json_answer(&last))
+    };
+    assert!((0..2000).any(is_refused));
+    cluster.retry(0, "STREAM.PURGE.S", json!({}));
+    let stored = cluster.fill(0, "S", 3);
+    cluster.assert_holds("S", 3, &stored);
+}
+
+#[test]
+fn s13_a_purge_frees_the_memory_of_all_nodes() {
+    each_seed(2, |seed| {
+        let mut cluster = Cluster::new(seed, 3);
+        for node in &mut cluster.nodes {
+            (node.shard_count, node.settings.memory_bytes_max) = (1 + seed as u16 % 2, 1 << 20);
+        }
+        cluster.form();
+        cluster.create("S", json!({ "num_replicas": 3 }));
+        fill_up_and_purge(&mut cluster);
+    });
+}
+
+#[test]
+fn s13_a_purge_frees_the_disks_of_all_nodes() {
+    each_seed(2, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({}));
+        cluster.nodes.iter_mut().for_each(|node| node.disk.capacity = Some(2 << 20));
+        fill_up_and_purge(&mut cluster);
+    });
 }

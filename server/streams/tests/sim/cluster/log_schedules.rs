@@ -79,12 +79,28 @@ fn s02_overwritten_entries_never_return() {
     });
 }
 
+/// Asserts that the votes in the captured frames are synced. Returns their number.
+fn check_sent_votes(cluster: &mut Cluster, voter: usize) -> usize {
+    let frames = cluster.env.network.captured.replace(Vec::new()).unwrap_or_default();
+    let Some(view) = cluster.nodes[voter].view("S") else { return 0 };
+    let items: String = frames.iter().map(|frame| ringbolt_streams::sim::describe_frame(frame)).collect();
+    let response = format!("kind: 7, from: {},", view.replica);
+    let votes = items.lines().filter(|item| item.contains(&response) && item.contains("rejection: None"));
+    let check = |item: &&str| {
+        let field = |name| item.split_once(name)?.1.split(',').next()?.parse::<u64>().ok();
+        let (term, vote) = field(" term: ").zip(field(" to: ")).expect("a Raft message");
+        assert!(term < view.term || (term, vote) == (view.term, view.vote), "an unsynced vote: {item}");
+    };
+    votes.inspect(check).count()
+}
+
 /// Two candidates cannot see each other. The invariants check the votes and the leaders.
 #[test]
 fn s03_a_voter_that_crashes_around_its_sync_votes_once_per_term() {
     each_seed(2, |seed| {
         let mut cluster = lazily_synced(seed);
         let stored = cluster.fill(0, "S", 3);
+        let mut votes = 0;
         for delay in 0..12 {
             cluster.converge("S", 3);
             let [voter, one, other] = cluster.roles("S");
@@ -94,15 +110,20 @@ fn s03_a_voter_that_crashes_around_its_sync_votes_once_per_term() {
             cluster.env.network.latency = 30 * MILLISECOND;
             cluster.nodes[voter].disk_latency = 20 * MILLISECOND;
             cluster.reboot(voter);
-            let has_voted = |cluster: &Cluster| {
-                cluster.nodes[voter].view("S").is_some_and(|view| view.term > term && view.vote != 0)
+            let is_campaigning = |it: &Cluster| {
+                [one, other].iter().any(|&node| it.nodes[node].view("S").is_some_and(|view| view.term > term))
             };
-            assert!(cluster.run_until(20 * SECOND, has_voted));
-            cluster.pass(delay * 3 * MILLISECOND);
+            assert!(cluster.run_until(20 * SECOND, is_campaigning));
+            let crash_at = cluster.env.now + (10 + delay * 5) * MILLISECOND;
+            while cluster.step(crash_at) {
+                votes += check_sent_votes(&mut cluster, voter);
+            }
+            cluster.env.network.captured = None;
             cluster.reboot(voter);
             cluster.pass(300 * MILLISECOND);
             cluster.heal();
         }
+        assert!(votes > 0);
         cluster.assert_holds("S", 3, &stored);
     });
 }
@@ -283,5 +304,23 @@ fn s09_a_returning_leader_skips_no_work_and_undoes_no_ack() {
         cluster.move_leader("S", first);
         cluster.wait_for("all work to be done", |cluster| work(cluster, first, 1));
         cluster.assert_holds("S", 3, &Messages::new());
+    });
+}
+
+#[test]
+fn s09_a_deposed_leader_does_not_deliver_what_was_acknowledged_since() {
+    each_seed(4, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({ "retention": "workqueue" }));
+        cluster.consume("S", json!({}));
+        let [old, other] = cluster.roles("S");
+        cluster.fill(old, "S", 1);
+        cluster.pass(seed % 2 * SECOND);
+        cluster.nodes[old].is_paused = true;
+        cluster.isolate(&[old]);
+        cluster.pass(2 * SECOND);
+        let deliveries = cluster.pull(other, "S", 1);
+        assert!(cluster.acknowledge(other, &deliveries[0]));
+        cluster.nodes[old].is_paused = false;
+        assert_eq!(cluster.pull(old, "S", 1), []);
     });
 }

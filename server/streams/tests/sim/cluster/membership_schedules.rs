@@ -172,6 +172,22 @@ fn s12_bootstrap_survives_the_death_of_the_founder_at_each_step() {
     });
 }
 
+#[test]
+fn s12_bootstrap_survives_the_wipe_of_a_node_at_each_step() {
+    at_each_write(|seed, operations| {
+        let mut cluster = Cluster::new(seed, 3);
+        cluster.heal();
+        cluster.run_until(PATIENCE, |it| disk_operations(it) >= operations || it.is_replicated(META, 3));
+        let (was_cut, victim) = (!cluster.is_replicated(META, 3), cluster.any_node());
+        cluster.wipe(victim);
+        cluster.pass(SECOND);
+        // An unfinished cluster may be replaced by a new one, whose terms start over.
+        cluster.invariants = Default::default();
+        cluster.form();
+        was_cut
+    });
+}
+
 /// Kills the metadata leader during a request, and heals. Returns whether the request had succeeded.
 fn interrupt(cluster: &mut Cluster, operations: u64, words: &str, body: Value) -> bool {
     let ([leader, client], limit) = (cluster.roles(META), disk_operations(cluster) + operations);

@@ -1,12 +1,11 @@
 //! Clusters of simulated nodes. `RINGBOLT_TRACE=1` prints faults, log lines and role changes. Level 2 adds
 //! client traffic and log positions, and level 3 frames and disk operations.
 
-#![allow(dead_code)]
-
 mod adoption;
 mod basics;
 mod client;
 mod faults;
+mod frames;
 mod history;
 mod host;
 mod invariants;

@@ -45,7 +45,6 @@ pub struct Network {
     pub nanos_per_byte: u64,
     pub loss_percent: usize,
     pub frames_sent: u64,
-    pub bytes_sent: usize,
     /// If set, it collects the frames that are sent.
     pub captured: Option<Vec<Vec<u8>>>,
 }

@@ -331,3 +331,23 @@ fn a_replicated_stream_cannot_persist_asynchronously() {
     assert!(is_success(&cluster.api(0, "STREAM.CREATE.S", config(1))));
     assert!(error_code(&cluster.api(0, "STREAM.UPDATE.S", config(3))).is_some());
 }
+
+#[test]
+fn nodes_that_return_after_a_forced_recovery_follow_the_survivor() {
+    each_seed(2, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({}));
+        let mut stored = cluster.fill(0, "S", 5);
+        cluster.converge("S", 3);
+        cluster.isolate(&[0]);
+        cluster.fill(1, "S", 5);
+        (1..3).for_each(|node| cluster.kill(node));
+        cluster.pass(10 * SECOND);
+        // The recovery gives up entries, so their indexes are used again.
+        cluster.invariants.is_disabled = true;
+        cluster.must(0, "$CLUSTER.RECOVER", json!({}));
+        cluster.retry(0, "$CLUSTER.RECOVER.S", json!({}));
+        stored.extend(cluster.fill(0, "S", 2));
+        cluster.form();
+        cluster.assert_holds("S", 3, &stored);
+    });
+}

@@ -1,14 +1,12 @@
 //! Random faults under a random workload, on three and five nodes.
 
 use super::invariants::META;
-use super::workload::{PERMANENT, Workload};
+use super::workload::{ALL_STREAMS, SUBSETS, Workload};
 use super::world::{Cluster, each_seed};
 use crate::world::{MILLISECOND, SECOND};
 use ringbolt_streams::sim::Fault;
 use ringbolt_streams::{FileKind, SyncPolicy};
 use std::panic::catch_unwind;
-
-const ACTIONS: usize = 200;
 
 fn break_network(cluster: &mut Cluster, node: usize) {
     let (count, dice, network) = (cluster.nodes.len(), &mut cluster.env.dice, &mut cluster.env.network);
@@ -44,9 +42,9 @@ fn degrade_node(cluster: &mut Cluster, node: usize) {
     cluster.env.trace(1, node, format_args!("== {fault}"));
 }
 
-fn inject_fault(cluster: &mut Cluster, may_wipe: &mut bool) {
+fn inject_fault(cluster: &mut Cluster, names: &[&str], may_wipe: &mut bool) {
     let dice = &mut cluster.env.dice;
-    let (any, name) = (dice.below(cluster.nodes.len()), dice.pick(&PERMANENT));
+    let (any, name) = (dice.below(cluster.nodes.len()), dice.pick(names));
     let (name, choice) = (dice.pick(&[name, name, META, ""]), dice.below(24));
     let node = cluster.current_leader(name).unwrap_or(any);
     match choice {
@@ -101,11 +99,13 @@ pub fn run(cluster: &mut Cluster) -> u64 {
     }
     let counts = [3, cluster.nodes.len(), 1, 2][..if has_r1 { 4 } else { 2 }].to_vec();
     cluster.form();
-    let (mut workload, mut may_wipe) = (Workload::new(cluster, counts), !has_r1);
-    let calm = cluster.env.dice.pick(&[6, 12, 30]);
-    for _ in 0..ACTIONS {
+    let dice = &mut cluster.env.dice;
+    let (names, actions) = if dice.one_in(32) { (ALL_STREAMS, 250) } else { (dice.pick(&SUBSETS), 70) };
+    let (mut workload, mut may_wipe) = (Workload::new(cluster, names, counts), !has_r1);
+    let calm = cluster.env.dice.pick(&[4, 8, 16]);
+    for _ in 0..actions {
         if cluster.env.dice.one_in(calm) {
-            inject_fault(cluster, &mut may_wipe);
+            inject_fault(cluster, names, &mut may_wipe);
         }
         workload.act(cluster);
         match cluster.env.dice.below(200) {
@@ -133,7 +133,7 @@ fn random_faults_break_no_promise_of_replication() {
         (runs, events, nanos) = (runs + 1, events + cluster.events, nanos + cluster.env.now);
     });
     println!("{runs} seeds: {answers} answers during faults, {events} events, {} s", nanos / SECOND);
-    assert!(runs < 20 || answers > runs * ACTIONS as u64 / 5, "too few requests succeed to test anything");
+    assert!(runs < 20 || answers > runs * 10, "too few requests succeed to test anything");
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn the_history_check_detects_disks_that_ignore_syncs() {
         cluster.nodes.iter_mut().for_each(|node| node.settings.sizes = Default::default());
         cluster.invariants.is_disabled = true;
         cluster.form();
-        let mut workload = Workload::new(&mut cluster, vec![3]);
+        let mut workload = Workload::new(&mut cluster, SUBSETS[0], vec![3]);
         cluster.pass(SECOND);
         cluster.nodes.iter_mut().for_each(|node| node.disk.lies.extend([Some(FileKind::Wal)]));
         (0..20).for_each(|_| workload.act(&mut cluster));

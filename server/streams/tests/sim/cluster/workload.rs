@@ -17,7 +17,9 @@ const QUEUE: &str = "Q";
 const NEW: &str = "N";
 const OLD: &str = "O";
 const CHURNED: &str = "X";
-pub const PERMANENT: [&str; 4] = [LOG, MIRROR, BUCKET, QUEUE];
+pub const ALL_STREAMS: &[&str] = &[LOG, MIRROR, BUCKET, QUEUE, NEW, OLD, CHURNED];
+/// A run with few streams is cheaper, and more of its requests race with each other.
+pub const SUBSETS: [&[&str]; 6] = [&[LOG], &[LOG, MIRROR], &[BUCKET], &[QUEUE], &[NEW, OLD], &[CHURNED]];
 
 const ACK_WAIT: u64 = 500 * MILLISECOND;
 const WRONG_SEQUENCE: u64 = 10071;
@@ -36,6 +38,7 @@ enum Pending {
 
 #[derive(Default)]
 pub struct Workload {
+    names: &'static [&'static str],
     configs: BTreeMap<&'static str, Value>,
     histories: BTreeMap<&'static str, History>,
     /// By inbox.
@@ -51,9 +54,9 @@ pub struct Workload {
 
 impl Workload {
     /// Updates choose among `replica_counts`.
-    pub fn new(cluster: &mut Cluster, replica_counts: Vec<usize>) -> Workload {
-        let mut workload = Workload { replica_counts, ..Workload::default() };
-        for name in [LOG, MIRROR, BUCKET, QUEUE, NEW, OLD, CHURNED] {
+    pub fn new(cluster: &mut Cluster, names: &'static [&str], replica_counts: Vec<usize>) -> Workload {
+        let mut workload = Workload { names, replica_counts, ..Workload::default() };
+        for &name in names {
             let dice = &mut cluster.env.dice;
             let mut config = match name {
                 MIRROR => json!({ "mirror": { "name": LOG } }),
@@ -74,8 +77,10 @@ impl Workload {
             }
             workload.configs.insert(name, stream_config(name, config));
         }
-        workload.created.extend(PERMANENT);
-        cluster.consume(QUEUE, json!({ "ack_wait": ACK_WAIT }));
+        workload.created.extend([LOG, MIRROR, BUCKET, QUEUE]);
+        if names.contains(&QUEUE) {
+            cluster.consume(QUEUE, json!({ "ack_wait": ACK_WAIT }));
+        }
         workload
     }
 
@@ -108,51 +113,49 @@ impl Workload {
     pub fn act(&mut self, cluster: &mut Cluster) {
         let dice = &mut cluster.env.dice;
         let node = dice.below(cluster.nodes.len());
-        let (name, pending, inbox) = match dice.below(100) {
-            0..20 => {
+        let name = dice.pick(self.names);
+        let (pending, inbox) = match (name, dice.below(100)) {
+            (_, 92..) | (NEW | CHURNED, 0..20) => return self.administer(cluster, node, name),
+            (MIRROR | OLD | CHURNED, _) => return drop(cluster.send(node, &format!("{name}.a"), "", "old")),
+            (BUCKET, 0..45) => {
                 let (subject, floor) = (format!("{BUCKET}.{}", dice.below(2)), self.history(BUCKET).floor());
                 let words = format!("{}.{BUCKET}", dice.pick(&["DIRECT.GET", "STREAM.MSG.GET"]));
                 let inbox = cluster.call(node, &words, json!({ "last_by_subj": subject }));
-                (BUCKET, Pending::Get { subject, floor }, inbox)
+                (Pending::Get { subject, floor }, inbox)
             }
-            20..28 => {
+            (QUEUE, 0..25) => {
                 let body = json!({ "batch": 1 + dice.below(3), "expires": 300 * MILLISECOND });
                 let inbox = cluster.call(node, &format!("CONSUMER.MSG.NEXT.{QUEUE}.C"), body);
-                (QUEUE, Pending::Pull { number: cluster.requests }, inbox)
+                (Pending::Pull { number: cluster.requests }, inbox)
             }
-            28..38 if !self.deliveries.is_empty() => {
+            (QUEUE, 25..55) if !self.deliveries.is_empty() => {
                 let delivery = self.deliveries.swap_remove(dice.below(self.deliveries.len()));
                 if dice.one_in(5) {
                     return drop(cluster.send(node, &delivery.reply, "", "-NAK"));
                 }
                 self.history(QUEUE).acks_sent.insert(delivery.sequence());
-                (QUEUE, Pending::Ack(delivery.sequence()), cluster.send(node, &delivery.reply, "", ""))
+                (Pending::Ack(delivery.sequence()), cluster.send(node, &delivery.reply, "", ""))
             }
-            38 if self.history(LOG).floor() > 4 => {
+            (LOG, 0..4) if self.history(LOG).floor() > 4 => {
                 let history = self.history(LOG);
                 let below = history.floor() / 2;
                 history.purge_sent = below;
                 let inbox = cluster.call(node, &format!("STREAM.PURGE.{LOG}"), json!({ "seq": below }));
-                (LOG, Pending::Purge(below), inbox)
+                (Pending::Purge(below), inbox)
             }
-            39..47 => return self.administer(cluster, node),
-            _ => {
-                let name = dice.pick(&[LOG, LOG, BUCKET, BUCKET, BUCKET, QUEUE, QUEUE, NEW]);
-                return drop(self.publish(cluster, node, name));
-            }
+            _ => return drop(self.publish(cluster, node, name)),
         };
         self.pending.insert(inbox, (name, pending));
     }
 
-    fn administer(&mut self, cluster: &mut Cluster, node: usize) {
+    fn administer(&mut self, cluster: &mut Cluster, node: usize, name: &'static str) {
         let dice = &mut cluster.env.dice;
-        let (verb, name) = match dice.below(12) {
-            0..3 => ("CREATE", dice.pick(&[NEW, CHURNED])),
-            3..5 => ("DELETE", dice.pick(&[OLD, CHURNED, CHURNED])),
-            5..8 => ("UPDATE", dice.pick(&[LOG, MIRROR, BUCKET, QUEUE, OLD, CHURNED])),
-            8 => ("LEADER.STEPDOWN", dice.pick(&PERMANENT)),
-            9 => ("PEER.REMOVE", dice.pick(&PERMANENT)),
-            10 => return drop(cluster.send(node, &format!("{CHURNED}.a"), "", "old")),
+        let verb = match (name, dice.below(12)) {
+            (NEW | CHURNED, 0..4) => "CREATE",
+            (OLD | CHURNED, 4..7) => "DELETE",
+            (_, 0..8) => "UPDATE",
+            (_, 8) => "PEER.REMOVE",
+            (_, 9 | 10) => "LEADER.STEPDOWN",
             _ => {
                 let words = dice.pick(&["$CLUSTER.STEPDOWN", "$CLUSTER.BALANCE", "STREAM.LIST"]);
                 return drop(cluster.call(node, words, json!({})));
@@ -245,7 +248,7 @@ impl Workload {
 
     /// Checks a healed cluster: streams are fully replicated, take writes, and match their histories.
     pub fn verify(&mut self, cluster: &mut Cluster) {
-        for name in [LOG, MIRROR, BUCKET, QUEUE, NEW, OLD, CHURNED] {
+        for &name in self.names {
             self.collect(cluster);
             if !Workload::await_replicas(cluster, name) {
                 assert!(!self.created.contains(name), "lost: the stream {name}");
@@ -263,8 +266,19 @@ impl Workload {
                 self.history(name).check(&cluster.messages(node, name));
             }
         }
-        self.verify_mirror(cluster);
-        self.drain_queue(cluster);
+        for &name in self.names {
+            match name {
+                MIRROR => self.verify_mirror(cluster),
+                QUEUE => self.drain_queue(cluster),
+                CHURNED => self.recreate(cluster),
+                _ => {}
+            }
+        }
+    }
+
+    fn recreate(&self, cluster: &mut Cluster) {
+        // Earlier requests for this name may still be waiting for a leader.
+        cluster.pass(2 * SECOND);
         let node = cluster.any_node();
         cluster.wait_for("a name to be reusable", |cluster| {
             let deletion = cluster.api(node, &format!("STREAM.DELETE.{CHURNED}"), json!({}));

@@ -57,7 +57,7 @@ pub fn each_seed(quick: u64, mut test: impl FnMut(u64)) {
     let fails = |&seed: &u64| {
         catch_unwind(AssertUnwindSafe(|| test(seed))).inspect_err(|_| println!("seed {seed} failed")).is_err()
     };
-    let failed: Vec<u64> = seeds::range(quick).filter(fails).take(10).collect();
+    let failed: Vec<u64> = seeds::range(quick).filter(fails).take(3).collect();
     assert!(failed.is_empty(), "to repeat a failure, set RINGBOLT_SEED to one of {failed:?}");
 }
 
@@ -180,14 +180,18 @@ impl Cluster {
         true
     }
 
-    fn deliver(&mut self, node: usize, channel: Channel) {
+    pub fn deliver(&mut self, node: usize, channel: Channel) {
         match (channel, self.env.network.pop(node, channel)) {
             (_, Event::Request(request)) => self.ingest(node, &request),
             (Channel::Notes { to, .. }, Event::Note(note)) => {
                 self.enter((node, to), |streams, host, clock| streams.note(&note, host, clock));
             }
             (Channel::Frames { node: from, shard, lane }, Event::Frame(id, frame)) => {
-                self.env.trace(3, node, format_args!("{channel:?}, {} bytes", frame.len()));
+                if self.env.trace_level >= 3 {
+                    for item in ringbolt_streams::sim::describe_frame(&frame).lines() {
+                        self.env.trace(3, node, format_args!("from n{from}: {item:.400}"));
+                    }
+                }
                 // Each link ends on one arbitrary shard.
                 let shard = (from as u16 + shard + lane as u16) % self.nodes[node].shards.len() as u16;
                 self.enter((node, shard), |streams, host, clock| streams.receive(id, &frame, host, clock));

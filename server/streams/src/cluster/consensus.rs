@@ -1,0 +1,401 @@
+//! Adapts the `raft` crate: seeded timeouts, our wire format, and messages that wait for the disk.
+
+use super::members::{Members, Point, ReplicaId};
+use super::network::ELECTION_TICKS;
+use super::tail::Tail;
+use super::wire::{Health, RaftMessage};
+use crate::store::flush::HardState;
+use raft::eraftpb::{self, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Entry, Message, MessageType};
+use raft::{RaftState, RawNode, StateRole};
+use std::collections::VecDeque;
+
+/// By [`RaftMessage::kind`].
+const KINDS: [MessageType; 9] = [
+    MessageType::MsgAppend,
+    MessageType::MsgAppendResponse,
+    MessageType::MsgHeartbeat,
+    MessageType::MsgHeartbeatResponse,
+    MessageType::MsgRequestPreVote,
+    MessageType::MsgRequestPreVoteResponse,
+    MessageType::MsgRequestVote,
+    MessageType::MsgRequestVoteResponse,
+    MessageType::MsgTimeoutNow,
+];
+/// The election timeout doubles with each term that finds no leader, as happens when syncs are slow.
+const DOUBLINGS_MAX: u64 = 4;
+/// A replica with this many unsynced steps ignores messages.
+const UNSYNCED_MAX: usize = 1024;
+const TAIL_ENTRIES_MAX: usize = 10_000;
+
+/// Where a replica makes Raft's state durable. Indexes are Raft's.
+pub trait Journal {
+    fn append(&mut self, point: Point, commands: &[u8]);
+    fn set_hard_state(&mut self, state: HardState);
+    /// The synced term and vote.
+    fn synced_vote(&self) -> (u64, u64);
+    fn has_synced(&self, index: u64) -> bool;
+}
+
+#[derive(Debug)]
+struct Unsynced {
+    number: u64,
+    vote: (u64, u64),
+    index: u64,
+    since: u64,
+    messages: Vec<Message>,
+}
+
+pub struct Consensus {
+    node: RawNode<Tail>,
+    pub members: Members,
+    unsynced: VecDeque<Unsynced>,
+    /// An order to take over, which waits until this replica may campaign.
+    takeover: Option<Message>,
+    /// The last term with a known leader.
+    led_term: u64,
+    ticks: u64,
+    /// The last round of reads that a quorum has confirmed.
+    pub confirmed_round: u64,
+}
+
+impl std::fmt::Debug for Consensus {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{:?} {:?} {:?}", self.node.raft.state, self.hard_state(), self.members)
+    }
+}
+
+impl RaftMessage<'_> {
+    fn is(&self, kind: MessageType) -> bool {
+        KINDS.get(usize::from(self.kind)) == Some(&kind)
+    }
+
+    pub fn is_append(&self) -> bool {
+        self.is(MessageType::MsgAppend)
+    }
+
+    pub fn is_heartbeat(&self) -> bool {
+        self.is(MessageType::MsgHeartbeat)
+    }
+
+    pub fn answers_heartbeat(&self) -> bool {
+        self.is(MessageType::MsgHeartbeatResponse)
+    }
+
+    pub fn is_campaign(&self) -> bool {
+        self.is(MessageType::MsgRequestPreVote) || self.is(MessageType::MsgRequestVote)
+    }
+}
+
+fn entry(index: u64, term: u64, commands: &[u8]) -> Entry {
+    Entry { term, index, data: commands.to_vec().into(), ..Entry::default() }
+}
+
+fn to_wire(message: &Message) -> Option<RaftMessage<'_>> {
+    Some(RaftMessage {
+        kind: KINDS.iter().position(|&kind| kind == message.msg_type)? as u8,
+        from: message.from,
+        to: message.to,
+        health: Health::Fit,
+        term: message.term,
+        log: Point { term: message.log_term, index: message.index },
+        commit: Point { term: message.commit_term, index: message.commit },
+        rejection: message.reject.then_some(message.reject_hint),
+        context: message.context[..].into(),
+        entries: message.entries.iter().map(|entry| (entry.term, entry.data[..].into())).collect(),
+    })
+}
+
+fn from_wire(message: &RaftMessage<'_>) -> Option<Message> {
+    let entries = message.entries.iter().zip(message.log.index.checked_add(1)?..u64::MAX);
+    Some(Message {
+        msg_type: *KINDS.get(usize::from(message.kind)).filter(|_| message.term > 0)?,
+        from: message.from,
+        to: message.to,
+        term: message.term,
+        log_term: message.log.term,
+        index: message.log.index,
+        commit_term: message.commit.term,
+        commit: message.commit.index,
+        reject: message.rejection.is_some(),
+        reject_hint: message.rejection.unwrap_or(0),
+        context: message.context.to_vec().into(),
+        entries: entries.map(|(&(term, commands), index)| entry(index, term, commands)).collect(),
+        ..Message::default()
+    })
+}
+
+impl Consensus {
+    /// `entries` follow `applied`. With `is_eager`, followers learn of each commit at once.
+    pub fn new<'a>(
+        (id, is_eager): (ReplicaId, bool),
+        members: Members,
+        state: HardState,
+        applied: Point,
+        entries: impl Iterator<Item = (u64, &'a [u8])>,
+    ) -> Consensus {
+        let [voters, voters_outgoing, learners] =
+            [&members.voters, &members.outgoing, &members.learners].map(|set| set.keys().copied().collect());
+        let (term, vote) = (state.term, state.vote).max((applied.term, 0));
+        let initial = RaftState {
+            hard_state: eraftpb::HardState { term, vote, commit: state.commit, ..Default::default() },
+            conf_state: ConfState { voters, voters_outgoing, learners, ..ConfState::default() },
+        };
+        let mut tail = Tail::new(initial, applied);
+        entries.zip(applied.index + 1..).for_each(|((term, commands), index)| tail.append(entry(index, term, commands)));
+        let config = raft::Config {
+            id,
+            applied: applied.index,
+            election_tick: ELECTION_TICKS,
+            max_election_tick: (2 * ELECTION_TICKS) << DOUBLINGS_MAX,
+            heartbeat_tick: 2,
+            max_size_per_msg: 256 << 10,
+            max_inflight_msgs: 32,
+            check_quorum: true,
+            pre_vote: true,
+            skip_bcast_commit: !is_eager,
+            ..raft::Config::default()
+        };
+        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        let node = RawNode::new(&config, tail, &logger).expect("the members are valid");
+        Consensus { node, members, unsynced: VecDeque::new(), takeover: None, led_term: term, ticks: 0, confirmed_round: 0 }
+    }
+
+    pub fn id(&self) -> ReplicaId {
+        self.node.raft.id
+    }
+
+    pub fn term(&self) -> u64 {
+        self.node.raft.term
+    }
+
+    pub fn hard_state(&self) -> HardState {
+        HardState { term: self.term(), vote: self.node.raft.vote, commit: self.commit() }
+    }
+
+    pub fn commit(&self) -> u64 {
+        self.node.raft.raft_log.committed
+    }
+
+    /// The term is 0 if the entry is not in the tail.
+    pub fn point(&self, index: u64) -> Point {
+        Point { term: self.node.raft.raft_log.term(index).unwrap_or(0), index }
+    }
+
+    pub fn last(&self) -> Point {
+        self.point(self.node.raft.raft_log.last_index())
+    }
+
+    pub fn leader(&self) -> Option<ReplicaId> {
+        Some(self.node.raft.leader_id).filter(|&leader| leader != 0)
+    }
+
+    pub fn is_leader(&self) -> bool {
+        self.node.raft.state == StateRole::Leader
+    }
+
+    pub fn takes_proposals(&self) -> bool {
+        self.is_leader() && self.node.raft.lead_transferee.is_none()
+    }
+
+    /// On the leader: the last entry that a member is known to have synced.
+    pub fn matched(&self, replica: ReplicaId) -> u64 {
+        self.node.raft.prs().get(replica).map_or(0, |progress| progress.matched)
+    }
+
+    pub fn is_behind_tail(&self, replica: ReplicaId) -> bool {
+        self.node.raft.prs().get(replica).is_some_and(|progress| progress.next_idx <= self.node.store().start.index)
+    }
+
+    pub fn tail_bytes(&self) -> usize {
+        self.node.store().bytes
+    }
+
+    pub fn unsynced_since(&self) -> Option<u64> {
+        self.unsynced.front().map(|step| step.since)
+    }
+
+    /// Commits up to an entry that is known to be committed. Returns whether this log has it.
+    pub fn learn_commit(&mut self, point: Point) -> bool {
+        let has_it = point.index <= self.commit() || point.term > 0 && self.point(point.index) == point;
+        if has_it {
+            self.node.raft.raft_log.commit_to(point.index);
+        }
+        has_it
+    }
+
+    /// Notes a message from the leader of this term or a later one.
+    pub fn follow(&mut self, term: u64, leader: ReplicaId) {
+        self.node.raft.become_follower(term, leader);
+    }
+
+    /// Counts the time in which a quiesced follower has not heard from its leader's node.
+    pub fn suspect_leader(&mut self) {
+        self.node.raft.election_elapsed = ELECTION_TICKS - 2;
+    }
+
+    pub fn step(&mut self, message: &RaftMessage<'_>) {
+        let Some(message) = from_wire(message).filter(|_| self.unsynced.len() < UNSYNCED_MAX) else { return };
+        match message.msg_type {
+            MessageType::MsgTimeoutNow => self.takeover = Some(message),
+            MessageType::MsgAppendResponse if message.index > self.last().index => {}
+            // Raft refuses only the responses of replicas that are no longer members.
+            _ => _ = self.node.step(message),
+        }
+        // Votes carry commit indexes, and the library cannot see a membership change among those entries.
+        let is_candidate = matches!(self.node.raft.state, StateRole::PreCandidate | StateRole::Candidate);
+        if is_candidate && self.node.raft.raft_log.applied < self.commit() {
+            self.follow(self.term(), 0);
+        }
+    }
+
+    /// Notes that a catch-up has given a member all entries up to `index`.
+    pub fn acknowledge(&mut self, from: ReplicaId, index: u64) {
+        let (msg_type, term) = (MessageType::MsgAppendResponse, self.term());
+        _ = self.node.step(Message { msg_type, from, term, index, ..Message::default() });
+    }
+
+    /// Membership changes take effect when they are applied, so a candidate must have applied all it can.
+    fn may_campaign(&self) -> bool {
+        self.node.raft.raft_log.applied == self.commit() && self.node.raft.raft_log.persisted == self.last().index && self.unsynced.is_empty()
+    }
+
+    /// Starts an election without a timeout, if this is the only voter or the leader has asked for one.
+    pub fn take_over(&mut self) {
+        if self.is_leader() || !self.may_campaign() {
+            return;
+        }
+        if let Some(order) = self.takeover.take() {
+            _ = self.node.step(order);
+        } else if self.members.has_quorum(|replica| replica == self.id()) {
+            _ = self.node.campaign();
+        }
+    }
+
+    pub fn tick(&mut self, is_eligible: bool, random: u64) {
+        self.ticks += 1;
+        if self.leader().is_some() {
+            self.led_term = self.term();
+        }
+        let may_campaign = is_eligible && self.may_campaign();
+        let raft = &mut self.node.raft;
+        if raft.state == StateRole::Leader {
+            // A leader waits twice as long as its followers before it steps down.
+            raft.election_elapsed = raft.election_elapsed.saturating_sub((self.ticks % 2) as usize);
+        } else if !may_campaign {
+            return raft.election_elapsed = (raft.election_elapsed + 1).min(ELECTION_TICKS);
+        }
+        // The library would draw the timeout from an unseeded generator. Drawing at each tick from the values
+        // that have not passed yet gives the same uniform distribution.
+        let least = ELECTION_TICKS << (raft.term - self.led_term).saturating_sub(1).min(DOUBLINGS_MAX);
+        let from = (raft.election_elapsed + 1).clamp(least, 2 * least - 1);
+        raft.set_randomized_election_timeout(from + random as usize % (2 * least - from));
+        self.node.tick();
+    }
+
+    pub fn propose(&mut self, commands: &[u8]) {
+        self.node.propose(Vec::new(), commands.to_vec()).expect("this leader takes proposals");
+    }
+
+    pub fn confirm_leadership(&mut self, round: u64) {
+        self.node.read_index(round.to_le_bytes().into());
+    }
+
+    pub fn transfer(&mut self, to: ReplicaId) {
+        self.node.transfer_leader(to);
+    }
+
+    /// Switches to an applied configuration. A follower may skip some, so all go through a joint one.
+    pub fn set_members(&mut self, members: &Members) {
+        if self.members.is_joint() {
+            self.leave_joint();
+        }
+        if members.is_joint() && members.outgoing != self.members.voters {
+            self.enter_joint(&Members { voters: members.outgoing.clone(), ..Members::default() });
+            self.leave_joint();
+        }
+        self.enter_joint(members);
+        if !members.is_joint() {
+            self.leave_joint();
+        }
+        // An outgoing voter can be elected and then commit its own removal. The library lets it lead on.
+        if self.is_leader() && !self.node.raft.promotable() {
+            self.follow(self.term(), 0);
+        }
+    }
+
+    fn enter_joint(&mut self, next: &Members) {
+        let change = |(node_id, _)| {
+            let change_type = match (next.voters.contains_key(&node_id), next.learners.contains_key(&node_id)) {
+                (true, _) => ConfChangeType::AddNode,
+                (_, true) => ConfChangeType::AddLearnerNode,
+                _ => ConfChangeType::RemoveNode,
+            };
+            ConfChangeSingle { change_type, node_id, ..ConfChangeSingle::default() }
+        };
+        let all: std::collections::BTreeMap<_, _> = self.members.all().chain(next.all()).collect();
+        let (transition, changes) = (ConfChangeTransition::Explicit, all.into_iter().map(change).collect());
+        self.node.apply_conf_change(&ConfChangeV2 { transition, changes, ..ConfChangeV2::default() }).expect("the members are valid");
+        self.members = next.clone();
+    }
+
+    fn leave_joint(&mut self) {
+        self.node.apply_conf_change(&ConfChangeV2::default()).expect("the configuration is joint");
+    }
+
+    /// Passes new state to the journal, and sends the messages whose state is synced.
+    pub fn exchange(&mut self, journal: &mut impl Journal, now: u64, mut send: impl FnMut(&Members, RaftMessage<'_>)) {
+        loop {
+            let is_synced = |step: &Unsynced| journal.synced_vote() >= step.vote && journal.has_synced(step.index);
+            let messages = if self.node.has_ready() {
+                self.take_ready(journal, now)
+            } else if self.unsynced.front().is_some_and(is_synced)
+                && let Some(step) = self.unsynced.pop_front()
+            {
+                self.node.on_persist_ready(step.number);
+                step.messages
+            } else {
+                return;
+            };
+            messages.iter().filter_map(to_wire).for_each(|message| send(&self.members, message));
+        }
+    }
+
+    /// Returns the messages that need not wait for the disk.
+    fn take_ready(&mut self, journal: &mut impl Journal, now: u64) -> Vec<Message> {
+        let (mut ready, state, index) = (self.node.ready(), self.hard_state(), self.last().index);
+        for entry in ready.take_entries() {
+            journal.append(Point { term: entry.term, index: entry.index }, &entry.data);
+            self.node.mut_store().append(entry);
+        }
+        journal.set_hard_state(state);
+        self.unsynced.iter_mut().rev().take_while(|step| step.index > index).for_each(|step| step.index = index);
+        if let Some(round) = ready.read_states().last().and_then(|read| read.request_ctx.first_chunk()) {
+            self.confirmed_round = u64::from_le_bytes(*round);
+        }
+        // A heartbeat's response promises nothing about the log, so a slow disk does not depose the leader.
+        let (vote, is_leader) = ((state.term, state.vote), self.is_leader());
+        let is_free = |message: &mut Message| {
+            journal.synced_vote() == vote && (is_leader || message.msg_type == MessageType::MsgHeartbeatResponse)
+        };
+        let mut messages = if is_leader { ready.take_messages() } else { ready.take_persisted_messages() };
+        let free = messages.extract_if(.., is_free).collect();
+        match self.unsynced.back_mut().filter(|last| (last.vote, last.index) == (vote, index) && messages.is_empty()) {
+            Some(last) => last.number = ready.number(),
+            None => self.unsynced.push_back(Unsynced { number: ready.number(), vote, index, since: now, messages }),
+        }
+        self.node.advance_append_async(ready);
+        free
+    }
+
+    pub fn set_applied(&mut self, index: u64) {
+        self.node.advance_apply_to(index.min(self.node.raft.raft_log.persisted));
+    }
+
+    /// Drops applied entries: those up to `unneeded`, and those up to `pinned` while the tail is too long.
+    pub fn compact(&mut self, unneeded: u64, pinned: u64, bytes_max: usize) {
+        let last = pinned.min(self.node.raft.raft_log.applied);
+        self.node.mut_store().drop_while(|tail| {
+            tail.start.index < last && (tail.start.index < unneeded || tail.bytes > bytes_max || tail.entries.len() > TAIL_ENTRIES_MAX)
+        });
+    }
+}

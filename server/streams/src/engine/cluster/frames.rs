@@ -1,0 +1,131 @@
+//! Dispatches frames from other nodes and notes from other shards, and runs the cluster's timers.
+
+use crate::cluster::members::{EPOCH_SHIFT, GroupId, METADATA};
+use crate::cluster::network::{ITEM_HEAD_BYTES, OUTPUT, View, take_item};
+use crate::cluster::wire::{Message, ReplicaMessage};
+use crate::content::Content;
+use crate::engine::state::Engine;
+use crate::host::{Address, Outgoing};
+use crate::node::NodeId;
+use crate::peer_message::{ClusterNote, Note};
+use crate::scheduler::earliest;
+use crate::turn::Turn;
+use std::collections::BTreeMap;
+
+impl Engine {
+    /// Handles the items of a frame that are for this shard, and passes on the others.
+    pub fn take_items(&mut self, from: NodeId, cluster: u64, mut items: &[u8], turn: &mut Turn<'_>) {
+        let (mut elsewhere, mut is_valid) = (BTreeMap::<u16, Vec<u8>>::new(), true);
+        while let Some((group, item)) = take_item(&mut items) {
+            turn.budget.charge_bytes(item.len());
+            match (group, self.cluster.home_shard(group)) {
+                (OUTPUT, _) => is_valid &= send_output(&item[ITEM_HEAD_BYTES..], turn).is_some(),
+                (..METADATA, _) => is_valid = false,
+                (_, shard) if shard != turn.common.shard => elsewhere.entry(shard).or_default().extend_from_slice(item),
+                _ => match postcard::from_bytes(&item[ITEM_HEAD_BYTES..]) {
+                    Ok(message) => self.take_message((from, cluster), group, message, turn),
+                    Err(_) => is_valid = false,
+                },
+            }
+        }
+        for (shard, items) in elsewhere {
+            Note::Cluster(ClusterNote::Items(from, cluster, items.into())).send(shard, turn);
+        }
+        turn.common.network.gauges.invalid_frames += u64::from(!is_valid || !items.is_empty());
+        self.settle_credit();
+    }
+
+    fn take_message(&mut self, (from, cluster): (NodeId, u64), group: GroupId, message: Message<'_>, turn: &mut Turn<'_>) {
+        let own = if turn.common.shard == 0 { self.cluster_id() } else { turn.common.network.view.cluster };
+        let invites = own == 0 && group == METADATA && matches!(message, Message::Replica(ReplicaMessage::CatchUp(_) | ReplicaMessage::Raft(_)));
+        let lacks_metadata = cluster == 0 && matches!(message, Message::Replica(ReplicaMessage::Unable(..) | ReplicaMessage::Refusal(_)));
+        match message {
+            _ if turn.common.is_stopping || from == turn.common.network.node => {}
+            Message::Beat(beat) => self.hear_beat(from, cluster, *beat, turn),
+            _ if cluster != own && !invites && !lacks_metadata => {}
+            Message::Gossip(packet) => self.cluster.nodes.detector.iter_mut().for_each(|own| own.receive(packet, turn)),
+            Message::Usage(accounts) => _ = self.cluster.nodes.usage.insert(from, accounts),
+            Message::Survey(survey) if survey.origin == turn.common.network.node => self.answer_survey(*survey, turn),
+            Message::Survey(survey) => Note::Survey(*survey).send_round(turn),
+            Message::Balance => Note::Cluster(ClusterNote::Balance).send_round(turn),
+            Message::Conflict(why) => self.report_conflict(group, why, turn),
+            Message::Replica(message) => self.hear_replica(from, group, message, turn),
+            message => self.hear_routing(from, group, message, turn),
+        }
+    }
+
+    pub fn hear_cluster_note(&mut self, note: ClusterNote, turn: &mut Turn<'_>) {
+        match note {
+            ClusterNote::Items(from, cluster, items) => return self.take_items(from, cluster, &items, turn),
+            ClusterNote::Route(group, request) => return self.route_encoded(group, &request, turn),
+            ClusterNote::View(view) => return self.set_view(view, turn),
+            ClusterNote::Counts(shard, counts) => { self.cluster.nodes.counts.insert(shard, counts); return; }
+            ClusterNote::Recover(group, call) => return self.recover(group, &call, turn),
+            ClusterNote::Conflict(group, why) => return self.report_conflict(group, &why, turn),
+            ClusterNote::Record(group, ref record, ref listing) => self.take_record(group, record, listing.as_deref(), turn),
+            ClusterNote::Applied(sequence) => self.take_applied(sequence, turn),
+            ClusterNote::Usage(ref accounts) => self.usage.on_other_nodes.clone_from(accounts),
+            ClusterNote::Balance => {
+                for (&id, (stream, _)) in &mut self.streams {
+                    if stream.replicator(turn).is_some_and(|mut own| own.return_to_preferred(true, turn)) {
+                        self.agenda.wake(id);
+                    }
+                }
+            }
+        }
+        if let Some(next) = turn.common.shard.checked_sub(1) {
+            Note::Cluster(note).send(next, turn);
+        }
+    }
+
+    pub(super) fn set_view(&mut self, view: View, turn: &mut Turn<'_>) {
+        turn.common.network.view = view;
+        turn.budget.charge(self.streams.len());
+        for (&id, (stream, _)) in &mut self.streams {
+            self.agenda.wake(id);
+            // Replicas that a forced recovery has left behind may have come back.
+            let cluster = stream.clustered();
+            if let Some(tenure) = cluster.tenure.filter(|_| cluster.term() >> EPOCH_SHIFT > 0) {
+                Message::Leads { term: cluster.term(), tenure }.broadcast(cluster.id, turn);
+            }
+        }
+        for (&group, route) in self.cluster.routes.iter_mut().filter(|(group, route)| !route.is_idle() || **group == METADATA) {
+            route.locate_at = 0;
+            self.cluster.busy_routes.wake(group);
+        }
+    }
+
+    /// Runs after the streams have had their turns. Returns when there is more to do.
+    pub fn work_cluster(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        let (now, steps, mut due) = (turn.clock.now, turn.common.turn_steps, None);
+        if turn.common.shard == 0 {
+            let beats = self.watch_nodes(turn);
+let reads = turn.share(steps, |turn| self.read_metadata(turn)).or(self.cluster.nodes.is_view_stale.then_some(0));
+            due = earliest([reads, Some(beats), turn.share(steps, |turn| self.work_controller(turn))]);
+        }
+        turn.share(steps, |turn| {
+            while !turn.budget.is_spent() && let Some(group) = self.cluster.busy_routes.next(now) {
+                match self.work_route(group, turn) {
+                    None => self.cluster.busy_routes.forget(group),
+                    due => self.cluster.busy_routes.wake_at(group, due, now),
+                }
+                turn.budget.charge(4);
+            }
+        });
+        self.settle_credit();
+        self.answer_probes(turn);
+        let counts = [turn.common.network.gauges.leaders, turn.common.network.gauges.replicas];
+        if std::mem::replace(&mut self.cluster.told_counts, counts) != counts {
+            Note::Cluster(ClusterNote::Counts(turn.common.shard, counts)).send(0, turn);
+        }
+        turn.common.network.flush(turn.host);
+        earliest([due, self.cluster.busy_routes.due()])
+    }
+}
+
+fn send_output(bytes: &[u8], turn: &mut Turn<'_>) -> Option<()> {
+    let (to, message, content): (Address<'_>, Outgoing<'_>, Content<'_>) = postcard::from_bytes(bytes).ok()?;
+    let own_bytes = if let Content::Stored { own_header_bytes, .. } = content { own_header_bytes } else { 0 };
+    let is_sound = to.asker?.shard < turn.common.shards && (own_bytes..=message.whole.len()).contains(&message.header_bytes);
+    is_sound.then(|| turn.send(to, message, content))
+}

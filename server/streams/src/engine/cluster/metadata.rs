@@ -1,0 +1,105 @@
+//! Reads this node's copy of the metadata stream, and passes its records to all shards.
+
+use crate::cluster::members::{GroupId, METADATA};
+use crate::cluster::records::{MetadataRecord, Phase, StreamRecord};
+use crate::engine::cluster_state::{METADATA_ID, Metadata, key_of};
+use crate::engine::state::Engine;
+use crate::index::messages::Unread;
+use crate::json;
+use crate::peer_message::{ClusterNote, Listing, Note};
+use crate::stream::state::Stream;
+use crate::turn::Turn;
+use std::task::{Poll, ready};
+
+impl Engine {
+    pub(super) fn metadata_stream(&self) -> Option<&Stream> {
+        self.streams.get(&METADATA_ID).map(|(stream, _)| &**stream).filter(|stream| stream.group().is_some())
+    }
+
+    /// 0 if this node is in no cluster.
+    pub(super) fn cluster_id(&self) -> u64 {
+        self.metadata_stream().map_or(0, |stream| stream.machine.birth.seed)
+    }
+
+    pub(super) fn listing_of(&self, group: GroupId, record: &StreamRecord) -> Listing {
+        Listing { key: key_of(group), ..Listing::new(self.cluster.home(group), &record.account, &record.config()) }
+    }
+
+    /// Reads one turn's worth of records, once all shards have the earlier ones. Returns when to continue.
+    pub(super) fn read_metadata(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        let (before, applied) = (self.cluster.metadata.read, self.cluster.metadata.applied);
+        let Some(stream) = self.metadata_stream() else {
+            if before > 0 {
+                (self.cluster.metadata, self.cluster.nodes.is_view_stale) = (Metadata::default(), true);
+                Note::Cluster(ClusterNote::Applied(0)).send_round(turn);
+            }
+            return None;
+        };
+        let (own, last) = (&stream.machine.replication, stream.machine.counters.last);
+        // A repair may have left gaps. A volume that is only read-only still has a true prefix.
+        if before > applied || own.is_partial() || own.is_lossy && !stream.is_read_only {
+            return None;
+        }
+        if before >= last {
+            self.cluster.nodes.is_view_stale |= last > 0 && !std::mem::replace(&mut self.cluster.metadata.is_loaded, true);
+            return None;
+        }
+        while self.cluster.metadata.read < last && !turn.budget.is_spent() && self.read_record(turn).is_ready() {}
+        let pager = &mut self.streams.get_mut(&METADATA_ID)?.0.machine.messages.pager;
+        pager.take_requests().into_iter().for_each(|load| self.reads.push(METADATA_ID, load));
+        if self.cluster.metadata.read > before {
+            Note::Cluster(ClusterNote::Applied(self.cluster.metadata.read)).send_round(turn);
+        }
+        pager.damaged.map(|_| self.agenda.wake(METADATA_ID)).and(Some(0))
+    }
+
+    fn read_record(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
+        let machine = &mut self.streams.get_mut(&METADATA_ID).expect("the metadata exists").0.machine;
+        let sequence = ready!(machine.messages.at_least(self.cluster.metadata.read + 1)).map_or(machine.counters.last, |own| own.sequence);
+        let record = match machine.messages.read(sequence, true) {
+            Ok(message) => postcard::from_bytes(message.whole).ok(),
+            Err(Unread::Cold | Unread::Failing) => return Poll::Pending,
+            Err(Unread::Absent | Unread::Lost) => None,
+        };
+        let metadata = &mut self.cluster.metadata;
+        metadata.read = sequence;
+        match record {
+            Some(MetadataRecord::Node(node, record)) => {
+                metadata.nodes.insert(node, record);
+                self.cluster.nodes.is_view_stale = true;
+                self.cluster.controller.iter_mut().for_each(|controller| controller.needs_sweep = true);
+            }
+            Some(MetadataRecord::Stream(group, record)) if group > METADATA => {
+                turn.budget.charge(json::steps(record.assignment.config.len()));
+                let before = metadata.streams.insert(group, record.clone());
+                for (record, sign) in before.iter().map(|before| (before, -1)).chain([(&record, 1)]) {
+                    record.assignment.targets.all().for_each(|node| metadata.assigned.entry(node).or_default().count(node, record, sign));
+                }
+                metadata.tombstones.extend((record.phase == Phase::Deleted).then_some((sequence, group)));
+                let listing = (record.phase == Phase::Active).then(|| Box::new(self.listing_of(group, &record)));
+                Note::Cluster(ClusterNote::Record(group, Box::new(record), listing)).send_round(turn);
+            }
+            _ => {}
+        }
+        Poll::Ready(())
+    }
+
+    pub(super) fn take_applied(&mut self, sequence: u64, turn: &mut Turn<'_>) {
+        if sequence == 0 {
+            // Streams must not take the missing listings for deleted mirrors.
+            self.cluster.records.clear();
+            for (&id, (stream, _)) in &mut self.streams {
+                stream.forget_record(turn);
+                self.agenda.wake(id);
+            }
+            for listing in self.directory.after("", "").cloned().collect::<Vec<Listing>>() {
+                self.relist(&listing.account, &listing.name, None, turn);
+            }
+        }
+        if turn.common.shard == 0 && sequence <= self.cluster.metadata.read {
+            self.cluster.metadata.applied = sequence;
+            self.cluster.controller.iter_mut().for_each(|controller| controller.is_stirred = true);
+            self.send_beats(turn);
+        }
+    }
+}

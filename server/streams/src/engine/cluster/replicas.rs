@@ -1,0 +1,175 @@
+//! Creates this shard's replicas, passes them their records and messages, and counts them.
+
+use crate::cluster::members::{GroupId, METADATA};
+use crate::cluster::records::{Phase, StreamRecord};
+use crate::cluster::wire::{CatchUp, CatchUpStep, Health, ReplicaMessage, Request};
+use crate::engine::cluster_state::key_of;
+use crate::engine::state::Engine;
+use crate::error::{Result, SERVER_FULL, TOO_MANY};
+use crate::host::StreamId;
+use crate::machine::command::{Birth, Command};
+use crate::machine::state::Machine;
+use crate::node::NodeId;
+use crate::peer_message::Listing;
+use crate::store::flush::HardState;
+use crate::store::frame;
+use crate::store::replica::Replica;
+use crate::stream::clustered::Clustered;
+use crate::stream::log::Waiter;
+use crate::stream::replica::state::{Group, put_local};
+use crate::stream::state::Stream;
+use crate::turn::Turn;
+use std::sync::Arc;
+
+const EARLY_CATCH_UPS_MAX: usize = 256;
+
+impl Engine {
+    /// Adds a stream that was recovered or is about to be created.
+    pub fn add_to_cluster(&mut self, mut stream: Box<Stream>, stored: Option<Replica>) {
+        let (id, mut group) = (self.cluster.group_of(stream.id), None);
+        stream.log.uses_reserve = id == METADATA;
+        if let Some(base) = stream.machine.replication.base {
+            stream.log.follow(stored.unwrap_or_default());
+            group = Some(Box::new(Group::resume(id, base, &stream.machine, &stream.log)));
+        }
+        stream.machine.replication.is_lossy |= stream.is_on_disk() && self.volumes[&stream.id.volume].has_failed;
+        let record = self.cluster.records.get(&id).cloned();
+        (stream.key, stream.cluster) = (key_of(id), Some(Box::new(Clustered { id, record, group, ..Clustered::default() })));
+        self.add(stream);
+    }
+
+    /// Adds an empty stream, whose log the caller starts.
+    pub(super) fn create_replica(&mut self, group: GroupId, (birth, config): (Birth, &str), is_replicated: bool, turn: &mut Turn<'_>) -> Result<StreamId> {
+        let (id, machine) = (self.cluster.home(group), Machine::new(birth, config, turn.common.settings.sizes.chunk_bytes));
+        SERVER_FULL.when(group != METADATA && self.memory_for(&machine.birth.account, turn).0 == 0)?;
+        // An earlier replica had the same id.
+        TOO_MANY.when(self.streams.contains_key(&id) || self.reads.in_flight.iter().any(|(_, (read, _))| read.stream == id))?;
+        self.reads.retries.retain(|(_, read)| read.stream != id);
+        self.volume(id.volume).witnesses.retain(|witness| witness.0 != id.number);
+        let settings = &turn.common.settings;
+        let stream = Stream::new(id, if is_replicated { machine.on_disk() } else { machine }, settings.sizes, &settings.domain);
+        if stream.is_on_disk() {
+            self.volume(id.volume).takes_messages()?;
+        }
+        self.add_to_cluster(stream, None);
+        self.find_copiers(id);
+        Ok(id)
+    }
+
+    pub(super) fn take_record(&mut self, group: GroupId, record: &StreamRecord, listing: Option<&Listing>, turn: &mut Turn<'_>) {
+        let listed = self.directory.get(&record.account, &record.name);
+        if listed != listing && (listing.is_some() || listed.is_some_and(|listed| listed.key.number == group)) {
+            self.relist(&record.account, &record.name, listing, turn);
+        }
+        if self.cluster.home_shard(group) != turn.common.shard {
+            return;
+        }
+        let (id, record) = (self.cluster.home(group), Arc::new(record.clone()));
+        let (before, early) = (self.cluster.records.remove(&group), self.cluster.early_catch_ups.remove(&group));
+        if record.phase == Phase::Deleted {
+            self.cluster.busy_routes.wake(group);
+            _ = self.rouse(id, |stream| stream.discard(true, turn)); return;
+        }
+        self.cluster.records.insert(group, record.clone());
+        let exists = self.rouse(id, |stream| stream.clustered().record = Some(record.clone())).is_some();
+        let is_founder = record.founder == Some(turn.common.network.view.boot);
+        if !exists && is_founder && before.is_none_or(|before| before.founder != record.founder) {
+            self.found(group, &record, turn);
+        }
+        if let Some((from, bytes)) = early {
+            self.hear_replica(from, group, postcard::from_bytes(&bytes).expect("this node has encoded it"), turn);
+        }
+    }
+
+    fn found(&mut self, group: GroupId, record: &StreamRecord, turn: &mut Turn<'_>) {
+        let (config, leader) = (&record.assignment.config, turn.common.network.node);
+        let birth = Birth { account: record.account.clone(), created: turn.clock.unix, seed: turn.random() };
+        match self.create_replica(group, (birth.clone(), config), record.assignment.targets.voters.len() > 1, turn) {
+            Ok(id) => _ = self.rouse(id, |stream| stream.log.propose(turn.clock.unix, &Command::Create(birth, config), Waiter::Nobody)),
+            Err(error) => Request::Prepared { group, leader, ticket: 0, result: Err(error) }.submit(METADATA, turn),
+        }
+    }
+
+    pub(super) fn hear_replica(&mut self, from: NodeId, group: GroupId, message: ReplicaMessage<'_>, turn: &mut Turn<'_>) {
+        let id = self.cluster.home(group);
+        match &message {
+            _ if self.streams.contains_key(&id) => {}
+            ReplicaMessage::Raft(message) => return ReplicaMessage::Unable(message.to, Health::Missing).send(from, group, turn),
+            ReplicaMessage::CatchUp(step) => {
+                let record = self.cluster.records.get(&group);
+                if group != METADATA && !record.is_some_and(|own| own.assignment.targets.contains(turn.common.network.node)) {
+                    let early = &mut self.cluster.early_catch_ups;
+                    (early.len() >= EARLY_CATCH_UPS_MAX).then(|| early.pop_first());
+                    return early.extend(matches!(step.step, CatchUpStep::Begin(..)).then(|| (group, (from, frame::encode(&message)))));
+                }
+                if self.create_follower(group, step, turn).is_none() {
+                    return ReplicaMessage::Refusal(step.ticket).send(from, group, turn);
+                }
+            }
+            _ => return,
+        }
+        self.measure_room(id, turn);
+        self.rouse(id, |stream| stream.hear_replica(from, message, turn));
+    }
+
+    fn create_follower(&mut self, group: GroupId, first: &CatchUp<'_>, turn: &mut Turn<'_>) -> Option<()> {
+        let CatchUpStep::Begin(birth, config) = &first.step else { return None };
+        let (create, mut commands) = (Command::Create(birth.clone(), config), Vec::new());
+        (create.is_well_formed() && first.members.is_valid()).then(|| put_local(create, &mut commands))?;
+        let id = self.create_replica(group, (birth.clone(), config), true, turn).ok()?;
+        self.cluster.nodes.is_view_stale |= group == METADATA;
+        self.rouse(id, |stream| {
+            stream.log.follow(Replica::default());
+            stream.log.set_hard_state(HardState { term: first.term, ..HardState::default() });
+            let base = (turn.random() | 1, first.point, true);
+            let group = Group::rebase(group, base, first.members.clone(), commands, &mut stream.log);
+            stream.clustered().group = Some(Box::new(group));
+        })
+    }
+
+    /// Tells a replica whether it can take more entries.
+    pub fn measure_room(&mut self, id: StreamId, turn: &Turn<'_>) {
+        let is_backlogged = self.is_behind_disk(id, turn.common);
+        let lacks_room = self.retained_bytes() > turn.common.retained_bytes_max() || self.volumes.get(&id.volume).is_some_and(|own| own.is_full);
+        if let Some((stream, _)) = self.streams.get_mut(&id) {
+            (stream.clustered().is_backlogged, stream.clustered().lacks_room) = (is_backlogged, lacks_room);
+        }
+    }
+
+    /// Follows each turn of a stream.
+    pub fn after_turn(&mut self, id: StreamId, turn: &mut Turn<'_>) {
+        self.release_reads(id, turn);
+        let (Some((stream, _)), network) = (self.streams.get_mut(&id), &mut turn.common.network) else { return };
+        let (group, key, is_serving) = (stream.group(), stream.key.number, stream.is_serving());
+        let is_current = |node: &&NodeId| group.is_none_or(|group| group.has_current_voter(**node, &network.view));
+        let current = || stream.machine.replication.targets.voters.iter().filter(is_current).count() as i64;
+        let [replicas, leaders, leaderless, quiesced, partial, short] = [
+            !stream.machine.is_deleted,
+            is_serving,
+            group.is_some_and(|group| group.consensus.leader().is_none() && !group.base.is_partial),
+            group.is_some_and(|group| group.quiesced.is_some()),
+            group.is_some_and(|group| group.base.is_partial),
+            is_serving && current() < stream.machine.config.num_replicas,
+        ].map(|flag| u64::from(flag && key != METADATA));
+        let now = [replicas, leaders, leaderless, quiesced, partial, short, group.map_or(0, |own| own.consensus.tail_bytes() as u64)];
+        let (before, all) = (std::mem::replace(&mut stream.clustered().counted, now), &mut network.gauges);
+        let sums = [&mut all.replicas, &mut all.leaders, &mut all.leaderless, &mut all.quiesced, &mut all.catching_up, &mut all.under_replicated];
+        sums.into_iter().enumerate().for_each(|(place, sum)| *sum = *sum + now[place] - before[place]);
+        network.tail_bytes = network.tail_bytes + now[6] as usize - before[6] as usize;
+        if let Some(route) = self.cluster.routes.get_mut(&key).filter(|_| is_serving) {
+            route.leader = None;
+            if !route.is_idle() {
+                self.cluster.busy_routes.wake(key);
+            }
+        }
+    }
+
+    pub(super) fn report_conflict(&mut self, group: GroupId, why: &str, turn: &mut Turn<'_>) {
+        if let Some((stream, _)) = self.streams.get_mut(&self.cluster.home(group))
+            && !std::mem::replace(&mut stream.clustered().has_conflict, true)
+        {
+            let (name, account) = (&stream.machine.config.name, stream.account());
+            turn.host.log(true, format_args!("stream {name:?} of account {account:?} stays offline until this conflict ends: {why:?}"));
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! What an engine has only in a cluster.
+
+use crate::cluster::route::Route;
+use crate::api::requests::Call;
+use crate::cluster::detector::Detector;
+use crate::cluster::members::{GroupId, METADATA};
+use crate::cluster::peers::Peer;
+use crate::cluster::placement::Assigned;
+use crate::cluster::records::{NodeRecord, StreamRecord};
+use crate::host::StreamId;
+use crate::node::{NodeId, NodeLoad};
+use crate::scheduler::Agenda;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+pub const METADATA_ID: StreamId = StreamId { volume: 0, number: METADATA };
+#[derive(Debug, Default)]
+pub struct Nodes {
+    pub linked: Vec<NodeId>,
+    pub have_all_routes_answered: bool,
+    pub load: NodeLoad,
+    /// Including this node.
+    pub peers: BTreeMap<NodeId, Peer>,
+    pub detector: Option<Detector>,
+    pub started_at: u64,
+    pub beat_at: u64,
+    pub check_at: u64,
+    /// For how many heartbeats all have agreed that this node forms the cluster.
+    pub agreed_beats: u32,
+    pub orphaned_beats: u32,
+    pub is_view_stale: bool,
+    pub usage: BTreeMap<NodeId, Vec<(String, [u64; 2])>>,
+    pub counts: BTreeMap<u16, [u64; 2]>,
+}
+
+/// This node's copy of the metadata.
+#[derive(Debug, Default)]
+pub struct Metadata {
+    /// The last sequence that was read, and the last that all shards know.
+    pub read: u64,
+    pub applied: u64,
+    pub is_loaded: bool,
+    pub nodes: BTreeMap<NodeId, NodeRecord>,
+    pub streams: BTreeMap<GroupId, StreamRecord>,
+    pub assigned: BTreeMap<NodeId, Assigned>,
+    /// Sequences and groups.
+    pub tombstones: VecDeque<(u64, GroupId)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stage {
+    /// Not enough nodes are available yet.
+    Placing,
+    /// The stream is being created, or is checking an update, under this ticket.
+    Preparing(u64),
+    /// The record with this sequence is on its way to all nodes.
+    Publishing(u64),
+}
+
+/// A create, update, delete, adoption or removal that is under way.
+#[derive(Debug)]
+pub struct Change {
+    pub call: Call,
+    pub group: GroupId,
+    pub stage: Stage,
+    pub deadline: u64,
+}
+
+/// It exists for one tenure of the metadata leader.
+#[derive(Debug, Default)]
+pub struct Controller {
+    pub tenure: u64,
+    /// The sequences of the last proposed record, and of the last about a node.
+    pub written: u64,
+    pub node_written: u64,
+    /// Proposed records that were not read back yet, with their sequences.
+    pub proposed: BTreeMap<GroupId, (u64, StreamRecord)>,
+    pub changes: Vec<Change>,
+    /// The next stream to compare with the nodes, and whether they have changed since that pass began.
+    pub sweep: Option<GroupId>,
+    pub needs_sweep: bool,
+    pub is_stirred: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct ClusterState {
+    pub shards: u16,
+    /// Where the replicas were found at the start, and the groups of streams that a standalone server created.
+    pub homes: BTreeMap<GroupId, StreamId>,
+    pub adopted: BTreeMap<StreamId, GroupId>,
+    /// Of the groups whose home is this shard.
+    pub records: BTreeMap<GroupId, Arc<StreamRecord>>,
+    pub routes: BTreeMap<GroupId, Route>,
+    pub busy_routes: Agenda<GroupId>,
+    /// Probes that wait for a backlogged stream: the tenure and the bytes.
+    pub probes: BTreeMap<(GroupId, NodeId), (u64, usize)>,
+    /// First steps of catch-ups that have overtaken their records.
+    pub early_catch_ups: BTreeMap<GroupId, (NodeId, Vec<u8>)>,
+    pub told_counts: [u64; 2],
+    pub reply: String,
+    /// These three are used only on shard 0.
+    pub nodes: Nodes,
+    pub metadata: Metadata,
+    pub controller: Option<Controller>,
+}
+
+impl ClusterState {
+    /// A group's id on this node, whether or not the node has a replica.
+    pub fn home(&self, group: GroupId) -> StreamId {
+        let volume = (group.wrapping_sub(METADATA) % u64::from(self.shards)) as u16;
+        self.homes.get(&group).copied().unwrap_or(StreamId { volume, number: group })
+    }
+
+    pub fn home_shard(&self, group: GroupId) -> u16 {
+        self.home(group).shard(self.shards)
+    }
+
+    pub fn group_of(&self, id: StreamId) -> GroupId {
+        self.adopted.get(&id).copied().unwrap_or(id.number)
+    }
+}
+
+/// The id by which mirrors and sources are known on all nodes.
+pub fn key_of(group: GroupId) -> StreamId {
+    StreamId { volume: 0, number: group }
+}

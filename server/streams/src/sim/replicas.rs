@@ -1,0 +1,55 @@
+//! Lets tests look at replicas and at the frames between them.
+
+use crate::cluster::network::{ITEM_HEAD_BYTES, OUTPUT, open_frame, take_item};
+use crate::cluster::wire::Message;
+use crate::engine::Streams;
+use crate::host::StreamId;
+use crate::node::NodeId;
+
+/// Indexes are Raft's.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ReplicaView {
+    pub group: u64,
+    pub replica: u64,
+    /// As synced.
+    pub term: u64,
+    pub vote: u64,
+    pub applied: u64,
+    pub commit: u64,
+    pub last: u64,
+    pub is_leader: bool,
+    /// Its state is not that of `applied`: it is being caught up, or was damaged.
+    pub is_partial: bool,
+    pub is_applying: bool,
+    pub is_quiesced: bool,
+    pub voters: Vec<NodeId>,
+}
+
+pub fn replica(streams: &Streams, id: StreamId) -> Option<ReplicaView> {
+    let (stream, _) = streams.engine.streams.get(&id)?;
+    let (group, machine, synced) = (stream.group()?, &stream.machine, stream.log.written_hard_state());
+    Some(ReplicaView {
+        group: group.id,
+        replica: group.base.replica,
+        term: synced.term,
+        vote: synced.vote,
+        applied: group.base.to_raft(machine.counters.index),
+        commit: group.consensus.commit(),
+        last: group.consensus.last().index,
+        is_leader: group.is_leader() && synced.term == group.consensus.term(),
+        is_partial: group.base.is_partial || machine.counters.index < group.base.local_index || machine.replication.is_lossy,
+        is_applying: stream.is_applying,
+        is_quiesced: group.quiesced.is_some(),
+        voters: group.consensus.members.voters.values().copied().collect(),
+    })
+}
+
+/// A line per item.
+pub fn describe_frame(frame: &[u8]) -> String {
+    let mut items = open_frame(frame).unwrap_or_default().1;
+    let describe = |(group, item): (u64, &[u8])| match postcard::from_bytes::<Message<'_>>(&item[ITEM_HEAD_BYTES..]) {
+        Ok(message) if group != OUTPUT => format!("{group:x} {message:?}\n"),
+        _ => format!("{group:x} {} bytes\n", item.len()),
+    };
+    std::iter::from_fn(|| take_item(&mut items)).map(describe).collect()
+}

@@ -1,0 +1,45 @@
+//! What a stream has only in a cluster.
+
+use super::replica::state::Group;
+use crate::api::requests::Call;
+use crate::cluster::members::GroupId;
+use crate::cluster::records::StreamRecord;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+#[derive(Debug, Default)]
+pub struct Clustered {
+    pub id: GroupId,
+    /// As this node's metadata has it.
+    pub record: Option<Arc<StreamRecord>>,
+    /// `None` while the stream has one replica and has never had more.
+    pub group: Option<Box<Group>>,
+    /// Set while this node serves the stream.
+    pub tenure: Option<u64>,
+    pub proposed_revision: u64,
+    /// Encoded requests that wait until a quorum has confirmed this leader in that round.
+    pub reads: VecDeque<(u64, Vec<u8>)>,
+    pub reads_bytes: usize,
+    /// Calls that wait for a revision, with their deadlines.
+    pub early_calls: Vec<(Call, u64, u64)>,
+    /// When to report to the metadata leader next.
+    pub report_at: u64,
+    pub has_conflict: bool,
+    pub is_discarded: bool,
+    /// As the engine found before the stream's turn or message.
+    pub lacks_room: bool,
+    pub is_backlogged: bool,
+    /// What the gauges last counted of this stream.
+    pub counted: [u64; 7],
+}
+
+impl Clustered {
+    /// Whether this node decides for the stream, though it may not serve it yet.
+    pub fn leads(&self) -> bool {
+        !self.is_discarded && self.group.as_ref().is_none_or(|group| group.is_leader())
+    }
+
+    pub fn term(&self) -> u64 {
+        self.group.as_ref().map_or(0, |group| group.consensus.term())
+    }
+}

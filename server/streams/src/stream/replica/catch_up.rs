@@ -1,0 +1,210 @@
+//! Brings a replica up to date that is new or behind the tail, by sending only what it lacks.
+//!
+//! The replica changes in place. That is safe because it lacks a committed entry, and so cannot be elected.
+
+use super::state::{Group, IncomingCatchUp, OutgoingCatchUp, Pin, Replicator, put_local};
+use crate::budget::Budget;
+use crate::cluster::members::Assignment;
+use crate::cluster::wire::{CatchUp, CatchUpStep, Health, Receipt, ReplicaMessage};
+use crate::machine::command::{self, ClusterCommand, Command};
+use crate::machine::export::Exporter;
+use crate::machine::state::{Machine, Removals};
+use crate::node::NodeId;
+use crate::time::SECOND;
+use crate::turn::Turn;
+use std::task::{Poll, ready};
+
+/// The time for one step. It doubles with each failure in a row, and grows by a second per megabyte.
+const STEP_NANOS: u64 = SECOND;
+const DOUBLINGS_MAX: u32 = 4;
+const RETRY_NANOS: u64 = SECOND / 4;
+const PIN_NANOS: u64 = 5 * SECOND;
+const GAPS_MAX: usize = 4096;
+
+impl OutgoingCatchUp {
+    /// Collects one step: the removals among the replica's messages first, then snapshot records.
+    fn collect(&mut self, machine: &mut Machine, is_applying: bool, bytes_max: usize, budget: &mut Budget) -> Poll<()> {
+        // The exporter reports removals from the front.
+        let has_gaps = machine.first() + machine.messages.count < machine.end();
+        self.unchecked.start = if has_gaps { self.unchecked.start.max(machine.first()) } else { self.unchecked.end };
+        while !self.unchecked.is_empty() && self.gaps.len() < GAPS_MAX {
+            ready!(budget.take(1));
+            let (start, end) = (self.unchecked.start, self.unchecked.end);
+            let next = ready!(machine.messages.at_least(start)).map_or(end, |entry| entry.sequence.min(end));
+            self.gaps.extend((start < next).then_some(start..next));
+            self.unchecked.start = next + 1;
+        }
+        let exporter = self.exporter.as_mut().expect("the export has begun");
+        while self.unchecked.is_empty() && self.records.len() < bytes_max && !exporter.is_done() {
+            ready!(exporter.step(machine, is_applying, &mut self.records, budget));
+        }
+        Poll::Ready(())
+    }
+}
+
+impl Replicator<'_> {
+    pub(super) fn begin_catch_up(&mut self, turn: &mut Turn<'_>) {
+        let (group, view) = (&*self.group, &turn.common.network.view);
+        if group.leading.catch_up.is_some() || group.leading.catch_up_at > turn.clock.now || self.is_exporting || !group.consensus.takes_proposals() {
+            return;
+        }
+        let is_behind = |&(replica, _): &(u64, NodeId)| {
+            let health = group.health_of(replica);
+            health == Health::Partial || health < Health::Partial && group.consensus.is_behind_tail(replica)
+        };
+        let lagging = group.consensus.members.all().filter(is_behind).map(|member| member.1);
+        let new = self.machine.replication.targets.all().filter(|&node| self.is_serving && group.replica_on(node).is_none());
+        let nodes: Vec<NodeId> = lagging.chain(new).filter(|&node| node != turn.common.network.node && view.is_reachable(node)).collect();
+        if nodes.is_empty() {
+            return;
+        }
+        let (node, ticket) = (nodes[turn.random() as usize % nodes.len()], turn.random() >> 1);
+        let node_changes = turn.common.network.view.changes(node);
+        self.group.leading.catch_up = Some(Box::new(OutgoingCatchUp {
+            node, node_changes, replica: 0, ticket, awaits_receipt: false, deadline: 0, start: None, exporter: None, unchecked: 0..0, gaps: Vec::new(), records: Vec::new(),
+        }));
+        let config = self.machine.config_text.clone();
+        self.send_step(CatchUpStep::Begin(self.machine.birth.clone(), &config), self.group.consensus.commit(), turn);
+    }
+
+    /// A full replica cannot get past the messages that precede a purge in the log, so it is told the result.
+    pub(super) fn offer_trim(&self, turn: &mut Turn<'_>) {
+        let (group, consensus) = (&*self.group, &self.group.consensus);
+        for (replica, node) in consensus.members.all().filter(|_| self.is_serving && !self.log.uses_reserve) {
+            let may_be_full = matches!(group.health_of(replica), Health::Full | Health::Partial);
+            if may_be_full && !group.is_current(replica, &turn.common.network.view) {
+                let (term, leader, point) = (consensus.term(), consensus.id(), consensus.point(consensus.commit()));
+                let (members, step) = (self.machine.replication.members.clone(), CatchUpStep::Trim(self.machine.first()));
+                let message = CatchUp { term, leader, ticket: 0, point, members, step };
+                ReplicaMessage::CatchUp(Box::new(message)).send(node, group.id, turn);
+            }
+        }
+    }
+
+    fn send_step(&mut self, step: CatchUpStep<'_>, index: u64, turn: &mut Turn<'_>) {
+        self.group.wake(turn.clock.now);
+        let Group { id, consensus, leading, .. } = &mut *self.group;
+        let session = leading.catch_up.as_mut().expect("a catch-up is under way");
+        let bytes = if let CatchUpStep::Commands { commands, .. } = step { commands.len() as u64 } else { 0 };
+        session.deadline = turn.clock.now + (STEP_NANOS << leading.catch_up_failures) + bytes * 1000;
+        (session.ticket, session.awaits_receipt) = (session.ticket + 1, true);
+        let (term, leader, members) = (consensus.term(), consensus.id(), self.machine.replication.members.clone());
+        let message = CatchUp { term, leader, ticket: session.ticket, point: consensus.point(index), members, step };
+        ReplicaMessage::CatchUp(Box::new(message)).send(session.node, *id, turn);
+    }
+
+    pub(super) fn end_catch_up(&mut self) {
+        if self.group.leading.catch_up.take().is_some() {
+            self.machine.removals = Removals::default();
+        }
+    }
+
+    pub(super) fn take_refusal(&mut self, ticket: u64, now: u64) {
+        if self.group.leading.catch_up.as_ref().is_some_and(|session| session.ticket == ticket) {
+            self.end_catch_up();
+            self.group.leading.catch_up_at = now + RETRY_NANOS;
+        }
+    }
+
+    pub(super) fn take_receipt(&mut self, from: NodeId, receipt: Receipt, turn: &mut Turn<'_>) {
+        let (Group { consensus, leading, .. }, Receipt { ticket, replica, point, lacks }) = (&mut *self.group, receipt);
+        let is_leader = consensus.is_leader() && consensus.term() == leading.term;
+        let Some(session) = leading.catch_up.as_mut().filter(|own| is_leader && own.awaits_receipt && (own.node, own.ticket) == (from, ticket)) else { return };
+        // An earlier leader may have told the replica of a later commit than this one knows.
+        if replica == 0 || !consensus.learn_commit(point) {
+            return self.take_refusal(ticket, turn.clock.now);
+        }
+        (session.replica, session.awaits_receipt, session.deadline) = (replica, false, turn.clock.now + (STEP_NANOS << DOUBLINGS_MAX));
+        if let Some(lacks) = lacks {
+            _ = session.start.get_or_insert((lacks, point.index)); return;
+        }
+        consensus.acknowledge(replica, point.index);
+        (leading.catch_up_failures, leading.needs_review) = (0, true);
+        turn.common.network.gauges.catch_ups += 1;
+        self.end_catch_up();
+        while let Some(older) = self.group.replica_on(from).filter(|&older| older != replica) {
+            self.note(older, from, Health::Missing, turn.clock.now);
+        }
+        self.note(replica, from, Health::Fit, turn.clock.now);
+        self.group.contacts.entry(replica).and_modify(|contact| contact.is_copied = true);
+    }
+
+    /// Continues a leader's catch-up. Returns whether it needs another turn at once.
+    pub fn send_catch_up(&mut self, turn: &mut Turn<'_>) -> bool {
+        let (applied, now, leading) = (self.applied(), turn.clock.now, &mut self.group.leading);
+        let Some(session) = leading.catch_up.as_deref_mut() else { return false };
+        if session.deadline <= now || session.node_changes != turn.common.network.view.changes(session.node) {
+            leading.catch_up_failures = (leading.catch_up_failures + u32::from(session.deadline <= now)).min(DOUBLINGS_MAX);
+            self.end_catch_up();
+            return false;
+        }
+        let is_ready = |start: &([u64; 2], u64)| !session.awaits_receipt && applied >= start.1 && !turn.host.is_congested(session.node);
+        let Some((lacks, _)) = session.start.filter(is_ready) else { return false };
+        if session.exporter.is_none() {
+            (session.exporter, session.unchecked) = (Some(Exporter::for_replica(self.machine, lacks)), 0..lacks[0]);
+        }
+        let checked = session.unchecked.start;
+        if session.collect(self.machine, self.is_applying, self.log.entry_bytes_max, &mut turn.budget).is_pending() {
+            if session.unchecked.start > checked {
+                session.deadline = now + (STEP_NANOS << DOUBLINGS_MAX);
+            }
+            return turn.budget.is_spent();
+        }
+        let mut commands = Vec::new();
+        put_local(ClusterCommand::Gaps(std::mem::take(&mut session.gaps)), &mut commands);
+        put_local(ClusterCommand::CatchUp(std::mem::take(&mut session.records)[..].into()), &mut commands);
+        let is_last = session.exporter.take_if(|exporter| exporter.is_done()).is_some();
+        if is_last {
+            let Machine { replication, config_text, handover, .. } = &*self.machine;
+            let (targets, config) = (replication.targets.clone(), config_text.clone());
+            put_local(ClusterCommand::Assign(Assignment { revision: replication.revision, targets, config }), &mut commands);
+            put_local(Command::Handover(handover.held.iter().collect(), handover.examined.clone()), &mut commands);
+            leading.pin = Some(Pin { replica: session.replica, index: applied, until: now + PIN_NANOS });
+        }
+        let index = if is_last { applied } else { self.group.consensus.commit() };
+        self.send_step(CatchUpStep::Commands { commands: commands[..].into(), is_last }, index, turn);
+        false
+    }
+
+    pub(super) fn take_catch_up(&mut self, node: NodeId, message: CatchUp<'_>, turn: &mut Turn<'_>) {
+        let (CatchUp { term, leader, ticket, mut point, members, step }, base) = (message, self.group.base);
+        let mut trim = Vec::new();
+        let (commands, is_last, fits) = match step {
+            // It takes room in the log's reserve, so it must free a good part of the replica.
+            CatchUpStep::Trim(below) => {
+                let (first, end) = (self.machine.first(), self.machine.end());
+                put_local(ClusterCommand::Gaps(std::iter::once(0..below).collect()), &mut trim);
+                let frees_room = self.machine.messages.count > 0 && below > first + (end - first) / 4;
+                (&trim[..], false, self.is_full && frees_room && self.has_applied_base())
+            }
+            // Repeated attempts must not pile up in front of a stalled disk.
+            CatchUpStep::Begin(..) => (&[][..], false, base.local_index <= self.machine.counters.index + 1),
+            CatchUpStep::Commands { commands, is_last } => {
+                let follows = self.group.incoming.is_some_and(|own| (own.node, own.ticket.wrapping_add(1)) == (node, ticket));
+                (&commands[..], is_last, follows && base.is_partial && command::are_valid(commands))
+            }
+        };
+        if !fits || term < self.group.consensus.term() || !members.is_valid() || self.is_full && !self.log.uses_reserve && trim.is_empty() {
+            return ReplicaMessage::Refusal(ticket).send(node, self.group.id, turn);
+        }
+        self.group.consensus.follow(term, leader);
+        let has_point = !base.is_partial && self.group.consensus.learn_commit(point);
+        self.exchange(turn);
+        if !has_point {
+            point = if is_last { point } else { point.max(base.point) };
+            *self.group = Group::rebase(self.group.id, (base.replica, point, !is_last), members, commands.to_vec(), self.log);
+        }
+        self.group.incoming = Some(IncomingCatchUp { node, ticket, unconfirmed: Some(point) });
+        self.group.wake(turn.clock.now);
+    }
+
+    pub fn send_receipt(&mut self, turn: &mut Turn<'_>) {
+        let (Group { id, base, incoming: Some(incoming), .. }, machine) = (&mut *self.group, &*self.machine) else { return };
+        let is_ready = !self.is_backlogged && !machine.replication.is_lossy;
+        if let Some(point) = incoming.unconfirmed.take_if(|point| is_ready && machine.counters.index >= base.to_local(point.index)) {
+            let lacks = base.is_partial.then(|| [machine.end(), machine.duplicates.end()]);
+            let receipt = Receipt { ticket: incoming.ticket, replica: base.replica, point, lacks };
+            ReplicaMessage::Receipt(receipt).send(incoming.node, *id, turn);
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Exchanges messages with the other replicas.
+
+use super::state::{Contact, Leading, Replicator};
+use crate::cluster::members::{METADATA, ReplicaId};
+use crate::cluster::wire::{Health, RaftMessage, ReplicaMessage};
+use crate::machine::command;
+use crate::node::NodeId;
+use crate::turn::Turn;
+
+/// A leader with this many uncommitted entries collects further commands in one entry.
+const UNCOMMITTED_MAX: u64 = 2;
+
+impl Replicator<'_> {
+    pub fn receive(&mut self, from: NodeId, message: ReplicaMessage<'_>, turn: &mut Turn<'_>) {
+        let (own, now) = (self.group.base.replica, turn.clock.now);
+        let (id, consensus) = (self.group.id, &mut self.group.consensus);
+        match message {
+            ReplicaMessage::Unneeded(replica, index) => {
+                self.group.is_dismissed |= replica == own && !self.is_wanted && index >= consensus.commit();
+            }
+            ReplicaMessage::Recopy(replica, term) => {
+                let is_damaged = matches!(self.group.health, Health::Damaged | Health::Lossy);
+                self.group.is_dismissed |= replica == own && is_damaged && term >= consensus.term();
+            }
+            ReplicaMessage::Raft(message) if message.to != own => {
+                ReplicaMessage::Unable(message.to, Health::Missing).send(from, id, turn);
+            }
+            ReplicaMessage::Raft(_) | ReplicaMessage::CatchUp(_) if self.group.health == Health::Lossy => {
+                ReplicaMessage::Unable(own, Health::Lossy).send(from, id, turn);
+            }
+            _ if self.group.health == Health::Lossy => {}
+            ReplicaMessage::Raft(message) => self.step(from, message, turn),
+            ReplicaMessage::Unable(replica, health) => self.note(replica, from, health, now),
+            ReplicaMessage::Quiesce(last) => {
+                let agrees = consensus.term() == last.term && consensus.last() == last && consensus.leader().is_some();
+                if agrees && self.group.health <= Health::Unfit && consensus.learn_commit(last) {
+                    self.quiesce(turn);
+                }
+            }
+            ReplicaMessage::CatchUp(step) => self.take_catch_up(from, *step, turn),
+            ReplicaMessage::Receipt(receipt) => self.take_receipt(from, receipt, turn),
+            ReplicaMessage::Refusal(ticket) => self.take_refusal(ticket, now),
+            ReplicaMessage::Chosen => self.group.is_chosen = true,
+            ReplicaMessage::Stray(replica) => {
+                let is_needed = consensus.members.node_of(replica).is_some() || self.machine.replication.targets.contains(from);
+                if self.is_serving && !is_needed && self.log.has_applied(self.group.leading.change) {
+                    self.group.contacts.remove(&replica);
+                    ReplicaMessage::Unneeded(replica, self.applied()).send(from, id, turn);
+                }
+            }
+        }
+    }
+
+    pub(super) fn note(&mut self, replica: ReplicaId, node: NodeId, health: Health, heard_at: u64) {
+        let contact = self.group.contacts.entry(replica).or_insert(Contact { node, health: Health::Fit, heard_at, is_copied: false });
+        contact.heard_at = heard_at;
+        if std::mem::replace(&mut contact.health, health) != health {
+            self.group.wake(heard_at);
+        }
+    }
+
+    fn step(&mut self, from: NodeId, message: RaftMessage<'_>, turn: &mut Turn<'_>) {
+        self.note(message.from, from, message.health, turn.clock.now);
+        turn.budget.charge(16);
+        let (group, mut entries) = (&mut *self.group, message.entries.iter());
+        if !entries.clone().all(|&(term, commands)| term > 0 && command::are_valid(commands)) {
+            return turn.common.network.gauges.invalid_frames += 1;
+        }
+        if !message.answers_heartbeat() {
+            group.wake(turn.clock.now);
+        }
+        if message.is_campaign() && message.log > group.consensus.last() {
+            group.ahead = Some((from, turn.clock.now));
+        }
+        // The leader sends dropped entries again.
+        let lacks_room = self.is_backlogged && self.log.is_draining()
+            || self.is_full && group.id != METADATA && entries.any(|entry| command::add_messages(entry.1));
+        if message.is_append() && (group.base.is_partial || lacks_room) {
+            return;
+        }
+        if message.is_heartbeat() && message.term >= group.consensus.term() && message.commit.index > group.consensus.last().index {
+            let name = &self.machine.config.name;
+            turn.host.log(true, format_args!("the replica of stream {name:?} has lost acknowledged entries"));
+            (self.machine.replication.is_lossy, group.health) = (true, Health::Lossy);
+            return;
+        }
+        group.leading.needs_review |= group.consensus.members.learners.contains_key(&message.from);
+        group.consensus.step(&message);
+    }
+
+    /// Gives the proposed commands to Raft. Unless `all`, the last ones may wait for more.
+    pub fn propose(&mut self, all: bool, turn: &mut Turn<'_>) {
+        let group = &mut *self.group;
+        while group.consensus.takes_proposals() {
+            let may_wait = !all && group.consensus.last().index >= group.consensus.commit() + UNCOMMITTED_MAX;
+            let Some(commands) = self.log.seal(group.consensus.term(), may_wait) else { break };
+            turn.budget.charge_bytes(commands.len());
+            group.consensus.propose(commands);
+            group.wake(turn.clock.now);
+        }
+        let leading = &mut group.leading;
+        if self.is_serving && leading.wanted_round > leading.round && group.consensus.confirmed_round == leading.round {
+            leading.round += 1;
+            group.consensus.confirm_leadership(leading.round);
+            group.wake(turn.clock.now);
+        }
+    }
+
+    /// Brings Raft, the log and the machine up to date with each other, and sends what that allows.
+    pub fn exchange(&mut self, turn: &mut Turn<'_>) {
+        if self.group.health == Health::Lossy {
+            return self.end_leading();
+        }
+        self.pump(turn);
+        if self.has_applied_base() && !self.group.base.is_partial {
+            let (applied, consensus) = (self.applied(), &mut self.group.consensus);
+            if consensus.members != self.machine.replication.members {
+                consensus.set_members(&self.machine.replication.members);
+                self.group.leading.needs_review = true;
+                self.log.flush_commit();
+            }
+            consensus.set_applied(applied);
+            consensus.take_over();
+            self.pump(turn);
+        }
+        let term = if self.group.is_leader() { self.group.consensus.term() } else { 0 };
+        if term != self.group.leading.term {
+            self.end_leading();
+            let (recent_commits, round) = ([self.group.consensus.last().index; 2], self.group.consensus.confirmed_round);
+            self.group.leading = Leading { term, recent_commits, round, needs_review: true, ..Leading::default() };
+            self.group.is_chosen &= term > 0;
+            turn.common.network.gauges.elections_won += u64::from(term > 0);
+        }
+    }
+
+    fn end_leading(&mut self) {
+        self.end_catch_up();
+        self.group.contacts.values_mut().for_each(|contact| contact.is_copied = false);
+    }
+
+    fn pump(&mut self, turn: &mut Turn<'_>) {
+        let group = &mut *self.group;
+        loop {
+            group.consensus.exchange(&mut (&mut *self.log, group.base), turn.clock.now, |members, message| {
+                let contact = group.contacts.get(&message.to);
+                let Some(node) = members.node_of(message.to).or(contact.map(|own| own.node)) else { return };
+                let is_futile = contact.is_some_and(|own| own.health >= Health::Partial);
+                if !(message.is_append() && (is_futile || turn.host.is_congested(node))) {
+                    ReplicaMessage::Raft(RaftMessage { health: group.health, ..message }).send(node, group.id, turn);
+                }
+            });
+            // A replica in memory is gone after a restart, and so cannot go back on its word.
+            if self.machine.messages.chunks.is_durable || self.log.offered().is_none() {
+                return;
+            }
+            self.log.hand_over();
+            self.log.flushed();
+        }
+    }
+}
