@@ -124,6 +124,8 @@ impl Consumer {
         }
         let was_bound = self.is_bound;
         self.is_bound = turn.reach(self.address(account)) != Reach::Nobody;
+        // The client may return on another node.
+        self.relay.take_if(|_| was_bound && !self.is_bound);
         if !(was_bound && self.is_bound) {
             (self.window, self.times.sent) = (Window::default(), now);
         } else if (1..=now - self.times.sent).contains(&(self.config.idle_heartbeat as u64)) {

@@ -7,6 +7,7 @@ use super::progress::{Next, Pending, Progress};
 use super::pull::Pulls;
 use super::push::Window;
 use crate::budget::Budget;
+use crate::cluster::network::RELAYED;
 use crate::config::consumer::{ConsumerConfig, DeliverPolicy};
 use crate::filter::Filter;
 use crate::host::Address;
@@ -51,6 +52,9 @@ pub struct Consumer {
     pub is_held: bool,
     /// Somebody listens at its deliver subject.
     pub is_bound: bool,
+    /// An ordered consumer delivers through the node of its creator, so that its info cannot overtake its
+    /// messages. nats-py would conclude that a bucket is empty.
+    pub relay: Option<Box<str>>,
     /// Its progress has changed since its set last looked.
     pub has_moved: bool,
 }
@@ -94,6 +98,7 @@ impl Consumer {
             times: Times::default(),
             is_held: false,
             is_bound: false,
+            relay: None,
             has_moved: false,
             definition,
             config,
@@ -162,6 +167,9 @@ pub fn bytes(&self) -> usize {
     }
 
     pub fn address<'a>(&'a self, account: &'a str) -> Address<'a> {
+        if let Some(subject) = &self.relay {
+            return Address { asker: Some(RELAYED), ..Address::new(account, subject) };
+        }
         Address { group: &self.config.deliver_group, ..Address::new(account, &self.config.deliver_subject) }
     }
 

@@ -3,6 +3,7 @@
 use super::state::{Step, Stream};
 use crate::api::requests::{Action, Call, Define, INFOS_A_PAGE, NAMES_A_PAGE, Page};
 use crate::api::subjects::Verb;
+use crate::cluster::network::Ingress;
 use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::config::stream::Retention;
 use crate::consumer::state::{Consumer, Definition};
@@ -132,6 +133,10 @@ let is_logged = !config.mem_storage || is_replicated || self.machine.config.rete
             return self.order(&Command::Define(definition), turn);
         }
         let key = self.machine.consumers.define(definition, false);
+        let config = &self.machine.consumers.all[key].config;
+        let relay = Ingress::relay(self.first_call().reply.within(""), &config.deliver_subject)
+            .filter(|_| config.flow_control && config.deliver_group.is_empty());
+        self.with_consumer(key, |consumer, _| consumer.relay = relay);
         self.defined(key, turn);
         Ok(())
     }

@@ -126,6 +126,6 @@ let reads = turn.share(steps, |turn| self.read_metadata(turn)).or(self.cluster.n
 fn send_output(bytes: &[u8], turn: &mut Turn<'_>) -> Option<()> {
     let (to, message, content): (Address<'_>, Outgoing<'_>, Content<'_>) = postcard::from_bytes(bytes).ok()?;
     let own_bytes = if let Content::Stored { own_header_bytes, .. } = content { own_header_bytes } else { 0 };
-    let is_sound = to.asker?.shard < turn.common.shards && (own_bytes..=message.whole.len()).contains(&message.header_bytes);
+    let is_sound = to.asker.is_none_or(|asker| asker.shard < turn.common.shards) && (own_bytes..=message.whole.len()).contains(&message.header_bytes);
     is_sound.then(|| turn.send(to, message, content))
 }
