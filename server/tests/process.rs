@@ -11,5 +11,6 @@ mod nats_command;
 mod nats_differential;
 mod nats_files;
 mod nats_tls;
+mod replication;
 mod streams;
 mod websocket;

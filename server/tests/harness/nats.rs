@@ -7,6 +7,7 @@ use ringbolt_protocol::nats::client::{Limits, Parsed, ServerOp, encode, parse};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 /// The reply subject of requests.
 pub const INBOX: &str = "_INBOX.a";
@@ -80,6 +81,20 @@ impl Nats {
     pub fn api(&mut self, call: &str, payload: &str) -> Value {
         let answer = self.request(&format!("$JS.API.{call}"), payload);
         serde_json::from_slice(&answer.payload).unwrap_or_else(|_| panic!("{call}: {answer:?}"))
+    }
+
+    /// Like [`Nats::api`], for a call that may get no answer, as during an election.
+    pub fn try_api(&mut self, call: &str, payload: &str) -> Option<Value> {
+        let (started, inbox) = (Instant::now(), format!("_INBOX.{}", super::cluster::unique()));
+        self.subscribe(&inbox);
+        self.publish(&format!("$JS.API.{call}"), &inbox, &[], payload);
+        while started.elapsed().as_secs() < 3 && !self.heard.iter().any(|message| message.sid == inbox) {
+            std::thread::sleep(Duration::from_millis(5));
+            self.heard = self.drain();
+        }
+        self.say(&format!("UNSUB {inbox}\r\n"));
+        let answer = self.heard.extract_if(.., |message| message.sid == inbox).next()?;
+        serde_json::from_slice(&answer.payload).ok()
     }
 
     /// Handles one operation. Returns whether it was a `PONG`.

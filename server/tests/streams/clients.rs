@@ -25,11 +25,14 @@ fn against_both(flows: impl Fn(&str) + Sync) {
 
 fn run(program: Option<Command>, script: &str) {
     let Some(program) = program else { return };
+    against_both(|address| run_script(&program, script, address, 1));
+}
+
+pub fn run_script(program: &Command, script: &str, address: &str, replicas: usize) {
     let script = format!("{}/tests/streams/{script}", env!("CARGO_MANIFEST_DIR"));
-    against_both(|address| {
-        let output = Command::new(program.get_program()).args([&script, address]).output().expect("it runs");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    });
+    let output = Command::new(program.get_program()).args([&script, address, &replicas.to_string()]).output();
+    let output = output.expect("it runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
@@ -44,20 +47,22 @@ fn nats_js_works_unchanged() {
 
 #[test]
 fn async_nats_works_unchanged() {
-    against_both(|address| {
-        let flows = async {
-            let context = jetstream::new(async_nats::connect(address).await.expect("it is let in"));
-            streams(&context).await.expect("streams");
-            bucket(&context).await.expect("a bucket");
-            objects(&context).await.expect("an object store");
-        };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(async { tokio::time::timeout(PATIENCE, flows).await }).expect("the flows end");
-    });
+    against_both(|address| run_async_nats(address, 1));
 }
 
-async fn streams(context: &Context) -> Outcome {
-    let config = stream::Config { name: "S".into(), allow_direct: true, ..Default::default() };
+pub fn run_async_nats(address: &str, replicas: usize) {
+    let flows = async {
+        let context = jetstream::new(async_nats::connect(address).await.expect("it is let in"));
+        streams(&context, replicas).await.expect("streams");
+        bucket(&context, replicas).await.expect("a bucket");
+        objects(&context, replicas).await.expect("an object store");
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(async { tokio::time::timeout(PATIENCE, flows).await }).expect("the flows end");
+}
+
+async fn streams(context: &Context, num_replicas: usize) -> Outcome {
+    let config = stream::Config { name: "S".into(), num_replicas, allow_direct: true, ..Default::default() };
     let mut stream = context.create_stream(config).await?;
     let mut acks = Vec::new();
     for last in 0..300 {
@@ -69,6 +74,12 @@ async fn streams(context: &Context) -> Outcome {
     }
     let config = pull::Config { durable_name: Some("pull".into()), ..Default::default() };
     let mut consumer = stream.create_consumer(config).await?;
+    if num_replicas > 1 {
+        for cluster in [&stream.info().await?.cluster, &consumer.cached_info().cluster] {
+            let cluster = cluster.as_ref().ok_or("no cluster")?;
+            assert!(cluster.leader.is_some() && cluster.replicas.len() == num_replicas - 1, "{cluster:?}");
+        }
+    }
     let fetched: Vec<_> = consumer.fetch().max_messages(400).messages().await?.try_collect().await?;
     assert_eq!(fetched.len(), 300);
     fetched[1].ack_with(AckKind::Nak(Some(Duration::from_millis(50)))).await?;
@@ -90,10 +101,15 @@ async fn streams(context: &Context) -> Outcome {
     Ok(())
 }
 
-async fn bucket(context: &Context) -> Outcome {
+async fn bucket(context: &Context, num_replicas: usize) -> Outcome {
     let second = Duration::from_secs(1);
-    let config =
-        kv::Config { bucket: "B".into(), history: 3, limit_markers: Some(second), ..Default::default() };
+    let config = kv::Config {
+        bucket: "B".into(),
+        num_replicas,
+        history: 3,
+        limit_markers: Some(second),
+        ..Default::default()
+    };
     let bucket = context.create_key_value(config).await?;
     assert_eq!(bucket.create("a", "1".into()).await?, 1);
     let again = bucket.create("a", "x".into()).await.map_err(|error| error.kind());
@@ -118,8 +134,8 @@ async fn bucket(context: &Context) -> Outcome {
     Ok(())
 }
 
-async fn objects(context: &Context) -> Outcome {
-    let config = object_store::Config { bucket: "O".into(), ..Default::default() };
+async fn objects(context: &Context, num_replicas: usize) -> Outcome {
+    let config = object_store::Config { bucket: "O".into(), num_replicas, ..Default::default() };
     let store = context.create_object_store(config).await?;
     let data: Vec<u8> = (0..750_000_u32).flat_map(u32::to_le_bytes).collect();
     let mut watch = store.watch().await?;

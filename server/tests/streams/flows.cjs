@@ -4,6 +4,7 @@ const assert = require("node:assert/strict");
 const { randomBytes } = require("node:crypto");
 const { createRequire } = require("node:module");
 const load = (name) => createRequire(`${process.env.RINGBOLT_NODE_MODULES}/`)(`@nats-io/${name}`);
+const replicas = Number(process.argv[3]);
 
 async function take(items, most = Infinity) {
   const taken = [];
@@ -15,7 +16,7 @@ const text = (messages) => messages.map((message) => message.string()).join("");
 async function streams(client) {
   const manager = await load("jetstream").jetstreamManager(client);
   const js = manager.jetstream();
-  await manager.streams.add({ name: "S", subjects: ["s.*"], allow_direct: true });
+  await manager.streams.add({ name: "S", subjects: ["s.*"], allow_direct: true, num_replicas: replicas });
   for (const n of [1, 2, 3, 4, 5]) {
     await js.publish(`s.${n % 2}`, `${n}`, { msgID: `${n}`, expect: { lastSequence: n - 1 } });
   }
@@ -23,6 +24,9 @@ async function streams(client) {
   await assert.rejects(js.publish("s.1", "", { expect: { lastSequence: 1 } }), /wrong last sequence: 5/);
   await manager.consumers.add("S", { durable_name: "pull", ack_policy: "explicit" });
   const pull = await js.consumers.get("S", "pull");
+  for (const { cluster } of replicas > 1 ? [await manager.streams.info("S"), await pull.info()] : []) {
+    assert.equal(new Set([cluster.leader, ...cluster.replicas.map((peer) => peer.name)]).size, replicas);
+  }
   const [first, ...rest] = await take(pull.fetch({ max_messages: 5 }));
   first.nak(50);
   for (const message of rest) assert.ok(await message.ackAck());
@@ -45,7 +49,7 @@ async function streams(client) {
 }
 
 async function bucket(client) {
-  const kv = await new (load("kv").Kvm)(client).create("B", { history: 3, markerTTL: 1000 });
+  const kv = await new (load("kv").Kvm)(client).create("B", { history: 3, markerTTL: 1000, replicas });
   assert.equal(await kv.create("a", "1"), 1);
   await assert.rejects(kv.create("a", "x"), /wrong last sequence/);
   for (const n of [2, 3, 4]) assert.equal(await kv.update("a", `${n}`, n - 1), n);
@@ -64,7 +68,8 @@ async function bucket(client) {
 }
 
 async function objects(client) {
-  const [store, data] = [await new (load("obj").Objm)(client).create("O"), randomBytes(3_000_000)];
+  const store = await new (load("obj").Objm)(client).create("O", { replicas });
+  const data = randomBytes(3_000_000);
   await store.link("link", await store.putBlob({ name: "large" }, data));
   assert.ok(data.equals(await store.getBlob("link")));
   assert.deepEqual((await store.list()).map((info) => info.name), ["large", "link"]);

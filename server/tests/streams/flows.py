@@ -7,6 +7,8 @@ import sys
 import nats
 from nats.js import api, errors
 
+REPLICAS = int(sys.argv[2])
+
 
 async def refused(error, call):
     try:
@@ -17,7 +19,7 @@ async def refused(error, call):
 
 
 async def streams(js):
-    await js.add_stream(name="S", subjects=["s.*"])
+    await js.add_stream(name="S", subjects=["s.*"], num_replicas=REPLICAS)
     for n in range(1, 6):
         assert (await js.publish("s.a", b"%d" % n, headers={"Nats-Msg-Id": str(n)})).seq == n
     assert (await js.publish("s.a", headers={"Nats-Msg-Id": "1"})).duplicate
@@ -40,7 +42,11 @@ async def streams(js):
     assert len(await js.consumers_info("S")) == 4
     await js.delete_msg("S", 2)
     await refused(errors.NotFoundError, js.get_msg("S", 2))
-    assert (await js.update_stream(name="S", subjects=["s.*"], max_msgs=3)).state.first_seq == 3
+    info = await js.update_stream(name="S", subjects=["s.*"], max_msgs=3, num_replicas=REPLICAS)
+    assert info.state.first_seq == 3
+    if REPLICAS > 1:
+        for cluster in [info.cluster, (await pull.consumer_info()).cluster]:
+            assert len({cluster.leader, *(replica.name for replica in cluster.replicas)}) == REPLICAS
     await js.purge_stream("S", keep=1)
     assert (await js.get_last_msg("S", "s.a")).data == b"5"
     await js.delete_stream("S")
@@ -48,7 +54,7 @@ async def streams(js):
 
 
 async def bucket(js):
-    kv = await js.create_key_value(bucket="B", history=3, limit_marker_ttl=1)
+    kv = await js.create_key_value(bucket="B", history=3, limit_marker_ttl=1, replicas=REPLICAS)
     assert await kv.create("a", b"1") == 1
     await refused(errors.KeyWrongLastSequenceError, kv.create("a", b"x"))
     for n in range(2, 5):
@@ -56,7 +62,9 @@ async def bucket(js):
     await refused(errors.KeyWrongLastSequenceError, kv.update("a", b"x", last=1))
     assert [entry.value for entry in await kv.history("a")] == [b"2", b"3", b"4"]
     assert (await kv.get("a", revision=3)).value == b"3"
-    assert await kv.keys() == ["a"]
+    # This fails if a consumer's info overtakes its first message.
+    for _ in range(20 if REPLICAS > 1 else 1):
+        assert await kv.keys() == ["a"]
     watch = await kv.watchall()
 
     async def change():
@@ -76,7 +84,7 @@ async def bucket(js):
 
 
 async def objects(js):
-    store, data = await js.create_object_store("O"), os.urandom(3_000_000)
+    store, data = await js.create_object_store("O", replicas=REPLICAS), os.urandom(3_000_000)
     await store.put("large", b"replaced")
     assert (await store.put("large", data)).chunks == 23
     assert (await store.get("large")).data == data

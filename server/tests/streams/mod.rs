@@ -3,9 +3,9 @@
 mod backup;
 mod bus;
 mod capacity;
-mod clients;
+pub mod clients;
 mod differential;
 mod memory;
-mod released_data;
+pub mod released_data;
 mod volumes;
 mod wire;

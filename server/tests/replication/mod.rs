@@ -1,0 +1,8 @@
+//! Replicated streams in clusters of real processes. The fault test of the long tier is in `faults/`.
+
+mod answers;
+mod clients;
+mod discovery;
+mod operations;
+mod stored_data;
+mod support;

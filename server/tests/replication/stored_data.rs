@@ -1,0 +1,76 @@
+//! A store of version 0.1.0 joins a cluster whole, and recorded stores of a cluster open whole.
+
+use super::support::{Cluster, RINGBOLT, await_replicas};
+use crate::harness::nats::Nats;
+use crate::harness::server::await_some;
+use crate::streams::released_data::{assert_recorded_answers, assert_work_resumes, unpack};
+use serde_json::Value;
+
+fn records(cluster: &Cluster) -> Vec<Value> {
+    let text =
+        std::fs::read_to_string(cluster.folder.path().join("answers.jsonl")).expect("recorded answers");
+    text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+}
+
+/// Calls `visit` with a client of the last node and the recorded configuration of each stream.
+fn each_stream(cluster: &Cluster, visit: impl Fn(&mut Nats, &str, &Value)) {
+    for record in records(cluster) {
+        if let Some(name) = record["call"].as_str().and_then(|call| call.strip_prefix("STREAM.INFO.")) {
+            let mut client = Nats::connect(cluster.node(2), record["user"].as_str().expect("a user"));
+            visit(&mut client, name, &record["answer"]["config"]);
+        }
+    }
+}
+
+fn await_recorded_replicas(cluster: &Cluster) {
+    each_stream(cluster, |client, name, config| {
+        await_replicas(client, name, config["num_replicas"].as_u64().expect("a count") as usize);
+    });
+}
+
+#[test]
+fn standalone_store_is_raised_to_three_replicas_and_outlives_its_node() {
+    let folder = unpack("0.1.0/store-killed");
+    let directory = folder.path().to_owned();
+    std::fs::rename(directory.join("store"), directory.join("n0")).expect("a store");
+    let mut cluster = Cluster::start_in(folder, RINGBOLT, 3, "include access.conf");
+    cluster.await_nodes(3);
+    await_recorded_replicas(&cluster);
+    assert_recorded_answers(cluster.node(2), &directory);
+
+    let raise = |mut record: Value| {
+        if record["answer"].get("state").is_some() {
+            record["answer"]["config"]["num_replicas"] = 3.into();
+        }
+        format!("{record}\n")
+    };
+    let raised: String = records(&cluster).into_iter().map(raise).collect();
+    std::fs::write(directory.join("answers.jsonl"), raised).expect("a writable directory");
+    each_stream(&cluster, |client, name, config| {
+        assert_eq!(
+            client.api(&format!("STREAM.UPDATE.{name}"), &config.to_string())["error"],
+            Value::Null,
+            "{name}"
+        );
+    });
+    await_recorded_replicas(&cluster);
+
+    cluster.kill(0);
+    each_stream(&cluster, |client, name, _| {
+        await_some(name, || client.try_api(&format!("STREAM.INFO.{name}"), "")?.get("state").map(drop));
+    });
+    cluster.await_nodes(2);
+    assert_recorded_answers(cluster.node(2), &directory);
+    for tag in ["A", "B"] {
+        assert_work_resumes(&mut Nats::connect(cluster.node(2), "shop"), tag);
+    }
+}
+
+#[test]
+fn stores_of_a_killed_cluster_open_whole() {
+    let cluster = Cluster::start_in(unpack("cluster-1/stores-killed"), RINGBOLT, 3, "include access.conf");
+    cluster.await_nodes(3);
+    await_recorded_replicas(&cluster);
+    assert_recorded_answers(cluster.node(2), cluster.folder.path());
+    assert_work_resumes(&mut Nats::connect(cluster.node(2), "shop"), "A");
+}
