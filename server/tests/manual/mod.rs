@@ -33,6 +33,8 @@ pages! {
     agent_guide_finds_and_calls_by_capability: "docs/guides/agents.md",
     migration_guide_starts_from_a_nats_conf: "docs/guides/migrating-from-nats.md",
     clustering_guide_runs_a_local_cluster: "docs/guides/clustering.md",
+    replication_guide_survives_the_loss_of_a_leader: "docs/guides/replication.md",
+    cluster_runbook_lists_nodes_and_streams: "docs/operating/cluster.md",
     browser_guide_downloads_the_client: "docs/guides/browser.md",
     deploy_page_starts_from_a_settings_file: "docs/operating/deploy.md",
     security_page_enables_tls_and_users: "docs/operating/security.md",
