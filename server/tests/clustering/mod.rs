@@ -9,6 +9,7 @@ mod monitoring;
 mod partitions;
 mod registry;
 mod settings;
+mod shared_streams;
 mod support;
 mod topology;
 mod transports;

@@ -4,4 +4,5 @@ mod features;
 mod peers;
 mod random;
 mod registry;
+mod streams;
 mod world;

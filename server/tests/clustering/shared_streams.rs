@@ -1,0 +1,222 @@
+//! The hosting of clustered streams in real processes: TLS, other kinds of peers and clients, and monitoring.
+
+use super::jetstream::use_streams;
+use super::support::{Certificates, LISTEN, RINGBOLT};
+use crate::harness::cluster::{Kind, Node, await_interest, cluster_block};
+use crate::harness::http;
+use crate::harness::nats::{INBOX, Nats};
+use crate::harness::server::{await_some, program, scratch};
+use ringbolt_protocol::native::control::{Control, Stream};
+use ringbolt_protocol::native::streams::{Operation, StreamAnswer, StreamRequest};
+use serde_json::{Value, json};
+
+const ACCOUNTS: &str = "
+    accounts { A { jetstream: on, users: [{user: a, pass: a}] }, SYS { users: [{user: sys, pass: sys}] } }
+    system_account: SYS\n";
+
+/// The options go inside the `cluster` block, inside the `ringbolt` block and at the top level.
+fn start([cluster, own, top]: [&str; 3]) -> Vec<Node> {
+    let mut nodes: Vec<Node> = Vec::new();
+    for zone in 0..3 {
+        let file = format!(
+            "{}jetstream {{ store_dir: store, domain: d }}\nserver_tags: [\"AZ:{zone}\"]\n{top}
+             ringbolt {{ cluster_election_timeout: \"1s\", ports_file: ports\n{own} }}",
+            cluster_block(nodes.first().as_slice(), cluster)
+        );
+        nodes.extend(Node::start(RINGBOLT, &file));
+    }
+    for node in &nodes {
+        await_some("three voters", || {
+            let status = node.page("/cluster");
+            let is_up = |node: &&Value| node["voter"] == true && node["online"] == true;
+            let is_complete = status["nodes"].as_array()?.iter().filter(is_up).count() == 3;
+            (is_complete && http::get(&node.admin, "/healthz").status == 200).then_some(())
+        });
+    }
+    nodes
+}
+
+/// Creates the stream `S`, and returns a node that does not lead it.
+fn create<'n>(nodes: &'n [Node], user: &str) -> &'n Node {
+    let info = Nats::connect(&nodes[0], user).api("STREAM.CREATE.S", r#"{"name":"S","num_replicas":3}"#);
+    assert!(info["error"].is_null(), "{info}");
+    let follower = nodes.iter().find(|node| info["cluster"]["leader"] != node.name).expect("a follower");
+    await_some("the stream", || {
+        Nats::connect(follower, user).api("STREAM.INFO.S", "").get("config").cloned()
+    });
+    follower
+}
+
+fn run(node: &Node, arguments: &str) -> String {
+    let mut command = program();
+    command.current_dir(&node.folder).args(arguments.split(' ')).args(["--admin", &node.admin]);
+    let output = command.output().expect("the command runs");
+    assert!(output.status.success(), "{arguments}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into()
+}
+
+#[test]
+fn large_messages_and_flow_control_cross_authenticated_tls_channels() {
+    let certificates = Certificates::new();
+    let options = certificates.block("") + "\nauthorization { user: u, password: p, timeout: 20 }";
+    let mut nodes = start([&options, "", "max_payload: 4MB"]);
+    let (mut client, payload) = (Nats::connect(create(&nodes, ""), ""), "x".repeat(3 << 20));
+    for sequence in 1..=3 {
+        let answer: Value = serde_json::from_slice(&client.request("S", &payload).payload).expect("JSON");
+        assert_eq!(answer["seq"], sequence, "{answer}");
+    }
+    client.subscribe("push");
+    let config =
+        json!({ "deliver_subject": "push", "flow_control": true, "idle_heartbeat": 5_000_000_000u64 });
+    client.api("CONSUMER.CREATE.S", &json!({ "stream_name": "S", "config": config }).to_string());
+    let (mut received, mut answered) = (0, 0);
+    while received < 3 {
+        let message = client.message("push");
+        received += usize::from(message.payload == payload.as_bytes());
+        if message.reply.starts_with("$JS.FC.") {
+            client.publish(&message.reply, "", &[], "");
+            answered += 1;
+        }
+    }
+    assert!(answered > 0);
+    drop(client);
+    for node in &mut nodes {
+        node.signal("INT");
+        assert!(node.await_exit().success() && !node.log().contains("timed out: closing"));
+    }
+    let alone = RINGBOLT
+        .command()
+        .expect("ringbolt")
+        .current_dir(&nodes[0].folder)
+        .args(["-js", "-sd", "store", "-a", "127.0.0.1", "-p", "-1"])
+        .output()
+        .expect("it runs");
+    assert!(String::from_utf8_lossy(&alone.stderr).contains("belongs to a cluster"), "{alone:?}");
+}
+
+#[test]
+fn clients_of_nats_server_use_the_streams_as_member_leaf_and_hub() {
+    let Some(hub) = Node::hub(Kind::Nats, "") else { return };
+    let links = format!("leafnodes {{ {LISTEN}, remotes: [{{ url: \"nats://{}\" }}] }}", hub.leaf_address());
+    let nodes = start(["", "", &links]);
+    hub.await_leaves(3);
+    let member = Node::member(Kind::Nats, &[&nodes[0]], "").expect("nats-server");
+    let leaf = Node::leaf(Kind::Nats, &nodes[1], "").expect("nats-server");
+    for (entry, domain) in [(&nodes[2], None), (&member, None), (&leaf, Some("d")), (&hub, Some("d"))] {
+        nodes.iter().for_each(|node| await_interest(node, entry, ""));
+        use_streams(entry, &nodes[0], domain);
+        for name in [&nodes[0].name, "KV_B"] {
+            assert_eq!(
+                Nats::connect(&nodes[0], "").api(&format!("STREAM.DELETE.{name}"), "")["success"],
+                true
+            );
+        }
+    }
+}
+
+#[test]
+fn native_clients_dead_letters_and_backups_work_on_a_follower() {
+    let nodes = start(["", "native: \"127.0.0.1:0\"", ""]);
+    let follower = create(&nodes, "");
+    let ports = std::fs::read(follower.folder.path().join("ports")).expect("the ports file");
+    let ports: Value = serde_json::from_slice(&ports).expect("JSON");
+    let mut native = crate::harness::native::Client::connect(ports["native"].as_str().expect("an address"));
+    native.subscribe("inbox", None);
+    for operation in [Operation::Publish, Operation::Last, Operation::Watch] {
+        if operation == Operation::Last {
+            let config = r#"{"name":"S","num_replicas":3,"allow_direct":true}"#;
+            Nats::connect(follower, "").api("STREAM.UPDATE.S", config);
+        }
+        let request = StreamRequest {
+            operation,
+            inbox: 1,
+            stream: "S",
+            subject: "S",
+            payload: b"one",
+            ..Default::default()
+        };
+        native.send(&Control::Stream(Stream { correlation_id: 7, body: &request.to_bytes() }));
+        await_some("a typed answer", || {
+            let delivery = native.delivery();
+            let answer = StreamAnswer::read(&delivery.payload).expect("a typed answer");
+            assert_eq!((answer.stream, answer.error), ("S", 0));
+            (answer.sequence == 1 && (operation == Operation::Publish || answer.payload == b"one"))
+                .then_some(())
+        });
+    }
+    let mut member = Nats::connect(follower, "");
+    member.subscribe("jobs w;ack;durable;replicas=3");
+    member.publish("jobs", "", &[], "job");
+    for node in &nodes {
+        let job = member.message("jobs");
+        member.publish(&job.reply, "", &[], "+TERM");
+        let id = await_some("a dead letter", || {
+            Some(run(node, "dlq list").lines().nth(1)?.split(' ').next()?.to_owned())
+        });
+        run(node, &format!("dlq replay {id}"));
+    }
+    run(follower, "streams backup saved");
+    assert_eq!(member.api("STREAM.DELETE.S", "")["success"], true);
+    run(follower, "streams restore saved --stream S");
+    await_some("three replicas", || {
+        let info = member.api("STREAM.INFO.S", "");
+        (info["state"]["messages"] == 1 && info["cluster"]["replicas"].as_array()?.len() == 2).then_some(())
+    });
+}
+
+#[test]
+fn only_operators_change_the_cluster_and_monitoring_shows_it() {
+    let (folder, secret) = (scratch(), "0123456789abcdef0123456789abcdef");
+    let mut token = tempfile::NamedTempFile::new_in(&folder).expect("a writable directory");
+    std::io::Write::write_all(&mut token, secret.as_bytes()).expect("it is written");
+    let key = folder.path().join("key");
+    assert!(program().args(["keys", "new", "audit"]).arg(&key).output().expect("it runs").status.success());
+    let mut nodes = start([
+        "",
+        &format!("admin_token_file: {:?}, audit_file: audit, audit_key_file: {key:?}", token.path()),
+        ACCOUNTS,
+    ]);
+    let (node, bearer) = (create(&nodes, "a"), format!("Authorization: Bearer {secret}"));
+    let post = |rest: &str| {
+        http::request(&node.admin, &format!("POST /cluster/{rest}"), &["Ringbolt-Admin: 1", &bearer]).status
+    };
+    assert_eq!(http::request(&node.admin, "POST /cluster/balance", &["Ringbolt-Admin: 1"]).status, 401);
+    assert_eq!(
+        ["remove", "remove?peer=x&steam=S", "recover?stream=a.b", "recover"].map(post),
+        [400, 400, 400, 409]
+    );
+    assert_eq!(post(&format!("step-down?account=A&stream=S&preferred={}", node.name)), 200);
+    await_some("the leader", || {
+        (node.page("/cluster/streams")["streams"][0]["cluster"]["leader"] == node.name).then_some(())
+    });
+    assert!(node.page("/cluster")["nodes"].as_array().expect("nodes").iter().any(|node| node["zone"] == "2"));
+
+    // nats-server passes the requests of all its clients through the system account.
+    let peer = Node::member(Kind::Nats, &[node], &ACCOUNTS.replace("jetstream: on,", ""));
+    for entry in peer.iter().chain([node]) {
+        for (other, user) in nodes.iter().flat_map(|other| [(other, "a"), (other, "sys")]) {
+            await_interest(entry, other, user);
+        }
+        let mut client = Nats::connect(entry, "a");
+        for subject in ["$JS.API.SERVER.REMOVE", "$JS.d.API.SERVER.REMOVE", "$CLUSTER.REMOVE"] {
+            client.publish(subject, "unread", &[], &json!({ "peer": node.name }).to_string());
+        }
+        assert_eq!(client.api("STREAM.INFO.S", "")["config"]["name"], "S");
+        assert!(client.drain().iter().all(|message| message.sid != INBOX));
+    }
+    let (meta, mut system) = (|| node.page("/jsz")["meta_cluster"].take(), Nats::connect(node, "sys"));
+    let before = meta()["leader"].take();
+    assert_eq!(system.api("META.LEADER.STEPDOWN", "")["success"], true);
+    await_some("another leader", || meta()["leader"].as_str().filter(|name| before != *name).map(drop));
+    assert!(system.api("SERVER.REMOVE", r#"{"peer":"nobody"}"#)["error"].is_object());
+    assert_eq!(meta()["cluster_size"], 3);
+    await_some("audit events", || {
+        let log = std::fs::read_to_string(node.folder.path().join("audit")).ok()?;
+        (log.contains("META.LEADER.STEPDOWN") && log.contains("stream=S&preferred")).then_some(())
+    });
+
+    nodes.truncate(1);
+    nodes[0].await_metric("ringbolt_cluster_metadata_current", |current| current == 0.0);
+    let pages = ["/healthz", "/healthz?js-meta-only=1", "/healthz?js-server-only=1", "/readyz", "/jsz"];
+    assert_eq!(pages.map(|page| http::get(&nodes[0].admin, page).status), [503, 503, 200, 200, 200]);
+}
