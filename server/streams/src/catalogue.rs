@@ -144,16 +144,16 @@ impl Catalogue {
     }
 
     /// Reserves the name and subjects of a stream that exists already, until [`Catalogue::settled`].
-pub fn adopt(&mut self, own: Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
-let is_taken = directory.get(&own.account, &own.name).is_some_and(|other| other.id != own.id);
-refuse! { is_taken || self.changing.get(&own.account, &own.name).is_some() => 10058, "stream name already in use"; }
-let mut compared = 0;
-while self.compare(&own, &mut compared, directory, turn)?.is_pending() {}
-self.changing.insert(own);
-Ok(())
-}
+    pub fn adopt(&mut self, own: Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
+        let is_taken = directory.get(&own.account, &own.name).is_some_and(|other| other.id != own.id);
+        refuse! { is_taken || self.changing.get(&own.account, &own.name).is_some() => 10058, "stream name already in use"; }
+        let mut compared = 0;
+        while self.compare(&own, &mut compared, directory, turn)?.is_pending() {}
+        self.changing.insert(own);
+        Ok(())
+    }
 
-pub fn work(&mut self, directory: &Directory, turn: &mut Turn<'_>) {
+    pub fn work(&mut self, directory: &Directory, turn: &mut Turn<'_>) {
         while turn.budget.take(8).is_ready()
             && let Some(account) = self.turns.pop_front()
         {
@@ -227,8 +227,9 @@ pub fn work(&mut self, directory: &Directory, turn: &mut Turn<'_>) {
             }
         };
         // In a cluster, changes go to the controller on this shard.
-let is_controlled = turn.common.network.is_enabled && call.verb.is_change();
-Note::Call(id, call.clone(), known.is_none()).send(if is_controlled { 0 } else { id.shard(turn.common.shards) }, turn);
+        let is_controlled = turn.common.network.is_enabled && call.verb.is_change();
+        Note::Call(id, call.clone(), known.is_none())
+            .send(if is_controlled { 0 } else { id.shard(turn.common.shards) }, turn);
         Poll::Ready(Ok(()))
     }
 
@@ -250,8 +251,8 @@ Note::Call(id, call.clone(), known.is_none()).send(if is_controlled { 0 } else {
         let known = directory.get(&call.account, &call.stream).map(|known| known.id);
         NO_STREAM.when(known.is_none() && call.verb == Verb::Update)?;
         let (is_clustered, is_replicated) = (turn.common.network.is_enabled, config.num_replicas > 1);
-REPLICATED.when(is_replicated && !is_clustered)?;
-refuse! { is_replicated && config.persist_mode == PersistMode::Async => 10052, "async persist mode is not supported on replicated streams"; }
+        REPLICATED.when(is_replicated && !is_clustered)?;
+        refuse! { is_replicated && config.persist_mode == PersistMode::Async => 10052, "async persist mode is not supported on replicated streams"; }
         READ_ONLY.when(known.is_none() && !self.failed.is_empty() && !is_clustered)?;
         if let Some(origin) =
             config.mirror.as_ref().and_then(|mirror| directory.get(&call.account, &mirror.name))
@@ -350,7 +351,7 @@ refuse! { is_replicated && config.persist_mode == PersistMode::Async => 10052, "
         let of_server = directory.reserved[kind] + self.changing.reserved[kind] + u128::from(more);
         let sums = [
             // In a cluster, placement checks the limit of each node.
-(of_server, settings.stored_bytes_max[kind].filter(|_| !turn.common.network.is_enabled)),
+            (of_server, settings.stored_bytes_max[kind].filter(|_| !turn.common.network.is_enabled)),
             (reserved(all.clone(), own.storage).into(), limits.stored_bytes_max()[kind]),
         ];
         let is_over = sums.into_iter().any(|(sum, most)| {
@@ -403,7 +404,14 @@ fn survey(call: &Call, limits: AccountLimits, directory: &Directory, turn: &mut 
     let infos = listed.iter().map(|listing| (listing.name.clone(), None)).collect();
     // For the other shards, which do at once what they are told.
     turn.budget.charge(listed.iter().map(|listing| 2 * json::steps(listing.config_bytes)).sum());
-    Note::Survey(Survey { call: call.clone(), answer: answer.to_string(), infos, sums: [0; 5], nodes: turn.common.network.reachable_peers(), origin: turn.common.network.node })
-        .send_round(turn);
+    Note::Survey(Survey {
+        call: call.clone(),
+        answer: answer.to_string(),
+        infos,
+        sums: [0; 5],
+        nodes: turn.common.network.reachable_peers(),
+        origin: turn.common.network.node,
+    })
+    .send_round(turn);
     Ok(())
 }

@@ -14,7 +14,8 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 pub const ACCOUNT_FULL: Error = known(10002, "resource limits exceeded for account");
 pub const BAD_REQUEST: Error = known(10003, "bad request");
-pub const NO_LEADER: Error = known(10008, "JetStream system temporarily unavailable: no quorum of replicas is reachable");
+pub const NO_LEADER: Error =
+    known(10008, "JetStream system temporarily unavailable: no quorum of replicas is reachable");
 pub const NOT_CLUSTERED: Error = known(10010, "JetStream clustering support required");
 pub const NO_CONSUMER: Error = known(10014, "consumer not found");
 pub const SERVER_FULL: Error = known(10023, "insufficient resources");

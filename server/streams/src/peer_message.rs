@@ -1,15 +1,15 @@
 //! Messages between the stream engines of different shards.
 
+use crate::api::requests::Call;
 use crate::cluster::members::GroupId;
 use crate::cluster::network::View;
 use crate::cluster::records::StreamRecord;
-use crate::node::NodeId;
-use crate::api::requests::Call;
 use crate::config::source::Source;
 use crate::config::stream::{Storage, StreamConfig};
 use crate::error::Result;
 use crate::host::StreamId;
 use crate::machine::command::Position;
+use crate::node::NodeId;
 use crate::store::frame;
 use crate::turn::Turn;
 use serde::{Deserialize, Serialize};
@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Listing {
     pub(crate) id: StreamId,
-/// Like `id`, but the same on all nodes of a cluster.
-pub(crate) key: StreamId,
+    /// Like `id`, but the same on all nodes of a cluster.
+    pub(crate) key: StreamId,
     pub(crate) account: String,
     pub(crate) name: String,
     pub(crate) subjects: Vec<String>,
@@ -29,7 +29,7 @@ pub(crate) key: StreamId,
     /// By origin and source key: the exact patterns that it copies.
     pub(crate) sources: BTreeMap<String, BTreeMap<String, Vec<String>>>,
     pub(crate) allows_direct: bool,
-pub(crate) no_ack: bool,
+    pub(crate) no_ack: bool,
     pub(crate) message_bytes_max: i64,
     pub(crate) storage: Storage,
     pub(crate) reserved: u64,
@@ -47,13 +47,15 @@ impl Listing {
             sources.entry(origin.name.clone()).or_default().insert(origin.key(), patterns);
         }
         Listing {
-            id, key: id,
+            id,
+            key: id,
             sources,
             account: account.to_owned(),
             name: config.name.clone(),
             subjects: config.subjects.clone(),
             origins: config.origins().map(|origin| (origin.name.clone(), taken(origin))).collect(),
-            allows_direct: config.allow_direct, no_ack: config.no_ack,
+            allows_direct: config.allow_direct,
+            no_ack: config.no_ack,
             message_bytes_max: config.max_msg_size,
             storage: config.storage,
             reserved: (config.max_bytes.max(0) as u64).saturating_mul(config.num_replicas.max(1) as u64),
@@ -106,9 +108,9 @@ pub struct Survey {
     pub infos: Vec<(String, Option<String>)>,
     /// Of an account: memory, storage, consumers, calls, errors.
     pub sums: [u64; 5],
-/// The nodes that it has yet to visit, and the one that answers.
-pub nodes: Vec<NodeId>,
-pub origin: NodeId,
+    /// The nodes that it has yet to visit, and the one that answers.
+    pub nodes: Vec<NodeId>,
+    pub origin: NodeId,
 }
 
 /// A stream asks for messages of one that it copies.
@@ -158,27 +160,27 @@ pub enum Note {
     Usage(u16, bool, Footprint, Vec<(String, [u64; 3])>),
     Fetch(Fetch),
     Fetched(StreamId, u64, Result<Fetched>),
-Cluster(ClusterNote),
+    Cluster(ClusterNote),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ClusterNote {
-/// Items of a frame from that node and cluster, for this shard.
-Items(NodeId, u64, serde_bytes::ByteBuf),
-/// An encoded request for the leader of a group.
-Route(GroupId, serde_bytes::ByteBuf),
-View(View),
-/// For every shard: a record of the metadata, with its listing if the stream is active.
-Record(GroupId, Box<StreamRecord>, Option<Box<Listing>>),
-/// For every shard: the records up to this sequence were sent. 0: forget them all.
-Applied(u64),
-/// The stored bytes of accounts on all other nodes.
-Usage(BTreeMap<String, [u64; 2]>),
-/// How many streams a shard serves, and how many it stores.
-Counts(u16, [u64; 2]),
-Balance,
-Recover(GroupId, Call),
-Conflict(GroupId, String),
+    /// Items of a frame from that node and cluster, for this shard.
+    Items(NodeId, u64, serde_bytes::ByteBuf),
+    /// An encoded request for the leader of a group.
+    Route(GroupId, serde_bytes::ByteBuf),
+    View(View),
+    /// For every shard: a record of the metadata, with its listing if the stream is active.
+    Record(GroupId, Box<StreamRecord>, Option<Box<Listing>>),
+    /// For every shard: the records up to this sequence were sent. 0: forget them all.
+    Applied(u64),
+    /// The stored bytes of accounts on all other nodes.
+    Usage(BTreeMap<String, [u64; 2]>),
+    /// How many streams a shard serves, and how many it stores.
+    Counts(u16, [u64; 2]),
+    Balance,
+    Recover(GroupId, Call),
+    Conflict(GroupId, String),
 }
 
 impl Note {

@@ -1,13 +1,13 @@
 //! What everything but the application of commands may use while a shard gives streams their turn.
 
-use crate::cluster::network::{Ingress, Network, OUTPUT};
-use crate::node::Lane;
-use crate::host::Asker;
 use crate::budget::Budget;
+use crate::cluster::network::{Ingress, Network, OUTPUT};
 use crate::content::{Content, Response, Status};
 use crate::error::{Error, Result};
+use crate::host::Asker;
 use crate::host::{ADVISED, Address, Host, Incident, Outgoing, Reach};
 use crate::json;
+use crate::node::Lane;
 use crate::settings::Settings;
 use crate::time::{Clock, Time};
 use ringbolt_protocol::headers::first_line;
@@ -38,9 +38,9 @@ pub struct Common {
     pub is_tight: bool,
     /// The server ends: nothing more is delivered.
     pub is_leaving: bool,
-/// The last checkpoint is being written.
-pub is_stopping: bool,
-pub network: Network,
+    /// The last checkpoint is being written.
+    pub is_stopping: bool,
+    pub network: Network,
 }
 
 impl Common {
@@ -102,8 +102,8 @@ impl Turn<'_> {
 
     pub fn send(&mut self, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
         if to.asker.is_some_and(Ingress::is_remote) {
-self.send_remote(to, message, content);
-} else if !to.subject.is_empty() {
+            self.send_remote(to, message, content);
+        } else if !to.subject.is_empty() {
             self.host.send_typed(to, message, content);
             self.budget.charge_bytes(message.whole.len());
             self.budget.charge(self.host.steps());
@@ -111,41 +111,41 @@ self.send_remote(to, message, content);
     }
 
     #[inline(never)]
-fn send_remote(&mut self, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
-let Some((Ingress { node, .. }, to)) = Ingress::split(to) else { return };
-if node == self.common.network.node {
-return self.send(to, message, content);
-}
-let bytes = self.common.network.push((node, Lane::Data), OUTPUT, &(to, message, content), self.host);
-self.budget.charge_bytes(bytes);
-}
+    fn send_remote(&mut self, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
+        let Some((Ingress { node, .. }, to)) = Ingress::split(to) else { return };
+        if node == self.common.network.node {
+            return self.send(to, message, content);
+        }
+        let bytes = self.common.network.push((node, Lane::Data), OUTPUT, &(to, message, content), self.host);
+        self.budget.charge_bytes(bytes);
+    }
 
-#[inline(never)]
-fn reach_remote(&mut self, to: Address<'_>) -> Reach {
-let Some((Ingress { node, interest_due }, to)) = Ingress::split(to) else { return Reach::Nobody };
-let view = &self.common.network.view;
-if view.is_down(node) {
-return Reach::Nobody;
-}
-let is_open = view.is_reachable(node) && !self.host.is_congested(node);
-match if interest_due == 0 { Reach::Ready } else { self.reach(Address { asker: None, ..to }) } {
-Reach::Nobody if self.clock.now >= interest_due => Reach::Nobody,
-Reach::Ready if is_open => Reach::Ready,
-_ => Reach::Full,
-}
-}
+    #[inline(never)]
+    fn reach_remote(&mut self, to: Address<'_>) -> Reach {
+        let Some((Ingress { node, interest_due }, to)) = Ingress::split(to) else { return Reach::Nobody };
+        let view = &self.common.network.view;
+        if view.is_down(node) {
+            return Reach::Nobody;
+        }
+        let is_open = view.is_reachable(node) && !self.host.is_congested(node);
+        match if interest_due == 0 { Reach::Ready } else { self.reach(Address { asker: None, ..to }) } {
+            Reach::Nobody if self.clock.now >= interest_due => Reach::Nobody,
+            Reach::Ready if is_open => Reach::Ready,
+            _ => Reach::Full,
+        }
+    }
 
-/// The clients of other nodes are slowed down by their windows instead.
-pub fn slow_down(&mut self, asker: Asker, bytes: usize) {
-if !Ingress::is_remote(asker) {
-self.host.slow_down(asker, bytes);
-}
-}
+    /// The clients of other nodes are slowed down by their windows instead.
+    pub fn slow_down(&mut self, asker: Asker, bytes: usize) {
+        if !Ingress::is_remote(asker) {
+            self.host.slow_down(asker, bytes);
+        }
+    }
 
-pub fn reach(&mut self, to: Address<'_>) -> Reach {
-if to.asker.is_some_and(Ingress::is_remote) {
-return self.reach_remote(to);
-}
+    pub fn reach(&mut self, to: Address<'_>) -> Reach {
+        if to.asker.is_some_and(Ingress::is_remote) {
+            return self.reach_remote(to);
+        }
         let reach = self.host.reach(to);
         self.budget.charge(self.host.steps());
         reach

@@ -1,14 +1,14 @@
 //! The bodies of requests, and what is refused of them whatever their stream is like.
 
-use crate::turn::{Common, Turn};
 use super::subjects::{Verb, first};
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::{Placement, SEQUENCE_MAX, StreamConfig};
-use crate::error::{NOT_CLUSTERED, BAD_REQUEST, Error, OTHER_NAME, REPLICATED, Result, refuse};
+use crate::error::{BAD_REQUEST, Error, NOT_CLUSTERED, OTHER_NAME, REPLICATED, Result, refuse};
 use crate::host::{Address, Reply};
 use crate::json::{self, parse, parse_optional};
 use crate::machine::command::Purge;
 use crate::time::Time;
+use crate::turn::{Common, Turn};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -91,7 +91,9 @@ pub struct Define {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct StepDown { pub placement: Placement }
+pub struct StepDown {
+    pub placement: Placement,
+}
 
 /// What a call asks of its stream.
 #[derive(Debug)]
@@ -105,7 +107,7 @@ pub enum Request {
     Remove(u64),
     Define(Box<Define>),
     Consumers(Page),
-StepDown(StepDown),
+    StepDown(StepDown),
     ConsumerInfo,
     Dismiss,
 }
@@ -165,18 +167,18 @@ impl Call {
     }
 
     /// Publishes the advisory for a create, an update or a delete.
-pub fn advise_change(&self, turn: &mut Turn<'_>) {
-let (event, action) = match self.verb {
-Verb::Create => ("CREATED", "create"),
-Verb::Update => ("UPDATED", "modify"),
-_ => ("DELETED", "delete"),
-};
-let fields = || json!({ "stream": self.stream, "action": action });
-turn.advise(&self.account, format_args!("STREAM.{event}.{}", self.stream), "stream_action", fields);
-}
+    pub fn advise_change(&self, turn: &mut Turn<'_>) {
+        let (event, action) = match self.verb {
+            Verb::Create => ("CREATED", "create"),
+            Verb::Update => ("UPDATED", "modify"),
+            _ => ("DELETED", "delete"),
+        };
+        let fields = || json!({ "stream": self.stream, "action": action });
+        turn.advise(&self.account, format_args!("STREAM.{event}.{}", self.stream), "stream_action", fields);
+    }
 
-pub fn read(&self, common: &Common) -> Result<Request> {
-let (strict, is_clustered) = (common.settings.strict, common.network.is_enabled);
+    pub fn read(&self, common: &Common) -> Result<Request> {
+        let (strict, is_clustered) = (common.settings.strict, common.network.is_enabled);
         let (text, is_empty) = (&self.payload, json::is_empty(&self.payload));
         let has_no_body = matches!(self.verb, Verb::Delete | Verb::Dismiss | Verb::ConsumerInfo);
         refuse! { has_no_body && !is_empty => 10038, "expected an empty request payload"; }
@@ -199,15 +201,17 @@ let (strict, is_clustered) = (common.settings.strict, common.network.is_enabled)
                 Request::Get(get)
             }
             Verb::Remove => Request::Remove(parse::<Removal>(text, strict)?.seq),
-            Verb::Define | Verb::DefineDurable => { let define = self.named(parse(text, strict)?)?;
-REPLICATED.when(define.config.num_replicas > 1 && !is_clustered)?;
-Request::Define(define) }
+            Verb::Define | Verb::DefineDurable => {
+                let define = self.named(parse(text, strict)?)?;
+                REPLICATED.when(define.config.num_replicas > 1 && !is_clustered)?;
+                Request::Define(define)
+            }
             Verb::ConsumerNames | Verb::ConsumerList => Request::Consumers(parse_optional(text, strict)?),
             Verb::ConsumerInfo => Request::ConsumerInfo,
             Verb::Dismiss => Request::Dismiss,
             Verb::StepDown if is_clustered => Request::StepDown(parse_optional(text, strict)?),
-Verb::StepDown | Verb::RemovePeer | Verb::Operate => return Err(NOT_CLUSTERED),
-Verb::Unsupported => {
+            Verb::StepDown | Verb::RemovePeer | Verb::Operate => return Err(NOT_CLUSTERED),
+            Verb::Unsupported => {
                 return Err(Error::new(10003, "this request is not supported by this server"));
             }
             Verb::Account | Verb::Names | Verb::List => return Err(BAD_REQUEST),
@@ -232,7 +236,7 @@ Verb::Unsupported => {
             !filter.is_empty() && filter != config.filter_subject
                 => 10131, "Consumer create request did not match filtered subject from create subject";
         }
-        
+
         if !name.is_empty() && (!is_legacy || config.name.is_empty()) {
             config.name = name.to_owned();
         }

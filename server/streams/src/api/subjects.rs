@@ -24,15 +24,17 @@ pub enum Verb {
     ConsumerInfo,
     Dismiss,
     StepDown,
-RemovePeer,
-/// An operator's request under `$CLUSTER`, which no client can send.
-Operate,
+    RemovePeer,
+    /// An operator's request under `$CLUSTER`, which no client can send.
+    Operate,
     Unsupported,
 }
 
 impl Verb {
-/// The catalogue lets one change of a stream through at a time.
-pub fn is_change(self) -> bool { matches!(self, Verb::Create | Verb::Update | Verb::Delete) }
+    /// The catalogue lets one change of a stream through at a time.
+    pub fn is_change(self) -> bool {
+        matches!(self, Verb::Create | Verb::Update | Verb::Delete)
+    }
 }
 
 /// How the subject begins, the verb, how many tokens may follow, and the type of the answer.
@@ -115,7 +117,7 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
         ("$JS.API.CONSUMER.MSG.NEXT.", Asks::Next),
         ("$JS.FC.", Asks::Flow),
         (backup::CALL, Asks::Backup),
-("$CLUSTER.", Asks::Call(Verb::Operate, "cluster")),
+        ("$CLUSTER.", Asks::Call(Verb::Operate, "cluster")),
         (backup::FINISH, Asks::Call(Verb::Update, backup::FINISH_KIND)),
     ] {
         if let Some(names) = subject.strip_prefix(prefix) {

@@ -5,7 +5,10 @@ use super::network::ELECTION_TICKS;
 use super::tail::Tail;
 use super::wire::{Health, RaftMessage};
 use crate::store::flush::HardState;
-use raft::eraftpb::{self, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Entry, Message, MessageType};
+use raft::eraftpb::{
+    self, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Entry, Message,
+    MessageType,
+};
 use raft::{RaftState, RawNode, StateRole};
 use std::collections::VecDeque;
 
@@ -141,7 +144,9 @@ impl Consensus {
             conf_state: ConfState { voters, voters_outgoing, learners, ..ConfState::default() },
         };
         let mut tail = Tail::new(initial, applied);
-        entries.zip(applied.index + 1..).for_each(|((term, commands), index)| tail.append(entry(index, term, commands)));
+        entries
+            .zip(applied.index + 1..)
+            .for_each(|((term, commands), index)| tail.append(entry(index, term, commands)));
         let config = raft::Config {
             id,
             applied: applied.index,
@@ -157,7 +162,15 @@ impl Consensus {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, tail, &logger).expect("the members are valid");
-        Consensus { node, members, unsynced: VecDeque::new(), takeover: None, led_term: term, ticks: 0, confirmed_round: 0 }
+        Consensus {
+            node,
+            members,
+            unsynced: VecDeque::new(),
+            takeover: None,
+            led_term: term,
+            ticks: 0,
+            confirmed_round: 0,
+        }
     }
 
     pub fn id(&self) -> ReplicaId {
@@ -203,7 +216,11 @@ impl Consensus {
     }
 
     pub fn is_behind_tail(&self, replica: ReplicaId) -> bool {
-        self.node.raft.prs().get(replica).is_some_and(|progress| progress.next_idx <= self.node.store().start.index)
+        self.node
+            .raft
+            .prs()
+            .get(replica)
+            .is_some_and(|progress| progress.next_idx <= self.node.store().start.index)
     }
 
     pub fn tail_bytes(&self) -> usize {
@@ -256,7 +273,9 @@ impl Consensus {
 
     /// Membership changes take effect when they are applied, so a candidate must have applied all it can.
     fn may_campaign(&self) -> bool {
-        self.node.raft.raft_log.applied == self.commit() && self.node.raft.raft_log.persisted == self.last().index && self.unsynced.is_empty()
+        self.node.raft.raft_log.applied == self.commit()
+            && self.node.raft.raft_log.persisted == self.last().index
+            && self.unsynced.is_empty()
     }
 
     /// Starts an election without a timeout, if this is the only voter or the leader has asked for one.
@@ -325,7 +344,8 @@ impl Consensus {
 
     fn enter_joint(&mut self, next: &Members) {
         let change = |(node_id, _)| {
-            let change_type = match (next.voters.contains_key(&node_id), next.learners.contains_key(&node_id)) {
+            let change_type = match (next.voters.contains_key(&node_id), next.learners.contains_key(&node_id))
+            {
                 (true, _) => ConfChangeType::AddNode,
                 (_, true) => ConfChangeType::AddLearnerNode,
                 _ => ConfChangeType::RemoveNode,
@@ -334,7 +354,9 @@ impl Consensus {
         };
         let all: std::collections::BTreeMap<_, _> = self.members.all().chain(next.all()).collect();
         let (transition, changes) = (ConfChangeTransition::Explicit, all.into_iter().map(change).collect());
-        self.node.apply_conf_change(&ConfChangeV2 { transition, changes, ..ConfChangeV2::default() }).expect("the members are valid");
+        self.node
+            .apply_conf_change(&ConfChangeV2 { transition, changes, ..ConfChangeV2::default() })
+            .expect("the members are valid");
         self.members = next.clone();
     }
 
@@ -343,9 +365,15 @@ impl Consensus {
     }
 
     /// Passes new state to the journal, and sends the messages whose state is synced.
-    pub fn exchange(&mut self, journal: &mut impl Journal, now: u64, mut send: impl FnMut(&Members, RaftMessage<'_>)) {
+    pub fn exchange(
+        &mut self,
+        journal: &mut impl Journal,
+        now: u64,
+        mut send: impl FnMut(&Members, RaftMessage<'_>),
+    ) {
         loop {
-            let is_synced = |step: &Unsynced| journal.synced_vote() >= step.vote && journal.has_synced(step.index);
+            let is_synced =
+                |step: &Unsynced| journal.synced_vote() >= step.vote && journal.has_synced(step.index);
             let messages = if self.node.has_ready() {
                 self.take_ready(journal, now)
             } else if self.unsynced.front().is_some_and(is_synced)
@@ -368,20 +396,35 @@ impl Consensus {
             self.node.mut_store().append(entry);
         }
         journal.set_hard_state(state);
-        self.unsynced.iter_mut().rev().take_while(|step| step.index > index).for_each(|step| step.index = index);
+        self.unsynced
+            .iter_mut()
+            .rev()
+            .take_while(|step| step.index > index)
+            .for_each(|step| step.index = index);
         if let Some(round) = ready.read_states().last().and_then(|read| read.request_ctx.first_chunk()) {
             self.confirmed_round = u64::from_le_bytes(*round);
         }
         // A heartbeat's response promises nothing about the log, so a slow disk does not depose the leader.
         let (vote, is_leader) = ((state.term, state.vote), self.is_leader());
         let is_free = |message: &mut Message| {
-            journal.synced_vote() == vote && (is_leader || message.msg_type == MessageType::MsgHeartbeatResponse)
+            journal.synced_vote() == vote
+                && (is_leader || message.msg_type == MessageType::MsgHeartbeatResponse)
         };
         let mut messages = if is_leader { ready.take_messages() } else { ready.take_persisted_messages() };
         let free = messages.extract_if(.., is_free).collect();
-        match self.unsynced.back_mut().filter(|last| (last.vote, last.index) == (vote, index) && messages.is_empty()) {
+        match self
+            .unsynced
+            .back_mut()
+            .filter(|last| (last.vote, last.index) == (vote, index) && messages.is_empty())
+        {
             Some(last) => last.number = ready.number(),
-            None => self.unsynced.push_back(Unsynced { number: ready.number(), vote, index, since: now, messages }),
+            None => self.unsynced.push_back(Unsynced {
+                number: ready.number(),
+                vote,
+                index,
+                since: now,
+                messages,
+            }),
         }
         self.node.advance_append_async(ready);
         free
@@ -395,7 +438,10 @@ impl Consensus {
     pub fn compact(&mut self, unneeded: u64, pinned: u64, bytes_max: usize) {
         let last = pinned.min(self.node.raft.raft_log.applied);
         self.node.mut_store().drop_while(|tail| {
-            tail.start.index < last && (tail.start.index < unneeded || tail.bytes > bytes_max || tail.entries.len() > TAIL_ENTRIES_MAX)
+            tail.start.index < last
+                && (tail.start.index < unneeded
+                    || tail.bytes > bytes_max
+                    || tail.entries.len() > TAIL_ENTRIES_MAX)
         });
     }
 }

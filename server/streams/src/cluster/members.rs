@@ -28,7 +28,11 @@ impl Members {
     }
 
     pub fn all(&self) -> impl Iterator<Item = (ReplicaId, NodeId)> {
-        self.voters.iter().chain(&self.outgoing).chain(&self.learners).map(|(&replica, &node)| (replica, node))
+        self.voters
+            .iter()
+            .chain(&self.outgoing)
+            .chain(&self.learners)
+            .map(|(&replica, &node)| (replica, node))
     }
 
     pub fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {

@@ -94,13 +94,26 @@ impl Network {
     }
 
     pub fn reachable_peers(&self) -> Vec<NodeId> {
-        self.view.nodes.keys().copied().filter(|&node| node != self.node && self.view.is_reachable(node)).collect()
+        self.view
+            .nodes
+            .keys()
+            .copied()
+            .filter(|&node| node != self.node && self.view.is_reachable(node))
+            .collect()
     }
 
     /// Returns the item's length.
-    pub fn push(&mut self, to: (NodeId, Lane), group: GroupId, value: &impl Serialize, host: &mut dyn Host) -> usize {
-        let frame =
-            self.frames.entry(to).or_insert_with(|| [&[VERSION][..], &self.view.cluster.to_le_bytes()].concat());
+    pub fn push(
+        &mut self,
+        to: (NodeId, Lane),
+        group: GroupId,
+        value: &impl Serialize,
+        host: &mut dyn Host,
+    ) -> usize {
+        let frame = self
+            .frames
+            .entry(to)
+            .or_insert_with(|| [&[VERSION][..], &self.view.cluster.to_le_bytes()].concat());
         frame.extend_from_slice(&u128::from(group).to_le_bytes()[..ITEM_HEAD_BYTES]);
         let start = frame.len();
         frame::append(value, frame);
@@ -149,8 +162,9 @@ impl Ingress {
     pub fn mark(self, asker: &mut Asker, reply: &str, out: &mut String) {
         out.clear();
         if !Ingress::is_remote(*asker) && !reply.is_empty() {
-            let digits = [self.node.0, self.interest_due]
-                .map(|number| std::array::from_fn::<_, DIGITS, _>(|place| (number >> (7 * place)) as u8 & 0x7f));
+            let digits = [self.node.0, self.interest_due].map(|number| {
+                std::array::from_fn::<_, DIGITS, _>(|place| (number >> (7 * place)) as u8 & 0x7f)
+            });
             out.push_str(str::from_utf8(digits.as_flattened()).expect("the digits are ASCII"));
         }
         out.push_str(reply);
@@ -171,6 +185,9 @@ impl Ingress {
         let number = |digits: &[u8]| digits.iter().rfold(0, |number, &digit| number << 7 | u64::from(digit));
         let (node, due) = digits.as_bytes().split_at(DIGITS);
         let asker = (asker != RELAYED).then_some(Asker { shard: asker.shard & !REMOTE, ..asker });
-        Some((Ingress { node: NodeId(number(node)), interest_due: number(due) }, Address { subject, asker, ..to }))
+        Some((
+            Ingress { node: NodeId(number(node)), interest_due: number(due) },
+            Address { subject, asker, ..to },
+        ))
     }
 }

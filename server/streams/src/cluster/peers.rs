@@ -83,7 +83,8 @@ impl Peer {
             Some(_) => (self.failures.saturating_add(1), 0),
             None => (0, self.successes.saturating_add(1)),
         };
-        let flips = if self.is_unhealthy { self.successes >= SUCCESSES_MIN } else { self.failures >= FAILURES_MAX };
+        let flips =
+            if self.is_unhealthy { self.successes >= SUCCESSES_MIN } else { self.failures >= FAILURES_MAX };
         self.is_unhealthy ^= flips;
         flips.then(|| complaint.map_or("is healthy again".to_owned(), |why| format!("is unhealthy: {why}")))
     }

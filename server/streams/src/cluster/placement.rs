@@ -17,7 +17,8 @@ impl Assigned {
         let Some(place) = record.assignment.targets.all().position(|own| own == node) else { return };
         self.replicas += sign;
         self.preferred_leaders += sign * i64::from(place == 0);
-        self.reserved = [0, 1].map(|kind| self.reserved[kind] + i128::from(sign) * i128::from(record.reserved[kind]));
+        self.reserved =
+            [0, 1].map(|kind| self.reserved[kind] + i128::from(sign) * i128::from(record.reserved[kind]));
     }
 }
 
@@ -33,7 +34,11 @@ pub struct Candidate<'a> {
 
 impl Candidate<'_> {
     fn tag(&self, prefix: &str) -> Option<String> {
-        self.profile.tags.iter().map(|tag| tag.to_lowercase()).find(|tag| tag.starts_with(&prefix.to_lowercase()))
+        self.profile
+            .tags
+            .iter()
+            .map(|tag| tag.to_lowercase())
+            .find(|tag| tag.starts_with(&prefix.to_lowercase()))
     }
 }
 
@@ -43,15 +48,23 @@ pub fn place(candidates: &[Candidate<'_>], kept: &[NodeId], count: usize, unique
     let mut chosen: Vec<&Candidate<'_>> = Vec::new();
     while chosen.len() < count {
         let is_new = |own: &&Candidate<'_>| chosen.iter().all(|other| other.node != own.node);
-        let in_zone = |own: &Candidate<'_>| chosen.iter().filter(|other| other.profile.zone == own.profile.zone).count();
+        let in_zone = |own: &Candidate<'_>| {
+            chosen.iter().filter(|other| other.profile.zone == own.profile.zone).count()
+        };
         let fits = |own: &&Candidate<'_>| {
             let is_unique = |tag| chosen.iter().all(|other| other.tag(unique_tag).as_ref() != Some(&tag));
             own.is_available && (unique_tag.is_empty() || own.tag(unique_tag).is_some_and(is_unique))
         };
         let shrinks = kept.len() > count;
-        let old = kept.iter().filter_map(find).filter(is_new).min_by_key(|own| shrinks.then(|| (!own.is_available, in_zone(own))));
+        let old = kept
+            .iter()
+            .filter_map(find)
+            .filter(is_new)
+            .min_by_key(|own| shrinks.then(|| (!own.is_available, in_zone(own))));
         let new = candidates.iter().filter(is_new).filter(fits);
-        let rank = |own: &&Candidate<'_>| (in_zone(own), !own.is_healthy, own.assigned.replicas, own.assigned.preferred_leaders);
+        let rank = |own: &&Candidate<'_>| {
+            (in_zone(own), !own.is_healthy, own.assigned.replicas, own.assigned.preferred_leaders)
+        };
         let Some(next) = old.or_else(|| new.min_by_key(rank)) else { break };
         chosen.push(next);
     }

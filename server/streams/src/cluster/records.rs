@@ -19,7 +19,6 @@ impl Profile {
         let has = |tag: &str| self.tags.iter().any(|own| own.eq_ignore_ascii_case(tag));
         tags.iter().all(|tag| tag.strip_prefix('!').map_or_else(|| has(tag), |excluded| !has(excluded)))
     }
-
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -57,26 +56,34 @@ pub struct StreamRecord {
     pub founder: Option<u64>,
     /// `max_bytes`, in memory and in files.
     pub reserved: [u64; 2],
-pub replicas: usize,
+    pub replicas: usize,
 }
 
 impl StreamRecord {
     /// An active stream without nodes.
-pub fn new(account: &str, config: &StreamConfig) -> StreamRecord {
-let (account, name, assignment) = (account.to_owned(), config.name.clone(), Assignment::default());
-let mut record = StreamRecord { account, name, phase: Phase::Active, assignment, founder: None, reserved: [0; 2], replicas: 0 };
-record.set_config(config);
-record
-}
+    pub fn new(account: &str, config: &StreamConfig) -> StreamRecord {
+        let (account, name, assignment) = (account.to_owned(), config.name.clone(), Assignment::default());
+        let mut record = StreamRecord {
+            account,
+            name,
+            phase: Phase::Active,
+            assignment,
+            founder: None,
+            reserved: [0; 2],
+            replicas: 0,
+        };
+        record.set_config(config);
+        record
+    }
 
-pub fn config(&self) -> StreamConfig {
+    pub fn config(&self) -> StreamConfig {
         serde_json::from_str(&self.assignment.config).unwrap_or_default()
     }
 
     pub fn set_config(&mut self, config: &StreamConfig) {
         self.assignment.config = config.to_json().to_string();
         self.replicas = config.num_replicas.max(1) as usize;
-self.reserved[config.storage as usize] = config.max_bytes.max(0) as u64;
+        self.reserved[config.storage as usize] = config.max_bytes.max(0) as u64;
     }
 
     pub fn tombstone(self) -> StreamRecord {

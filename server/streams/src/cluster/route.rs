@@ -61,11 +61,20 @@ impl Route {
     }
 
     pub fn live_leader(&self, view: &View) -> Option<Leader> {
-        self.leader.filter(|leader| view.is_reachable(leader.node) && view.changes(leader.node) == leader.node_changes)
+        self.leader.filter(|leader| {
+            view.is_reachable(leader.node) && view.changes(leader.node) == leader.node_changes
+        })
     }
 
     pub fn forward(&mut self, leader: Leader, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
-        let window = self.window.get_or_insert(Window { leader, sent: 0, probed: 0, confirmed: 0, probe_at: 0, drain_until: None });
+        let window = self.window.get_or_insert(Window {
+            leader,
+            sent: 0,
+            probed: 0,
+            confirmed: 0,
+            probe_at: 0,
+            drain_until: None,
+        });
         if window.sent == window.confirmed {
             window.probe_at = turn.clock.now + POLL_NANOS;
         }
@@ -78,7 +87,12 @@ impl Route {
 
     /// Probes the window, and closes it once a past tenure has returned all that it will. Returns whether
     /// requests may go to `next`, and when to look again.
-    pub fn tend_window(&mut self, next: Option<Leader>, group: GroupId, turn: &mut Turn<'_>) -> (bool, Option<u64>) {
+    pub fn tend_window(
+        &mut self,
+        next: Option<Leader>,
+        group: GroupId,
+        turn: &mut Turn<'_>,
+    ) -> (bool, Option<u64>) {
         let (Some(window), now) = (&mut self.window, turn.clock.now) else { return (true, None) };
         if next.is_some_and(|next| next.tenure == window.leader.tenure) {
             window.drain_until = None;
@@ -86,7 +100,8 @@ impl Route {
             (window.drain_until, window.probe_at) = (Some(now + DRAIN_NANOS), 0);
         }
         let is_lost = next.is_some() && !turn.common.network.view.is_reachable(window.leader.node);
-        if window.drain_until.is_some_and(|until| until <= now || is_lost || window.confirmed == window.sent) {
+        if window.drain_until.is_some_and(|until| until <= now || is_lost || window.confirmed == window.sent)
+        {
             self.window = None;
             return (true, None);
         }
@@ -99,14 +114,17 @@ impl Route {
     pub fn pop_if(&mut self, goes: impl Fn(u64) -> bool) -> Option<Vec<u8>> {
         self.waiting.front().filter(|first| goes(first.0))?;
         let (_, bytes) = self.waiting.pop_front()?;
-        (self.waiting_bytes, self.returned) = (self.waiting_bytes - bytes.len(), self.returned.saturating_sub(1));
+        (self.waiting_bytes, self.returned) =
+            (self.waiting_bytes - bytes.len(), self.returned.saturating_sub(1));
         Some(bytes)
     }
 
     pub fn hear(&mut self, node: NodeId, message: Message<'_>, turn: &Turn<'_>) {
         let view = &turn.common.network.view;
         match message {
-            Message::Leads { term, tenure } if self.live_leader(view).is_none_or(|known| term >= known.term) => {
+            Message::Leads { term, tenure }
+                if self.live_leader(view).is_none_or(|known| term >= known.term) =>
+            {
                 self.leader = Some(Leader { node, term, tenure, node_changes: view.changes(node) });
             }
             Message::Returned(tenure, request) => {
@@ -140,4 +158,3 @@ impl Window {
 pub fn deadline(turn: &Turn<'_>) -> u64 {
     turn.clock.now + WAIT_NANOS + 4 * turn.common.network.settings.election_nanos
 }
-

@@ -35,7 +35,8 @@ impl Tail {
         while goes(self)
             && let Some(entry) = self.entries.pop_front()
         {
-            (self.start, self.bytes) = (Point { term: entry.term, index: entry.index }, self.bytes - size(&entry));
+            (self.start, self.bytes) =
+                (Point { term: entry.term, index: entry.index }, self.bytes - size(&entry));
         }
         if self.entries.is_empty() {
             self.entries.shrink_to(4);
@@ -52,7 +53,13 @@ impl raft::Storage for Tail {
         Ok(self.initial.clone())
     }
 
-    fn entries(&self, low: u64, high: u64, bytes_max: impl Into<Option<u64>>, _: GetEntriesContext) -> raft::Result<Vec<Entry>> {
+    fn entries(
+        &self,
+        low: u64,
+        high: u64,
+        bytes_max: impl Into<Option<u64>>,
+        _: GetEntriesContext,
+    ) -> raft::Result<Vec<Entry>> {
         let (bytes_max, mut bytes) = (bytes_max.into().unwrap_or(u64::MAX), 0);
         let fits = |entry: &&Entry| {
             bytes += size(entry) as u64;

@@ -1,6 +1,5 @@
 //! What nodes send each other. A change to these types needs a new [`super::network::VERSION`].
 
-use crate::store::frame;
 use super::members::{GroupId, Members, Point, ReplicaId};
 use super::records::{Profile, StreamRecord};
 use crate::api::requests::Call;
@@ -9,6 +8,7 @@ use crate::host::Incoming;
 use crate::machine::command::Birth;
 use crate::node::{Lane, NodeId, NodeLoad};
 use crate::peer_message::{ClusterNote, Fetch, Fetched, Note, Survey};
+use crate::store::frame;
 use crate::turn::Turn;
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
@@ -64,7 +64,10 @@ pub struct CatchUp<'a> {
 pub enum CatchUpStep<'a> {
     /// With the configuration, in case the node has no replica yet.
     Begin(Birth, &'a str),
-    Commands { commands: &'a Bytes, is_last: bool },
+    Commands {
+        commands: &'a Bytes,
+        is_last: bool,
+    },
     /// Outside of a session: the stream has no message below this sequence.
     Trim(u64),
 }
@@ -111,7 +114,12 @@ pub enum Request<'a> {
     Fetch(Box<Fetch>),
     Fetched(u64, Result<Fetched>),
     /// A stream has all its replicas, or has checked an update. The result holds its configuration.
-    Prepared { group: GroupId, leader: NodeId, ticket: u64, result: Result<String> },
+    Prepared {
+        group: GroupId,
+        leader: NodeId,
+        ticket: u64,
+        result: Result<String>,
+    },
     /// A stream is newer than its record, or has none.
     Adopt(GroupId, NodeId, Box<StreamRecord>),
 }
@@ -126,10 +134,10 @@ pub enum ReplicaMessage<'a> {
     Quiesce(Point),
     CatchUp(Box<CatchUp<'a>>),
     Receipt(Receipt),
-/// The node cannot take this step of a catch-up now.
-Refusal(u64),
-/// A client has asked that the receiver lead.
-Chosen,
+    /// The node cannot take this step of a catch-up now.
+    Refusal(u64),
+    /// A client has asked that the receiver lead.
+    Chosen,
     /// A replica that is no target asks whether it is still needed.
     Stray(ReplicaId),
     /// It was not, as of this index.
@@ -149,13 +157,23 @@ pub enum Message<'a> {
     Balance,
     Replica(#[serde(borrow)] ReplicaMessage<'a>),
     Locate,
-    Leads { term: u64, tenure: u64 },
+    Leads {
+        term: u64,
+        tenure: u64,
+    },
     Request(u64, Request<'a>),
     /// The request arrived after its tenure, and had no effect.
     Returned(u64, Request<'a>),
     /// Follows this many bytes of requests, and is answered when the stream can take more.
-    Probe { tenure: u64, bytes: usize },
-    Credit { tenure: u64, bytes: usize, has_ended: bool },
+    Probe {
+        tenure: u64,
+        bytes: usize,
+    },
+    Credit {
+        tenure: u64,
+        bytes: usize,
+        has_ended: bool,
+    },
     /// A stream cannot be adopted, and why.
     Conflict(&'a str),
 }
@@ -164,8 +182,14 @@ impl Message<'_> {
     /// Returns the encoded length.
     pub fn send(&self, node: NodeId, group: GroupId, turn: &mut Turn<'_>) -> usize {
         let lane = match self {
-            Message::Replica(ReplicaMessage::Raft(RaftMessage { kind: 0, .. }) | ReplicaMessage::CatchUp(_)) => Lane::Data,
-            Message::Replica(_) | Message::Beat(_) | Message::Gossip(_) | Message::Locate | Message::Leads { .. } => Lane::Control,
+            Message::Replica(
+                ReplicaMessage::Raft(RaftMessage { kind: 0, .. }) | ReplicaMessage::CatchUp(_),
+            ) => Lane::Data,
+            Message::Replica(_)
+            | Message::Beat(_)
+            | Message::Gossip(_)
+            | Message::Locate
+            | Message::Leads { .. } => Lane::Control,
             _ => Lane::Data,
         };
         if node == turn.common.network.node {
@@ -184,10 +208,10 @@ impl Message<'_> {
 }
 
 impl Request<'_> {
-/// Has the engine take it to the leader of a group.
-pub fn submit(&self, group: GroupId, turn: &mut Turn<'_>) {
-Note::Cluster(ClusterNote::Route(group, frame::encode(self).into())).send(turn.common.shard, turn);
-}
+    /// Has the engine take it to the leader of a group.
+    pub fn submit(&self, group: GroupId, turn: &mut Turn<'_>) {
+        Note::Cluster(ClusterNote::Route(group, frame::encode(self).into())).send(turn.common.shard, turn);
+    }
 }
 
 impl ReplicaMessage<'_> {

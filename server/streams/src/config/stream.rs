@@ -68,10 +68,16 @@ pub enum PersistMode {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Placement { cluster: String, pub tags: Vec<String>, pub preferred: String }
+pub struct Placement {
+    cluster: String,
+    pub tags: Vec<String>,
+    pub preferred: String,
+}
 
 impl Placement {
-pub fn allows_cluster(&self, name: &str) -> bool { self.cluster.is_empty() || self.cluster == name }
+    pub fn allows_cluster(&self, name: &str) -> bool {
+        self.cluster.is_empty() || self.cluster == name
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -327,11 +333,11 @@ impl StreamConfig {
     }
 
     /// Whether any replica may answer direct gets, possibly with stale data.
-pub fn has_local_reads(&self) -> bool {
-self.metadata.get("ringbolt.reads").is_some_and(|value| value == "local")
-}
+    pub fn has_local_reads(&self) -> bool {
+        self.metadata.get("ringbolt.reads").is_some_and(|value| value == "local")
+    }
 
-pub fn is_restoring(&self) -> bool {
+    pub fn is_restoring(&self) -> bool {
         self.metadata.contains_key(RESTORING_KEY)
     }
 

@@ -1,7 +1,5 @@
 //! One consumer: what it is, which messages it wants, and how many of them there are.
 
-use crate::content::Status;
-use crate::turn::Turn;
 use super::backlog::Backlog;
 use super::progress::{Next, Pending, Progress};
 use super::pull::Pulls;
@@ -9,6 +7,7 @@ use super::push::Window;
 use crate::budget::Budget;
 use crate::cluster::network::RELAYED;
 use crate::config::consumer::{ConsumerConfig, DeliverPolicy};
+use crate::content::Status;
 use crate::filter::Filter;
 use crate::host::Address;
 use crate::index::messages::Messages;
@@ -16,6 +15,7 @@ use crate::index::page::Entry;
 use crate::index::tally::Tally;
 use crate::json::without_empty;
 use crate::time::Time;
+use crate::turn::Turn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::task::{Poll, ready};
@@ -148,15 +148,15 @@ impl Consumer {
     }
 
     /// Ends the waiting pulls, because this node no longer serves. Returns whether the consumer is logged.
-pub fn suspend(&mut self, status: &Status, account: &str, turn: &mut Turn<'_>) -> bool {
-while let Some(pull) = self.pulls.pop() {
-pull.end(status, account, turn);
-}
-(self.is_held, self.is_bound, self.times.active) = (false, false, None);
-self.is_logged
-}
+    pub fn suspend(&mut self, status: &Status, account: &str, turn: &mut Turn<'_>) -> bool {
+        while let Some(pull) = self.pulls.pop() {
+            pull.end(status, account, turn);
+        }
+        (self.is_held, self.is_bound, self.times.active) = (false, false, None);
+        self.is_logged
+    }
 
-pub fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         // A configuration is there as text, parsed, as a filter and in the index of filters.
         2 * size_of::<Consumer>()
             + 16 * self.definition.config.len()

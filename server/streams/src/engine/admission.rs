@@ -58,15 +58,20 @@ impl Engine {
 
     /// See [`crate::Streams::is_backlogged`].
     pub fn is_backlogged(&self, id: StreamId, common: &Common) -> bool {
-let throttles = || self.streams.get(&id).and_then(|(stream, _)| stream.group()).is_some_and(|group| group.leading.throttles);
-if !common.network.is_enabled {
-return self.is_behind_disk(id, common);
-}
-let is_served = self.streams.get(&id).is_some_and(|(stream, _)| stream.is_serving());
-self.route_is_backlogged(id) || is_served && (throttles() || self.is_behind_disk(id, common))
-}
+        let throttles = || {
+            self.streams
+                .get(&id)
+                .and_then(|(stream, _)| stream.group())
+                .is_some_and(|group| group.leading.throttles)
+        };
+        if !common.network.is_enabled {
+            return self.is_behind_disk(id, common);
+        }
+        let is_served = self.streams.get(&id).is_some_and(|(stream, _)| stream.is_serving());
+        self.route_is_backlogged(id) || is_served && (throttles() || self.is_behind_disk(id, common))
+    }
 
-pub fn is_behind_disk(&self, id: StreamId, common: &Common) -> bool {
+    pub fn is_behind_disk(&self, id: StreamId, common: &Common) -> bool {
         let Some((stream, weight)) = self.streams.get(&id) else { return false };
         let most = self.pending_bytes_max(common);
         // A stream waits only for its own data, because that of a failed volume is never written.

@@ -1,12 +1,12 @@
 //! What an engine has only in a cluster.
 
-use crate::cluster::route::Route;
 use crate::api::requests::Call;
 use crate::cluster::detector::Detector;
 use crate::cluster::members::{GroupId, METADATA};
 use crate::cluster::peers::Peer;
 use crate::cluster::placement::Assigned;
 use crate::cluster::records::{NodeRecord, StreamRecord};
+use crate::cluster::route::Route;
 use crate::host::StreamId;
 use crate::node::{NodeId, NodeLoad};
 use crate::scheduler::Agenda;

@@ -1,13 +1,13 @@
 //! The engine's entry points. Call [`Streams::work`] after each, once [`Streams::due`] has passed.
 
-use crate::cluster::wire::Request;
-use crate::engine::cluster_state::METADATA_ID;
-use crate::engine::intake::no_responders;
 use super::state::Engine;
 use super::usage::Amount;
 use crate::api::subjects::{self, Asks, Target};
 use crate::budget::Budget;
+use crate::cluster::wire::Request;
 use crate::content::Status;
+use crate::engine::cluster_state::METADATA_ID;
+use crate::engine::intake::no_responders;
 use crate::filter::{covers, is_literal};
 use crate::host::{Gauges, Host, Incoming, StreamId};
 use crate::peer_message::Listing;
@@ -29,7 +29,6 @@ pub struct Streams {
     pub(crate) engine: Engine,
     pub(crate) common: Common,
     pub(crate) due: Option<u64>,
-    
 }
 
 impl Streams {
@@ -44,34 +43,36 @@ impl Streams {
         let mut engine = Engine::default();
         engine.catalogue.last_number = all.iter().map(|listing| listing.id.number).max().unwrap_or(0);
         all.iter().for_each(|listing| engine.directory.insert(listing.clone()));
-        let mut streams = Streams::start(engine, Common { settings, shard, shards, seed, ..Common::default() }, own);
-for listing in &all {
-streams.engine.link_copier(None, Some(listing));
-}
-streams
-}
+        let mut streams =
+            Streams::start(engine, Common { settings, shard, shards, seed, ..Common::default() }, own);
+        for listing in &all {
+            streams.engine.link_copier(None, Some(listing));
+        }
+        streams
+    }
 
-pub(super) fn start(mut engine: Engine, common: Common, own: Vec<Recovered>) -> Streams {
-for Recovered { store, machines, mut replicas, .. } in own {
-let (volume, settings) = (store.root.volume, &common.settings);
-assert_eq!(volume % common.shards, common.shard, "a volume is run by one shard");
-engine.volumes.insert(volume, store);
-for (number, machine) in machines {
-let mut stream = Stream::new(StreamId { volume, number }, machine, settings.sizes, &settings.domain);
-if common.network.is_enabled {
-engine.add_to_cluster(stream, replicas.remove(&number));
-} else {
-replicas.remove(&number).into_iter().for_each(|replica| stream.log.follow(replica));
-engine.add(stream);
-}
-}
-engine.begin_compaction(volume);
-}
-assert!(engine.volumes.contains_key(&common.shard), "each shard has a volume for new streams");
-Streams { engine, common, due: Some(0) }
-}
+    pub(super) fn start(mut engine: Engine, common: Common, own: Vec<Recovered>) -> Streams {
+        for Recovered { store, machines, mut replicas, .. } in own {
+            let (volume, settings) = (store.root.volume, &common.settings);
+            assert_eq!(volume % common.shards, common.shard, "a volume is run by one shard");
+            engine.volumes.insert(volume, store);
+            for (number, machine) in machines {
+                let mut stream =
+                    Stream::new(StreamId { volume, number }, machine, settings.sizes, &settings.domain);
+                if common.network.is_enabled {
+                    engine.add_to_cluster(stream, replicas.remove(&number));
+                } else {
+                    replicas.remove(&number).into_iter().for_each(|replica| stream.log.follow(replica));
+                    engine.add(stream);
+                }
+            }
+            engine.begin_compaction(volume);
+        }
+        assert!(engine.volumes.contains_key(&common.shard), "each shard has a volume for new streams");
+        Streams { engine, common, due: Some(0) }
+    }
 
-pub fn domain(&self) -> &str {
+    pub fn domain(&self) -> &str {
         &self.common.settings.domain
     }
 
@@ -115,7 +116,7 @@ pub fn domain(&self) -> &str {
         act: impl FnOnce(&mut Engine, &mut Turn<'_>),
     ) -> usize {
         self.engine.settle_credit();
-self.common.is_tight = self.engine.retained_bytes() > self.common.retained_bytes_max();
+        self.common.is_tight = self.engine.retained_bytes() > self.common.retained_bytes_max();
         let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(steps) };
         act(&mut self.engine, &mut turn);
         self.due = Some(0);
@@ -131,17 +132,17 @@ self.common.is_tight = self.engine.retained_bytes() > self.common.retained_bytes
         clock: Clock,
     ) -> usize {
         if let Some(stream) = self.engine.use_credit(id, incoming) {
-let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(INTAKE_STEPS) };
+            let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(INTAKE_STEPS) };
             stream.publish(incoming, Ok(()), &mut turn);
             return (INTAKE_STEPS - turn.budget.0) as usize;
         }
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
             if turn.common.network.is_enabled {
-engine.route(engine.cluster.group_of(id), Request::Publish(incoming), turn);
-} else {
-engine.ingest(id, incoming, turn);
-}
-})
+                engine.route(engine.cluster.group_of(id), Request::Publish(incoming), turn);
+            } else {
+                engine.ingest(id, incoming, turn);
+            }
+        })
     }
 
     /// A message to a subject of which [`crate::is_request`] holds.
@@ -161,9 +162,9 @@ engine.ingest(id, incoming, turn);
             return (INTAKE_STEPS - turn.budget.0) as usize;
         }
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| engine.take_request(target, incoming, turn))
-}
+    }
 
-/// Reports that a stream has stored the [`Content::DeadLetter`] that had this reply subject. Until then
+    /// Reports that a stream has stored the [`Content::DeadLetter`] that had this reply subject. Until then
     /// its consumer keeps the message and resends it. Call this on the shard given by [`Streams::shard_of`].
     pub fn confirm_dead_letter(
         &mut self,
@@ -244,9 +245,9 @@ engine.ingest(id, incoming, turn);
             });
             due = turn.share(steps, |turn| engine.retry_postponed(turn));
             if turn.common.network.is_enabled && !is_stopping {
-due = earliest([due, engine.work_cluster(turn)]);
-}
-let (is_last, mut number) = (is_stopping && engine.agenda.due() != Some(0), turn.common.shard);
+                due = earliest([due, engine.work_cluster(turn)]);
+            }
+            let (is_last, mut number) = (is_stopping && engine.agenda.due() != Some(0), turn.common.shard);
             while engine.volumes.contains_key(&number) {
                 turn.share(steps, |turn| engine.keep_up(number, is_last, turn));
                 due = earliest([due, engine.volume(number).due(turn.common.settings.sync)]);
@@ -280,8 +281,12 @@ let (is_last, mut number) = (is_stopping && engine.agenda.due() != Some(0), turn
 
     /// Whether something is ordered or asked that is not answered yet.
     pub fn is_busy(&self) -> bool {
-        let hands_over = self.common.network.is_enabled && self.common.is_leaving && self.engine.agenda.due() == Some(0);
-hands_over || self.engine.cluster.routes.values().any(|route| !route.is_idle()) || self.engine.usage.all.here[Amount::Busy] > 0 || self.engine.catalogue.has_work()
+        let hands_over =
+            self.common.network.is_enabled && self.common.is_leaving && self.engine.agenda.due() == Some(0);
+        hands_over
+            || self.engine.cluster.routes.values().any(|route| !route.is_idle())
+            || self.engine.usage.all.here[Amount::Busy] > 0
+            || self.engine.catalogue.has_work()
     }
 
     /// Nothing more comes: all goes into a checkpoint. Returns whether that is done.
@@ -347,4 +352,3 @@ hands_over || self.engine.cluster.routes.values().any(|route| !route.is_idle()) 
         );
     }
 }
-

@@ -1,9 +1,9 @@
 //! Admits clients' messages and requests, and passes them to their streams.
 
-use crate::cluster::wire::Request;
 use super::state::Engine;
 use crate::api::requests::Call;
-use crate::api::subjects::{Verb, Asks, Target};
+use crate::api::subjects::{Asks, Target, Verb};
+use crate::cluster::wire::Request;
 use crate::content::{Content, Status};
 use crate::error::{Error, NOT_ENABLED};
 use crate::host::{Incoming, StreamId};
@@ -16,81 +16,100 @@ const CREDIT_BYTES: usize = 16 << 10;
 /// What a message takes in the log beside its own bytes, at most.
 const MESSAGE_OVERHEAD_BYTES: usize = 80;
 
-
 fn is_too_new(incoming: Incoming<'_>) -> bool {
-let level = headers::find(incoming.headers, "Nats-Required-Api-Level");
-level.is_some_and(|text| decimal::parse(text, 9).is_none_or(|level| level > COMPATIBLE_API_LEVEL.into()))
+    let level = headers::find(incoming.headers, "Nats-Required-Api-Level");
+    level.is_some_and(|text| decimal::parse(text, 9).is_none_or(|level| level > COMPATIBLE_API_LEVEL.into()))
 }
 
 impl Engine {
-/// Messages that follow one another are admitted and counted together.
-#[inline]
-pub fn use_credit(&mut self, id: StreamId, incoming: Incoming<'_>) -> Option<&mut Stream> {
-let (_, credit) = self.credit.as_mut().filter(|(own, _)| *own == id)?;
-*credit = credit.checked_sub(incoming.bytes() + MESSAGE_OVERHEAD_BYTES)?;
-self.streams.get_mut(&id).map(|(stream, _)| &mut **stream)
-}
+    /// Messages that follow one another are admitted and counted together.
+    #[inline]
+    pub fn use_credit(&mut self, id: StreamId, incoming: Incoming<'_>) -> Option<&mut Stream> {
+        let (_, credit) = self.credit.as_mut().filter(|(own, _)| *own == id)?;
+        *credit = credit.checked_sub(incoming.bytes() + MESSAGE_OVERHEAD_BYTES)?;
+        self.streams.get_mut(&id).map(|(stream, _)| &mut **stream)
+    }
 
-pub fn settle_credit(&mut self) {
-if let Some((id, _)) = self.credit.take() {
-self.change(id, |_| ());
-}
-}
+    pub fn settle_credit(&mut self) {
+        if let Some((id, _)) = self.credit.take() {
+            self.change(id, |_| ());
+        }
+    }
 
-/// Takes a message for a stream that this shard serves.
-pub fn ingest(&mut self, id: StreamId, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
-if let Some(stream) = self.use_credit(id, incoming) {
-return stream.publish(incoming, Ok(()), turn);
-}
-self.settle_credit();
-if !self.is_there(id) {
-return no_responders(incoming, turn);
-}
-let ample = self.room(id, incoming.bytes() + MESSAGE_OVERHEAD_BYTES + CREDIT_BYTES, turn).inspect(|()| self.credit = Some((id, CREDIT_BYTES)));
-let room = ample.or_else(|_| self.room_for(id, incoming, turn));
-if !turn.host.pauses_publishers() && self.is_backlogged(id, turn.common) {
-self.credit = None;
-turn.slow_down(incoming.asker, incoming.bytes());
-}
-self.rouse(id, |stream| stream.publish(incoming, room, turn));
-}
+    /// Takes a message for a stream that this shard serves.
+    pub fn ingest(&mut self, id: StreamId, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
+        if let Some(stream) = self.use_credit(id, incoming) {
+            return stream.publish(incoming, Ok(()), turn);
+        }
+        self.settle_credit();
+        if !self.is_there(id) {
+            return no_responders(incoming, turn);
+        }
+        let ample = self
+            .room(id, incoming.bytes() + MESSAGE_OVERHEAD_BYTES + CREDIT_BYTES, turn)
+            .inspect(|()| self.credit = Some((id, CREDIT_BYTES)));
+        let room = ample.or_else(|_| self.room_for(id, incoming, turn));
+        if !turn.host.pauses_publishers() && self.is_backlogged(id, turn.common) {
+            self.credit = None;
+            turn.slow_down(incoming.asker, incoming.bytes());
+        }
+        self.rouse(id, |stream| stream.publish(incoming, room, turn));
+    }
 
-pub fn take_request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
-let is_clustered = turn.common.network.is_enabled;
-if let Asks::Call(verb, kind) = target.asks {
-let [account, kind, stream, rest] = [incoming.account, kind, target.stream, target.rest].map(str::to_owned);
-let call = Call { account, reply: incoming.reply(), verb, kind, stream, rest, payload: incoming.payload.to_vec() };
-let is_enabled = verb == Verb::Operate || turn.host.allowance(incoming.account).is_some();
-return match Error::new(10185, "JetStream minimum api level required").when(is_too_new(incoming)).and(NOT_ENABLED.when(!is_enabled)) {
-Ok(()) if is_clustered => self.take_cluster_call(call, turn),
-Ok(()) => self.catalogue.take(call, turn),
-Err(error) => turn.answer(call.address(), &call.kind, Err(error)),
-};
-}
-match self.directory.get(incoming.account, target.stream) {
-Some(listing) if is_clustered => self.route(listing.key.number, Request::Direct(incoming), turn),
-Some(listing) => self.serve_request(listing.id, target, incoming, turn),
-None if matches!(target.asks, Asks::Backup) => self.backup_request(target.stream, incoming, turn),
-None => no_responders(incoming, turn),
-}
-}
+    pub fn take_request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
+        let is_clustered = turn.common.network.is_enabled;
+        if let Asks::Call(verb, kind) = target.asks {
+            let [account, kind, stream, rest] =
+                [incoming.account, kind, target.stream, target.rest].map(str::to_owned);
+            let call = Call {
+                account,
+                reply: incoming.reply(),
+                verb,
+                kind,
+                stream,
+                rest,
+                payload: incoming.payload.to_vec(),
+            };
+            let is_enabled = verb == Verb::Operate || turn.host.allowance(incoming.account).is_some();
+            return match Error::new(10185, "JetStream minimum api level required")
+                .when(is_too_new(incoming))
+                .and(NOT_ENABLED.when(!is_enabled))
+            {
+                Ok(()) if is_clustered => self.take_cluster_call(call, turn),
+                Ok(()) => self.catalogue.take(call, turn),
+                Err(error) => turn.answer(call.address(), &call.kind, Err(error)),
+            };
+        }
+        match self.directory.get(incoming.account, target.stream) {
+            Some(listing) if is_clustered => self.route(listing.key.number, Request::Direct(incoming), turn),
+            Some(listing) => self.serve_request(listing.id, target, incoming, turn),
+            None if matches!(target.asks, Asks::Backup) => self.backup_request(target.stream, incoming, turn),
+            None => no_responders(incoming, turn),
+        }
+    }
 
-/// Takes an ack, a pull, a direct get or a backup request for a stream of this shard.
-pub fn serve_request(&mut self, id: StreamId, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
-self.settle_credit();
-turn.common.is_tight = self.memory_for(incoming.account, turn).1;
-if matches!(target.asks, Asks::Backup) {
-return self.backup_request(target.stream, incoming, turn);
-}
-let is_open = turn.host.allowance(incoming.account).is_some() && self.is_there(id);
-if is_open && is_too_new(incoming) {
-turn.status(incoming.reply().within(incoming.account), &Status::new(412, "Required Api Level"));
-} else if !is_open || self.rouse(id, |stream| stream.request(target, incoming, turn)) != Some(true) {
-no_responders(incoming, turn);
-} else if matches!(target.asks, Asks::Acknowledge(_)) {
-self.credit = Some((id, 0));
-}
-}
+    /// Takes an ack, a pull, a direct get or a backup request for a stream of this shard.
+    pub fn serve_request(
+        &mut self,
+        id: StreamId,
+        target: Target<'_>,
+        incoming: Incoming<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        self.settle_credit();
+        turn.common.is_tight = self.memory_for(incoming.account, turn).1;
+        if matches!(target.asks, Asks::Backup) {
+            return self.backup_request(target.stream, incoming, turn);
+        }
+        let is_open = turn.host.allowance(incoming.account).is_some() && self.is_there(id);
+        if is_open && is_too_new(incoming) {
+            turn.status(incoming.reply().within(incoming.account), &Status::new(412, "Required Api Level"));
+        } else if !is_open || self.rouse(id, |stream| stream.request(target, incoming, turn)) != Some(true) {
+            no_responders(incoming, turn);
+        } else if matches!(target.asks, Asks::Acknowledge(_)) {
+            self.credit = Some((id, 0));
+        }
+    }
 }
 
 pub fn no_responders(incoming: Incoming<'_>, turn: &mut Turn<'_>) {

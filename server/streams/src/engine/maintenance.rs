@@ -65,7 +65,8 @@ impl Engine {
             let stream = self.streams.get(&StreamId { volume: number, number: *stream });
             let next =
                 stream.and_then(|(stream, _)| stream.machine.messages.chunks.at_least(sequences.start));
-            next.is_none_or(|(_, chunk)| chunk.summary.first.0 >= sequences.end) && stream.is_none_or(|(stream, _)| stream.log.is_commit_written())
+            next.is_none_or(|(_, chunk)| chunk.summary.first.0 >= sequences.end)
+                && stream.is_none_or(|(stream, _)| stream.log.is_commit_written())
         };
         for (&segment, retired) in &mut volume.retired {
             let dead = retired.extract_if(.., is_dead);

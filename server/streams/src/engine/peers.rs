@@ -1,11 +1,11 @@
 //! Sends and handles messages between the engines of different shards.
 
-use crate::cluster::members::METADATA;
-use crate::cluster::wire::{Message, Request};
 use super::state::Engine;
 use super::usage::Amount;
 use crate::api::requests::Call;
 use crate::api::subjects::Verb;
+use crate::cluster::members::METADATA;
+use crate::cluster::wire::{Message, Request};
 use crate::config::stream::Storage;
 use crate::error::{NO_STREAM, Result, SERVER_FULL, TOO_MANY};
 use crate::host::StreamId;
@@ -26,11 +26,15 @@ const USAGE_NANOS: u64 = 10 * MILLISECOND;
 impl Engine {
     pub fn hear(&mut self, note: Note, turn: &mut Turn<'_>) {
         let is_clustered = turn.common.network.is_enabled;
-match note {
+        match note {
             Note::Cluster(note) => self.hear_cluster_note(note, turn),
-Note::Call(id, call, is_new) if is_clustered && call.verb.is_change() => self.begin_change(id, call, is_new, turn),
-Note::Call(id, call, _) if is_clustered => self.route(self.cluster.group_of(id), Request::Call(Box::new(call), 0), turn),
-Note::Call(id, call, is_new) => self.call(id, call, is_new, turn),
+            Note::Call(id, call, is_new) if is_clustered && call.verb.is_change() => {
+                self.begin_change(id, call, is_new, turn)
+            }
+            Note::Call(id, call, _) if is_clustered => {
+                self.route(self.cluster.group_of(id), Request::Call(Box::new(call), 0), turn)
+            }
+            Note::Call(id, call, is_new) => self.call(id, call, is_new, turn),
             Note::Settled(call, listing, result) => self.settle(call, listing, result, turn),
             Note::Survey(survey) => self.survey(survey, turn),
             Note::Usage(shard, has_failed, footprint, accounts) => {
@@ -40,8 +44,10 @@ Note::Call(id, call, is_new) => self.call(id, call, is_new, turn),
             }
             Note::Fetch(fetch) => {
                 match self.directory.get(&fetch.account, &fetch.origin).map(|origin| origin.id) {
-                    Some(id) if is_clustered => self.route(self.cluster.group_of(id), Request::Fetch(Box::new(fetch)), turn),
-Some(id) if id.shard(turn.common.shards) != turn.common.shard => {
+                    Some(id) if is_clustered => {
+                        self.route(self.cluster.group_of(id), Request::Fetch(Box::new(fetch)), turn)
+                    }
+                    Some(id) if id.shard(turn.common.shards) != turn.common.shard => {
                         Note::Fetch(fetch).send(id.shard(turn.common.shards), turn);
                     }
                     Some(id) if self.is_there(id) => {
@@ -50,29 +56,31 @@ Some(id) if id.shard(turn.common.shards) != turn.common.shard => {
                     _ => fetch.answer(Err(NO_STREAM), turn),
                 }
             }
-            Note::Fetched(key, ticket, fetched) if is_clustered => self.route(key.number, Request::Fetched(ticket, fetched), turn),
-Note::Fetched(id, ticket, fetched) => self.take_fetched(id, ticket, fetched, turn),
-}
-}
-
-pub fn take_fetched(&mut self, id: StreamId, ticket: u64, fetched: Result<Fetched>, turn: &mut Turn<'_>) {
-if let Some((stream, _)) = self.streams.get(&id).filter(|_| self.is_backlogged(id, turn.common)) {
-return self.postponed.push_back(Note::Fetched(stream.key, ticket, fetched));
-}
-let room = self.room(
-                    id,
-                    fetched.iter().flat_map(|some| &some.messages).map(|copied| copied.whole.len()).sum(),
-                    turn,
-                );
-                self.rouse(id, |stream| match room.and(fetched) {
-                    Ok(fetched) => {
-                        stream.copies.take(ticket, fetched, &stream.machine.config, &mut stream.log, turn);
-                    }
-                    Err(error) => stream.copies.failed(ticket, error, turn.clock.now),
-                });
+            Note::Fetched(key, ticket, fetched) if is_clustered => {
+                self.route(key.number, Request::Fetched(ticket, fetched), turn)
             }
+            Note::Fetched(id, ticket, fetched) => self.take_fetched(id, ticket, fetched, turn),
+        }
+    }
 
-/// Retries some of the postponed notes. Returns when to retry the others.
+    pub fn take_fetched(&mut self, id: StreamId, ticket: u64, fetched: Result<Fetched>, turn: &mut Turn<'_>) {
+        if let Some((stream, _)) = self.streams.get(&id).filter(|_| self.is_backlogged(id, turn.common)) {
+            return self.postponed.push_back(Note::Fetched(stream.key, ticket, fetched));
+        }
+        let room = self.room(
+            id,
+            fetched.iter().flat_map(|some| &some.messages).map(|copied| copied.whole.len()).sum(),
+            turn,
+        );
+        self.rouse(id, |stream| match room.and(fetched) {
+            Ok(fetched) => {
+                stream.copies.take(ticket, fetched, &stream.machine.config, &mut stream.log, turn);
+            }
+            Err(error) => stream.copies.failed(ticket, error, turn.clock.now),
+        });
+    }
+
+    /// Retries some of the postponed notes. Returns when to retry the others.
     pub fn retry_postponed(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         for _ in 0..self.postponed.len() {
             if turn.budget.take(4).is_pending() {
@@ -119,9 +127,9 @@ let room = self.room(
     }
 
     /// Replaces or removes a listing on this shard.
-pub fn relist(&mut self, account: &str, name: &str, listing: Option<&Listing>, turn: &mut Turn<'_>) {
-let before = self.directory.remove(account, name);
-for (own, other, listens) in [(before.as_ref(), listing, false), (listing, before.as_ref(), true)] {
+    pub fn relist(&mut self, account: &str, name: &str, listing: Option<&Listing>, turn: &mut Turn<'_>) {
+        let before = self.directory.remove(account, name);
+        for (own, other, listens) in [(before.as_ref(), listing, false), (listing, before.as_ref(), true)] {
             let Some(own) = own else { continue };
             // Other servers would see a gap in a subject that an update keeps.
             let kept: BTreeSet<_> =
@@ -131,13 +139,13 @@ for (own, other, listens) in [(before.as_ref(), listing, false), (listing, befor
             }
         }
         turn.host.listed(account, name, listing.is_some());
-listing.into_iter().for_each(|listing| self.directory.insert(listing.clone()));
-self.update_copiers(before.as_ref(), listing, turn);
-}
+        listing.into_iter().for_each(|listing| self.directory.insert(listing.clone()));
+        self.update_copiers(before.as_ref(), listing, turn);
+    }
 
-fn settle(&mut self, call: Call, listing: Option<Listing>, result: Result<String>, turn: &mut Turn<'_>) {
-self.relist(&call.account, &call.stream, listing.as_ref(), turn);
-if let Some(next) = turn.common.shard.checked_sub(1) {
+    fn settle(&mut self, call: Call, listing: Option<Listing>, result: Result<String>, turn: &mut Turn<'_>) {
+        self.relist(&call.account, &call.stream, listing.as_ref(), turn);
+        if let Some(next) = turn.common.shard.checked_sub(1) {
             return Note::Settled(call, listing, result).send(next, turn);
         }
         self.catalogue.settled(&call);
@@ -152,10 +160,9 @@ if let Some(next) = turn.common.shard.checked_sub(1) {
     /// published afterwards is kept for them.
     fn update_copiers(&mut self, before: Option<&Listing>, now: Option<&Listing>, turn: &Turn<'_>) {
         let mut origins = self.link_copier(before, now);
-        if let Some(new) = now.filter(|_| before.is_none())
-            {
-self.find_copiers(new.id);
-origins.push(new.id);
+        if let Some(new) = now.filter(|_| before.is_none()) {
+            self.find_copiers(new.id);
+            origins.push(new.id);
         }
         for origin in origins {
             self.rouse(origin, |stream| stream.log_copiers(turn));
@@ -164,10 +171,12 @@ origins.push(new.id);
 
     fn survey(&mut self, mut survey: Survey, turn: &mut Turn<'_>) {
         for (name, info) in &mut survey.infos {
-let id = self.directory.get(&survey.call.account, name).map(|listing| listing.id);
-let Some(id) = id.filter(|id| self.is_there(*id) && self.streams[id].0.is_serving()) else { continue };
-let text = self.streams[&id].0.info(false, turn).to_string();
-turn.budget.charge(json::steps(info.insert(text).len()));
+            let id = self.directory.get(&survey.call.account, name).map(|listing| listing.id);
+            let Some(id) = id.filter(|id| self.is_there(*id) && self.streams[id].0.is_serving()) else {
+                continue;
+            };
+            let text = self.streams[&id].0.info(false, turn).to_string();
+            turn.budget.charge(json::steps(info.insert(text).len()));
         }
         let here = self.usage.accounts.get(&survey.call.account).map(|share| share.here).unwrap_or_default();
         let [calls, errors] = turn.common.calls.get(&survey.call.account).copied().unwrap_or_default();
@@ -177,22 +186,23 @@ turn.budget.charge(json::steps(info.insert(text).len()));
             return Note::Survey(survey).send(next, turn);
         }
         survey.nodes.retain(|&node| turn.common.network.view.is_reachable(node));
-match survey.nodes.pop().unwrap_or(survey.origin) {
-node if node == turn.common.network.node => self.answer_survey(survey, turn),
-node => _ = Message::Survey(Box::new(survey)).send(node, METADATA, turn),
-}
-}
+        match survey.nodes.pop().unwrap_or(survey.origin) {
+            node if node == turn.common.network.node => self.answer_survey(survey, turn),
+            node => _ = Message::Survey(Box::new(survey)).send(node, METADATA, turn),
+        }
+    }
 
-pub fn answer_survey(&self, survey: Survey, turn: &mut Turn<'_>) {
-let Survey { call, answer, infos, sums: [memory, storage, consumers, calls, errors], .. } = survey;
-let mut answer = Value::Object(answer.parse().unwrap_or_default());
-let missing: Vec<_> = infos.iter().filter(|(_, info)| info.is_none()).map(|(name, _)| name).collect();
-if turn.common.network.is_enabled && !missing.is_empty() {
-// Clients page until they have `total` infos.
-answer["total"] = answer["total"].as_u64().map(|total| total.saturating_sub(missing.len() as u64)).into();
-answer["missing"] = json!(missing);
-}
-if call.verb == Verb::Account {
+    pub fn answer_survey(&self, survey: Survey, turn: &mut Turn<'_>) {
+        let Survey { call, answer, infos, sums: [memory, storage, consumers, calls, errors], .. } = survey;
+        let mut answer = Value::Object(answer.parse().unwrap_or_default());
+        let missing: Vec<_> = infos.iter().filter(|(_, info)| info.is_none()).map(|(name, _)| name).collect();
+        if turn.common.network.is_enabled && !missing.is_empty() {
+            // Clients page until they have `total` infos.
+            answer["total"] =
+                answer["total"].as_u64().map(|total| total.saturating_sub(missing.len() as u64)).into();
+            answer["missing"] = json!(missing);
+        }
+        if call.verb == Verb::Account {
             (answer["memory"], answer["storage"], answer["consumers"]) =
                 (memory.into(), storage.into(), consumers.into());
             answer["api"] = json!({ "level": COMPATIBLE_API_LEVEL, "total": calls, "errors": errors });

@@ -31,7 +31,7 @@ pub struct Engine {
     pub bindings: BTreeSet<(String, String, StreamId, usize)>,
     pub reads: ReadQueue,
     pub cache: Cache,
-pub cluster: ClusterState,
+    pub cluster: ClusterState,
     /// The stream that was last published to, and bytes that it may take before it is counted again.
     pub credit: Option<(StreamId, usize)>,
 }
@@ -62,8 +62,10 @@ impl Engine {
         turn.common.is_tight =
             self.streams.get(&id).is_some_and(|(stream, _)| self.memory_for(stream.account(), turn).1);
         let is_clustered = turn.common.network.is_enabled;
-if is_clustered { self.measure_room(id, turn); }
-let has_memory = !turn.common.is_leaving && self.may_compact(turn);
+        if is_clustered {
+            self.measure_room(id, turn);
+        }
+        let has_memory = !turn.common.is_leaving && self.may_compact(turn);
         let (Some((stream, _)), Some(volume)) = (self.streams.get_mut(&id), self.volumes.get_mut(&id.volume))
         else {
             return;
@@ -90,8 +92,10 @@ let has_memory = !turn.common.is_leaving && self.may_compact(turn);
                 self.bindings.remove(&binding);
             }
         }
-        if is_clustered { self.after_turn(id, turn); }
-if self.change(id, |stream| stream.is_gone) == Some(true) {
+        if is_clustered {
+            self.after_turn(id, turn);
+        }
+        if self.change(id, |stream| stream.is_gone) == Some(true) {
             self.streams.remove(&id);
             self.agenda.forget(id);
         }
@@ -114,16 +118,16 @@ if self.change(id, |stream| stream.is_gone) == Some(true) {
     }
 
     /// Tells a stream of this shard about the streams that copy it.
-pub fn find_copiers(&mut self, id: StreamId) {
-let Some((stream, _)) = self.streams.get_mut(&id) else { return };
-for other in self.directory.of(stream.account()) {
-if let Some(sources) = other.sources.get(&stream.machine.config.name) {
-stream.releases.set_copiers(other.key, sources.clone());
-}
-}
-}
+    pub fn find_copiers(&mut self, id: StreamId) {
+        let Some((stream, _)) = self.streams.get_mut(&id) else { return };
+        for other in self.directory.of(stream.account()) {
+            if let Some(sources) = other.sources.get(&stream.machine.config.name) {
+                stream.releases.set_copiers(other.key, sources.clone());
+            }
+        }
+    }
 
-pub fn of_volume(&self, volume: u16) -> Vec<StreamId> {
+    pub fn of_volume(&self, volume: u16) -> Vec<StreamId> {
         let all = self.streams.range(StreamId { volume, number: 0 }..=StreamId { volume, number: u64::MAX });
         all.filter(|(_, (stream, _))| stream.is_on_disk()).map(|(&id, _)| id).collect()
     }

@@ -91,8 +91,10 @@ pub struct Share {
 }
 
 impl Share {
-/// On all shards of this node.
-pub fn stored(&self) -> [u64; 2] { [0, 1].map(|kind| self.here.stored()[kind] + self.elsewhere[kind]) }
+    /// On all shards of this node.
+    pub fn stored(&self) -> [u64; 2] {
+        [0, 1].map(|kind| self.here.stored()[kind] + self.elsewhere[kind])
+    }
 
     pub fn retained(&self) -> usize {
         self.here.retained() + self.elsewhere[2] as usize
@@ -103,8 +105,8 @@ pub fn stored(&self) -> [u64; 2] { [0, 1].map(|kind| self.here.stored()[kind] + 
 pub struct Usage {
     pub all: Share,
     pub accounts: BTreeMap<String, Share>,
-/// The stored bytes of accounts with limits on the other nodes of the cluster.
-pub on_other_nodes: BTreeMap<String, [u64; 2]>,
+    /// The stored bytes of accounts with limits on the other nodes of the cluster.
+    pub on_other_nodes: BTreeMap<String, [u64; 2]>,
     /// Accounts of which the other shards have old news.
     pub untold: BTreeSet<String>,
     /// The memory that this shard last reported, the reports of the others, and their sum.
@@ -156,11 +158,12 @@ impl Usage {
         (kind, bytes): (usize, u64),
         [server, own]: [Option<u64>; 2],
     ) -> Result<()> {
-        let exceeds =
-            |share: &Share, most: u64| share.stored()[kind] + bytes > most;
+        let exceeds = |share: &Share, most: u64| share.stored()[kind] + bytes > most;
         SERVER_FULL.when(server.is_some_and(|most| exceeds(&self.all, most)))?;
-        let own = own.map(|most| most.saturating_sub(self.on_other_nodes.get(account).map_or(0, |stored| stored[kind])));
-ACCOUNT_FULL.when(
+        let own = own.map(|most| {
+            most.saturating_sub(self.on_other_nodes.get(account).map_or(0, |stored| stored[kind]))
+        });
+        ACCOUNT_FULL.when(
             own.is_some_and(|most| self.accounts.get(account).is_some_and(|share| exceeds(share, most))),
         )
     }

@@ -67,11 +67,11 @@ impl Duplicates {
     }
 
     /// The sequence after that of the newest record.
-pub fn end(&self) -> u64 {
-self.pages.back().map_or(0, |page| read(&page[page.len() - RECORD_BYTES..])[2] + 1)
-}
+    pub fn end(&self) -> u64 {
+        self.pages.back().map_or(0, |page| read(&page[page.len() - RECORD_BYTES..])[2] + 1)
+    }
 
-pub fn add(&mut self, id: &[u8], sequence: u64, time: u64) {
+    pub fn add(&mut self, id: &[u8], sequence: u64, time: u64) {
         let [low, high] = self.hash(id);
         self.push([low, high, sequence, time]);
     }

@@ -71,8 +71,8 @@ pub struct Messages {
     /// Messages whose bodies were found damaged since the start.
     pub unreadable: Sequences,
     pub unreadable_bytes: u64,
-/// Another replica may have them, so readers wait instead of skipping them.
-pub has_intact_replica: bool,
+    /// Another replica may have them, so readers wait instead of skipping them.
+    pub has_intact_replica: bool,
     pub pager: Pager,
     /// The key from which on small chunks are being merged.
     pub(super) merge_from: Option<u64>,

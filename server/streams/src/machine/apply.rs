@@ -18,7 +18,7 @@ impl Machine {
         self.markers.clear();
         if self.outcome.is_none() {
             // Local entries have no time.
-if time > 0 && self.has_stepped_back(time) {
+            if time > 0 && self.has_stepped_back(time) {
                 self.counters.stepped = (self.counters.last, time);
             }
             self.outcome = Some(ready!(self.begin(time, command, budget)));
@@ -61,7 +61,7 @@ if time > 0 && self.has_stepped_back(time) {
             Command::Purge(ref purge) => return Poll::Ready(self.purge(purge)),
             Command::Expire => self.chore = Some(Chore::Expire(time)),
             Command::Create(..) => {}
-Command::Cluster(ref command) => ready!(self.apply_cluster_command(time, command, budget)),
+            Command::Cluster(ref command) => ready!(self.apply_cluster_command(time, command, budget)),
             Command::Configure(text) => self.configure(text, time, budget),
             Command::Delete => self.is_deleted = true,
             Command::Define(ref definition) => {

@@ -76,23 +76,25 @@ pub enum Command<'a> {
     Import(&'a serde_bytes::Bytes),
     /// Adds to the held messages of a work queue, and replaces its copiers' positions.
     Handover(Vec<u64>, BTreeMap<CopierId, u64>),
-Cluster(Box<ClusterCommand<'a>>),
+    Cluster(Box<ClusterCommand<'a>>),
 }
 
 /// The first two are replicated. The others are only in local entries, which Raft does not see.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ClusterCommand<'a> {
-Assign(Assignment),
-Members(Members),
-Rebase(Base, Members),
-/// Sequences that the leader no longer has.
-Gaps(Vec<std::ops::Range<u64>>),
-/// Snapshot records of what the replica lacks.
-CatchUp(#[serde(borrow)] &'a serde_bytes::Bytes),
+    Assign(Assignment),
+    Members(Members),
+    Rebase(Base, Members),
+    /// Sequences that the leader no longer has.
+    Gaps(Vec<std::ops::Range<u64>>),
+    /// Snapshot records of what the replica lacks.
+    CatchUp(#[serde(borrow)] &'a serde_bytes::Bytes),
 }
 
 impl<'a> From<ClusterCommand<'a>> for Command<'a> {
-fn from(command: ClusterCommand<'a>) -> Command<'a> { Command::Cluster(Box::new(command)) }
+    fn from(command: ClusterCommand<'a>) -> Command<'a> {
+        Command::Cluster(Box::new(command))
+    }
 }
 
 #[derive(Debug)]
@@ -116,11 +118,11 @@ impl Command<'_> {
             }
             Command::Define(definition) => serde_json::from_str::<ConsumerConfig>(&definition.config).is_ok(),
             Command::Cluster(command) => match &**command {
-ClusterCommand::Assign(assignment) => Command::Configure(&assignment.config).is_well_formed(),
-ClusterCommand::Members(members) | ClusterCommand::Rebase(_, members) => members.is_valid(),
-ClusterCommand::Gaps(_) | ClusterCommand::CatchUp(_) => true,
-},
-_ => true,
+                ClusterCommand::Assign(assignment) => Command::Configure(&assignment.config).is_well_formed(),
+                ClusterCommand::Members(members) | ClusterCommand::Rebase(_, members) => members.is_valid(),
+                ClusterCommand::Gaps(_) | ClusterCommand::CatchUp(_) => true,
+            },
+            _ => true,
         }
     }
 }
@@ -139,8 +141,9 @@ pub fn try_read(bytes: &[u8]) -> Option<Decoded<'_>> {
 }
 
 pub fn add_messages(commands: &[u8]) -> bool {
-std::iter::successors(try_read(commands), |(_, rest)| try_read(rest))
-.any(|((_, command), _)| matches!(command, Command::Publish(_) | Command::Copy { .. } | Command::Import(_)))
+    std::iter::successors(try_read(commands), |(_, rest)| try_read(rest)).any(|((_, command), _)| {
+        matches!(command, Command::Publish(_) | Command::Copy { .. } | Command::Import(_))
+    })
 }
 
 pub fn are_valid(mut commands: &[u8]) -> bool {

@@ -37,8 +37,8 @@ pub struct Exporter {
     trimmed: u64,
     rounds: u32,
     round: std::ops::Range<u64>,
-/// Whether to wait for a message that may become readable, instead of recording it as unreadable.
-is_patient: bool,
+    /// Whether to wait for a message that may become readable, instead of recording it as unreadable.
+    is_patient: bool,
 }
 
 impl Exporter {
@@ -47,15 +47,23 @@ impl Exporter {
     pub fn new(machine: &mut Machine, from: u64) -> Exporter {
         machine.removals = Removals { below: from, ..Removals::default() };
         let round = from..machine.end();
-        Exporter { phase: Phase::Begin, cursor: from, id_cursor: from, trimmed: 0, rounds: 0, round, is_patient: false }
+        Exporter {
+            phase: Phase::Begin,
+            cursor: from,
+            id_cursor: from,
+            trimmed: 0,
+            rounds: 0,
+            round,
+            is_patient: false,
+        }
     }
 
     /// For a replica that has the messages and ids below these sequences.
-pub fn for_replica(machine: &mut Machine, [from, id_cursor]: [u64; 2]) -> Exporter {
-Exporter { id_cursor, is_patient: true, ..Exporter::new(machine, from) }
-}
+    pub fn for_replica(machine: &mut Machine, [from, id_cursor]: [u64; 2]) -> Exporter {
+        Exporter { id_cursor, is_patient: true, ..Exporter::new(machine, from) }
+    }
 
-pub fn is_done(&self) -> bool {
+    pub fn is_done(&self) -> bool {
         self.phase == Phase::Done
     }
 
@@ -170,7 +178,7 @@ fn put_message(machine: &mut Machine, entry: Entry, is_patient: bool, out: &mut 
             Record::Message { sequence, time, flags: flags & !HAS_HEADERS, ttl_seconds, message }
         }
         Err(Unread::Cold) => return Poll::Pending,
-Err(Unread::Failing) if is_patient => return Poll::Pending,
+        Err(Unread::Failing) if is_patient => return Poll::Pending,
         Err(Unread::Failing | Unread::Lost | Unread::Absent) => Record::Unreadable(sequence),
     };
     append(&record, out);

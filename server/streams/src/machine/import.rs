@@ -22,18 +22,21 @@ impl Machine {
             self.cursor = Some((records.len() - rest.len()) as u64);
             ready!(budget.take(2));
             let record = Record::take(&mut rest)?;
-let follows_consumers = matches!(record, Record::Consumer(_) | Record::Progress(..) | Record::End);
-require(follows_consumers || self.consumers.all.is_empty(), "consumers must come last")?;
-require(self.counters.last == 0 || !matches!(record, Record::Begin { .. }), "a stream begins twice")?;
-ready!(self.import_record(record, budget))?;
+            let follows_consumers =
+                matches!(record, Record::Consumer(_) | Record::Progress(..) | Record::End);
+            require(follows_consumers || self.consumers.all.is_empty(), "consumers must come last")?;
+            require(
+                self.counters.last == 0 || !matches!(record, Record::Begin { .. }),
+                "a stream begins twice",
+            )?;
+            ready!(self.import_record(record, budget))?;
         }
         Poll::Ready(Ok(()))
     }
 
     pub(super) fn import_record(&mut self, record: Record<'_>, budget: &mut Budget) -> Poll<Result<()>> {
-match record {
+        match record {
             Record::Begin { birth, .. } => {
-                
                 (self.birth.created, self.birth.seed) = (birth.created, birth.seed);
                 self.duplicates.seed = birth.seed;
             }
@@ -42,7 +45,7 @@ match record {
                 let Message { subject, headers, payload } = message;
                 let fresh = Fresh { subject, headers, payload, flags, ttl_seconds };
                 let entry = self.messages.push(sequence, time, fresh, budget);
-self.consumers.stored(entry, subject, budget);
+                self.consumers.stored(entry, subject, budget);
             }
             Record::Unreadable(sequence) => {
                 self.skip_to(sequence)?;

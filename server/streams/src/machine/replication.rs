@@ -8,7 +8,12 @@ use crate::error::Result;
 use std::task::{Poll, ready};
 
 impl Machine {
-    pub(super) fn apply_cluster_command(&mut self, time: u64, command: &ClusterCommand<'_>, budget: &mut Budget) -> Poll<()> {
+    pub(super) fn apply_cluster_command(
+        &mut self,
+        time: u64,
+        command: &ClusterCommand<'_>,
+        budget: &mut Budget,
+    ) -> Poll<()> {
         let own = &mut self.replication;
         match command {
             ClusterCommand::Assign(assignment) => {
@@ -31,13 +36,17 @@ impl Machine {
                 for (place, gap) in gaps.iter().enumerate().skip(self.cursor.unwrap_or(0) as usize) {
                     self.cursor = Some(place as u64);
                     ready!(budget.take(1));
-                    while let Some(entry) = ready!(self.messages.at_least(gap.start)).filter(|entry| entry.sequence < gap.end) {
+                    while let Some(entry) =
+                        ready!(self.messages.at_least(gap.start)).filter(|entry| entry.sequence < gap.end)
+                    {
                         self.remove(entry, budget);
                         ready!(budget.take(1));
                     }
                 }
             }
-            ClusterCommand::CatchUp(records) => self.replication.is_lossy |= ready!(self.catch_up(records, budget)).is_err(),
+            ClusterCommand::CatchUp(records) => {
+                self.replication.is_lossy |= ready!(self.catch_up(records, budget)).is_err()
+            }
         }
         Poll::Ready(())
     }
@@ -57,7 +66,8 @@ impl Machine {
                 let differs = self.counters.lost.is_empty() && self.messages.count != *messages;
                 invalid("the copy differs").when(differs || !Command::Configure(config).is_well_formed())?;
                 self.configure(config, 0, &mut Budget::unbounded());
-                (self.chore, self.handover, self.counters.copied) = (None, Handover::default(), counters.copied.clone());
+                (self.chore, self.handover, self.counters.copied) =
+                    (None, Handover::default(), counters.copied.clone());
             }
             ready!(self.import_record(record, budget))?;
         }

@@ -36,7 +36,8 @@ impl Machine {
         let (count_max, bytes_max) = (self.config.max_msgs as u64, self.config.max_bytes as u64);
         while self.config.discard == Discard::Old
             && (self.messages.count > count_max || self.messages.bytes > bytes_max)
-            && !self.is_restoring && !self.replication.is_partial()
+            && !self.is_restoring
+            && !self.replication.is_partial()
         {
             ready!(budget.take(1));
             self.remove(ready!(self.messages.at_least(0)).expect("there are too many"), budget);

@@ -1,8 +1,8 @@
 //! All that a stream is, and how it is shown.
 
-use crate::cluster::members::Replication;
 use super::command::{Birth, CopierId, Outcome, Position};
 use crate::budget::Budget;
+use crate::cluster::members::Replication;
 use crate::config::stream::StreamConfig;
 use crate::consumer::set::Consumers;
 use crate::filter::Filter;
@@ -89,7 +89,7 @@ pub struct Machine {
     /// The value of [`Counters::index`] that a checkpoint last saved.
     pub saved_index: u64,
     pub handover: Handover,
-pub replication: Replication,
+    pub replication: Replication,
     pub messages: Messages,
     pub duplicates: Duplicates,
     pub consumers: Consumers,
@@ -137,19 +137,19 @@ impl Machine {
             aged_to: 0,
             handover: Handover::default(),
             saved_index: 0,
-replication: Replication::default(),
+            replication: Replication::default(),
             birth,
             config,
         }
     }
 
     /// Keeps a new machine on disk, as a replicated stream is even with memory storage.
-pub fn on_disk(mut self) -> Machine {
-self.messages.chunks.is_durable = true;
-self
-}
+    pub fn on_disk(mut self) -> Machine {
+        self.messages.chunks.is_durable = true;
+        self
+    }
 
-pub fn set_counters(&mut self, counters: Counters) {
+    pub fn set_counters(&mut self, counters: Counters) {
         let patterns = counters.copied.iter().map(String::as_str);
         self.copied = (!counters.copied.is_empty()).then(|| Filter::new(patterns));
         self.counters = counters;

@@ -1,6 +1,5 @@
 //! Lets tests read a stream's log and state, and feed a follower.
 
-use crate::machine::state::Counters;
 use super::disk::Disk;
 use crate::engine::Streams;
 use crate::host::StreamId;
@@ -8,6 +7,7 @@ use crate::index::chunk::PagePlace;
 use crate::index::page::Entry;
 use crate::index::page::Page;
 use crate::index::pager::Location;
+use crate::machine::state::Counters;
 use crate::store::disk::{Action, FileKind, FileName, Operation};
 use crate::store::flush::{self, Record};
 use crate::store::root::Root;
@@ -82,9 +82,10 @@ pub fn describe(streams: &Streams, id: StreamId, disk: &Disk) -> Vec<String> {
     let Some((stream, _)) = streams.engine.streams.get(&id) else { return Vec::new() };
     let (machine, messages) = (&stream.machine, &stream.machine.messages);
     // A replica counts its local entries too.
-let index = machine.replication.base.map_or(machine.counters.index, |base| base.to_raft(machine.counters.index));
-let counters = Counters { index, ..machine.counters.clone() };
-let mut lines = vec![format!("{:?} {} {:?}", machine.birth, machine.config_text, counters)];
+    let index =
+        machine.replication.base.map_or(machine.counters.index, |base| base.to_raft(machine.counters.index));
+    let counters = Counters { index, ..machine.counters.clone() };
+    let mut lines = vec![format!("{:?} {} {:?}", machine.birth, machine.config_text, counters)];
     for chunk in messages.chunks.all().values() {
         let root = &streams.engine.volumes[&id.volume].root;
         let page = chunk.summary.page_at.and_then(|place| read_page(root, place, disk));

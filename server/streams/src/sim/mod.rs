@@ -5,12 +5,12 @@ mod disk;
 mod inspect;
 mod replicas;
 
-pub use crate::store::flush::{HardState, Record};
 pub use crate::engine::METADATA_ID as METADATA;
-pub use replicas::{ReplicaView, describe_frame, replica};
+pub use crate::store::flush::{HardState, Record};
 pub use dice::Dice;
 pub use disk::{Disk, Fault, File, SECTOR};
 pub use inspect::{check, describe, log_bounds, records, replicate, reseal_flush};
+pub use replicas::{ReplicaView, describe_frame, replica};
 
 use crate::engine::Streams;
 use crate::settings::Settings;

@@ -37,7 +37,9 @@ pub fn replica(streams: &Streams, id: StreamId) -> Option<ReplicaView> {
         commit: group.consensus.commit(),
         last: group.consensus.last().index,
         is_leader: group.is_leader() && synced.term == group.consensus.term(),
-        is_partial: group.base.is_partial || machine.counters.index < group.base.local_index || machine.replication.is_lossy,
+        is_partial: group.base.is_partial
+            || machine.counters.index < group.base.local_index
+            || machine.replication.is_lossy,
         is_applying: stream.is_applying,
         is_quiesced: group.quiesced.is_some(),
         voters: group.consensus.members.voters.values().copied().collect(),
@@ -47,9 +49,10 @@ pub fn replica(streams: &Streams, id: StreamId) -> Option<ReplicaView> {
 /// A line per item.
 pub fn describe_frame(frame: &[u8]) -> String {
     let mut items = open_frame(frame).unwrap_or_default().1;
-    let describe = |(group, item): (u64, &[u8])| match postcard::from_bytes::<Message<'_>>(&item[ITEM_HEAD_BYTES..]) {
-        Ok(message) if group != OUTPUT => format!("{group:x} {message:?}\n"),
-        _ => format!("{group:x} {} bytes\n", item.len()),
-    };
+    let describe =
+        |(group, item): (u64, &[u8])| match postcard::from_bytes::<Message<'_>>(&item[ITEM_HEAD_BYTES..]) {
+            Ok(message) if group != OUTPUT => format!("{group:x} {message:?}\n"),
+            _ => format!("{group:x} {} bytes\n", item.len()),
+        };
     std::iter::from_fn(|| take_item(&mut items)).map(describe).collect()
 }

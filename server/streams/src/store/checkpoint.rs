@@ -271,9 +271,9 @@ impl Checkpoint {
             replica,
         };
         if machine.replication.is_used() || machine.replication.is_lossy {
-self.put(stream, &Item::Replication(Cow::Borrowed(&machine.replication)), budget);
-}
-self.put(stream, &Item::Header(Box::new(header)), budget);
+            self.put(stream, &Item::Replication(Cow::Borrowed(&machine.replication)), budget);
+        }
+        self.put(stream, &Item::Header(Box::new(header)), budget);
     }
 
     /// The number and length of the new segment, if there is one.

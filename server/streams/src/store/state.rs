@@ -1,7 +1,7 @@
 //! The contents of a state file: a full checkpoint, followed by the changes of each later one.
 
-use crate::cluster::members::Replication;
 use super::replica::Replica;
+use crate::cluster::members::Replication;
 use crate::consumer::progress::Saved;
 use crate::consumer::state::Definition;
 use crate::index::chunk::Summary;
@@ -35,8 +35,8 @@ pub enum Item<'a> {
     Header(Box<Header>),
     /// The numbers and lengths of segments. The next checkpoint starts at the next block.
     End(Vec<(u64, u64)>),
-/// Precedes the header of a stream in a cluster.
-Replication(Cow<'a, Replication>),
+    /// Precedes the header of a stream in a cluster.
+    Replication(Cow<'a, Replication>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

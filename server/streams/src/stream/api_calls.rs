@@ -57,7 +57,7 @@ impl Stream {
             Step::Placing(define, range) => ready!(self.place(&define.config, range, turn))?,
             Step::Showing(key) => {
                 let info = ready!(self.show(*key, turn));
-self.answer(Ok(self.with_cluster(info, turn)), turn);
+                self.answer(Ok(self.with_cluster(info, turn)), turn);
             }
             Step::Listing(page) => {
                 let list = ready!(self.list(page, turn));
@@ -77,8 +77,7 @@ self.answer(Ok(self.with_cluster(info, turn)), turn);
     fn begin(&mut self, turn: &mut Turn<'_>) -> Result<()> {
         let (call, config) = (self.first_call(), &self.machine.config);
         turn.budget.charge(json::steps(call.payload.len()));
-        let (request, consumer) =
-            (call.read(turn.common)?, self.machine.consumers.find(&call.rest));
+        let (request, consumer) = (call.read(turn.common)?, self.machine.consumers.find(&call.rest));
         NO_STREAM.when(self.machine.is_deleted)?;
         if call.kind == FINISH_KIND && call.verb == Verb::Update {
             NO_STREAM.when(!self.machine.is_restoring)?;
@@ -100,8 +99,8 @@ self.answer(Ok(self.with_cluster(info, turn)), turn);
             Request::Update(wanted) => self.update(*wanted, turn)?,
             Request::Delete => self.order(&Command::Delete, turn)?,
             // In a cluster, the answer to a create or an update.
-Request::Info(_) if call.kind != "stream_info" => self.answer(Ok(self.info(true, turn)), turn),
-Request::Info(details) => self.step = Step::Details(Listed::new(details)),
+            Request::Info(_) if call.kind != "stream_info" => self.answer(Ok(self.info(true, turn)), turn),
+            Request::Info(details) => self.step = Step::Details(Listed::new(details)),
             Request::Purge(purge) => {
                 refuse! { config.deny_purge => 10110, "stream purge not permitted"; }
                 self.order(&Command::Purge(purge), turn)?;
@@ -116,11 +115,11 @@ Request::Info(details) => self.step = Step::Details(Listed::new(details)),
             }
             Request::Define(define) => self.define(define, turn)?,
             Request::StepDown(request) => {
-NO_CONSUMER.when(!call.rest.is_empty() && consumer.is_none())?;
-self.step_down(request, turn)?;
-self.answer(Ok(json!({ "success": true })), turn);
-}
-Request::Consumers(page) => self.step = Step::Listing(page),
+                NO_CONSUMER.when(!call.rest.is_empty() && consumer.is_none())?;
+                self.step_down(request, turn)?;
+                self.answer(Ok(json!({ "success": true })), turn);
+            }
+            Request::Consumers(page) => self.step = Step::Listing(page),
             Request::ConsumerInfo => self.step = Step::Showing(consumer.ok_or(NO_CONSUMER)?),
             Request::Dismiss => self.dismiss(consumer.ok_or(NO_CONSUMER)?, turn)?,
         }
@@ -151,23 +150,23 @@ Request::Consumers(page) => self.step = Step::Listing(page),
         SERVER_FULL.when(turn.common.is_tight && text.len() > self.machine.config_text.len() + 256)?;
         READ_ONLY.when(self.is_read_only)?;
         if self.cluster.is_some() {
-// The metadata records the update, and then assigns it.
-self.answer(Ok(config.to_json()), turn);
-return Ok(());
-}
-self.log_consumers_for(&config, turn);
-self.order(&Command::Configure(&text), turn)
-}
+            // The metadata records the update, and then assigns it.
+            self.answer(Ok(config.to_json()), turn);
+            return Ok(());
+        }
+        self.log_consumers_for(&config, turn);
+        self.order(&Command::Configure(&text), turn)
+    }
 
-/// Logs all consumers if they decide what is stored under a new configuration.
-pub fn log_consumers_for(&mut self, config: &StreamConfig, turn: &Turn<'_>) {
-let all = self.machine.consumers.names.values().map(|&key| &self.machine.consumers.all[key]);
-for consumer in all.filter(|consumer| !consumer.is_logged && config.retention != Retention::Limits) {
-self.log.propose(turn.clock.unix, &Command::Define(consumer.definition.clone()), Waiter::Nobody);
-}
-}
+    /// Logs all consumers if they decide what is stored under a new configuration.
+    pub fn log_consumers_for(&mut self, config: &StreamConfig, turn: &Turn<'_>) {
+        let all = self.machine.consumers.names.values().map(|&key| &self.machine.consumers.all[key]);
+        for consumer in all.filter(|consumer| !consumer.is_logged && config.retention != Retention::Limits) {
+            self.log.propose(turn.clock.unix, &Command::Define(consumer.definition.clone()), Waiter::Nobody);
+        }
+    }
 
-/// The command of the first call was applied.
+    /// The command of the first call was applied.
     pub fn conclude(&mut self, outcome: Outcome, turn: &mut Turn<'_>) {
         let mut answer = json!({ "success": true });
         match (outcome, self.first_call().verb) {
@@ -177,8 +176,8 @@ self.log.propose(turn.clock.unix, &Command::Define(consumer.definition.clone()),
             (Outcome::Dismissed(mut consumer), _) => self.dismissed(&mut consumer, turn),
             (_, verb @ (Verb::Create | Verb::Update | Verb::Delete)) => {
                 self.configured();
-self.first_call().advise_change(turn);
-if verb != Verb::Delete {
+                self.first_call().advise_change(turn);
+                if verb != Verb::Delete {
                     answer = self.info(true, turn);
                 }
             }
@@ -199,14 +198,20 @@ if verb != Verb::Delete {
     pub fn answer(&mut self, mut result: Result<Value>, turn: &mut Turn<'_>) {
         let mut call = self.take_call();
         if let (Ok(info), "stream_create") = (&mut result, &*call.kind) {
-info["did_create"] = true.into();
-}
-match (call.verb, &result) {
-(Verb::Update, _) if self.cluster.is_some() => {
-return self.report_prepared(call.rest.parse().unwrap_or(0), result.map(|config| config.to_string()), turn);
-}
-(Verb::Create, _) if self.cluster.is_some() => return turn.answer(call.address(), &call.kind, result),
-(Verb::Create, Err(_)) => self.machine.is_deleted |= self.machine.counters.index == 0,
+            info["did_create"] = true.into();
+        }
+        match (call.verb, &result) {
+            (Verb::Update, _) if self.cluster.is_some() => {
+                return self.report_prepared(
+                    call.rest.parse().unwrap_or(0),
+                    result.map(|config| config.to_string()),
+                    turn,
+                );
+            }
+            (Verb::Create, _) if self.cluster.is_some() => {
+                return turn.answer(call.address(), &call.kind, result);
+            }
+            (Verb::Create, Err(_)) => self.machine.is_deleted |= self.machine.counters.index == 0,
             (Verb::Create | Verb::Update | Verb::Delete, _) => {}
             // The stream's own: nobody has asked.
             _ if call.kind.is_empty() => return,

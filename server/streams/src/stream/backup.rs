@@ -36,8 +36,8 @@ impl Stream {
 
     pub fn request_export(&mut self, is_first: bool, reply: Reply) -> Result<()> {
         RESTORING.when(self.machine.is_restoring)?;
-let is_catching_up = self.group().is_some_and(|group| group.leading.catch_up.is_some());
-refuse! { is_catching_up => 10003, "a replica of this stream is catching up: try again when it is current"; }
+        let is_catching_up = self.group().is_some_and(|group| group.leading.catch_up.is_some());
+        refuse! { is_catching_up => 10003, "a replica of this stream is catching up: try again when it is current"; }
         refuse! { !is_first && self.export.is_none() => 10003, "{TIMED_OUT}"; }
         if is_first {
             let (exporter, batch) = (Exporter::new(&mut self.machine, 0), Vec::new());
@@ -57,12 +57,18 @@ refuse! { is_catching_up => 10003, "a replica of this stream is catching up: try
 
     pub fn is_paused_by_export(&self) -> bool {
         let of_catch_up = || self.group()?.leading.catch_up.as_ref()?.exporter.as_ref();
-self.export.as_ref().map(|own| &own.exporter).or_else(of_catch_up).is_some_and(|own| !self.is_applying && own.pauses(&self.machine))
+        self.export
+            .as_ref()
+            .map(|own| &own.exporter)
+            .or_else(of_catch_up)
+            .is_some_and(|own| !self.is_applying && own.pauses(&self.machine))
     }
 
     pub fn end_export(&mut self, turn: &mut Turn<'_>) {
         self.releases.retained_until = None;
-if self.export.is_some() { self.machine.removals = Removals::default(); }
+        if self.export.is_some() {
+            self.machine.removals = Removals::default();
+        }
         if let Some(reply) = self.export.take().and_then(|session| session.reply) {
             answer(reply.within(self.account()), Err(NO_STREAM), turn);
         }

@@ -19,13 +19,15 @@ impl Stream {
         let targets = &self.machine.replication.targets.voters;
         self.group().map_or(*targets == [turn.common.network.node], |group| {
             let members = &group.consensus.members;
-            !members.is_joint() && members.voters.len() == targets.len()
+            !members.is_joint()
+                && members.voters.len() == targets.len()
                 && targets.iter().all(|&node| members.voters.values().any(|&own| own == node))
         })
     }
 
     pub fn report_prepared(&self, ticket: u64, result: Result<String>, turn: &mut Turn<'_>) {
-        Request::Prepared { group: self.key.number, leader: turn.common.network.node, ticket, result }.submit(METADATA, turn);
+        Request::Prepared { group: self.key.number, leader: turn.common.network.node, ticket, result }
+            .submit(METADATA, turn);
     }
 
     /// Adds `cluster` to the info of this stream or one of its consumers.
@@ -34,11 +36,15 @@ impl Stream {
         let mut shown = json!({ "name": network.settings.name, "leader": turn.common.settings.server_name });
         if let Some(group) = &cluster.group {
             let members = group.consensus.members.all().map(|member| member.1);
-            let nodes = self.machine.replication.targets.all().chain(members).filter(|&node| node != network.node);
-            let named: std::collections::BTreeSet<_> = nodes.map(|node| (network.view.name(node), node)).collect();
+            let nodes =
+                self.machine.replication.targets.all().chain(members).filter(|&node| node != network.node);
+            let named: std::collections::BTreeSet<_> =
+                nodes.map(|node| (network.view.name(node), node)).collect();
             let show = |(name, node)| {
-                let (replica, is_reachable) = (group.replica_on(node).unwrap_or(0), network.view.is_reachable(node));
-                let contact = group.contacts.get(&replica).filter(|_| !is_reachable || group.quiesced.is_none());
+                let (replica, is_reachable) =
+                    (group.replica_on(node).unwrap_or(0), network.view.is_reachable(node));
+                let contact =
+                    group.contacts.get(&replica).filter(|_| !is_reachable || group.quiesced.is_none());
                 let shown = json!({
                     "name": name,
                     "peer": node.to_string(),
@@ -49,7 +55,8 @@ impl Stream {
                 });
                 without_empty(shown, "current active")
             };
-            (shown["raft_group"], shown["replicas"]) = (format!("S-{:x}", group.id).into(), named.into_iter().map(show).collect());
+            (shown["raft_group"], shown["replicas"]) =
+                (format!("S-{:x}", group.id).into(), named.into_iter().map(show).collect());
         }
         info["cluster"] = without_empty(shown, "");
         info
@@ -61,8 +68,14 @@ impl Stream {
             turn.host.log(false, format_args!("this node now leads the cluster's metadata"));
         } else if self.group().is_some() {
             let shown = self.with_cluster(json!({}), turn)["cluster"].take();
-            let fields = || json!({ "stream": name, "leader": shown["leader"], "replicas": shown["replicas"] });
-            turn.advise(self.account(), format_args!("STREAM.LEADER_ELECTED.{name}"), "stream_leader_elected", fields);
+            let fields =
+                || json!({ "stream": name, "leader": shown["leader"], "replicas": shown["replicas"] });
+            turn.advise(
+                self.account(),
+                format_args!("STREAM.LEADER_ELECTED.{name}"),
+                "stream_leader_elected",
+                fields,
+            );
         }
     }
 
@@ -73,7 +86,8 @@ impl Stream {
             *preferred == turn.common.settings.server_name => 10005, "preferred server {preferred:?} is already leader";
             !placement.allows_cluster(&network.settings.name) => 10005, "no replacement peer connected";
         }
-        let Some(group) = cluster.group.as_mut().filter(|group| group.consensus.members.voters.len() > 1) else {
+        let Some(group) = cluster.group.as_mut().filter(|group| group.consensus.members.voters.len() > 1)
+        else {
             refuse! { !preferred.is_empty() => 10005, "preferred server {preferred:.255?} not known"; }
             return Ok(());
         };
@@ -100,10 +114,14 @@ impl Stream {
         let mut last = Point::default();
         if let Some(group) = self.group() {
             let view = &turn.common.network.view;
-            let can_vote = |replica| group.is_reachable(replica, view) && group.health_of(replica) < Health::Lossy;
-            let ahead = group.ahead.filter(|&(node, at)| view.is_reachable(node) && turn.clock.now < at + AHEAD_NANOS);
+            let can_vote =
+                |replica| group.is_reachable(replica, view) && group.health_of(replica) < Health::Lossy;
+            let ahead = group
+                .ahead
+                .filter(|&(node, at)| view.is_reachable(node) && turn.clock.now < at + AHEAD_NANOS);
             let is_whole = |&replica: &u64| can_vote(replica) && group.health_of(replica) < Health::Partial;
-            let (members, name) = (&group.consensus.members, ahead.map(|own| view.name(own.0)).unwrap_or_default());
+            let (members, name) =
+                (&group.consensus.members, ahead.map(|own| view.name(own.0)).unwrap_or_default());
             refuse! {
                 group.is_leader() || members.has_quorum(can_vote) && members.voters.keys().any(is_whole)
                     => 10003, "a quorum of replicas is reachable, so no recovery is needed";
@@ -113,8 +131,13 @@ impl Stream {
             self.log.commit_all();
         }
         let name = &self.machine.config.name;
-        turn.host.log(true, format_args!("forced recovery of stream {name:?}: acknowledged writes may be lost"));
-        self.lead_alone(Point { term: ((last.term >> EPOCH_SHIFT) + 1) << EPOCH_SHIFT, index: last.index + 1 }, Vec::new(), turn);
+        turn.host
+            .log(true, format_args!("forced recovery of stream {name:?}: acknowledged writes may be lost"));
+        self.lead_alone(
+            Point { term: ((last.term >> EPOCH_SHIFT) + 1) << EPOCH_SHIFT, index: last.index + 1 },
+            Vec::new(),
+            turn,
+        );
         Ok(())
     }
 }

@@ -119,8 +119,12 @@ impl Stream {
                 ready!(last).unwrap_or(first)
             }
         };
-        let is_replicated = config.num_replicas > 1 || config.num_replicas == 0 && self.machine.config.num_replicas > 1 && !config.durable_name.is_empty();
-let is_logged = !config.mem_storage || is_replicated || self.machine.config.retention != Retention::Limits;
+        let is_replicated = config.num_replicas > 1
+            || config.num_replicas == 0
+                && self.machine.config.num_replicas > 1
+                && !config.durable_name.is_empty();
+        let is_logged =
+            !config.mem_storage || is_replicated || self.machine.config.retention != Retention::Limits;
         Poll::Ready(self.enact(
             Definition { config: config.to_json().to_string(), created: turn.clock.unix, start, end },
             is_logged,
@@ -202,7 +206,10 @@ let is_logged = !config.mem_storage || is_replicated || self.machine.config.rete
         answer["consumers"] = keys
             .iter()
             .map(|&key| {
-                self.with_cluster(self.machine.consumers.all[key].info(&self.machine.config.name, false, turn.clock.unix), turn)
+                self.with_cluster(
+                    self.machine.consumers.all[key].info(&self.machine.config.name, false, turn.clock.unix),
+                    turn,
+                )
             })
             .collect();
         Poll::Ready(answer)

@@ -63,7 +63,8 @@ impl Stream {
 
     /// Logs the patterns of the streams that copy this one, if they have changed.
     pub fn log_copiers(&mut self, turn: &Turn<'_>) {
-        if !self.is_read_only && self.is_serving() && std::mem::take(&mut self.releases.have_copiers_changed) {
+        if !self.is_read_only && self.is_serving() && std::mem::take(&mut self.releases.have_copiers_changed)
+        {
             let patterns = self.releases.copied_patterns();
             if patterns != self.copied {
                 self.copied.clone_from(&patterns);
@@ -99,19 +100,22 @@ impl Stream {
     }
 
     /// Logs what the next leader needs to continue without redeliveries.
-pub fn log_all_progress(&mut self, turn: &mut Turn<'_>) {
-if self.machine.config.retention != Retention::WorkQueue || self.releases.settled.is_empty() && !self.releases.has_postponed() {
-self.log_progress(true, turn);
-}
-}
+    pub fn log_all_progress(&mut self, turn: &mut Turn<'_>) {
+        if self.machine.config.retention != Retention::WorkQueue
+            || self.releases.settled.is_empty() && !self.releases.has_postponed()
+        {
+            self.log_progress(true, turn);
+        }
+    }
 
-fn log_progress(&mut self, is_urgent: bool, turn: &mut Turn<'_>) {
-let is_needed = self.is_on_disk() || self.export.is_some() || self.log.is_replicated();
-let (now, unix, consumers) = (turn.clock.now, turn.clock.unix, &mut self.machine.consumers);
+    fn log_progress(&mut self, is_urgent: bool, turn: &mut Turn<'_>) {
+        let is_needed = self.is_on_disk() || self.export.is_some() || self.log.is_replicated();
+        let (now, unix, consumers) = (turn.clock.now, turn.clock.unix, &mut self.machine.consumers);
         // A log without room is left to what frees some.
         let may_wait = !is_needed || consumers.moved.is_empty() || self.is_full;
         self.progress_due = if may_wait { None } else { self.progress_due.or(Some(now + PROGRESS_NANOS)) };
-        if is_urgent || is_needed && (!self.acknowledgers.is_empty() || turn.common.is_leaving)
+        if is_urgent
+            || is_needed && (!self.acknowledgers.is_empty() || turn.common.is_leaving)
             || self.progress_due.is_some_and(|due| due <= now)
         {
             let before = self.log.bytes;

@@ -21,14 +21,15 @@ use std::task::Poll;
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 pub fn refuse_publish(to: Address<'_>, stream: &str, error: &Error, turn: &mut Turn<'_>) {
-let description = if *error == TOO_MANY { "Too Many Requests" } else { &error.description };
-let response = Response { status: error.code, error: error.err_code, description, stream, ..Response::default() };
-turn.compose(to, b"", Content::Response(response), |out| {
-let headers = if *error == TOO_MANY { "NATS/1.0 429 Too Many Requests\r\n\r\n" } else { "" };
-let (error, name) = (serde_json::to_string(&error).unwrap_or_default(), json!(stream));
-put(out, format_args!(r#"{headers}{{"error":{error},"stream":{name},"seq":0}}"#));
-headers.len()
-});
+    let description = if *error == TOO_MANY { "Too Many Requests" } else { &error.description };
+    let response =
+        Response { status: error.code, error: error.err_code, description, stream, ..Response::default() };
+    turn.compose(to, b"", Content::Response(response), |out| {
+        let headers = if *error == TOO_MANY { "NATS/1.0 429 Too Many Requests\r\n\r\n" } else { "" };
+        let (error, name) = (serde_json::to_string(&error).unwrap_or_default(), json!(stream));
+        put(out, format_args!(r#"{headers}{{"error":{error},"stream":{name},"seq":0}}"#));
+        headers.len()
+    });
 }
 
 impl Stream {
@@ -55,7 +56,8 @@ impl Stream {
         let message = Message { subject, headers, payload: incoming.payload };
         // With nothing in flight the state is final: what it refuses need not wait for the disk.
         // A Raft leader may have been deposed, so it refuses only through its log.
-if self.log.is_empty() && !self.log.is_replicated()
+        if self.log.is_empty()
+            && !self.log.is_replicated()
             && let Poll::Ready(screened) = self.machine.foresee(turn.clock.unix, message)
             && screened != Ok(None)
         {
@@ -67,17 +69,17 @@ if self.log.is_empty() && !self.log.is_replicated()
     /// Tells a publisher what became of its message; some parsers want exactly these bytes.
     pub fn confirm(&self, reply: &Reply, sequence: u64, screened: &Screened, turn: &mut Turn<'_>) {
         let (stream, to) = (&self.machine.config.name, reply.within(self.account()));
-let (sequence, duplicate) = match screened {
-Ok(first) => (first.unwrap_or(sequence), first.is_some()),
-Err(error) => return refuse_publish(to, stream, error, turn),
-};
-turn.compose(to, b"", Content::PubAck { stream, sequence, duplicate }, |out| {
-out.extend_from_slice(self.ack_head.as_bytes());
-decimal::put(out, sequence);
-out.extend_from_slice(if duplicate { br#","duplicate": true}"# } else { b"}" });
-0
-});
-}
+        let (sequence, duplicate) = match screened {
+            Ok(first) => (first.unwrap_or(sequence), first.is_some()),
+            Err(error) => return refuse_publish(to, stream, error, turn),
+        };
+        turn.compose(to, b"", Content::PubAck { stream, sequence, duplicate }, |out| {
+            out.extend_from_slice(self.ack_head.as_bytes());
+            decimal::put(out, sequence);
+            out.extend_from_slice(if duplicate { br#","duplicate": true}"# } else { b"}" });
+            0
+        });
+    }
 
     /// Returns whether anybody listens there.
     pub fn request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) -> bool {

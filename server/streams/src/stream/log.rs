@@ -17,8 +17,8 @@ pub enum Waiter {
     Acknowledger(Reply),
     Caller,
     Importer(Reply),
-/// The stream itself, which adapts to its new assignment.
-Assigner,
+    /// The stream itself, which adapts to its new assignment.
+    Assigner,
 }
 
 impl Waiter {
@@ -62,8 +62,8 @@ pub struct Batch {
 #[derive(Debug, Default)]
 pub struct Log {
     pub entry_bytes_max: usize,
-/// Its messages may use the room that a full write-ahead log keeps for deletions.
-pub uses_reserve: bool,
+    /// Its messages may use the room that a full write-ahead log keeps for deletions.
+    pub uses_reserve: bool,
     batches: VecDeque<Batch>,
     /// The index of the last applied entry.
     applied: u64,
@@ -80,17 +80,17 @@ pub uses_reserve: bool,
 /// The state of a replicated log. Its indexes are the replica's own, not Raft's.
 #[derive(Debug, Default)]
 struct Replicated {
-hard_state: HardState,
-/// The hard state as last handed to a flush, and as last written.
-handed: HardState,
-written: HardState,
-/// The commit index is to be written even if no entry follows.
-flushes_commit: bool,
-applied_term: u64,
-/// How many of the last batches Raft has not taken yet.
-unsealed: usize,
-/// No checkpoint has this state.
-is_unsaved: bool,
+    hard_state: HardState,
+    /// The hard state as last handed to a flush, and as last written.
+    handed: HardState,
+    written: HardState,
+    /// The commit index is to be written even if no entry follows.
+    flushes_commit: bool,
+    applied_term: u64,
+    /// How many of the last batches Raft has not taken yet.
+    unsealed: usize,
+    /// No checkpoint has this state.
+    is_unsaved: bool,
 }
 
 impl Log {
@@ -100,10 +100,17 @@ impl Log {
 
     /// Makes an empty log a replicated one, with the given durable state.
     pub fn follow(&mut self, Replica { mut hard_state, applied_term, tail, .. }: Replica) {
-hard_state.commit = hard_state.commit.clamp(self.applied, self.applied + tail.len() as u64);
-let (handed, written) = (hard_state, hard_state);
-self.replicated = Some(Box::new(Replicated { hard_state, handed, written, applied_term, is_unsaved: true, ..Replicated::default() }));
-tail.into_iter().for_each(|(term, commands)| self.push_replicated(term, commands.into_vec()));
+        hard_state.commit = hard_state.commit.clamp(self.applied, self.applied + tail.len() as u64);
+        let (handed, written) = (hard_state, hard_state);
+        self.replicated = Some(Box::new(Replicated {
+            hard_state,
+            handed,
+            written,
+            applied_term,
+            is_unsaved: true,
+            ..Replicated::default()
+        }));
+        tail.into_iter().for_each(|(term, commands)| self.push_replicated(term, commands.into_vec()));
         (self.handed, self.written) = (self.batches.len(), self.batches.len());
     }
 
@@ -113,7 +120,7 @@ tail.into_iter().for_each(|(term, commands)| self.push_replicated(term, commands
 
     fn push_replicated(&mut self, term: u64, commands: Vec<u8>) {
         let (bytes, has_messages) = (commands.len(), !self.uses_reserve && command::add_messages(&commands));
-self.bytes += bytes;
+        self.bytes += bytes;
         self.batches.push_back(Batch {
             term,
             commands,
@@ -132,7 +139,11 @@ self.bytes += bytes;
         let commit = hard_state.commit.max(self.applied);
         match record {
             Record::HardState(new)
-                if new.term >= hard_state.term && (commit..=last).contains(&new.commit) => { *hard_state = new; self.flush_commit(); }
+                if new.term >= hard_state.term && (commit..=last).contains(&new.commit) =>
+            {
+                *hard_state = new;
+                self.flush_commit();
+            }
             Record::Entry { term: term @ 1.., index, commands }
                 if (commit + 1..=last + 1).contains(&index) && command::are_valid(commands) =>
             {
@@ -144,106 +155,108 @@ self.bytes += bytes;
     }
 
     fn replicated(&mut self) -> &mut Replicated {
-self.replicated.as_deref_mut().expect("the log is replicated")
-}
+        self.replicated.as_deref_mut().expect("the log is replicated")
+    }
 
-/// Adds an entry of Raft, unless it is there already. It replaces all from its index on.
-pub fn put(&mut self, term: u64, index: u64, commands: &[u8]) {
-let position = (index - self.applied - 1) as usize;
-if self.batches.get(position).is_none_or(|batch| batch.term != term) {
-self.truncate(position);
-self.push_replicated(term, commands.to_vec());
-}
-}
+    /// Adds an entry of Raft, unless it is there already. It replaces all from its index on.
+    pub fn put(&mut self, term: u64, index: u64, commands: &[u8]) {
+        let position = (index - self.applied - 1) as usize;
+        if self.batches.get(position).is_none_or(|batch| batch.term != term) {
+            self.truncate(position);
+            self.push_replicated(term, commands.to_vec());
+        }
+    }
 
-/// The index of the next local entry.
-pub fn next_local_index(&self) -> u64 {
-self.hard_state().commit + 1
-}
+    /// The index of the next local entry.
+    pub fn next_local_index(&self) -> u64 {
+        self.hard_state().commit + 1
+    }
 
-/// Replaces the uncommitted entries with a local one, which is committed once it is written.
-pub fn put_local(&mut self, commands: Vec<u8>) {
-self.truncate((self.hard_state().commit - self.applied) as usize);
-self.push_replicated(0, commands);
-self.replicated().hard_state.commit += 1;
-}
+    /// Replaces the uncommitted entries with a local one, which is committed once it is written.
+    pub fn put_local(&mut self, commands: Vec<u8>) {
+        self.truncate((self.hard_state().commit - self.applied) as usize);
+        self.push_replicated(0, commands);
+        self.replicated().hard_state.commit += 1;
+    }
 
-pub fn commit_all(&mut self) {
-self.replicated().hard_state.commit = self.applied + self.sealed() as u64;
-}
+    pub fn commit_all(&mut self) {
+        self.replicated().hard_state.commit = self.applied + self.sealed() as u64;
+    }
 
-pub fn hard_state(&self) -> HardState {
-self.replicated.as_ref().map(|state| state.hard_state).unwrap_or_default()
-}
+    pub fn hard_state(&self) -> HardState {
+        self.replicated.as_ref().map(|state| state.hard_state).unwrap_or_default()
+    }
 
-pub fn set_hard_state(&mut self, hard_state: HardState) {
-self.replicated().hard_state = hard_state;
-}
+    pub fn set_hard_state(&mut self, hard_state: HardState) {
+        self.replicated().hard_state = hard_state;
+    }
 
-pub fn written_hard_state(&self) -> HardState {
-self.replicated.as_ref().map(|state| state.written).unwrap_or_default()
-}
+    pub fn written_hard_state(&self) -> HardState {
+        self.replicated.as_ref().map(|state| state.written).unwrap_or_default()
+    }
 
-pub fn written_index(&self) -> u64 {
-self.applied + self.written as u64
-}
+    pub fn written_index(&self) -> u64 {
+        self.applied + self.written as u64
+    }
 
-/// Whether a restart would apply all that is applied now.
-pub fn is_commit_written(&self) -> bool {
-self.replicated.as_ref().is_none_or(|state| state.written.commit >= self.applied)
-}
+    /// Whether a restart would apply all that is applied now.
+    pub fn is_commit_written(&self) -> bool {
+        self.replicated.as_ref().is_none_or(|state| state.written.commit >= self.applied)
+    }
 
-pub fn flush_commit(&mut self) {
-let state = self.replicated();
-state.flushes_commit = state.hard_state != state.handed;
-}
+    pub fn flush_commit(&mut self) {
+        let state = self.replicated();
+        state.flushes_commit = state.hard_state != state.handed;
+    }
 
-/// Whether the disk or the state machine has work to do on this log.
-pub fn is_draining(&self) -> bool {
-self.written < self.sealed() || self.commit_index() > self.applied
-}
+    /// Whether the disk or the state machine has work to do on this log.
+    pub fn is_draining(&self) -> bool {
+        self.written < self.sealed() || self.commit_index() > self.applied
+    }
 
-pub fn has_sealed_messages(&self) -> bool {
+    pub fn has_sealed_messages(&self) -> bool {
         self.batches.range(..self.sealed()).any(|batch| command::add_messages(&batch.commands))
     }
 
     /// How many batches may be handed to a flush.
-fn sealed(&self) -> usize {
-self.batches.len() - self.replicated.as_ref().map_or(0, |state| state.unsealed)
-}
+    fn sealed(&self) -> usize {
+        self.batches.len() - self.replicated.as_ref().map_or(0, |state| state.unsealed)
+    }
 
-/// How many batches take no more commands.
-fn closed(&self) -> usize {
-if self.is_replicated() { self.sealed() } else { self.handed }
-}
+    /// How many batches take no more commands.
+    fn closed(&self) -> usize {
+        if self.is_replicated() { self.sealed() } else { self.handed }
+    }
 
-/// Closes the next batch of a leader, unless it is the last and `may_wait` for more commands.
-pub fn seal(&mut self, term: u64, may_wait: bool) -> Option<&[u8]> {
-let position = self.sealed();
-let unsealed = &mut self.replicated().unsealed;
-*unsealed = unsealed.checked_sub(1).filter(|&left| left > 0 || !may_wait)?;
-let batch = &mut self.batches[position];
-(batch.term, batch.need) = (term, Need::Sync);
-Some(&batch.commands)
-}
+    /// Closes the next batch of a leader, unless it is the last and `may_wait` for more commands.
+    pub fn seal(&mut self, term: u64, may_wait: bool) -> Option<&[u8]> {
+        let position = self.sealed();
+        let unsealed = &mut self.replicated().unsealed;
+        *unsealed = unsealed.checked_sub(1).filter(|&left| left > 0 || !may_wait)?;
+        let batch = &mut self.batches[position];
+        (batch.term, batch.need) = (term, Need::Sync);
+        Some(&batch.commands)
+    }
 
-/// Stops telling API calls and copiers their outcomes. Publishers are still told if their entry commits.
-pub fn forget_callers(&mut self) {
-let waiters = self.batches.iter_mut().flat_map(|batch| &mut batch.waiters);
-waiters.filter(|(_, waiter)| matches!(waiter, Waiter::Caller | Waiter::Copier(_))).for_each(|own| own.1 = Waiter::Nobody);
-}
+    /// Stops telling API calls and copiers their outcomes. Publishers are still told if their entry commits.
+    pub fn forget_callers(&mut self) {
+        let waiters = self.batches.iter_mut().flat_map(|batch| &mut batch.waiters);
+        waiters
+            .filter(|(_, waiter)| matches!(waiter, Waiter::Caller | Waiter::Copier(_)))
+            .for_each(|own| own.1 = Waiter::Nobody);
+    }
 
-pub fn mark_saved(&mut self) {
-self.replicated.iter_mut().for_each(|state| state.is_unsaved = false);
-}
+    pub fn mark_saved(&mut self) {
+        self.replicated.iter_mut().for_each(|state| state.is_unsaved = false);
+    }
 
-pub fn is_unsaved(&self) -> bool {
-self.replicated.as_ref().is_some_and(|state| state.is_unsaved)
-}
+    pub fn is_unsaved(&self) -> bool {
+        self.replicated.as_ref().is_some_and(|state| state.is_unsaved)
+    }
 
-fn truncate(&mut self, kept: usize) -> VecDeque<Batch> {
+    fn truncate(&mut self, kept: usize) -> VecDeque<Batch> {
         let dropped = self.batches.split_off(kept);
-self.replicated.iter_mut().for_each(|state| state.unsealed = 0);
+        self.replicated.iter_mut().for_each(|state| state.unsealed = 0);
         self.bytes -= dropped.iter().map(|batch| batch.bytes).sum::<usize>();
         (self.handed, self.written) = (self.handed.min(kept), self.written.min(kept));
         dropped
@@ -252,9 +265,13 @@ self.replicated.iter_mut().for_each(|state| state.unsealed = 0);
     /// What a checkpoint saves of a replicated log. `reflects` is the last flush that was started.
     pub fn replica(&self, reflects: Mark) -> Option<Replica> {
         let &Replicated { mut hard_state, applied_term, .. } = self.replicated.as_deref()?;
-// Replaying an entry that is flushed later cuts the tail after it.
-hard_state.commit = hard_state.commit.min(self.applied + self.handed as u64);
-let tail = self.batches.range(..self.sealed()).map(|batch| (batch.term, batch.commands.clone().into())).collect();
+        // Replaying an entry that is flushed later cuts the tail after it.
+        hard_state.commit = hard_state.commit.min(self.applied + self.handed as u64);
+        let tail = self
+            .batches
+            .range(..self.sealed())
+            .map(|batch| (batch.term, batch.commands.clone().into()))
+            .collect();
         Some(Replica { hard_state, applied_term, tail, reflects })
     }
 
@@ -283,7 +300,7 @@ let tail = self.batches.range(..self.sealed()).map(|batch| (batch.term, batch.co
         let is_open = self.batches.len() > self.closed();
         if !is_open || self.batches.back().is_some_and(|last| last.commands.len() >= self.entry_bytes_max) {
             let (bytes, count) = self.last;
-self.replicated.iter_mut().for_each(|state| state.unsealed += 1);
+            self.replicated.iter_mut().for_each(|state| state.unsealed += 1);
             self.batches.push_back(Batch {
                 commands: Vec::with_capacity(bytes),
                 waiters: VecDeque::with_capacity(count),
@@ -311,25 +328,27 @@ self.replicated.iter_mut().for_each(|state| state.unsealed += 1);
         let last = self.applied + self.handed as u64;
         // The first entry creates the stream, and a commit index must follow the entries that it covers.
         if let Some(state) = self.replicated.as_ref().filter(|_| last > 0) {
-            let hard_state =
-                HardState { commit: state.hard_state.commit.min(last), ..state.hard_state };
+            let hard_state = HardState { commit: state.hard_state.commit.min(last), ..state.hard_state };
             let has_voted = (hard_state.term, hard_state.vote) != (state.handed.term, state.handed.vote);
-if hard_state != state.handed && (has_voted || state.flushes_commit || self.handed < self.sealed()) {
+            if hard_state != state.handed
+                && (has_voted || state.flushes_commit || self.handed < self.sealed())
+            {
                 return Some((Record::HardState(hard_state), Need::Sync, false));
             }
         }
-        let Batch { term, commands, need, has_messages, .. } = self.batches.get(self.handed).filter(|_| self.handed < self.sealed())?;
+        let Batch { term, commands, need, has_messages, .. } =
+            self.batches.get(self.handed).filter(|_| self.handed < self.sealed())?;
         Some((Record::Entry { term: *term, index: last + 1, commands }, *need, *has_messages))
     }
 
     /// A flush has taken the offered record.
     pub fn hand_over(&mut self) {
-self.replicated.iter_mut().for_each(|state| state.is_unsaved = true);
+        self.replicated.iter_mut().for_each(|state| state.is_unsaved = true);
         if let Some((Record::HardState(hard_state), ..)) = self.offered() {
             let state = self.replicated();
-state.flushes_commit &= hard_state != state.hard_state;
-return state.handed = hard_state;
-}
+            state.flushes_commit &= hard_state != state.hard_state;
+            return state.handed = hard_state;
+        }
         let batch = &self.batches[self.handed];
         self.last = (batch.commands.len().min(self.entry_bytes_max), batch.waiters.len());
         self.handed += 1;
@@ -366,7 +385,7 @@ return state.handed = hard_state;
         let mut unsent = self.batches.split_off(self.closed());
         let abandoned = self.truncate(if all { 0 } else { self.written });
         self.replicated.iter_mut().for_each(|state| state.unsealed = unsent.len());
-self.batches.append(&mut unsent);
+        self.batches.append(&mut unsent);
         abandoned.iter().flat_map(|batch| &batch.waiters).any(|(_, waiter)| matches!(waiter, Waiter::Caller))
     }
 
@@ -374,9 +393,9 @@ self.batches.append(&mut unsent);
     pub fn withdraw(&mut self, goes: impl Fn(&Waiter) -> bool) -> Vec<Waiter> {
         let mut gone = Vec::new();
         // Entries that Raft has taken stay. They must not hold up the deletions that free a full disk.
-let closed = self.closed();
-self.batches.range_mut(..closed).for_each(|batch| batch.has_messages = false);
-for batch in self.truncate(closed) {
+        let closed = self.closed();
+        self.batches.range_mut(..closed).for_each(|batch| batch.has_messages = false);
+        for batch in self.truncate(closed) {
             let mut rest = &batch.commands[..];
             for (number, waiter) in batch.waiters {
                 let ((time, command), more) = command::read(rest);

@@ -67,11 +67,11 @@ pub struct Copies {
 
 impl Copies {
     /// Forgets all fetches. Answers to those of another tenure match no ticket.
-pub fn restart(&mut self, tenure: u64) {
-*self = Copies { tickets: tenure >> 33 << 32, ..Copies::default() };
-}
+    pub fn restart(&mut self, tenure: u64) {
+        *self = Copies { tickets: tenure >> 33 << 32, ..Copies::default() };
+    }
 
-pub fn follow(&mut self, config: &StreamConfig) {
+    pub fn follow(&mut self, config: &StreamConfig) {
         let copier = |source: &Source| Copier {
             key: source.key(),
             transforms: source
@@ -124,7 +124,8 @@ pub fn follow(&mut self, config: &StreamConfig) {
             }
             self.tickets += 1;
             let repeat_at = turn.common.network.is_enabled.then_some(turn.clock.now + REPEAT_NANOS);
-(copier.ticket, copier.next, due) = (self.tickets, repeat_at.map(|at| (at, 0)), earliest([due, repeat_at]));
+            (copier.ticket, copier.next, due) =
+                (self.tickets, repeat_at.map(|at| (at, 0)), earliest([due, repeat_at]));
             copier.position = machine.counters.positions.get(&copier.key).copied().unwrap_or_default();
             let source = &copier.source;
             let fetch = Fetch {
@@ -204,7 +205,7 @@ pub fn follow(&mut self, config: &StreamConfig) {
         let filter = Filter::new(fetch.patterns.iter().map(String::as_str));
         // Both sides learn that the other is still there.
         let wait = if turn.common.network.is_enabled { REPEAT_NANOS / 3 } else { 10 * SECOND };
-let until = turn.clock.now + if fetch.ticket as u32 == 1 { 0 } else { wait };
+        let until = turn.clock.now + if fetch.ticket as u32 == 1 { 0 } else { wait };
         self.followers.push_front(Follower {
             fetch,
             filter,

@@ -49,7 +49,11 @@ fn save(stream: &mut Stream, volume: &mut Volume, budget: &mut Budget) -> bool {
         index != machine.saved_index || stream.is_applying || machine.messages.chunks.has_unsaved();
     if machine.is_deleted {
         checkpoint.put_deletion(number);
-    } else if has_changed || stream.log.is_unsaved() || cursor.has_begun || checkpoint.is_full && (index > 0 || stream.log.is_replicated()) {
+    } else if has_changed
+        || stream.log.is_unsaved()
+        || cursor.has_begun
+        || checkpoint.is_full && (index > 0 || stream.log.is_replicated())
+    {
         if checkpoint.first_pass(number, machine, cursor, budget).is_pending() {
             volume.throttled.extend(checkpoint.is_backlogged().then_some(number));
             return stream.pause_at.take().is_some() || !checkpoint.is_backlogged();
@@ -67,7 +71,7 @@ fn save(stream: &mut Stream, volume: &mut Volume, budget: &mut Budget) -> bool {
             budget,
         );
         stream.log.mark_saved();
-stream.machine.saved_index = stream.machine.counters.index;
+        stream.machine.saved_index = stream.machine.counters.index;
     }
     volume.segments.apply(std::mem::take(&mut stream.machine.messages.chunks.usage_changes));
     volume.unsaved.remove(&number);

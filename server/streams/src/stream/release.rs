@@ -49,12 +49,12 @@ impl Releases {
     }
 
     /// Continues from the logged state, as after a start.
-pub fn restart(&mut self, handover: Handover) {
-*self = Releases { copiers: std::mem::take(&mut self.copiers), ..Releases::new(handover) };
-self.copiers.values_mut().for_each(|copier| (copier.stored, copier.is_detached) = (0..0, false));
-}
+    pub fn restart(&mut self, handover: Handover) {
+        *self = Releases { copiers: std::mem::take(&mut self.copiers), ..Releases::new(handover) };
+        self.copiers.values_mut().for_each(|copier| (copier.stored, copier.is_detached) = (0..0, false));
+    }
 
-pub fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.postponed.heap_bytes() + self.held.heap_bytes()
     }
 

@@ -48,7 +48,14 @@ impl Stream {
     pub fn work_in_cluster(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         self.synchronise(turn);
         let due = self.work(turn);
-        let progress = |stream: &Stream| (stream.log.commit_index(), stream.log.proposed, stream.is_serving(), stream.is_paused_by_export());
+        let progress = |stream: &Stream| {
+            (
+                stream.log.commit_index(),
+                stream.log.proposed,
+                stream.is_serving(),
+                stream.is_paused_by_export(),
+            )
+        };
         let before = progress(self);
         self.synchronise(turn);
         if turn.common.is_stopping {
@@ -73,7 +80,9 @@ impl Stream {
 
     fn propose_or_hand_over(&mut self, turn: &mut Turn<'_>) {
         let is_calling = matches!(self.step, Step::Logged);
-        let hands_over = self.group().is_some_and(|own| own.leading.successor.is_some() && (!is_calling || own.health > Health::Fit));
+        let hands_over = self
+            .group()
+            .is_some_and(|own| own.leading.successor.is_some() && (!is_calling || own.health > Health::Fit));
         if hands_over && self.is_serving() {
             self.log_all_progress(turn);
         }
@@ -97,7 +106,9 @@ impl Stream {
             (None, ReplicaMessage::Raft(message)) => {
                 ReplicaMessage::Unable(message.to, Health::Missing).send(from, self.key.number, turn);
             }
-            (None, ReplicaMessage::CatchUp(step)) => ReplicaMessage::Refusal(step.ticket).send(from, self.key.number, turn),
+            (None, ReplicaMessage::CatchUp(step)) => {
+                ReplicaMessage::Refusal(step.ticket).send(from, self.key.number, turn)
+            }
             (None, _) => {}
         }
         if self.group().is_some_and(|group| group.is_dismissed) {
@@ -145,7 +156,8 @@ impl Stream {
             group.leading.needs_review = true;
             group.wake(now);
         }
-        let is_intact = |&replica: &u64| replica != group.base.replica && group.health_of(replica) < Health::Damaged;
+        let is_intact =
+            |&replica: &u64| replica != group.base.replica && group.health_of(replica) < Health::Damaged;
         let has_intact = group.consensus.members.voters.keys().any(is_intact);
         if std::mem::replace(&mut self.machine.messages.has_intact_replica, has_intact) && !has_intact {
             self.thaw();
@@ -158,15 +170,22 @@ impl Stream {
 
     /// Whether this node's metadata is at least as new as what the stream has logged.
     fn has_current_record(&self, turn: &Turn<'_>) -> bool {
-        (turn.common.network.view.is_loaded || self.is_serving()) && self.record().is_some_and(|own| own.assignment.revision >= self.machine.replication.revision)
+        (turn.common.network.view.is_loaded || self.is_serving())
+            && self.record().is_some_and(|own| own.assignment.revision >= self.machine.replication.revision)
     }
 
     fn may_serve(&self, turn: &Turn<'_>) -> bool {
         let leads = match self.group() {
             Some(group) => group.is_leader() && group.consensus.takes_proposals(),
-            None => !self.machine.replication.is_lossy && self.machine.counters.index > 0 && (self.is_only_target(turn) || self.is_serving()),
+            None => {
+                !self.machine.replication.is_lossy
+                    && self.machine.counters.index > 0
+                    && (self.is_only_target(turn) || self.is_serving())
+            }
         };
-        leads && self.cluster.as_ref().is_some_and(|own| !own.is_discarded) && (self.key.number == METADATA || self.has_current_record(turn))
+        leads
+            && self.cluster.as_ref().is_some_and(|own| !own.is_discarded)
+            && (self.key.number == METADATA || self.has_current_record(turn))
     }
 
     fn start_serving(&mut self, turn: &mut Turn<'_>) {
@@ -180,7 +199,7 @@ impl Stream {
         let revision = machine.replication.revision;
         self.configured();
         let cluster = self.clustered();
-        (cluster.tenure,  cluster.proposed_revision, cluster.report_at) = (Some(tenure), revision, 0);
+        (cluster.tenure, cluster.proposed_revision, cluster.report_at) = (Some(tenure), revision, 0);
         cluster.group.iter_mut().for_each(|group| group.leading.needs_review = true);
         Message::Leads { term: cluster.term(), tenure }.broadcast(cluster.id, turn);
         self.advise_election(turn);
@@ -212,7 +231,7 @@ impl Stream {
             self.end_export(turn);
         }
         self.acknowledgers.clear();
-self.copies.restart(0);
+        self.copies.restart(0);
         for (name, key) in self.machine.consumers.names.clone() {
             turn.budget.charge(8);
             if !self.with_consumer(key, |consumer, origin| consumer.suspend(status, origin.account, turn)) {
@@ -222,22 +241,28 @@ self.copies.restart(0);
     }
 
     pub fn forget_record(&mut self, turn: &mut Turn<'_>) {
-if self.clustered().record.take().is_some() && self.is_serving() {
-self.log_all_progress(turn);
-self.stop_serving(&LEADERSHIP_CHANGE, turn);
-}
-}
+        if self.clustered().record.take().is_some() && self.is_serving() {
+            self.log_all_progress(turn);
+            self.stop_serving(&LEADERSHIP_CHANGE, turn);
+        }
+    }
 
-/// Deletes this node's replica. `is_deleted`: so do all other nodes.
+    /// Deletes this node's replica. `is_deleted`: so do all other nodes.
     pub fn discard(&mut self, is_deleted: bool, turn: &mut Turn<'_>) {
-        self.stop_serving(&if is_deleted { Status::new(409, "Consumer Deleted") } else { LEADERSHIP_CHANGE }, turn);
+        self.stop_serving(
+            &if is_deleted { Status::new(409, "Consumer Deleted") } else { LEADERSHIP_CHANGE },
+            turn,
+        );
         if self.is_read_only && !is_deleted || std::mem::replace(&mut self.clustered().is_discarded, true) {
             return;
         }
         self.clustered().group = None;
         if !is_deleted {
             let name = &self.machine.config.name;
-            turn.host.log(false, format_args!("deleting this node's replica of stream {name:?}, which other nodes have"));
+            turn.host.log(
+                false,
+                format_args!("deleting this node's replica of stream {name:?}, which other nodes have"),
+            );
         }
         if self.is_read_only {
             return;
@@ -266,7 +291,11 @@ self.stop_serving(&LEADERSHIP_CHANGE, turn);
     fn follow_record(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         let (is_alone, network) = (self.is_only_target(turn), &turn.common.network);
         let is_only_member = self.machine.replication.members.all().all(|member| member.1 == network.node);
-        if is_alone && is_only_member && network.view.is_current && std::mem::take(&mut self.machine.replication.is_lossy) {
+        if is_alone
+            && is_only_member
+            && network.view.is_current
+            && std::mem::take(&mut self.machine.replication.is_lossy)
+        {
             return Some(0);
         }
         if self.key.number == METADATA || !self.clustered().leads() || self.machine.counters.index == 0 {
@@ -283,13 +312,21 @@ self.stop_serving(&LEADERSHIP_CHANGE, turn);
                 self.log_all_progress(turn);
                 self.stop_serving(&LEADERSHIP_CHANGE, turn);
             }
-            return self.log.is_empty().then(|| self.lead_alone(Point { term: 1, index: 1 }, Vec::new(), turn)).and(Some(0));
+            return self
+                .log
+                .is_empty()
+                .then(|| self.lead_alone(Point { term: 1, index: 1 }, Vec::new(), turn))
+                .and(Some(0));
         }
         if self.is_serving() && record.assignment.revision > self.clustered().proposed_revision {
             self.log_consumers_for(&record.config(), turn);
             self.assign(record.assignment.clone(), turn);
         }
-        if record.phase == Phase::Creating && self.is_serving() && self.is_settled(turn) && self.clustered().report_at == 0 {
+        if record.phase == Phase::Creating
+            && self.is_serving()
+            && self.is_settled(turn)
+            && self.clustered().report_at == 0
+        {
             self.clustered().report_at = turn.clock.now;
             self.report_prepared(0, Ok(self.machine.config_text.clone()), turn);
         }
@@ -305,11 +342,14 @@ self.stop_serving(&LEADERSHIP_CHANGE, turn);
         let (machine, cluster, now) = (&self.machine, self.cluster.as_mut()?, turn.clock.now);
         if cluster.report_at <= now && turn.common.network.view.is_current {
             cluster.report_at = now + REPORT_NANOS;
-            let (revision, own) = (machine.replication.revision, Targets { voters: vec![turn.common.network.node], learners: Vec::new() });
+            let (revision, own) = (
+                machine.replication.revision,
+                Targets { voters: vec![turn.common.network.node], learners: Vec::new() },
+            );
             let targets = if revision == 0 { own } else { machine.replication.targets.clone() };
             let mut record = StreamRecord::new(&machine.birth.account, &machine.config);
-(record.assignment.revision, record.assignment.targets) = (revision, targets);
-Request::Adopt(cluster.id, turn.common.network.node, Box::new(record)).submit(METADATA, turn);
+            (record.assignment.revision, record.assignment.targets) = (revision, targets);
+            Request::Adopt(cluster.id, turn.common.network.node, Box::new(record)).submit(METADATA, turn);
         }
         Some(cluster.report_at).filter(|&due| due > now)
     }
@@ -318,7 +358,8 @@ Request::Adopt(cluster.id, turn.common.network.node, Box::new(record)).submit(ME
     fn release_early_calls(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         let mut due = None;
         for (call, revision, deadline) in std::mem::take(&mut self.clustered().early_calls) {
-            let (is_late, is_logged) = (deadline <= turn.clock.now, self.machine.replication.revision >= revision);
+            let (is_late, is_logged) =
+                (deadline <= turn.clock.now, self.machine.replication.revision >= revision);
             if is_logged && (is_late || call.verb != Verb::Info || self.is_settled(turn)) {
                 self.call(call);
                 due = Some(0);

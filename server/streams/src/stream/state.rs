@@ -1,15 +1,15 @@
 //! All that a shard has of one stream.
 
-use crate::cluster::records::StreamRecord;
+use super::clustered::Clustered;
 use super::details::Listed;
 use super::export_session::ExportSession;
 use super::log::Log;
 use super::mirrors::Copies;
 use super::reads::Reads;
 use super::release::Releases;
-use crate::api::requests::{Call, Define, Page};
-use super::clustered::Clustered;
 use super::replica::state::Group;
+use crate::api::requests::{Call, Define, Page};
+use crate::cluster::records::StreamRecord;
 use crate::consumer::delivery::Origin;
 use crate::consumer::state::Consumer;
 use crate::host::{Reply, StreamId};
@@ -40,9 +40,9 @@ pub enum Step {
 #[derive(Debug)]
 pub struct Stream {
     pub id: StreamId,
-/// Like `id`, but the same on all nodes of a cluster, where its number is the group id.
-pub key: StreamId,
-pub cluster: Option<Box<Clustered>>,
+    /// Like `id`, but the same on all nodes of a cluster, where its number is the group id.
+    pub key: StreamId,
+    pub cluster: Option<Box<Clustered>>,
     pub machine: Machine,
     pub log: Log,
     /// Each with the last command that was proposed before it came.
@@ -91,7 +91,9 @@ impl Stream {
             if domain.is_empty() { String::new() } else { format!(r#","domain":{}"#, json!(domain)) };
         let mut stream = Box::new(Stream {
             id,
-            key: id, cluster: None, log: Log::new(sizes.wal_bytes as usize / 4, machine.counters.index),
+            key: id,
+            cluster: None,
+            log: Log::new(sizes.wal_bytes as usize / 4, machine.counters.index),
             calls: VecDeque::new(),
             calls_bytes: 0,
             step: Step::Waiting,
@@ -138,20 +140,28 @@ impl Stream {
     }
 
     pub fn is_on_disk(&self) -> bool {
-        self.machine.messages.chunks.is_durable }
+        self.machine.messages.chunks.is_durable
+    }
 
-pub fn group(&self) -> Option<&Group> { self.cluster.as_ref()?.group.as_deref() }
+    pub fn group(&self) -> Option<&Group> {
+        self.cluster.as_ref()?.group.as_deref()
+    }
 
-pub fn record(&self) -> Option<&StreamRecord> { self.cluster.as_ref()?.record.as_deref() }
+    pub fn record(&self) -> Option<&StreamRecord> {
+        self.cluster.as_ref()?.record.as_deref()
+    }
 
-/// Otherwise the stream only applies its log.
-pub fn is_serving(&self) -> bool { self.cluster.as_ref().map_or(!self.log.is_replicated(), |cluster| cluster.tenure.is_some()) }
+    /// Otherwise the stream only applies its log.
+    pub fn is_serving(&self) -> bool {
+        self.cluster.as_ref().map_or(!self.log.is_replicated(), |cluster| cluster.tenure.is_some())
+    }
 
-/// Whether a graceful stop should wait for this stream.
-pub fn is_busy(&self) -> bool {
-let has_work = !self.log.is_empty() || !self.calls.is_empty();
-self.group().map_or(has_work, |group| group.is_leader() && (has_work || !group.consensus.takes_proposals()))
-}
+    /// Whether a graceful stop should wait for this stream.
+    pub fn is_busy(&self) -> bool {
+        let has_work = !self.log.is_empty() || !self.calls.is_empty();
+        self.group()
+            .map_or(has_work, |group| group.is_leader() && (has_work || !group.consensus.takes_proposals()))
+    }
 
     pub fn backlog_bytes(&self) -> usize {
         self.log.bytes + self.calls_bytes + self.reads.bytes + self.releases.bytes()

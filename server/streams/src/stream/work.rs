@@ -38,9 +38,9 @@ impl Stream {
         }
         let reads = turn.share(SHARE_STEPS, |turn| self.reads.serve(&mut self.machine, turn));
         if !self.is_serving() {
-return earliest([(applies || self.is_behind()).then_some(0), reads]);
-}
-turn.share(SHARE_STEPS, |turn| self.serve_consumers(turn));
+            return earliest([(applies || self.is_behind()).then_some(0), reads]);
+        }
+        turn.share(SHARE_STEPS, |turn| self.serve_consumers(turn));
         let own = turn.share(SHARE_STEPS, |turn| self.keep_house(turn));
         let export = turn.share(SHARE_STEPS, |turn| self.serve_export(turn));
         let is_behind = applies || calls || self.is_behind();
@@ -58,10 +58,10 @@ turn.share(SHARE_STEPS, |turn| self.serve_consumers(turn));
             self.log.flushed();
         }
         // A catch-up would change what a read has begun to look at.
-if self.reads.bytes > 0 && self.group().is_some_and(|group| group.base.is_partial) {
-self.reads = Default::default();
-}
-while self.log.committed().is_some() && !self.is_paused() && !self.is_paused_by_export() {
+        if self.reads.bytes > 0 && self.group().is_some_and(|group| group.base.is_partial) {
+            self.reads = Default::default();
+        }
+        while self.log.committed().is_some() && !self.is_paused() && !self.is_paused_by_export() {
             ready!(turn.budget.take(0));
             ready!(self.apply_entry(turn));
         }
@@ -77,7 +77,7 @@ while self.log.committed().is_some() && !self.is_paused() && !self.is_paused_by_
         let (commands, mut waiters, mut applied) =
             (std::mem::take(&mut batch.commands), std::mem::take(&mut batch.waiters), batch.applied);
         // Only the node that proposed an entry has its waiters, and only that node republishes.
-while applied < commands.len() && !turn.budget.is_spent() {
+        while applied < commands.len() && !turn.budget.is_spent() {
             let ((time, command), rest) = command::read(&commands[applied..]);
             if !waiters.is_empty() && self.machine.has_stepped_back(time) {
                 turn.host.report(
@@ -86,7 +86,9 @@ while applied < commands.len() && !turn.budget.is_spent() {
                 );
             }
             let outcome = self.machine.apply(time, &command, &mut turn.budget);
-            for Marker { subject, headers, at, before } in self.machine.markers.iter().filter(|_| !waiters.is_empty()) {
+            for Marker { subject, headers, at, before } in
+                self.machine.markers.iter().filter(|_| !waiters.is_empty())
+            {
                 let message = Message { subject, headers: headers.as_bytes(), payload: b"" };
                 self.publish_again(message, *at, *before, turn);
             }
@@ -96,7 +98,8 @@ while applied < commands.len() && !turn.budget.is_spent() {
             if let (
                 Command::Publish(message) | Command::Copy { message, .. },
                 &Outcome::Stored(_, Some(before)),
-            ) = (&command, &outcome) && !waiters.is_empty()
+            ) = (&command, &outcome)
+                && !waiters.is_empty()
             {
                 let counters = &self.machine.counters;
                 self.publish_again(*message, (counters.last, counters.last_time), before, turn);
@@ -140,10 +143,10 @@ while applied < commands.len() && !turn.budget.is_spent() {
                 answer(reply.within(self.account()), result, turn);
             }
             (Waiter::Assigner, _) => {
-self.configured();
-self.clustered().group.iter_mut().for_each(|group| group.leading.needs_review = true);
-}
-(Waiter::Caller, outcome) => self.conclude(outcome, turn),
+                self.configured();
+                self.clustered().group.iter_mut().for_each(|group| group.leading.needs_review = true);
+            }
+            (Waiter::Caller, outcome) => self.conclude(outcome, turn),
             _ => {}
         }
     }

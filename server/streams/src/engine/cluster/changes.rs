@@ -41,22 +41,37 @@ impl Engine {
         let (view, own) = (&turn.common.network.view, turn.common.network.node);
         let is_local = match call.verb {
             Verb::Operate | Verb::RemovePeer | Verb::Create | Verb::Update | Verb::Delete => false,
-            Verb::Account | Verb::Names | Verb::List => view.is_current || view.is_loaded && self.metadata_leader(view, own).is_none(),
+            Verb::Account | Verb::Names | Verb::List => {
+                view.is_current || view.is_loaded && self.metadata_leader(view, own).is_none()
+            }
             _ => self.directory.get(&call.account, &call.stream).is_some(),
         };
-        if is_local { self.catalogue.take(call, turn) } else { self.route(METADATA, Request::Call(Box::new(call), 0), turn) }
+        if is_local {
+            self.catalogue.take(call, turn)
+        } else {
+            self.route(METADATA, Request::Call(Box::new(call), 0), turn)
+        }
     }
 
     /// Takes a request to the metadata leader.
     pub(super) fn control(&mut self, request: Request<'_>, turn: &mut Turn<'_>) {
         match (request, self.has_controller(turn)) {
             (Request::Call(call, _), false) => turn.answer(call.address(), &call.kind, Err(NO_LEADER)),
-            (Request::Call(call, _), true) if matches!(call.verb, Verb::Operate | Verb::RemovePeer) => self.operate(*call, turn),
+            (Request::Call(call, _), true) if matches!(call.verb, Verb::Operate | Verb::RemovePeer) => {
+                self.operate(*call, turn)
+            }
             (Request::Call(call, _), true) => self.catalogue.take(*call, turn),
-            (Request::Adopt(group, node, record), true) if group > METADATA => self.adopt(group, node, *record, turn),
+            (Request::Adopt(group, node, record), true) if group > METADATA => {
+                self.adopt(group, node, *record, turn)
+            }
             (Request::Prepared { group, leader, ticket, result }, true) => {
                 let changes = &mut self.controller().changes;
-                let Some(place) = changes.iter().position(|own| (own.group, own.stage) == (group, Stage::Preparing(ticket))) else { return };
+                let Some(place) = changes
+                    .iter()
+                    .position(|own| (own.group, own.stage) == (group, Stage::Preparing(ticket)))
+                else {
+                    return;
+                };
                 let change = changes.swap_remove(place);
                 match result.and_then(|config| self.activate(group, leader, &config, turn)) {
                     Ok(sequence) => self.await_record(change.call, group, sequence, turn),
@@ -74,7 +89,10 @@ impl Engine {
         if !self.has_controller(turn) {
             return self.fail(&change, NO_LEADER, turn);
         }
-        match (change.call.verb, self.stream_record(group).filter(|record| record.phase == Phase::Active).cloned()) {
+        match (
+            change.call.verb,
+            self.stream_record(group).filter(|record| record.phase == Phase::Active).cloned(),
+        ) {
             _ if is_new => {
                 change.group = METADATA + ((turn.random() >> 2) / SPREAD + 1) * SPREAD + id.number % SPREAD;
                 self.advance(change, turn);
@@ -88,9 +106,17 @@ impl Engine {
                 let ticket = turn.random() | 1;
                 let check = Call { reply: Reply::default(), rest: ticket.to_string(), ..change.call.clone() };
                 self.route(group, Request::Call(Box::new(check), record.assignment.revision), turn);
-                self.controller().changes.push(Change { stage: Stage::Preparing(ticket), deadline: now + CHECKING_NANOS, ..change });
+                self.controller().changes.push(Change {
+                    stage: Stage::Preparing(ticket),
+                    deadline: now + CHECKING_NANOS,
+                    ..change
+                });
             }
-            (_, Some(record)) => match change.call.read(turn.common).map(|_| self.write_stream(group, record.tombstone(), turn)) {
+            (_, Some(record)) => match change
+                .call
+                .read(turn.common)
+                .map(|_| self.write_stream(group, record.tombstone(), turn))
+            {
                 Ok(sequence) => self.await_record(change.call, group, sequence, turn),
                 Err(error) => self.fail(&change, error, turn),
             },
@@ -113,20 +139,31 @@ impl Engine {
         let (is_late, peers) = (change.deadline <= turn.clock.now, &self.cluster.nodes.peers);
         match change.stage {
             Stage::Placing => match self.place_new(&change, turn) {
-                Ok(()) => (change.stage, change.deadline) = (Stage::Preparing(0), turn.clock.now + CREATING_NANOS),
+                Ok(()) => {
+                    (change.stage, change.deadline) = (Stage::Preparing(0), turn.clock.now + CREATING_NANOS)
+                }
                 Err(error) if is_late => return self.fail(&change, error, turn),
                 Err(_) => {}
             },
             Stage::Preparing(ticket) => {
-                let is_gone = |node| peers.get(&node).is_none_or(|peer| !peer.is_reachable && peer.heard_at + 2 * SECOND < turn.clock.now);
-                let has_founder = |record: &StreamRecord| peers.values().any(|peer| Some(peer.beat.boot) == record.founder);
-                let is_doomed = |record: &StreamRecord| !has_founder(record) || record.assignment.targets.all().any(is_gone);
+                let is_gone = |node| {
+                    peers
+                        .get(&node)
+                        .is_none_or(|peer| !peer.is_reachable && peer.heard_at + 2 * SECOND < turn.clock.now)
+                };
+                let has_founder =
+                    |record: &StreamRecord| peers.values().any(|peer| Some(peer.beat.boot) == record.founder);
+                let is_doomed = |record: &StreamRecord| {
+                    !has_founder(record) || record.assignment.targets.all().any(is_gone)
+                };
                 if is_late || ticket == 0 && self.stream_record(change.group).is_none_or(is_doomed) {
                     return self.fail(&change, NO_LEADER, turn);
                 }
             }
             Stage::Publishing(sequence) => {
-                let is_everywhere = peers.values().all(|peer| !peer.is_reachable || peer.beat.has_disk_fault || peer.beat.applied >= sequence);
+                let is_everywhere = peers.values().all(|peer| {
+                    !peer.is_reachable || peer.beat.has_disk_fault || peer.beat.applied >= sequence
+                });
                 if self.cluster.metadata.applied >= sequence && (is_everywhere || is_late) {
                     return self.finish(change, turn);
                 }
@@ -140,7 +177,8 @@ impl Engine {
         NO_LEADER.when(self.directory.get(&record.account, &record.name).is_some())?;
         let voters = self.place_stream(change.group, &record, None, turn);
         no_peers(voters.len(), &record)?;
-        (record.phase, record.founder) = (Phase::Creating, Some(self.cluster.nodes.peers[&voters[0]].beat.boot));
+        (record.phase, record.founder) =
+            (Phase::Creating, Some(self.cluster.nodes.peers[&voters[0]].beat.boot));
         record.assignment.targets.voters = voters;
         self.write_stream(change.group, record, turn);
         Ok(())
@@ -148,43 +186,68 @@ impl Engine {
 
     /// Records a created or updated stream. Returns the last sequence written.
     fn activate(&mut self, group: GroupId, leader: NodeId, config: &str, turn: &mut Turn<'_>) -> Result<u64> {
-        let (mut record, config): (_, StreamConfig) = (self.stream_record(group).ok_or(NO_STREAM)?.clone(), json::parse(config.as_bytes(), false)?);
+        let (mut record, config): (_, StreamConfig) =
+            (self.stream_record(group).ok_or(NO_STREAM)?.clone(), json::parse(config.as_bytes(), false)?);
         let (old, before) = (record.config(), record.assignment.targets.clone());
         record.set_config(&config);
-        if (old.num_replicas, &old.placement, old.max_bytes) != (config.num_replicas, &config.placement, config.max_bytes) {
+        if (old.num_replicas, &old.placement, old.max_bytes)
+            != (config.num_replicas, &config.placement, config.max_bytes)
+        {
             if config.num_replicas < old.num_replicas {
                 record.assignment.targets.voters.sort_by_key(|&node| node != leader);
             }
             record.assignment.targets.voters = self.place_stream(group, &record, None, turn);
             no_peers(record.assignment.targets.voters.len(), &record)?;
         }
-        let is_volatile = config.storage == Storage::Memory && record.replicas == 1 && record.assignment.targets == before;
+        let is_volatile =
+            config.storage == Storage::Memory && record.replicas == 1 && record.assignment.targets == before;
         (record.phase, record.founder) = (Phase::Active, record.founder.filter(|_| is_volatile));
         // A new revision keeps nodes that do not know this copier from serving its origins.
-        let origins: Vec<_> = config.origins().filter_map(|own| Some(self.directory.get(&record.account, &own.name)?.key.number)).collect();
+        let origins: Vec<_> = config
+            .origins()
+            .filter_map(|own| Some(self.directory.get(&record.account, &own.name)?.key.number))
+            .collect();
         let mut sequence = self.write_stream(group, record, turn);
         for origin in origins {
-            sequence = self.stream_record(origin).cloned().map_or(sequence, |record| self.write_stream(origin, record, turn));
+            sequence = self
+                .stream_record(origin)
+                .cloned()
+                .map_or(sequence, |record| self.write_stream(origin, record, turn));
         }
         Ok(sequence)
     }
 
     fn adopt(&mut self, group: GroupId, node: NodeId, record: StreamRecord, turn: &mut Turn<'_>) {
-        let is_known = self.stream_record(group).is_some_and(|own| own.phase == Phase::Deleted || own.assignment.revision >= record.assignment.revision);
+        let is_known = self.stream_record(group).is_some_and(|own| {
+            own.phase == Phase::Deleted || own.assignment.revision >= record.assignment.revision
+        });
         // A node that was away for good may hold streams whose tombstones are gone.
-        if is_known || record.assignment.targets.voters.is_empty() || self.candidates().iter().all(|own| own.node != node) {
+        if is_known
+            || record.assignment.targets.voters.is_empty()
+            || self.candidates().iter().all(|own| own.node != node)
+        {
             return;
         }
-        if let Err(Error { description, .. }) = self.catalogue.adopt(self.listing_of(group, &record), &self.directory, turn) {
+        if let Err(Error { description, .. }) =
+            self.catalogue.adopt(self.listing_of(group, &record), &self.directory, turn)
+        {
             if node == turn.common.network.node {
-                Note::Cluster(ClusterNote::Conflict(group, description.to_string())).send(self.cluster.home_shard(group), turn);
+                Note::Cluster(ClusterNote::Conflict(group, description.to_string()))
+                    .send(self.cluster.home_shard(group), turn);
             }
-            _ = Message::Conflict(&description).send(node, group, turn); return;
+            _ = Message::Conflict(&description).send(node, group, turn);
+            return;
         }
         let (account, stream) = (record.account.clone(), record.name.clone());
         turn.host.log(false, format_args!("adopting stream {stream:?} of account {account:?}"));
-        let ((reply, kind, rest, payload), sequence) = (Default::default(), self.write_stream(group, record, turn));
-        self.await_record(Call { account, reply, verb: Verb::Create, kind, stream, rest, payload }, group, sequence, turn);
+        let ((reply, kind, rest, payload), sequence) =
+            (Default::default(), self.write_stream(group, record, turn));
+        self.await_record(
+            Call { account, reply, verb: Verb::Create, kind, stream, rest, payload },
+            group,
+            sequence,
+            turn,
+        );
     }
 
     fn release(&mut self, call: &Call) {
@@ -209,7 +272,8 @@ impl Engine {
     }
 
     fn fail(&mut self, change: &Change, error: Error, turn: &mut Turn<'_>) {
-        let unfinished = self.stream_record(change.group).filter(|record| record.phase == Phase::Creating).cloned();
+        let unfinished =
+            self.stream_record(change.group).filter(|record| record.phase == Phase::Creating).cloned();
         if let Some(record) = unfinished.filter(|_| self.cluster.controller.is_some()) {
             self.write_stream(change.group, record.tombstone(), turn);
         }
@@ -220,7 +284,9 @@ impl Engine {
     /// The tenure is over. A change that has had no effect goes to the next leader.
     pub(super) fn abandon(&mut self, change: Change, turn: &mut Turn<'_>) {
         match change.stage {
-            Stage::Publishing(sequence) if sequence <= self.cluster.metadata.applied => self.finish(change, turn),
+            Stage::Publishing(sequence) if sequence <= self.cluster.metadata.applied => {
+                self.finish(change, turn)
+            }
             Stage::Publishing(_) => self.release(&change.call),
             Stage::Placing | Stage::Preparing(_) => {
                 self.release(&change.call);

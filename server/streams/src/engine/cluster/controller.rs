@@ -35,7 +35,13 @@ impl Engine {
             && let Some(written) = self.metadata_stream().map(|stream| stream.machine.counters.last)
             && self.cluster.metadata.applied >= written
         {
-            self.cluster.controller = Some(Controller { tenure, written, needs_sweep: true, is_stirred: true, ..Controller::default() });
+            self.cluster.controller = Some(Controller {
+                tenure,
+                written,
+                needs_sweep: true,
+                is_stirred: true,
+                ..Controller::default()
+            });
             self.cluster.nodes.is_view_stale = true;
             self.agenda.wake(METADATA_ID);
         }
@@ -68,7 +74,11 @@ impl Engine {
     }
 
     fn write(&mut self, record: &MetadataRecord, turn: &mut Turn<'_>) -> u64 {
-        let command = Command::Publish(Message { subject: &record.key(), headers: b"", payload: &frame::encode(record) });
+        let command = Command::Publish(Message {
+            subject: &record.key(),
+            headers: b"",
+            payload: &frame::encode(record),
+        });
         self.rouse(METADATA_ID, |stream| stream.log.propose(turn.clock.unix, &command, Waiter::Nobody));
         turn.budget.charge(32);
         self.controller().written += 1;
@@ -76,7 +86,12 @@ impl Engine {
     }
 
     /// Proposes the next revision of a record. Returns its sequence.
-    pub(super) fn write_stream(&mut self, group: GroupId, mut record: StreamRecord, turn: &mut Turn<'_>) -> u64 {
+    pub(super) fn write_stream(
+        &mut self,
+        group: GroupId,
+        mut record: StreamRecord,
+        turn: &mut Turn<'_>,
+    ) -> u64 {
         record.assignment.revision += 1;
         let sequence = self.write(&MetadataRecord::Stream(group, record.clone()), turn);
         self.controller().proposed.insert(group, (sequence, record));
@@ -84,7 +99,9 @@ impl Engine {
     }
 
     pub(super) fn write_node(&mut self, node: NodeId, record: NodeRecord, turn: &mut Turn<'_>) -> u64 {
-        let event = ["is a member of the cluster", "has a new store; its replicas are copied again", "was removed"][record.state as usize];
+        let event =
+            ["is a member of the cluster", "has a new store; its replicas are copied again", "was removed"]
+                [record.state as usize];
         turn.host.log(false, format_args!("server {:?} ({node}) {event}", record.profile.name));
         self.controller().node_written = self.write(&MetadataRecord::Node(node, record), turn);
         self.controller().node_written
@@ -92,23 +109,34 @@ impl Engine {
 
     fn record_nodes(&mut self, turn: &mut Turn<'_>) {
         let is_formed = |stream: &crate::stream::state::Stream| {
-            stream.machine.counters.last > 0 || stream.machine.replication.members.voters.len() > 1 && stream.is_settled(turn)
+            stream.machine.counters.last > 0
+                || stream.machine.replication.members.voters.len() > 1 && stream.is_settled(turn)
         };
         if !self.metadata_stream().is_some_and(is_formed) {
             return;
         }
         let (records, mut updates) = (&self.cluster.metadata.nodes, Vec::<(NodeId, NodeRecord)>::new());
         for (&node, peer) in self.cluster.nodes.peers.iter().filter(|(_, peer)| peer.is_reachable) {
-            let is_recorded = |own: &NodeRecord| own.state == NodeState::Removed || own.state == NodeState::Member && own.profile == peer.beat.profile;
-            let has_name = |own: &NodeRecord| own.state == NodeState::Member && own.profile.name == peer.beat.profile.name;
+            let is_recorded = |own: &NodeRecord| {
+                own.state == NodeState::Removed
+                    || own.state == NodeState::Member && own.profile == peer.beat.profile
+            };
+            let has_name = |own: &NodeRecord| {
+                own.state == NodeState::Member && own.profile.name == peer.beat.profile.name
+            };
             if records.get(&node).is_some_and(is_recorded) || updates.iter().any(|own| has_name(&own.1)) {
                 continue;
             }
             let holder = records.iter().find(|(other, record)| **other != node && has_name(record));
             let is_alive = |other| self.cluster.nodes.peers.get(other).is_some_and(|own| own.is_heard());
             if !holder.is_some_and(|holder| is_alive(holder.0)) {
-                updates.push((node, NodeRecord { profile: peer.beat.profile.clone(), state: NodeState::Member }));
-                updates.extend(holder.map(|(&old, record)| (old, NodeRecord { state: NodeState::Replaced, ..record.clone() })));
+                updates.push((
+                    node,
+                    NodeRecord { profile: peer.beat.profile.clone(), state: NodeState::Member },
+                ));
+                updates.extend(holder.map(|(&old, record)| {
+                    (old, NodeRecord { state: NodeState::Replaced, ..record.clone() })
+                }));
             }
         }
         updates.into_iter().for_each(|(node, record)| _ = self.write_node(node, record, turn));
@@ -116,17 +144,28 @@ impl Engine {
 
     /// The members, with the proposed records counted in.
     pub(super) fn candidates(&self) -> Vec<Candidate<'_>> {
-        let (metadata, proposed) = (&self.cluster.metadata, self.cluster.controller.iter().flat_map(|own| &own.proposed));
+        let (metadata, proposed) =
+            (&self.cluster.metadata, self.cluster.controller.iter().flat_map(|own| &own.proposed));
         let members = metadata.nodes.iter().filter(|(_, record)| record.state == NodeState::Member);
-        members.map(|(&node, record)| {
-            let (peer, mut assigned) = (self.cluster.nodes.peers.get(&node), metadata.assigned.get(&node).copied().unwrap_or_default());
-            for (group, (_, record)) in proposed.clone() {
-                metadata.streams.get(group).into_iter().for_each(|before| assigned.count(node, before, -1));
-                assigned.count(node, record, 1);
-            }
-            let (is_available, is_healthy) = peer.map(|peer| (peer.takes_replicas(), !peer.is_unhealthy)).unwrap_or_default();
-            Candidate { node, profile: &record.profile, is_available, is_healthy, assigned }
-        }).collect()
+        members
+            .map(|(&node, record)| {
+                let (peer, mut assigned) = (
+                    self.cluster.nodes.peers.get(&node),
+                    metadata.assigned.get(&node).copied().unwrap_or_default(),
+                );
+                for (group, (_, record)) in proposed.clone() {
+                    metadata
+                        .streams
+                        .get(group)
+                        .into_iter()
+                        .for_each(|before| assigned.count(node, before, -1));
+                    assigned.count(node, record, 1);
+                }
+                let (is_available, is_healthy) =
+                    peer.map(|peer| (peer.takes_replicas(), !peer.is_unhealthy)).unwrap_or_default();
+                Candidate { node, profile: &record.profile, is_available, is_healthy, assigned }
+            })
+            .collect()
     }
 
     /// Every node gets a copy of the metadata, and up to five vote.
@@ -135,39 +174,77 @@ impl Engine {
         let reachable = self.cluster.nodes.peers.iter().filter(|(_, peer)| peer.is_reachable);
         if self.cluster.metadata.nodes.is_empty() {
             let assigned = Assigned::default();
-            candidates.extend(reachable.clone().map(|(&node, peer)| Candidate { node, profile: &peer.beat.profile, is_available: true, is_healthy: true, assigned }));
+            candidates.extend(reachable.clone().map(|(&node, peer)| Candidate {
+                node,
+                profile: &peer.beat.profile,
+                is_available: true,
+                is_healthy: true,
+                assigned,
+            }));
         }
         let (old, own) = (&stream.machine.replication, [turn.common.network.node]);
         // Nodes of further zones take the places of voters that share one.
         let mut kept = if old.revision == 0 { own.to_vec() } else { old.targets.voters.clone() };
-        let zone_of = |node: &NodeId| candidates.iter().find(|own| own.node == *node).map(|own| &own.profile.zone);
+        let zone_of =
+            |node: &NodeId| candidates.iter().find(|own| own.node == *node).map(|own| &own.profile.zone);
         let in_zone = |zone| kept.iter().filter(|node| zone_of(node) == zone).count();
-        let least = candidates.iter().filter(|own| own.is_available && !kept.contains(&own.node)).map(|own| in_zone(Some(&own.profile.zone))).min();
-        let crowded = kept.iter().rposition(|node| least.is_some_and(|least| in_zone(zone_of(node)) > least + 1));
+        let least = candidates
+            .iter()
+            .filter(|own| own.is_available && !kept.contains(&own.node))
+            .map(|own| in_zone(Some(&own.profile.zone)))
+            .min();
+        let crowded =
+            kept.iter().rposition(|node| least.is_some_and(|least| in_zone(zone_of(node)) > least + 1));
         crowded.filter(|_| kept.len() == VOTERS_MAX).map(|place| kept.remove(place));
         let voters = place(&candidates, &kept, VOTERS_MAX, "");
-        let all: std::collections::BTreeSet<_> = candidates.iter().map(|own| own.node).chain(reachable.map(|own| *own.0)).collect();
-        let targets = Targets { learners: all.into_iter().filter(|node| !voters.contains(node)).collect(), voters };
+        let all: std::collections::BTreeSet<_> =
+            candidates.iter().map(|own| own.node).chain(reachable.map(|own| *own.0)).collect();
+        let targets =
+            Targets { learners: all.into_iter().filter(|node| !voters.contains(node)).collect(), voters };
         let is_idle = stream.cluster.as_ref().is_some_and(|own| own.proposed_revision == old.revision);
         if is_idle && targets != old.targets && !targets.voters.is_empty() {
-            let assignment = Assignment { revision: old.revision + 1, targets, config: stream.machine.config_text.clone() };
+            let assignment = Assignment {
+                revision: old.revision + 1,
+                targets,
+                config: stream.machine.config_text.clone(),
+            };
             self.rouse(METADATA_ID, |stream| stream.assign(assignment, turn));
         }
     }
 
     /// Chooses up to `num_replicas` nodes, keeping the record's own where they still qualify.
-    pub(super) fn place_stream(&self, group: GroupId, record: &StreamRecord, excluded: Option<NodeId>, turn: &mut Turn<'_>) -> Vec<NodeId> {
+    pub(super) fn place_stream(
+        &self,
+        group: GroupId,
+        record: &StreamRecord,
+        excluded: Option<NodeId>,
+        turn: &mut Turn<'_>,
+    ) -> Vec<NodeId> {
         turn.budget.charge(json::steps(record.assignment.config.len()));
-        let (config, mut candidates, settings) = (record.config(), self.candidates(), &turn.common.network.settings);
+        let (config, mut candidates, settings) =
+            (record.config(), self.candidates(), &turn.common.network.settings);
         let kind = config.storage as usize;
         candidates.retain(|own| {
-            let held = self.stream_record(group).filter(|old| old.assignment.targets.contains(own.node)).map(|old| old.reserved[kind]);
+            let held = self
+                .stream_record(group)
+                .filter(|old| old.assignment.targets.contains(own.node))
+                .map(|old| old.reserved[kind]);
             let more = i128::from(record.reserved[kind]) - i128::from(held.unwrap_or(0));
-            let limit = self.cluster.nodes.peers.get(&own.node).and_then(|peer| peer.beat.stored_bytes_max[kind]);
-            let is_over = limit.is_some_and(|most| more > 0 && own.assigned.reserved[kind] + more > most.into() || most == 0 && held.is_none());
-            !is_over && Some(own.node) != excluded && own.profile.has_tags(&config.placement.tags) && config.placement.allows_cluster(&settings.name)
+            let limit =
+                self.cluster.nodes.peers.get(&own.node).and_then(|peer| peer.beat.stored_bytes_max[kind]);
+            let is_over = limit.is_some_and(|most| {
+                more > 0 && own.assigned.reserved[kind] + more > most.into() || most == 0 && held.is_none()
+            });
+            !is_over
+                && Some(own.node) != excluded
+                && own.profile.has_tags(&config.placement.tags)
+                && config.placement.allows_cluster(&settings.name)
         });
-        let is_pinned = config.placement.tags.iter().any(|tag| tag.to_lowercase().starts_with(&settings.unique_tag.to_lowercase()));
+        let is_pinned = config
+            .placement
+            .tags
+            .iter()
+            .any(|tag| tag.to_lowercase().starts_with(&settings.unique_tag.to_lowercase()));
         let unique_tag = if is_pinned || config.num_replicas == 1 { "" } else { &settings.unique_tag };
         place(&candidates, &record.assignment.targets.voters, config.num_replicas as usize, unique_tag)
     }
@@ -176,10 +253,16 @@ impl Engine {
     fn sweep(&mut self, turn: &mut Turn<'_>) -> bool {
         while self.controller().proposed.len() < PROPOSED_MAX {
             let controller = self.controller();
-            let Some(from) = controller.sweep.or_else(|| std::mem::take(&mut controller.needs_sweep).then_some(0)) else { break };
+            let Some(from) =
+                controller.sweep.or_else(|| std::mem::take(&mut controller.needs_sweep).then_some(0))
+            else {
+                break;
+            };
             let next = self.cluster.metadata.streams.range(from..).next().map(|own| *own.0);
             self.controller().sweep = next.and_then(|group| group.checked_add(1));
-            if let Some(group) = next && let Some(record) = self.revised(group, turn) {
+            if let Some(group) = next
+                && let Some(record) = self.revised(group, turn)
+            {
                 self.write_stream(group, record, turn);
             }
             if turn.budget.take(8).is_pending() {
@@ -194,18 +277,27 @@ impl Engine {
         let (old, controller) = (self.stream_record(group)?, self.cluster.controller.as_ref()?);
         let before = &old.assignment.targets.voters;
         if old.phase != Phase::Active {
-            let is_orphan = old.phase == Phase::Creating && controller.changes.iter().all(|change| change.group != group);
+            let is_orphan =
+                old.phase == Phase::Creating && controller.changes.iter().all(|change| change.group != group);
             return is_orphan.then(|| old.clone().tombstone());
         }
         let state = |node| self.cluster.metadata.nodes.get(node).map(|record| record.state);
-        let boot = |node| self.cluster.nodes.peers.get(node).filter(|peer| peer.is_reachable).map(|peer| peer.beat.boot);
-        let is_complete = before.len() == old.replicas && before.iter().all(|node| state(node) == Some(NodeState::Member));
+        let boot = |node| {
+            self.cluster.nodes.peers.get(node).filter(|peer| peer.is_reachable).map(|peer| peer.beat.boot)
+        };
+        let is_complete =
+            before.len() == old.replicas && before.iter().all(|node| state(node) == Some(NodeState::Member));
         // The only copy stays assigned to a store that may come back.
         let awaits_store = before.len() == 1 && old.founder.is_none() && boot(&before[0]).is_none();
-        let voters = if is_complete || awaits_store { before.clone() } else { self.place_stream(group, old, None, turn) };
+        let voters = if is_complete || awaits_store {
+            before.clone()
+        } else {
+            self.place_stream(group, old, None, turn)
+        };
         // A memory stream is copied if its node is still running, and otherwise starts empty.
         let is_copied = voters != *before && boot(&before[0]) == old.founder;
-        let founder = old.founder.filter(|_| !is_copied).map(|old| voters.first().and_then(boot).unwrap_or(old));
+        let founder =
+            old.founder.filter(|_| !is_copied).map(|old| voters.first().and_then(boot).unwrap_or(old));
         (2 * voters.len() > old.replicas && (voters != *before || founder != old.founder)).then(|| {
             let mut record = StreamRecord { founder, ..old.clone() };
             record.assignment.targets.voters = voters;
@@ -216,17 +308,25 @@ impl Engine {
     fn remove_tombstones(&mut self, turn: &mut Turn<'_>) {
         let (metadata, peers) = (&self.cluster.metadata, &self.cluster.nodes.peers);
         let members = metadata.nodes.iter().filter(|(_, record)| record.state == NodeState::Member);
-        let applied = members.map(|(node, _)| peers.get(node).map_or(0, |peer| peer.beat.applied)).min().unwrap_or(0);
-        if metadata.tombstones.len() > 2 * TOMBSTONES_KEPT && metadata.tombstones[TOMBSTONES_KEPT].0 <= applied {
-            let command = Command::Release(metadata.tombstones.range(..TOMBSTONES_KEPT).map(|own| own.0).collect());
-            self.rouse(METADATA_ID, |stream| stream.log.is_empty().then(|| stream.log.propose(turn.clock.unix, &command, Waiter::Nobody)));
+        let applied =
+            members.map(|(node, _)| peers.get(node).map_or(0, |peer| peer.beat.applied)).min().unwrap_or(0);
+        if metadata.tombstones.len() > 2 * TOMBSTONES_KEPT
+            && metadata.tombstones[TOMBSTONES_KEPT].0 <= applied
+        {
+            let command =
+                Command::Release(metadata.tombstones.range(..TOMBSTONES_KEPT).map(|own| own.0).collect());
+            self.rouse(METADATA_ID, |stream| {
+                stream.log.is_empty().then(|| stream.log.propose(turn.clock.unix, &command, Waiter::Nobody))
+            });
         }
     }
 
     fn forget_tombstones(&mut self) {
         while self.cluster.metadata.tombstones.len() > TOMBSTONES_KEPT
             && let Some(&(sequence, group)) = self.cluster.metadata.tombstones.front()
-            && self.metadata_stream().is_some_and(|stream| stream.machine.messages.contains(sequence) == Poll::Ready(false))
+            && self
+                .metadata_stream()
+                .is_some_and(|stream| stream.machine.messages.contains(sequence) == Poll::Ready(false))
         {
             self.cluster.metadata.tombstones.pop_front();
             self.cluster.metadata.streams.remove(&group);

@@ -21,7 +21,9 @@ impl Engine {
             match (group, self.cluster.home_shard(group)) {
                 (OUTPUT, _) => is_valid &= send_output(&item[ITEM_HEAD_BYTES..], turn).is_some(),
                 (..METADATA, _) => is_valid = false,
-                (_, shard) if shard != turn.common.shard => elsewhere.entry(shard).or_default().extend_from_slice(item),
+                (_, shard) if shard != turn.common.shard => {
+                    elsewhere.entry(shard).or_default().extend_from_slice(item)
+                }
                 _ => match postcard::from_bytes(&item[ITEM_HEAD_BYTES..]) {
                     Ok(message) => self.take_message((from, cluster), group, message, turn),
                     Err(_) => is_valid = false,
@@ -35,17 +37,30 @@ impl Engine {
         self.settle_credit();
     }
 
-    fn take_message(&mut self, (from, cluster): (NodeId, u64), group: GroupId, message: Message<'_>, turn: &mut Turn<'_>) {
+    fn take_message(
+        &mut self,
+        (from, cluster): (NodeId, u64),
+        group: GroupId,
+        message: Message<'_>,
+        turn: &mut Turn<'_>,
+    ) {
         let own = if turn.common.shard == 0 { self.cluster_id() } else { turn.common.network.view.cluster };
-        let invites = own == 0 && group == METADATA && matches!(message, Message::Replica(ReplicaMessage::CatchUp(_) | ReplicaMessage::Raft(_)));
-        let lacks_metadata = cluster == 0 && matches!(message, Message::Replica(ReplicaMessage::Unable(..) | ReplicaMessage::Refusal(_)));
+        let invites = own == 0
+            && group == METADATA
+            && matches!(message, Message::Replica(ReplicaMessage::CatchUp(_) | ReplicaMessage::Raft(_)));
+        let lacks_metadata = cluster == 0
+            && matches!(message, Message::Replica(ReplicaMessage::Unable(..) | ReplicaMessage::Refusal(_)));
         match message {
             _ if turn.common.is_stopping || from == turn.common.network.node => {}
             Message::Beat(beat) => self.hear_beat(from, cluster, *beat, turn),
             _ if cluster != own && !invites && !lacks_metadata => {}
-            Message::Gossip(packet) => self.cluster.nodes.detector.iter_mut().for_each(|own| own.receive(packet, turn)),
+            Message::Gossip(packet) => {
+                self.cluster.nodes.detector.iter_mut().for_each(|own| own.receive(packet, turn))
+            }
             Message::Usage(accounts) => _ = self.cluster.nodes.usage.insert(from, accounts),
-            Message::Survey(survey) if survey.origin == turn.common.network.node => self.answer_survey(*survey, turn),
+            Message::Survey(survey) if survey.origin == turn.common.network.node => {
+                self.answer_survey(*survey, turn)
+            }
             Message::Survey(survey) => Note::Survey(*survey).send_round(turn),
             Message::Balance => Note::Cluster(ClusterNote::Balance).send_round(turn),
             Message::Conflict(why) => self.report_conflict(group, why, turn),
@@ -59,10 +74,15 @@ impl Engine {
             ClusterNote::Items(from, cluster, items) => return self.take_items(from, cluster, &items, turn),
             ClusterNote::Route(group, request) => return self.route_encoded(group, &request, turn),
             ClusterNote::View(view) => return self.set_view(view, turn),
-            ClusterNote::Counts(shard, counts) => { self.cluster.nodes.counts.insert(shard, counts); return; }
+            ClusterNote::Counts(shard, counts) => {
+                self.cluster.nodes.counts.insert(shard, counts);
+                return;
+            }
             ClusterNote::Recover(group, call) => return self.recover(group, &call, turn),
             ClusterNote::Conflict(group, why) => return self.report_conflict(group, &why, turn),
-            ClusterNote::Record(group, ref record, ref listing) => self.take_record(group, record, listing.as_deref(), turn),
+            ClusterNote::Record(group, ref record, ref listing) => {
+                self.take_record(group, record, listing.as_deref(), turn)
+            }
             ClusterNote::Applied(sequence) => self.take_applied(sequence, turn),
             ClusterNote::Usage(ref accounts) => self.usage.on_other_nodes.clone_from(accounts),
             ClusterNote::Balance => {
@@ -89,7 +109,9 @@ impl Engine {
                 Message::Leads { term: cluster.term(), tenure }.broadcast(cluster.id, turn);
             }
         }
-        for (&group, route) in self.cluster.routes.iter_mut().filter(|(group, route)| !route.is_idle() || **group == METADATA) {
+        for (&group, route) in
+            self.cluster.routes.iter_mut().filter(|(group, route)| !route.is_idle() || **group == METADATA)
+        {
             route.locate_at = 0;
             self.cluster.busy_routes.wake(group);
         }
@@ -100,11 +122,17 @@ impl Engine {
         let (now, steps, mut due) = (turn.clock.now, turn.common.turn_steps, None);
         if turn.common.shard == 0 {
             let beats = self.watch_nodes(turn);
-let reads = turn.share(steps, |turn| self.read_metadata(turn)).or(self.cluster.nodes.is_view_stale.then_some(0));
+            let reads = turn.share(steps, |turn| self.read_metadata(turn)).or(self
+                .cluster
+                .nodes
+                .is_view_stale
+                .then_some(0));
             due = earliest([reads, Some(beats), turn.share(steps, |turn| self.work_controller(turn))]);
         }
         turn.share(steps, |turn| {
-            while !turn.budget.is_spent() && let Some(group) = self.cluster.busy_routes.next(now) {
+            while !turn.budget.is_spent()
+                && let Some(group) = self.cluster.busy_routes.next(now)
+            {
                 match self.work_route(group, turn) {
                     None => self.cluster.busy_routes.forget(group),
                     due => self.cluster.busy_routes.wake_at(group, due, now),
@@ -124,8 +152,10 @@ let reads = turn.share(steps, |turn| self.read_metadata(turn)).or(self.cluster.n
 }
 
 fn send_output(bytes: &[u8], turn: &mut Turn<'_>) -> Option<()> {
-    let (to, message, content): (Address<'_>, Outgoing<'_>, Content<'_>) = postcard::from_bytes(bytes).ok()?;
+    let (to, message, content): (Address<'_>, Outgoing<'_>, Content<'_>) =
+        postcard::from_bytes(bytes).ok()?;
     let own_bytes = if let Content::Stored { own_header_bytes, .. } = content { own_header_bytes } else { 0 };
-    let is_sound = to.asker.is_none_or(|asker| asker.shard < turn.common.shards) && (own_bytes..=message.whole.len()).contains(&message.header_bytes);
+    let is_sound = to.asker.is_none_or(|asker| asker.shard < turn.common.shards)
+        && (own_bytes..=message.whole.len()).contains(&message.header_bytes);
     is_sound.then(|| turn.send(to, message, content))
 }

@@ -22,7 +22,10 @@ impl Engine {
     }
 
     pub(super) fn listing_of(&self, group: GroupId, record: &StreamRecord) -> Listing {
-        Listing { key: key_of(group), ..Listing::new(self.cluster.home(group), &record.account, &record.config()) }
+        Listing {
+            key: key_of(group),
+            ..Listing::new(self.cluster.home(group), &record.account, &record.config())
+        }
     }
 
     /// Reads one turn's worth of records, once all shards have the earlier ones. Returns when to continue.
@@ -41,10 +44,14 @@ impl Engine {
             return None;
         }
         if before >= last {
-            self.cluster.nodes.is_view_stale |= last > 0 && !std::mem::replace(&mut self.cluster.metadata.is_loaded, true);
+            self.cluster.nodes.is_view_stale |=
+                last > 0 && !std::mem::replace(&mut self.cluster.metadata.is_loaded, true);
             return None;
         }
-        while self.cluster.metadata.read < last && !turn.budget.is_spent() && self.read_record(turn).is_ready() {}
+        while self.cluster.metadata.read < last
+            && !turn.budget.is_spent()
+            && self.read_record(turn).is_ready()
+        {}
         let pager = &mut self.streams.get_mut(&METADATA_ID)?.0.machine.messages.pager;
         pager.take_requests().into_iter().for_each(|load| self.reads.push(METADATA_ID, load));
         if self.cluster.metadata.read > before {
@@ -55,7 +62,8 @@ impl Engine {
 
     fn read_record(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
         let machine = &mut self.streams.get_mut(&METADATA_ID).expect("the metadata exists").0.machine;
-        let sequence = ready!(machine.messages.at_least(self.cluster.metadata.read + 1)).map_or(machine.counters.last, |own| own.sequence);
+        let sequence = ready!(machine.messages.at_least(self.cluster.metadata.read + 1))
+            .map_or(machine.counters.last, |own| own.sequence);
         let record = match machine.messages.read(sequence, true) {
             Ok(message) => postcard::from_bytes(message.whole).ok(),
             Err(Unread::Cold | Unread::Failing) => return Poll::Pending,
@@ -73,10 +81,13 @@ impl Engine {
                 turn.budget.charge(json::steps(record.assignment.config.len()));
                 let before = metadata.streams.insert(group, record.clone());
                 for (record, sign) in before.iter().map(|before| (before, -1)).chain([(&record, 1)]) {
-                    record.assignment.targets.all().for_each(|node| metadata.assigned.entry(node).or_default().count(node, record, sign));
+                    record.assignment.targets.all().for_each(|node| {
+                        metadata.assigned.entry(node).or_default().count(node, record, sign)
+                    });
                 }
                 metadata.tombstones.extend((record.phase == Phase::Deleted).then_some((sequence, group)));
-                let listing = (record.phase == Phase::Active).then(|| Box::new(self.listing_of(group, &record)));
+                let listing =
+                    (record.phase == Phase::Active).then(|| Box::new(self.listing_of(group, &record)));
                 Note::Cluster(ClusterNote::Record(group, Box::new(record), listing)).send_round(turn);
             }
             _ => {}

@@ -21,7 +21,8 @@ const ORPHANED_BEATS_MAX: u32 = 100;
 /// A node that was heard more recently is not down, whatever the gossip says.
 const SILENCE_NANOS: u64 = 4 * SECOND;
 const FORGET_NANOS: u64 = 60 * SECOND;
-const METADATA_CONFIG: &str = r#"{"name":"$METADATA","max_msgs_per_subject":1,"max_msgs":-1,"max_bytes":-1,"max_msg_size":-1}"#;
+const METADATA_CONFIG: &str =
+    r#"{"name":"$METADATA","max_msgs_per_subject":1,"max_msgs":-1,"max_bytes":-1,"max_msg_size":-1}"#;
 
 impl Engine {
     /// Returns when the next heartbeat is due.
@@ -55,11 +56,20 @@ impl Engine {
         let (nodes, common, now) = (&self.cluster.nodes, &*turn.common, turn.clock.now);
         let (own, settings) = (common.network.node, &common.network.settings);
         let beat = Beat {
-            profile: Profile { name: common.settings.server_name.clone(), zone: settings.zone.clone(), tags: settings.tags.clone() },
+            profile: Profile {
+                name: common.settings.server_name.clone(),
+                zone: settings.zone.clone(),
+                tags: settings.tags.clone(),
+            },
             boot: common.network.view.boot,
             time: now,
             echo: Some(now),
-            founder: nodes.linked.iter().min().filter(|_| nodes.have_all_routes_answered).map(|&lowest| lowest.min(own)),
+            founder: nodes
+                .linked
+                .iter()
+                .min()
+                .filter(|_| nodes.have_all_routes_answered)
+                .map(|&lowest| lowest.min(own)),
             stored: self.metadata_stream().map_or(0, |stream| stream.machine.counters.last),
             applied: self.cluster.metadata.applied,
             load: nodes.load,
@@ -78,22 +88,32 @@ impl Engine {
     }
 
     pub(super) fn hear_beat(&mut self, from: NodeId, cluster: u64, beat: Beat, turn: &mut Turn<'_>) {
-        let (own, stored) = (self.cluster_id(), self.metadata_stream().map_or(0, |stream| stream.machine.counters.last));
+        let (own, stored) =
+            (self.cluster_id(), self.metadata_stream().map_or(0, |stream| stream.machine.counters.last));
         let peer = self.cluster.nodes.peers.entry(from).or_default();
-        let is_new = (peer.beat.boot, peer.cluster, peer.beat.stored > 0) != (beat.boot, cluster, beat.stored > 0);
+        let is_new =
+            (peer.beat.boot, peer.cluster, peer.beat.stored > 0) != (beat.boot, cluster, beat.stored > 0);
         let has_news = is_new || !peer.is_reachable || peer.beat.applied != beat.applied;
         let is_first = !peer.is_heard() || peer.beat.boot != beat.boot;
         peer.hear(cluster, beat, turn.clock.now);
         self.cluster.nodes.is_view_stale |= has_news;
         let name = &peer.beat.profile.name;
         if is_new && *name == turn.common.settings.server_name {
-            turn.host.log(true, format_args!("another server is also named {name:?}; only one of them can hold streams"));
+            turn.host.log(
+                true,
+                format_args!("another server is also named {name:?}; only one of them can hold streams"),
+            );
         }
         if peer.is_foreign(own) && stored == 0 && (peer.beat.stored > 0 || cluster < own) {
             // This node's cluster was never completed, and holds nothing.
             self.rouse(METADATA_ID, |stream| stream.discard(true, turn));
         } else if peer.is_foreign(own) && is_new && peer.beat.stored > 0 {
-            turn.host.log(true, format_args!("the store of server {name:?} belongs to another cluster; no streams are shared"));
+            turn.host.log(
+                true,
+                format_args!(
+                    "the store of server {name:?} belongs to another cluster; no streams are shared"
+                ),
+            );
         } else if is_first && self.cluster.nodes.detector.is_some() {
             self.send_beats(turn);
         }
@@ -102,11 +122,17 @@ impl Engine {
     /// A cluster that loses its founder's store before other nodes vote holds nothing, and is formed again.
     fn abandon_unfinished_cluster(&mut self, turn: &mut Turn<'_>) {
         let (nodes, own) = (&self.cluster.nodes, turn.common.network.node);
-        let is_empty = |node| nodes.peers.get(node).is_some_and(|peer| peer.is_heard() && peer.beat.stored == 0 && peer.beat.founder.is_some());
+        let is_empty = |node| {
+            nodes
+                .peers
+                .get(node)
+                .is_some_and(|peer| peer.is_heard() && peer.beat.stored == 0 && peer.beat.founder.is_some())
+        };
         let is_present = |node| node == own || nodes.linked.contains(&node);
         let members = self.metadata_stream().map(|stream| &stream.machine.replication.members);
         let is_orphaned = nodes.linked.iter().chain([&own]).all(is_empty)
-            && members.is_some_and(|all| !all.has_quorum(|replica| all.node_of(replica).is_some_and(is_present)));
+            && members
+                .is_some_and(|all| !all.has_quorum(|replica| all.node_of(replica).is_some_and(is_present)));
         self.cluster.nodes.orphaned_beats = if is_orphaned { nodes.orphaned_beats + 1 } else { 0 };
         if self.cluster.nodes.orphaned_beats > ORPHANED_BEATS_MAX {
             self.rouse(METADATA_ID, |stream| stream.discard(true, turn));
@@ -116,67 +142,123 @@ impl Engine {
     /// The lowest id forms a cluster, once all nodes name it and none is in one.
     fn form_cluster(&mut self, turn: &mut Turn<'_>) {
         let (nodes, own) = (&mut self.cluster.nodes, turn.common.network.node);
-        let agrees = |node| nodes.peers.get(node).is_some_and(|peer| peer.is_reachable && peer.cluster == 0 && peer.beat.founder == Some(own));
-        let all_agree = !self.streams.contains_key(&METADATA_ID) && nodes.linked.iter().chain([&own]).all(agrees);
+        let agrees = |node| {
+            nodes
+                .peers
+                .get(node)
+                .is_some_and(|peer| peer.is_reachable && peer.cluster == 0 && peer.beat.founder == Some(own))
+        };
+        let all_agree =
+            !self.streams.contains_key(&METADATA_ID) && nodes.linked.iter().chain([&own]).all(agrees);
         nodes.agreed_beats = if all_agree { nodes.agreed_beats + 1 } else { 0 };
         if nodes.agreed_beats < AGREED_BEATS_MIN {
             return;
         }
-        let (birth, mut commands) = (Birth { account: String::new(), created: turn.clock.unix, seed: turn.random() | 1 }, Vec::new());
+        let (birth, mut commands) =
+            (Birth { account: String::new(), created: turn.clock.unix, seed: turn.random() | 1 }, Vec::new());
         put_local(Command::Create(birth.clone(), METADATA_CONFIG), &mut commands);
         if let Ok(id) = self.create_replica(METADATA, (birth, METADATA_CONFIG), true, turn) {
-            turn.host.log(false, format_args!("forming a new cluster of {} nodes", self.cluster.nodes.linked.len() + 1));
+            turn.host.log(
+                false,
+                format_args!("forming a new cluster of {} nodes", self.cluster.nodes.linked.len() + 1),
+            );
             self.rouse(id, |stream| stream.lead_alone(Point { term: 1, index: 1 }, commands, turn));
         }
     }
 
     pub(super) fn metadata_leader(&self, view: &View, own: NodeId) -> Option<NodeId> {
-        let has_lost_it = self.metadata_stream().and_then(|own| own.group()).is_some_and(|group| group.health < Health::Partial && group.consensus.leader().is_none());
-self.tenure(METADATA).and(Some(own)).or_else(|| Some(self.cluster.routes.get(&METADATA)?.live_leader(view)?.node)).filter(|_| !has_lost_it)
+        let has_lost_it = self
+            .metadata_stream()
+            .and_then(|own| own.group())
+            .is_some_and(|group| group.health < Health::Partial && group.consensus.leader().is_none());
+        self.tenure(METADATA)
+            .and(Some(own))
+            .or_else(|| Some(self.cluster.routes.get(&METADATA)?.live_leader(view)?.node))
+            .filter(|_| !has_lost_it)
     }
 
     fn update_view(&mut self, turn: &mut Turn<'_>) {
         let (cluster, now, own) = (self.cluster_id(), turn.clock.now, turn.common.network.node);
         self.cluster.nodes.peers.values_mut().for_each(|peer| peer.update_reachability(cluster));
-        let (nodes, metadata, before) = (&self.cluster.nodes, &self.cluster.metadata, &turn.common.network.view);
-        let mut view = View { cluster, boot: before.boot, is_loaded: metadata.is_loaded, leads_metadata: self.tenure(METADATA).is_some(), ..View::default() };
-        let recorded = metadata.nodes.iter().filter(|own| !nodes.peers.contains_key(own.0)).map(|(node, record)| (node, &record.profile));
-        for (&node, profile) in nodes.peers.iter().map(|(node, peer)| (node, &peer.beat.profile)).chain(recorded) {
-            let (peer, state) = (nodes.peers.get(&node), metadata.nodes.get(&node).map(|record| record.state));
-            let (is_reachable, changes, is_stable) = peer.map(|peer| (peer.is_reachable, peer.changes, peer.is_stable())).unwrap_or_default();
+        let (nodes, metadata, before) =
+            (&self.cluster.nodes, &self.cluster.metadata, &turn.common.network.view);
+        let mut view = View {
+            cluster,
+            boot: before.boot,
+            is_loaded: metadata.is_loaded,
+            leads_metadata: self.tenure(METADATA).is_some(),
+            ..View::default()
+        };
+        let recorded = metadata
+            .nodes
+            .iter()
+            .filter(|own| !nodes.peers.contains_key(own.0))
+            .map(|(node, record)| (node, &record.profile));
+        for (&node, profile) in
+            nodes.peers.iter().map(|(node, peer)| (node, &peer.beat.profile)).chain(recorded)
+        {
+            let (peer, state) =
+                (nodes.peers.get(&node), metadata.nodes.get(&node).map(|record| record.state));
+            let (is_reachable, changes, is_stable) =
+                peer.map(|peer| (peer.is_reachable, peer.changes, peer.is_stable())).unwrap_or_default();
             let is_silent = now >= peer.map_or(nodes.started_at, |peer| peer.heard_at) + SILENCE_NANOS;
-            let is_dead = is_silent && !nodes.detector.as_ref().is_some_and(|detector| detector.is_alive(node));
+            let is_dead =
+                is_silent && !nodes.detector.as_ref().is_some_and(|detector| detector.is_alive(node));
             let is_down = !is_reachable && (is_dead || state.is_some_and(|state| state != NodeState::Member));
-            view.available_nodes += usize::from(state == Some(NodeState::Member) && peer.is_some_and(|peer| peer.takes_replicas()));
-            view.nodes.insert(node, NodeView { profile: profile.clone(), is_reachable, changes, is_down, is_stable });
+            view.available_nodes += usize::from(
+                state == Some(NodeState::Member) && peer.is_some_and(|peer| peer.takes_replicas()),
+            );
+            view.nodes.insert(
+                node,
+                NodeView { profile: profile.clone(), is_reachable, changes, is_down, is_stable },
+            );
             if is_down != before.is_down(node) && state == Some(NodeState::Member) {
-                turn.host.log(is_down, format_args!("server {:?} is {}", profile.name, if is_down { "down" } else { "up again" }));
+                turn.host.log(
+                    is_down,
+                    format_args!(
+                        "server {:?} is {}",
+                        profile.name,
+                        if is_down { "down" } else { "up again" }
+                    ),
+                );
             }
         }
-        let follows = self.metadata_stream().and_then(|stream| stream.group()).is_some_and(|group| group.health <= Health::Unfit && group.consensus.leader().is_some());
+        let follows = self
+            .metadata_stream()
+            .and_then(|stream| stream.group())
+            .is_some_and(|group| group.health <= Health::Unfit && group.consensus.leader().is_some());
         let leader = self.metadata_leader(&view, own).and_then(|leader| nodes.peers.get(&leader));
-        view.is_current = follows && metadata.is_loaded && leader.is_some_and(|leader| before.is_current || metadata.applied >= leader.beat.stored);
+        view.is_current = follows
+            && metadata.is_loaded
+            && leader.is_some_and(|leader| before.is_current || metadata.applied >= leader.beat.stored);
         let has_changed = view != *before;
         if let Some(controller) = &mut self.cluster.controller {
             (controller.is_stirred, controller.needs_sweep) = (true, controller.needs_sweep || has_changed);
         }
         if has_changed {
-            (1..turn.common.shards).for_each(|shard| Note::Cluster(ClusterNote::View(view.clone())).send(shard, turn));
+            (1..turn.common.shards)
+                .for_each(|shard| Note::Cluster(ClusterNote::View(view.clone())).send(shard, turn));
             self.set_view(view, turn);
         }
     }
 
     fn check_nodes(&mut self, turn: &mut Turn<'_>) {
         let (nodes, records, now) = (&mut self.cluster.nodes, &self.cluster.metadata.nodes, turn.clock.now);
-        let is_member = |node: &NodeId| records.get(node).is_some_and(|record| record.state == NodeState::Member);
+        let is_member =
+            |node: &NodeId| records.get(node).is_some_and(|record| record.state == NodeState::Member);
         nodes.peers.retain(|node, peer| is_member(node) || now < peer.heard_at + FORGET_NANOS);
         for (node, peer) in &mut nodes.peers {
             if let Some(change) = peer.check_health().filter(|_| is_member(node)) {
-                turn.host.log(peer.is_unhealthy, format_args!("server {:?} {change}", peer.beat.profile.name));
+                turn.host
+                    .log(peer.is_unhealthy, format_args!("server {:?} {change}", peer.beat.profile.name));
             }
         }
         for node in turn.common.network.reachable_peers() {
-            nodes.detector.iter_mut().filter(|own| !own.is_alive(node)).for_each(|own| own.announce(node, turn));
+            nodes
+                .detector
+                .iter_mut()
+                .filter(|own| !own.is_alive(node))
+                .for_each(|own| own.announce(node, turn));
         }
         if turn.common.network.view.cluster == 0 && (now - nodes.started_at) / SECOND % 30 == 5 {
             turn.host.log(true, format_args!("streams are unavailable: a new cluster forms only when all configured routes have answered"));
@@ -185,9 +267,11 @@ self.tenure(METADATA).and(Some(own)).or_else(|| Some(self.cluster.routes.get(&ME
 
     /// An account's limits count all replicas on all nodes.
     fn share_usage(&mut self, turn: &mut Turn<'_>) {
-        let mut is_limited = |account| turn.host.allowance(account).is_some_and(|own| own.stored_bytes_max() != [None; 2]);
+        let mut is_limited =
+            |account| turn.host.allowance(account).is_some_and(|own| own.stored_bytes_max() != [None; 2]);
         let limited = self.usage.accounts.iter().filter(|(account, _)| is_limited(account));
-        Message::Usage(limited.map(|(account, share)| (account.clone(), share.stored())).collect()).broadcast(METADATA, turn);
+        Message::Usage(limited.map(|(account, share)| (account.clone(), share.stored())).collect())
+            .broadcast(METADATA, turn);
         self.cluster.nodes.usage.retain(|&node, _| !turn.common.network.view.is_down(node));
         let mut sums = BTreeMap::<String, [u64; 2]>::new();
         for (account, stored) in self.cluster.nodes.usage.values().flatten() {

@@ -24,7 +24,11 @@ struct Removal {
 
 impl Removal {
     fn names(&self, node: NodeId, name: &str) -> bool {
-        if self.peer_id.is_empty() { self.peer == name || self.peer == node.to_string() } else { self.peer_id == node.to_string() }
+        if self.peer_id.is_empty() {
+            self.peer == name || self.peer == node.to_string()
+        } else {
+            self.peer_id == node.to_string()
+        }
     }
 }
 
@@ -45,7 +49,8 @@ impl Engine {
             }
             ("RECOVER", "") => self.recover(METADATA, call, turn),
             ("RECOVER", name) => match self.directory.get(&call.account, name) {
-                Some(own) => Note::Cluster(ClusterNote::Recover(own.key.number, call.clone())).send(own.id.shard(turn.common.shards), turn),
+                Some(own) => Note::Cluster(ClusterNote::Recover(own.key.number, call.clone()))
+                    .send(own.id.shard(turn.common.shards), turn),
                 None => answer(call, Err(NO_STREAM), turn),
             },
             _ => answer(call, Err(BAD_REQUEST), turn),
@@ -55,7 +60,11 @@ impl Engine {
 
     pub(super) fn recover(&mut self, group: GroupId, call: &Call, turn: &mut Turn<'_>) {
         let result = self.rouse(self.cluster.home(group), |stream| stream.force_recovery(turn));
-        answer(call, result.unwrap_or(Err(Error::new(10003, "this server has no replica to recover from"))), turn);
+        answer(
+            call,
+            result.unwrap_or(Err(Error::new(10003, "this server has no replica to recover from"))),
+            turn,
+        );
     }
 
     pub(super) fn operate(&mut self, call: Call, turn: &mut Turn<'_>) {
@@ -67,7 +76,11 @@ impl Engine {
         }
         let written = json::parse(&call.payload, strict).and_then(|removal: Removal| {
             BAD_REQUEST.when(removal.peer.is_empty() && removal.peer_id.is_empty())?;
-            if call.verb == Verb::Operate { self.remove_node(&removal, turn) } else { self.remove_replica(&call, &removal, turn) }
+            if call.verb == Verb::Operate {
+                self.remove_node(&removal, turn)
+            } else {
+                self.remove_replica(&call, &removal, turn)
+            }
         });
         match written {
             Ok(sequence) => self.await_record(call, METADATA, sequence, turn),
@@ -81,13 +94,22 @@ impl Engine {
             return Err(Error::new(10044, "server is not a member of the cluster"));
         };
         refuse! { members.len() == 1 => 10003, "the last server cannot be removed"; }
-        Ok(self.write_node(member.node, NodeRecord { profile: member.profile.clone(), state: NodeState::Removed }, turn))
+        Ok(self.write_node(
+            member.node,
+            NodeRecord { profile: member.profile.clone(), state: NodeState::Removed },
+            turn,
+        ))
     }
 
     fn remove_replica(&mut self, call: &Call, removal: &Removal, turn: &mut Turn<'_>) -> Result<u64> {
         let group = self.directory.get(&call.account, &call.stream).ok_or(NO_STREAM)?.key.number;
-        let mut record = self.stream_record(group).filter(|own| own.phase == Phase::Active).ok_or(NO_STREAM)?.clone();
-        let node = record.assignment.targets.all().find(|&node| removal.names(node, &turn.common.network.view.name(node)));
+        let mut record =
+            self.stream_record(group).filter(|own| own.phase == Phase::Active).ok_or(NO_STREAM)?.clone();
+        let node = record
+            .assignment
+            .targets
+            .all()
+            .find(|&node| removal.names(node, &turn.common.network.view.name(node)));
         let voters = self.place_stream(group, &record, node, turn);
         refuse! {
             node.is_none() => 10040, "peer not a member";
@@ -98,12 +120,16 @@ impl Engine {
     }
 
     fn status(&self, turn: &Turn<'_>) -> Value {
-        let (network, metadata, peers) = (&turn.common.network, &self.cluster.metadata, &self.cluster.nodes.peers);
+        let (network, metadata, peers) =
+            (&turn.common.network, &self.cluster.metadata, &self.cluster.nodes.peers);
         let (view, unknown) = (&network.view, Default::default());
         let mut nodes = Vec::new();
         for (id, node) in &view.nodes {
-            let (peer, state) = (peers.get(id).unwrap_or(&unknown), metadata.nodes.get(id).map(|record| record.state));
-            let votes = self.metadata_stream().is_some_and(|own| own.machine.replication.members.voters.values().any(|own| own == id));
+            let (peer, state) =
+                (peers.get(id).unwrap_or(&unknown), metadata.nodes.get(id).map(|record| record.state));
+            let votes = self
+                .metadata_stream()
+                .is_some_and(|own| own.machine.replication.members.voters.values().any(|own| own == id));
             // A removed node may still have the only copy of a stream that is assigned elsewhere.
             let held = if node.is_reachable { peer.beat.replicas } else { 0 };
             let replicas = held.max(metadata.assigned.get(id).map_or(0, |own| own.replicas as u64));

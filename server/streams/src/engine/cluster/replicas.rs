@@ -32,22 +32,39 @@ impl Engine {
             stream.log.follow(stored.unwrap_or_default());
             group = Some(Box::new(Group::resume(id, base, &stream.machine, &stream.log)));
         }
-        stream.machine.replication.is_lossy |= stream.is_on_disk() && self.volumes[&stream.id.volume].has_failed;
+        stream.machine.replication.is_lossy |=
+            stream.is_on_disk() && self.volumes[&stream.id.volume].has_failed;
         let record = self.cluster.records.get(&id).cloned();
-        (stream.key, stream.cluster) = (key_of(id), Some(Box::new(Clustered { id, record, group, ..Clustered::default() })));
+        (stream.key, stream.cluster) =
+            (key_of(id), Some(Box::new(Clustered { id, record, group, ..Clustered::default() })));
         self.add(stream);
     }
 
     /// Adds an empty stream, whose log the caller starts.
-    pub(super) fn create_replica(&mut self, group: GroupId, (birth, config): (Birth, &str), is_replicated: bool, turn: &mut Turn<'_>) -> Result<StreamId> {
-        let (id, machine) = (self.cluster.home(group), Machine::new(birth, config, turn.common.settings.sizes.chunk_bytes));
+    pub(super) fn create_replica(
+        &mut self,
+        group: GroupId,
+        (birth, config): (Birth, &str),
+        is_replicated: bool,
+        turn: &mut Turn<'_>,
+    ) -> Result<StreamId> {
+        let (id, machine) =
+            (self.cluster.home(group), Machine::new(birth, config, turn.common.settings.sizes.chunk_bytes));
         SERVER_FULL.when(group != METADATA && self.memory_for(&machine.birth.account, turn).0 == 0)?;
         // An earlier replica had the same id.
-        TOO_MANY.when(self.streams.contains_key(&id) || self.reads.in_flight.iter().any(|(_, (read, _))| read.stream == id))?;
+        TOO_MANY.when(
+            self.streams.contains_key(&id)
+                || self.reads.in_flight.iter().any(|(_, (read, _))| read.stream == id),
+        )?;
         self.reads.retries.retain(|(_, read)| read.stream != id);
         self.volume(id.volume).witnesses.retain(|witness| witness.0 != id.number);
         let settings = &turn.common.settings;
-        let stream = Stream::new(id, if is_replicated { machine.on_disk() } else { machine }, settings.sizes, &settings.domain);
+        let stream = Stream::new(
+            id,
+            if is_replicated { machine.on_disk() } else { machine },
+            settings.sizes,
+            &settings.domain,
+        );
         if stream.is_on_disk() {
             self.volume(id.volume).takes_messages()?;
         }
@@ -56,19 +73,28 @@ impl Engine {
         Ok(id)
     }
 
-    pub(super) fn take_record(&mut self, group: GroupId, record: &StreamRecord, listing: Option<&Listing>, turn: &mut Turn<'_>) {
+    pub(super) fn take_record(
+        &mut self,
+        group: GroupId,
+        record: &StreamRecord,
+        listing: Option<&Listing>,
+        turn: &mut Turn<'_>,
+    ) {
         let listed = self.directory.get(&record.account, &record.name);
-        if listed != listing && (listing.is_some() || listed.is_some_and(|listed| listed.key.number == group)) {
+        if listed != listing && (listing.is_some() || listed.is_some_and(|listed| listed.key.number == group))
+        {
             self.relist(&record.account, &record.name, listing, turn);
         }
         if self.cluster.home_shard(group) != turn.common.shard {
             return;
         }
         let (id, record) = (self.cluster.home(group), Arc::new(record.clone()));
-        let (before, early) = (self.cluster.records.remove(&group), self.cluster.early_catch_ups.remove(&group));
+        let (before, early) =
+            (self.cluster.records.remove(&group), self.cluster.early_catch_ups.remove(&group));
         if record.phase == Phase::Deleted {
             self.cluster.busy_routes.wake(group);
-            _ = self.rouse(id, |stream| stream.discard(true, turn)); return;
+            _ = self.rouse(id, |stream| stream.discard(true, turn));
+            return;
         }
         self.cluster.records.insert(group, record.clone());
         let exists = self.rouse(id, |stream| stream.clustered().record = Some(record.clone())).is_some();
@@ -77,30 +103,59 @@ impl Engine {
             self.found(group, &record, turn);
         }
         if let Some((from, bytes)) = early {
-            self.hear_replica(from, group, postcard::from_bytes(&bytes).expect("this node has encoded it"), turn);
+            self.hear_replica(
+                from,
+                group,
+                postcard::from_bytes(&bytes).expect("this node has encoded it"),
+                turn,
+            );
         }
     }
 
     fn found(&mut self, group: GroupId, record: &StreamRecord, turn: &mut Turn<'_>) {
         let (config, leader) = (&record.assignment.config, turn.common.network.node);
         let birth = Birth { account: record.account.clone(), created: turn.clock.unix, seed: turn.random() };
-        match self.create_replica(group, (birth.clone(), config), record.assignment.targets.voters.len() > 1, turn) {
-            Ok(id) => _ = self.rouse(id, |stream| stream.log.propose(turn.clock.unix, &Command::Create(birth, config), Waiter::Nobody)),
-            Err(error) => Request::Prepared { group, leader, ticket: 0, result: Err(error) }.submit(METADATA, turn),
+        match self.create_replica(
+            group,
+            (birth.clone(), config),
+            record.assignment.targets.voters.len() > 1,
+            turn,
+        ) {
+            Ok(id) => {
+                _ = self.rouse(id, |stream| {
+                    stream.log.propose(turn.clock.unix, &Command::Create(birth, config), Waiter::Nobody)
+                })
+            }
+            Err(error) => {
+                Request::Prepared { group, leader, ticket: 0, result: Err(error) }.submit(METADATA, turn)
+            }
         }
     }
 
-    pub(super) fn hear_replica(&mut self, from: NodeId, group: GroupId, message: ReplicaMessage<'_>, turn: &mut Turn<'_>) {
+    pub(super) fn hear_replica(
+        &mut self,
+        from: NodeId,
+        group: GroupId,
+        message: ReplicaMessage<'_>,
+        turn: &mut Turn<'_>,
+    ) {
         let id = self.cluster.home(group);
         match &message {
             _ if self.streams.contains_key(&id) => {}
-            ReplicaMessage::Raft(message) => return ReplicaMessage::Unable(message.to, Health::Missing).send(from, group, turn),
+            ReplicaMessage::Raft(message) => {
+                return ReplicaMessage::Unable(message.to, Health::Missing).send(from, group, turn);
+            }
             ReplicaMessage::CatchUp(step) => {
                 let record = self.cluster.records.get(&group);
-                if group != METADATA && !record.is_some_and(|own| own.assignment.targets.contains(turn.common.network.node)) {
+                if group != METADATA
+                    && !record.is_some_and(|own| own.assignment.targets.contains(turn.common.network.node))
+                {
                     let early = &mut self.cluster.early_catch_ups;
                     (early.len() >= EARLY_CATCH_UPS_MAX).then(|| early.pop_first());
-                    return early.extend(matches!(step.step, CatchUpStep::Begin(..)).then(|| (group, (from, frame::encode(&message)))));
+                    return early.extend(
+                        matches!(step.step, CatchUpStep::Begin(..))
+                            .then(|| (group, (from, frame::encode(&message)))),
+                    );
                 }
                 if self.create_follower(group, step, turn).is_none() {
                     return ReplicaMessage::Refusal(step.ticket).send(from, group, turn);
@@ -130,7 +185,8 @@ impl Engine {
     /// Tells a replica whether it can take more entries.
     pub fn measure_room(&mut self, id: StreamId, turn: &Turn<'_>) {
         let is_backlogged = self.is_behind_disk(id, turn.common);
-        let lacks_room = self.retained_bytes() > turn.common.retained_bytes_max() || self.volumes.get(&id.volume).is_some_and(|own| own.is_full);
+        let lacks_room = self.retained_bytes() > turn.common.retained_bytes_max()
+            || self.volumes.get(&id.volume).is_some_and(|own| own.is_full);
         if let Some((stream, _)) = self.streams.get_mut(&id) {
             (stream.clustered().is_backlogged, stream.clustered().lacks_room) = (is_backlogged, lacks_room);
         }
@@ -139,9 +195,12 @@ impl Engine {
     /// Follows each turn of a stream.
     pub fn after_turn(&mut self, id: StreamId, turn: &mut Turn<'_>) {
         self.release_reads(id, turn);
-        let (Some((stream, _)), network) = (self.streams.get_mut(&id), &mut turn.common.network) else { return };
+        let (Some((stream, _)), network) = (self.streams.get_mut(&id), &mut turn.common.network) else {
+            return;
+        };
         let (group, key, is_serving) = (stream.group(), stream.key.number, stream.is_serving());
-        let is_current = |node: &&NodeId| group.is_none_or(|group| group.has_current_voter(**node, &network.view));
+        let is_current =
+            |node: &&NodeId| group.is_none_or(|group| group.has_current_voter(**node, &network.view));
         let current = || stream.machine.replication.targets.voters.iter().filter(is_current).count() as i64;
         let [replicas, leaders, leaderless, quiesced, partial, short] = [
             !stream.machine.is_deleted,
@@ -150,10 +209,26 @@ impl Engine {
             group.is_some_and(|group| group.quiesced.is_some()),
             group.is_some_and(|group| group.base.is_partial),
             is_serving && current() < stream.machine.config.num_replicas,
-        ].map(|flag| u64::from(flag && key != METADATA));
-        let now = [replicas, leaders, leaderless, quiesced, partial, short, group.map_or(0, |own| own.consensus.tail_bytes() as u64)];
+        ]
+        .map(|flag| u64::from(flag && key != METADATA));
+        let now = [
+            replicas,
+            leaders,
+            leaderless,
+            quiesced,
+            partial,
+            short,
+            group.map_or(0, |own| own.consensus.tail_bytes() as u64),
+        ];
         let (before, all) = (std::mem::replace(&mut stream.clustered().counted, now), &mut network.gauges);
-        let sums = [&mut all.replicas, &mut all.leaders, &mut all.leaderless, &mut all.quiesced, &mut all.catching_up, &mut all.under_replicated];
+        let sums = [
+            &mut all.replicas,
+            &mut all.leaders,
+            &mut all.leaderless,
+            &mut all.quiesced,
+            &mut all.catching_up,
+            &mut all.under_replicated,
+        ];
         sums.into_iter().enumerate().for_each(|(place, sum)| *sum = *sum + now[place] - before[place]);
         network.tail_bytes = network.tail_bytes + now[6] as usize - before[6] as usize;
         if let Some(route) = self.cluster.routes.get_mut(&key).filter(|_| is_serving) {
@@ -169,7 +244,12 @@ impl Engine {
             && !std::mem::replace(&mut stream.clustered().has_conflict, true)
         {
             let (name, account) = (&stream.machine.config.name, stream.account());
-            turn.host.log(true, format_args!("stream {name:?} of account {account:?} stays offline until this conflict ends: {why:?}"));
+            turn.host.log(
+                true,
+                format_args!(
+                    "stream {name:?} of account {account:?} stays offline until this conflict ends: {why:?}"
+                ),
+            );
         }
     }
 }

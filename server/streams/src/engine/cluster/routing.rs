@@ -3,9 +3,9 @@
 use crate::api::subjects::{self, Asks};
 use crate::cluster::members::{GroupId, METADATA};
 use crate::cluster::network::Ingress;
+use crate::cluster::route::{Leader, POLL_NANOS, Route, WINDOW_BYTES, deadline};
 use crate::cluster::wire::{Health, Message, Request};
 use crate::content::Status;
-use crate::cluster::route::{Leader, POLL_NANOS, Route, WINDOW_BYTES, deadline};
 use crate::engine::state::Engine;
 use crate::error::{Error, NO_LEADER, NO_STREAM, TOO_MANY};
 use crate::host::{Incoming, StreamId};
@@ -35,7 +35,9 @@ impl Engine {
 
     pub fn route_is_backlogged(&self, id: StreamId) -> bool {
         let route = self.cluster.routes.get(&self.cluster.group_of(id));
-        route.is_some_and(|route| route.waiting_bytes + route.unconfirmed() > WINDOW_BYTES && !route.has_timed_out)
+        route.is_some_and(|route| {
+            route.waiting_bytes + route.unconfirmed() > WINDOW_BYTES && !route.has_timed_out
+        })
     }
 
     pub(super) fn route_encoded(&mut self, group: GroupId, bytes: &[u8], turn: &mut Turn<'_>) {
@@ -45,7 +47,8 @@ impl Engine {
     pub fn route(&mut self, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
         let shard = self.cluster.home_shard(group);
         if shard != turn.common.shard {
-            return Note::Cluster(ClusterNote::Route(group, frame::encode(&request).into())).send(shard, turn);
+            return Note::Cluster(ClusterNote::Route(group, frame::encode(&request).into()))
+                .send(shard, turn);
         }
         let is_served = self.tenure(group).is_some();
         if self.reads_locally(group, &request) {
@@ -54,17 +57,29 @@ impl Engine {
             return self.accept(group, request, turn);
         }
         let route = self.cluster.routes.entry(group).or_default();
-        let is_open = |leader: &Leader| route.window.as_ref().is_none_or(|window| window.leader.tenure == leader.tenure);
-        let leader = route.live_leader(&turn.common.network.view).filter(|leader| !is_served && route.waiting.is_empty() && is_open(leader));
+        let is_open = |leader: &Leader| {
+            route.window.as_ref().is_none_or(|window| window.leader.tenure == leader.tenure)
+        };
+        let leader = route
+            .live_leader(&turn.common.network.view)
+            .filter(|leader| !is_served && route.waiting.is_empty() && is_open(leader));
         if route.is_idle() || leader.is_none() {
             self.cluster.busy_routes.wake(group);
         }
         let bytes = route.waiting_bytes + route.unconfirmed();
         match (&request, leader) {
-            _ if bytes > WINDOW_BYTES && route.has_timed_out => return self.refuse(group, request, NO_LEADER, turn),
-            _ if bytes > turn.overflow_bytes().max(2 * WINDOW_BYTES) => return self.refuse(group, request, TOO_MANY, turn),
-            (Request::Direct(incoming), _) if bytes > WINDOW_BYTES => turn.slow_down(incoming.asker, incoming.bytes()),
-            (Request::Call(call, _), _) if bytes > WINDOW_BYTES => turn.slow_down(call.reply.asker, call.bytes()),
+            _ if bytes > WINDOW_BYTES && route.has_timed_out => {
+                return self.refuse(group, request, NO_LEADER, turn);
+            }
+            _ if bytes > turn.overflow_bytes().max(2 * WINDOW_BYTES) => {
+                return self.refuse(group, request, TOO_MANY, turn);
+            }
+            (Request::Direct(incoming), _) if bytes > WINDOW_BYTES => {
+                turn.slow_down(incoming.asker, incoming.bytes())
+            }
+            (Request::Call(call, _), _) if bytes > WINDOW_BYTES => {
+                turn.slow_down(call.reply.asker, call.bytes())
+            }
             _ => {}
         }
         if let Some(leader) = leader {
@@ -78,7 +93,9 @@ impl Engine {
     fn reads_locally(&self, group: GroupId, request: &Request<'_>) -> bool {
         let Request::Direct(incoming) = request else { return false };
         self.streams.get(&self.cluster.home(group)).is_some_and(|(stream, _)| {
-            stream.machine.config.has_local_reads() && matches!(asks(incoming), Some(Asks::Direct)) && !stream.machine.replication.is_partial()
+            stream.machine.config.has_local_reads()
+                && matches!(asks(incoming), Some(Asks::Direct))
+                && !stream.machine.replication.is_partial()
                 && stream.group().is_some_and(|group| group.health <= Health::Unfit)
         })
     }
@@ -88,11 +105,14 @@ impl Engine {
         let (mut route, now) = (self.cluster.routes.remove(&group)?, turn.clock.now);
         let (node, view) = (turn.common.network.node, &turn.common.network.view);
         let own = self.tenure(group).map(|tenure| Leader { node, term: 0, tenure, node_changes: 0 });
-        let (next, exists) = (own.or(route.live_leader(view)), group == METADATA || self.cluster.records.contains_key(&group));
+        let (next, exists) =
+            (own.or(route.live_leader(view)), group == METADATA || self.cluster.records.contains_key(&group));
         let (is_open, probe_at) = route.tend_window(next, group, turn);
         let destination = next.filter(|_| is_open);
         route.has_timed_out &= next.is_none();
-        while !turn.budget.is_spent() && let Some(bytes) = route.pop_if(|deadline| destination.is_some() || deadline <= now || !exists) {
+        while !turn.budget.is_spent()
+            && let Some(bytes) = route.pop_if(|deadline| destination.is_some() || deadline <= now || !exists)
+        {
             turn.budget.charge_bytes(bytes.len());
             match destination {
                 Some(_) if own.is_some() => self.accept(group, decode(&bytes), turn),
@@ -108,7 +128,8 @@ impl Engine {
             Message::Locate.broadcast(group, turn);
             self.hurry_election(group, turn);
         }
-        let waiting = route.waiting.front().map(|first| if destination.is_some() || !exists { 0 } else { first.0 });
+        let waiting =
+            route.waiting.front().map(|first| if destination.is_some() || !exists { 0 } else { first.0 });
         let probe_at = probe_at.or((route.unconfirmed() > 0).then_some(now + POLL_NANOS));
         let due = earliest([waiting, probe_at, searches.then_some(route.locate_at)]);
         self.cluster.routes.extend((exists || !route.is_idle()).then_some((group, route)));
@@ -119,7 +140,8 @@ impl Engine {
         let (id, now) = (self.cluster.home(group), turn.clock.now);
         if let Some(replicator) = self.streams.get_mut(&id).and_then(|(stream, _)| stream.replicator(turn)) {
             replicator.group.wake(now);
-            replicator.group.tick_at = replicator.group.tick_at.clamp(1, now + turn.common.network.tick_nanos());
+            replicator.group.tick_at =
+                replicator.group.tick_at.clamp(1, now + turn.common.network.tick_nanos());
             self.agenda.wake(id);
         }
     }
@@ -139,7 +161,10 @@ impl Engine {
                 crate::api::backup::answer(incoming.reply().within(incoming.account), Err(error), turn);
             }
             // Clients take any other answer to an ack for its confirmation.
-            Request::Direct(incoming) => turn.status(incoming.reply().within(incoming.account), &Status::owned(503, error.description.into())),
+            Request::Direct(incoming) => turn.status(
+                incoming.reply().within(incoming.account),
+                &Status::owned(503, error.description.into()),
+            ),
             Request::Call(call, 0) => turn.answer(call.address(), &call.kind, Err(error)),
             Request::Fetch(fetch) => fetch.answer(Err(error), turn),
             Request::Call(..) | Request::Fetched(..) | Request::Prepared { .. } | Request::Adopt(..) => {}
@@ -154,11 +179,14 @@ impl Engine {
         };
         let id = self.cluster.home(group);
         let cluster = reads.then(|| self.streams.get_mut(&id)?.0.cluster.as_deref_mut()).flatten();
-        let Some(cluster) = cluster.filter(|cluster| cluster.group.is_some()) else { return self.execute(group, request, turn) };
+        let Some(cluster) = cluster.filter(|cluster| cluster.group.is_some()) else {
+            return self.execute(group, request, turn);
+        };
         if cluster.reads_bytes > turn.common.settings.backlog_bytes_max().max(WINDOW_BYTES) {
             return self.refuse(group, request, TOO_MANY, turn);
         }
-        let (leading, bytes) = (&mut cluster.group.as_mut().expect("it is replicated").leading, frame::encode(&request));
+        let (leading, bytes) =
+            (&mut cluster.group.as_mut().expect("it is replicated").leading, frame::encode(&request));
         (leading.wanted_round, cluster.reads_bytes) = (leading.round + 1, cluster.reads_bytes + bytes.len());
         cluster.reads.push_back((leading.wanted_round, bytes));
         self.agenda.wake(id);
@@ -166,11 +194,13 @@ impl Engine {
 
     /// Executes the reads whose round is confirmed, and routes them again if the tenure is over.
     pub(super) fn release_reads(&mut self, id: StreamId, turn: &mut Turn<'_>) {
-        while let Some(cluster) = self.streams.get_mut(&id).and_then(|(stream, _)| stream.cluster.as_deref_mut())
+        while let Some(cluster) =
+            self.streams.get_mut(&id).and_then(|(stream, _)| stream.cluster.as_deref_mut())
             && let Some(&(round, _)) = cluster.reads.front()
         {
             let (group, is_served) = (cluster.id, cluster.tenure.is_some());
-            let is_confirmed = cluster.group.as_ref().is_some_and(|own| own.consensus.confirmed_round >= round);
+            let is_confirmed =
+                cluster.group.as_ref().is_some_and(|own| own.consensus.confirmed_round >= round);
             if is_served && (!is_confirmed || group == METADATA && self.cluster.controller.is_none()) {
                 return;
             }
@@ -193,11 +223,15 @@ impl Engine {
             request if group == METADATA => self.control(request, turn),
             Request::Publish(incoming) => self.ingest(id, incoming, turn),
             Request::Direct(incoming) => {
-                subjects::read(incoming.subject).into_iter().for_each(|target| self.serve_request(id, target, incoming, turn));
+                subjects::read(incoming.subject)
+                    .into_iter()
+                    .for_each(|target| self.serve_request(id, target, incoming, turn));
             }
             Request::Call(call, 0) => self.call(id, *call, false, turn),
             Request::Call(call, revision) => {
-                self.rouse(id, |stream| stream.clustered().early_calls.push((*call, revision, turn.clock.now + REVISION_NANOS)));
+                self.rouse(id, |stream| {
+                    stream.clustered().early_calls.push((*call, revision, turn.clock.now + REVISION_NANOS))
+                });
             }
             Request::Fetch(fetch) => _ = self.rouse(id, |stream| stream.copies.admit(*fetch, turn)),
             Request::Fetched(ticket, fetched) => self.take_fetched(id, ticket, fetched, turn),
@@ -225,12 +259,24 @@ impl Engine {
         self.cluster.reply = reply;
     }
 
-    pub(super) fn hear_routing(&mut self, node: NodeId, group: GroupId, message: Message<'_>, turn: &mut Turn<'_>) {
+    pub(super) fn hear_routing(
+        &mut self,
+        node: NodeId,
+        group: GroupId,
+        message: Message<'_>,
+        turn: &mut Turn<'_>,
+    ) {
         let (own, id) = (self.tenure(group), self.cluster.home(group));
         match (message, own) {
-            (Message::Request(tenure, request), _) if own == Some(tenure) => self.accept_remote(node, group, request, turn),
-            (Message::Request(tenure, request), _) => _ = Message::Returned(tenure, request).send(node, group, turn),
-            (Message::Probe { tenure, bytes }, _) => _ = self.cluster.probes.insert((group, node), (tenure, bytes)),
+            (Message::Request(tenure, request), _) if own == Some(tenure) => {
+                self.accept_remote(node, group, request, turn)
+            }
+            (Message::Request(tenure, request), _) => {
+                _ = Message::Returned(tenure, request).send(node, group, turn)
+            }
+            (Message::Probe { tenure, bytes }, _) => {
+                _ = self.cluster.probes.insert((group, node), (tenure, bytes))
+            }
             (Message::Locate, None) => self.hurry_election(group, turn),
             (Message::Locate, Some(tenure)) => {
                 let term = self.streams[&id].0.group().map_or(0, |group| group.consensus.term());
@@ -261,4 +307,3 @@ impl Engine {
         self.cluster.probes = probes;
     }
 }
-

@@ -32,7 +32,7 @@ pub fn recover(files: &mut dyn Files, mut root: Root, sizes: Sizes, mode: Mode) 
     recovery.verify_pages();
     let log = recovery.read_log()?;
     recovery.finish_replicas();
-recovery.verify_bodies();
+    recovery.verify_bodies();
     recovery.evict_pages(0);
     recovery.made.machines.values_mut().for_each(|machine| machine.consumers.change_all(Consumer::resume));
     if mode == Mode::Repair && recovery.made.machines.values().any(|machine| machine.is_broken) {
@@ -49,11 +49,11 @@ recovery.verify_bodies();
 }
 
 impl Recovery<'_> {
-fn finish_replicas(&mut self) {
-for stream in self.made.replicas.keys().copied().collect::<Vec<u64>>() {
-self.apply_committed(stream, Mark { number: 0, epoch: u64::MAX });
-}
-}
+    fn finish_replicas(&mut self) {
+        for stream in self.made.replicas.keys().copied().collect::<Vec<u64>>() {
+            self.apply_committed(stream, Mark { number: 0, epoch: u64::MAX });
+        }
+    }
 
     /// Flushes that a killed process left in the page cache become visible now, so they must be durable. They
     /// are written again, because the kernel may consider them clean after a failed sync.
@@ -104,8 +104,9 @@ self.apply_committed(stream, Mark { number: 0, epoch: u64::MAX });
         };
         for (&stream, machine) in machines {
             let has_peers = machine.replication.members.voters.len() > 1;
-machine.replication.is_lossy |= store.has_failed || has_peers && machine.messages.unreadable.count() > 0;
-let cursor = &mut Cursor::default();
+            machine.replication.is_lossy |=
+                store.has_failed || has_peers && machine.messages.unreadable.count() > 0;
+            let cursor = &mut Cursor::default();
             while checkpoint.first_pass(stream, machine, cursor, budget).is_pending()
                 || checkpoint.second_pass(stream, machine, cursor, budget).is_pending()
             {

@@ -75,13 +75,14 @@ impl Recovery<'_> {
             Record::Entry { .. } | Record::Witness { .. } => {}
         }
         self.apply_committed(stream, mark);
-}
+    }
 
-/// A local entry, which has term 0, commits itself and all entries before it.
-pub(super) fn apply_committed(&mut self, stream: u64, mark: Mark) {
-while let Some(replica) = self.made.replicas.get_mut(&stream)
-&& (self.made.machines[&stream].counters.index < replica.hard_state.commit || replica.tail.iter().any(|entry| entry.0 == 0))
-&& let Some((term, commands)) = replica.tail.pop_front()
+    /// A local entry, which has term 0, commits itself and all entries before it.
+    pub(super) fn apply_committed(&mut self, stream: u64, mark: Mark) {
+        while let Some(replica) = self.made.replicas.get_mut(&stream)
+            && (self.made.machines[&stream].counters.index < replica.hard_state.commit
+                || replica.tail.iter().any(|entry| entry.0 == 0))
+            && let Some((term, commands)) = replica.tail.pop_front()
         {
             replica.applied_term = term;
             self.apply_entry(stream, &commands, mark);

@@ -1,7 +1,7 @@
 //! Reads the state files frame by frame, taking each frame from a copy in which it is intact.
 
-use crate::cluster::members::Replication;
 use super::context::{Recovery, unintelligible};
+use crate::cluster::members::Replication;
 use crate::consumer::progress::{Progress, Saved};
 use crate::consumer::state::Definition;
 use crate::index::chunk::Chunk;
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 struct Image {
     header: Option<Box<Header>>,
-replication: Replication,
+    replication: Replication,
     subjects: Subjects,
     chunks: BTreeMap<u64, Box<Chunk>>,
     duplicates: Duplicates,
@@ -59,7 +59,7 @@ impl Loader {
                         .insert(key, Box::new(Chunk { summary, is_sealed: true, ..Chunk::default() }));
                 }
                 Item::Replication(replication) => image.replication = replication.into_owned(),
-Item::Ids(records) => image.duplicates.restore(records),
+                Item::Ids(records) => image.duplicates.restore(records),
                 Item::Consumer(name, definition, saved) => {
                     drop(image.consumers.insert(name.to_owned(), (definition, saved)));
                 }

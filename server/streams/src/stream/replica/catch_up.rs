@@ -23,10 +23,17 @@ const GAPS_MAX: usize = 4096;
 
 impl OutgoingCatchUp {
     /// Collects one step: the removals among the replica's messages first, then snapshot records.
-    fn collect(&mut self, machine: &mut Machine, is_applying: bool, bytes_max: usize, budget: &mut Budget) -> Poll<()> {
+    fn collect(
+        &mut self,
+        machine: &mut Machine,
+        is_applying: bool,
+        bytes_max: usize,
+        budget: &mut Budget,
+    ) -> Poll<()> {
         // The exporter reports removals from the front.
         let has_gaps = machine.first() + machine.messages.count < machine.end();
-        self.unchecked.start = if has_gaps { self.unchecked.start.max(machine.first()) } else { self.unchecked.end };
+        self.unchecked.start =
+            if has_gaps { self.unchecked.start.max(machine.first()) } else { self.unchecked.end };
         while !self.unchecked.is_empty() && self.gaps.len() < GAPS_MAX {
             ready!(budget.take(1));
             let (start, end) = (self.unchecked.start, self.unchecked.end);
@@ -45,7 +52,11 @@ impl OutgoingCatchUp {
 impl Replicator<'_> {
     pub(super) fn begin_catch_up(&mut self, turn: &mut Turn<'_>) {
         let (group, view) = (&*self.group, &turn.common.network.view);
-        if group.leading.catch_up.is_some() || group.leading.catch_up_at > turn.clock.now || self.is_exporting || !group.consensus.takes_proposals() {
+        if group.leading.catch_up.is_some()
+            || group.leading.catch_up_at > turn.clock.now
+            || self.is_exporting
+            || !group.consensus.takes_proposals()
+        {
             return;
         }
         let is_behind = |&(replica, _): &(u64, NodeId)| {
@@ -53,18 +64,40 @@ impl Replicator<'_> {
             health == Health::Partial || health < Health::Partial && group.consensus.is_behind_tail(replica)
         };
         let lagging = group.consensus.members.all().filter(is_behind).map(|member| member.1);
-        let new = self.machine.replication.targets.all().filter(|&node| self.is_serving && group.replica_on(node).is_none());
-        let nodes: Vec<NodeId> = lagging.chain(new).filter(|&node| node != turn.common.network.node && view.is_reachable(node)).collect();
+        let new = self
+            .machine
+            .replication
+            .targets
+            .all()
+            .filter(|&node| self.is_serving && group.replica_on(node).is_none());
+        let nodes: Vec<NodeId> = lagging
+            .chain(new)
+            .filter(|&node| node != turn.common.network.node && view.is_reachable(node))
+            .collect();
         if nodes.is_empty() {
             return;
         }
         let (node, ticket) = (nodes[turn.random() as usize % nodes.len()], turn.random() >> 1);
         let node_changes = turn.common.network.view.changes(node);
         self.group.leading.catch_up = Some(Box::new(OutgoingCatchUp {
-            node, node_changes, replica: 0, ticket, awaits_receipt: false, deadline: 0, start: None, exporter: None, unchecked: 0..0, gaps: Vec::new(), records: Vec::new(),
+            node,
+            node_changes,
+            replica: 0,
+            ticket,
+            awaits_receipt: false,
+            deadline: 0,
+            start: None,
+            exporter: None,
+            unchecked: 0..0,
+            gaps: Vec::new(),
+            records: Vec::new(),
         }));
         let config = self.machine.config_text.clone();
-        self.send_step(CatchUpStep::Begin(self.machine.birth.clone(), &config), self.group.consensus.commit(), turn);
+        self.send_step(
+            CatchUpStep::Begin(self.machine.birth.clone(), &config),
+            self.group.consensus.commit(),
+            turn,
+        );
     }
 
     /// A full replica cannot get past the messages that precede a purge in the log, so it is told the result.
@@ -73,8 +106,10 @@ impl Replicator<'_> {
         for (replica, node) in consensus.members.all().filter(|_| self.is_serving && !self.log.uses_reserve) {
             let may_be_full = matches!(group.health_of(replica), Health::Full | Health::Partial);
             if may_be_full && !group.is_current(replica, &turn.common.network.view) {
-                let (term, leader, point) = (consensus.term(), consensus.id(), consensus.point(consensus.commit()));
-                let (members, step) = (self.machine.replication.members.clone(), CatchUpStep::Trim(self.machine.first()));
+                let (term, leader, point) =
+                    (consensus.term(), consensus.id(), consensus.point(consensus.commit()));
+                let (members, step) =
+                    (self.machine.replication.members.clone(), CatchUpStep::Trim(self.machine.first()));
                 let message = CatchUp { term, leader, ticket: 0, point, members, step };
                 ReplicaMessage::CatchUp(Box::new(message)).send(node, group.id, turn);
             }
@@ -88,8 +123,10 @@ impl Replicator<'_> {
         let bytes = if let CatchUpStep::Commands { commands, .. } = step { commands.len() as u64 } else { 0 };
         session.deadline = turn.clock.now + (STEP_NANOS << leading.catch_up_failures) + bytes * 1000;
         (session.ticket, session.awaits_receipt) = (session.ticket + 1, true);
-        let (term, leader, members) = (consensus.term(), consensus.id(), self.machine.replication.members.clone());
-        let message = CatchUp { term, leader, ticket: session.ticket, point: consensus.point(index), members, step };
+        let (term, leader, members) =
+            (consensus.term(), consensus.id(), self.machine.replication.members.clone());
+        let message =
+            CatchUp { term, leader, ticket: session.ticket, point: consensus.point(index), members, step };
         ReplicaMessage::CatchUp(Box::new(message)).send(session.node, *id, turn);
     }
 
@@ -107,16 +144,25 @@ impl Replicator<'_> {
     }
 
     pub(super) fn take_receipt(&mut self, from: NodeId, receipt: Receipt, turn: &mut Turn<'_>) {
-        let (Group { consensus, leading, .. }, Receipt { ticket, replica, point, lacks }) = (&mut *self.group, receipt);
+        let (Group { consensus, leading, .. }, Receipt { ticket, replica, point, lacks }) =
+            (&mut *self.group, receipt);
         let is_leader = consensus.is_leader() && consensus.term() == leading.term;
-        let Some(session) = leading.catch_up.as_mut().filter(|own| is_leader && own.awaits_receipt && (own.node, own.ticket) == (from, ticket)) else { return };
+        let Some(session) = leading
+            .catch_up
+            .as_mut()
+            .filter(|own| is_leader && own.awaits_receipt && (own.node, own.ticket) == (from, ticket))
+        else {
+            return;
+        };
         // An earlier leader may have told the replica of a later commit than this one knows.
         if replica == 0 || !consensus.learn_commit(point) {
             return self.take_refusal(ticket, turn.clock.now);
         }
-        (session.replica, session.awaits_receipt, session.deadline) = (replica, false, turn.clock.now + (STEP_NANOS << DOUBLINGS_MAX));
+        (session.replica, session.awaits_receipt, session.deadline) =
+            (replica, false, turn.clock.now + (STEP_NANOS << DOUBLINGS_MAX));
         if let Some(lacks) = lacks {
-            _ = session.start.get_or_insert((lacks, point.index)); return;
+            _ = session.start.get_or_insert((lacks, point.index));
+            return;
         }
         consensus.acknowledge(replica, point.index);
         (leading.catch_up_failures, leading.needs_review) = (0, true);
@@ -134,17 +180,24 @@ impl Replicator<'_> {
         let (applied, now, leading) = (self.applied(), turn.clock.now, &mut self.group.leading);
         let Some(session) = leading.catch_up.as_deref_mut() else { return false };
         if session.deadline <= now || session.node_changes != turn.common.network.view.changes(session.node) {
-            leading.catch_up_failures = (leading.catch_up_failures + u32::from(session.deadline <= now)).min(DOUBLINGS_MAX);
+            leading.catch_up_failures =
+                (leading.catch_up_failures + u32::from(session.deadline <= now)).min(DOUBLINGS_MAX);
             self.end_catch_up();
             return false;
         }
-        let is_ready = |start: &([u64; 2], u64)| !session.awaits_receipt && applied >= start.1 && !turn.host.is_congested(session.node);
+        let is_ready = |start: &([u64; 2], u64)| {
+            !session.awaits_receipt && applied >= start.1 && !turn.host.is_congested(session.node)
+        };
         let Some((lacks, _)) = session.start.filter(is_ready) else { return false };
         if session.exporter.is_none() {
-            (session.exporter, session.unchecked) = (Some(Exporter::for_replica(self.machine, lacks)), 0..lacks[0]);
+            (session.exporter, session.unchecked) =
+                (Some(Exporter::for_replica(self.machine, lacks)), 0..lacks[0]);
         }
         let checked = session.unchecked.start;
-        if session.collect(self.machine, self.is_applying, self.log.entry_bytes_max, &mut turn.budget).is_pending() {
+        if session
+            .collect(self.machine, self.is_applying, self.log.entry_bytes_max, &mut turn.budget)
+            .is_pending()
+        {
             if session.unchecked.start > checked {
                 session.deadline = now + (STEP_NANOS << DOUBLINGS_MAX);
             }
@@ -157,8 +210,14 @@ impl Replicator<'_> {
         if is_last {
             let Machine { replication, config_text, handover, .. } = &*self.machine;
             let (targets, config) = (replication.targets.clone(), config_text.clone());
-            put_local(ClusterCommand::Assign(Assignment { revision: replication.revision, targets, config }), &mut commands);
-            put_local(Command::Handover(handover.held.iter().collect(), handover.examined.clone()), &mut commands);
+            put_local(
+                ClusterCommand::Assign(Assignment { revision: replication.revision, targets, config }),
+                &mut commands,
+            );
+            put_local(
+                Command::Handover(handover.held.iter().collect(), handover.examined.clone()),
+                &mut commands,
+            );
             leading.pin = Some(Pin { replica: session.replica, index: applied, until: now + PIN_NANOS });
         }
         let index = if is_last { applied } else { self.group.consensus.commit() };
@@ -180,11 +239,18 @@ impl Replicator<'_> {
             // Repeated attempts must not pile up in front of a stalled disk.
             CatchUpStep::Begin(..) => (&[][..], false, base.local_index <= self.machine.counters.index + 1),
             CatchUpStep::Commands { commands, is_last } => {
-                let follows = self.group.incoming.is_some_and(|own| (own.node, own.ticket.wrapping_add(1)) == (node, ticket));
+                let follows = self
+                    .group
+                    .incoming
+                    .is_some_and(|own| (own.node, own.ticket.wrapping_add(1)) == (node, ticket));
                 (&commands[..], is_last, follows && base.is_partial && command::are_valid(commands))
             }
         };
-        if !fits || term < self.group.consensus.term() || !members.is_valid() || self.is_full && !self.log.uses_reserve && trim.is_empty() {
+        if !fits
+            || term < self.group.consensus.term()
+            || !members.is_valid()
+            || self.is_full && !self.log.uses_reserve && trim.is_empty()
+        {
             return ReplicaMessage::Refusal(ticket).send(node, self.group.id, turn);
         }
         self.group.consensus.follow(term, leader);
@@ -192,16 +258,28 @@ impl Replicator<'_> {
         self.exchange(turn);
         if !has_point {
             point = if is_last { point } else { point.max(base.point) };
-            *self.group = Group::rebase(self.group.id, (base.replica, point, !is_last), members, commands.to_vec(), self.log);
+            *self.group = Group::rebase(
+                self.group.id,
+                (base.replica, point, !is_last),
+                members,
+                commands.to_vec(),
+                self.log,
+            );
         }
         self.group.incoming = Some(IncomingCatchUp { node, ticket, unconfirmed: Some(point) });
         self.group.wake(turn.clock.now);
     }
 
     pub fn send_receipt(&mut self, turn: &mut Turn<'_>) {
-        let (Group { id, base, incoming: Some(incoming), .. }, machine) = (&mut *self.group, &*self.machine) else { return };
+        let (Group { id, base, incoming: Some(incoming), .. }, machine) = (&mut *self.group, &*self.machine)
+        else {
+            return;
+        };
         let is_ready = !self.is_backlogged && !machine.replication.is_lossy;
-        if let Some(point) = incoming.unconfirmed.take_if(|point| is_ready && machine.counters.index >= base.to_local(point.index)) {
+        if let Some(point) = incoming
+            .unconfirmed
+            .take_if(|point| is_ready && machine.counters.index >= base.to_local(point.index))
+        {
             let lacks = base.is_partial.then(|| [machine.end(), machine.duplicates.end()]);
             let receipt = Receipt { ticket: incoming.ticket, replica: base.replica, point, lacks };
             ReplicaMessage::Receipt(receipt).send(incoming.node, *id, turn);

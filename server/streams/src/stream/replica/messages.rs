@@ -32,7 +32,8 @@ impl Replicator<'_> {
             ReplicaMessage::Raft(message) => self.step(from, message, turn),
             ReplicaMessage::Unable(replica, health) => self.note(replica, from, health, now),
             ReplicaMessage::Quiesce(last) => {
-                let agrees = consensus.term() == last.term && consensus.last() == last && consensus.leader().is_some();
+                let agrees =
+                    consensus.term() == last.term && consensus.last() == last && consensus.leader().is_some();
                 if agrees && self.group.health <= Health::Unfit && consensus.learn_commit(last) {
                     self.quiesce(turn);
                 }
@@ -42,7 +43,8 @@ impl Replicator<'_> {
             ReplicaMessage::Refusal(ticket) => self.take_refusal(ticket, now),
             ReplicaMessage::Chosen => self.group.is_chosen = true,
             ReplicaMessage::Stray(replica) => {
-                let is_needed = consensus.members.node_of(replica).is_some() || self.machine.replication.targets.contains(from);
+                let is_needed = consensus.members.node_of(replica).is_some()
+                    || self.machine.replication.targets.contains(from);
                 if self.is_serving && !is_needed && self.log.has_applied(self.group.leading.change) {
                     self.group.contacts.remove(&replica);
                     ReplicaMessage::Unneeded(replica, self.applied()).send(from, id, turn);
@@ -52,7 +54,12 @@ impl Replicator<'_> {
     }
 
     pub(super) fn note(&mut self, replica: ReplicaId, node: NodeId, health: Health, heard_at: u64) {
-        let contact = self.group.contacts.entry(replica).or_insert(Contact { node, health: Health::Fit, heard_at, is_copied: false });
+        let contact = self.group.contacts.entry(replica).or_insert(Contact {
+            node,
+            health: Health::Fit,
+            heard_at,
+            is_copied: false,
+        });
         contact.heard_at = heard_at;
         if std::mem::replace(&mut contact.health, health) != health {
             self.group.wake(heard_at);
@@ -78,7 +85,10 @@ impl Replicator<'_> {
         if message.is_append() && (group.base.is_partial || lacks_room) {
             return;
         }
-        if message.is_heartbeat() && message.term >= group.consensus.term() && message.commit.index > group.consensus.last().index {
+        if message.is_heartbeat()
+            && message.term >= group.consensus.term()
+            && message.commit.index > group.consensus.last().index
+        {
             let name = &self.machine.config.name;
             turn.host.log(true, format_args!("the replica of stream {name:?} has lost acknowledged entries"));
             (self.machine.replication.is_lossy, group.health) = (true, Health::Lossy);
@@ -99,7 +109,10 @@ impl Replicator<'_> {
             group.wake(turn.clock.now);
         }
         let leading = &mut group.leading;
-        if self.is_serving && leading.wanted_round > leading.round && group.consensus.confirmed_round == leading.round {
+        if self.is_serving
+            && leading.wanted_round > leading.round
+            && group.consensus.confirmed_round == leading.round
+        {
             leading.round += 1;
             group.consensus.confirm_leadership(leading.round);
             group.wake(turn.clock.now);
@@ -126,8 +139,10 @@ impl Replicator<'_> {
         let term = if self.group.is_leader() { self.group.consensus.term() } else { 0 };
         if term != self.group.leading.term {
             self.end_leading();
-            let (recent_commits, round) = ([self.group.consensus.last().index; 2], self.group.consensus.confirmed_round);
-            self.group.leading = Leading { term, recent_commits, round, needs_review: true, ..Leading::default() };
+            let (recent_commits, round) =
+                ([self.group.consensus.last().index; 2], self.group.consensus.confirmed_round);
+            self.group.leading =
+                Leading { term, recent_commits, round, needs_review: true, ..Leading::default() };
             self.group.is_chosen &= term > 0;
             turn.common.network.gauges.elections_won += u64::from(term > 0);
         }
@@ -141,14 +156,21 @@ impl Replicator<'_> {
     fn pump(&mut self, turn: &mut Turn<'_>) {
         let group = &mut *self.group;
         loop {
-            group.consensus.exchange(&mut (&mut *self.log, group.base), turn.clock.now, |members, message| {
-                let contact = group.contacts.get(&message.to);
-                let Some(node) = members.node_of(message.to).or(contact.map(|own| own.node)) else { return };
-                let is_futile = contact.is_some_and(|own| own.health >= Health::Partial);
-                if !(message.is_append() && (is_futile || turn.host.is_congested(node))) {
-                    ReplicaMessage::Raft(RaftMessage { health: group.health, ..message }).send(node, group.id, turn);
-                }
-            });
+            group.consensus.exchange(
+                &mut (&mut *self.log, group.base),
+                turn.clock.now,
+                |members, message| {
+                    let contact = group.contacts.get(&message.to);
+                    let Some(node) = members.node_of(message.to).or(contact.map(|own| own.node)) else {
+                        return;
+                    };
+                    let is_futile = contact.is_some_and(|own| own.health >= Health::Partial);
+                    if !(message.is_append() && (is_futile || turn.host.is_congested(node))) {
+                        ReplicaMessage::Raft(RaftMessage { health: group.health, ..message })
+                            .send(node, group.id, turn);
+                    }
+                },
+            );
             // A replica in memory is gone after a restart, and so cannot go back on its word.
             if self.machine.messages.chunks.is_durable || self.log.offered().is_none() {
                 return;

@@ -111,8 +111,10 @@ pub struct Group {
 impl Group {
     /// Continues from a machine whose local entries are all applied.
     pub fn resume(id: GroupId, base: Base, machine: &Machine, log: &Log) -> Group {
-        let (stored, index) = (log.replica(Mark::default()).unwrap_or_default(), base.to_raft(machine.counters.index));
-        let applied = if index == base.point.index { base.point } else { Point { term: stored.applied_term, index } };
+        let (stored, index) =
+            (log.replica(Mark::default()).unwrap_or_default(), base.to_raft(machine.counters.index));
+        let applied =
+            if index == base.point.index { base.point } else { Point { term: stored.applied_term, index } };
         let state = HardState { commit: base.to_raft(stored.hard_state.commit), ..stored.hard_state };
         let entries = stored.tail.iter().map(|(term, commands)| (*term, &commands[..]));
         let members = machine.replication.members.clone();
@@ -120,18 +122,42 @@ impl Group {
     }
 
     /// Logs `commands` and a new base in a local entry, and starts Raft from that base.
-    pub fn rebase(id: GroupId, (replica, point, is_partial): (ReplicaId, Point, bool), members: Members, mut commands: Vec<u8>, log: &mut Log) -> Group {
+    pub fn rebase(
+        id: GroupId,
+        (replica, point, is_partial): (ReplicaId, Point, bool),
+        members: Members,
+        mut commands: Vec<u8>,
+        log: &mut Log,
+    ) -> Group {
         let base = Base { replica, point, local_index: log.next_local_index(), is_partial };
         put_local(ClusterCommand::Rebase(base, members.clone()), &mut commands);
         log.put_local(commands);
         let state = HardState { commit: point.index, ..log.hard_state() };
-        Group::new(id, base, Consensus::new((replica, id == METADATA), members, state, point, std::iter::empty()))
+        Group::new(
+            id,
+            base,
+            Consensus::new((replica, id == METADATA), members, state, point, std::iter::empty()),
+        )
     }
 
     fn new(id: GroupId, base: Base, consensus: Consensus) -> Group {
         Group {
-            id, base, consensus, health: if base.is_partial { Health::Partial } else { Health::Fit }, contacts: BTreeMap::new(), leading: Leading::default(),
-            incoming: None, tick_at: 0, ticks: 0, idle_ticks: 0, woke_at: 0, abstains_until: 0, quiesced: None, is_chosen: false, ahead: None, is_dismissed: false,
+            id,
+            base,
+            consensus,
+            health: if base.is_partial { Health::Partial } else { Health::Fit },
+            contacts: BTreeMap::new(),
+            leading: Leading::default(),
+            incoming: None,
+            tick_at: 0,
+            ticks: 0,
+            idle_ticks: 0,
+            woke_at: 0,
+            abstains_until: 0,
+            quiesced: None,
+            is_chosen: false,
+            ahead: None,
+            is_dismissed: false,
         }
     }
 
@@ -140,13 +166,19 @@ impl Group {
     }
 
     pub fn health_of(&self, replica: ReplicaId) -> Health {
-        if replica == self.base.replica { self.health } else { self.contacts.get(&replica).map_or(Health::Fit, |own| own.health) }
+        if replica == self.base.replica {
+            self.health
+        } else {
+            self.contacts.get(&replica).map_or(Health::Fit, |own| own.health)
+        }
     }
 
     /// On the leader: whether enough followers take messages to commit them.
     pub fn has_room(&self) -> bool {
-        let takes = |own| own == self.base.replica || !matches!(self.health_of(own), Health::Full | Health::Partial);
-        self.contacts.values().all(|own| own.health != Health::Full) || self.consensus.members.has_quorum(takes)
+        let takes =
+            |own| own == self.base.replica || !matches!(self.health_of(own), Health::Full | Health::Partial);
+        self.contacts.values().all(|own| own.health != Health::Full)
+            || self.consensus.members.has_quorum(takes)
     }
 
     pub fn is_reachable(&self, replica: ReplicaId, view: &View) -> bool {
@@ -156,21 +188,27 @@ impl Group {
     /// On the leader: whether a member keeps up with the log.
     pub fn is_current(&self, replica: ReplicaId, view: &View) -> bool {
         replica == self.base.replica
-            || self.is_reachable(replica, view) && self.health_of(replica) <= Health::Damaged
+            || self.is_reachable(replica, view)
+                && self.health_of(replica) <= Health::Damaged
                 && self.consensus.matched(replica) >= self.leading.recent_commits[0]
     }
 
     /// The replica of a node that is a member or is about to be one.
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
-        let copied = self.contacts.iter().filter(|(_, own)| own.is_copied).map(|(&replica, own)| (replica, own.node));
+        let copied =
+            self.contacts.iter().filter(|(_, own)| own.is_copied).map(|(&replica, own)| (replica, own.node));
         let mut all = self.consensus.members.all().chain(copied);
-        all.find(|&(replica, own)| own == node && self.health_of(replica) != Health::Missing).map(|member| member.0)
+        all.find(|&(replica, own)| own == node && self.health_of(replica) != Health::Missing)
+            .map(|member| member.0)
     }
 
     /// On the leader: whether a node has a current replica whose vote counts.
     pub fn has_current_voter(&self, node: NodeId, view: &View) -> bool {
         let members = &self.consensus.members;
-        let votes = |replica| members.voters.contains_key(&replica) && (!members.is_joint() || members.outgoing.contains_key(&replica));
+        let votes = |replica| {
+            members.voters.contains_key(&replica)
+                && (!members.is_joint() || members.outgoing.contains_key(&replica))
+        };
         self.replica_on(node).is_some_and(|replica| votes(replica) && self.is_current(replica, view))
     }
 

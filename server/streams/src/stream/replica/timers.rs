@@ -21,7 +21,8 @@ impl Replicator<'_> {
     /// Returns when the next tick is due.
     pub fn run_timers(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         let (now, tick) = (turn.clock.now, turn.common.network.tick_nanos());
-        let is_stirred = self.group.quiesced.is_some_and(|summary| summary != self.summary(&turn.common.network.view));
+        let is_stirred =
+            self.group.quiesced.is_some_and(|summary| summary != self.summary(&turn.common.network.view));
         if is_stirred || self.group.tick_at == 0 {
             if is_stirred && !self.group.is_leader() {
                 self.group.consensus.suspect_leader();
@@ -32,7 +33,8 @@ impl Replicator<'_> {
         }
         if self.group.quiesced.is_none() && self.group.tick_at <= now {
             let (group, view) = (&mut *self.group, &turn.common.network.view);
-            let has_chance = group.consensus.leader().is_some() || group.consensus.members.has_quorum(|own| group.is_reachable(own, view));
+            let has_chance = group.consensus.leader().is_some()
+                || group.consensus.members.has_quorum(|own| group.is_reachable(own, view));
             let slowdown = if has_chance && group.health < Health::Lossy { 1 } else { SLOW_TICKS };
             group.tick_at = now + tick * slowdown;
             self.tick(turn);
@@ -44,14 +46,23 @@ impl Replicator<'_> {
         let is_eligible = self.has_applied_base() && !self.group.base.is_partial && !turn.common.is_leaving;
         let (group, now) = (&mut *self.group, turn.clock.now);
         turn.budget.charge(16);
-        (group.ticks, group.idle_ticks, group.leading.needs_review) = (group.ticks + 1, group.idle_ticks + 1, true);
+        (group.ticks, group.idle_ticks, group.leading.needs_review) =
+            (group.ticks + 1, group.idle_ticks + 1, true);
         if group.ticks % SLOW_TICKS == 0 {
             let members = &group.consensus.members;
-            group.contacts.retain(|&replica, own| members.node_of(replica).is_some() || now < own.heard_at + CONTACT_NANOS);
+            group.contacts.retain(|&replica, own| {
+                members.node_of(replica).is_some() || now < own.heard_at + CONTACT_NANOS
+            });
             // Messages that full followers drop would block every deletion. Their leader overwrites them.
             let commit = group.consensus.commit();
-            let is_stuck = commit < group.consensus.last().index && group.leading.recent_commits == [commit; 2];
-            if group.is_leader() && group.id != METADATA && is_stuck && self.log.has_sealed_messages() && !group.has_room() {
+            let is_stuck =
+                commit < group.consensus.last().index && group.leading.recent_commits == [commit; 2];
+            if group.is_leader()
+                && group.id != METADATA
+                && is_stuck
+                && self.log.has_sealed_messages()
+                && !group.has_room()
+            {
                 group.consensus.follow(group.consensus.term(), 0);
                 group.abstains_until = group.ticks + 8 * SLOW_TICKS;
             }
@@ -71,7 +82,9 @@ impl Replicator<'_> {
             }
             self.quiesce(turn);
         } else if self.group.health < Health::Lossy {
-            self.group.consensus.tick(is_eligible && self.group.ticks >= self.group.abstains_until, turn.random());
+            self.group
+                .consensus
+                .tick(is_eligible && self.group.ticks >= self.group.abstains_until, turn.random());
         }
     }
 
@@ -79,15 +92,25 @@ impl Replicator<'_> {
         let (group, leading, members) = (&*self.group, &self.group.leading, &self.group.consensus.members);
         let has_all = |replica| {
             let is_heard = group.contacts.get(&replica).is_some_and(|own| own.heard_at >= group.woke_at);
-            (is_heard || replica == group.base.replica) && group.health_of(replica) <= Health::Unfit
+            (is_heard || replica == group.base.replica)
+                && group.health_of(replica) <= Health::Unfit
                 && group.consensus.matched(replica) == group.consensus.last().index
         };
-        self.is_serving && group.idle_ticks >= IDLE_TICKS && self.log.is_empty()
-            && leading.catch_up.is_none() && leading.successor.is_none() && leading.wanted_round <= group.consensus.confirmed_round
+        self.is_serving
+            && group.idle_ticks >= IDLE_TICKS
+            && self.log.is_empty()
+            && leading.catch_up.is_none()
+            && leading.successor.is_none()
+            && leading.wanted_round <= group.consensus.confirmed_round
             && !members.is_joint()
             && members.has_quorum(|replica| group.is_reachable(replica, view))
             && members.all().all(|(replica, node)| has_all(replica) || !view.is_reachable(node))
-            && self.machine.replication.targets.all().all(|node| group.replica_on(node).is_some() || !view.is_reachable(node))
+            && self
+                .machine
+                .replication
+                .targets
+                .all()
+                .all(|node| group.replica_on(node).is_some() || !view.is_reachable(node))
     }
 
     pub(super) fn quiesce(&mut self, turn: &mut Turn<'_>) {
@@ -105,24 +128,37 @@ impl Replicator<'_> {
     fn summary(&self, view: &View) -> u64 {
         let (consensus, targets) = (&self.group.consensus, &self.machine.replication.targets);
         if !consensus.is_leader() {
-            return consensus.leader().and_then(|leader| consensus.members.node_of(leader)).map_or(0, |node| view.changes(node));
+            return consensus
+                .leader()
+                .and_then(|leader| consensus.members.node_of(leader))
+                .map_or(0, |node| view.changes(node));
         }
-        let preferred = targets.voters.first().filter(|&&node| Some(node) != consensus.members.node_of(consensus.id()));
+        let preferred =
+            targets.voters.first().filter(|&&node| Some(node) != consensus.members.node_of(consensus.id()));
         let may_return = preferred.and_then(|node| view.nodes.get(node)).is_some_and(|node| node.is_stable);
         let nodes = consensus.members.all().map(|member| member.1).chain(targets.all());
-        nodes.map(|node| view.changes(node) << 16 | u64::from(view.is_down(node)) << 1).sum::<u64>() + u64::from(may_return)
+        nodes.map(|node| view.changes(node) << 16 | u64::from(view.is_down(node)) << 1).sum::<u64>()
+            + u64::from(may_return)
     }
 
     pub fn compact(&mut self, turn: &Turn<'_>) {
         let (applied, group, common) = (self.applied(), &mut *self.group, &*turn.common);
         let (consensus, leading) = (&mut group.consensus, &mut group.leading);
-        let room = (common.settings.memory_bytes_max / 16 + consensus.tail_bytes()).saturating_sub(common.network.tail_bytes);
+        let room = (common.settings.memory_bytes_max / 16 + consensus.tail_bytes())
+            .saturating_sub(common.network.tail_bytes);
         let (unneeded, bytes_max) = match (group.quiesced, consensus.is_leader()) {
             (Some(_), _) => (u64::MAX, 0),
-            (None, true) => (consensus.members.all().map(|own| consensus.matched(own.0)).min().unwrap_or(0), room.min(LEADER_TAIL_BYTES)),
+            (None, true) => (
+                consensus.members.all().map(|own| consensus.matched(own.0)).min().unwrap_or(0),
+                room.min(LEADER_TAIL_BYTES),
+            ),
             (None, false) => (0, room.min(FOLLOWER_TAIL_BYTES)),
         };
-        leading.pin.take_if(|pin| consensus.matched(pin.replica) >= applied || pin.until <= turn.clock.now || group.quiesced.is_some());
+        leading.pin.take_if(|pin| {
+            consensus.matched(pin.replica) >= applied
+                || pin.until <= turn.clock.now
+                || group.quiesced.is_some()
+        });
         let pinned = leading.pin.map_or(u64::MAX, |pin| pin.index.max(consensus.matched(pin.replica)));
         consensus.compact(unneeded, pinned, bytes_max);
         leading.throttles = leading.pin.is_some() && consensus.tail_bytes() > bytes_max;
