@@ -69,7 +69,7 @@ impl Streams {
     pub fn receive(&mut self, from: NodeId, frame: &[u8], host: &mut dyn Host, clock: Clock) -> usize {
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| match open_frame(frame) {
             Some((cluster, items)) if turn.common.network.is_enabled => {
-                engine.take_items(from, cluster, items, turn)
+                engine.take_items(from, cluster, items, turn);
             }
             _ => turn.common.network.gauges.invalid_frames += 1,
         })

@@ -29,10 +29,10 @@ impl Engine {
         match note {
             Note::Cluster(note) => self.hear_cluster_note(note, turn),
             Note::Call(id, call, is_new) if is_clustered && call.verb.is_change() => {
-                self.begin_change(id, call, is_new, turn)
+                self.begin_change(id, call, is_new, turn);
             }
             Note::Call(id, call, _) if is_clustered => {
-                self.route(self.cluster.group_of(id), Request::Call(Box::new(call), 0), turn)
+                self.route(self.cluster.group_of(id), Request::Call(Box::new(call), 0), turn);
             }
             Note::Call(id, call, is_new) => self.call(id, call, is_new, turn),
             Note::Settled(call, listing, result) => self.settle(call, listing, result, turn),
@@ -45,7 +45,7 @@ impl Engine {
             Note::Fetch(fetch) => {
                 match self.directory.get(&fetch.account, &fetch.origin).map(|origin| origin.id) {
                     Some(id) if is_clustered => {
-                        self.route(self.cluster.group_of(id), Request::Fetch(Box::new(fetch)), turn)
+                        self.route(self.cluster.group_of(id), Request::Fetch(Box::new(fetch)), turn);
                     }
                     Some(id) if id.shard(turn.common.shards) != turn.common.shard => {
                         Note::Fetch(fetch).send(id.shard(turn.common.shards), turn);
@@ -57,7 +57,7 @@ impl Engine {
                 }
             }
             Note::Fetched(key, ticket, fetched) if is_clustered => {
-                self.route(key.number, Request::Fetched(ticket, fetched), turn)
+                self.route(key.number, Request::Fetched(ticket, fetched), turn);
             }
             Note::Fetched(id, ticket, fetched) => self.take_fetched(id, ticket, fetched, turn),
         }

@@ -45,7 +45,7 @@ impl Machine {
                 }
             }
             ClusterCommand::CatchUp(records) => {
-                self.replication.is_lossy |= ready!(self.catch_up(records, budget)).is_err()
+                self.replication.is_lossy |= ready!(self.catch_up(records, budget)).is_err();
             }
         }
         Poll::Ready(())

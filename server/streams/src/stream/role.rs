@@ -107,7 +107,7 @@ impl Stream {
                 ReplicaMessage::Unable(message.to, Health::Missing).send(from, self.key.number, turn);
             }
             (None, ReplicaMessage::CatchUp(step)) => {
-                ReplicaMessage::Refusal(step.ticket).send(from, self.key.number, turn)
+                ReplicaMessage::Refusal(step.ticket).send(from, self.key.number, turn);
             }
             (None, _) => {}
         }

@@ -47,9 +47,9 @@ impl Engine {
             _ => self.directory.get(&call.account, &call.stream).is_some(),
         };
         if is_local {
-            self.catalogue.take(call, turn)
+            self.catalogue.take(call, turn);
         } else {
-            self.route(METADATA, Request::Call(Box::new(call), 0), turn)
+            self.route(METADATA, Request::Call(Box::new(call), 0), turn);
         }
     }
 
@@ -58,11 +58,11 @@ impl Engine {
         match (request, self.has_controller(turn)) {
             (Request::Call(call, _), false) => turn.answer(call.address(), &call.kind, Err(NO_LEADER)),
             (Request::Call(call, _), true) if matches!(call.verb, Verb::Operate | Verb::RemovePeer) => {
-                self.operate(*call, turn)
+                self.operate(*call, turn);
             }
             (Request::Call(call, _), true) => self.catalogue.take(*call, turn),
             (Request::Adopt(group, node, record), true) if group > METADATA => {
-                self.adopt(group, node, *record, turn)
+                self.adopt(group, node, *record, turn);
             }
             (Request::Prepared { group, leader, ticket, result }, true) => {
                 let changes = &mut self.controller().changes;
@@ -140,7 +140,7 @@ impl Engine {
         match change.stage {
             Stage::Placing => match self.place_new(&change, turn) {
                 Ok(()) => {
-                    (change.stage, change.deadline) = (Stage::Preparing(0), turn.clock.now + CREATING_NANOS)
+                    (change.stage, change.deadline) = (Stage::Preparing(0), turn.clock.now + CREATING_NANOS);
                 }
                 Err(error) if is_late => return self.fail(&change, error, turn),
                 Err(_) => {}
@@ -285,7 +285,7 @@ impl Engine {
     pub(super) fn abandon(&mut self, change: Change, turn: &mut Turn<'_>) {
         match change.stage {
             Stage::Publishing(sequence) if sequence <= self.cluster.metadata.applied => {
-                self.finish(change, turn)
+                self.finish(change, turn);
             }
             Stage::Publishing(_) => self.release(&change.call),
             Stage::Placing | Stage::Preparing(_) => {

@@ -22,7 +22,7 @@ impl Engine {
                 (OUTPUT, _) => is_valid &= send_output(&item[ITEM_HEAD_BYTES..], turn).is_some(),
                 (..METADATA, _) => is_valid = false,
                 (_, shard) if shard != turn.common.shard => {
-                    elsewhere.entry(shard).or_default().extend_from_slice(item)
+                    elsewhere.entry(shard).or_default().extend_from_slice(item);
                 }
                 _ => match postcard::from_bytes(&item[ITEM_HEAD_BYTES..]) {
                     Ok(message) => self.take_message((from, cluster), group, message, turn),
@@ -55,11 +55,11 @@ impl Engine {
             Message::Beat(beat) => self.hear_beat(from, cluster, *beat, turn),
             _ if cluster != own && !invites && !lacks_metadata => {}
             Message::Gossip(packet) => {
-                self.cluster.nodes.detector.iter_mut().for_each(|own| own.receive(packet, turn))
+                self.cluster.nodes.detector.iter_mut().for_each(|own| own.receive(packet, turn));
             }
             Message::Usage(accounts) => _ = self.cluster.nodes.usage.insert(from, accounts),
             Message::Survey(survey) if survey.origin == turn.common.network.node => {
-                self.answer_survey(*survey, turn)
+                self.answer_survey(*survey, turn);
             }
             Message::Survey(survey) => Note::Survey(*survey).send_round(turn),
             Message::Balance => Note::Cluster(ClusterNote::Balance).send_round(turn),
@@ -81,7 +81,7 @@ impl Engine {
             ClusterNote::Recover(group, call) => return self.recover(group, &call, turn),
             ClusterNote::Conflict(group, why) => return self.report_conflict(group, &why, turn),
             ClusterNote::Record(group, ref record, ref listing) => {
-                self.take_record(group, record, listing.as_deref(), turn)
+                self.take_record(group, record, listing.as_deref(), turn);
             }
             ClusterNote::Applied(sequence) => self.take_applied(sequence, turn),
             ClusterNote::Usage(ref accounts) => self.usage.on_other_nodes.clone_from(accounts),

@@ -82,7 +82,7 @@ impl Engine {
                 let before = metadata.streams.insert(group, record.clone());
                 for (record, sign) in before.iter().map(|before| (before, -1)).chain([(&record, 1)]) {
                     record.assignment.targets.all().for_each(|node| {
-                        metadata.assigned.entry(node).or_default().count(node, record, sign)
+                        metadata.assigned.entry(node).or_default().count(node, record, sign);
                     });
                 }
                 metadata.tombstones.extend((record.phase == Phase::Deleted).then_some((sequence, group)));

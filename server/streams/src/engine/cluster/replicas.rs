@@ -124,10 +124,10 @@ impl Engine {
             Ok(id) => {
                 _ = self.rouse(id, |stream| {
                     stream.log.propose(turn.clock.unix, &Command::Create(birth, config), Waiter::Nobody)
-                })
+                });
             }
             Err(error) => {
-                Request::Prepared { group, leader, ticket: 0, result: Err(error) }.submit(METADATA, turn)
+                Request::Prepared { group, leader, ticket: 0, result: Err(error) }.submit(METADATA, turn);
             }
         }
     }

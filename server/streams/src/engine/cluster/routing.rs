@@ -75,10 +75,10 @@ impl Engine {
                 return self.refuse(group, request, TOO_MANY, turn);
             }
             (Request::Direct(incoming), _) if bytes > WINDOW_BYTES => {
-                turn.slow_down(incoming.asker, incoming.bytes())
+                turn.slow_down(incoming.asker, incoming.bytes());
             }
             (Request::Call(call, _), _) if bytes > WINDOW_BYTES => {
-                turn.slow_down(call.reply.asker, call.bytes())
+                turn.slow_down(call.reply.asker, call.bytes());
             }
             _ => {}
         }
@@ -230,7 +230,7 @@ impl Engine {
             Request::Call(call, 0) => self.call(id, *call, false, turn),
             Request::Call(call, revision) => {
                 self.rouse(id, |stream| {
-                    stream.clustered().early_calls.push((*call, revision, turn.clock.now + REVISION_NANOS))
+                    stream.clustered().early_calls.push((*call, revision, turn.clock.now + REVISION_NANOS));
                 });
             }
             Request::Fetch(fetch) => _ = self.rouse(id, |stream| stream.copies.admit(*fetch, turn)),
@@ -269,13 +269,13 @@ impl Engine {
         let (own, id) = (self.tenure(group), self.cluster.home(group));
         match (message, own) {
             (Message::Request(tenure, request), _) if own == Some(tenure) => {
-                self.accept_remote(node, group, request, turn)
+                self.accept_remote(node, group, request, turn);
             }
             (Message::Request(tenure, request), _) => {
-                _ = Message::Returned(tenure, request).send(node, group, turn)
+                _ = Message::Returned(tenure, request).send(node, group, turn);
             }
             (Message::Probe { tenure, bytes }, _) => {
-                _ = self.cluster.probes.insert((group, node), (tenure, bytes))
+                _ = self.cluster.probes.insert((group, node), (tenure, bytes));
             }
             (Message::Locate, None) => self.hurry_election(group, turn),
             (Message::Locate, Some(tenure)) => {
