@@ -1,0 +1,6 @@
+//! All tests of the crate, in one executable.
+
+mod envelopes;
+mod fuzz;
+mod support;
+mod types;
