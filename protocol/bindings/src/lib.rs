@@ -1,0 +1,1 @@
+//! What the C library and the Python package share.
