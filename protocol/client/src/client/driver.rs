@@ -1,0 +1,179 @@
+//! Does a client's I/O and background work, on whichever thread calls it.
+
+use super::handle::Client;
+use super::shared::{Shared, State, Task, lock};
+use super::wait::Wait;
+use crate::error::{Error, Result};
+use crate::io::{self, Bell, Link, local_error};
+use crate::options::{ConnectOptions, after};
+use rustix::event::epoll::{self, EventData, EventFlags};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
+
+/// The I/O of a [`Client`], for an event loop of your own. Call [`drive`](Self::drive) when the descriptor is
+/// readable or the returned time has passed. The descriptor stays the same across reconnects. Dropping the
+/// driver closes the client at once.
+pub struct Driver {
+    pub(super) shared: Arc<Shared>,
+    epoll: Arc<OwnedFd>,
+    tasks: Mutex<Vec<(Task, Arc<TaskWaker>)>>,
+    /// Kept for the next `block_on`.
+    sleepers: Mutex<Vec<Arc<Sleeper>>>,
+}
+
+impl ConnectOptions {
+    /// Creates a client that makes progress only through its driver. See [`Client::connected`].
+    pub fn open(self, addresses: impl AsRef<str>) -> Result<(Client, Driver)> {
+        if self.loan_slots.0 > 0 {
+            return Err(Error::Invalid("loan_slots needs a Connection; a Client copies payloads".into()));
+        }
+        let request_timeout = self.request_timeout;
+        let (link, bell) = (Link::new(addresses.as_ref(), self)?, Bell::new().map_err(local_error)?);
+        let epoll = link.epoll.clone();
+        epoll::add(&epoll, &bell, EventData::new_u64(0), EventFlags::IN).map_err(local_error)?;
+        let shared = Arc::new(Shared::new(link, bell));
+        shared.with(State::notify);
+        let client = Client::new(shared.clone(), request_timeout);
+        Ok((client, Driver { shared, epoll, tasks: Mutex::default(), sleepers: Mutex::default() }))
+    }
+
+    /// Connects, and runs the client's I/O on a new thread. Use the client with [`Wait`] or any executor.
+    pub fn connect_blocking(self, addresses: impl AsRef<str>) -> Result<Client> {
+        let (client, driver) = self.open(addresses)?;
+        let run = move || {
+            while let Some(time) = driver.drive() {
+                io::sleep([driver.as_fd()], time);
+            }
+        };
+        std::thread::Builder::new().name("ringbolt-client".into()).spawn(run).map_err(local_error)?;
+        client.connected().wait()?;
+        Ok(client)
+    }
+}
+
+impl Driver {
+    /// Does a bounded amount of work without blocking, and wakes the futures that can continue. Returns the
+    /// time until the next call, which may be zero, or `None` once the client is closed.
+    pub fn drive(&self) -> Option<Duration> {
+        let (time, spawned) = self.shared.with(|state| (state.turn(), std::mem::take(&mut state.spawned)));
+        let waker = || Arc::new(TaskWaker { shared: Arc::downgrade(&self.shared), is_woken: true.into() });
+        let mut tasks = lock(&self.tasks);
+        tasks.extend(spawned.into_iter().map(|task| (task, waker())));
+        tasks.retain_mut(|(task, waker)| {
+            !waker.is_woken.swap(false, SeqCst)
+                || task.as_mut().poll(&mut Context::from_waker(&waker.clone().into())).is_pending()
+        });
+        time
+    }
+
+    /// Drives the client until the future finishes, or returns `None` after the timeout. Several threads may
+    /// call this at once. A future that is ready at once, such as most publishes, causes no I/O.
+    pub fn block_on<F: Future>(&self, future: F, timeout: Option<Duration>) -> Option<F::Output> {
+        let sleeper = lock(&self.sleepers).pop().unwrap_or_else(|| {
+            Arc::new(Sleeper { bell: Bell::new().ok(), is_woken: false.into(), is_asleep: false.into() })
+        });
+        let (mut future, waker) = (pin!(future), Waker::from(sleeper.clone()));
+        let mut context = Context::from_waker(&waker);
+        let output = match future.as_mut().poll(&mut context) {
+            Poll::Ready(output) => Some(output),
+            Poll::Pending => {
+                let output = self.run(future, &mut context, &sleeper, timeout.unwrap_or(Duration::MAX));
+                // Whoever else drives does not know the timers that these turns have set.
+                self.shared.with(State::notify);
+                output
+            }
+        };
+        lock(&self.sleepers).push(sleeper);
+        output
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.shared.with(|state| state.link.session.is_closed())
+    }
+
+    fn run<F: Future>(
+        &self,
+        mut future: Pin<&mut F>,
+        context: &mut Context<'_>,
+        sleeper: &Sleeper,
+        timeout: Duration,
+    ) -> Option<F::Output> {
+        let deadline = after(Instant::now(), timeout);
+        loop {
+            let time = self.drive().unwrap_or(Duration::MAX);
+            if sleeper.is_woken.swap(false, SeqCst)
+                && let Poll::Ready(output) = future.as_mut().poll(context)
+            {
+                return Some(output);
+            }
+            sleeper.sleep(self.as_fd(), time.min(deadline.checked_duration_since(Instant::now())?));
+        }
+    }
+}
+
+impl AsFd for Driver {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.epoll.as_fd()
+    }
+}
+
+impl AsRawFd for Driver {
+    fn as_raw_fd(&self) -> RawFd {
+        self.epoll.as_raw_fd()
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.shared.with(|state| state.link.abort());
+        self.drive();
+    }
+}
+
+struct TaskWaker {
+    shared: Weak<Shared>,
+    is_woken: AtomicBool,
+}
+
+impl Wake for TaskWaker {
+    fn wake(self: Arc<Self>) {
+        self.is_woken.store(true, SeqCst);
+        if let Some(shared) = self.shared.upgrade() {
+            shared.with(State::notify);
+        }
+    }
+}
+
+/// Wakes a thread in `block_on` when another thread has read its input.
+struct Sleeper {
+    /// Without a free descriptor, the thread polls instead.
+    bell: Option<Bell>,
+    is_woken: AtomicBool,
+    is_asleep: AtomicBool,
+}
+
+impl Sleeper {
+    fn sleep(&self, driver: BorrowedFd<'_>, time: Duration) {
+        self.is_asleep.store(true, SeqCst);
+        match &self.bell {
+            _ if time.is_zero() || self.is_woken.load(SeqCst) => {}
+            Some(bell) => {
+                io::sleep([driver, bell.as_fd()], time);
+                bell.clear();
+            }
+            None => io::sleep([driver], time.min(Duration::from_millis(1))),
+        }
+        self.is_asleep.store(false, SeqCst);
+    }
+}
+
+impl Wake for Sleeper {
+    fn wake(self: Arc<Self>) {
+        self.is_woken.store(true, SeqCst);
+        self.bell.iter().filter(|_| self.is_asleep.load(SeqCst)).for_each(Bell::ring);
+    }
+}

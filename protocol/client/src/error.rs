@@ -1,0 +1,81 @@
+//! The error type of all operations.
+
+use ringbolt_protocol::native::control::RefusalCode;
+use std::fmt;
+
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Error {
+    /// An argument or option is invalid. Nothing was sent.
+    Invalid(String),
+    /// No server could be reached.
+    Connect(String),
+    /// The server rejected the credentials.
+    Unauthorized(String),
+    /// An established connection ended.
+    Disconnected(String),
+    /// The server sent something that this client cannot read.
+    Protocol(String),
+    /// The client or the subscription has ended.
+    Closed,
+    /// No answer came in time. The operation may still take effect.
+    TimedOut,
+    /// No subscriber matched the request.
+    NoResponders,
+    /// The send buffer is full. The message was not queued.
+    BufferFull,
+    /// The server did not carry out the operation.
+    Refused { code: RefusalCode, message: String },
+    /// The operation may or may not have taken effect.
+    Uncertain(String),
+    /// The receive buffer overflowed, and this many messages are missing. The subscription continues.
+    SlowConsumer { dropped: u64 },
+    /// An error from streams or the registry: an HTTP-like code, and JetStream's `err_code` or 0.
+    Api { code: u16, error_code: u32, description: String },
+}
+
+impl Error {
+    /// Whether a reconnect or a leader election can cause this error, so that a retry may succeed.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Error::TimedOut | Error::Uncertain(_) | Error::Disconnected(_) | Error::BufferFull)
+            || self.is_unavailable()
+    }
+
+    /// Whether the error is transient and the operation certainly had no effect.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        const NO_LEADER: u32 = 10008;
+        matches!(
+            self,
+            Error::NoResponders
+                | Error::Refused { code: RefusalCode::ShuttingDown, .. }
+                | Error::Api { code: 503, error_code: 0 | NO_LEADER, .. }
+        )
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Invalid(reason) => out.write_str(reason),
+            Error::Connect(reason) => write!(out, "cannot connect to {reason}"),
+            Error::Unauthorized(reason) => write!(out, "not authorized: {reason}"),
+            Error::Disconnected(reason) => write!(out, "disconnected: {reason}"),
+            Error::Protocol(reason) => write!(out, "protocol error: {reason}"),
+            Error::Closed => out.write_str("the client or subscription is closed"),
+            Error::TimedOut => out.write_str("timed out"),
+            Error::NoResponders => out.write_str("no responders"),
+            Error::BufferFull => out.write_str("the send buffer is full"),
+            Error::Refused { message, .. } => write!(out, "refused: {message}"),
+            Error::Uncertain(reason) => write!(out, "the outcome is uncertain: {reason}"),
+            Error::SlowConsumer { dropped } => {
+                write!(out, "{dropped} messages were dropped because the receive buffer was full")
+            }
+            Error::Api { code, error_code: 0, description } => write!(out, "{description} (status {code})"),
+            Error::Api { error_code, description, .. } => write!(out, "{description} (error {error_code})"),
+        }
+    }
+}
+
+impl std::error::Error for Error {}

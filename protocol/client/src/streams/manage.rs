@@ -1,0 +1,147 @@
+//! Publishing with acknowledgement, and managing streams.
+
+use super::stored::StoredMessage;
+use super::types::{ConsumerInfo, PublishAck, StreamConfig, StreamInfo};
+use crate::api::{Retry, parse_reply, to_json, token};
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::message::Publish;
+use ringbolt_protocol::headers;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+const NO_MESSAGE: u32 = 10037;
+
+/// The streams of the client's account. Operations wait for a reconnect or an election for up to the
+/// request timeout, and are repeated only where that is safe.
+#[derive(Clone, Debug)]
+pub struct Streams {
+    pub(crate) client: Client,
+}
+
+impl Client {
+    pub fn streams(&self) -> Streams {
+        Streams { client: self.clone() }
+    }
+}
+
+impl Streams {
+    /// Returns once a stream has stored the message. [`Error::NoResponders`] means that none has the subject.
+    pub async fn publish(&self, subject: impl AsRef<str>, payload: impl AsRef<[u8]>) -> Result<PublishAck> {
+        self.send(Publish::new(subject.as_ref(), payload.as_ref())).await
+    }
+
+    /// Like `publish`, with options. A message with a `Nats-Msg-Id` header is sent again if its outcome is
+    /// uncertain, and the stream discards the duplicate.
+    pub async fn send(&self, publish: Publish<'_>) -> Result<PublishAck> {
+        let has_id = headers::find(publish.headers, headers::MESSAGE_ID).is_some_and(|id| !id.is_empty());
+        self.client.call(publish, if has_id { Retry::Always } else { Retry::IfUnapplied }, parse_reply).await
+    }
+
+    /// Also succeeds if the stream exists with the same configuration.
+    pub async fn create_stream(&self, config: &StreamConfig) -> Result<StreamInfo> {
+        self.idempotent(&format!("STREAM.CREATE.{}", token("stream", &config.name)?), config).await
+    }
+
+    pub async fn update_stream(&self, config: &StreamConfig) -> Result<StreamInfo> {
+        self.idempotent(&format!("STREAM.UPDATE.{}", token("stream", &config.name)?), config).await
+    }
+
+    pub async fn stream_info(&self, stream: &str) -> Result<StreamInfo> {
+        self.idempotent(&format!("STREAM.INFO.{}", token("stream", stream)?), &()).await
+    }
+
+    pub async fn list_streams(&self) -> Result<Vec<StreamInfo>> {
+        self.list("STREAM.LIST").await
+    }
+
+    pub async fn delete_stream(&self, stream: &str) -> Result<()> {
+        self.api::<IgnoredAny>(&format!("STREAM.DELETE.{}", token("stream", stream)?), &()).await.map(drop)
+    }
+
+    /// Removes all messages, or those that match a pattern, and returns their count.
+    pub async fn purge_stream(&self, stream: &str, filter: Option<&str>) -> Result<u64> {
+        if filter == Some("") {
+            return Err(Error::Invalid("the filter is empty; omit it to purge the whole stream".into()));
+        }
+        let body = filter.map(|filter| json!({ "filter": filter }));
+        let reply: Value = self.api(&format!("STREAM.PURGE.{}", token("stream", stream)?), &body).await?;
+        Ok(reply["purged"].as_u64().unwrap_or_default())
+    }
+
+    pub async fn get_message(&self, stream: &str, sequence: u64) -> Result<Option<StoredMessage>> {
+        self.get(stream, json!({ "seq": sequence })).await
+    }
+
+    pub async fn last_message(&self, stream: &str, subject: &str) -> Result<Option<StoredMessage>> {
+        self.get(stream, json!({ "last_by_subj": subject })).await
+    }
+
+    pub async fn delete_message(&self, stream: &str, sequence: u64) -> Result<()> {
+        let operation = format!("STREAM.MSG.DELETE.{}", token("stream", stream)?);
+        self.api::<IgnoredAny>(&operation, &json!({ "seq": sequence })).await.map(drop)
+    }
+
+    pub async fn consumer_info(&self, stream: &str, consumer: &str) -> Result<ConsumerInfo> {
+        self.idempotent(&format!("CONSUMER.INFO.{}", consumer_path(stream, consumer)?), &()).await
+    }
+
+    pub async fn list_consumers(&self, stream: &str) -> Result<Vec<ConsumerInfo>> {
+        self.list(&format!("CONSUMER.LIST.{}", token("stream", stream)?)).await
+    }
+
+    pub async fn delete_consumer(&self, stream: &str, consumer: &str) -> Result<()> {
+        let operation = format!("CONSUMER.DELETE.{}", consumer_path(stream, consumer)?);
+        self.api::<IgnoredAny>(&operation, &()).await.map(drop)
+    }
+
+    /// Sends any request to `$JS.API.<operation>`. A body of `&()` is empty.
+    pub async fn api<T: DeserializeOwned>(&self, operation: &str, body: &impl Serialize) -> Result<T> {
+        self.client.call_json(&format!("$JS.API.{operation}"), &to_json(body)?, Retry::IfUnapplied).await
+    }
+
+    pub(super) async fn idempotent<T: DeserializeOwned>(
+        &self,
+        operation: &str,
+        body: &impl Serialize,
+    ) -> Result<T> {
+        self.client.call_json(&format!("$JS.API.{operation}"), &to_json(body)?, Retry::Always).await
+    }
+
+    async fn get(&self, stream: &str, body: Value) -> Result<Option<StoredMessage>> {
+        let (subject, body) =
+            (format!("$JS.API.STREAM.MSG.GET.{}", token("stream", stream)?), to_json(&body)?);
+        match self.client.call(Publish::new(&subject, &body), Retry::Always, StoredMessage::from_get).await {
+            Err(Error::Api { error_code: NO_MESSAGE, .. }) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    pub(crate) async fn list<T: DeserializeOwned>(&self, operation: &str) -> Result<Vec<T>> {
+        #[derive(Deserialize)]
+        struct Page<T> {
+            total: usize,
+            #[serde(alias = "consumers")]
+            streams: Option<Vec<T>>,
+            missing: Option<Vec<String>>,
+        }
+        let mut all = Vec::new();
+        loop {
+            let offset = all.len();
+            let page: Page<T> = self.idempotent(operation, &json!({ "offset": offset })).await?;
+            if let Some(missing) = page.missing.filter(|names| !names.is_empty()) {
+                let description = format!("unavailable: {}", missing.join(", "));
+                return Err(Error::Api { code: 503, error_code: 0, description });
+            }
+            all.extend(page.streams.unwrap_or_default());
+            if all.len() == offset || all.len() >= page.total {
+                return Ok(all);
+            }
+        }
+    }
+}
+
+pub(super) fn consumer_path(stream: &str, consumer: &str) -> Result<String> {
+    Ok(format!("{}.{}", token("stream", stream)?, token("consumer", consumer)?))
+}

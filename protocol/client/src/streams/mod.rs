@@ -1,0 +1,16 @@
+//! Streams and pull consumers, through the JetStream API. Start at [`Client::streams`](crate::Client::streams).
+
+mod consumer;
+mod manage;
+mod reader;
+mod stored;
+mod types;
+
+pub use consumer::Consumer;
+pub use manage::Streams;
+pub use reader::Reader;
+pub use stored::StoredMessage;
+pub use types::{
+    AckPolicy, ConsumerConfig, ConsumerInfo, DeliverPolicy, Discard, Position, PublishAck, Retention,
+    Storage, StreamConfig, StreamInfo, StreamState,
+};
