@@ -1,17 +1,20 @@
 //! Support for the tests of all packages: test tiers, seeds, visible skips and third-party tools.
 
+mod programs;
 pub mod released;
 mod seccomp;
 pub mod seeds;
+mod server;
 
+pub use programs::{command_program, server_program};
 pub use seccomp::block_io_uring;
+pub use server::Server;
 
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
-use std::sync::OnceLock;
 
 /// Whether the long tier is running.
 pub fn is_long() -> bool {
@@ -52,27 +55,6 @@ pub fn find_in_path(name: &str) -> Option<PathBuf> {
 /// A required program in `PATH`.
 pub fn tool(name: &str) -> Option<PathBuf> {
     require(find_in_path(name), format_args!("{name} in PATH"))
-}
-
-/// The server program, for packages that do not depend on it: `RINGBOLT_SERVER_PROGRAM`, or else the one in
-/// the target directory of this test. The workspace's tests build it; otherwise this function does.
-pub fn server_program() -> &'static Path {
-    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
-    PROGRAM.get_or_init(|| {
-        if let Some(path) = std::env::var_os("RINGBOLT_SERVER_PROGRAM").filter(|path| !path.is_empty()) {
-            return path.into();
-        }
-        let test = std::env::current_exe().expect("the test executable");
-        let profile = test.ancestors().nth(2).expect("tests are in TARGET/PROFILE/deps");
-        let path = profile.join("ringbolt-server");
-        if !path.exists() {
-            let mut build = Command::new(env!("CARGO"));
-            build.args(["build", "--package", "ringbolt-server", "--target-dir"]).arg(profile.join(".."));
-            build.args(profile.ends_with("release").then_some("--release"));
-            assert!(build.status().expect("cargo runs").success(), "the server builds");
-        }
-        path
-    })
 }
 
 fn configured(variable: &str, what: &str) -> Option<OsString> {
