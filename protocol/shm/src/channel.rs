@@ -13,6 +13,8 @@ use std::{fmt, io};
 /// A reader publishes its position this often per lap, which spares small messages a fence. A writer blocks
 /// only on a full ring, so it never waits for the unpublished part alone.
 const RELEASES_PER_LAP: u64 = 8;
+/// In a large ring, the writer must still see that a slow reader makes progress.
+const RELEASE_BYTES_MAX: u64 = 16 << 10;
 /// A polling reader also fetches this many cache lines of the ring, so that a small message arrives together
 /// with its position instead of one cache miss later.
 const PREFETCH_LINES: u64 = 3;
@@ -99,7 +101,7 @@ impl Channel {
             self.peer.copy_out(RING, &mut into[before_wrap..bytes]);
         }
         self.read += bytes as u64;
-        if self.read - self.released >= self.capacity() / RELEASES_PER_LAP {
+        if self.read - self.released >= RELEASE_BYTES_MAX.min(self.capacity() / RELEASES_PER_LAP) {
             self.released = self.read;
             self.publish(READ, self.read, Interest::Write);
         }

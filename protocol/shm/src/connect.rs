@@ -46,7 +46,7 @@ pub fn connect(path: &Path, options: &Options) -> io::Result<Connection> {
         return Err(io::Error::new(ErrorKind::InvalidInput, error));
     }
     let negotiated = dial(path, timeout).and_then(|socket| match negotiate(socket, options) {
-        // The server is older, or this process cannot map the regions. An error that has another cause will
+        // The server declined or is older, or this process cannot map the regions. Any other error will
         // recur on the plain socket, where the server can explain it.
         Err(error) if error.kind() != ErrorKind::WouldBlock => dial(path, timeout).map(Connection::Socket),
         negotiated => negotiated,
@@ -68,17 +68,15 @@ fn dial(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
 }
 
 fn negotiate(socket: UnixStream, options: &Options) -> io::Result<Connection> {
-    let Some((layout, files)) = request_regions(&socket, options)? else {
-        return Ok(Connection::Socket(socket));
-    };
+    let (layout, files) = request_regions(&socket, options)?;
     let [own, peer] = map_offered(&files, layout)?;
     retry_on_intr(|| net::send(&socket, &[0], SendFlags::NOSIGNAL))?;
     Stream::new(socket, Channel::new(own, peer, layout.without_slots()), layout).map(Connection::Shared)
 }
 
-/// Returns `None` if the server declines. It is public so that tests can play a faulty client.
+/// The first half of the handshake. It is public so that tests can play a faulty client.
 #[doc(hidden)]
-pub fn request_regions(socket: &UnixStream, options: &Options) -> io::Result<Option<(Layout, [OwnedFd; 2])>> {
+pub fn request_regions(socket: &UnixStream, options: &Options) -> io::Result<(Layout, [OwnedFd; 2])> {
     let &Options { timeout, slots, slot_bytes } = options;
     let request = Preamble::new(Layout { ring_bytes: 0, slots, slot_bytes }).encode();
     retry_on_intr(|| net::send(socket, &request, SendFlags::NOSIGNAL))?;
@@ -95,9 +93,8 @@ pub fn request_regions(socket: &UnixStream, options: &Options) -> io::Result<Opt
         _ => Vec::new(),
     };
     match (Preamble::decode(&answer[..received.bytes]), files.try_into()) {
-        (Some(answer), _) if answer.layout.ring_bytes == 0 => Ok(None),
         (Some(Preamble { version: Preamble::VERSION, layout }), Ok(files)) if layout.is_valid() => {
-            Ok(Some((layout, files)))
+            Ok((layout, files))
         }
         _ => Err(Violation("the answer is not a valid offer").into()),
     }

@@ -15,7 +15,7 @@ pub const PREAMBLE_BYTES: usize = 20;
 /// No native frame starts like this.
 const MAGIC: [u8; 4] = *b"\xCESHM";
 
-/// A client's request or a server's answer. `ring_bytes` is 0 in a request and in an answer that declines.
+/// A client's request or a server's answer. `ring_bytes` is 0 in a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Preamble {
     pub version: u32,

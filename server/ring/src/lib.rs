@@ -21,6 +21,7 @@ mod filing;
 mod memory;
 mod operations;
 mod raw;
+mod rights;
 mod ring;
 mod send;
 mod slices;

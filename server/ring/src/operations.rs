@@ -5,6 +5,7 @@ use crate::completion::{AcceptOutcome, Completion, ReceiveOutcome};
 use crate::connect::ConnectOperation;
 use crate::doorbell::Doorbell;
 use crate::raw::RawCompletion;
+use crate::rights::Rights;
 use crate::ring::{Driver, Ring, dispatch};
 use crate::send::{Chunk, SendOperation};
 use crate::slot::Slot;
@@ -95,6 +96,24 @@ impl Ring {
     /// Sends all chunks, in order. One send at a time a slot; the chunks come back with
     /// [`Completion::Sent`].
     pub fn send(&mut self, slot: Slot, chunks: Vec<Chunk>) -> io::Result<()> {
+        let operation = self.new_send(slot, chunks);
+        self.send_next_portion(slot, operation)
+    }
+
+    /// Like [`Ring::send`], on a Unix socket. The peer receives the descriptors with the first byte.
+    pub fn send_descriptors(
+        &mut self,
+        slot: Slot,
+        chunks: Vec<Chunk>,
+        descriptors: Vec<OwnedFd>,
+    ) -> io::Result<()> {
+        let mut operation = self.new_send(slot, chunks);
+        operation.attach(Rights::new(descriptors));
+        self.send_next_portion(slot, operation)
+    }
+
+    #[inline]
+    fn new_send(&mut self, slot: Slot, chunks: Vec<Chunk>) -> Box<SendOperation> {
         let index = slot.0 as usize;
         if self.sends.len() <= index {
             self.sends.resize_with(index + 1, || None);
@@ -102,7 +121,7 @@ impl Ring {
         assert!(self.sends[index].is_none(), "one send at a time a slot");
         let mut operation = self.idle_sends.pop().unwrap_or_else(|| Box::new(SendOperation::new()));
         operation.load(chunks);
-        self.send_next_portion(slot, operation)
+        operation
     }
 
     fn send_next_portion(&mut self, slot: Slot, operation: Box<SendOperation>) -> io::Result<()> {
@@ -241,6 +260,7 @@ impl Ring {
 
     fn sent(&mut self, slot: Slot, result: i32, error: Option<io::Error>) -> Completion {
         let mut operation = self.sends[slot.0 as usize].take().expect("a send completes once");
+        operation.detach();
         if error.is_none() && result > 0 {
             operation.advance(result as usize);
             if !operation.done() {

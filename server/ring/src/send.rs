@@ -3,6 +3,7 @@
 
 use crate::buffers::LentBuffer;
 use crate::raw::system_call;
+use crate::rights::Rights;
 use crate::slot::Slot;
 use crate::token::Kind;
 use bytes::Bytes;
@@ -40,6 +41,7 @@ pub(crate) struct SendOperation {
     chunks: Vec<Chunk>,
     vectors: Vec<libc::iovec>,
     message: libc::msghdr,
+    rights: Option<Rights>,
     total_bytes: usize,
     sent_bytes: usize,
 }
@@ -54,6 +56,7 @@ impl SendOperation {
             vectors: Vec::new(),
             // SAFETY: an all-zero msghdr is a valid empty one.
             message: unsafe { std::mem::zeroed() },
+            rights: None,
             total_bytes: 0,
             sent_bytes: 0,
         }
@@ -65,6 +68,16 @@ impl SendOperation {
         self.total_bytes = chunks.iter().map(|chunk| chunk.bytes().len()).sum();
         self.sent_bytes = 0;
         self.chunks = chunks;
+    }
+
+    pub(crate) fn attach(&mut self, rights: Rights) {
+        self.rights.insert(rights).attach_to(&mut self.message);
+    }
+
+    /// Call after each completion: descriptors leave with the first bytes.
+    #[inline]
+    pub(crate) fn detach(&mut self) {
+        (self.rights, self.message.msg_controllen) = (None, 0);
     }
 
     pub(crate) fn unload(&mut self) -> Vec<Chunk> {
@@ -112,7 +125,9 @@ impl SendOperation {
         // SAFETY: the vectors point into the chunks, which this operation owns.
         system_call(|| unsafe {
             match self.vectors[..] {
-                [only] => libc::send(socket.as_raw_fd(), only.iov_base, only.iov_len, FLAGS),
+                [only] if self.rights.is_none() => {
+                    libc::send(socket.as_raw_fd(), only.iov_base, only.iov_len, FLAGS)
+                }
                 _ => libc::sendmsg(socket.as_raw_fd(), &raw const self.message, FLAGS),
             }
         })
@@ -121,7 +136,9 @@ impl SendOperation {
     /// The submission for the prepared bytes. The operation must stay where it is until it completes.
     pub(crate) fn entry(&self, slot: Slot) -> squeue::Entry {
         let token = Kind::Send.token(slot.0);
-        if let [only] = self.vectors[..] {
+        if let [only] = self.vectors[..]
+            && self.rights.is_none()
+        {
             let bytes = only.iov_len as u32;
             let send = opcode::Send::new(types::Fixed(slot.0), only.iov_base.cast(), bytes).flags(FLAGS);
             return send.build().user_data(token);

@@ -62,6 +62,11 @@ macro_rules! counters {
 counters! {
     "Connections" {
         Gauge "connections", "Open client connections." => Connections;
+        Gauge "shm_connections", "Connections that have shared memory." => ShmConnections;
+        Counter "shm_declined", "Requests for shared memory that the server declined." => ShmDeclined;
+        Counter "shm_wakeups",
+            "Wake-ups sent and received because one end of a shared-memory connection was not polling."
+            => ShmWakeups;
         Counter "connections_opened", "Client connections accepted." => ConnectionsOpened;
         Counter "connections_refused",
             "Connections refused because of a connection limit, shutdown, a lack of file descriptors or a \
@@ -308,6 +313,7 @@ counters! {
             MemorySubjects by "subjects": "The subject cache and its match sets.";
         Gauge "layers_bytes",
             "Memory used by TLS and WebSocket for partial input and pending output." => LayersBytes;
+        Gauge "shm_bytes", "Memory shared with clients, limited by `shm_bytes_max`." => ShmBytes;
         Gauge "routes_bytes", "Memory used by cached match sets, excluding the subject table." => RoutesBytes;
         Gauge "messages_waiting_for_room",
             "Large messages whose reading is paused until memory is available." => MessagesWaiting;

@@ -23,6 +23,7 @@ mod resources;
 mod sections;
 mod security;
 pub mod settings;
+mod shm;
 pub mod sources;
 pub(crate) mod text;
 mod tls;
@@ -43,5 +44,6 @@ pub use security::{AdminCredentials, AdminToken, Audit, GateSettings, Networks, 
 pub use sources::{Origin, Sources};
 pub use tls::{ClientCertificates, HandshakeFirst, TlsSettings, TlsVersion};
 pub use values::{
-    Capture, Config, ConfigFile, Cookies, Labels, LogFormat, StreamSettings, TRACED, WaitMode, WebSocket,
+    Capture, Config, ConfigFile, Cookies, Labels, LogFormat, ShmSettings, StreamSettings, TRACED, WaitMode,
+    WebSocket,
 };

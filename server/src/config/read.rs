@@ -2,6 +2,7 @@
 
 use super::links::Links;
 use super::parse::{Reader, YES_OR_NO};
+use super::placement::Placement;
 use super::read_streams::streams;
 use super::{
     Config, ConfigError, ConfigFile, Listener, LogFormat, Sources, TlsSettings, WaitMode, WebSocket,
@@ -25,13 +26,14 @@ impl Config {
     /// Reads every setting; reports all that are wrong, not only the first.
     pub fn from_sources(sources: &Sources) -> Result<Config, Vec<ConfigError>> {
         let mut read = Reader::new(sources);
-        let config = Config::read(&mut read, sources);
+        let placement = read.placement();
+        let mut config = Config::read(&mut read, sources, placement);
+        config.shm = read.shm(&config);
         read.finish(config)
     }
 
-    fn read(read: &mut Reader<'_>, sources: &Sources) -> Config {
-        let ((cores, placement), tls) = (read.placement(), read.tls());
-        let ([native, nats, admin], native_unix, websocket, links) = listeners(read, &tls, sources);
+    fn read(read: &mut Reader<'_>, sources: &Sources, (cores, placement): (Vec<usize>, Placement)) -> Config {
+        let ([native, nats, admin], native_unix, websocket, links, tls) = listeners(read, sources);
         Config {
             cores,
             placement,
@@ -39,6 +41,7 @@ impl Config {
             turns: read.choice("turns", TURNS),
             native,
             native_unix,
+            shm: Default::default(),
             nats,
             nats_advertise: Some(read.text("nats_advertise")).filter(|text| !text.is_empty()),
             websocket,
@@ -101,16 +104,16 @@ impl Config {
     }
 }
 
-/// The native, the NATS and the admin address, the Unix socket, WebSocket, and links to other servers.
-fn listeners(
-    read: &mut Reader<'_>,
-    tls: &BTreeMap<Listener, TlsSettings>,
-    sources: &Sources,
-) -> ([Option<SocketAddr>; 3], Option<PathBuf>, Option<WebSocket>, Links) {
+/// The native, the NATS and the admin address, the Unix socket, WebSocket, links to other servers, and TLS.
+type Listeners =
+    ([Option<SocketAddr>; 3], Option<PathBuf>, Option<WebSocket>, Links, BTreeMap<Listener, TlsSettings>);
+
+fn listeners(read: &mut Reader<'_>, sources: &Sources) -> Listeners {
+    let tls = read.tls();
     let [native, nats, admin] = ["native", "nats", "admin"].map(|key| read.optional_address(key));
     let native_unix = read.socket_path("native_unix");
-    let websocket = read.websocket(native.is_some() || native_unix.is_some(), tls);
+    let websocket = read.websocket(native.is_some() || native_unix.is_some(), &tls);
     let by_websocket = websocket.as_ref().map(|websocket| websocket.address);
     read.reachable([native, nats, by_websocket, admin], native_unix.is_some());
-    ([native, nats, admin], native_unix, websocket, read.links(tls, &sources.link_warnings))
+    ([native, nats, admin], native_unix, websocket, read.links(&tls, &sources.link_warnings), tls)
 }

@@ -81,6 +81,11 @@ settings! {
         native: "ADDR|off" = "127.0.0.1:7700",
             "Listen address for native protocol clients. Port 0 picks a free port.";
         native_unix: "PATH" = "", "Path of an additional Unix socket for native protocol clients.";
+        shm_bytes_max: "SIZE" = "auto",
+            "Shared memory for all clients of native_unix together. Further clients use the socket, and 0 \
+             turns shared memory off. auto is an eighth of memory_bytes_max, in addition to it.";
+        shm_ring_bytes: "SIZE" = "256KiB",
+            "Size of each of a shared-memory client's two rings: a power of two from 4KiB to 4MiB.";
         name: "TEXT" = "ringbolt", "Server name reported to clients.";
     }
     "Shards and scheduling" {

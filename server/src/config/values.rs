@@ -47,6 +47,7 @@ pub struct Config {
     pub turns: Option<TurnLength>,
     pub native: Option<SocketAddr>,
     pub native_unix: Option<PathBuf>,
+    pub shm: ShmSettings,
     pub nats: Option<SocketAddr>,
     pub nats_advertise: Option<String>,
     pub websocket: Option<WebSocket>,
@@ -177,4 +178,12 @@ pub enum LogFormat {
     Json,
     /// As nats-server writes them.
     Nats,
+}
+
+/// The shared-memory transport.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct ShmSettings {
+    /// For all connections together. 0 turns the transport off.
+    pub bytes_max: usize,
+    pub ring_bytes: u32,
 }

@@ -5,9 +5,11 @@ use super::os::clock::{Clock, unix_nanos};
 use super::os::pinning::Pin;
 use super::platform::{Platform, Ring, Transport};
 use super::storage::Disk;
+use super::transport::shm::{Buffer, Sessions, map_buffer};
 use super::workers::verification_pool::PoolEndpoint;
-use ringbolt_ring::{Chunk, Completion, Doorbell, FileOutcome, ReceivedBuffer, Slot, Wait};
+use ringbolt_ring::{Chunk, Completion, Doorbell, FileOutcome, Slot, Wait};
 use ringbolt_shard::Nanos;
+use ringbolt_shard::metrics::Counters;
 use ringbolt_streams::{Done, Operation};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -54,6 +56,8 @@ pub struct LinuxRing {
     ring: ringbolt_ring::Ring,
     /// By number; `None` once closed.
     listeners: Vec<Option<OwnedFd>>,
+    /// Present if there is a Unix listener.
+    shm: Option<Sessions>,
     disk: Option<Disk>,
     pin: Pin,
 }
@@ -62,75 +66,128 @@ impl LinuxRing {
     pub fn new(
         ring: ringbolt_ring::Ring,
         listeners: Vec<OwnedFd>,
+        shm: Option<Sessions>,
         disk: Option<Disk>,
         pin: Pin,
     ) -> LinuxRing {
-        LinuxRing { ring, listeners: listeners.into_iter().map(Some).collect(), disk, pin }
+        LinuxRing { ring, listeners: listeners.into_iter().map(Some).collect(), shm, disk, pin }
+    }
+
+    /// Returns the sessions if the slot is one of them. Otherwise it stays a plain socket from now on.
+    #[inline]
+    fn decide(&mut self, slot: Slot) -> Option<&mut Sessions> {
+        self.shm.as_mut().and_then(|shm| shm.decide(slot).then_some(shm))
     }
 }
 
 impl Transport for LinuxRing {
-    type Buffer = ReceivedBuffer;
+    type Buffer = Buffer;
 
     #[inline]
-    fn next(&mut self) -> Option<Completion> {
-        self.ring.next()
+    fn next(&mut self) -> Option<Completion<Buffer>> {
+        match &mut self.shm {
+            Some(shm) => shm.next(&mut self.ring),
+            None => Some(map_buffer(self.ring.next()?, Buffer::Socket)),
+        }
     }
 
     #[inline]
-    fn bytes<'b>(&'b self, buffer: &'b ReceivedBuffer) -> &'b [u8] {
-        self.ring.bytes(buffer)
+    fn bytes<'b>(&'b self, buffer: &'b Buffer) -> &'b [u8] {
+        match buffer {
+            Buffer::Socket(buffer) => self.ring.bytes(buffer),
+            Buffer::Scratch(bytes) => {
+                &self.shm.as_ref().expect("it made the buffer").scratch[..*bytes as usize]
+            }
+        }
     }
 
     #[inline]
-    fn bytes_mut<'b>(&'b mut self, buffer: &'b mut ReceivedBuffer) -> &'b mut [u8] {
-        self.ring.bytes_mut(buffer)
+    fn bytes_mut<'b>(&'b mut self, buffer: &'b mut Buffer) -> &'b mut [u8] {
+        match buffer {
+            Buffer::Socket(buffer) => self.ring.bytes_mut(buffer),
+            Buffer::Scratch(_) => unreachable!("a Unix socket has no layer"),
+        }
     }
 
     #[inline]
-    fn recycle(&mut self, buffer: ReceivedBuffer) {
-        self.ring.recycle(buffer);
+    fn recycle(&mut self, buffer: Buffer) {
+        if let Buffer::Socket(buffer) = buffer {
+            self.ring.recycle(buffer);
+        }
     }
 
     #[inline]
     fn receive(&mut self, slot: Slot) -> io::Result<()> {
-        self.ring.receive(slot)
+        match &mut self.shm {
+            Some(shm) if shm.contains(slot) => shm.receive(slot, u64::MAX),
+            _ => self.ring.receive(slot)?,
+        }
+        Ok(())
     }
 
     fn receive_quota(&mut self, slot: Slot, buffers: u16) -> io::Result<()> {
-        self.ring.receive_ration(slot, buffers)
+        match &mut self.shm {
+            Some(shm) if shm.contains(slot) => shm.receive(slot, buffers.into()),
+            _ => self.ring.receive_ration(slot, buffers)?,
+        }
+        Ok(())
     }
 
     fn cancel_receive(&mut self, slot: Slot) -> io::Result<()> {
-        self.ring.cancel_receive(slot)
+        match &mut self.shm {
+            Some(shm) if shm.contains(slot) => shm.cancel_receive(slot),
+            _ => self.ring.cancel_receive(slot)?,
+        }
+        Ok(())
     }
 
     #[inline]
     fn send(&mut self, slot: Slot, chunks: Vec<Chunk>) -> io::Result<()> {
-        self.ring.send(slot, chunks)
+        match self.decide(slot) {
+            Some(shm) => shm.send(slot, chunks),
+            None => self.ring.send(slot, chunks)?,
+        }
+        Ok(())
     }
 
     fn shut_down(&mut self, slot: Slot) -> io::Result<()> {
-        self.ring.shut_down(slot)
+        match self.decide(slot) {
+            Some(shm) => shm.shut_down(slot),
+            None => self.ring.shut_down(slot)?,
+        }
+        Ok(())
     }
 
+    /// The end of a session's socket is also the end of its ring.
     fn shut_down_writes(&mut self, slot: Slot) -> io::Result<()> {
         self.ring.shut_down_writes(slot)
     }
 
     fn close(&mut self, slot: Slot) -> io::Result<()> {
-        self.ring.close(slot)
+        match self.decide(slot) {
+            Some(shm) => shm.close(slot),
+            None => self.ring.close(slot)?,
+        }
+        Ok(())
     }
 }
 
 impl Ring for LinuxRing {
     #[inline]
     fn turn(&mut self, wait: Wait) -> io::Result<bool> {
-        self.ring.turn(wait)
+        match &mut self.shm {
+            Some(shm) => shm.turn(&mut self.ring, wait),
+            None => self.ring.turn(wait),
+        }
     }
 
     fn tick(&mut self) {
         self.pin.follow_monitor(&mut self.ring);
+        self.shm.iter_mut().for_each(Sessions::tick);
+    }
+
+    fn report(&self, counters: &mut Counters) {
+        self.shm.iter().for_each(|shm| shm.report(counters));
     }
 
     fn limit_buffers(&mut self, max: u16) {
@@ -151,6 +208,7 @@ impl Ring for LinuxRing {
 
     fn set_fill(&mut self, bytes: u32) {
         self.ring.set_fill(bytes);
+        self.shm.iter_mut().for_each(|shm| shm.fill_bytes = bytes as usize);
     }
 
     fn accept(&mut self, listener: u32) -> io::Result<()> {
@@ -180,6 +238,7 @@ impl Ring for LinuxRing {
 
     fn set_transfer_sizes(&mut self, receive_bytes: u32, send_bytes: u32) {
         self.ring.set_portions(receive_bytes, send_bytes);
+        self.shm.iter_mut().for_each(|shm| shm.set_send_bytes(send_bytes));
     }
 
     fn begin_disk(&mut self, operation: Operation) -> io::Result<()> {

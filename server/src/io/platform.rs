@@ -5,7 +5,7 @@ pub use super::transport::Transport;
 use ringbolt_ring::{FileOutcome, Slot, Wait};
 use ringbolt_shard::MeshBatch;
 use ringbolt_shard::auth::{Verdict, Verification};
-use ringbolt_shard::metrics::Counter;
+use ringbolt_shard::metrics::{Counter, Counters};
 use ringbolt_shard::{ConnectionId, Nanos, ShardId};
 use ringbolt_streams::{Done, Operation};
 use std::io;
@@ -35,6 +35,8 @@ pub trait Ring: Transport {
     fn turn(&mut self, wait: Wait) -> io::Result<bool>;
     /// Periodic work of the platform, called at every tick.
     fn tick(&mut self) {}
+    /// Sets the counters that the platform keeps.
+    fn report(&self, _: &mut Counters) {}
 
     /// Limits the buffers in use, once the kernel has filled those it has. The next two methods respect the
     /// limit at once.

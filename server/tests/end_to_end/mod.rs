@@ -21,6 +21,7 @@ mod nats_interoperation;
 mod printing;
 mod released_interface;
 mod reload;
+mod shm;
 mod slow_consumers;
 mod stopping;
 mod store;

@@ -9,12 +9,13 @@ use ringbolt_protocol::native::control::{
 };
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::encode;
+use ringbolt_shm::Interest;
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delivery {
@@ -54,6 +55,28 @@ pub enum Got {
 pub enum Stream {
     Tcp(TcpStream),
     Unix(UnixStream),
+    Shm(Shm),
+}
+
+/// A shared-memory stream that blocks.
+pub struct Shm(pub ringbolt_shm::Stream);
+
+impl Shm {
+    fn wait(&mut self, interest: Interest) -> std::io::Result<&mut ringbolt_shm::Stream> {
+        let started = Instant::now();
+        while !self.0.is_ready(interest) {
+            self.0.wait(interest, Some(PATIENCE))?;
+            assert!(started.elapsed() < PATIENCE, "no wake-up for {interest:?}");
+        }
+        Ok(&mut self.0)
+    }
+
+    fn write_all(&mut self, mut bytes: &[u8]) -> std::io::Result<()> {
+        while !bytes.is_empty() {
+            bytes = &bytes[self.wait(Interest::Write)?.write(bytes)?..];
+        }
+        Ok(())
+    }
 }
 
 pub struct Client {
@@ -91,7 +114,7 @@ impl Client {
         Client::over(Stream::Tcp(stream))
     }
 
-    fn over(stream: Stream) -> Client {
+    pub fn over(stream: Stream) -> Client {
         Client {
             stream,
             buffer: Vec::new(),
@@ -133,13 +156,14 @@ impl Client {
         match &mut self.stream {
             Stream::Tcp(stream) => stream.write_all(bytes),
             Stream::Unix(stream) => stream.write_all(bytes),
+            Stream::Shm(stream) => stream.write_all(bytes),
         }
     }
 
     pub fn tcp(&self) -> &TcpStream {
         match &self.stream {
             Stream::Tcp(stream) => stream,
-            Stream::Unix(_) => panic!("a TCP client is needed"),
+            _ => panic!("a TCP client is needed"),
         }
     }
 
@@ -234,6 +258,7 @@ impl Client {
             let read = match &mut self.stream {
                 Stream::Tcp(stream) => stream.read(&mut chunk),
                 Stream::Unix(stream) => stream.read(&mut chunk),
+                Stream::Shm(stream) => stream.wait(Interest::Read).and_then(|stream| stream.read(&mut chunk)),
             };
             match read {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof),

@@ -63,6 +63,7 @@ pub struct Sender {
     pub is_route: bool,
     pub peer: Option<SocketAddr>,
     pub transport: Transport,
+    pub uses_shm: bool,
     /// The listener's TLS mode, and the handshake result.
     pub tls: Tls,
     pub secured: Option<Rc<TlsInfo>>,
@@ -118,6 +119,7 @@ impl Sender {
             pings_outstanding: 0,
             pinged_at: now,
             has_lost_input: false,
+            uses_shm: false,
             messages_in: 0,
             bytes_in: 0,
             partial: Vec::new(),

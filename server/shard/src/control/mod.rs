@@ -37,6 +37,8 @@ pub enum ControlCommand {
     Streams(u16, Option<ringbolt_streams::AccountLimits>),
     /// Enables the agent registry. Every shard gets this before its first connection.
     Registry(RegistrySettings),
+    /// Records, for monitoring, that a Unix socket has switched to shared memory.
+    SharedMemory(ConnectionId),
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

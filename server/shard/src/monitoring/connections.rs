@@ -13,6 +13,7 @@ pub struct ConnectionReport {
     pub number: u64,
     pub dialect: Dialect,
     pub transport: Transport,
+    pub uses_shm: bool,
     pub peer: Option<SocketAddr>,
     /// The times of opening and of the last input.
     pub opened: u64,
@@ -50,6 +51,16 @@ impl ConnectionReport {
             (_, Transport::WebSocket) => "websocket",
             _ => "nats",
         }
+    }
+
+    /// The `transport` field, which only native clients have.
+    pub fn native_transport(&self) -> Option<&'static str> {
+        (self.dialect == Dialect::Native).then_some(match self.transport {
+            Transport::Tcp => "tcp",
+            Transport::Unix if self.uses_shm => "shm",
+            Transport::Unix => "unix",
+            Transport::WebSocket => "websocket",
+        })
     }
 
     pub fn shorten(&mut self) {

@@ -34,6 +34,7 @@ pub fn apply(
         ControlCommand::Amend(id, ref grant) => amend(clients.get_mut(id)?, grant, bus, turn),
         ControlCommand::Dismiss(id, reason) => clients.get_mut(id)?.dismiss(reason, bus, turn),
         ControlCommand::Registry(ref settings) => bus.registry.settings = Some(settings.clone()),
+        ControlCommand::SharedMemory(id) => clients.get_mut(id)?.sender_mut().uses_shm = true,
         ControlCommand::AskToLeave(id) => {
             if let Client::Nats(client) = clients.get(id)? {
                 client.send_info_again(true, bus, turn);

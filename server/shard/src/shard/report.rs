@@ -108,6 +108,7 @@ impl ShardState {
             number: sender.number,
             dialect: client.dialect(),
             transport: sender.transport,
+            uses_shm: sender.uses_shm,
             peer: sender.peer,
             opened: epoch + sender.opened_at.0,
             heard: epoch + sender.received_at.0,

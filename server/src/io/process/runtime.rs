@@ -65,7 +65,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let control_plane = control_plane::open(config, &server, &admin_state, receivers)?;
     let admin = admin.map(|listener| spawn_admin(listener, &admin_state)).transpose()?;
     let mut stores = recover(config, store, &identity)?.into_iter();
-    let verified = &Arc::new(VerifiedSecrets::default());
+    let (verified, options) = (&Arc::new(VerifiedSecrets::default()), ShardOptions::new(config));
     let (offloads, handshakes) = start_threads(config, &wakers, verified, &acceptors, control)?;
     let (mut handshakes, captures) = (handshakes.into_iter(), captures(config, limits.shards)?);
     let ((report, reports), (ended, stopped), pins) = (mpsc::channel(), mpsc::channel(), pins(config)?);
@@ -87,7 +87,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
             control,
             commands: Arc::clone(commands),
             report: report.clone(),
-            options: ShardOptions::new(config),
+            options: options.clone(),
             limits: limits.clone(),
             access: config.access.clone(),
             identity: identity.clone(),

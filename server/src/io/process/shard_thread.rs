@@ -18,6 +18,7 @@ use crate::io::telemetry::log;
 use crate::io::telemetry::metrics::SharedCounters;
 use crate::io::transport::connection_limiter::ConnectionLimiter;
 use crate::io::transport::listeners::ShardListeners;
+use crate::io::transport::shm;
 use crate::io::transport::tls::TlsAcceptors;
 use crate::io::workers::dialler::Dialler;
 use crate::io::workers::handshake_pool::HandshakePool;
@@ -28,7 +29,7 @@ use ringbolt_shard::auth::Access;
 use ringbolt_shard::control::RegistrySettings;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{ServerIdentity, ShardId, TurnLength};
+use ringbolt_shard::{ServerIdentity, ShardId, Transport, TurnLength};
 use std::sync::{Arc, mpsc};
 use std::{io, thread};
 
@@ -74,7 +75,9 @@ pub(super) struct ShardSetup {
 }
 
 /// The settings that a shard's thread needs and its core does not.
+#[derive(Clone)]
 pub(super) struct ShardOptions {
+    shm: shm::Budget,
     wait: WaitMode,
     turns: Option<TurnLength>,
     traced_payload_bytes_max: usize,
@@ -93,6 +96,7 @@ impl ShardOptions {
         let registry = config.registry.then(|| RegistrySettings { zone: config.labels.zone.clone() });
         ShardOptions {
             registry,
+            shm: shm::Budget::new(config.shm),
             wait,
             turns,
             traced_payload_bytes_max,
@@ -186,13 +190,15 @@ fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
         shard.counters_mut().set(Counter::MemoryHugePages, u64::from(huge));
         ring.listen_to(&setup.mesh.wakers[usize::from(id)].doorbell)?;
         let ShardListeners { of_clients, of_links, sockets } = setup.listeners;
+        let unix = of_clients.iter().position(|listener| listener.kind.transport == Transport::Unix);
+        let shm = unix.map(|number| shm::Sessions::new(number as u32, setup.options.shm, &limits));
         let disk = setup.streams.map(|share| share.start(&mut shard, &mut ring)).transpose()?;
         setup.acceptors.warm_up();
         let parts = LoopSetup::<Linux> {
             platform: Linux::new(clock),
             shard,
             connections_max: limits.connections_max.min(ring.slots() as usize),
-            ring: LinuxRing::new(ring, sockets, disk, setup.pin),
+            ring: LinuxRing::new(ring, sockets, shm, disk, setup.pin),
             mesh: setup.mesh,
             offload: setup.offload,
             control: setup.control,

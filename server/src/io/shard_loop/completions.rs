@@ -47,9 +47,7 @@ impl<P: Platform> ShardLoop<P> {
                 // Other sources find the work behind a doorbell. Operations ended by a shutdown complete
                 // separately.
                 Completion::Doorbell | Completion::ShutDown { .. } => {}
-                Completion::Connected { .. } => {
-                    unreachable!("a dialled connection is attached once established")
-                }
+                Completion::Connected { slot, error } => self.shm_changed(now, slot, error)?,
             }
         }
         Ok(worked)

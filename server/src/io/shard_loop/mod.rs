@@ -16,6 +16,7 @@ mod effects;
 mod layered;
 mod links;
 mod send;
+mod shm;
 mod sources;
 mod state;
 #[cfg(test)]

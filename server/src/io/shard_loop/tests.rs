@@ -7,10 +7,10 @@ use crate::io::linux::{Linux, LinuxRing};
 use crate::io::os::pinning::Pin;
 use crate::io::platform::{Platform, Ring, Transport};
 use crate::io::transport::connection::{ConnectionKind, ListenerSpec};
+use crate::io::transport::shm;
 use crate::io::workers::verification_pool;
 use ringbolt_ring::{
-    BufferRingConfig, Chunk, Completion, Doorbell, FileOutcome, ReceiveOutcome, ReceivedBuffer, RingConfig,
-    Slot, Wait,
+    BufferRingConfig, Chunk, Completion, Doorbell, FileOutcome, ReceiveOutcome, RingConfig, Slot, Wait,
 };
 use ringbolt_shard::{Dialect, Nanos, ServerIdentity, Shard};
 use ringbolt_streams::{Done, Operation};
@@ -27,7 +27,7 @@ const NATS: ConnectionKind =
 const CONNECT: &str = "CONNECT {\"verbose\":false}\r\n";
 
 enum Buffer {
-    Socket(ReceivedBuffer),
+    Socket(shm::Buffer),
     Pipe(Vec<u8>),
 }
 
@@ -67,7 +67,10 @@ impl Transport for Mixed {
     type Buffer = Buffer;
 
     fn next(&mut self) -> Option<Completion<Buffer>> {
-        self.pipe.completions.pop_front().or_else(|| self.sockets.next().map(from_socket))
+        self.pipe
+            .completions
+            .pop_front()
+            .or_else(|| Some(shm::map_buffer(self.sockets.next()?, Buffer::Socket)))
     }
 
     fn bytes<'b>(&'b self, buffer: &'b Buffer) -> &'b [u8] {
@@ -134,29 +137,6 @@ impl Transport for Mixed {
             _ => self.sockets.close(slot)?,
         }
         Ok(())
-    }
-}
-
-fn from_socket(completion: Completion) -> Completion<Buffer> {
-    use {Completion::*, ReceiveOutcome::*};
-    match completion {
-        Received { slot, outcome } => {
-            let outcome = match outcome {
-                Data { buffer, armed } => Data { buffer: Buffer::Socket(buffer), armed },
-                EndOfStream => EndOfStream,
-                BuffersExhausted => BuffersExhausted,
-                Cancelled => Cancelled,
-                Failed(error) => Failed(error),
-            };
-            Received { slot, outcome }
-        }
-        Accepted { listener, outcome, armed } => Accepted { listener, outcome, armed },
-        Sent { slot, bytes, error, chunks } => Sent { slot, bytes, error, chunks },
-        SentPart { slot } => SentPart { slot },
-        ShutDown { slot } => ShutDown { slot },
-        Closed { slot } => Closed { slot },
-        Peer { slot, address } => Peer { slot, address },
-        other => panic!("unexpected completion: {other:?}"),
     }
 }
 
@@ -235,7 +215,7 @@ fn start(listener: TcpListener, dialled: TcpStream) -> io::Result<ShardLoop<Test
         platform: TestPlatform,
         shard: Shard::new(0, &limits, &config.access, identity, 1, 2),
         ring: Mixed {
-            sockets: LinuxRing::new(ring, vec![listener.into()], None, Pin::new(0)),
+            sockets: LinuxRing::new(ring, vec![listener.into()], None, None, Pin::new(0)),
             pipe: Pipe::default(),
         },
         offload: verification_pool::start(&mesh.wakers, |_| Some(false))?.remove(0),

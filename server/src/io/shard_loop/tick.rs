@@ -60,6 +60,7 @@ impl<P: Platform> ShardLoop<P> {
         counters.set(Counter::TlsHandshakesWaiting, self.layers.handshakes_waiting() as u64);
         counters.set(Counter::Unadmitted, self.admission.unadmitted() as u64);
         counters.set(Counter::LayersBytes, self.layers.bytes() as u64);
+        self.ring.report(counters);
         for kind in WorkKind::ALL {
             counters.set(kind.waiting(), self.verifications.waiting(kind) as u64);
         }

@@ -9,7 +9,7 @@ use std::io;
 /// depends on sockets or on which side opened the stream. A platform with several kinds of stream gives each
 /// kind its own slots, and must end the loop's wait when any of them has a completion.
 pub trait Transport {
-    /// Received bytes. The loop recycles each buffer in the turn that delivered it.
+    /// Received bytes. The loop recycles each buffer before it takes the next completion.
     type Buffer;
 
     fn next(&mut self) -> Option<Completion<Self::Buffer>>;

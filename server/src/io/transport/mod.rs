@@ -7,6 +7,7 @@ pub mod dial;
 pub mod layer;
 mod layer_stack;
 pub mod listeners;
+pub mod shm;
 pub mod sockets;
 pub mod tls;
 mod websocket;

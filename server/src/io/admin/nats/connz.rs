@@ -31,6 +31,8 @@ struct Connection<'r> {
     kind: &'static str,
     #[serde(rename = "type")]
     dialect: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transport: Option<&'static str>,
     ip: String,
     port: u16,
     start: String,
@@ -216,6 +218,7 @@ fn connection<'r>(
         cid: report.number,
         kind: "Client",
         dialect: report.kind(),
+        transport: report.native_transport(),
         ip: report.peer.map(|peer| peer.ip().to_string()).unwrap_or_default(),
         port: report.peer.map_or(0, |peer| peer.port()),
         start: time::rfc3339(report.opened),
