@@ -124,6 +124,8 @@ pub(crate) fn once(trial: &Trial, variant: &Variant, reporter: &mut Reporter) ->
             ServerProcess::command(&words, &trial.server.cores, *address)?
         }
     };
+    // As with --unix, a side that has no Unix socket uses TCP.
+    trial.workload.transport.shm &= matches!(server.address, ringbolt_ring::Address::Unix(_));
     trial.workload.name = variant.label.clone();
     trial.measure_at(&server.address, Some(server.pid()), reporter)
 }

@@ -18,6 +18,14 @@ pub fn check(workload: &Workload) -> Result<(), String> {
     fail(workload.duration.is_zero(), "--duration must be greater than zero")?;
     fail(workload.duration > Duration::from_secs(86_400), "--duration must not exceed 24 hours")?;
     check_dialect(workload)?;
+    if workload.transport.shm {
+        fail(
+            !matches!(workload.dialect, Dialect::Native | Dialect::Raw),
+            "--shm requires --dialect native or raw",
+        )?;
+        fail(!workload.transport.is_plain(), "--shm cannot be combined with TLS or WebSocket")?;
+        fail(workload.kind == Kind::Churn, "--shm does not support --workload churn")?;
+    }
     let batches = workload.dialect == Dialect::Native
         && matches!(workload.kind, Kind::PubSub | Kind::FanOut | Kind::Sink);
     fail(

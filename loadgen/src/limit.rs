@@ -3,6 +3,8 @@
 //! Receive and send on one ring, from the very buffer the kernel received into. No server can be faster on
 //! the same sockets, so it bounds every row it stands beside.
 
+mod shm;
+
 use crate::dialect::raw::{HELLO_BYTES, Hello, IN_FORCE};
 use crate::interrupts;
 use ringbolt_ring::{
@@ -14,6 +16,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -24,6 +27,8 @@ const LOOK_FOR_SIGNALS: Duration = Duration::from_millis(100);
 
 pub struct Plan {
     pub listen: SocketAddr,
+    /// A Unix socket for shared memory, which replaces `listen`.
+    pub shm: Option<PathBuf>,
     /// Core to run on; wherever the kernel puts it if there is none.
     pub core: Option<usize>,
     /// Never sleep.
@@ -38,7 +43,11 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     {
         return Err(format!("cannot run on core {id}"));
     }
-    Relay::new(plan).and_then(|relay| relay.run(plan.spin)).map_err(|error| format!("limit: {error}"))?;
+    let result = match &plan.shm {
+        Some(path) => shm::run(path, plan.spin, plan.connections as usize),
+        None => Relay::new(plan).and_then(|relay| relay.run(plan.spin)),
+    };
+    result.map_err(|error| format!("limit: {error}"))?;
     Ok(ExitCode::SUCCESS)
 }
 

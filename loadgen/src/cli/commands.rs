@@ -157,6 +157,9 @@ pub struct LimitArgs {
     /// Address to listen on
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7799")]
     listen: SocketAddr,
+    /// Relay over shared memory instead, negotiated on a Unix socket at this path
+    #[arg(long, value_name = "PATH", conflicts_with = "listen")]
+    shm: Option<PathBuf>,
     /// Core to pin the relay to [default: not pinned]
     #[arg(long, value_name = "N")]
     core: Option<String>,
@@ -266,7 +269,13 @@ impl LimitArgs {
             _ => Err("--core takes exactly one core".to_owned()),
         };
         let core = self.core.as_ref().map(one).transpose()?;
-        Ok(limit::Plan { listen: self.listen, core, spin: self.spin, connections: self.connections })
+        Ok(limit::Plan {
+            listen: self.listen,
+            shm: self.shm.clone(),
+            core,
+            spin: self.spin,
+            connections: self.connections,
+        })
     }
 }
 

@@ -5,6 +5,7 @@ use super::transport::TransportArgs;
 use crate::dialect::Dialect;
 use crate::parse::{parse_cores, parse_pace, parse_prefix, parse_ramp, parse_share, parse_time};
 use crate::targets::Target;
+use crate::transport::Transport;
 use crate::trial::{ServerPlan, Trial};
 use crate::workload::{Kind, Node, Pacing, Ramp, Sizes, Workload};
 use clap::builder::PossibleValue;
@@ -61,6 +62,9 @@ pub struct RunArgs {
     /// Connect to the started server over a Unix socket
     #[arg(long, conflicts_with = "address", help_heading = "Server")]
     pub unix: bool,
+    /// Use shared memory with the started server or with --address unix:PATH; fails if the server declines
+    #[arg(long, conflicts_with = "unix", help_heading = "Server")]
+    pub shm: bool,
     /// Flags for the started server, as one string
     #[arg(
         long,
@@ -229,7 +233,7 @@ impl RunArgs {
                     .map(|text| resolve(text, self.transport.dialect()))
                     .transpose()?,
                 pid: self.server_pid.first().copied(),
-                unix: self.unix,
+                unix: self.unix || self.shm,
                 flags: words(&self.server_flags),
                 cores: self.server_cores.clone(),
             },
@@ -261,7 +265,7 @@ impl RunArgs {
             prefix: args.prefix.clone(),
             kind,
             dialect: args.transport.dialect(),
-            transport: args.transport.transport(args.addresses().next())?,
+            transport: Transport { shm: args.shm, ..args.transport.transport(args.addresses().next())? },
             other_nodes: args.other_nodes()?,
             publishers: args.publishers,
             subscribers: args.subscribers,

@@ -77,6 +77,7 @@ impl TransportArgs {
         Ok(Transport {
             tls,
             websocket: self.dialect.contains('+'),
+            shm: false,
             host: host.to_owned(),
             credentials: self.credentials()?,
         })

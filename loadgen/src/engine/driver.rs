@@ -5,6 +5,7 @@ use super::drain::{Drain, Waiting};
 use super::pacer::Pacer;
 use super::roles::Role;
 use super::shared::Shared;
+use super::shm::ShmConnections;
 use super::state::State;
 use crate::histogram::quantile;
 use crate::workload::{Kind, Pacing};
@@ -42,6 +43,8 @@ pub struct Driver {
     /// Of the server.
     address: Address,
     ring: Ring,
+    /// With `--shm`, these replace the sockets, and the ring only serves to sleep.
+    shm: Option<ShmConnections>,
     state: State,
     shared: Arc<Shared>,
     senders: Vec<u32>,
@@ -86,6 +89,7 @@ impl Driver {
             number,
             address,
             ring,
+            shm: state.workload.transport.shm.then(ShmConnections::new),
             shared: Arc::clone(&state.shared),
             state,
             senders,
@@ -166,14 +170,18 @@ impl Driver {
         let mut stop = self.state.recorder.window().stop;
         let (mut drain, mut wait) = (Drain::default(), Wait::Poll);
         loop {
-            self.ring.turn(wait).map_err(|error| format!("I/O error: {error}"))?;
-            let now = self.now();
+            // The ring has no sockets to poll with shared memory.
+            if self.shm.is_none() || !matches!(wait, Wait::Poll) {
+                self.ring.turn(wait).map_err(|error| format!("I/O error: {error}"))?;
+            }
+            let mut now = self.now();
             let ends_at = self.shared.ends_at.load(Ordering::Relaxed);
             if ends_at < stop {
                 stop = ends_at;
                 self.state.recorder.end_at(stop);
             }
             let mut worked = self.collect(now)?;
+            now = self.shm.as_ref().map_or(now, |shm| shm.received_at.max(now));
             let sending =
                 self.is_due_before(stop, now) && self.budget > 0 && !self.shared.stop.load(Ordering::Relaxed);
             if sending {
@@ -225,6 +233,10 @@ impl Driver {
     }
 
     fn collect(&mut self, now: u64) -> Result<bool, String> {
+        if let Some(shm) = &mut self.shm {
+            let clock = || if self.measuring { self.epoch.elapsed().as_nanos() as u64 } else { 0 };
+            return Ok(shm.receive(&mut self.state, clock));
+        }
         let mut worked = false;
         while let Some(completion) = self.ring.next() {
             worked = true;
@@ -461,6 +473,9 @@ impl Driver {
 
     fn open(&mut self, index: u32) -> io::Result<()> {
         let address = &self.address_of(index);
+        if let Some(shm) = &mut self.shm {
+            return shm.open(address, &mut self.state);
+        }
         let socket = match address {
             Address::Inet(inet) => {
                 let socket = Socket::new(Domain::for_address(*inet), Type::STREAM, Some(Protocol::TCP))?;
@@ -479,6 +494,10 @@ impl Driver {
     }
 
     fn flush(&mut self) -> Result<(), String> {
+        if let Some(shm) = &mut self.shm {
+            shm.flush(&mut self.state);
+            return Ok(());
+        }
         for place in 0..self.state.dirty.len() {
             let index = self.state.dirty[place];
             let connection = &mut self.state.connections[index as usize];

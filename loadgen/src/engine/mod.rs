@@ -10,6 +10,7 @@ mod pacer;
 pub mod recorder;
 mod roles;
 mod shared;
+mod shm;
 mod state;
 mod work;
 

@@ -179,7 +179,7 @@ pub fn summary(histogram: &hdrhistogram::Histogram<u64>) -> String {
 
 /// Microseconds with a tenth.
 pub fn micros(nanos: u64) -> String {
-    format!("{:.1}", nanos as f64 / 1e3)
+    format!("{:.*}", if (1..10_000).contains(&nanos) { 2 } else { 1 }, nanos as f64 / 1e3)
 }
 
 /// Thousands apart: 1 234 567.

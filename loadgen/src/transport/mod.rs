@@ -1,4 +1,4 @@
-//! What carries a dialect: TCP, TLS, WebSocket, or WebSocket in TLS.
+//! What carries a dialect: a socket, TLS, WebSocket, WebSocket in TLS, or shared memory.
 
 mod login;
 mod tls;
@@ -15,6 +15,8 @@ use std::sync::Arc;
 pub struct Transport {
     pub tls: Option<Tls>,
     pub websocket: bool,
+    /// Negotiate shared memory on the Unix socket.
+    pub shm: bool,
     /// What the server is called, with its port.
     pub host: String,
     pub credentials: Option<Arc<Credentials>>,
@@ -28,6 +30,7 @@ impl Transport {
     /// What stands before an address in reports.
     pub fn scheme(&self) -> &'static str {
         match (self.websocket, self.tls.is_some()) {
+            (false, false) if self.shm => "shm+",
             (false, false) => "",
             (false, true) => "tls://",
             (true, false) => "ws://",

@@ -13,6 +13,7 @@ mod peers;
 mod printing;
 mod released_data;
 mod released_interface;
+mod shm;
 mod streams;
 mod support;
 mod third_party;
