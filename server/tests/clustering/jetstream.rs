@@ -1,8 +1,8 @@
 //! JetStream and key-value buckets, used from a server that does not store them.
 
 use super::support::{RINGBOLT, assert_connected, both_ways, private_host};
-use crate::harness::cluster::{Kind, Node};
-use crate::harness::nats::{INBOX, Nats};
+use crate::harness::cluster::{Kind, Node, unique};
+use crate::harness::nats::Nats;
 use crate::harness::server::{PATIENCE, await_some};
 use async_nats::jetstream::consumer::pull;
 use async_nats::jetstream::{self, Context, kv, stream};
@@ -56,8 +56,11 @@ fn default_domain_serves_clients_that_name_none() {
 /// Repeats a request until it succeeds, because nats-server ignores or refuses it while it elects leaders.
 fn eventually(node: &Node, subject: &str, payload: &str) -> Value {
     let mut client = Nats::connect(node, "");
+    // A repeated request can be answered after this function has returned, so no other client has this inbox.
+    let inbox = format!("_INBOX.{}", unique());
+    client.subscribe(&inbox);
     await_some(subject, || {
-        client.publish(subject, INBOX, &["Nats-Msg-Id: 1"], payload);
+        client.publish(subject, &inbox, &["Nats-Msg-Id: 1"], payload);
         std::thread::sleep(Duration::from_millis(100));
         client
             .drain()

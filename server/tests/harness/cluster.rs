@@ -148,7 +148,7 @@ pub fn await_interest(publisher: &Server, subscriber: &Server, user: &str) {
     }
 }
 
-pub(super) fn unique() -> u32 {
+pub fn unique() -> u32 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
