@@ -445,3 +445,46 @@ impl Consensus {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::NodeId;
+
+    /// Replica 1, with entry 1 applied and entry 2 not known to be committed.
+    fn replica(voters: &[u64]) -> Consensus {
+        let voters = voters.iter().map(|&id| (id, NodeId(id))).collect();
+        let (members, state) =
+            (Members { voters, ..Members::default() }, HardState { term: 1, vote: 0, commit: 1 });
+        Consensus::new((1, false), members, state, Point { term: 1, index: 1 }, [(1, &[][..])].into_iter())
+    }
+
+    #[test]
+    fn a_leader_that_applies_its_own_removal_steps_down() {
+        let mut consensus = replica(&[1]);
+        consensus.take_over();
+        assert!(consensus.is_leader());
+        consensus.set_members(&Members::only(2, NodeId(2)));
+        assert!(!consensus.is_leader());
+    }
+
+    #[test]
+    fn a_candidate_that_learns_of_an_unapplied_commit_ends_its_campaign() {
+        let mut consensus = replica(&[1, 2, 3]);
+        (0..ELECTION_TICKS).for_each(|_| consensus.tick(true, 0));
+        assert_eq!(consensus.node.raft.state, StateRole::PreCandidate);
+        let msg_type = MessageType::MsgRequestPreVoteResponse;
+        let refusal = Message {
+            msg_type,
+            from: 2,
+            to: 1,
+            term: 1,
+            reject: true,
+            commit: 2,
+            commit_term: 1,
+            ..Message::default()
+        };
+        consensus.step(&to_wire(&refusal).expect("a known kind"));
+        assert_eq!((consensus.commit(), consensus.node.raft.state), (2, StateRole::Follower));
+    }
+}
