@@ -146,7 +146,8 @@ impl Catalogue {
     /// Reserves the name and subjects of a stream that exists already, until [`Catalogue::settled`].
     pub fn adopt(&mut self, own: Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
         let is_taken = directory.get(&own.account, &own.name).is_some_and(|other| other.id != own.id);
-        refuse! { is_taken || self.changing.get(&own.account, &own.name).is_some() => 10058, "stream name already in use"; }
+        let is_changing = self.changing.get(&own.account, &own.name).is_some();
+        refuse! { is_taken || is_changing => 10058, "stream name already in use"; }
         let mut compared = 0;
         while self.compare(&own, &mut compared, directory, turn)?.is_pending() {}
         self.changing.insert(own);
@@ -252,7 +253,10 @@ impl Catalogue {
         NO_STREAM.when(known.is_none() && call.verb == Verb::Update)?;
         let (is_clustered, is_replicated) = (turn.common.network.is_enabled, config.num_replicas > 1);
         REPLICATED.when(is_replicated && !is_clustered)?;
-        refuse! { is_replicated && config.persist_mode == PersistMode::Async => 10052, "async persist mode is not supported on replicated streams"; }
+        refuse! {
+            is_replicated && config.persist_mode == PersistMode::Async
+                => 10052, "async persist mode is not supported on replicated streams";
+        }
         READ_ONLY.when(known.is_none() && !self.failed.is_empty() && !is_clustered)?;
         if let Some(origin) =
             config.mirror.as_ref().and_then(|mirror| directory.get(&call.account, &mirror.name))

@@ -70,7 +70,7 @@ impl Stage {
         self,
         durable_join: &DurableJoin,
         answer: &Value,
-        may_create: bool,
+        may_change: bool,
     ) -> Result<Option<Stage>, String> {
         let (config, error) = (&answer["config"], &answer["error"]);
         let is_same =
@@ -88,11 +88,14 @@ impl Stage {
             (Stage::Look | Stage::Consumer, None) => {
                 Err("a group with this name exists with another pattern".to_owned())
             }
-            (Stage::Look, Some(NO_STREAM | NO_CONSUMER)) if may_create => Ok(Some(Stage::Letters)),
+            (Stage::Look, Some(NO_STREAM | NO_CONSUMER)) if may_change => Ok(Some(Stage::Letters)),
             (Stage::Look, Some(NO_STREAM | NO_CONSUMER)) => {
                 Err("there is no such group, and this user may not create its stream".to_owned())
             }
             (Stage::Letters, Some(NAME_IN_USE)) if wanted > 1 => Ok(Some(Stage::LookAtLetters)),
+            (Stage::LookAtLetters, None) if !has_enough && !may_change => {
+                Err(format!("{DEAD_LETTERS_STREAM} has fewer replicas, and this user may not update it"))
+            }
             (Stage::LookAtLetters, None) if !has_enough => Ok(Some(Stage::ReplicateLetters)),
             (Stage::LookAtLetters | Stage::ReplicateLetters, None) => Ok(Some(Stage::Stream)),
             // The account may have its own stream for dead letters.

@@ -181,8 +181,10 @@ impl InternalClient {
     ) {
         let Some(client) = host.clients.get(durable_join.client) else { return };
         let next = answered.map_or(Ok(Some(Stage::Look)), |(stage, answer)| {
-            let (creation, _) = Stage::Stream.request(&durable_join, answer, host.bus.limits());
-            stage.next(&durable_join, answer, client.sender().may_publish_to(creation.as_bytes(), host.turn))
+            let change =
+                if matches!(stage, Stage::LookAtLetters) { Stage::ReplicateLetters } else { Stage::Stream };
+            let (subject, _) = change.request(&durable_join, answer, host.bus.limits());
+            stage.next(&durable_join, answer, client.sender().may_publish_to(subject.as_bytes(), host.turn))
         });
         match next {
             Ok(Some(stage)) => {

@@ -71,7 +71,9 @@ pub(super) async fn streams(state: &AdminState) -> Result<Value, Response> {
                 })
             }));
             let listed = streams.len() + missing.len() - before;
-            if listed == offset || page["total"].as_u64() <= Some(listed as u64) {
+            // The total leaves out the missing streams of its own page.
+            if listed == offset || page["total"].as_u64() <= Some((listed - items("missing").count()) as u64)
+            {
                 break;
             }
         }

@@ -54,6 +54,8 @@ pub struct StreamRecord {
     /// The start of a node that creates the first replica. No later start may, so lost data is never replaced
     /// by an empty stream. Only a memory stream with one replica keeps a founder, and gets a new one.
     pub founder: Option<u64>,
+    /// The revision at which a memory stream last started empty.
+    pub refounded: u64,
     /// `max_bytes`, in memory and in files.
     pub reserved: [u64; 2],
     pub replicas: usize,
@@ -69,6 +71,7 @@ impl StreamRecord {
             phase: Phase::Active,
             assignment,
             founder: None,
+            refounded: 0,
             reserved: [0; 2],
             replicas: 0,
         };

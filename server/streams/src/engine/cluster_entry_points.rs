@@ -28,7 +28,7 @@ impl Streams {
             (own.first().expect("each shard has a volume").store.root.node_id(), Engine::default());
         // The catalogue's numbers only stand in until the controller draws a group id.
         (engine.cluster.shards, engine.catalogue.last_number) = (shards.1, METADATA / 2);
-        for Listing { id, .. } in all {
+        for &Listing { id, .. } in &all {
             if id.number < METADATA {
                 engine
                     .cluster
@@ -41,11 +41,13 @@ impl Streams {
             }
         }
         let network = Network::new(node, cluster);
-        Streams::start(
+        let mut streams = Streams::start(
             engine,
             Common { settings, shard: shards.0, shards: shards.1, seed, network, ..Common::default() },
             own,
-        )
+        );
+        streams.engine.link_standalone_copiers(&all);
+        streams
     }
 
     /// `None` on a standalone server.
@@ -53,8 +55,8 @@ impl Streams {
         self.common.network.is_enabled.then_some(self.common.network.node)
     }
 
-    /// Tells shard 0 which other nodes have a route to this one, and whether every configured route has led to
-    /// a server. A new cluster is formed only then.
+    /// Tells shard 0 which other nodes have a route to this one, and whether every configured route has led
+    /// to a server. A new cluster is formed only then.
     pub fn set_peers(&mut self, peers: &[NodeId], have_all_routes_answered: bool) {
         let nodes = &mut self.engine.cluster.nodes;
         (nodes.linked, nodes.have_all_routes_answered) = (peers.to_vec(), have_all_routes_answered);

@@ -85,9 +85,12 @@ pub struct Controller {
 #[derive(Debug, Default)]
 pub struct ClusterState {
     pub shards: u16,
-    /// Where the replicas were found at the start, and the groups of streams that a standalone server created.
+    /// Where the replicas were found at the start.
     pub homes: BTreeMap<GroupId, StreamId>,
+    /// The groups of streams that a standalone server created.
     pub adopted: BTreeMap<StreamId, GroupId>,
+    /// Those of them that have no record yet, with the streams of this shard that they copy.
+    pub unlisted_copiers: BTreeMap<GroupId, Vec<StreamId>>,
     /// Of the groups whose home is this shard.
     pub records: BTreeMap<GroupId, Arc<StreamRecord>>,
     pub routes: BTreeMap<GroupId, Route>,

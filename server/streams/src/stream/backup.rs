@@ -37,7 +37,7 @@ impl Stream {
     pub fn request_export(&mut self, is_first: bool, reply: Reply) -> Result<()> {
         RESTORING.when(self.machine.is_restoring)?;
         let is_catching_up = self.group().is_some_and(|group| group.leading.catch_up.is_some());
-        refuse! { is_catching_up => 10003, "a replica of this stream is catching up: try again when it is current"; }
+        refuse! { is_catching_up => 10003, "a replica is catching up: try again when it is current"; }
         refuse! { !is_first && self.export.is_none() => 10003, "{TIMED_OUT}"; }
         if is_first {
             let (exporter, batch) = (Exporter::new(&mut self.machine, 0), Vec::new());

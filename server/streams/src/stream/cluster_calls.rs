@@ -4,7 +4,7 @@ use super::state::Stream;
 use crate::api::requests::StepDown;
 use crate::cluster::members::{EPOCH_SHIFT, METADATA, Point};
 use crate::cluster::wire::{Health, ReplicaMessage, Request};
-use crate::error::{NOT_CLUSTERED, READ_ONLY, Result, refuse};
+use crate::error::{Error, NOT_CLUSTERED, READ_ONLY, Result, refuse};
 use crate::json::without_empty;
 use crate::time::SECOND;
 use crate::turn::Turn;
@@ -83,7 +83,8 @@ impl Stream {
         let (cluster, network) = (self.cluster.as_mut().ok_or(NOT_CLUSTERED)?, &turn.common.network);
         let preferred = &placement.preferred;
         refuse! {
-            *preferred == turn.common.settings.server_name => 10005, "preferred server {preferred:?} is already leader";
+            *preferred == turn.common.settings.server_name
+                => 10005, "preferred server {preferred:?} is already leader";
             !placement.allows_cluster(&network.settings.name) => 10005, "no replacement peer connected";
         }
         let Some(group) = cluster.group.as_mut().filter(|group| group.consensus.members.voters.len() > 1)
@@ -97,7 +98,8 @@ impl Stream {
             (preferred.is_empty() || profile.name == *preferred) && profile.has_tags(&placement.tags)
         });
         refuse! {
-            able.is_empty() && !preferred.is_empty() => 10005, "preferred server {preferred:.255?} not known or not current";
+            able.is_empty() && !preferred.is_empty()
+                => 10005, "preferred server {preferred:.255?} not known or not current";
             able.is_empty() => 10005, "no replacement peer connected";
         }
         let (replica, node) = able[able.len() - 1];
@@ -106,11 +108,33 @@ impl Stream {
         Ok(())
     }
 
+    /// If this replica may lack old entries: a reachable server whose replica is not known to.
+    fn better_survivor(&self, turn: &Turn<'_>) -> Option<String> {
+        let network = &turn.common.network;
+        let whole: Vec<_> = match self.group() {
+            Some(group) => {
+                let voters = group.consensus.members.voters.iter();
+                let is_whole = |replica, node| {
+                    group.health_of(replica) < Health::Partial
+                        && (node != network.node || replica == group.base.replica)
+                };
+                voters.filter(|own| is_whole(*own.0, *own.1)).map(|own| *own.1).collect()
+            }
+            None => self.record()?.assignment.targets.all().filter(|&node| node != network.node).collect(),
+        };
+        let other = whole.iter().find(|&&node| network.view.is_reachable(node))?;
+        (!whole.contains(&network.node)).then(|| network.view.name(*other))
+    }
+
     /// Declares all of this replica's log committed, and continues alone in a new epoch.
     pub fn force_recovery(&mut self, turn: &mut Turn<'_>) -> Result<()> {
         READ_ONLY.when(self.is_read_only)?;
         let is_sound = self.group().is_none() && !self.machine.replication.is_lossy;
         refuse! { is_sound || self.clustered().is_discarded => 10003, "this replica needs no recovery"; }
+        if let Some(name) = self.better_survivor(turn) {
+            let why = format!("this replica is incomplete: recover on server {name:?}, or stop it first");
+            return Err(Error::new(10003, why));
+        }
         let mut last = Point::default();
         if let Some(group) = self.group() {
             let view = &turn.common.network.view;

@@ -119,10 +119,8 @@ impl Stream {
                 ready!(last).unwrap_or(first)
             }
         };
-        let is_replicated = config.num_replicas > 1
-            || config.num_replicas == 0
-                && self.machine.config.num_replicas > 1
-                && !config.durable_name.is_empty();
+        let is_replicated =
+            config.num_replicas > 1 || self.cluster.is_some() && !config.durable_name.is_empty();
         let is_logged =
             !config.mem_storage || is_replicated || self.machine.config.retention != Retention::Limits;
         Poll::Ready(self.enact(

@@ -1,8 +1,10 @@
 //! Clustered streams on whole servers: channels, ingestion, deliveries across nodes and shutdown.
 
-use super::world::{MILLISECOND, Message, SECOND, World, accounts, hub, leaf, member, publish, routes};
+use super::world::{
+    MILLISECOND, Message, SECOND, World, accounts, denying, hub, leaf, member, publish, routes,
+};
 use ringbolt_server::sim::cluster::{Host, LEAF_PORT, ROUTE_PORT, Socket};
-use ringbolt_shard::auth::{AccountLink, Credential, LinkKind, Mapping, Secret, User};
+use ringbolt_shard::auth::{AccountLink, Credential, LinkKind, Mapping, Permissions, Secret, User};
 use ringbolt_shard::cluster::LinkSettings;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_streams::AccountLimits;
@@ -236,6 +238,20 @@ fn a_group_with_fewer_replicas_than_asked_is_refused() {
     world.run(SECOND);
     let client = world.client(1, "", "SUB jobs w;ack;durable;replicas=3 1\r\n");
     world.until("the refusal", |world| world.text(client).contains("fewer replicas"));
+}
+
+#[test]
+fn a_user_who_may_not_update_the_dead_letters_cannot_replicate_them_by_joining() {
+    let mut world = World::new(0);
+    world.access = accounts(&["A", "B"]);
+    let permissions =
+        Some(Permissions { publish: denying("$JS.API.STREAM.UPDATE.>"), ..Permissions::default() });
+    world.access.add_user(User { permissions, ..User::new("u", Credential::Password(Secret::new("p")), 1) });
+    world.start_nodes(node);
+    world.client(0, "u", "SUB other v;ack;durable 1\r\n");
+    world.run(SECOND);
+    let client = world.client(1, "u", "SUB jobs w;ack;durable;replicas=3 1\r\n");
+    world.until("the refusal", |world| world.text(client).contains("may not update"));
 }
 
 #[test]

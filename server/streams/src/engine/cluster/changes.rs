@@ -115,12 +115,22 @@ impl Engine {
             (_, Some(record)) => match change
                 .call
                 .read(turn.common)
-                .map(|_| self.write_stream(group, record.tombstone(), turn))
+                .and_then(|_| self.check_deletion(&record, turn))
+                .map(|()| self.write_stream(group, record.tombstone(), turn))
             {
                 Ok(sequence) => self.await_record(change.call, group, sequence, turn),
                 Err(error) => self.fail(&change, error, turn),
             },
         }
+    }
+
+    /// A quorum behind a partition would go on acknowledging writes that the deletion then removes.
+    fn check_deletion(&self, record: &StreamRecord, turn: &Turn<'_>) -> Result<()> {
+        let (voters, view) = (&record.assignment.targets.voters, &turn.common.network.view);
+        let members = self.candidates();
+        let away = members.iter().filter(|own| voters.contains(&own.node) && !view.is_reachable(own.node));
+        let why = "the stream's servers are unreachable: wait for them, or remove them from the cluster";
+        Error { description: why.into(), ..NO_LEADER }.when(2 * away.count() > voters.len())
     }
 
     pub(super) fn await_record(&mut self, call: Call, group: GroupId, sequence: u64, turn: &Turn<'_>) {

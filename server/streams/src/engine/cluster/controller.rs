@@ -282,27 +282,34 @@ impl Engine {
             return is_orphan.then(|| old.clone().tombstone());
         }
         let state = |node| self.cluster.metadata.nodes.get(node).map(|record| record.state);
-        let boot = |node| {
-            self.cluster.nodes.peers.get(node).filter(|peer| peer.is_reachable).map(|peer| peer.beat.boot)
-        };
         let is_complete =
             before.len() == old.replicas && before.iter().all(|node| state(node) == Some(NodeState::Member));
         // The only copy stays assigned to a store that may come back.
-        let awaits_store = before.len() == 1 && old.founder.is_none() && boot(&before[0]).is_none();
+        let awaits_store = before.len() == 1 && old.founder.is_none() && self.boot_of(before[0]).is_none();
         let voters = if is_complete || awaits_store {
             before.clone()
         } else {
             self.place_stream(group, old, None, turn)
         };
-        // A memory stream is copied if its node is still running, and otherwise starts empty.
-        let is_copied = voters != *before && boot(&before[0]) == old.founder;
-        let founder =
-            old.founder.filter(|_| !is_copied).map(|old| voters.first().and_then(boot).unwrap_or(old));
-        (2 * voters.len() > old.replicas && (voters != *before || founder != old.founder)).then(|| {
-            let mut record = StreamRecord { founder, ..old.clone() };
-            record.assignment.targets.voters = voters;
-            record
-        })
+        (2 * voters.len() > old.replicas && (voters != *before || old.founder.is_some()))
+            .then(|| self.moved(old, voters))
+            .filter(|record| record != old)
+    }
+
+    fn boot_of(&self, node: NodeId) -> Option<u64> {
+        self.cluster.nodes.peers.get(&node).filter(|peer| peer.is_reachable).map(|peer| peer.beat.boot)
+    }
+
+    /// The record with these voters. A memory stream starts empty unless its node is still running.
+    pub(super) fn moved(&self, old: &StreamRecord, voters: Vec<NodeId>) -> StreamRecord {
+        let (mut record, before) = (old.clone(), &old.assignment.targets.voters);
+        let is_copied = voters != *before && self.boot_of(before[0]) == old.founder;
+        record.founder = old.founder.filter(|_| !is_copied).map(|old| self.boot_of(voters[0]).unwrap_or(old));
+        if record.founder.is_some() && record.founder != old.founder {
+            record.refounded = old.assignment.revision + 1;
+        }
+        record.assignment.targets.voters = voters;
+        record
     }
 
     fn remove_tombstones(&mut self, turn: &mut Turn<'_>) {

@@ -261,7 +261,8 @@ impl Engine {
                 .for_each(|own| own.announce(node, turn));
         }
         if turn.common.network.view.cluster == 0 && (now - nodes.started_at) / SECOND % 30 == 5 {
-            turn.host.log(true, format_args!("streams are unavailable: a new cluster forms only when all configured routes have answered"));
+            let why = "a new cluster forms only when all configured routes have answered";
+            turn.host.log(true, format_args!("streams are unavailable: {why}"));
         }
     }
 

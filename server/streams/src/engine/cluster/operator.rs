@@ -103,7 +103,7 @@ impl Engine {
 
     fn remove_replica(&mut self, call: &Call, removal: &Removal, turn: &mut Turn<'_>) -> Result<u64> {
         let group = self.directory.get(&call.account, &call.stream).ok_or(NO_STREAM)?.key.number;
-        let mut record =
+        let record =
             self.stream_record(group).filter(|own| own.phase == Phase::Active).ok_or(NO_STREAM)?.clone();
         let node = record
             .assignment
@@ -115,7 +115,7 @@ impl Engine {
             node.is_none() => 10040, "peer not a member";
             voters.len() < record.replicas => 10075, "peer remap failed";
         }
-        (record.assignment.targets.voters, record.founder) = (voters, None);
+        let record = self.moved(&record, voters);
         Ok(self.write_stream(group, record, turn))
     }
 
@@ -137,7 +137,8 @@ impl Engine {
                 continue;
             }
             nodes.push(json!({
-                "name": node.profile.name, "id": id.to_string(), "zone": node.profile.zone, "tags": node.profile.tags,
+                "name": node.profile.name, "id": id.to_string(),
+                "zone": node.profile.zone, "tags": node.profile.tags,
                 "voter": votes,
                 "online": !node.is_down,
                 "reachable": node.is_reachable,

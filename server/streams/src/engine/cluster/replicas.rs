@@ -19,6 +19,7 @@ use crate::stream::log::Waiter;
 use crate::stream::replica::state::{Group, put_local};
 use crate::stream::state::Stream;
 use crate::turn::Turn;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const EARLY_CATCH_UPS_MAX: usize = 256;
@@ -38,6 +39,20 @@ impl Engine {
         (stream.key, stream.cluster) =
             (key_of(id), Some(Box::new(Clustered { id, record, group, ..Clustered::default() })));
         self.add(stream);
+    }
+
+    /// Streams are adopted one by one, and must meanwhile keep the messages that their copiers need.
+    pub fn link_standalone_copiers(&mut self, all: &[Listing]) {
+        let standalone = all.iter().filter(|own| own.id.number < METADATA);
+        let ids: BTreeMap<_, _> = standalone.clone().map(|own| ((&own.account, &own.name), own.id)).collect();
+        for copier in standalone {
+            let group = self.cluster.group_of(copier.id);
+            for (name, sources) in &copier.sources {
+                let Some(&origin) = ids.get(&(&copier.account, name)) else { continue };
+                self.rouse(origin, |stream| stream.releases.set_copiers(key_of(group), sources.clone()));
+                self.cluster.unlisted_copiers.entry(group).or_default().push(origin);
+            }
+        }
     }
 
     /// Adds an empty stream, whose log the caller starts.
@@ -80,6 +95,9 @@ impl Engine {
         listing: Option<&Listing>,
         turn: &mut Turn<'_>,
     ) {
+        for origin in self.cluster.unlisted_copiers.remove(&group).unwrap_or_default() {
+            self.rouse(origin, |stream| stream.releases.set_copiers(key_of(group), BTreeMap::new()));
+        }
         let listed = self.directory.get(&record.account, &record.name);
         if listed != listing && (listing.is_some() || listed.is_some_and(|listed| listed.key.number == group))
         {
@@ -99,6 +117,13 @@ impl Engine {
         self.cluster.records.insert(group, record.clone());
         let exists = self.rouse(id, |stream| stream.clustered().record = Some(record.clone())).is_some();
         let is_founder = record.founder == Some(turn.common.network.view.boot);
+        self.rouse(id, |stream| {
+            let is_replaced = record.founder.is_some()
+                || (1..record.refounded).contains(&stream.machine.replication.revision);
+            if is_replaced && !is_founder && !stream.is_on_disk() {
+                stream.discard(false, turn);
+            }
+        });
         if !exists && is_founder && before.is_none_or(|before| before.founder != record.founder) {
             self.found(group, &record, turn);
         }

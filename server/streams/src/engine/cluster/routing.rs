@@ -241,7 +241,8 @@ impl Engine {
 
     fn accept_remote(&mut self, node: NodeId, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
         let mut reply = std::mem::take(&mut self.cluster.reply);
-        let pulls = matches!(&request, Request::Direct(incoming) if !incoming.reply.is_empty() && !matches!(asks(incoming), Some(Asks::Direct)));
+        let pulls = matches!(&request, Request::Direct(incoming)
+            if !incoming.reply.is_empty() && !matches!(asks(incoming), Some(Asks::Direct)));
         let ingress = Ingress { node, interest_due: if pulls { turn.clock.now + INTEREST_NANOS } else { 0 } };
         let mut request = request;
         match &mut request {

@@ -4,6 +4,7 @@ use super::state::{Group, Replicator};
 use crate::cluster::members::{Members, ReplicaId};
 use crate::cluster::network::View;
 use crate::cluster::wire::{Health, ReplicaMessage};
+use crate::config::stream::Storage;
 use crate::machine::command::ClusterCommand;
 use crate::node::NodeId;
 use crate::stream::log::Waiter;
@@ -58,10 +59,21 @@ impl Replicator<'_> {
         if members.is_joint() || learners != members.learners {
             return Some(Members { voters: members.voters.clone(), outgoing: BTreeMap::new(), learners });
         }
+        // Of two voters none can be spared, so one that is only in memory is recopied as a learner.
+        let in_memory =
+            |own| group.health_of(own) == Health::Damaged && self.machine.config.storage == Storage::Memory;
+        if members.voters.len() == 2
+            && targets.voters.len() == 2
+            && group.health == Health::Fit
+            && members.voters.keys().any(|&own| in_memory(own))
+        {
+            let voters = members.voters.clone().into_iter().filter(|own| !in_memory(own.0)).collect();
+            return Some(Members { voters, outgoing: members.voters.clone(), learners });
+        }
+        let may_vote = |own| group.is_current(own, view) && !in_memory(own);
         let mut voters = BTreeMap::new();
         for &node in &targets.voters {
-            let ready = replica_on(node)
-                .filter(|own| members.voters.contains_key(&own.0) || group.is_current(own.0, view));
+            let ready = replica_on(node).filter(|own| members.voters.contains_key(&own.0) || may_vote(own.0));
             if ready.is_none() && !view.is_down(node) {
                 return None;
             }

@@ -102,6 +102,28 @@ fn an_adopted_mirror_continues_from_its_position() {
     });
 }
 
+#[test]
+fn an_interest_stream_keeps_messages_for_a_mirror_that_is_adopted_later() {
+    each_seed(2, |seed| {
+        let mut alone = Cluster::new(seed + 1, 1);
+        alone.start_standalone(0);
+        alone.create("S", json!({ "retention": "interest" }));
+        alone.create("M", json!({ "mirror": { "name": "S" } }));
+        alone.stop(0);
+        let mut cluster = Cluster::formed(seed, 3);
+        cluster.create("M", json!({}));
+        let late = cluster.add_node();
+        cluster.nodes[late].disk = alone.nodes[0].disk.clone();
+        cluster.form();
+        cluster.pass(3 * SECOND);
+        let stored = cluster.fill(late, "S", 3);
+        cluster.must(0, "STREAM.DELETE.M", json!({}));
+        cluster.pass(5 * SECOND);
+        assert_eq!(cluster.messages(1, "M"), stored);
+        assert!(cluster.messages(1, "S").is_empty());
+    });
+}
+
 /// `crate::upgrade` cuts the upgrade of a standalone store at each write.
 #[test]
 fn s15_a_format_1_store_that_loses_power_while_it_joins_keeps_its_messages() {

@@ -24,13 +24,17 @@ fn s07_a_recreated_name_never_meets_the_data_of_a_node_with_old_metadata() {
         let other = (stale + 1) % 4;
         cluster.lose_power(stale);
         cluster.wait_for("the failure detector", |it| it.nodes[other].shards[0].available_nodes() == 3);
+        if count == 1 {
+            cluster.retry(other, "$CLUSTER.REMOVE", json!({ "peer": format!("n{stale}") }));
+        }
         cluster.retry(other, "STREAM.DELETE.S", json!({}));
         cluster.create("S", replicas(3));
         let stored = cluster.fill(other, "S", 2);
-        cluster.form();
+        cluster.heal();
         cluster.wait_for("the old replica to be deleted", |it| !it.holders("S").contains(&stale));
-        cluster.retry(stale, "STREAM.UPDATE.S", replicas(4));
-        cluster.assert_holds("S", 4, &stored);
+        let members = 3 + usize::from(count > 1);
+        cluster.retry(stale, "STREAM.UPDATE.S", replicas(members));
+        cluster.assert_holds("S", members, &stored);
         cluster.assert_holds("T", 3, &kept);
     });
 }

@@ -15,5 +15,6 @@ mod membership_schedules;
 mod network;
 mod operations;
 mod random;
+mod recovery;
 mod workload;
 mod world;
