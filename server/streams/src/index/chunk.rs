@@ -2,6 +2,7 @@
 
 use super::page::{BODY_HEAD_BYTES, Entry, Page};
 use super::sequences::{bit, first_bit, last_bit};
+use super::subject_filter::SubjectFilter;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -82,6 +83,8 @@ pub struct Resident {
 pub struct Chunk {
     pub summary: Summary,
     pub resident: Option<Box<Resident>>,
+    /// Only a chunk on disk has one, so no rows are added to it.
+    pub subjects: Option<Box<SubjectFilter>>,
     /// Changes whenever the page or the bodies do.
     pub version: u64,
     /// No message may be appended.
@@ -176,6 +179,7 @@ impl Chunk {
     pub fn weight(&self) -> [usize; 3] {
         // The chunk's map takes about 32 bytes per entry.
         let mut weight = [32 + size_of::<Chunk>() + 8 * self.summary.removed.capacity(), 0, 0];
+        weight[0] += self.subjects.as_ref().map_or(0, |filter| filter.bytes());
         if let Some(resident) = &self.resident {
             weight[1 + usize::from(self.summary.page_at.is_some())] += resident.page_bytes();
             weight[1 + usize::from(self.summary.bodies_at.is_some())] += resident.block_bytes;
@@ -196,6 +200,7 @@ impl Chunk {
     pub fn push_row(&mut self, entry: Entry) {
         let (summary, resident) = (&mut self.summary, self.resident.get_or_insert_default());
         debug_assert!((summary.rows as usize) < ROWS_MAX && summary.end <= entry.sequence);
+        debug_assert!(self.subjects.is_none());
         resident.page.push(entry);
         if summary.live_rows == 0 {
             summary.first = (entry.sequence, entry.time);

@@ -15,6 +15,7 @@ pub mod pager;
 mod paging;
 pub mod search;
 pub mod sequences;
+mod subject_filter;
 pub mod subjects;
 mod table;
 pub mod tally;

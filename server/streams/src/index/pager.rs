@@ -53,6 +53,8 @@ pub struct Pager {
     /// The loads that the engine has not taken yet.
     requests: RefCell<Vec<Load>>,
     pub(super) has_missed: Cell<bool>,
+    /// A search for literal subjects has run past a page, so loaded pages get a subject filter.
+    pub(super) wants_filters: Cell<bool>,
     /// The last message found damaged, until the engine reports it.
     pub damaged: Option<u64>,
 }

@@ -4,6 +4,7 @@ use super::chunk::{self, Block, BodiesPlace, Chunk, PagePlace, Recency, Resident
 use super::messages::{Messages, Stored, Unread};
 use super::page::Page;
 use super::pager::{Load, Location, Part};
+use super::subject_filter::SubjectFilter;
 use crate::budget::Budget;
 use std::cell::Cell;
 use std::ops::Range;
@@ -94,6 +95,9 @@ impl Messages {
     pub fn install_page(&mut self, load: Load, page: Page, is_degraded: bool) {
         let recency = self.pager.finish(load);
         self.chunks.change(load.key, |chunk| {
+            if self.pager.wants_filters.get() && chunk.subjects.is_none() {
+                chunk.subjects = SubjectFilter::of(&page);
+            }
             chunk.resident.insert(Resident::new(page)).recency.set(recency);
             if is_degraded {
                 (chunk.summary.page_at, chunk.is_unsaved) = (None, true);

@@ -99,6 +99,13 @@ impl Messages {
                 return Poll::Ready(None);
             };
             ready!(budget.take(1));
+            if let (Matcher::Numbers(numbers), Some(filter)) = (matcher, &chunk.subjects)
+                && filter.excludes(numbers)
+            {
+                budget.charge(numbers.len());
+                direction.pass(range, key..chunk.summary.end);
+                continue;
+            }
             let (summary, page) = (&chunk.summary, ready!(self.pager.page(key, chunk)));
             let (mut rows, mut compared) = (page.rank(start)..page.rank(end), 0);
             while let Some(row) =
@@ -122,6 +129,9 @@ impl Messages {
                     direction.pass(range, page.sequence(row)..page.sequence(row) + 1);
                     return result.map_or(Poll::Pending, |result| Poll::Ready(Some(result)));
                 }
+            }
+            if matches!(matcher, Matcher::Numbers(_)) {
+                self.pager.wants_filters.set(true);
             }
             direction.pass(range, key..summary.end);
         }

@@ -198,6 +198,27 @@ fn wildcard_consumers_are_counted_by_subject_and_not_again_after_a_restart() {
 }
 
 #[test]
+fn a_search_for_a_rare_subject_skips_the_pages_that_an_earlier_search_has_read() {
+    let mut world = with_small_cache(json!({}));
+    let rare = |world: &mut World| ["S.x", "S.y"].map(|subject| world.publish(subject, "", ""));
+    rare(&mut world);
+    world.fill("S", 200_000, 100);
+    let wanted = rare(&mut world);
+    // A subject lists its newest messages, which need no search.
+    (0..200).for_each(|_| _ = rare(&mut world));
+    world.checkpoint();
+    let reads = [("S.x", wanted[0]), ("S.y", wanted[1])].map(|(subject, sequence)| {
+        let before = world.gauge(|gauges| gauges.cold_reads);
+        let answer = world.must("STREAM.MSG.GET.S", json!({ "next_by_subj": subject, "seq": 3 }));
+        assert_eq!(answer["message"]["seq"], sequence);
+        world.gauge(|gauges| gauges.cold_reads) - before
+    });
+    println!("disk reads without and with Bloom filters: {reads:?}");
+    assert!(reads[1] * 8 < reads[0]);
+    world.check();
+}
+
+#[test]
 fn many_cold_gets_all_complete_with_a_tiny_cache() {
     let mut world = World::with(json!({}));
     world.fill("S", 5000, 1);
