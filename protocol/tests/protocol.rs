@@ -7,6 +7,7 @@ mod golden;
 mod nats;
 mod nats_client;
 mod nats_link;
+mod notices;
 mod properties;
 mod proxy;
 mod released_api;

@@ -2,6 +2,7 @@
 
 use super::generated::ringbolt::control as table;
 use super::header::{FrameType, Header, VERSION};
+use super::notices::Notices;
 use crate::command::Flags;
 use crate::error::DecodeError;
 use crate::limits::CONTROL_BODY_BYTES_MAX;
@@ -353,8 +354,13 @@ fn decode_welcome<'a>(header: &Header, body: &'a [u8]) -> Result<Welcome<'a>, De
 /// Appends a whole control frame. Texts that would not fit into a control body are cut, but not credentials:
 /// the server refuses a PROOF that is too long.
 pub fn encode_control(control: &Control<'_>, out: &mut Vec<u8>) {
+    encode_with_notices(control, &Notices::default(), out);
+}
+
+/// Like [`encode_control`], with the notices of a HELLO or WELCOME. Addresses that do not fit are omitted.
+pub fn encode_with_notices(control: &Control<'_>, notices: &Notices<'_>, out: &mut Vec<u8>) {
     let mut builder = FlatBufferBuilder::with_capacity(256);
-    let (frame_type, correlation_id) = build(control, &mut builder);
+    let (frame_type, correlation_id) = build(control, notices, &mut builder);
     let body = if let Control::Stream(stream) = control { stream.body } else { builder.finished_data() };
     let fits = body.len() <= CONTROL_BODY_BYTES_MAX as usize;
     assert!(fits || matches!(frame_type, FrameType::Proof | FrameType::Stream), "texts were cut to fit");
@@ -379,12 +385,18 @@ fn text(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
 }
 
+/// The length that one more text may have, leaving room for the table itself.
+fn room_for_text(builder: &FlatBufferBuilder<'_>) -> usize {
+    const TABLE_BYTES_MAX: usize = 192;
+    TEXT_BYTES_MAX.min(CONTROL_BODY_BYTES_MAX as usize - TABLE_BYTES_MAX - builder.unfinished_data().len())
+}
+
 /// An empty text is left out.
 fn optional<'b>(text: &str, to: &mut FlatBufferBuilder<'b>) -> Option<WIPOffset<&'b str>> {
     (!text.is_empty()).then(|| to.create_string(text))
 }
 
-fn build(control: &Control<'_>, to: &mut FlatBufferBuilder<'_>) -> (FrameType, u64) {
+fn build(control: &Control<'_>, notices: &Notices<'_>, to: &mut FlatBufferBuilder<'_>) -> (FrameType, u64) {
     macro_rules! finish {
         ($frame:ident, $message:expr, $table:expr) => {{
             let table: WIPOffset<_> = $table;
@@ -398,8 +410,16 @@ fn build(control: &Control<'_>, to: &mut FlatBufferBuilder<'_>) -> (FrameType, u
             let library = Some(to.create_string(text(hello.library)));
             let (version_min, version_max) = (hello.version_min, hello.version_max);
             let Hello { batches, flow, authenticate, .. } = *hello;
-            let arguments =
-                table::HelloArgs { version_min, version_max, name, library, batches, flow, authenticate };
+            let arguments = table::HelloArgs {
+                version_min,
+                version_max,
+                name,
+                library,
+                batches,
+                flow,
+                authenticate,
+                notices: notices.wanted,
+            };
             finish!(Hello, hello, table::Hello::create(to, &arguments))
         }
         Control::Welcome(welcome) => {
@@ -422,6 +442,8 @@ fn build(control: &Control<'_>, to: &mut FlatBufferBuilder<'_>) -> (FrameType, u
                 user,
                 expires_unix_millis: welcome.expires_unix_millis,
                 streams: welcome.streams,
+                lame_duck: notices.lame_duck,
+                connect_urls: optional(notices.urls_within(room_for_text(to)), to),
             };
             finish!(Welcome, welcome, table::Welcome::create(to, &arguments))
         }

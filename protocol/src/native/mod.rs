@@ -6,6 +6,7 @@ pub mod control;
 pub mod decode;
 pub mod encode;
 pub mod header;
+pub mod notices;
 mod run;
 pub mod streams;
 

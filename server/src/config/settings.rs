@@ -444,7 +444,7 @@ settings! {
         drain_time_max: "TIME" = "10s",
             "Time limit for a graceful shutdown. Remaining connections are then closed.";
         lame_duck_grace: "TIME" = "10s",
-            "Delay between announcing lame duck mode (SIGUSR2) to NATS clients and disconnecting the first \
+            "Delay between announcing lame duck mode (SIGUSR2) to clients and disconnecting the first \
              client.";
         lame_duck_time: "TIME" = "2m",
             "Period over which lame duck mode disconnects clients, after `lame_duck_grace`.";

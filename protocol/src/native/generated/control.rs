@@ -533,6 +533,7 @@ impl<'a> Hello<'a> {
   pub const VT_BATCHES: ::flatbuffers::VOffsetT = 12;
   pub const VT_FLOW: ::flatbuffers::VOffsetT = 14;
   pub const VT_AUTHENTICATE: ::flatbuffers::VOffsetT = 16;
+  pub const VT_NOTICES: ::flatbuffers::VOffsetT = 18;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -546,6 +547,7 @@ impl<'a> Hello<'a> {
     let mut builder = HelloBuilder::new(_fbb);
     if let Some(x) = args.library { builder.add_library(x); }
     if let Some(x) = args.name { builder.add_name(x); }
+    builder.add_notices(args.notices);
     builder.add_authenticate(args.authenticate);
     builder.add_flow(args.flow);
     builder.add_batches(args.batches);
@@ -604,6 +606,13 @@ impl<'a> Hello<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<bool>(Hello::VT_AUTHENTICATE, Some(false)).unwrap()}
   }
+  #[inline]
+  pub fn notices(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(Hello::VT_NOTICES, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Hello<'_> {
@@ -619,6 +628,7 @@ impl ::flatbuffers::Verifiable for Hello<'_> {
      .visit_field::<bool>("batches", Self::VT_BATCHES, false)?
      .visit_field::<bool>("flow", Self::VT_FLOW, false)?
      .visit_field::<bool>("authenticate", Self::VT_AUTHENTICATE, false)?
+     .visit_field::<bool>("notices", Self::VT_NOTICES, false)?
      .finish();
     Ok(())
   }
@@ -631,6 +641,7 @@ pub struct HelloArgs<'a> {
     pub batches: bool,
     pub flow: bool,
     pub authenticate: bool,
+    pub notices: bool,
 }
 impl<'a> Default for HelloArgs<'a> {
   #[inline]
@@ -643,6 +654,7 @@ impl<'a> Default for HelloArgs<'a> {
       batches: false,
       flow: false,
       authenticate: false,
+      notices: false,
     }
   }
 }
@@ -681,6 +693,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HelloBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<bool>(Hello::VT_AUTHENTICATE, authenticate, false);
   }
   #[inline]
+  pub fn add_notices(&mut self, notices: bool) {
+    self.fbb_.push_slot::<bool>(Hello::VT_NOTICES, notices, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> HelloBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     HelloBuilder {
@@ -705,6 +721,7 @@ impl ::core::fmt::Debug for Hello<'_> {
       ds.field("batches", &self.batches());
       ds.field("flow", &self.flow());
       ds.field("authenticate", &self.authenticate());
+      ds.field("notices", &self.notices());
       ds.finish()
   }
 }
@@ -740,6 +757,8 @@ impl<'a> Welcome<'a> {
   pub const VT_USER: ::flatbuffers::VOffsetT = 30;
   pub const VT_EXPIRES_UNIX_MILLIS: ::flatbuffers::VOffsetT = 32;
   pub const VT_STREAMS: ::flatbuffers::VOffsetT = 34;
+  pub const VT_LAME_DUCK: ::flatbuffers::VOffsetT = 36;
+  pub const VT_CONNECT_URLS: ::flatbuffers::VOffsetT = 38;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -753,6 +772,7 @@ impl<'a> Welcome<'a> {
     let mut builder = WelcomeBuilder::new(_fbb);
     builder.add_expires_unix_millis(args.expires_unix_millis);
     builder.add_connection_id(args.connection_id);
+    if let Some(x) = args.connect_urls { builder.add_connect_urls(x); }
     if let Some(x) = args.user { builder.add_user(x); }
     if let Some(x) = args.account { builder.add_account(x); }
     builder.add_ping_interval_millis(args.ping_interval_millis);
@@ -765,6 +785,7 @@ impl<'a> Welcome<'a> {
     if let Some(x) = args.server_id { builder.add_server_id(x); }
     builder.add_subject_bytes_max(args.subject_bytes_max);
     builder.add_shard(args.shard);
+    builder.add_lame_duck(args.lame_duck);
     builder.add_streams(args.streams);
     builder.add_version(args.version);
     builder.finish()
@@ -883,6 +904,20 @@ impl<'a> Welcome<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<bool>(Welcome::VT_STREAMS, Some(false)).unwrap()}
   }
+  #[inline]
+  pub fn lame_duck(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(Welcome::VT_LAME_DUCK, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn connect_urls(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Welcome::VT_CONNECT_URLS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Welcome<'_> {
@@ -907,6 +942,8 @@ impl ::flatbuffers::Verifiable for Welcome<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("user", Self::VT_USER, false)?
      .visit_field::<u64>("expires_unix_millis", Self::VT_EXPIRES_UNIX_MILLIS, false)?
      .visit_field::<bool>("streams", Self::VT_STREAMS, false)?
+     .visit_field::<bool>("lame_duck", Self::VT_LAME_DUCK, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("connect_urls", Self::VT_CONNECT_URLS, false)?
      .finish();
     Ok(())
   }
@@ -928,6 +965,8 @@ pub struct WelcomeArgs<'a> {
     pub user: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub expires_unix_millis: u64,
     pub streams: bool,
+    pub lame_duck: bool,
+    pub connect_urls: Option<::flatbuffers::WIPOffset<&'a str>>,
 }
 impl<'a> Default for WelcomeArgs<'a> {
   #[inline]
@@ -949,6 +988,8 @@ impl<'a> Default for WelcomeArgs<'a> {
       user: None,
       expires_unix_millis: 0,
       streams: false,
+      lame_duck: false,
+      connect_urls: None,
     }
   }
 }
@@ -1023,6 +1064,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> WelcomeBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<bool>(Welcome::VT_STREAMS, streams, false);
   }
   #[inline]
+  pub fn add_lame_duck(&mut self, lame_duck: bool) {
+    self.fbb_.push_slot::<bool>(Welcome::VT_LAME_DUCK, lame_duck, false);
+  }
+  #[inline]
+  pub fn add_connect_urls(&mut self, connect_urls: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Welcome::VT_CONNECT_URLS, connect_urls);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> WelcomeBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     WelcomeBuilder {
@@ -1056,6 +1105,8 @@ impl ::core::fmt::Debug for Welcome<'_> {
       ds.field("user", &self.user());
       ds.field("expires_unix_millis", &self.expires_unix_millis());
       ds.field("streams", &self.streams());
+      ds.field("lame_duck", &self.lame_duck());
+      ds.field("connect_urls", &self.connect_urls());
       ds.finish()
   }
 }

@@ -56,6 +56,7 @@ sparse_json! {
         cluster_dynamic: bool,
         connect_urls: Vec<String>,
         ws_connect_urls: Vec<String>,
+        native_connect_urls: Vec<String>,
         leafnode_urls: Vec<String>,
         /// Lame duck mode.
         ldm: bool,

@@ -378,6 +378,7 @@ impl Coordinator {
             clients: all(|urls| &urls.clients),
             websocket: all(|urls| &urls.websocket),
             leaves: all(|urls| &urls.leaves),
+            native: all(|urls| &urls.native),
         };
         if urls != self.view.urls {
             self.view.urls = urls;

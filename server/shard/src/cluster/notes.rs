@@ -75,6 +75,7 @@ pub struct Urls {
     pub clients: Vec<String>,
     pub websocket: Vec<String>,
     pub leaves: Vec<String>,
+    pub native: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

@@ -124,6 +124,7 @@ pub struct RouteSettings {
     /// Where clients reach this server, as `host:port`.
     pub connect_urls: Vec<String>,
     pub websocket_urls: Vec<String>,
+    pub native_urls: Vec<String>,
     pub liveness: Liveness,
 }
 
@@ -145,6 +146,7 @@ impl Default for RouteSettings {
             no_advertise: false,
             connect_urls: Vec::new(),
             websocket_urls: Vec::new(),
+            native_urls: Vec::new(),
             liveness: Liveness::default(),
         }
     }

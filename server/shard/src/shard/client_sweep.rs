@@ -32,11 +32,12 @@ impl ClientSweep {
         client.change_limits(bus, turn);
         client.sender_mut().change_rates(bus, turn);
         let is_rechecked = client.recheck_permissions(bus, turn);
-        if is_rechecked && let Client::Nats(client) = client {
-            if self.leaving {
-                client.send_info_again(true, bus, turn);
-            } else if self.has_new_urls {
-                client.announce_urls(bus, turn);
+        if is_rechecked && (self.leaving || self.has_new_urls) {
+            match client {
+                Client::Nats(client) if self.leaving => client.send_info_again(true, bus, turn),
+                Client::Nats(client) => client.announce_urls(bus, turn),
+                Client::Native(client) => client.send_notices(bus, turn),
+                _ => {}
             }
         }
         is_rechecked

@@ -35,11 +35,14 @@ pub fn apply(
         ControlCommand::Dismiss(id, reason) => clients.get_mut(id)?.dismiss(reason, bus, turn),
         ControlCommand::Registry(ref settings) => bus.registry.settings = Some(settings.clone()),
         ControlCommand::SharedMemory(id) => clients.get_mut(id)?.sender_mut().uses_shm = true,
-        ControlCommand::AskToLeave(id) => {
-            if let Client::Nats(client) = clients.get(id)? {
-                client.send_info_again(true, bus, turn);
+        ControlCommand::AskToLeave(id) => match clients.get_mut(id)? {
+            Client::Nats(client) => client.send_info_again(true, bus, turn),
+            Client::Native(client) => {
+                client.handshake.is_asked_to_leave = true;
+                client.send_notices(bus, turn);
             }
-        }
+            _ => {}
+        },
         ControlCommand::Account(number, ref name) => {
             turn.charge(CONNECT_STEPS);
             bus.accounts.add(number, name);

@@ -270,7 +270,8 @@ impl ShardState {
         });
         let links = &self.bus.sinks.links;
         let advertises = links.settings.routes.as_ref().is_some_and(|routes| !routes.no_advertise);
-        if advertises && (urls.clients, urls.websocket) != (view.urls.clients, view.urls.websocket) {
+        let [old, new] = [urls, view.urls].map(|urls| (urls.clients, urls.websocket, urls.native));
+        if advertises && old != new {
             let sweep = self.sweep.get_or_insert_default();
             (sweep.next_slot, sweep.has_new_urls) = (0, true);
         }

@@ -63,6 +63,7 @@ impl Bound {
             routes.listen = endpoint(bound);
             routes.advertise = routes.advertise.take().and_then(|own| announced(Some(own), bound).pop());
             routes.connect_urls = urls(config.nats_advertise.as_ref(), self.nats);
+            routes.native_urls = urls(None, self.native);
             routes.websocket_urls =
                 urls(config.websocket.as_ref().and_then(|own| own.advertise.as_ref()), self.websocket);
         }

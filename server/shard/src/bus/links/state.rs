@@ -137,6 +137,15 @@ impl Links {
         own.iter().filter(|url| !is_leaving && !others.contains(url)).chain(others).cloned().collect()
     }
 
+    /// The URLs for a native client's WELCOME, separated by commas.
+    pub fn native_urls(&self) -> String {
+        let routes = self.settings.routes.iter().filter(|routes| !routes.no_advertise);
+        let urls = routes.flat_map(|routes| {
+            routes.native_urls.iter().filter(|_| !self.is_leaving).chain(&self.view.urls.native)
+        });
+        urls.map(String::as_str).collect::<Vec<_>>().join(",")
+    }
+
     /// Approximate memory use outside the routers.
     pub fn bytes(&self) -> usize {
         self.ledger.bytes() + self.interest_bytes

@@ -36,6 +36,7 @@ impl LinkClient {
             cluster_dynamic: links.view.name.is_generated,
             connect_urls: advertised(&routes.connect_urls),
             ws_connect_urls: advertised(&routes.websocket_urls),
+            native_connect_urls: advertised(&routes.native_urls),
             leafnode_urls: hub.map(|listener| listener.advertise.to_string()).collect(),
             ldm: links.is_leaving,
             stream_node: links.channels.node.map(|node| node.0),
@@ -232,6 +233,7 @@ fn peer_of(info: &Info) -> Peer {
             clients: valid(&info.connect_urls),
             websocket: valid(&info.ws_connect_urls),
             leaves: valid(&info.leafnode_urls),
+            native: valid(&info.native_connect_urls),
         },
     }
 }

@@ -12,6 +12,9 @@ pub struct Handshake {
     pub library: Box<str>,
     pub batches: bool,
     pub flow: bool,
+    pub notices: bool,
+    /// An administrator has put this connection into lame duck mode.
+    pub is_asked_to_leave: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

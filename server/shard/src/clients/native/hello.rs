@@ -11,8 +11,11 @@ use crate::clients::sender::Stage;
 use crate::event::turn::Turn;
 use crate::limits::SHARDS_MAX;
 use ringbolt_protocol::limits::{PROOF_BODY_BYTES_MAX, SUBJECT_BYTES_MAX};
-use ringbolt_protocol::native::control::{Challenge, Control, Hello, Proof, RefusalCode, Welcome};
+use ringbolt_protocol::native::control::{
+    Challenge, Control, Hello, Proof, RefusalCode, Welcome, encode_with_notices,
+};
 use ringbolt_protocol::native::header::{FrameType, VERSION};
+use ringbolt_protocol::native::notices::Notices;
 use ringbolt_protocol::nats::connect::Credentials;
 
 const _: () = assert!(SHARDS_MAX <= 1 << 8, "the shard must fit 8 bits of a connection id");
@@ -134,6 +137,22 @@ impl NativeClient {
             streams: bus.stream_hooks.is_some(),
             expires_unix_millis: self.sender.principal.expires().unwrap_or_default() / 1_000_000,
         };
-        bus.sinks.delivery.send_control(id, &Control::Welcome(welcome), turn);
+        let links = Some(&bus.sinks.links).filter(|_| self.handshake.notices);
+        let notices = Notices {
+            wanted: false,
+            lame_duck: links.is_some_and(|links| links.is_leaving || self.handshake.is_asked_to_leave),
+            connect_urls: &links.map(|links| links.native_urls()).unwrap_or_default(),
+        };
+        let write = |out: &mut Vec<u8>| encode_with_notices(&Control::Welcome(welcome), &notices, out);
+        bus.sinks.delivery.write_reply(id, write, turn);
+    }
+
+    /// Announces lame duck mode or new cluster addresses. A pending login gets them in its own WELCOME.
+    pub fn send_notices(&self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let is_ready = self.handshake.step == Step::Welcomed && bus.sinks.delivery.is_open(self.sender.id);
+        if is_ready && self.handshake.notices {
+            turn.charge(CONNECT_STEPS);
+            self.welcome(0, bus, turn);
+        }
     }
 }

@@ -42,6 +42,8 @@ pub struct NativeClient {
     limits: DecodeLimits,
     /// Messages already published from an interrupted batch.
     batch_done: u16,
+    /// Messages that a rate limit dropped, modulo `u32::MAX`. The sender does not count them.
+    rate_dropped: u32,
     /// Interned subjects, by the client's number.
     subjects: Vec<Option<SubjectId>>,
 }
@@ -60,6 +62,7 @@ impl NativeClient {
             // Nothing but a HELLO may come first.
             limits: DecodeLimits { body_bytes_max: CONTROL_BODY_BYTES_MAX },
             batch_done: 0,
+            rate_dropped: 0,
             subjects: Vec::new(),
         }
     }

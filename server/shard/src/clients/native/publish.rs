@@ -18,7 +18,7 @@ use ringbolt_protocol::limits::HEADER_BYTES;
 use ringbolt_protocol::native::batch::PublishBatch;
 use ringbolt_protocol::native::control::RefusalCode;
 use ringbolt_protocol::native::header::FrameType;
-use ringbolt_protocol::native::scan_run;
+use ringbolt_protocol::native::{notices, scan_run};
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::varint;
 
@@ -39,7 +39,7 @@ impl NativeClient {
         }
         let subject = match self.validate(publish, (FrameType::Publish, publish.payload.len()), bus, turn) {
             Ok(subject) => subject,
-            Err(refusal) => return self.refuse_publish(publish, FrameType::Publish, refusal, bus, turn),
+            Err(refusal) => return self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn),
         };
         let publication = self.publication(subject, publish, backing, bus);
         let taken = if publish.header_bytes == 0 {
@@ -50,7 +50,7 @@ impl NativeClient {
         if !taken && publish.reply.is_some() && !self.sender.is_served(publish, bus) {
             turn.counters.add(Counter::NoResponders, 1);
             let refusal = (RefusalCode::NoResponders, "the request's subject has no subscribers");
-            self.refuse(FrameType::Publish, (publish.correlation_id, 0), refusal, bus, turn);
+            self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn);
         }
     }
 
@@ -209,12 +209,18 @@ impl NativeClient {
     fn refuse_publish(
         &mut self,
         publish: &Publish<'_>,
-        frame_type: FrameType,
+        (frame_type, messages): (FrameType, u64),
         refusal: (RefusalCode, &str),
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        self.refuse(frame_type, (publish.correlation_id, 0), refusal, bus, turn);
+        self.refuse(frame_type, (publish.correlation_id, self.position(messages)), refusal, bus, turn);
+    }
+
+    /// The `id` in the refusal of the latest messages, of which the sender has counted `counted`.
+    pub(super) fn position(&self, counted: u64) -> u32 {
+        let earlier = self.sender.messages_in - counted + u64::from(self.rate_dropped);
+        if self.handshake.notices { notices::position(earlier) } else { 0 }
     }
 
     /// Handles leading frames that differ from the already handled `first` only in timestamp, correlation id
@@ -295,7 +301,7 @@ impl NativeClient {
             self.sender.count(messages, payload_bytes(), turn);
             let message = "batches cannot be published to a reserved subject";
             let refusal = (RefusalCode::InvalidSubject, message);
-            return self.refuse_publish(&about, FrameType::PublishBatch, refusal, bus, turn);
+            return self.refuse_publish(&about, (FrameType::PublishBatch, messages), refusal, bus, turn);
         }
         let largest = batch.messages.largest_bytes();
         let subject = match self.validate(&about, (FrameType::PublishBatch, largest), bus, turn) {
@@ -306,7 +312,7 @@ impl NativeClient {
                     // The refusal has already counted one message.
                     turn.counters.add(Counter::DropsDraining, messages - 1);
                 }
-                return self.refuse_publish(&about, FrameType::PublishBatch, refusal, bus, turn);
+                return self.refuse_publish(&about, (FrameType::PublishBatch, messages), refusal, bus, turn);
             }
         };
         let common = self.publication(subject, &about, None, bus);

@@ -12,6 +12,7 @@ use ringbolt_protocol::error::DecodeError;
 use ringbolt_protocol::native::control::{Control, RefusalCode};
 use ringbolt_protocol::native::decode::{Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::header::FrameType;
+use ringbolt_protocol::native::notices::{Notices, position};
 
 impl NativeClient {
     /// Processes input within the budget. Returns the number of trailing bytes left for a later turn.
@@ -189,7 +190,11 @@ impl NativeClient {
             return Screened::Pass;
         };
         let (load, kind, correlation_id) = match frame {
-            Frame::Control(Control::Hello(_) | Control::Proof(_)) => return Screened::Pass,
+            Frame::Control(Control::Hello(_)) => {
+                self.handshake.notices = Notices::from_hello(&input[..consumed]).wanted;
+                return Screened::Pass;
+            }
+            Frame::Control(Control::Proof(_)) => return Screened::Pass,
             _ if self.sender.stage == Stage::AwaitingHello => {
                 self.violation(self.handshake.awaited(), bus, turn);
                 return all;
@@ -227,7 +232,15 @@ impl NativeClient {
             Metered::Wait => return Screened::Wait,
             Metered::Close => self.close(CloseReason::Rate, text, bus, turn),
             Metered::Drop(_) => {
-                self.refuse(kind, (correlation_id, 0), (RefusalCode::RateLimited, text), bus, turn);
+                self.refuse(
+                    kind,
+                    (correlation_id, self.position(0)),
+                    (RefusalCode::RateLimited, text),
+                    bus,
+                    turn,
+                );
+                let count = if let Frame::PublishBatch(batch) = frame { batch.messages.count() } else { 1 };
+                self.rate_dropped = position(u64::from(self.rate_dropped) + u64::from(count)) - 1;
             }
         }
         turn.charge(REFUSAL_STEPS + steps_of(consumed));
