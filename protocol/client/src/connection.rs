@@ -25,6 +25,8 @@ pub struct Connection {
     link: Link,
     backlog: Backlog,
     reply: Reply,
+    /// `poll` has run since the last `write`.
+    has_polled: bool,
 }
 
 /// What arrives while the caller waits for something else.
@@ -60,7 +62,7 @@ impl Connection {
         let (subject, reply, headers, payload) = Default::default();
         let reply = Reply { numbers: MessageRef::EMPTY, subject, reply, headers, payload };
         let link = Link::new(addresses, options)?;
-        let mut connection = Connection { link, backlog: Backlog::default(), reply };
+        let mut connection = Connection { link, backlog: Backlog::default(), reply, has_polled: false };
         connection.wait(Duration::MAX, None, |session| session.is_connected())?;
         Ok(connection)
     }
@@ -114,7 +116,12 @@ impl Connection {
     /// Writes as much of the buffer as the transport takes now.
     #[inline]
     pub fn write(&mut self) {
-        self.link.write();
+        // A program that only publishes must still learn of refusals and reconnect.
+        if std::mem::take(&mut self.has_polled) {
+            self.link.write();
+        } else {
+            self.wait(Duration::ZERO, None, |_| true).ok();
+        }
     }
 
     /// Waits until the server has processed all publishes. Fails if one since the previous flush was refused
@@ -163,6 +170,7 @@ impl Connection {
         timeout: Duration,
         mut handler: impl FnMut(MessageRef<'_>, &mut Outbox),
     ) -> Result<usize> {
+        self.has_polled = true;
         let Connection { link, backlog, .. } = self;
         let count = Cell::new(backlog.messages.len());
         if count.get() > 0 {
@@ -259,7 +267,7 @@ impl Connection {
         token: Option<Token>,
         is_done: impl Fn(&mut Session) -> bool,
     ) -> Result<()> {
-        let Connection { link, backlog, reply } = self;
+        let Connection { link, backlog, reply, .. } = self;
         let (is_answered, bytes_max) = (Cell::new(false), link.session.options().receive_buffer_bytes);
         let keep = |message: MessageRef<'_>, request: Option<Token>, _: &mut Outbox| {
             if request.is_some() {

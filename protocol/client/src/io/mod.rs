@@ -23,6 +23,8 @@ use wire::Wire;
 
 /// The size of one read. The buffer grows for a larger frame.
 const READ_BYTES: usize = 64 << 10;
+/// Only the socket tells a shared-memory client that never sleeps that its server has died.
+const SOCKET_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(500);
 
 pub struct Link {
@@ -31,8 +33,9 @@ pub struct Link {
     pub epoll: Arc<OwnedFd>,
     wire: Wire,
     watched: EventFlags,
-    /// A shared-memory wire has asked for a wake-up.
+    /// The next read must first look at the socket of a shared-memory wire.
     is_armed: bool,
+    socket_check_at: Instant,
     /// Reported when the input ends, because that may hold refusals and the server's reason.
     write_error: Option<io::Error>,
     input: Vec<u8>,
@@ -64,6 +67,7 @@ impl Link {
             wire: Wire::None,
             watched: EventFlags::empty(),
             is_armed: false,
+            socket_check_at: Instant::now(),
             write_error: None,
             input: vec![0; READ_BYTES],
             filled: 0,
@@ -92,7 +96,7 @@ impl Link {
             }
             result => {
                 let error = self.write_error.take().or(result.err());
-                Err(lost(error.unwrap_or_else(|| io::Error::other("the server closed the connection"))))
+                Err(self.explain_end(error))
             }
         };
         match consumed {
@@ -142,6 +146,9 @@ impl Link {
         };
         if let Err(error) = result {
             self.disconnect(error);
+        }
+        if now >= self.socket_check_at {
+            (self.is_armed, self.socket_check_at) = (true, now + SOCKET_CHECK_INTERVAL);
         }
         if self.session.options().provider.is_some() {
             self.renew(now);
@@ -203,6 +210,15 @@ impl Link {
         {
             stream.finish_wait();
         }
+    }
+
+    #[cold]
+    fn explain_end(&self, error: Option<io::Error>) -> Error {
+        // A TLS listener drops a plain client without a word.
+        let may_need_tls = matches!(self.wire, Wire::Tcp(_, None)) && self.session.server_info().is_none();
+        let hint = if may_need_tls { "; if it requires TLS, use a tls:// address" } else { "" };
+        let error = error.filter(|error| error.kind() != ErrorKind::ConnectionReset);
+        error.map_or_else(|| Error::Disconnected(format!("the server closed the connection{hint}")), lost)
     }
 
     #[cold]

@@ -6,7 +6,8 @@ use crate::credentials::Credentials;
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::options::after;
-use ringbolt_protocol::native::control::{Close, CloseCode, Control, Hello, Renew};
+use ringbolt_protocol::native::control::{Close, CloseCode, Control, Hello, Renew, encode_with_notices};
+use ringbolt_protocol::native::notices::Notices;
 use std::time::{Duration, Instant};
 
 /// How long a publish waits for the PING that confirms it. This bounds what a lost connection leaves open.
@@ -62,7 +63,8 @@ impl Session {
             authenticate: self.link.awaits_challenge,
             ..Hello::PLAIN
         };
-        self.outbox.control(&Control::Hello(hello));
+        let notices = Notices { wanted: true, ..Notices::default() };
+        encode_with_notices(&Control::Hello(hello), &notices, self.outbox.control_buffer());
     }
 
     /// Presents new credentials on the current connection, if they differ from the last ones.
@@ -171,7 +173,8 @@ impl Session {
         while let Some((&id, _)) = self.subscriptions.first_key_value() {
             self.end_subscription(id, error.clone());
         }
-        self.outbox.closed = Some(error.clone());
+        // Callers must not mistake the end of the client for a reason to retry.
+        self.outbox.closed = Some(if error.is_transient() { Error::Closed } else { error.clone() });
         self.events.push(Event::Closed(error));
     }
 

@@ -9,6 +9,7 @@ use ringbolt_protocol::limits::FRAME_BODY_BYTES_CEILING;
 use ringbolt_protocol::native::control::{Close, CloseCode, Control, Pong, Refusal, RefusalCode, Welcome};
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::header::FrameType;
+use ringbolt_protocol::native::notices::Notices;
 
 const LIMITS: DecodeLimits = DecodeLimits { body_bytes_max: FRAME_BODY_BYTES_CEILING };
 
@@ -129,8 +130,9 @@ impl Session {
         Ok(())
     }
 
-    fn welcome(&mut self, welcome: &Welcome<'_>, _frame: &[u8]) {
-        let (lame_duck, connect_urls) = (false, Vec::new());
+    fn welcome(&mut self, welcome: &Welcome<'_>, frame: &[u8]) {
+        let Notices { lame_duck, connect_urls, .. } = Notices::from_welcome(frame);
+        let connect_urls: Vec<String> = connect_urls.split_terminator(',').map(str::to_owned).collect();
         if !self.options.ignore_discovered_servers {
             self.servers.learn(&connect_urls);
         }
@@ -190,10 +192,8 @@ impl Session {
 
     #[cold]
     fn undecodable(&self, input: &[u8], error: &dyn std::error::Error) -> Error {
-        const TLS_ALERT: u8 = 0x15;
         Error::Protocol(match (self.stage, input[0]) {
             (Stage::Connecting, b'I') => "this is a NATS port; use the native one, 7700 by default".into(),
-            (Stage::Connecting, TLS_ALERT) => "the server requires TLS; use a tls:// address".into(),
             _ => error.to_string(),
         })
     }

@@ -77,6 +77,8 @@ impl Servers {
         let parsed = advertised.iter().filter_map(|text| Address::parse(text).ok());
         self.learned = parsed
             .filter(|new| new.transport == Transport::Tcp)
+            // The loopback address of a remote node would lead to some other program.
+            .filter(|new| !is_local(new) || is_local(&self.current))
             .filter(|new| self.configured.iter().all(|own| own.endpoint != new.endpoint))
             .map(|new| Address {
                 transport: if self.uses_tls { Transport::Tls } else { Transport::Tcp },
@@ -85,5 +87,14 @@ impl Servers {
                 endpoint: new.endpoint,
             })
             .collect();
+    }
+}
+
+fn is_local(address: &Address) -> bool {
+    match &address.endpoint {
+        Endpoint::Host(host, _) => {
+            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+        }
+        Endpoint::Path(_) => true,
     }
 }

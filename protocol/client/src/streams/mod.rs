@@ -1,4 +1,4 @@
-//! Streams and pull consumers, through the JetStream API. Start at [`Client::streams`](crate::Client::streams).
+//! Streams and pull consumers, through the JetStream API. Start at [`crate::Client::streams`].
 
 mod consumer;
 mod manage;

@@ -1,0 +1,52 @@
+//! Messaging, a stream, a bucket and an agent on tokio. The argument is the address of a server with streams.
+
+use ringbolt_client::registry::Registration;
+use ringbolt_client::streams::{ConsumerConfig, StreamConfig};
+use ringbolt_client::{Ack, kv};
+use std::error::Error;
+use std::io::Write;
+use std::time::Duration;
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Box<dyn Error>> {
+    run(&std::env::args().nth(1).unwrap_or("127.0.0.1:7700".into()), &mut std::io::stdout()).await
+}
+
+pub async fn run(addresses: &str, out: &mut impl Write) -> Result<(), Box<dyn Error>> {
+    let client = ringbolt_client::connect(addresses).await?;
+    let greetings = client.subscribe("greetings.*").await?;
+    client.publish("greetings.en", "hello").await?;
+    if let Some(message) = greetings.next().await.transpose()? {
+        writeln!(out, "{}: {}", message.subject, str::from_utf8(&message.payload)?)?;
+    }
+
+    let streams = client.streams();
+    let subjects = vec!["orders.>".into()];
+    streams.create_stream(&StreamConfig { name: "ORDERS".into(), subjects, ..Default::default() }).await?;
+    streams.publish("orders.eu", "two anchors").await?;
+    let config = ConsumerConfig { durable_name: Some("shipping".into()), ..Default::default() };
+    let mut shipping = streams.create_consumer("ORDERS", &config).await?;
+    for order in shipping.fetch(100, Duration::ZERO).await? {
+        writeln!(out, "order {}: {}", order.sequence, str::from_utf8(&order.payload)?)?;
+        client.ack(&order, Ack::Ack).await?;
+    }
+
+    let config = kv::Config { bucket: "settings".into(), ..Default::default() };
+    let settings = kv::Store::create(&client, &config).await?;
+    let revision = settings.put("theme", "light").await?;
+    writeln!(out, "revision {}", settings.update("theme", "dark", revision).await?)?;
+
+    let registration =
+        Registration { name: "crier".into(), caps: vec!["shout".into()], ..Default::default() };
+    let (agent, responder) = (client.registry().register(registration).await?, client.clone());
+    tokio::spawn(async move {
+        while let Some(call) = agent.calls().next().await.transpose()? {
+            responder.respond(&call, call.payload.to_ascii_uppercase()).await?;
+        }
+        ringbolt_client::Result::<()>::Ok(())
+    });
+    let reply = client.registry().call("shout", "ahoy").await?;
+    writeln!(out, "{}", str::from_utf8(&reply.payload)?)?;
+
+    Ok(client.close().await?)
+}

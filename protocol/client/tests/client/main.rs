@@ -1,0 +1,11 @@
+//! The client's tests: its core against a model, and its drivers against server processes.
+
+mod cluster;
+mod examples;
+mod fuzz;
+mod logins;
+mod messaging;
+mod outages;
+mod simulation;
+mod storage;
+mod support;
