@@ -17,6 +17,7 @@ mod codec;
 mod compression;
 mod error;
 mod message;
+pub mod transfer;
 
 /// The generated FlatBuffers code, for reading fields without copying them. Start at `root_as_message`.
 #[allow(unsafe_code, warnings, clippy::all, clippy::undocumented_unsafe_blocks)]
@@ -29,3 +30,7 @@ pub use codec::{Codec, Opened};
 pub use compression::Compression;
 pub use error::Error;
 pub use message::{BATCH_MESSAGES_MAX, Coordination, Heartbeat, Message, Status, Task, TaskResult};
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guides/typed-messages.md")]
+mod manual_examples {}

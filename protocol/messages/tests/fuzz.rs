@@ -2,6 +2,7 @@
 
 use crate::support::{fixture, signing, with_checksum};
 use fastrand::Rng;
+use ringbolt_messages::transfer::frame::Frame;
 use ringbolt_messages::{Codec, Message};
 use ringbolt_testkit::seeds;
 use std::time::Instant;
@@ -50,6 +51,11 @@ fn mutated_payloads_are_rejected_or_survive_a_round_trip() {
             let payload = mutate(&mut random, original.clone());
             let payload = if original[0] == 0x89 { with_checksum(payload) } else { payload };
             accepted += u32::from(check(&payload, &verifier, &corpus[0]));
+        }
+        for original in fixture("frames.jsonl").split_inclusive(|&byte| byte == b'\n').cycle().take(500) {
+            if let Ok((frame, data)) = Frame::decode(&mutate(&mut random, original.to_vec())) {
+                assert_eq!(Frame::decode(&frame.encode(data).unwrap()), Ok((frame, data)));
+            }
         }
         assert!(accepted > 0, "the mutations never reach the decoders");
     }

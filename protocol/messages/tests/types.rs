@@ -14,6 +14,12 @@ fn task() -> Message {
 }
 
 #[test]
+fn example_sends_a_signed_and_compressed_task_through_a_server() {
+    let server = ringbolt_testkit::Server::start(&[]);
+    assert_eq!(crate::typed_tasks_example::run(&server.native).unwrap().output, b"read 5000000 bytes");
+}
+
+#[test]
 fn released_messages_keep_every_field_in_both_encodings() {
     let expected: Value = serde_json::from_slice(&fixture("v1.json")).unwrap();
     for name in ["v1.bin", "v1.json", "plain.envelope", "lz4.envelope", "zstd.envelope", "signed.envelope"] {
