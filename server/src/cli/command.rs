@@ -1,6 +1,6 @@
 //! The definition of the command line: the subcommands, and one flag per setting.
 
-use super::{agents, audit, backup, cluster, dev_certs, dlq, keys, manual, nodes, replay, streams};
+use super::{audit, backup, cluster, dev_certs, dlq, keys, manual, nodes, replay, streams};
 use crate::config::settings::{Setting, TOPICS};
 use clap::{Arg, Command};
 
@@ -64,7 +64,6 @@ pub(super) fn documented() -> Command {
                     flag.help(annotated("Admin address of the server", find("admin")))
                 })
             })),
-            with_settings(agents::command(), &["config"]),
             cluster::command(),
             with_admin_settings(nodes::command()),
             keys::command(),

@@ -1,4 +1,4 @@
-//! `ringbolt-server completions` and `man`.
+//! The commands `completions` and `man`. The `ringbolt` program includes this file through a symbolic link.
 
 use clap::{Command, arg, value_parser};
 use clap_complete::Shell;

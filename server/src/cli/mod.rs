@@ -1,7 +1,6 @@
 //! The command line: flags from the table of settings, and the subcommands.
 
 mod admin_client;
-mod agents;
 mod audit;
 mod backup;
 mod backup_connection;
@@ -12,7 +11,6 @@ mod dlq;
 mod keys;
 mod manual;
 mod nats;
-mod nats_client;
 mod nodes;
 mod realm;
 mod replay;
@@ -50,10 +48,6 @@ pub fn main() -> ExitCode {
         return status;
     }
     let (sources, errors) = sources(&matches);
-    if let Some(matches) = matches.subcommand_matches("agents") {
-        let address = sources.value("nats").unwrap_or_default();
-        return if errors.is_empty() { agents::main(matches, address) } else { config_errors(&errors) };
-    }
     if matches.subcommand_name() == Some("print-config") {
         let told = say(&print_config(&sources));
         if told != ExitCode::SUCCESS {

@@ -37,7 +37,6 @@ pub use link_url::LinkUrl;
 pub use links::{DialOptions, Discovery, LeafKey, LeafSigner, Links, Multicast};
 pub use listener::Listener;
 pub use placement::Placement;
-pub(crate) use read_links::default_tls;
 pub use resources::{Resources, allowed_cores};
 pub use sections::Section;
 pub use security::{AdminCredentials, AdminToken, Audit, GateSettings, Networks, Role, Security};

@@ -15,7 +15,7 @@ use std::time::Duration;
 pub(super) const ROUTE_PORT: u16 = 6222;
 const LEAF_PORT: u16 = 7422;
 
-pub(crate) fn default_tls() -> TlsSettings {
+fn default_tls() -> TlsSettings {
     Reader::new(&Sources::defaults()).tls_settings()
 }
 

@@ -204,10 +204,13 @@ impl Sources {
     }
 }
 
-/// `RINGBOLT_…` variables, and first parts of such, that the load generator, the tests and the scripts
-/// read.
+/// `RINGBOLT_…` variables, and first parts of such, that the `ringbolt` command, the load generator, the
+/// tests and the scripts read.
 const NOT_SETTINGS: &[&str] = &[
     "CONFIG",
+    "URL",
+    "CREDS",
+    "CA",
     "BLESS",
     "PYTHON",
     "NODE",

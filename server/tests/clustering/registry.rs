@@ -1,13 +1,11 @@
-//! The agent registry in real processes: with nats-server peers, native clients and the command line.
+//! The agent registry in real processes: with nats-server peers and native clients.
 
-use super::support::{ACCOUNTS, Certificates, RINGBOLT};
+use super::support::{ACCOUNTS, RINGBOLT};
 use crate::harness::cluster::{Kind, Node, await_interest, cluster};
 use crate::harness::native::publish_frame;
 use crate::harness::nats::Nats;
-use crate::harness::server::{Running, Server, await_some, program, scratch};
+use crate::harness::server::{Server, await_some, program, scratch};
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
 
 const EVENTS: &str = "$EVENTS.agent.*";
 
@@ -15,20 +13,6 @@ const EVENTS: &str = "$EVENTS.agent.*";
 fn ask(client: &mut Nats, operation: &str, body: &Value) -> Value {
     let reply = client.request(&format!("$REG.{operation}"), &body.to_string());
     serde_json::from_slice(&reply.payload).unwrap_or_default()
-}
-
-fn command(url: &str, words: &str) -> Command {
-    let mut command = program();
-    command.arg("agents").args(words.split(' ')).args(["--json", "--timeout", "30s", "--server", url]);
-    command
-}
-
-fn agents(url: &str, words: &str) -> Result<Value, String> {
-    let output = command(url, words).output().expect("it runs");
-    match output.status.code() {
-        Some(0) => Ok(serde_json::from_slice(&output.stdout).expect("JSON")),
-        _ => Err(String::from_utf8_lossy(&output.stderr).into()),
-    }
 }
 
 /// An agent on `outside` registers, is called from each server, renews and leaves. Nothing arrives twice.
@@ -107,51 +91,9 @@ fn native_clients_register_and_call_and_the_capture_replays() {
 }
 
 #[test]
-fn commands_register_watch_list_and_remove_agents() {
-    let server = Server::start(&["--payload-bytes-max", "1KiB", "--zone", "home"]);
-    let run = |words: &str| agents(&server.nats, words);
-    let spawn =
-        |words| Running(command(&server.nats, words).stdout(Stdio::piped()).spawn().expect("it starts"));
-    let mut watch = spawn("watch");
-    server.await_metric("ringbolt_subscriptions", |count| count == 1.0);
-    let bound = spawn("register bound x");
-    server.await_metric("ringbolt_registry_agents", |count| count == 1.0);
-    drop(bound);
-    let mut lines = BufReader::new(watch.0.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
-    assert!(lines.any(|line| line.contains(r#""reason":"disconnected""#)));
-
-    let mut client = Nats::connect(&server, "");
-    (0..20).for_each(|_| _ = ask(&mut client, "register", &json!({"name": "many", "caps": ["x"]})));
-    let entry = run(r#"register one x,y --ttl 10m --zone eu --load 2 --meta {"a":1}"#).expect("an entry");
-    let [id, lease] = ["id", "lease"].map(|key| entry[key].as_str().expect("text"));
-    assert_eq!(run("find x --zone eu --limit 1").expect("agents")["agents"][0]["meta"]["a"], 1);
-    assert_eq!(run("find").expect("agents")["agents"][0]["zone"], "home");
-    run(&format!("renew {id} --lease {lease} --healthy false")).expect("a renewal");
-    for (words, total) in [("list", 21), ("list --name one", 1), ("find x", 20)] {
-        assert_eq!(run(words).expect(words)["total"], total);
-    }
-    assert!(run("call y").expect_err("no agent").contains("no healthy agent"));
-    run(&format!("leave {id} --lease {lease}")).expect("a removal");
-    assert!(run(&format!("get {id}")).expect_err("it is gone").contains("no agent has the id"));
-}
-
-#[test]
-fn commands_log_in_over_tls() {
-    let (certificates, key) = (Certificates::new(), nkeys::KeyPair::new_user());
-    let users = format!("authorization {{ users: [{{user: a, pass: b}}, {{nkey: {}}}] }}", key.public_key());
-    let node = Node::start(RINGBOLT, &format!("{}\n{users}", certificates.block(""))).expect("ringbolt");
-    let (list, seed) = (format!("list --ca {}", certificates.path("ca")), certificates.path("seed"));
-    std::fs::write(&seed, key.seed().expect("a seed")).expect("a writable directory");
-    agents(&format!("a:b@{}", node.nats), &list).expect("a login by password");
-    agents(&node.nats, &format!("{list} --creds {seed}")).expect("a login by key");
-    assert!(agents(&node.nats, &list).expect_err("no login").contains("Authorization"));
-    agents(&format!("a:b@{}", node.nats), "list").expect_err("an unknown CA");
-}
-
-#[test]
 fn the_subjects_are_ordinary_when_the_registry_is_off() {
     let server = Server::start(&["--registry", "no"]);
-    assert!(agents(&server.nats, "list").expect_err("no responders").contains("no registry answers"));
+    assert_eq!(ask(&mut Nats::connect(&server, ""), "find", &json!({})), Value::Null);
 }
 
 #[test]

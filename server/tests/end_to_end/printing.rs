@@ -33,7 +33,7 @@ fn what_cannot_be_printed_is_an_error_unless_nobody_reads_it() {
     }
     client.barrier();
     drop(client);
-    let (admin, nats) = (server.admin.clone(), server.nats.clone());
+    let admin = server.admin.clone();
     let mut tried = Vec::from(
         [
             &["--help"][..],
@@ -48,7 +48,6 @@ fn what_cannot_be_printed_is_an_error_unless_nobody_reads_it() {
             &["audit", "verify", "--help"],
             &["streams", "--help"],
             &["cluster", "--help"],
-            &["agents", "--server", &nats, "list"],
             &["check-host", "--native", "127.0.0.1:0", "--nats", "off", "--admin", "off"],
             &["nats", "-h"],
             &["nats", "-v"],

@@ -5,7 +5,7 @@
 //! | block | treatment |
 //! |---|---|
 //! | first line `# NAME.EXT` | saved as that file |
-//! | `sh`, `python` | run, and must succeed; a final `&` starts a server, which must become ready |
+//! | `sh`, `python` | run, and must succeed; a final `&` starts a server or a subscriber, which is awaited |
 //! | `text` | lines that the previous block must print, in this order; `…` matches any text |
 //! | `toml` | must contain only known settings |
 //! | `sh no-run`, other languages | not run: builds, installation and host changes |
@@ -27,6 +27,8 @@ macro_rules! pages {
 pages! {
     readme_sends_a_first_message: "README.md",
     quick_start_keeps_messages_through_a_crash: "docs/quick-start.md",
+    command_line_guide_reads_streams_and_buckets: "docs/guides/command-line.md",
+    shared_memory_guide_publishes_over_shared_memory: "docs/guides/shared-memory.md",
     messaging_guide_prioritises_expires_and_gathers: "docs/guides/messaging.md",
     work_queue_guide_replays_a_durable_dead_letter: "docs/guides/work-queues.md",
     streams_guide_stores_messages_keys_and_objects: "docs/guides/streams.md",
@@ -55,6 +57,7 @@ fn first_pages_exempt_only_build_and_install_commands() {
     let text = read("README.md") + &read("docs/quick-start.md");
     let allowed = [
         "cargo install --locked --path server",
+        "cargo install --locked --path protocol/cli",
         "cargo test",
         "cargo demo",
         "python3 -m venv",

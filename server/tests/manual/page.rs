@@ -13,11 +13,17 @@ use ringbolt_server::config::settings::Setting;
 const PRELUDE: &str = r#"
 set -eo pipefail
 trap 'kill -9 $(jobs -p) 2>/dev/null || true; "$SERVER" cluster stop &>/dev/null || true' EXIT
-PATH=${SERVER%/*}:$PATH
+PATH=${SERVER%/*}:${CLIENT%/*}:$PATH
 python3() { command "$PYTHON" "$@"; }
 await_server() {
     until curl -fso /dev/null "http://$RINGBOLT_ADMIN/readyz"; do kill -0 $!; sleep 0.1; done
 }
+# What the subscriber prints counts as output of the next block.
+await_subscriber() {
+    until grep -q '^Listening on' "$block.out"; do kill -0 $!; sleep 0.1; done
+    ln "$block.out" "$((block + 1)).out"
+}
+export RINGBOLT_URL=$RINGBOLT_NATIVE
 "#;
 
 pub struct Block<'a> {
@@ -37,6 +43,9 @@ impl Block<'_> {
         match (self.file_name(), self.language) {
             (Some(name), _) => format!("cat >{name} <<'END_OF_BLOCK'\n{body}END_OF_BLOCK\n"),
             (None, "python") => format!("python3 - <<'END_OF_BLOCK'\n{body}END_OF_BLOCK\n"),
+            (None, "sh") if body.starts_with("ringbolt ") && body.ends_with("&\n") => {
+                format!("{body}await_subscriber\n")
+            }
             (None, "sh") if body.ends_with("&\n") => format!("{body}await_server\n"),
             // `set -e` ignores a failure on the left of `&&`.
             (None, "sh") => format!("{body}test $? = 0\n"),
@@ -90,13 +99,14 @@ pub fn run(text: &str, python: &OsStr) -> Result<(), String> {
     let mut shell = Command::new("timeout");
     shell.args(["--signal=KILL", "120", "bash", "-c"]).current_dir(&directory);
     shell.env("SERVER", env!("CARGO_BIN_EXE_ringbolt-server")).env("PYTHON", python).env("no_proxy", "*");
+    shell.env("CLIENT", ringbolt_testkit::command_program());
     let text = use_free_ports(text, &mut shell);
     let blocks = blocks(&text);
     assert!(blocks.iter().any(|block| block.language == "sh"), "the page has no commands");
 
     let mut script = PRELUDE.to_owned();
     for (index, block) in blocks.iter().enumerate() {
-        script += &format!("exec >>{index}.out 2>&1\n{}", block.commands());
+        script += &format!("block={index}\nexec >>{index}.out 2>&1\n{}", block.commands());
     }
     let status = shell.arg(script).status().expect("timeout and bash are installed");
     let output = |index| fs::read_to_string(directory.path().join(format!("{index}.out"))).ok();

@@ -13,8 +13,6 @@ use rustls::{
     CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
     SignatureScheme,
 };
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::sync::Arc;
 
 /// It is loaded for each dial, so renewed files need no reload.
@@ -79,11 +77,6 @@ impl Connector {
         };
         config.resumption = Resumption::disabled();
         Ok(Connector { config, verifier })
-    }
-
-    /// TLS over a blocking socket. The first read or write performs the handshake.
-    pub(crate) fn wrap(self, host: &str, socket: TcpStream) -> Result<impl Read + Write + use<>, Error> {
-        Ok(rustls::StreamOwned::new(self.connect(vec![host.to_owned()])?, socket))
     }
 
     /// Starts a handshake with a server that must be one of `hosts`. The first is sent as SNI.

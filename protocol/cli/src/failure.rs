@@ -1,0 +1,67 @@
+//! Errors and their exit statuses.
+
+use ringbolt_client::Error;
+use std::fmt::Display;
+
+pub const HELP: &str = "Exit status:
+  0    success
+  1    the operation failed or was refused
+  2    invalid arguments or input
+  3    no connection, or the login failed
+  4    timeout, or the outcome is unknown
+  5    no such stream, message, bucket, key or agent, or no responders
+  141  the reader of the output has gone";
+
+const NO_STREAMS: &str = "streams are unavailable: does the server run with --streams-directory?";
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Status {
+    Failed = 1,
+    Usage = 2,
+    Connection = 3,
+    Timeout = 4,
+    NotFound = 5,
+    /// What a shell reports for SIGPIPE.
+    OutputClosed = 141,
+}
+
+pub struct Failure {
+    pub status: Status,
+    pub message: String,
+}
+
+pub type Result<T = ()> = std::result::Result<T, Failure>;
+
+impl Status {
+    pub fn because(self, message: impl Display) -> Failure {
+        Failure { status: self, message: message.to_string() }
+    }
+}
+
+impl Failure {
+    /// Names the object that the error concerns.
+    pub fn about(self, object: impl Display) -> Self {
+        self.status.because(format!("{object}: {}", self.message))
+    }
+}
+
+/// Converts the error of a request, with `message` for the case that nobody listens.
+pub fn unanswered(error: Error, message: impl Display) -> Failure {
+    if error == Error::NoResponders { Status::NotFound.because(message) } else { error.into() }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let status = match error {
+            Error::Invalid(_) => Status::Usage,
+            Error::Connect(_) | Error::Unauthorized(_) | Error::Protocol(_) => Status::Connection,
+            Error::Disconnected(_) | Error::Closed => Status::Connection,
+            Error::TimedOut | Error::Uncertain(_) => Status::Timeout,
+            // Requests to subjects other than the stream API go through `unanswered`.
+            Error::NoResponders => return Status::Failed.because(NO_STREAMS),
+            Error::Api { code: 404, .. } => Status::NotFound,
+            _ => Status::Failed,
+        };
+        status.because(error)
+    }
+}

@@ -1,0 +1,140 @@
+//! Payloads, headers and durations from arguments, files and standard input.
+
+use crate::failure::{Failure, Result, Status};
+use crate::output::Output;
+use clap::{Args, ValueEnum};
+use ringbolt_client::{Client, Headers, Priority, Publish};
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, IsTerminal, Read};
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+const DURATION_MAX: Duration = Duration::from_secs(100 * 366 * 86_400);
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+pub fn duration(text: &str) -> std::result::Result<Duration, &'static str> {
+    let time = humantime::parse_duration(text).ok().filter(|time| !time.is_zero() && *time <= DURATION_MAX);
+    time.ok_or("expected a positive time with a unit, such as 500ms, 5s or 7d")
+}
+
+#[derive(Args)]
+pub struct Payload {
+    /// The data [default: standard input]
+    #[arg(allow_negative_numbers = true)]
+    payload: Option<OsString>,
+    /// Read the data from a file
+    #[arg(long, conflicts_with = "payload")]
+    file: Option<PathBuf>,
+}
+
+impl Payload {
+    pub fn read(&self, client: &Client, out: Output) -> Result<Vec<u8>> {
+        self.split(false, client, out)?.next().expect("unsplit input is one payload")
+    }
+
+    /// The whole input as one payload, or else each of its lines. It holds one payload at a time.
+    pub fn split(
+        &self,
+        by_line: bool,
+        client: &Client,
+        out: Output,
+    ) -> Result<impl Iterator<Item = Result<Vec<u8>>>> {
+        let bytes_max = client.server_info().ok_or(ringbolt_client::Error::Closed)?.payload_bytes_max;
+        let (mut input, mut count) = (self.open(out)?, 0_u64);
+        let mut next = move || {
+            let mut data = Vec::new();
+            let mut input = input.by_ref().take((BYTE_ORDER_MARK.len() + bytes_max + "\r\n".len()) as u64);
+            let read =
+                if by_line { input.read_until(b'\n', &mut data) } else { input.read_to_end(&mut data) };
+            read.map_err(|error| self.unreadable(&error))?;
+            count += 1;
+            if by_line {
+                if count == 1 && data.starts_with(BYTE_ORDER_MARK) {
+                    data.drain(..BYTE_ORDER_MARK.len());
+                }
+                if data.is_empty() {
+                    return Ok(None);
+                }
+                if data.pop_if(|last| *last == b'\n').is_some() {
+                    data.pop_if(|last| *last == b'\r');
+                }
+            }
+            if data.len() > bytes_max {
+                let what = if by_line { format!("line {count}") } else { "the payload".into() };
+                return Err(Status::Usage.because(format!("{what} exceeds the server's {bytes_max} bytes")));
+            }
+            Ok(Some(data))
+        };
+        Ok(std::iter::from_fn(move || next().transpose()).take(if by_line { usize::MAX } else { 1 }))
+    }
+
+    fn open(&self, out: Output) -> Result<Box<dyn BufRead + '_>> {
+        Ok(match (&self.payload, &self.file) {
+            (Some(payload), _) => Box::new(payload.as_encoded_bytes()),
+            (_, Some(path)) => {
+                Box::new(BufReader::new(File::open(path).map_err(|why| self.unreadable(&why))?))
+            }
+            (None, None) => {
+                if io::stdin().is_terminal() {
+                    out.note("Type the payload, then Ctrl-D");
+                }
+                Box::new(io::stdin().lock())
+            }
+        })
+    }
+
+    fn unreadable(&self, error: &io::Error) -> Failure {
+        let source = self.file.as_ref().map_or("standard input".into(), |path| path.to_string_lossy());
+        Status::Usage.because(format!("cannot read {source}: {error}"))
+    }
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Lane {
+    Critical,
+    High,
+    Normal,
+    Low,
+    Background,
+}
+
+#[derive(Args)]
+pub struct Outgoing {
+    /// The subject, such as orders.new
+    pub subject: String,
+    #[command(flatten)]
+    pub body: Payload,
+    /// Add a header; may be repeated
+    #[arg(short = 'H', long, value_name = "NAME:VALUE")]
+    header: Vec<String>,
+    /// Delivery priority
+    #[arg(long, default_value = "normal")]
+    priority: Lane,
+    /// Discard the message if it is not delivered within this time
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    deadline: Option<Duration>,
+}
+
+impl Outgoing {
+    pub fn headers(&self) -> Result<Headers> {
+        let mut headers = Headers::new();
+        for header in &self.header {
+            let malformed = || Status::Usage.because(format!("the header '{header}' is not NAME:VALUE"));
+            let (name, value) = header.split_once(':').ok_or_else(malformed)?;
+            headers.append(name, value.trim())?;
+        }
+        Ok(headers)
+    }
+
+    pub fn publish<'a>(&'a self, headers: &'a Headers, payload: &'a [u8]) -> Publish<'a> {
+        let publish = Publish::new(&self.subject, payload).headers(headers).priority(match self.priority {
+            Lane::Critical => Priority::Critical,
+            Lane::High => Priority::High,
+            Lane::Normal => Priority::Normal,
+            Lane::Low => Priority::Low,
+            Lane::Background => Priority::Background,
+        });
+        self.deadline.map_or(publish, |time| publish.deadline(SystemTime::now() + time))
+    }
+}

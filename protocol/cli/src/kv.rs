@@ -1,0 +1,184 @@
+//! `ringbolt kv`.
+
+use crate::failure::{Failure, Result, Status};
+use crate::input::Payload;
+use crate::messaging::Until;
+use crate::output::{self, Output};
+use crate::stream::{Force, Storage};
+use clap::{Args, Subcommand, value_parser};
+use ringbolt_client::Client;
+use ringbolt_client::kv::{Entry, Operation, Store};
+use serde_json::{Value, json};
+
+#[derive(Subcommand)]
+pub enum Action {
+    /// Create a bucket
+    Add {
+        #[command(flatten)]
+        bucket: Bucket,
+        /// Revisions to keep of each key
+        #[arg(long, value_name = "N", default_value = "1", value_parser = value_parser!(u8).range(1..=64))]
+        history: u8,
+        #[command(flatten)]
+        storage: Storage,
+    },
+    /// List buckets, or the keys of one
+    #[command(alias = "ls")]
+    List {
+        /// The bucket's name
+        bucket: Option<String>,
+    },
+    /// Show the configuration and state of a bucket's stream
+    Info(Bucket),
+    /// Set a key
+    Put(Put),
+    /// Print a key's value
+    Get(Key),
+    /// Print a key's revisions
+    History(Key),
+    /// Print the current values, then each change
+    Watch {
+        #[command(flatten)]
+        bucket: Bucket,
+        /// Only keys that match this pattern
+        #[arg(default_value = ">")]
+        pattern: String,
+        #[command(flatten)]
+        until: Until,
+    },
+    /// Delete a key
+    Del {
+        #[command(flatten)]
+        key: Key,
+        /// Also remove its history
+        #[arg(long)]
+        purge: bool,
+    },
+    /// Delete a bucket with all its keys
+    Rm {
+        #[command(flatten)]
+        bucket: Bucket,
+        #[command(flatten)]
+        force: Force,
+    },
+}
+
+#[derive(Args)]
+pub struct Bucket {
+    /// The bucket's name
+    #[arg(id = "BUCKET")]
+    name: String,
+}
+
+#[derive(Args)]
+pub struct Key {
+    #[command(flatten)]
+    bucket: Bucket,
+    /// The key
+    #[arg(id = "KEY")]
+    name: String,
+}
+
+#[derive(Args)]
+pub struct Put {
+    #[command(flatten)]
+    key: Key,
+    #[command(flatten)]
+    value: Payload,
+    /// Fail if the key exists
+    #[arg(long, conflicts_with = "revision")]
+    create: bool,
+    /// Fail unless this is the key's latest revision
+    #[arg(long, value_name = "N")]
+    revision: Option<u64>,
+}
+
+impl Bucket {
+    async fn open(&self, client: &Client) -> Result<Store> {
+        let store = Store::open(client, &self.name).await;
+        store.map_err(|error| Failure::from(error).about(format!("bucket {}", self.name)))
+    }
+}
+
+impl Key {
+    fn missing(&self) -> Failure {
+        Status::NotFound.because(format!("bucket {} has no key {}", self.bucket.name, self.name))
+    }
+}
+
+impl Action {
+    pub async fn run(self, client: &Client, out: Output) -> Result {
+        match self {
+            Self::Add { bucket: Bucket { name }, history, storage } => {
+                Store::create(client, &storage.configure(json!({ "bucket": name, "history": history }))?)
+                    .await?;
+                out.line(&json!({ "bucket": name }), format!("Created bucket {name}"))
+            }
+            Self::List { bucket } => {
+                let (member, mut names) = match bucket {
+                    Some(name) => ("key", Bucket { name }.open(client).await?.keys().await?),
+                    None => ("bucket", Store::list(client).await?),
+                };
+                names.sort();
+                names.iter().try_for_each(|name| out.line(&json!({ member: name }), name))
+            }
+            Self::Info(bucket) => out.fields(&json!(bucket.open(client).await?.status().await?)),
+            Self::Put(put) => put.run(client, out).await,
+            Self::Get(key) => match key.bucket.open(client).await?.entry(&key.name).await? {
+                Some(entry) if entry.operation == Operation::Put => {
+                    out.payload(&entry_json(&entry), &entry.value, b"")
+                }
+                _ => Err(key.missing()),
+            },
+            Self::History(key) => match &key.bucket.open(client).await?.history(&key.name).await?[..] {
+                [] => Err(key.missing()),
+                entries => entries.iter().try_for_each(|entry| print(entry, out)),
+            },
+            Self::Watch { bucket, pattern, until } => {
+                let (mut watch, mut seen) = (bucket.open(client).await?.watch(&pattern).await?, 0);
+                out.note(format!("Listening on bucket {}", bucket.name));
+                while let Some(entry) = until.next(seen, client, watch.next()).await? {
+                    print(&entry?, out)?;
+                    seen += 1;
+                }
+                Ok(())
+            }
+            Self::Del { key: Key { bucket, name }, purge } => {
+                let store = bucket.open(client).await?;
+                if purge { store.purge(&name).await } else { store.delete(&name).await }?;
+                out.line(&json!({ "deleted": name }), format!("Deleted key {name}"))
+            }
+            Self::Rm { bucket, .. } => {
+                bucket.open(client).await?.destroy().await?;
+                out.line(&json!({ "deleted": bucket.name }), format!("Deleted bucket {}", bucket.name))
+            }
+        }
+    }
+}
+
+impl Put {
+    async fn run(self, client: &Client, out: Output) -> Result {
+        let (store, key) = (self.key.bucket.open(client).await?, &self.key.name);
+        let value = self.value.read(client, out)?;
+        let stored = match self.revision {
+            Some(revision) => store.update(key, &value, revision).await,
+            None if self.create => store.create_key(key, &value).await,
+            None => store.put(key, &value).await,
+        };
+        let revision = stored.map_err(|error| Failure::from(error).about(format!("cannot set {key}")))?;
+        out.line(&json!({ "key": key, "revision": revision }), format!("Stored {key} as revision {revision}"))
+    }
+}
+
+fn entry_json(entry: &Entry) -> Value {
+    let (operation, time) = (format!("{:?}", entry.operation).to_lowercase(), output::time(entry.created));
+    let object =
+        json!({ "key": entry.key, "revision": entry.revision, "operation": operation, "time": time });
+    output::with_bytes(object, "value", &entry.value)
+}
+
+fn print(entry: &Entry, out: Output) -> Result {
+    let value = entry_json(entry);
+    let label = format!("{} {} {} ", entry.revision, output::cell(&value["operation"]), entry.key);
+    out.line(&value, [label.as_bytes(), &entry.value].concat())
+}

@@ -1,0 +1,106 @@
+//! The `ringbolt` command: a client for the shell.
+
+mod agents;
+mod connection;
+mod failure;
+mod input;
+mod kv;
+mod manual;
+mod messaging;
+mod output;
+mod stream;
+
+use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+use failure::{Failure, Result, Status};
+use output::Output;
+use ringbolt_client::Wait;
+use std::process::ExitCode;
+
+/// Publish, subscribe, and use the streams, buckets and agents of a ringbolt server
+#[derive(Parser)]
+#[command(name = "ringbolt", version, after_help = failure::HELP)]
+struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+    /// Print one JSON object per line
+    #[arg(long, global = true, display_order = 100)]
+    json: bool,
+    #[command(flatten)]
+    connection: connection::Flags,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Publish a message
+    #[command(alias = "publish")]
+    Pub(messaging::Pub),
+    /// Subscribe and print messages
+    #[command(alias = "subscribe")]
+    Sub(messaging::Sub),
+    /// Send a request and print the reply
+    #[command(alias = "req")]
+    Request(input::Outgoing),
+    /// Answer requests
+    Reply(messaging::Reply),
+    /// Create, write and read streams
+    #[command(subcommand)]
+    Stream(stream::Action),
+    /// Create, write and read key-value buckets
+    #[command(subcommand)]
+    Kv(kv::Action),
+    /// Register, find, watch and call agents
+    #[command(subcommand)]
+    Agents(agents::Action),
+}
+
+fn command() -> Command {
+    Arguments::command().subcommands(manual::commands()).max_term_width(100)
+}
+
+/// Leaves the global flags out of the help of subcommands, where they would bury the specific ones.
+fn with_short_help(command: Command) -> Command {
+    let shared = command.get_arguments().filter(|flag| flag.get_help_heading().is_some());
+    let hidden: Vec<_> = shared.map(|flag| flag.clone().hide(true)).collect();
+    command.mut_subcommands(|command| command.args(&hidden))
+}
+
+fn run(matches: &ArgMatches, out: Output) -> Result {
+    match matches.subcommand() {
+        Some(("man", _)) => return output::write(manual::man_page(with_short_help(command()))),
+        Some(("completions", flags)) => {
+            return output::write(manual::completions(command(), *flags.get_one("SHELL").expect("required")));
+        }
+        _ => {}
+    }
+    // clap does not see conflicts with a global flag that precedes the subcommand.
+    let mut levels = std::iter::successors(Some(matches), |flags| Some(flags.subcommand()?.1));
+    if out.json && levels.any(|flags| matches!(flags.try_get_one("raw"), Ok(Some(true)))) {
+        return Err(Status::Usage.because("give either --json or --raw"));
+    }
+    let Arguments { action, connection, .. } = Arguments::from_arg_matches(matches).expect("clap checked it");
+    // A registration ends with its connection, and a watcher of the registry would miss changes.
+    let client = &connection.connect(!matches!(action, Action::Agents(_)), out)?;
+    match action {
+        Action::Pub(action) => action.run(client, out).wait(),
+        Action::Sub(action) => action.run(client, out).wait(),
+        Action::Request(message) => messaging::request(&message, client, out).wait(),
+        Action::Reply(action) => action.run(client, out).wait(),
+        Action::Stream(action) => action.run(client, out).wait(),
+        Action::Kv(action) => action.run(client, out).wait(),
+        Action::Agents(action) => action.run(client, out).wait(),
+    }
+}
+
+fn main() -> ExitCode {
+    let matches = with_short_help(command()).get_matches();
+    let out = Output { json: matches.get_flag("json") };
+    match run(&matches, out) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure @ Failure { status, .. }) => {
+            if status != Status::OutputClosed {
+                out.failure(&failure);
+            }
+            ExitCode::from(status as u8)
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Prints results as text or JSON, and keeps control characters in users' data from reaching a terminal.
+
+use crate::failure::{Failure, Result, Status};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use ringbolt_client::Message;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::time::SystemTime;
+
+const COLUMN_WIDTH_MAX: usize = 128;
+
+#[derive(Clone, Copy)]
+pub struct Output {
+    pub json: bool,
+}
+
+impl Output {
+    /// Prints `value`, or else `text` on one line.
+    pub fn line(self, value: &Value, text: impl AsRef<[u8]>) -> Result {
+        write(self.format(value, text.as_ref()))
+    }
+
+    /// Prints `value`, or else a payload. A pipe or file gets the exact bytes, followed by `end`.
+    pub fn payload(self, value: &Value, payload: &[u8], end: &[u8]) -> Result {
+        if self.json {
+            write(json_line(value))
+        } else if io::stdout().is_terminal() {
+            write(escape(payload.strip_suffix(b"\n").unwrap_or(payload), "\n\t") + "\n")
+        } else {
+            write([payload, end].concat())
+        }
+    }
+
+    /// Prints `value`, or else the message's payload after `label`, and its headers below.
+    pub fn message(self, value: &Value, label: &str, message: &Message, is_raw: bool) -> Result {
+        if self.json || is_raw {
+            return self.payload(value, &message.payload, b"\n");
+        }
+        self.line(value, [label.as_bytes(), b" ", &message.payload].concat())?;
+        message.headers.iter().try_for_each(|(name, text)| self.line(value, format!("  {name}: {text}")))
+    }
+
+    /// Prints an object, with a line for each member.
+    pub fn fields(self, object: &Value) -> Result {
+        write(if self.json { json_line(object) } else { fields("", object) })
+    }
+
+    /// Prints one object per line. The columns are JSON pointers.
+    pub fn table(self, columns: &[&str], objects: &[Value]) -> Result {
+        if self.json {
+            return objects.iter().try_for_each(|object| write(json_line(object)));
+        }
+        let title = |column: &&str| column.rsplit('/').next().unwrap_or_default().to_uppercase();
+        let mut rows: Vec<Vec<String>> = vec![columns.iter().map(title).collect()];
+        for object in objects {
+            rows.push(
+                columns.iter().map(|column| cell(object.pointer(column).unwrap_or_default())).collect(),
+            );
+        }
+        let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0);
+        let widths: Vec<usize> = (0..columns.len()).map(|at| width(at).min(COLUMN_WIDTH_MAX)).collect();
+        rows.iter().try_for_each(|row| {
+            let line: String =
+                row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}  ")).collect();
+            write(format!("{}\n", line.trim_end()))
+        })
+    }
+
+    /// Reports progress on standard error.
+    pub fn note(self, text: impl AsRef<str>) {
+        self.report(&json!({ "note": text.as_ref() }), text.as_ref());
+    }
+
+    pub fn failure(self, Failure { status, message }: &Failure) {
+        self.report(&json!({ "error": message, "status": *status as u8 }), &format!("ringbolt: {message}"));
+    }
+
+    fn report(self, value: &Value, text: &str) {
+        // There is nowhere left to report a failure of this write.
+        _ = io::stderr().write_all(self.format(value, text.as_bytes()).as_bytes());
+    }
+
+    fn format(self, value: &Value, text: &[u8]) -> String {
+        if self.json { json_line(value) } else { escape(text, "") + "\n" }
+    }
+}
+
+pub fn write(bytes: impl AsRef<[u8]>) -> Result {
+    let mut stdout = io::stdout().lock();
+    stdout.write_all(bytes.as_ref()).and_then(|()| stdout.flush()).map_err(|error| {
+        let status =
+            if error.kind() == ErrorKind::BrokenPipe { Status::OutputClosed } else { Status::Failed };
+        status.because(format!("cannot write the output: {error}"))
+    })
+}
+
+pub fn message_json(message: &Message) -> Value {
+    let mut headers: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    message.headers.iter().for_each(|(name, value)| headers.entry(name).or_default().push(value));
+    let object = json!({
+        "subject": message.subject,
+        "reply": message.reply,
+        "headers": headers,
+        "priority": format!("{:?}", message.priority).to_lowercase(),
+        "compression": format!("{:?}", message.compression).to_lowercase(),
+    });
+    with_bytes(object, "payload", &message.payload)
+}
+
+/// Adds text as the member `name`, and other bytes as `name_base64`.
+pub fn with_bytes(mut object: Value, name: &str, bytes: &[u8]) -> Value {
+    match str::from_utf8(bytes) {
+        Ok(text) => object[name] = text.into(),
+        Err(_) => object[format!("{name}_base64")] = BASE64_STANDARD.encode(bytes).into(),
+    }
+    object
+}
+
+pub fn time(time: SystemTime) -> String {
+    humantime::format_rfc3339_nanos(time.max(SystemTime::UNIX_EPOCH)).to_string()
+}
+
+pub fn cell(value: &Value) -> String {
+    let text = match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) => items.iter().map(cell).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
+    };
+    if text.is_empty() { "-".to_owned() } else { escape(text.as_bytes(), "") }
+}
+
+fn fields(prefix: &str, object: &Value) -> String {
+    let line = |(key, value): (&String, &Value)| match escape(key.as_bytes(), "") {
+        key if value.is_object() => fields(&format!("{prefix}{key}."), value),
+        key => format!("{prefix}{key}: {}\n", cell(value)),
+    };
+    object.as_object().into_iter().flatten().map(line).collect()
+}
+
+/// Control characters, line separators, and the characters that override the direction of text.
+fn controls_terminal(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+fn escape(bytes: &[u8], allowed: &str) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            if controls_terminal(character) && !allowed.contains(character) {
+                text.extend(character.escape_default());
+            } else {
+                text.push(character);
+            }
+        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    text
+}
+
+/// JSON itself escapes only the characters below a space.
+fn json_line(value: &Value) -> String {
+    let mut line = String::new();
+    for character in value.to_string().chars() {
+        if controls_terminal(character) {
+            line += &format!("\\u{:04x}", u32::from(character));
+        } else {
+            line.push(character);
+        }
+    }
+    line + "\n"
+}

@@ -1,0 +1,256 @@
+//! `ringbolt stream`.
+
+use crate::failure::{Result, Status, unanswered};
+use crate::input::{Outgoing, duration};
+use crate::messaging::Until;
+use crate::output::{self, Output, message_json};
+use clap::{Args, Subcommand, value_parser};
+use ringbolt_client::streams::{ConsumerConfig, DeliverPolicy, StoredMessage};
+use ringbolt_client::{Client, Error};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+#[derive(Subcommand)]
+pub enum Action {
+    /// Create a stream
+    #[command(alias = "create")]
+    Add {
+        #[command(flatten)]
+        stream: Stream,
+        /// The subject patterns to store
+        #[arg(required = true)]
+        subjects: Vec<String>,
+        /// When to remove messages
+        #[arg(long, default_value = "limits", value_parser = ["limits", "interest", "workqueue"])]
+        retention: String,
+        /// Keep at most this many messages
+        #[arg(long, value_name = "N", value_parser = value_parser!(i64).range(1..))]
+        max_msgs: Option<i64>,
+        #[command(flatten)]
+        storage: Storage,
+    },
+    /// List streams
+    #[command(alias = "ls")]
+    List,
+    /// Show a stream's configuration and state
+    Info(Stream),
+    /// Publish a message and wait until a stream has stored it
+    Pub {
+        #[command(flatten)]
+        message: Outgoing,
+        /// Publish each line of the data as a message
+        #[arg(long)]
+        lines: bool,
+    },
+    /// Print the payload of one message
+    Get {
+        #[command(flatten)]
+        stream: Stream,
+        /// The message's sequence number
+        sequence: NonZeroU64,
+    },
+    /// Print the stored messages without consuming them
+    Read {
+        #[command(flatten)]
+        reading: Reading,
+        /// Start at this sequence number
+        #[arg(long, value_name = "SEQUENCE", default_value = "1")]
+        from: NonZeroU64,
+    },
+    /// Print and acknowledge the messages of a durable consumer
+    Consume {
+        #[command(flatten)]
+        reading: Reading,
+        /// The consumer's name; it is created on first use
+        consumer: String,
+    },
+    /// Delete a stream's messages
+    Purge {
+        #[command(flatten)]
+        stream: Stream,
+        /// Only messages that match this pattern
+        #[arg(long, value_name = "PATTERN")]
+        subject: Option<String>,
+        #[command(flatten)]
+        force: Force,
+    },
+    /// Delete a stream with its messages and consumers
+    Rm {
+        #[command(flatten)]
+        stream: Stream,
+        /// Delete only this consumer
+        #[arg(long, value_name = "NAME")]
+        consumer: Option<String>,
+        #[command(flatten)]
+        force: Force,
+    },
+}
+
+#[derive(Args)]
+pub struct Stream {
+    /// The stream's name
+    #[arg(value_name = "STREAM")]
+    name: String,
+}
+
+#[derive(Args)]
+pub struct Force {
+    /// Confirm the deletion, which cannot be undone
+    #[arg(long, required = true)]
+    force: bool,
+}
+
+#[derive(Args)]
+pub struct Storage {
+    /// Where to keep the data
+    #[arg(long, default_value = "file", value_parser = ["file", "memory"])]
+    storage: String,
+    /// Number of copies in a cluster
+    #[arg(long, value_name = "N", default_value = "1", value_parser = value_parser!(u8).range(1..))]
+    replicas: u8,
+    /// Remove data that is older than this
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    max_age: Option<Duration>,
+    /// Keep at most this much data, such as 10GiB
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    max_bytes: Option<i64>,
+}
+
+#[derive(Args)]
+pub struct Reading {
+    #[command(flatten)]
+    stream: Stream,
+    /// Only messages that match this pattern
+    #[arg(long, value_name = "PATTERN")]
+    subject: Option<String>,
+    /// Wait for new messages
+    #[arg(short, long)]
+    follow: bool,
+    /// Print only payloads, each followed by a newline
+    #[arg(long)]
+    raw: bool,
+    #[command(flatten)]
+    until: Until,
+}
+
+fn size(text: &str) -> std::result::Result<i64, &'static str> {
+    let bytes = parse_size::parse_size(text).ok().and_then(|bytes| i64::try_from(bytes).ok());
+    bytes.filter(|&bytes| bytes > 0).ok_or("expected a positive size, such as 4096, 500MB or 10GiB")
+}
+
+impl Storage {
+    /// Completes the configuration of a stream or a bucket.
+    pub fn configure<T: DeserializeOwned>(&self, mut config: Value) -> Result<T> {
+        config["storage"] = json!(self.storage);
+        config["num_replicas"] = json!(self.replicas);
+        config["max_age"] = json!(self.max_age.unwrap_or_default().as_nanos());
+        config["max_bytes"] = json!(self.max_bytes.unwrap_or(-1));
+        serde_json::from_value(config).map_err(|error| Status::Usage.because(error))
+    }
+}
+
+impl Action {
+    pub async fn run(self, client: &Client, out: Output) -> Result {
+        let streams = client.streams();
+        match self {
+            Self::Add { stream: Stream { name }, subjects, retention, max_msgs, storage } => {
+                let mut config = json!({ "name": name, "subjects": subjects, "retention": retention });
+                config["max_msgs"] = json!(max_msgs.unwrap_or(-1));
+                let info = streams.create_stream(&storage.configure(config)?).await?;
+                out.line(&json!(info), format!("Created stream {name}"))
+            }
+            Self::List => {
+                let infos: Vec<Value> =
+                    streams.list_streams().await?.iter().map(|info| json!(info)).collect();
+                out.table(&["/config/name", "/state/messages", "/state/bytes", "/config/subjects"], &infos)
+            }
+            Self::Info(stream) => out.fields(&json!(streams.stream_info(&stream.name).await?)),
+            Self::Pub { message, lines } => publish(&message, lines, client, out).await,
+            Self::Get { stream: Stream { name }, sequence } => {
+                let missing = || Status::NotFound.because(format!("{name} has no message {sequence}"));
+                let message = streams.get_message(&name, sequence.get()).await?.ok_or_else(missing)?;
+                out.payload(&stored_json(&message), &message.payload, b"")
+            }
+            Self::Read { reading, from } => reading.read(from.get(), client, out).await,
+            Self::Consume { reading, consumer } => reading.consume(&consumer, client, out).await,
+            Self::Purge { stream: Stream { name }, subject, .. } => {
+                let count = streams.purge_stream(&name, subject.as_deref()).await?;
+                out.line(&json!({ "purged": count }), format!("Purged {count} from {name}"))
+            }
+            Self::Rm { stream, consumer: Some(name), .. } => {
+                streams.delete_consumer(&stream.name, &name).await?;
+                out.line(&json!({ "deleted": name }), format!("Deleted consumer {name}"))
+            }
+            Self::Rm { stream: Stream { name }, consumer: None, .. } => {
+                streams.delete_stream(&name).await?;
+                out.line(&json!({ "deleted": name }), format!("Deleted stream {name}"))
+            }
+        }
+    }
+}
+
+async fn publish(message: &Outgoing, by_line: bool, client: &Client, out: Output) -> Result {
+    let headers = message.headers()?;
+    for payload in message.body.split(by_line, client, out)? {
+        let ack = client.streams().send(message.publish(&headers, &payload?)).await;
+        let ack = ack.map_err(|error| unanswered(error, format!("no stream stores {}", message.subject)))?;
+        let verb = if ack.duplicate { "Already stored" } else { "Stored" };
+        let value = json!({ "stream": ack.stream, "sequence": ack.sequence, "duplicate": ack.duplicate });
+        out.line(&value, format!("{verb} in {} as {}", ack.stream, ack.sequence))?;
+    }
+    Ok(())
+}
+
+impl Reading {
+    async fn read(&self, from: u64, client: &Client, out: Output) -> Result {
+        let start = DeliverPolicy::ByStartSequence { opt_start_seq: from };
+        let mut reader = client.streams().read(&self.stream.name, self.subject.as_deref(), start).await?;
+        let mut seen = 0;
+        while (self.follow || reader.pending() > 0)
+            && let Some(message) = self.until.next(seen, client, reader.next()).await?
+        {
+            self.print(&message?, out)?;
+            seen += 1;
+        }
+        Ok(())
+    }
+
+    async fn consume(&self, name: &str, client: &Client, out: Output) -> Result {
+        let (streams, stream) = (client.streams(), &self.stream.name);
+        let mut consumer = match streams.get_consumer(stream, name).await {
+            Err(Error::Api { code: 404, .. }) => {
+                let (durable_name, filter_subject) = (Some(name.into()), self.subject.clone());
+                let config = ConsumerConfig { durable_name, filter_subject, ..ConsumerConfig::default() };
+                streams.create_consumer(stream, &config).await?
+            }
+            found => found?,
+        };
+        if self.subject.is_some() && consumer.info().await?.config.filter_subject != self.subject {
+            return Err(Status::Usage.because(format!("the consumer {name} exists with another --subject")));
+        }
+        // One message at a time, so that exiting leaves none waiting for its redelivery.
+        let wait = if self.follow { Duration::MAX } else { Duration::ZERO };
+        let mut seen = 0;
+        while let Some(fetched) = self.until.next(seen, client, consumer.fetch(1, wait)).await?
+            && let Some(message) = fetched?.pop()
+        {
+            self.print(&message, out)?;
+            client.double_ack(&message).await?;
+            seen += 1;
+        }
+        Ok(())
+    }
+
+    fn print(&self, message: &StoredMessage, out: Output) -> Result {
+        let label = format!("{} {}", message.sequence, message.subject);
+        out.message(&stored_json(message), &label, message, self.raw)
+    }
+}
+
+fn stored_json(message: &StoredMessage) -> Value {
+    let mut value = message_json(message);
+    (value["sequence"], value["time"]) = (message.sequence.into(), output::time(message.time).into());
+    value
+}

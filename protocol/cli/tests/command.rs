@@ -1,0 +1,8 @@
+//! Runs the `ringbolt` program against real servers.
+
+mod agents;
+mod connecting;
+mod help;
+mod messaging;
+mod storage;
+mod support;

@@ -1,0 +1,79 @@
+//! `stream` and `kv`.
+
+use crate::support::Shell;
+use serde_json::json;
+
+#[test]
+fn streams_are_written_read_and_consumed_across_a_crash() {
+    let mut shell = Shell::start(&[]);
+    shell.run("ringbolt stream add S 's.*'");
+    assert_eq!(shell.run("ringbolt stream read S; ringbolt stream consume S c"), "");
+    shell.run("seq 3 | ringbolt stream pub s.a --lines");
+    for expected in ["Stored in S as 4\n", "Already stored in S as 4\n"] {
+        assert_eq!(shell.run("ringbolt stream pub s.b four -H Nats-Msg-Id:4"), expected);
+    }
+    assert_eq!(shell.run("ringbolt stream consume S c -n 1"), "1 s.a 1\n");
+    shell.0.restart();
+    assert_eq!(shell.run("ringbolt stream consume S c --raw"), "2\n3\nfour\n");
+    assert_eq!(shell.run("ringbolt stream read S --from 2 --subject s.a"), "2 s.a 2\n3 s.a 3\n");
+    assert_eq!(shell.run("ringbolt stream get S 4"), "four");
+    shell.fails("ringbolt stream consume S c --subject s.a", 2, "another --subject");
+    for follower in ["consume S c", "read S --from 6"] {
+        let line =
+            format!("ringbolt stream {follower} -fn 1 --raw & ringbolt stream pub s.a new >&2; wait $!");
+        assert_eq!(shell.run(&line), "new\n");
+    }
+}
+
+#[test]
+fn streams_are_configured_listed_and_deleted() {
+    let shell = Shell::start(&[]);
+    let limits = "--max-age 1h --max-bytes 1MiB --max-msgs 9";
+    shell.run(&format!("ringbolt stream add S a b --storage memory --retention workqueue {limits}"));
+    let config = &shell.json("ringbolt stream info S")[0]["config"];
+    let values = ["storage", "max_age", "max_bytes", "max_msgs", "retention"].map(|key| &config[key]);
+    assert_eq!(json!(values), json!(["memory", 3_600_000_000_000_u64, 1 << 20, 9, "workqueue"]));
+    assert_eq!(
+        shell.run("ringbolt stream list"),
+        "NAME  MESSAGES  BYTES  SUBJECTS\nS     0         0      a,b\n"
+    );
+    shell.run("ringbolt stream pub a 1; ringbolt stream pub b 2");
+    shell.fails("ringbolt stream purge S", 2, "--force");
+    shell.fails("ringbolt stream purge S --subject '' --force", 2, "");
+    assert_eq!(shell.json("ringbolt stream purge S --subject a --force"), [json!({"purged": 1})]);
+    shell.fails("ringbolt stream get S 1", 5, "no message 1");
+    assert_eq!(shell.json("ringbolt stream consume S c")[0]["sequence"], 2);
+    shell.run("ringbolt stream rm S --consumer c --force");
+    assert!(shell.run("ringbolt stream info S").contains("state.consumer_count: 0\n"));
+    shell.run("ringbolt stream rm S --force");
+    shell.fails("ringbolt stream read S", 5, "not found");
+    shell.fails("ringbolt stream pub a 1", 5, "no stream");
+}
+
+#[test]
+fn buckets_keep_revisions_and_report_changes() {
+    let shell = Shell::start(&[]);
+    shell.run("ringbolt kv add B --history 5; ringbolt kv put B k one --create");
+    let watch = shell.listen("ringbolt kv watch B -n 3");
+    shell.fails("ringbolt kv put B k x --create", 1, "cannot set k");
+    shell.fails("ringbolt kv put B k x --revision 7", 1, "cannot set k");
+    shell.run("echo two | ringbolt kv put B k --revision 1");
+    assert_eq!(shell.run("ringbolt kv get B k; ringbolt kv list; ringbolt kv list B"), "two\nB\nk\n");
+    assert_eq!(shell.json("ringbolt kv get B k")[0]["revision"], 2);
+    shell.run("ringbolt kv del B k");
+    shell.fails("ringbolt kv get B k", 5, "no key k");
+    let history = "1 put k one\n2 put k two\\n\n3 delete k \n";
+    assert_eq!([watch.exits(0), shell.run("ringbolt kv history B k")], [history; 2]);
+    shell.run("ringbolt kv del B k --purge");
+    assert_eq!(shell.json("ringbolt kv info B")[0]["state"]["messages"], 1);
+    shell.run("ringbolt kv rm B --force");
+    shell.fails("ringbolt kv get B k", 5, "bucket B");
+}
+
+#[test]
+fn server_without_streams_is_not_mistaken_for_a_missing_key() {
+    let shell = Shell::start(&["--streams-directory", ""]);
+    for line in ["ringbolt stream list", "ringbolt kv get B k"] {
+        shell.fails(line, 1, "--streams-directory");
+    }
+}
