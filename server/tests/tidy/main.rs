@@ -20,6 +20,9 @@ const LINE_LETTERS_MAX: usize = 110;
 /// Where the modules of each of our crates are.
 const CRATES: &[&str] = &[
     "protocol/src/",
+    "protocol/shm/src/",
+    "protocol/client/src/",
+    "protocol/messages/src/",
     "server/ring/src/",
     "server/streams/src/",
     "server/shard/src/",
@@ -28,7 +31,7 @@ const CRATES: &[&str] = &[
 ];
 
 /// Written by a program, not by us.
-const GENERATED: &str = "protocol/src/native/generated/";
+const GENERATED: &[&str] = &["protocol/src/native/generated/", "protocol/messages/src/generated/"];
 
 /// Functions that may be longer, each with its reason.
 const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
@@ -51,11 +54,18 @@ const SERVER_LAYERS: &[(&str, &[&str])] = &[
 /// Our own packages and those each may depend on, tests aside.
 const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
+    ("protocol/shm", &[]),
+    ("protocol/client", &["ringbolt-protocol", "ringbolt-shm"]),
+    ("protocol/messages", &["ringbolt-client"]),
+    ("protocol/cli", &["ringbolt-client"]),
+    ("protocol/bindings", &["ringbolt-client"]),
+    ("protocol/c", &["ringbolt-bindings", "ringbolt-client"]),
+    ("protocol/python", &["ringbolt-bindings", "ringbolt-client"]),
     ("server/ring", &[]),
     ("server/streams", &["ringbolt-protocol"]),
     ("server/shard", &["ringbolt-protocol", "ringbolt-streams"]),
-    ("server", &["ringbolt-protocol", "ringbolt-ring", "ringbolt-shard", "ringbolt-streams"]),
-    ("loadgen", &["ringbolt-protocol", "ringbolt-ring"]),
+    ("server", &["ringbolt-protocol", "ringbolt-ring", "ringbolt-shard", "ringbolt-shm", "ringbolt-streams"]),
+    ("loadgen", &["ringbolt-protocol", "ringbolt-ring", "ringbolt-shm"]),
     ("benches", &[]),
     ("benches/instructions", &[]),
     ("sysctl", &[]),
@@ -73,7 +83,8 @@ const CONFINED: &[(&[&str], &[&str])] = &[
 ];
 
 /// Where flags are read; below they are plain values. A dialect is named in flags and in variants alike.
-const FLAGS: &[&str] = &["server/src/cli/", "loadgen/src/cli/", "loadgen/src/dialect/mod.rs"];
+const FLAGS: &[&str] =
+    &["protocol/cli/", "server/src/cli/", "loadgen/src/cli/", "loadgen/src/dialect/mod.rs"];
 
 /// What code that decides and does nothing may not name.
 const IMPURE: &[&str] = &[
@@ -96,6 +107,15 @@ const IMPURE: &[&str] = &[
     "tracing",
 ];
 const PURE: &[&str] = &["protocol/src/", "server/streams/src/", "server/shard/src/"];
+
+/// The two files only include generated code.
+const MAY_BE_UNSAFE: &[&str] = &[
+    "server/ring/",
+    "protocol/shm/",
+    "protocol/c/",
+    "protocol/src/native/mod.rs",
+    "protocol/messages/src/lib.rs",
+];
 
 const BANNED_MACROS: &[&str] = &["dbg!", "todo!", "unimplemented!"];
 const PRINTING_MACROS: &[&str] = &["println!", "print!", "eprintln!", "eprint!"];
@@ -121,7 +141,7 @@ fn files() -> Vec<String> {
                 || (name.starts_with('.') && !documents::OUR_DOT_FOLDERS.contains(&name.as_str()));
             match entry.file_type().expect("a kind") {
                 kind if kind.is_dir() && !foreign => walk(root, &path, found),
-                kind if kind.is_file() => found.push(path),
+                kind if kind.is_file() || name.ends_with(".rs") => found.push(path),
                 _ => {}
             }
         }
@@ -133,7 +153,7 @@ fn files() -> Vec<String> {
 }
 
 fn sources() -> Vec<Source> {
-    let names = files().into_iter().filter(|name| name.ends_with(".rs") && !name.starts_with(GENERATED));
+    let names = files().into_iter().filter(|name| name.ends_with(".rs") && !is_in(name, GENERATED));
     let sources: Vec<Source> = names.map(|name| Source::read(&root(), &name)).collect();
     assert!(sources.len() > 50, "the sources are where they were");
     sources
@@ -281,7 +301,9 @@ fn every_dependency_is_used_and_its_reason_is_written_down() {
             for name in dependencies(&manifest, table) {
                 let word = name.replace('-', "_");
                 let is_used = |source: &&&Source| {
-                    (tests_too || !is_test(&source.name)) && !source.lines_with(&word).is_empty()
+                    let is_serde_module = source.text.contains(&format!("with = \"{word}\""));
+                    (tests_too || !is_test(&source.name))
+                        && (is_serde_module || !source.lines_with(&word).is_empty())
                 };
                 if own.iter().find(is_used).is_none() {
                     found.push(format!("{folder}/Cargo.toml: {name} is not used"));
@@ -379,15 +401,14 @@ fn flags_are_plain_values_below_the_command_line() {
 }
 
 #[test]
-fn unsafe_code_lies_in_the_ring_alone() {
+fn unsafe_code_is_confined() {
     let mut found = Vec::new();
-    for source in sources().iter().filter(|source| !source.name.starts_with("server/ring/")) {
+    for source in sources().iter().filter(|source| !is_in(&source.name, MAY_BE_UNSAFE)) {
         for word in ["unsafe", "unsafe_code"] {
             let lines = source.lines_with(word).into_iter();
             found.extend(lines.map(|line| format!("{}:{line}", source.name)));
         }
     }
-    found.retain(|place| !place.starts_with("protocol/src/native/mod.rs"));
     assert_none(&found);
 }
 
@@ -404,7 +425,7 @@ fn nothing_is_left_half_done() {
                 found.push(format!("{}:{}: {}", source.name, place + 1, line.trim()));
             }
         }
-        if is_in(&source.name, MAY_PRINT) || is_test(&source.name) {
+        if is_in(&source.name, MAY_PRINT) || source.name.contains("/examples/") || is_test(&source.name) {
             continue;
         }
         for word in PRINTING_MACROS {
@@ -419,7 +440,7 @@ fn nothing_is_left_half_done() {
 fn paths_and_links_in_documents_lead_somewhere() {
     let (root, files) = (root(), files());
     let mut found = Vec::new();
-    for name in files.iter().filter(|name| !name.starts_with(GENERATED)) {
+    for name in files.iter().filter(|name| !is_in(name, GENERATED)) {
         let is_text = name.ends_with(".md") || name.ends_with(".rs") || name.ends_with(".toml");
         if is_text {
             let text = std::fs::read_to_string(root.join(name)).expect("UTF-8");

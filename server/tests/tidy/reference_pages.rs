@@ -136,7 +136,8 @@ fn example_on_the_settings_reference_page_is_valid() {
 
 #[test]
 fn every_metric_named_in_the_manual_exists() {
-    const CRATES: [&str; 6] = ["protocol", "ring", "shard", "streams", "server", "loadgen"];
+    const CRATES: &[&str] =
+        &["client", "messages", "shm", "protocol", "ring", "shard", "streams", "server", "loadgen"];
     let scrape = scrape();
     let known: Vec<&str> = metric_names(&scrape).collect();
     let mut checked = 0;
