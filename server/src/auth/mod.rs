@@ -47,6 +47,8 @@ pub enum Input {
     Left(PublisherId),
     Reached(ShardId, u64),
     Request(Box<Request>),
+    /// An account with clustered streams. Every node needs it, wherever its clients connect.
+    StreamAccount(String),
     /// The result of an account lookup; `None` if the account does not exist.
     Fetched(String, Result<Option<String>, String>),
     /// The location and the signing keys of the OpenID Connect provider.
@@ -114,6 +116,7 @@ impl AuthService {
             Input::Left(at) => self.sessions.end(at),
             Input::Reached(shard, barrier) => self.reach(shard, barrier, now),
             Input::Request(request) => self.serve(&request, now),
+            Input::StreamAccount(key) => self.load_stream_account(&key, now),
             Input::Fetched(key, jwt) => self.fetched(&key, jwt, now),
             Input::Keys(from, keys)
                 if self.registry.trust.oidc.as_ref().is_some_and(|oidc| oidc.jwks == from) =>

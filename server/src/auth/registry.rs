@@ -36,13 +36,15 @@ pub struct Registry {
     timers: BTreeSet<(u64, String)>,
     /// Accounts that have changed since the last barrier.
     pub touched: BTreeSet<String>,
+    /// Accounts that have had clustered streams.
+    pub stream_accounts: BTreeSet<String>,
     pub outputs: Vec<Output>,
 }
 
 impl Registry {
     pub fn new(store: Box<dyn Store>) -> Registry {
-        let (trust, entries, importers, timers, touched, outputs) = Default::default();
-        Registry { trust, store, entries, importers, timers, touched, outputs }
+        let (trust, entries, importers, timers, touched, stream_accounts, outputs) = Default::default();
+        Registry { trust, store, entries, importers, timers, touched, stream_accounts, outputs }
     }
 
     /// Replaces all entries with the accounts in the settings.
@@ -87,10 +89,11 @@ impl Registry {
         })
     }
 
-    /// Whether an account is registered, or an import or a leaf remote refers to it.
+    /// Whether an account is registered, or an import, a stream or a leaf remote refers to it.
     pub fn is_needed(&self, key: &str) -> bool {
         self.entries.contains_key(key)
             || self.importers.contains_key(key)
+            || self.stream_accounts.contains(key)
             || self.trust.remote_accounts.iter().any(|own| own == key)
     }
 
@@ -99,6 +102,7 @@ impl Registry {
         self.entries
             .keys()
             .chain(self.importers.keys())
+            .chain(&self.stream_accounts)
             .chain(&self.trust.remote_accounts)
             .filter(|key| *key != GLOBAL_ACCOUNT)
             .cloned()
@@ -134,6 +138,10 @@ impl Registry {
         }
         if !account_jwt.token.nats.mappings.is_empty() {
             self.warn(&key, "its mappings are not supported yet, and have no effect");
+        }
+        if self.trust.has_peers && account_jwt.token.nats.limits.tiered_limits.keys().any(|tier| tier != "r1")
+        {
+            self.warn(&key, "tiered limits are not supported yet: those of R1 apply to all its streams");
         }
         self.report_change(&account_jwt, change);
         self.entries.get_mut(&key).expect("inserted above").account_jwt = Some(account_jwt);

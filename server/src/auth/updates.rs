@@ -54,6 +54,15 @@ impl AuthService {
         self.sessions.review(None, &mut self.registry, now);
     }
 
+    pub(super) fn load_stream_account(&mut self, key: &str, now: u64) {
+        if !self.registry.trust.operators.is_empty()
+            && is_key(key, "A")
+            && self.registry.stream_accounts.insert(key.to_owned())
+        {
+            self.reload_account(key, now);
+        }
+    }
+
     /// An unreadable JWT leaves the account unchanged.
     fn reload_account(&mut self, key: &str, now: u64) {
         match self.registry.stored(key) {

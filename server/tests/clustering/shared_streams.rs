@@ -6,6 +6,7 @@ use crate::harness::cluster::{Kind, Node, await_interest, cluster_block};
 use crate::harness::http;
 use crate::harness::nats::{INBOX, Nats};
 use crate::harness::server::{await_some, program, scratch};
+use crate::identity::mint::{Creds, Operator};
 use ringbolt_protocol::native::control::{Control, Stream};
 use ringbolt_protocol::native::streams::{Operation, StreamAnswer, StreamRequest};
 use serde_json::{Value, json};
@@ -92,6 +93,30 @@ fn large_messages_and_flow_control_cross_authenticated_tls_channels() {
         .output()
         .expect("it runs");
     assert!(String::from_utf8_lossy(&alone.stderr).contains("belongs to a cluster"), "{alone:?}");
+    let file =
+        format!("server_name: clone\n{LISTEN}\njetstream {{ store_dir: store }}\n{}", cluster_block(&[], ""));
+    std::fs::write(nodes[0].folder.path().join("clone.conf"), file).expect("it is written");
+    let clone = RINGBOLT
+        .command()
+        .expect("ringbolt")
+        .current_dir(&nodes[0].folder)
+        .args(["-c", "clone.conf"])
+        .output()
+        .expect("it runs");
+    assert!(String::from_utf8_lossy(&clone.stderr).contains("belongs to server"), "{clone:?}");
+}
+
+#[test]
+fn nodes_load_the_account_jwts_of_their_streams_without_a_login() {
+    let (operator, account) = (Operator::new(), nkeys::KeyPair::new_account());
+    let limits = json!({ "subs": -1, "conn": -1, "payload": -1, "disk_storage": -1 });
+    let jwt = operator.account(&account, &json!({ "limits": limits }));
+    let nodes = start(["", "", &operator.file(&json!({}), "MEMORY", &[jwt])]);
+    let mut client = crate::identity::wire::Nats::of(&nodes[0], &Creds::plain(&account));
+    client.request("$JS.API.STREAM.CREATE.S", r#"{"name":"S","placement":{"tags":["az:2"]}}"#);
+    await_some("an acknowledgement", || {
+        client.request("S", "").json()["seq"].as_u64().filter(|&seq| seq > 0)
+    });
 }
 
 #[test]

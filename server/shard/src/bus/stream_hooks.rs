@@ -37,7 +37,7 @@ impl StreamHooks {
 }
 
 /// A pending subscription to a durable group. The client is paused until the group exists.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct DurableJoin {
     pub client: ConnectionId,
     pub pattern: String,
@@ -47,10 +47,12 @@ pub struct DurableJoin {
     pub args: SubscribeArgs,
     /// How often the setup has started again for lack of a leader.
     pub retries: u8,
+    /// The client has joined without a leader, and the setup continues in the background.
+    pub is_admitted: bool,
 }
 
 /// The dialect-specific arguments of the subscription.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum SubscribeArgs {
     Nats { sid: Vec<u8> },
     Native { correlation_id: u64, id: u32, slow_consumer: SlowConsumer },

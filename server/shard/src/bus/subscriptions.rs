@@ -98,7 +98,15 @@ impl Bus {
             return Err("a durable group member needs permission for all of the group's subjects");
         }
         let (pattern, group) = (wanted.pattern.as_str().to_owned(), group.to_owned());
-        streams.durable_joins.push(DurableJoin { client, pattern, group, options, args, retries: 0 });
+        streams.durable_joins.push(DurableJoin {
+            client,
+            pattern,
+            group,
+            options,
+            args,
+            retries: 0,
+            is_admitted: false,
+        });
         self.sinks.delivery.pause_and_yield(client, turn);
         Ok(())
     }

@@ -10,6 +10,7 @@ use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut, HOPS_MAX};
 use crate::clients::{Client, Clients};
 use crate::cluster::link::{ChannelId, SLOW_GROUP};
+use crate::control::ControlEvent;
 use crate::event::turn::Turn;
 use crate::mesh::WindowKey;
 use crate::message::source::Source;
@@ -432,6 +433,8 @@ impl Host for ShardHost<'_, '_> {
     fn listed(&mut self, account: &str, stream: &str, exists: bool) {
         if let Some(&account) = self.state.accounts.get(account) {
             self.bus.announce_stream(account, stream, exists, self.turn);
+        } else if exists && self.bus.sinks.own == 0 {
+            self.turn.effects.notices.push(ControlEvent::StreamAccount(account.into()));
         }
     }
 

@@ -6,8 +6,9 @@ use super::host::ShardHost;
 use crate::base::ids::{AccountId, Nanos};
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
-use crate::bus::stream_hooks::DurableJoin;
+use crate::bus::stream_hooks::{DurableJoin, GROUP_STREAM};
 use crate::metrics::Counter;
+use crate::queue_groups::options::base_name;
 use ringbolt_protocol::headers;
 use ringbolt_streams::{StreamId, Streams, without_headers};
 use serde_json::{Value, json};
@@ -21,6 +22,8 @@ const JOIN_RETRIES_MAX: u8 = 10;
 const NO_LEADER: u64 = 10008;
 /// With this many requests outstanding, dead letters wait in memory.
 const FILING_MAX: usize = 64;
+/// With this many, the groups of admitted members are not checked.
+const BACKGROUND_MAX: usize = 1024;
 
 /// The operation that an outstanding request belongs to.
 #[derive(Debug)]
@@ -95,7 +98,11 @@ impl InternalClient {
         } else if let Some(durable_join) =
             host.bus.stream_hooks.as_mut().and_then(|hooks| hooks.durable_joins.pop())
         {
-            self.join(durable_join, None, host);
+            if streams.lacks_metadata_leader() {
+                self.join_without_leader(durable_join, streams, host);
+            } else {
+                self.join(durable_join, None, host);
+            }
         } else if let Some(number) = self.next_dead_letter(host.bus, streams) {
             self.filed = number;
             self.file(number, true, streams, host);
@@ -143,7 +150,7 @@ impl InternalClient {
             streams.node_id().is_some() && (answer.is_null() || answer["error"]["err_code"] == NO_LEADER);
         match pending {
             Pending::Join(join, _) if lacks_leader && join.retries < JOIN_RETRIES_MAX => {
-                self.join(DurableJoin { retries: join.retries + 1, ..join }, None, host);
+                self.join_without_leader(DurableJoin { retries: join.retries + 1, ..join }, streams, host);
             }
             Pending::Join(durable_join, stage) => self.join(durable_join, Some((stage, answer)), host),
             Pending::Prepare(number) => self.file(number, false, streams, host),
@@ -173,6 +180,25 @@ impl InternalClient {
         }
     }
 
+    /// Admits a member at once if its stream is known, because a client gives up on a reconnect that stalls.
+    fn join_without_leader(
+        &mut self,
+        mut join: DurableJoin,
+        streams: &Streams,
+        host: &mut ShardHost<'_, '_>,
+    ) {
+        let Some(client) = host.clients.get(join.client) else { return };
+        let name = format!("{GROUP_STREAM}{}", base_name(&join.group));
+        let account = host.bus.accounts.access().account(client.sender().account.0);
+        if !join.is_admitted && account.is_some_and(|own| streams.stores(&own.name, &name, &join.pattern)) {
+            join.is_admitted = true;
+            self.verdicts.push((join.clone(), Ok(())));
+        }
+        if !join.is_admitted || self.outstanding.len() < BACKGROUND_MAX {
+            self.join(join, None, host);
+        }
+    }
+
     fn join(
         &mut self,
         durable_join: DurableJoin,
@@ -192,6 +218,7 @@ impl InternalClient {
                 let request = stage.request(&durable_join, answer, host.bus.limits());
                 self.ask(client.sender().account, request, Pending::Join(durable_join, stage), host);
             }
+            _ if durable_join.is_admitted => {}
             verdict => self.verdicts.push((durable_join, verdict.map(drop))),
         }
     }

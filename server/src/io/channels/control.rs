@@ -276,6 +276,9 @@ impl ControlEndpoint {
             ControlEvent::Reached(barrier) => {
                 control.auth.put((Input::Reached(self.own, barrier), None));
             }
+            ControlEvent::StreamAccount(key) => {
+                control.auth.put((Input::StreamAccount(key.into()), None));
+            }
             ControlEvent::Want(want) => self.lease_requests.push_back(want),
             ControlEvent::Happened(client, event) => {
                 control.send_event(EventMessage::Happened(client, event), EVENTS_MAX);

@@ -67,6 +67,9 @@ impl Store {
                            start the server with its cluster settings, or use another directory";
             return Err(problem.to_owned());
         }
+        if self.settings.cluster.is_some() {
+            claim(&path.join("server-name"), server_name, volumes.iter().any(Recovered::is_clustered))?;
+        }
         for volume in &volumes {
             volume.findings.iter().for_each(|finding| tracing::warn!("Streams: {finding}"));
             if volume.is_damaged() {
@@ -92,6 +95,24 @@ impl Store {
         };
         Ok((0..shards).zip(cores).map(share).collect())
     }
+}
+
+/// Ties a cluster's store to one server name. A cloned machine would otherwise act as the original node.
+fn claim(file: &std::path::Path, name: &str, has_joined: bool) -> Result<(), String> {
+    let (text, shown) = (std::fs::read_to_string(file).unwrap_or_default(), file.display());
+    match text.trim_start_matches('\u{feff}').trim() {
+        owner if owner == name => {}
+        owner if has_joined && !owner.is_empty() => {
+            return Err(format!(
+                "this store belongs to server {owner:?}: start a new node with an empty directory, \
+                 or delete {shown} to rename that server"
+            ));
+        }
+        // A node with a full disk must still start.
+        _ => std::fs::write(file, format!("{name}\n"))
+            .unwrap_or_else(|error| tracing::warn!("Streams: cannot write {shown}: {error}")),
+    }
+    Ok(())
 }
 
 impl ShardStore {

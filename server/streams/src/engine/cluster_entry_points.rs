@@ -50,6 +50,10 @@ impl Streams {
         streams
     }
 
+    pub fn lacks_metadata_leader(&self) -> bool {
+        self.common.network.is_enabled && !self.common.network.view.is_current
+    }
+
     /// `None` on a standalone server.
     pub fn node_id(&self) -> Option<NodeId> {
         self.common.network.is_enabled.then_some(self.common.network.node)

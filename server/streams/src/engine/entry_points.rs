@@ -88,6 +88,14 @@ impl Streams {
         self.engine.directory.of(account).map(|listing| listing.name.as_str())
     }
 
+    /// Whether the stream exists and has this pattern among its subjects.
+    pub fn stores(&self, account: &str, name: &str, pattern: &str) -> bool {
+        self.engine
+            .directory
+            .get(account, name)
+            .is_some_and(|own| own.subjects.iter().any(|own| own == pattern))
+    }
+
     pub fn keeps_letters(&self) -> bool {
         self.common.settings.keeps_letters
     }

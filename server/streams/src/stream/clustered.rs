@@ -28,6 +28,7 @@ pub struct Clustered {
     pub is_discarded: bool,
     /// As the engine found before the stream's turn or message.
     pub lacks_room: bool,
+    pub lacks_account: bool,
     pub is_backlogged: bool,
     /// What the gauges last counted of this stream.
     pub counted: [u64; 7],

@@ -141,6 +141,7 @@ impl Stream {
 
     fn check_health(&mut self, turn: &Turn<'_>) {
         let is_full = self.is_full || self.key.number != METADATA && self.clustered().lacks_room;
+        let is_unable = turn.common.is_leaving || self.clustered().lacks_account;
         let (is_on_disk, now) = (self.is_on_disk(), turn.clock.now);
         let Some(group) = self.cluster.as_mut().and_then(|cluster| cluster.group.as_mut()) else { return };
         let is_stalled = group.consensus.unsynced_since().is_some_and(|since| now > since + STALL_NANOS);
@@ -149,7 +150,7 @@ impl Stream {
             () if group.base.is_partial => Health::Partial,
             () if !is_on_disk || self.machine.messages.unreadable.count() > 0 => Health::Damaged,
             () if is_full => Health::Full,
-            () if is_stalled || turn.common.is_leaving => Health::Unfit,
+            () if is_stalled || is_unable => Health::Unfit,
             () => Health::Fit,
         };
         if std::mem::replace(&mut group.health, health) != health {

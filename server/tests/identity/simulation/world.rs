@@ -227,7 +227,7 @@ impl World {
                     let lease = self.lessor.lease(Nanos(self.now), want);
                     self.decree(shard, ControlCommand::Lease(lease));
                 }
-                ControlEvent::Happened(..) => {}
+                ControlEvent::Happened(..) | ControlEvent::StreamAccount(_) => {}
             },
             5 => match self.proofs[shard].pop_front()? {
                 (_, Verification::Login(login)) => {

@@ -255,6 +255,39 @@ fn a_user_who_may_not_update_the_dead_letters_cannot_replicate_them_by_joining()
 }
 
 #[test]
+fn a_member_joins_a_known_group_while_the_majority_is_down() {
+    const JOIN: &str = "SUB jobs w;ack;durable;replicas=3 1\r\nSUB done 2\r\nPUB done 0\r\n\r\n";
+    let mut world = World::new(0);
+    world.start_nodes(node);
+    let first = world.client(1, "", JOIN);
+    world.exactly(1, first);
+    (1..3).for_each(|host| world.kill(host));
+    let member = world.client(0, "", JOIN);
+    assert!(world.until("the join", |world| !world.messages(member).is_empty()) < 4 * SECOND);
+    (1..3).for_each(|host| world.start(host, &node(host)));
+    world.await_nodes();
+    world.call((0, ""), "jobs", "job");
+    assert_eq!(world.exactly(1, member)[0].body, "job");
+}
+
+#[test]
+fn a_node_that_lacks_the_account_does_not_keep_the_leadership() {
+    let mut world = World::new(0);
+    world.access = accounts(&["A", "B"]);
+    world.start_nodes(node);
+    let leader = world.create("B", 3);
+    world.kill(leader);
+    world.access.allow_streams(2, None);
+    world.start(leader, &node(leader));
+    world.await_nodes();
+    for _ in 0..4 {
+        world.run(SECOND);
+        world.call(((leader + 1) % 3, "B"), "s.x", "");
+        world.call(((leader + 1) % 3, "B"), "$JS.API.STREAM.LEADER.STEPDOWN.S", "");
+    }
+}
+
+#[test]
 fn a_stopping_node_hands_over_leadership_and_all_nodes_can_stop() {
     for mut world in World::each(4) {
         world.start_nodes(node);

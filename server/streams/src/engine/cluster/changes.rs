@@ -4,7 +4,7 @@
 
 use crate::api::requests::Call;
 use crate::api::subjects::Verb;
-use crate::cluster::members::{GroupId, METADATA};
+use crate::cluster::members::{EPOCH_SHIFT, GroupId, METADATA};
 use crate::cluster::records::{Phase, StreamRecord};
 use crate::cluster::wire::{Message, Request};
 use crate::config::stream::{Storage, StreamConfig};
@@ -231,11 +231,13 @@ impl Engine {
         let is_known = self.stream_record(group).is_some_and(|own| {
             own.phase == Phase::Deleted || own.assignment.revision >= record.assignment.revision
         });
-        // A node that was away for good may hold streams whose tombstones are gone.
-        if is_known
-            || record.assignment.targets.voters.is_empty()
-            || self.candidates().iter().all(|own| own.node != node)
-        {
+        // A removed node may hold streams whose tombstones are gone, or whose records a recovery has lost.
+        let was_recovered = self
+            .metadata_stream()
+            .and_then(|own| own.group())
+            .is_some_and(|own| own.consensus.term() >> EPOCH_SHIFT > 0);
+        let is_member = self.candidates().iter().any(|own| own.node == node);
+        if is_known || record.assignment.targets.voters.is_empty() || !is_member && !was_recovered {
             return;
         }
         if let Err(Error { description, .. }) =

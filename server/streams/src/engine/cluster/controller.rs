@@ -285,7 +285,9 @@ impl Engine {
         let is_complete =
             before.len() == old.replicas && before.iter().all(|node| state(node) == Some(NodeState::Member));
         // The only copy stays assigned to a store that may come back.
-        let awaits_store = before.len() == 1 && old.founder.is_none() && self.boot_of(before[0]).is_none();
+        let awaits_store = before.len() == 1
+            && old.founder.is_none()
+            && (self.boot_of(before[0]).is_none() || state(&before[0]) == Some(NodeState::Replaced));
         let voters = if is_complete || awaits_store {
             before.clone()
         } else {

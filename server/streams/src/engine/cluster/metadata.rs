@@ -1,7 +1,7 @@
 //! Reads this node's copy of the metadata stream, and passes its records to all shards.
 
 use crate::cluster::members::{GroupId, METADATA};
-use crate::cluster::records::{MetadataRecord, Phase, StreamRecord};
+use crate::cluster::records::{MetadataRecord, NodeState, Phase, StreamRecord};
 use crate::engine::cluster_state::{METADATA_ID, Metadata, key_of};
 use crate::engine::state::Engine;
 use crate::index::messages::Unread;
@@ -85,6 +85,12 @@ impl Engine {
                         metadata.assigned.entry(node).or_default().count(node, record, sign);
                     });
                 }
+                // An adopted stream may be on a node that was removed.
+                let is_adopted = record.phase == Phase::Active
+                    && record.assignment.targets.all().any(|node| {
+                        metadata.nodes.get(&node).is_some_and(|own| own.state == NodeState::Removed)
+                    });
+                self.cluster.controller.iter_mut().for_each(|own| own.needs_sweep |= is_adopted);
                 metadata.tombstones.extend((record.phase == Phase::Deleted).then_some((sequence, group)));
                 let listing =
                     (record.phase == Phase::Active).then(|| Box::new(self.listing_of(group, &record)));

@@ -136,6 +136,7 @@ impl Engine {
             if state != Some(NodeState::Member) && !node.is_reachable && !votes && replicas == 0 {
                 continue;
             }
+            let is_current = node.is_reachable && state.is_some() && peer.beat.applied >= metadata.applied;
             nodes.push(json!({
                 "name": node.profile.name, "id": id.to_string(),
                 "zone": node.profile.zone, "tags": node.profile.tags,
@@ -144,7 +145,7 @@ impl Engine {
                 "reachable": node.is_reachable,
                 "healthy": peers.contains_key(id) && !peer.is_unhealthy,
                 "removed": state.is_some_and(|state| state != NodeState::Member),
-                "current": node.is_reachable && state.is_some() && peer.beat.applied >= metadata.applied,
+                "current": is_current && self.metadata_leader(view, network.node).is_some(),
                 "active": turn.clock.now - peer.heard_at.max(self.cluster.nodes.started_at),
                 "rtt": peer.rtt,
                 "replicas": replicas,

@@ -208,12 +208,14 @@ impl Engine {
     }
 
     /// Tells a replica whether it can take more entries.
-    pub fn measure_room(&mut self, id: StreamId, turn: &Turn<'_>) {
+    pub fn measure_room(&mut self, id: StreamId, turn: &mut Turn<'_>) {
         let is_backlogged = self.is_behind_disk(id, turn.common);
         let lacks_room = self.retained_bytes() > turn.common.retained_bytes_max()
             || self.volumes.get(&id.volume).is_some_and(|own| own.is_full);
         if let Some((stream, _)) = self.streams.get_mut(&id) {
             (stream.clustered().is_backlogged, stream.clustered().lacks_room) = (is_backlogged, lacks_room);
+            stream.clustered().lacks_account =
+                stream.key.number != METADATA && turn.host.allowance(stream.account()).is_none();
         }
     }
 

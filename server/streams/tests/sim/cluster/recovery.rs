@@ -76,3 +76,25 @@ fn a_memory_stream_and_its_consumer_survive_restarts_once_they_are_replicated() 
         assert_eq!(cluster.pull(0, "S", 1)[0].sequence(), 2);
     });
 }
+
+#[test]
+fn a_stream_whose_record_a_recovery_has_lost_is_moved_off_its_removed_node() {
+    each_seed(2, |seed| {
+        let mut cluster = Cluster::formed(seed, 3);
+        cluster.kill(0);
+        cluster.pass(2 * SECOND);
+        cluster.create("S", json!({}));
+        let (stored, holder) = (cluster.fill(1, "S", 5), cluster.holders("S")[0]);
+        (1..3).for_each(|node| cluster.kill(node));
+        cluster.start(0);
+        cluster.pass(10 * SECOND);
+        cluster.invariants.is_disabled = true;
+        cluster.must(0, "$CLUSTER.RECOVER", json!({}));
+        for peer in ["n1", "n2"] {
+            cluster.retry(0, "$CLUSTER.REMOVE", json!({ "peer": peer }));
+        }
+        cluster.start(holder);
+        cluster.wait_for("the move", |it| it.holders("S") == [0]);
+        assert_eq!(cluster.messages(0, "S"), stored);
+    });
+}
