@@ -160,6 +160,8 @@ pub trait Host {
 
     /// `None`: the account may have no streams.
     fn allowance(&mut self, account: &str) -> Option<AccountLimits>;
+    /// Another node has sent a request of this account, which a resolver may still have to load here.
+    fn load_account(&mut self, _account: &str) {}
 
     fn report(&mut self, incident: Incident, words: std::fmt::Arguments<'_>);
 

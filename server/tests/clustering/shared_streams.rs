@@ -113,7 +113,8 @@ fn nodes_load_the_account_jwts_of_their_streams_without_a_login() {
     let jwt = operator.account(&account, &json!({ "limits": limits }));
     let nodes = start(["", "", &operator.file(&json!({}), "MEMORY", &[jwt])]);
     let mut client = crate::identity::wire::Nats::of(&nodes[0], &Creds::plain(&account));
-    client.request("$JS.API.STREAM.CREATE.S", r#"{"name":"S","placement":{"tags":["az:2"]}}"#);
+    let created = client.request("$JS.API.STREAM.CREATE.S", r#"{"name":"S","placement":{"tags":["az:2"]}}"#);
+    assert_eq!(created.json()["error"], Value::Null);
     await_some("an acknowledgement", || {
         client.request("S", "").json()["seq"].as_u64().filter(|&seq| seq > 0)
     });

@@ -74,7 +74,7 @@ pub enum ControlEvent {
     Request(Box<Request>),
     /// Answered by [`ControlCommand::Lease`].
     Want(LeaseRequest),
-    /// The cluster has a stream of this account, which no login has loaded here.
+    /// Clustered streams need this account, which no login has loaded here.
     StreamAccount(Box<str>),
     /// For the audit log and the system account.
     Happened(Box<ConnectionReport>, ConnectionEvent),

@@ -434,8 +434,12 @@ impl Host for ShardHost<'_, '_> {
         if let Some(&account) = self.state.accounts.get(account) {
             self.bus.announce_stream(account, stream, exists, self.turn);
         } else if exists && self.bus.sinks.own == 0 {
-            self.turn.effects.notices.push(ControlEvent::StreamAccount(account.into()));
+            self.load_account(account);
         }
+    }
+
+    fn load_account(&mut self, account: &str) {
+        self.turn.effects.notices.push(ControlEvent::StreamAccount(account.into()));
     }
 
     fn tell(&mut self, shard: u16, note: &[u8]) {

@@ -49,6 +49,8 @@ pub struct Metadata {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stage {
+    /// Any call, before the catalogue sees it: this node is loading its account.
+    Loading,
     /// Not enough nodes are available yet.
     Placing,
     /// The stream is being created, or is checking an update, under this ticket.

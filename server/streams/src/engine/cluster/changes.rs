@@ -24,6 +24,7 @@ const PLACING_NANOS: u64 = SECOND;
 const CREATING_NANOS: u64 = 20 * SECOND;
 const CHECKING_NANOS: u64 = 3 * SECOND;
 const PUBLISHING_NANOS: u64 = SECOND;
+const LOADING_BYTES_MAX: usize = 256 << 10;
 /// Common numbers of shards divide this, so consecutive streams get different shards on each node.
 const SPREAD: u64 = 2_882_880;
 
@@ -60,7 +61,7 @@ impl Engine {
             (Request::Call(call, _), true) if matches!(call.verb, Verb::Operate | Verb::RemovePeer) => {
                 self.operate(*call, turn);
             }
-            (Request::Call(call, _), true) => self.catalogue.take(*call, turn),
+            (Request::Call(call, _), true) => self.take_once_loaded(*call, turn),
             (Request::Adopt(group, node, record), true) if group > METADATA => {
                 self.adopt(group, node, *record, turn);
             }
@@ -72,7 +73,7 @@ impl Engine {
                 else {
                     return;
                 };
-                let change = changes.swap_remove(place);
+                let change = changes.remove(place);
                 match result.and_then(|config| self.activate(group, leader, &config, turn)) {
                     Ok(sequence) => self.await_record(change.call, group, sequence, turn),
                     Err(error) => self.fail(&change, error, turn),
@@ -80,6 +81,23 @@ impl Engine {
             }
             _ => {}
         }
+    }
+
+    fn take_once_loaded(&mut self, call: Call, turn: &mut Turn<'_>) {
+        let changes = &mut self.controller().changes;
+        let loading = changes.iter().filter(|own| own.stage == Stage::Loading);
+        let waits = turn.host.allowance(&call.account).is_none()
+            || loading.clone().any(|own| own.call.account == call.account);
+        if !waits || loading.map(|own| own.call.bytes()).sum::<usize>() > LOADING_BYTES_MAX {
+            return self.catalogue.take(call, turn);
+        }
+        turn.host.load_account(&call.account);
+        changes.push(Change {
+            call,
+            group: METADATA,
+            stage: Stage::Loading,
+            deadline: turn.clock.now + CHECKING_NANOS,
+        });
     }
 
     /// Takes a change that the catalogue has allowed.
@@ -148,6 +166,10 @@ impl Engine {
     fn advance(&mut self, mut change: Change, turn: &mut Turn<'_>) {
         let (is_late, peers) = (change.deadline <= turn.clock.now, &self.cluster.nodes.peers);
         match change.stage {
+            Stage::Loading if is_late || turn.host.allowance(&change.call.account).is_some() => {
+                return self.catalogue.take(change.call, turn);
+            }
+            Stage::Loading => {}
             Stage::Placing => match self.place_new(&change, turn) {
                 Ok(()) => {
                     (change.stage, change.deadline) = (Stage::Preparing(0), turn.clock.now + CREATING_NANOS);
@@ -300,6 +322,7 @@ impl Engine {
                 self.finish(change, turn);
             }
             Stage::Publishing(_) => self.release(&change.call),
+            Stage::Loading => Request::Call(Box::new(change.call), 0).submit(METADATA, turn),
             Stage::Placing | Stage::Preparing(_) => {
                 self.release(&change.call);
                 Request::Call(Box::new(change.call), 0).submit(METADATA, turn);
