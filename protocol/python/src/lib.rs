@@ -1,1 +1,34 @@
-//! The extension module of the Python package.
+//! `ringbolt._native`, the private extension module of the Python package.
+//!
+//! A method that may wait returns an `Operation`, which the package runs either blocking or on asyncio.
+//! Futures hold no Python objects, and no code takes the GIL while it holds a lock of the client.
+
+#![cfg(feature = "extension")]
+
+mod client;
+mod convert;
+mod driver;
+mod fork;
+mod kv;
+mod message;
+mod operation;
+mod source;
+mod streams;
+
+#[pyo3::pymodule]
+mod _native {
+    #[pymodule_export]
+    use crate::{
+        client::{Client, open},
+        driver::Driver,
+        fork::after_fork,
+        kv::Bucket,
+        message::Message,
+        operation::Operation,
+        source::Source,
+        streams::Streams,
+    };
+
+    #[pymodule_export]
+    const VERSION: &str = env!("CARGO_PKG_VERSION");
+}

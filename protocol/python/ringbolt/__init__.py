@@ -1,0 +1,73 @@
+"""The client of the ringbolt message bus. connect() blocks, and ringbolt.aio has the same API for asyncio."""
+
+import os
+
+from . import _native
+from ._native import Message
+from .blocking import (
+    Agent,
+    Bucket,
+    Client,
+    Consumer,
+    KeyValue,
+    Reader,
+    Registry,
+    Streams,
+    Subscription,
+    connect,
+)
+from .errors import (
+    ApiError,
+    BufferFullError,
+    ClosedError,
+    ConnectError,
+    DisconnectedError,
+    Error,
+    InvalidError,
+    NoRespondersError,
+    NotFoundError,
+    ProtocolError,
+    RefusedError,
+    SlowConsumerError,
+    TimedOutError,
+    UnauthorizedError,
+    UncertainError,
+    WrongRevisionError,
+)
+from .types import Entry, Event, PublishAck
+
+__all__ = [
+    "Agent",
+    "ApiError",
+    "Bucket",
+    "BufferFullError",
+    "Client",
+    "ClosedError",
+    "ConnectError",
+    "Consumer",
+    "DisconnectedError",
+    "Entry",
+    "Error",
+    "Event",
+    "InvalidError",
+    "KeyValue",
+    "Message",
+    "NoRespondersError",
+    "NotFoundError",
+    "ProtocolError",
+    "PublishAck",
+    "Reader",
+    "RefusedError",
+    "Registry",
+    "SlowConsumerError",
+    "Streams",
+    "Subscription",
+    "TimedOutError",
+    "UnauthorizedError",
+    "UncertainError",
+    "WrongRevisionError",
+    "connect",
+]
+__version__ = _native.VERSION
+
+os.register_at_fork(after_in_child=_native.after_fork)

@@ -1,0 +1,65 @@
+"""Converts options and documents to and from the text that the extension module uses."""
+
+import json
+import math
+import os
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from .errors import InvalidError
+from .types import ConnectOptions
+
+# The fields that JetStream counts in nanoseconds.
+DURATIONS = {
+    "ack_wait",
+    "backoff",
+    "duplicate_window",
+    "idle_heartbeat",
+    "inactive_threshold",
+    "max_age",
+    "max_expires",
+    "priority_timeout",
+    "subject_delete_marker_ttl",
+}
+
+
+def option_texts(options: ConnectOptions) -> Iterator[tuple[str, str]]:
+    for name, value in options.items():
+        if name not in ConnectOptions.__annotations__:
+            raise TypeError(f"unexpected keyword argument {name!r}")
+        if isinstance(value, str | bytes | os.PathLike):
+            yield name, os.fsdecode(value)
+        elif isinstance(value, int | float):
+            yield name, json.dumps(value)
+        elif value is not None:
+            raise TypeError(f"{name} cannot be of type {type(value).__name__}")
+
+
+def dump_config(config: Mapping[str, object]) -> str:
+    return json.dumps(_scale(config, _nanoseconds))
+
+
+def load_info(text: str) -> Any:
+    """Parses the info of a stream or a consumer, or a list of them."""
+    document = json.loads(text)
+    for info in document if isinstance(document, list) else [document]:
+        info["config"] = _scale(info["config"], lambda _, nanoseconds: nanoseconds / 1e9)
+    return document
+
+
+def _nanoseconds(name: str, seconds: object) -> int:
+    if not isinstance(seconds, int | float) or not 0 <= seconds < math.inf:
+        raise InvalidError(f"{name} must be 0 or more seconds, not {seconds!r}")
+    return round(seconds * 1_000_000_000)
+
+
+def _scale(config: Mapping[str, Any], convert: Callable[[str, float], float]) -> dict[str, Any]:
+    scaled = dict(config)
+    for name, value in config.items():
+        if name == "consumer_limits" and value:
+            scaled[name] = _scale(value, convert)
+        elif name in DURATIONS and isinstance(value, list | tuple):
+            scaled[name] = [convert(name, item) for item in value]
+        elif name in DURATIONS and value is not None:
+            scaled[name] = convert(name, value)
+    return scaled

@@ -1,0 +1,20 @@
+"""The asyncio client. Messages, exceptions and other shared types are in the package ringbolt."""
+
+from ._client import Client, connect
+from ._kv import Bucket, KeyValue
+from ._registry import Agent, Registry
+from ._sources import Reader, Subscription
+from ._streams import Consumer, Streams
+
+__all__ = [
+    "Agent",
+    "Bucket",
+    "Client",
+    "Consumer",
+    "KeyValue",
+    "Reader",
+    "Registry",
+    "Streams",
+    "Subscription",
+    "connect",
+]

@@ -1,0 +1,74 @@
+"""The agent registry."""
+
+import json
+from contextlib import suppress
+from typing import Unpack, cast
+
+from .. import _native
+from .._native import Message
+from ..errors import ClosedError, Error
+from ..types import AgentChange, AgentInfo, Found, MessageOptions, Payload, Query, Registration
+from ._runner import Runner
+from ._sources import Reader, Subscription
+
+
+class Agent(Subscription):
+    """Yields calls, for Client.respond(). It stays registered until it leaves or is garbage-collected."""
+
+    @property
+    def id(self) -> str:
+        """Changes whenever the client has to register the agent again."""
+        return self._source.agent_id()
+
+    @property
+    def last_error(self) -> Error | None:
+        """Why the last automatic renewal failed, if it did. The client keeps trying."""
+        return self._source.agent_error()
+
+    async def report(self, load: float, healthy: bool = True) -> None:
+        await self._runner.run(self._source.report(load, healthy))
+
+    async def leave(self) -> None:
+        """Leaves the registry. The calls in transit can still be read."""
+        await self._runner.run(self._source.leave())
+
+    async def __aexit__(self, *_: object) -> None:
+        with suppress(ClosedError):
+            await self.leave()
+
+
+class Registry:
+    """Registers, finds and calls agents by capability."""
+
+    def __init__(self, runner: Runner, client: _native.Client) -> None:
+        self._runner = runner
+        self._client = client
+
+    async def register(self, name: str, **registration: Unpack[Registration]) -> Agent:
+        operation = self._client.register(json.dumps({"name": name, **registration}))
+        return Agent(self._runner, await self._runner.run(operation))
+
+    async def find(self, **query: Unpack[Query]) -> Found:
+        return cast(Found, json.loads(await self._runner.run(self._client.find_agents(json.dumps(query)))))
+
+    async def list_agents(self) -> list[AgentInfo]:
+        """Returns all agents, healthy or not."""
+        return cast(list[AgentInfo], json.loads(await self._runner.run(self._client.list_agents())))
+
+    async def get(self, agent_id: str) -> AgentInfo | None:
+        return cast("AgentInfo | None", json.loads(await self._runner.run(self._client.get_agent(agent_id))))
+
+    async def call(
+        self,
+        capability: str,
+        data: Payload = b"",
+        timeout: float | None = None,
+        **options: Unpack[MessageOptions],
+    ) -> Message:
+        """Sends a request to the best agent that has the capability."""
+        return await self._runner.run(self._client.request(f"$REG.call.{capability}", data, options, timeout))
+
+    async def watch(self) -> Reader[AgentChange]:
+        """Yields changes. They are not stored, so list the agents again after a reconnect."""
+        source = await self._runner.run(self._client.watch_agents())
+        return Reader(self._runner, source, lambda message: json.loads(message.data))

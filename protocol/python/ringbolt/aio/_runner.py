@@ -1,0 +1,86 @@
+"""Runs operations and the client's I/O on an asyncio event loop, without a thread."""
+
+import asyncio
+from typing import TypeVar
+
+from .. import _native
+from ..errors import InvalidError, TimedOutError
+
+T = TypeVar("T")
+
+
+class Runner:
+    def __init__(self, _client: _native.Client, driver: _native.Driver) -> None:
+        self._driver = driver
+        self._loop = asyncio.get_running_loop()
+        self._waiters: dict[int, asyncio.Future[None]] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_due = 0.0
+        self._is_closed = False
+        for descriptor in driver.descriptors():
+            self._loop.add_reader(descriptor, self._drive)
+
+    async def run(self, operation: _native.Operation[T], timeout: float | None = None) -> T:
+        """The calling task polls the operation itself, so cancelling the task cannot discard a result."""
+        if asyncio.get_running_loop() is not self._loop:
+            raise RuntimeError("this client belongs to another event loop")
+        if timeout is not None and not timeout >= 0:
+            raise InvalidError(f"timeout must be 0 or more seconds, not {timeout}")
+        token = id(operation)
+        is_expired = False
+
+        def expire() -> None:
+            nonlocal is_expired
+            is_expired = True
+            self._wake(token)
+
+        timer = None
+        try:
+            while (result := self._driver.poll(operation, token)) is None:
+                if is_expired:
+                    raise TimedOutError("timed out")
+                if timer is None and timeout is not None:
+                    timer = self._loop.call_later(timeout, expire)
+                self._waiters[token] = waiter = self._loop.create_future()
+                if self._is_closed:
+                    # The loop no longer watches the driver, and the operation is about to fail.
+                    self._loop.call_soon(self._drive)
+                await waiter
+            return result[0]
+        finally:
+            operation.cancel()
+            self._waiters.pop(token, None)
+            if timer is not None:
+                timer.cancel()
+
+    async def pause(self) -> None:
+        """Lets other tasks and the client's I/O run."""
+        await asyncio.sleep(0)
+
+    def _wake(self, token: int) -> None:
+        waiter = self._waiters.get(token)
+        if waiter is not None and not waiter.done():
+            waiter.set_result(None)
+
+    def _drive(self) -> None:
+        delay, tokens = self._driver.drive()
+        if delay is None:
+            self._is_closed = True
+            self._cancel_timer()
+            for descriptor in self._driver.descriptors():
+                self._loop.remove_reader(descriptor)
+            tokens = list(self._waiters)
+        elif (due := self._loop.time() + delay) < self._timer_due or self._timer is None:
+            self._cancel_timer()
+            self._timer, self._timer_due = self._loop.call_at(due, self._on_timer), due
+        for token in tokens:
+            self._wake(token)
+
+    def _on_timer(self) -> None:
+        self._timer = None
+        self._drive()
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None

@@ -1,0 +1,177 @@
+# Generated from aio/_client.py by unasync.py. Do not edit.
+"""Connecting and messaging."""
+
+import json
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import Self, Unpack, cast
+
+from .. import _native
+from .._convert import option_texts
+from .._native import Message
+from ..errors import Error
+from ..types import (
+    ConnectOptions,
+    Event,
+    MessageOptions,
+    Payload,
+    PublishOptions,
+    RequestOptions,
+    ServerInfo,
+    SlowConsumerPolicy,
+    Statistics,
+)
+from ._kv import KeyValue
+from ._registry import Registry
+from ._runner import Runner
+from ._sources import Subscription
+from ._streams import Streams
+
+
+class Client:
+    """A connection that reconnects by itself. Create it with connect(), and close it when done."""
+
+    def __init__(self, runner: Runner, client: _native.Client) -> None:
+        self._runner = runner
+        self._client = client
+        self.streams = Streams(runner, client.streams())
+        self.kv = KeyValue(runner, client)
+        self.registry = Registry(runner, client)
+
+    def publish(self, subject: str, data: Payload = b"", **options: Unpack[PublishOptions]) -> int:
+        """Queues a message and returns its number, which events use. Waits only for room in the buffer."""
+        number = self._client.try_publish(subject, data, options)
+        if number is None:
+            self._runner.pause()
+            return self._runner.run(self._client.publish(subject, data, options))
+        return number
+
+    def publish_batch(
+        self, subject: str, payloads: Iterable[Payload], **options: Unpack[PublishOptions]
+    ) -> None:
+        """Publishes the payloads in order, taking 1024 at a time. After an error, some may be queued."""
+        if isinstance(payloads, Payload):
+            raise TypeError("payloads must be an iterable of payloads, not one payload")
+        remaining = iter(payloads)
+        while batch := list(islice(remaining, 1024)):
+            index = 0
+            while (index := self._client.try_publish_batch(subject, batch, index, options)) < len(batch):
+                self._runner.pause()
+                self.publish(subject, batch[index], **options)
+                index += 1
+
+    def subscribe(
+        self, pattern: str, queue: str | None = None, *, slow_consumer: SlowConsumerPolicy | None = None
+    ) -> Subscription:
+        """Returns once the subscription is active. `queue` may carry options, as in "workers;ack"."""
+        source = self._runner.run(self._client.subscribe(pattern, queue, slow_consumer))
+        return Subscription(self._runner, source)
+
+    def request(
+        self,
+        subject: str,
+        data: Payload = b"",
+        timeout: float | None = None,
+        **options: Unpack[RequestOptions],
+    ) -> Message:
+        """Returns the first reply. The default timeout is the client's request_timeout."""
+        return self._runner.run(self._client.request(subject, data, options, timeout))
+
+    def gather(
+        self,
+        subject: str,
+        data: Payload = b"",
+        *,
+        count: int,
+        timeout: float | None = None,
+        **options: Unpack[MessageOptions],
+    ) -> list[Message]:
+        """Sends a request and returns `count` replies, or as many as arrive in time."""
+        return self._runner.run(self._client.gather(subject, data, options, count, timeout))
+
+    def respond(self, request: Message, data: Payload = b"", **options: Unpack[MessageOptions]) -> int:
+        """Publishes the reply to a request."""
+        return self._runner.run(self._client.respond(request, data, options))
+
+    def ack(self, message: Message) -> None:
+        """Acknowledges a message from a consumer or an ack group."""
+        self._runner.run(self._client.ack(message, "ack", None))
+
+    def ack_sync(self, message: Message) -> None:
+        """Like ack(), but waits for the server's confirmation."""
+        self._runner.run(self._client.ack_sync(message))
+
+    def nak(self, message: Message, delay: float | None = None) -> None:
+        """Asks for another delivery of the message."""
+        self._runner.run(self._client.ack(message, "nak", delay))
+
+    def in_progress(self, message: Message) -> None:
+        """Restarts the message's acknowledgement timer."""
+        self._runner.run(self._client.ack(message, "progress", None))
+
+    def term(self, message: Message) -> None:
+        """Tells the server never to deliver the message again."""
+        self._runner.run(self._client.ack(message, "term", None))
+
+    def flush(self) -> None:
+        """Waits until the server has processed all publishes.
+
+        Raises RefusedError or UncertainError if that applies to a publish since the previous flush.
+        """
+        self._runner.run(self._client.flush())
+
+    def next_event(self, timeout: float | None = None) -> Event:
+        """Waits for an event. Raises ClosedError after the event "closed"."""
+        return self._runner.run(self._client.next_event(), timeout)
+
+    def new_inbox(self) -> str:
+        """Makes a unique subject for replies."""
+        return self._client.new_inbox()
+
+    @property
+    def is_connected(self) -> bool:
+        return self._client.is_connected()
+
+    @property
+    def server_info(self) -> ServerInfo:
+        """The current or last server."""
+        return cast(ServerInfo, json.loads(self._client.server_info()))
+
+    @property
+    def statistics(self) -> Statistics:
+        return cast(Statistics, json.loads(self._client.statistics()))
+
+    def drain(self) -> None:
+        """Like close(), but first receives the messages in transit, which subscriptions can still read."""
+        self._runner.run(self._client.drain())
+
+    def close(self) -> None:
+        """Flushes and disconnects. The client is closed even if the flush fails."""
+        self._runner.run(self._client.close())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _type: object, cause: BaseException | None, _traceback: object) -> None:
+        try:
+            self.close()
+        except Error as error:
+            if cause is None:
+                raise
+            cause.add_note(f"Closing the ringbolt client also failed: {error}")
+
+
+def connect(servers: str | Sequence[str] = "127.0.0.1:7700", **options: Unpack[ConnectOptions]) -> Client:
+    """Connects to one of the servers: HOST:PORT, tls://HOST:PORT, unix://PATH or shm://PATH."""
+    addresses = servers if isinstance(servers, str) else ",".join(servers)
+    client, driver = _native.open(addresses, list(option_texts(options)))
+    runner = Runner(client, driver)
+    try:
+        runner.run(client.connected())
+    except BaseException:
+        # A traceback can keep the client alive, and it would go on connecting.
+        with suppress(Error):
+            runner.run(client.close(), 0)
+        raise
+    return Client(runner, client)

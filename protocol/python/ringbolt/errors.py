@@ -1,0 +1,78 @@
+"""The exceptions of the client. All derive from Error."""
+
+
+class Error(Exception):
+    """An operation failed."""
+
+
+class InvalidError(Error, ValueError):
+    """An argument or option is invalid. Nothing was sent."""
+
+
+class ConnectError(Error, ConnectionError):
+    """No server could be reached."""
+
+
+class UnauthorizedError(Error):
+    """The server rejected the credentials."""
+
+
+class DisconnectedError(Error, ConnectionError):
+    """An established connection ended."""
+
+
+class ProtocolError(Error):
+    """The server sent something that the client cannot read."""
+
+
+class ClosedError(Error):
+    """The client or the subscription has ended."""
+
+
+class TimedOutError(Error, TimeoutError):
+    """Nothing arrived in time. A request may still take effect."""
+
+
+class NoRespondersError(Error):
+    """No subscriber matched the request."""
+
+
+class BufferFullError(Error):
+    """The send buffer stayed full while no server was reachable. The message was not queued."""
+
+
+class UncertainError(Error):
+    """The operation may or may not have taken effect."""
+
+
+class RefusedError(Error):
+    """The server did not carry out the operation. `code` names the reason, such as "NotPermitted"."""
+
+    def __init__(self, description: str, code: str = "") -> None:
+        super().__init__(description)
+        self.code = code
+
+
+class SlowConsumerError(Error):
+    """`dropped` messages are missing here because a receive buffer was full. The subscription continues."""
+
+    def __init__(self, description: str, dropped: int = 0) -> None:
+        super().__init__(description)
+        self.dropped = dropped
+
+
+class ApiError(Error):
+    """An error from streams or the registry, with an HTTP-like `code` and JetStream's `error_code` or 0."""
+
+    def __init__(self, description: str, code: int = 0, error_code: int = 0) -> None:
+        super().__init__(description)
+        self.code = code
+        self.error_code = error_code
+
+
+class NotFoundError(ApiError):
+    """The stream, consumer or bucket does not exist."""
+
+
+class WrongRevisionError(ApiError):
+    """A conditional write found another revision."""

@@ -1,0 +1,274 @@
+"""Options and results. Durations are seconds. Dictionaries from the server may have more keys than listed."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from os import PathLike
+from typing import Any, Literal, TypedDict
+
+from .errors import Error
+
+Payload = bytes | bytearray | memoryview | str
+Priority = Literal["critical", "high", "normal", "low", "background"]
+Compression = Literal["none", "lz4", "zstd"]
+SlowConsumerPolicy = Literal["disconnect", "drop-oldest", "drop-newest", "pause-publisher"]
+Storage = Literal["file", "memory"]
+EntryOperation = Literal["put", "delete", "purge"]
+
+
+class ConnectOptions(TypedDict, total=False):
+    """See docs/reference/binding-options.md. None selects the default."""
+
+    name: str | None
+    user: str | None
+    password: str | None
+    token: str | None
+    token_file: str | PathLike[str] | None
+    nkey: str | None
+    jwt: str | None
+    credentials: str | None
+    credentials_file: str | PathLike[str] | None
+    require_tls: bool
+    tls_ca_file: str | PathLike[str] | None
+    tls_cert_file: str | PathLike[str] | None
+    tls_key_file: str | PathLike[str] | None
+    tls_server_name: str | None
+    connection_timeout: float
+    request_timeout: float
+    ping_interval: float
+    max_reconnects: int | None
+    reconnect_delay_min: float
+    reconnect_delay_max: float
+    retry_on_initial_connect: bool
+    retain_servers_order: bool
+    ignore_discovered_servers: bool
+    inbox_prefix: str
+    send_buffer_bytes: int
+    receive_buffer_bytes: int
+    batching: bool
+    spin: float
+
+
+class MessageOptions(TypedDict, total=False):
+    headers: Mapping[str, str] | Sequence[tuple[str, str]] | None
+    priority: Priority
+    deadline: float | None
+    """When the server may drop the undelivered message, on the clock of time.time()."""
+    compression: Compression
+    """Declares how the payload is already compressed."""
+    timestamp_ns: int
+
+
+class PublishOptions(MessageOptions, total=False):
+    reply: str | None
+    correlation_id: int
+
+
+class RequestOptions(MessageOptions, total=False):
+    correlated: bool
+    """Matches the reply by correlation id. This is faster, but NATS clients cannot answer."""
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """A change of the connection, or a report of lost messages."""
+
+    kind: Literal[
+        "connected",
+        "disconnected",
+        "lame_duck",
+        "paused",
+        "resumed",
+        "refused",
+        "uncertain",
+        "slow_consumer",
+        "subscription_ended",
+        "closed",
+        "other",
+    ]
+    description: str
+    error: Error | None
+    publishes: range
+    """The numbers of the refused or uncertain publishes."""
+    subscription_id: int | None
+
+
+class ServerInfo(TypedDict):
+    address: str
+    transport: str
+    server_id: str
+    server_name: str
+    version: str
+    payload_bytes_max: int
+    account: str
+    user: str
+    streams: bool
+    expires_unix_millis: int
+    connect_urls: list[str]
+
+
+class Statistics(TypedDict):
+    published: int
+    accepted: int
+    refused: int
+    uncertain: int
+    received: int
+    dropped: int
+    connects: int
+
+
+class StreamConfig(TypedDict, total=False):
+    """JetStream's stream settings. Those that are not listed reach the server too."""
+
+    subjects: list[str]
+    description: str
+    metadata: dict[str, str]
+    retention: Literal["limits", "interest", "workqueue"]
+    storage: Storage
+    discard: Literal["old", "new"]
+    num_replicas: int
+    placement: dict[str, Any]
+    max_consumers: int
+    max_msgs: int
+    max_msgs_per_subject: int
+    max_msg_size: int
+    max_bytes: int
+    max_age: float
+    duplicate_window: float
+    allow_direct: bool
+    allow_rollup_hdrs: bool
+    deny_delete: bool
+    deny_purge: bool
+
+
+class NamedStreamConfig(StreamConfig):
+    name: str
+
+
+class StreamState(TypedDict):
+    messages: int
+    bytes: int
+    first_seq: int
+    last_seq: int
+    consumer_count: int
+
+
+class StreamInfo(TypedDict):
+    config: NamedStreamConfig
+    state: StreamState
+
+
+@dataclass(frozen=True, slots=True)
+class PublishAck:
+    stream: str
+    sequence: int
+    duplicate: bool
+
+
+class ReaderConfig(TypedDict, total=False):
+    filter_subject: str
+    deliver_policy: Literal["all", "last", "new", "last_per_subject", "by_start_sequence", "by_start_time"]
+    opt_start_seq: int
+    opt_start_time: str
+    """An RFC 3339 time."""
+
+
+class ConsumerConfig(ReaderConfig, total=False):
+    """JetStream's consumer settings. Those that are not listed reach the server too."""
+
+    durable_name: str
+    name: str
+    description: str
+    metadata: dict[str, str]
+    filter_subjects: list[str]
+    ack_policy: Literal["explicit", "all", "none"]
+    ack_wait: float
+    backoff: list[float]
+    max_deliver: int
+    max_ack_pending: int
+    inactive_threshold: float
+    headers_only: bool
+    mem_storage: bool
+    num_replicas: int
+
+
+class Position(TypedDict):
+    consumer_seq: int
+    stream_seq: int
+
+
+class ConsumerInfo(TypedDict):
+    stream_name: str
+    name: str
+    config: ConsumerConfig
+    delivered: Position
+    ack_floor: Position
+    num_pending: int
+    num_ack_pending: int
+    num_redelivered: int
+
+
+class BucketConfig(TypedDict, total=False):
+    history: int
+    max_age: float
+    max_bytes: int
+    storage: Storage
+    num_replicas: int
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    key: str
+    value: bytes
+    revision: int
+    stored_ns: int
+    operation: EntryOperation
+
+
+class Registration(TypedDict, total=False):
+    caps: list[str]
+    load: float
+    load_per_call: float
+    healthy: bool
+    zone: str
+    ttl: float
+    inbox: str
+    version: str
+    meta: dict[str, Any]
+
+
+class Query(TypedDict, total=False):
+    all: list[str]
+    any: list[str]
+    none: list[str]
+    name: str
+    zone: str
+    health: Literal["healthy", "unhealthy", "any"]
+    pick: Literal["least", "random", "all"]
+    limit: int
+    cursor: object
+
+
+class AgentInfo(TypedDict):
+    id: str
+    name: str
+    version: str
+    caps: list[str]
+    zone: str
+    meta: Any
+    load: float
+    healthy: bool
+    server: str
+    subject: str
+
+
+class Found(TypedDict):
+    agents: list[AgentInfo]
+    total: int
+    stale: bool
+    cursor: object
+
+
+class AgentChange(TypedDict):
+    event: Literal["up", "down", "healthy", "unhealthy"]
+    agent: AgentInfo
+    reason: str | None
