@@ -1,7 +1,7 @@
 //! `ringbolt agents`. The flags serialize directly to the registry's requests.
 
 use crate::failure::{Result, Status, unanswered};
-use crate::input::Payload;
+use crate::input::{Payload, duration};
 use crate::messaging::{Until, print_reply};
 use crate::output::{Output, cell};
 use clap::{Args, Subcommand};
@@ -73,8 +73,8 @@ pub struct Registration {
     #[arg(value_name = "CAPABILITY", value_delimiter = ',')]
     caps: Vec<String>,
     /// Exit at once; the agent expires unless renewed within this time
-    #[arg(long, value_name = "TIME")]
-    ttl: Option<String>,
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    ttl: Option<f64>,
     /// The agent's zone [default: the server's]
     #[arg(long)]
     zone: Option<String>,
@@ -116,6 +116,10 @@ pub struct Owner {
     /// The lease that `register` printed
     #[arg(long, value_name = "SECRET")]
     lease: String,
+}
+
+fn seconds(text: &str) -> std::result::Result<f64, &'static str> {
+    duration(text).map(|time| time.as_secs_f64())
 }
 
 fn agent_id(text: &str) -> std::result::Result<String, &'static str> {

@@ -50,6 +50,9 @@ impl Payload {
             read.map_err(|error| self.unreadable(&error))?;
             count += 1;
             if by_line {
+                if count == 1 && matches!(data[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+                    return Err(Status::Usage.because("--lines cannot split UTF-16: convert it to UTF-8"));
+                }
                 if count == 1 && data.starts_with(BYTE_ORDER_MARK) {
                     data.drain(..BYTE_ORDER_MARK.len());
                 }

@@ -54,14 +54,21 @@ enum Action {
 }
 
 fn command() -> Command {
-    Arguments::command().subcommands(manual::commands()).max_term_width(100)
+    // An empty variable counts as unset.
+    let command = Arguments::command().mut_args(|flag| match flag.get_env().and_then(std::env::var_os) {
+        Some(value) if value.is_empty() => flag.env(None),
+        _ => flag,
+    });
+    command.subcommands(manual::commands()).max_term_width(100)
 }
 
 /// Leaves the global flags out of the help of subcommands, where they would bury the specific ones.
 fn with_short_help(command: Command) -> Command {
     let shared = command.get_arguments().filter(|flag| flag.get_help_heading().is_some());
     let hidden: Vec<_> = shared.map(|flag| flag.clone().hide(true)).collect();
-    command.mut_subcommands(|command| command.args(&hidden))
+    command.mut_subcommands(|command| {
+        command.args(&hidden).after_help("For the connection flags, see 'ringbolt --help'.")
+    })
 }
 
 fn run(matches: &ArgMatches, out: Output) -> Result {

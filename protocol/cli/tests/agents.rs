@@ -11,6 +11,7 @@ fn agents_are_registered_found_called_and_removed() {
     let entry = &agents(r#"register one x,y --ttl 10m --zone eu --load 2 --inbox w --meta '{"a":1}'"#)[0];
     let [id, lease] = ["id", "lease"].map(|key| entry[key].as_str().unwrap());
     assert_eq!(agents("find x --zone eu --limit 1")[0]["meta"]["a"], 1);
+    assert_eq!(entry["ttl"], 600.0);
     assert_eq!(agents("find")[0]["zone"], "home");
     let worker = shell.listen("ringbolt reply '$REG.agent.w.>' done -n 1");
     assert_eq!(shell.run("ringbolt agents call y job"), "done");

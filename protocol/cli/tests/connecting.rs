@@ -30,6 +30,7 @@ fn logins_and_permissions_apply_over_mutual_tls() {
     }
     files.fails(&format!("{ringbolt} pub open x --user a --password c"), 3, "not authorized");
     files.fails(&format!("{untrusting} pub open x --creds seed"), 3, "certificate");
+    files.run("RINGBOLT_USER= RINGBOLT_CREDS= ringbolt pub open x");
     files.fails("ringbolt pub open x --password b", 2, "--user");
     files.fails("ringbolt pub open x --creds missing", 2, "missing");
 }

@@ -75,6 +75,7 @@ fn failures_have_a_reason_and_an_exit_status() {
         (r"ringbolt pub a x -H $'A:b\r\nC:d'", 2, "header"),
         ("ringbolt pub a --file missing", 2, "cannot read missing"),
         ("ringbolt pub a </dev/zero", 2, "exceeds"),
+        (r"printf '\xff\xfea\0\n\0' | ringbolt pub a --lines", 2, "UTF-16"),
         ("ringbolt sub a --idle 5", 2, "with a unit"),
         ("ringbolt --json sub a --raw", 2, "--raw"),
         ("ringbolt sub a -n 1 --idle 10ms", 4, "only 0 of 1"),
