@@ -25,7 +25,8 @@ fn complaints(sources: &[&Source]) -> Vec<String> {
         for (place, token) in tokens.iter().enumerate() {
             let mut complain = |what: &str| found.push(format!("{name}:{}: {what}", token.line));
             let text = |ahead: usize| tokens.get(place + ahead).map_or("", |token| token.text);
-            if token.text == "with_seed" && *name != SEED {
+            let is_generator = place >= 2 && tokens[place - 2].text == "Rng";
+            if token.text == "with_seed" && *name != SEED && !is_generator {
                 complain("a hasher is made by HashSeed alone");
             }
             if UNSEEDED.contains(&token.text) || hashers.contains(token.text) && text(2) == "default" {
