@@ -75,7 +75,7 @@ impl Reader {
                     // The pending messages may have been removed.
                     None => match &self.consumer {
                         Some(own) if !own.info().await.is_ok_and(|info| info.num_pending > 0) => {
-                            self.discard()
+                            self.discard();
                         }
                         _ => {}
                     },

@@ -18,10 +18,10 @@ fn damaged_server_output_leaves_each_publish_one_outcome() {
     for seed in seeds::range(50) {
         println!("RINGBOLT_SEED={seed}");
         let mut world = World::new(seed);
+        world.is_damaged = true;
         for _ in 0..400 {
             world.step();
             if let Some(peer) = world.peer.as_mut().filter(|_| world.random.u8(..8) == 0) {
-                peer.is_damaged = true;
                 damage(&mut peer.to_client, &mut world.random);
             }
         }

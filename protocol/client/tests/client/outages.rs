@@ -109,11 +109,13 @@ fn send_buffer_is_bounded_without_a_server_and_sent_afterwards() {
     assert!(matches!(doomed.next().wait_timeout(PATIENCE), Some(Some(Err(Error::Connect(_))))));
     eventually(|| !client.is_connected());
     let send = |number| client.try_send(Publish::new("data", &numbered(number, 92)));
-    assert_eq!((0..99).find(|&number| send(number) == Err(Error::BufferFull)), Some(10));
+    let queued = (0..99).find(|&number| send(number) == Err(Error::BufferFull)).unwrap();
+    // Frame headers and a pending HELLO take a varying share of the buffer.
+    assert!((5..=10).contains(&queued), "{queued}");
     server.restart();
-    client.publish("data", numbered(10, 0)).done();
+    client.publish("data", numbered(queued, 0)).done();
     client.flush().done();
-    assert!((0..=10).all(|number| number_of(&next(&subscriber).payload) == number));
+    assert!((0..=queued).all(|number| number_of(&next(&subscriber).payload) == number));
 }
 
 #[test]

@@ -27,8 +27,7 @@ pub struct Peer {
     held: Vec<u8>,
     messages: u64,
     has_notices: bool,
-    /// Its output was altered, so the client may misjudge its subscriptions.
-    pub is_damaged: bool,
+    is_damaged: bool,
     subscriptions: BTreeMap<u32, String>,
 }
 
@@ -88,7 +87,7 @@ impl Peer {
                 }
                 Frame::Publish(publish) => self.route(&[publish.payload], random, routed),
                 Frame::PublishBatch(batch) => {
-                    self.route(&Vec::from_iter(batch.messages.payloads()), random, routed)
+                    self.route(&Vec::from_iter(batch.messages.payloads()), random, routed);
                 }
                 Frame::Control(control) => self.control(control, random),
                 frame => panic!("{frame:?}"),
@@ -142,6 +141,8 @@ impl Peer {
 
 pub struct World {
     pub random: Rng,
+    /// The server's output is altered, so the client may misjudge its subscriptions.
+    pub is_damaged: bool,
     now: Instant,
     pub session: Session,
     pub peer: Option<Peer>,
@@ -162,6 +163,7 @@ impl World {
         let (peer, routed, events, subscriptions, requests, flushes, replies, results) = Default::default();
         let random = Rng::with_seed(seed);
         World {
+            is_damaged: false,
             random,
             now,
             session,
@@ -222,7 +224,11 @@ impl World {
         self.now += Duration::from_millis(self.random.u64(..40));
         match self.session.tick(self.now) {
             Ok(Some(_)) => {
-                self.peer = Some(Peer { has_notices: self.random.u8(..8) > 0, ..Peer::default() });
+                self.peer = Some(Peer {
+                    has_notices: self.random.u8(..8) > 0,
+                    is_damaged: self.is_damaged,
+                    ..Peer::default()
+                });
                 self.session.connected(Transport::Tcp, Credentials::default());
             }
             Ok(None) => assert!(self.session.deadline().is_none_or(|time| time >= self.now), "a busy loop"),
