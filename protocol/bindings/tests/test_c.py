@@ -42,6 +42,7 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Path:
         "buckets",
         "registry",
         "event_loop_sleeps_when_idle",
+        "busy_worker_does_not_hold_back_its_reply",
     ],
 )
 def test_api(api: Path, server: Server, name: str) -> None:

@@ -240,8 +240,9 @@ ringbolt_status_t ringbolt_statistics(const ringbolt_client_t *client, char **ou
 // Makes a unique subject for replies.
 ringbolt_status_t ringbolt_new_inbox(const ringbolt_client_t *client, char **out_subject);
 
-// Queues a message, waiting only for room in the send buffer. It is sent by ringbolt_flush(),
-// ringbolt_drive() or any call that waits. The optional `out_number` identifies it in events.
+// Queues a message, waiting only for room in the send buffer. An occasional message is sent at once, but a
+// burst is batched: end it with ringbolt_flush(), ringbolt_drive() or any call that waits. The optional
+// `out_number` identifies the message in events.
 ringbolt_status_t ringbolt_publish(const ringbolt_client_t *client,
                                    const char *subject,
                                    const void *data,
@@ -249,7 +250,7 @@ ringbolt_status_t ringbolt_publish(const ringbolt_client_t *client,
                                    const ringbolt_publish_options_t *options,
                                    uint64_t *out_number);
 
-// Like ringbolt_publish(), but returns RINGBOLT_BUFFER_FULL instead of waiting.
+// Like ringbolt_publish(), but always batches, and returns RINGBOLT_BUFFER_FULL instead of waiting.
 ringbolt_status_t ringbolt_try_publish(const ringbolt_client_t *client,
                                        const char *subject,
                                        const void *data,
@@ -295,7 +296,7 @@ ringbolt_status_t ringbolt_nak(const ringbolt_client_t *client,
                                const ringbolt_message_t *message,
                                uint32_t delay_ms);
 
-// Restarts the message's acknowledgement timer. It also does I/O once, because the caller is busy.
+// Restarts the message's acknowledgement timer.
 ringbolt_status_t ringbolt_in_progress(const ringbolt_client_t *client, const ringbolt_message_t *message);
 
 // Tells the server never to deliver the message again.

@@ -7,20 +7,27 @@ use ringbolt_client::{Driver, Error, Result};
 use std::ffi::{c_char, c_int};
 use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Up to this many calls per period do I/O without having to wait. Faster callers get batching instead.
+const EAGER_CALLS_MAX: u64 = 16;
+const EAGER_PERIOD: Duration = Duration::from_millis(10);
 
 /// A connection that reconnects by itself.
 #[derive(Clone)]
 pub struct Client {
     pub inner: ringbolt_client::Client,
     driver: Arc<Driver>,
+    /// The start of the current period, and its calls so far.
+    eager: Arc<Mutex<(Instant, u64)>>,
 }
 
 impl Client {
     fn open(addresses: &Text, options: Option<&Options>) -> Result<Client> {
         let options = options.cloned().unwrap_or_default().build()?;
         let (inner, driver) = options.open(addresses.get("addresses")?)?;
-        Ok(Client { inner, driver: Arc::new(driver) })
+        Ok(Client { inner, driver: Arc::new(driver), eager: Arc::new(Mutex::new((Instant::now(), 0))) })
     }
 
     pub fn wait<T>(&self, future: impl Future<Output = Result<T>>) -> Result<T> {
@@ -28,7 +35,24 @@ impl Client {
     }
 
     pub fn wait_for<T>(&self, millis: i32, future: impl Future<Output = Result<T>>) -> Result<T> {
+        self.keep_up();
         self.driver.block_on(future, Some(timeout(millis)?)).ok_or(Error::TimedOut)?
+    }
+
+    /// Like `wait`, for a future that only queues a message.
+    pub fn send<T>(&self, future: impl Future<Output = Result<T>>) -> Result<T> {
+        self.wait(future).inspect(|_| self.keep_up())
+    }
+
+    /// A worker with a backlog never waits, but its replies, acknowledgements and pongs must still go out.
+    fn keep_up(&self) {
+        let (now, mut eager) = (Instant::now(), self.eager.lock().unwrap_or_else(PoisonError::into_inner));
+        *eager = if now - eager.0 < EAGER_PERIOD { (eager.0, eager.1 + 1) } else { (now, 1) };
+        if eager.1 <= EAGER_CALLS_MAX {
+            drop(eager);
+            // Unlike `drive`, this leaves the descriptor readable, so an event loop sees what arrived.
+            self.driver.block_on(std::future::pending::<()>(), Some(Duration::ZERO));
+        }
     }
 }
 

@@ -90,8 +90,9 @@ pub fn with_options<T>(
     send(if options.correlated { publish.correlated() } else { publish })
 }
 
-/// Queues a message, waiting only for room in the send buffer. It is sent by ringbolt_flush(),
-/// ringbolt_drive() or any call that waits. The optional `out_number` identifies it in events.
+/// Queues a message, waiting only for room in the send buffer. An occasional message is sent at once, but a
+/// burst is batched: end it with ringbolt_flush(), ringbolt_drive() or any call that waits. The optional
+/// `out_number` identifies the message in events.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ringbolt_publish(
     client: Option<&Client>,
@@ -105,11 +106,11 @@ pub unsafe extern "C" fn ringbolt_publish(
         let client = required(client, "client")?;
         // SAFETY: `data` has `size` bytes.
         let publish = Publish::new(subject.get("subject")?, unsafe { slice(data.cast(), size, "data") }?);
-        with_options(publish, options, |publish| client.wait(client.inner.send(publish)))
+        with_options(publish, options, |publish| client.send(client.inner.send(publish)))
     })
 }
 
-/// Like ringbolt_publish(), but returns RINGBOLT_BUFFER_FULL instead of waiting.
+/// Like ringbolt_publish(), but always batches, and returns RINGBOLT_BUFFER_FULL instead of waiting.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ringbolt_try_publish(
     client: Option<&Client>,
@@ -184,7 +185,7 @@ pub unsafe extern "C" fn ringbolt_respond(
         // SAFETY: The request came from this library, and `data` has `size` bytes.
         let (request, data) = unsafe { (original(request)?, slice(data.cast(), size, "data")?) };
         let response = request.view().response(data)?;
-        with_options(response, options, |response| client.wait(client.inner.send(response))).map(drop)
+        with_options(response, options, |response| client.send(client.inner.send(response))).map(drop)
     })
 }
 
@@ -194,7 +195,7 @@ unsafe fn answer(client: Option<&Client>, message: *const Message, ack: Ack) -> 
     guard(|| {
         // SAFETY: The caller guarantees it.
         let (client, message) = (required(client, "client")?, unsafe { original(message) }?);
-        client.wait(client.inner.ack(message, ack))
+        client.send(client.inner.ack(message, ack))
     })
 }
 
@@ -227,15 +228,11 @@ pub unsafe extern "C" fn ringbolt_nak(
     unsafe { answer(client, message, Ack::Nak(delay)) }
 }
 
-/// Restarts the message's acknowledgement timer. It also does I/O once, because the caller is busy.
+/// Restarts the message's acknowledgement timer.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ringbolt_in_progress(client: Option<&Client>, message: *const Message) -> Status {
-    guard(|| {
-        // SAFETY: The message came from this library.
-        let (client, message) = (required(client, "client")?, unsafe { original(message) }?);
-        client.wait(client.inner.ack(message, Ack::Progress))?;
-        client.wait_for(0, std::future::pending::<Result<()>>()).or(Ok(()))
-    })
+    // SAFETY: The message came from this library.
+    unsafe { answer(client, message, Ack::Progress) }
 }
 
 /// Tells the server never to deliver the message again.

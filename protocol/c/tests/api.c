@@ -267,6 +267,22 @@ static void event_loop_sleeps_when_idle(void) {
     ringbolt_client_free(looped);
 }
 
+static void busy_worker_does_not_hold_back_its_reply(void) {
+    ringbolt_client_t *worker;
+    ringbolt_subscription_t *jobs, *replies;
+    OK(ringbolt_connect(address, NULL, &worker));
+    OK(ringbolt_subscribe(worker, "jobs", NULL, NULL, &jobs));
+    OK(ringbolt_subscribe(client, "replies", NULL, NULL, &replies));
+    OK(ringbolt_publish(client, "jobs", "job", 3, OPTIONS(.reply = "replies"), NULL));
+    OK(ringbolt_flush(client));
+    OK(ringbolt_respond(worker, next(jobs), "done", 4, NULL));
+    consume(message, "job");
+    consume(next(replies), "done");
+    ringbolt_subscription_free(jobs);
+    ringbolt_subscription_free(replies);
+    ringbolt_client_free(worker);
+}
+
 // The caller kills the server and then closes standard input. Unlike Rust and Python, C dies of SIGPIPE.
 static void lost_server(void) {
     ringbolt_event_t *event;
@@ -296,7 +312,8 @@ int main(int argc, char **argv) {
     ringbolt_string_free(string);
 #define RUN(test) (!strcmp(argv[1], #test) && (test(), true))
     bool has_run = RUN(messaging) || RUN(requests_across_threads) || RUN(bad_arguments) || RUN(streams) ||
-                   RUN(buckets) || RUN(registry) || RUN(event_loop_sleeps_when_idle) || RUN(lost_server);
+                   RUN(buckets) || RUN(registry) || RUN(event_loop_sleeps_when_idle) || RUN(lost_server) ||
+                   RUN(busy_worker_does_not_hold_back_its_reply);
     ringbolt_client_free(client);
     return !has_run;
 }
