@@ -25,7 +25,7 @@ fn logins_and_permissions_apply_over_mutual_tls() {
     let ringbolt = format!("{untrusting} --ca ca.pem");
     files.run(&format!("RINGBOLT_PASSWORD=b {ringbolt} pub open x --user a"));
     files.run(&format!("{ringbolt} agents list --creds seed --inbox-prefix mine"));
-    for action in ["pub closed x", "sub closed", "pub closed --lines < <(yes)"] {
+    for action in ["pub closed x", "sub closed", "pub closed --lines < <(while echo; do sleep 0.05; done)"] {
         files.fails(&format!("{ringbolt} --user a --password b {action}"), 1, "may not");
     }
     files.fails(&format!("{ringbolt} pub open x --user a --password c"), 3, "not authorized");
