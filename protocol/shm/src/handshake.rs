@@ -66,7 +66,7 @@ impl Offer {
         Ok([self.files[0].try_clone()?, self.files[1].try_clone()?])
     }
 
-    /// Call when the client's confirmation byte has arrived. Checks that every page exists and that the client
+    /// Call when the client has confirmed. Checks that every page exists and that the client
     /// can no longer punch holes, so that no access can fail or wait for the client.
     pub fn confirm(self) -> io::Result<Channel> {
         for file in &self.files {

@@ -61,7 +61,7 @@ impl Region {
     #[inline]
     pub(crate) fn copy_in(&self, offset: usize, from: &[u8]) {
         assert!(self.is_writable);
-        // SAFETY: the range is mapped and writable. References exist only to slots, which are never the target.
+        // SAFETY: the range is mapped and writable. Only slots have references, and it is not in one.
         unsafe { copy_nonoverlapping(from.as_ptr(), self.pointer(offset, from.len()), from.len()) }
     }
 

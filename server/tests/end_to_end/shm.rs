@@ -147,8 +147,8 @@ fn input_of_a_departed_client_is_processed_although_it_causes_replies() {
 
 #[test]
 fn a_full_outbox_pauses_the_publisher_or_disconnects_the_subscriber() {
-    let flags = "--shards 1 --payload-bytes-max 16KiB --outbox-bytes-max 256KiB --slow-consumer pause-publisher \
-                 --send-stall-time-max 1m";
+    let flags = "--shards 1 --payload-bytes-max 16KiB --outbox-bytes-max 256KiB \
+                 --slow-consumer pause-publisher --send-stall-time-max 1m";
     for server in servers(flags) {
         let [mut publisher, mut slow, mut stuck] = [(); 3].map(|()| connect(&server));
         slow.subscribe("a", None);
