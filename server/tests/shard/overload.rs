@@ -104,6 +104,25 @@ fn a_publisher_that_asked_is_told_when_it_is_paused_and_when_it_goes_on() {
 }
 
 #[test]
+fn a_paused_publisher_that_accepts_flow_gets_pings_that_it_need_not_answer() {
+    let limits = Limits { slow_consumer: SlowConsumerPolicy::PausePublisher, ..small_limits(2) };
+    let mut world = World::new(Limits { ping_interval_nanos: 2 * TICK_NANOS, ..limits }, 3);
+    let (slow, paused) = (client(&mut world, 0, &["a"]), world.connect(1));
+    world.clients[paused].flow = true;
+    world.clients[paused].hello();
+    let stalled = BTreeSet::from([slow]);
+    (0..40).for_each(|_| publish(&mut world, paused, "a", Priority::Normal, &stalled));
+    for _ in 0..6 {
+        publish(&mut world, slow, "alive", Priority::Normal, &stalled);
+        world.tick(2 * TICK_NANOS);
+        world.settle(&stalled);
+    }
+    let pings = world.clients[paused].received.iter().filter(|frame| matches!(frame, Received::Ping));
+    assert_eq!(pings.count(), 6);
+    assert!(world.is_paused(paused) && !world.is_gone(paused));
+}
+
+#[test]
 fn who_was_not_received_from_has_time_to_go_on_with_a_large_message() {
     let room = Limits { gathered_bytes_max: 1, ..small_limits(2) };
     let mut world = World::new(Limits { slow_consumer: SlowConsumerPolicy::PausePublisher, ..room }, 3);

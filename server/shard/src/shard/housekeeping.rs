@@ -21,6 +21,8 @@ const UNUSED_NANOS: u64 = 2_000_000_000;
 enum Liveness {
     /// A ping is due.
     Silent,
+    /// A paused client cannot answer a ping, but must be able to tell that the server is alive.
+    Paused,
     /// The client has stopped reading.
     Stalled(SlowConsumerCause),
     Over(CloseReason),
@@ -85,6 +87,10 @@ impl ShardState {
             // Deferred input may contain the login.
             return (late && !sender.is_deferred()).then_some(Liveness::Over(CloseReason::AdmissionTimeout));
         }
+        if receiver.pauses > 0 && receiver.flow {
+            let is_due = turn.now.since(sender.pinged_at.max(sender.received_at)) >= ping_interval;
+            return is_due.then_some(Liveness::Paused);
+        }
         // A further ping is due an interval after the last.
         let ping_due = ping_interval * (u64::from(sender.pings_outstanding) + 1);
         // Round to the nearest tick, because the last pong arrived just after one.
@@ -104,9 +110,10 @@ impl ShardState {
         match liveness {
             Liveness::Stalled(disconnect) => self.bus.sinks.delivery.disconnect(id, *disconnect, turn),
             Liveness::Over(reason) => self.close_client(id, *reason, turn),
-            Liveness::Silent => {
+            Liveness::Silent | Liveness::Paused => {
                 if let Some(client) = self.clients.get_mut(id) {
                     client.ping(&mut self.bus, turn);
+                    client.sender_mut().pings_outstanding -= u8::from(matches!(liveness, Liveness::Paused));
                 }
             }
         }
