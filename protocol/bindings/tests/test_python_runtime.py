@@ -73,6 +73,34 @@ client.publish_batch("a", [bytes(100_000)] * 50)
     assert sum(len(subscription.next().data) for _ in range(50)) == 5_000_000
 
 
+def test_garbage_collection_flushes_or_warns(server: Server) -> None:
+    sender = ringbolt.connect(server.unix, request_timeout=0.05)
+    server.kill()
+    sender.publish("a")
+    with pytest.warns(UserWarning, match="may have lost messages"):
+        del sender
+    server.start()
+    with ringbolt.connect(server.unix) as client:
+        subscription = client.subscribe("a")
+        run(
+            *script(
+                server, 'ringbolt.connect(address).publish_batch("a", [bytes(100_000)] * 50); os._exit(0)'
+            )
+        )
+        assert sum(len(subscription.next(30).data) for _ in range(50)) == 5_000_000
+
+
+def test_asyncio_worker_that_never_yields_sends_its_reply(server: Server, client: Client) -> None:
+    async def main() -> None:
+        async with await aio.connect(server.address) as worker:
+            jobs, replies = await worker.subscribe("jobs"), client.subscribe("replies")
+            client.publish("jobs", reply="replies")
+            await worker.respond(await jobs.next(), "done")
+            assert replies.next(30).data == b"done"  # Blocks the event loop.
+
+    asyncio.run(main())
+
+
 def test_forked_child_must_connect_again_and_leaves_the_parent_alone(server: Server) -> None:
     code = """
 client = ringbolt.connect(address)

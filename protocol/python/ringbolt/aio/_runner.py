@@ -1,12 +1,17 @@
 """Runs operations and the client's I/O on an asyncio event loop, without a thread."""
 
 import asyncio
+import time
 from typing import TypeVar
 
 from .. import _native
 from ..errors import InvalidError, TimedOutError
 
 T = TypeVar("T")
+
+# Up to this many operations per period do I/O without having to wait. Faster callers get batching instead.
+EAGER_CALLS_MAX = 16
+EAGER_SECONDS = 0.01
 
 
 class Runner:
@@ -17,6 +22,8 @@ class Runner:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due = 0.0
         self._is_closed = False
+        self._eager_until = 0.0
+        self._eager_calls = 0
         for descriptor in driver.descriptors():
             self._loop.add_reader(descriptor, self._drive)
 
@@ -46,6 +53,8 @@ class Runner:
                     # The loop no longer watches the driver, and the operation is about to fail.
                     self._loop.call_soon(self._drive)
                 await waiter
+            if token not in self._waiters:
+                self._keep_up()
             return result[0]
         finally:
             operation.cancel()
@@ -56,6 +65,14 @@ class Runner:
     async def pause(self) -> None:
         """Lets other tasks and the client's I/O run."""
         await asyncio.sleep(0)
+
+    def _keep_up(self) -> None:
+        """A worker with a backlog may never yield, but its replies and acknowledgements must go out."""
+        if (now := time.monotonic()) >= self._eager_until:
+            self._eager_until, self._eager_calls = now + EAGER_SECONDS, 0
+        self._eager_calls += 1
+        if self._eager_calls <= EAGER_CALLS_MAX:
+            self._drive()
 
     def _wake(self, token: int) -> None:
         waiter = self._waiters.get(token)
