@@ -17,7 +17,9 @@ const COVERED_FROM: usize = 8;
 const HEADER_BYTES: usize = 16;
 const KEY_BYTES: usize = 56;
 const SIGNATURE_BYTES: usize = 64;
-const SIGNATURE_CONTEXT: &[u8] = b"ringbolt-envelope-1";
+const MESSAGE_DOMAIN: &[u8] = b"ringbolt-envelope-1";
+/// A receiver signs its answer to anyone's offer, so that signature must not be valid for a message.
+const TRANSFER_DOMAIN: &[u8] = b"ringbolt-transfer-1";
 
 /// Encodes and decodes payloads. It holds only settings and keys, so threads can share it.
 #[derive(Clone)]
@@ -26,6 +28,8 @@ pub struct Codec {
     pub(crate) bytes_max: u32,
     signer: Option<Arc<KeyPair>>,
     trusted: BTreeMap<String, Arc<KeyPair>>,
+    /// The start of the signed bytes.
+    domain: &'static [u8],
 }
 
 /// The checked content of an envelope.
@@ -51,7 +55,17 @@ impl Codec {
 
     /// A codec with automatic compression, a limit of 64 MiB and no signatures.
     pub fn new() -> Self {
-        Self { compression: None, bytes_max: 64 << 20, signer: None, trusted: BTreeMap::new() }
+        Self {
+            compression: None,
+            bytes_max: 64 << 20,
+            signer: None,
+            trusted: BTreeMap::new(),
+            domain: MESSAGE_DOMAIN,
+        }
+    }
+
+    pub(crate) fn for_transfers(self) -> Self {
+        Self { domain: TRANSFER_DOMAIN, ..self }
     }
 
     /// Uses one method instead of [`Compression::choose`]. Data that does not shrink stays uncompressed.
@@ -109,7 +123,9 @@ impl Codec {
         out.extend_from_slice(&body);
         if let Some(key) = &self.signer {
             out.extend(key.public_key().bytes());
-            out.extend(key.sign(&statement(subject, &out)).expect("a key made from a seed can sign"));
+            out.extend(
+                key.sign(&statement(self.domain, subject, &out)).expect("a key made from a seed can sign"),
+            );
         }
         let checksum = crc32c::crc32c(&out[COVERED_FROM..]);
         out[4..COVERED_FROM].copy_from_slice(&checksum.to_le_bytes());
@@ -151,7 +167,7 @@ impl Codec {
         let (signed, signature) = payload.split_at(payload.len() - SIGNATURE_BYTES);
         let signer = String::from_utf8_lossy(&signed[signed.len() - KEY_BYTES..]).into_owned();
         let Some(key) = self.trusted.get(&signer) else { return Err(Error::UntrustedSigner(signer)) };
-        key.verify(&statement(subject, signed), signature).or(Err(Error::Signature))?;
+        key.verify(&statement(self.domain, subject, signed), signature).or(Err(Error::Signature))?;
         Ok(Some(signer))
     }
 }
@@ -164,10 +180,10 @@ fn parse_key<E>(text: &str, parse: fn(&str) -> Result<KeyPair, E>) -> Option<Arc
 }
 
 /// The bytes to sign for an envelope that is complete up to its signature.
-fn statement(subject: &str, envelope: &[u8]) -> Vec<u8> {
+fn statement(domain: &[u8], subject: &str, envelope: &[u8]) -> Vec<u8> {
     let digest = Sha256::new()
         .chain_update((subject.len() as u64).to_le_bytes())
         .chain_update(subject)
         .chain_update(&envelope[COVERED_FROM..]);
-    [SIGNATURE_CONTEXT, &digest.finalize()].concat()
+    [domain, &digest.finalize()].concat()
 }

@@ -206,3 +206,12 @@ fn unfinished_transfer_never_looks_complete() {
     assert_fails(sender.finish().wait(), "cancelled");
     assert_fails(receiver.confirm().wait(), "unread");
 }
+
+#[test]
+fn answer_to_a_stranger_is_not_a_signed_message() {
+    let (bus, options) = (Bus::start(&[]), Options { codec: signing(2, 1), ..small() });
+    let offer = ringbolt_client::Publish::new("files", b"unsigned");
+    let (answer, _) =
+        both(|| bus.sending.send_request(offer, Duration::from_secs(60)).wait(), || bus.accept(&options));
+    assert!(matches!(signing(1, 2).open("files", &answer.unwrap().payload), Err(Error::Signature)));
+}

@@ -35,7 +35,7 @@ impl Channel {
         let inbox = client.new_inbox();
         let mut channel = Self {
             client: client.clone(),
-            options: options.clone(),
+            options: Options { codec: options.codec.clone().for_transfers(), ..*options },
             frames: client.subscribe(inbox.as_str()).await?,
             inbox,
             peer: None,
