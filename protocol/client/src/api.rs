@@ -16,8 +16,10 @@ const NO_RESPONDERS_MAX: u32 = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Retry {
-    /// The request is idempotent.
+    /// The request is idempotent, and its last answer is the whole truth.
     Always,
+    /// An idempotent write. The refusal of one attempt says nothing about an earlier one.
+    Write,
     /// Only after an attempt that certainly had no effect.
     IfUnapplied,
 }
@@ -26,7 +28,7 @@ impl Client {
     /// Acknowledges a message and waits until the server confirms that it will not deliver it again.
     pub async fn double_ack(&self, message: &Message) -> Result<()> {
         let (subject, payload) = (message.view().ack_subject()?, Ack::Ack.payload());
-        self.call(Publish::new(subject, payload.as_bytes()), Retry::Always, check_status).await
+        self.call(Publish::new(subject, payload.as_bytes()), Retry::Write, check_status).await
     }
 
     pub(crate) async fn call_json<T: DeserializeOwned>(
@@ -46,20 +48,25 @@ impl Client {
         parse: fn(&Message) -> Result<T>,
     ) -> Result<T> {
         let deadline = after(Instant::now(), self.request_timeout());
-        let mut attempt_time = if retry == Retry::Always { ATTEMPT_TIME } else { Duration::MAX };
+        let is_idempotent = retry != Retry::IfUnapplied;
+        let mut attempt_time = if is_idempotent { ATTEMPT_TIME } else { Duration::MAX };
         let (mut no_responders, mut may_be_applied) = (0, false);
         loop {
+            let lasting = move |error| match may_be_applied && retry == Retry::Write {
+                true => Error::Uncertain(format!("one attempt got no answer, and the next failed: {error}")),
+                false => error,
+            };
             // A request in the send buffer could take effect long after its caller has given up.
-            self.timeout(deadline - Instant::now(), self.connected()).await??;
+            self.timeout(deadline - Instant::now(), self.connected()).await?.map_err(lasting)?;
             let reply = self.send_request(publish, attempt_time.min(deadline - Instant::now())).await;
             let error = match reply.and_then(|reply| parse(&reply)) {
                 Ok(value) => return Ok(value),
                 Err(error) => error,
             };
-            if retry == Retry::Always && error.is_transient() && !error.is_unavailable() {
+            if is_idempotent && error.is_transient() && !error.is_unavailable() {
                 (may_be_applied, attempt_time) = (true, attempt_time.saturating_mul(2));
             } else if !error.is_unavailable() {
-                return Err(error);
+                return Err(lasting(error));
             }
             no_responders += u32::from(error == Error::NoResponders && !may_be_applied);
             if no_responders > NO_RESPONDERS_MAX || Instant::now() + RETRY_DELAY >= deadline {

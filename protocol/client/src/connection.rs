@@ -27,6 +27,8 @@ pub struct Connection {
     reply: Reply,
     /// `poll` has run since the last `write`.
     has_polled: bool,
+    /// `prepare_wait` has been called, so that loop completes reconnects.
+    has_event_loop: bool,
 }
 
 /// What arrives while the caller waits for something else.
@@ -62,7 +64,8 @@ impl Connection {
         let (subject, reply, headers, payload) = Default::default();
         let reply = Reply { numbers: MessageRef::EMPTY, subject, reply, headers, payload };
         let link = Link::new(addresses, options)?;
-        let mut connection = Connection { link, backlog: Backlog::default(), reply, has_polled: false };
+        let mut connection =
+            Connection { link, backlog: Backlog::default(), reply, has_polled: false, has_event_loop: false };
         connection.wait(Duration::MAX, None, |session| session.is_connected())?;
         Ok(connection)
     }
@@ -113,12 +116,15 @@ impl Connection {
         Ok(number)
     }
 
-    /// Writes as much of the buffer as the transport takes now.
+    /// Writes as much of the buffer as the transport takes now. A program that has made no call for 100 ms
+    /// also waits here for an attempt to reconnect, at most for as long as it was away.
     #[inline]
     pub fn write(&mut self) {
         // A program that only publishes must still learn of refusals and reconnect.
         if std::mem::take(&mut self.has_polled) {
             self.link.write();
+        } else if let Some(time) = self.link.reconnect_wait().filter(|_| !self.has_event_loop) {
+            self.wait(time, None, |session| !session.is_connecting(Instant::now())).ok();
         } else {
             self.wait(Duration::ZERO, None, |_| true).ok();
         }
@@ -196,6 +202,7 @@ impl Connection {
     /// For another event loop: returns how long it may wait for [`as_fd`](AsFd::as_fd) to become readable
     /// before it calls `poll` with a zero timeout. `None` means that the connection is closed.
     pub fn prepare_wait(&mut self) -> Option<Duration> {
+        self.has_event_loop = true;
         let (now, backlog) = (Instant::now(), &self.backlog);
         if !backlog.messages.is_empty() || !backlog.errors.is_empty() || backlog.unreported_drops > 0 {
             return Some(Duration::ZERO);

@@ -60,6 +60,7 @@ impl fmt::Display for Error {
         match self {
             Error::Invalid(reason) => out.write_str(reason),
             Error::Connect(reason) => write!(out, "cannot connect to {reason}"),
+            Error::Unauthorized(reason) if reason.starts_with("not authorized") => out.write_str(reason),
             Error::Unauthorized(reason) => write!(out, "not authorized: {reason}"),
             Error::Disconnected(reason) => write!(out, "disconnected: {reason}"),
             Error::Protocol(reason) => write!(out, "protocol error: {reason}"),

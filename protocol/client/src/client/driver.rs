@@ -91,6 +91,18 @@ impl Driver {
         output
     }
 
+    /// For a program without an event loop: if nothing has driven the client for 100 ms, waits for an attempt
+    /// to reconnect, at most for as long as that gap. Single turns so far apart would never finish a login.
+    pub fn finish_reconnect(&self) {
+        const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+        let Some(time) = self.shared.with(|state| state.link.reconnect_wait()) else { return };
+        let (start, is_connecting) =
+            (Instant::now(), |state: &mut State| state.link.session.is_connecting(Instant::now()));
+        while start.elapsed() < time && self.shared.with(is_connecting) {
+            self.block_on(std::future::pending::<()>(), Some(CHECK_INTERVAL));
+        }
+    }
+
     pub fn is_closed(&self) -> bool {
         self.shared.with(|state| state.link.session.is_closed())
     }

@@ -101,7 +101,10 @@ impl Client {
     /// Waits until the server has processed all publishes. Fails if a publish of any clone since the previous
     /// flush was refused or is uncertain.
     pub async fn flush(&self) -> Result<()> {
-        let flush = async { self.start(Session::flush).await?.answer().await.map(drop) };
+        let flush = async {
+            let token = self.with_room(Session::flush).await?;
+            Pending { client: self.clone(), token, is_flush: true }.answer().await.map(drop)
+        };
         self.timeout(self.request_timeout(), flush).await?
     }
 
@@ -204,10 +207,10 @@ impl Client {
         self.shared().with(|state| action(&mut state.link.session))
     }
 
-    /// Starts a request or a flush as soon as the send buffer has room.
+    /// Starts a request as soon as the send buffer has room.
     pub(crate) async fn start(&self, begin: impl FnMut(&mut Session) -> Result<Token>) -> Result<Pending> {
         let token = self.with_room(begin).await?;
-        Ok(Pending { client: self.clone(), token })
+        Ok(Pending { client: self.clone(), token, is_flush: false })
     }
 
     /// Sends a request for cleanup that the server would eventually do anyway, and ignores the result.
@@ -257,6 +260,7 @@ impl fmt::Debug for Client {
 pub struct Pending {
     client: Client,
     token: Token,
+    is_flush: bool,
 }
 
 impl Pending {
@@ -274,7 +278,11 @@ impl Drop for Pending {
     fn drop(&mut self) {
         self.client.shared().with(|state| {
             state.link.session.cancel(self.token);
-            state.answers.remove(&self.token);
+            if let Some(Err(error)) = state.answers.remove(&self.token)
+                && self.is_flush
+            {
+                state.link.session.restore_failure(error);
+            }
         });
     }
 }

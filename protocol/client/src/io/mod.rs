@@ -26,6 +26,8 @@ const READ_BYTES: usize = 64 << 10;
 /// Only the socket tells a shared-memory client that never sleeps that its server has died.
 const SOCKET_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(500);
+/// A caller whose turns are closer together completes a login in time without waiting for it.
+const OCCASIONAL_GAP: Duration = Duration::from_millis(100);
 
 pub struct Link {
     pub session: Session,
@@ -36,6 +38,7 @@ pub struct Link {
     /// The next read must first look at the socket of a shared-memory wire.
     is_armed: bool,
     socket_check_at: Instant,
+    ticked_at: Instant,
     /// Reported when the input ends, because that may hold refusals and the server's reason.
     write_error: Option<io::Error>,
     input: Vec<u8>,
@@ -68,6 +71,7 @@ impl Link {
             watched: EventFlags::empty(),
             is_armed: false,
             socket_check_at: Instant::now(),
+            ticked_at: Instant::now(),
             write_error: None,
             input: vec![0; READ_BYTES],
             filled: 0,
@@ -136,6 +140,7 @@ impl Link {
     /// Runs the timers and writes what they queue.
     #[inline]
     pub fn tick(&mut self, now: Instant) {
+        self.ticked_at = now;
         let result = match self.session.tick(now) {
             Ok(Some(address)) => self.dial(address),
             Ok(None) => match &self.wire {
@@ -179,6 +184,17 @@ impl Link {
         }
         let deadline = self.session.deadline()?;
         Some(self.renewal.map_or(deadline, |(_, time)| time.min(deadline)) - now)
+    }
+
+    /// How long a call that normally takes one turn should wait for a reconnect. A login takes several turns,
+    /// so a program that seldom calls would time out in every attempt. It waits no longer than it was away.
+    #[inline]
+    pub fn reconnect_wait(&self) -> Option<Duration> {
+        if self.session.is_connected() {
+            return None;
+        }
+        let gap = self.ticked_at.elapsed();
+        (gap >= OCCASIONAL_GAP).then(|| gap.min(self.session.options().connection_timeout))
     }
 
     pub fn abort(&mut self) {

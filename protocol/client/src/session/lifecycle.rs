@@ -1,12 +1,15 @@
 //! Connecting, keeping alive, leaving and reconnecting.
 
+use super::servers::is_host;
 use super::{INBOX, LinkState, Session, Stage, Token};
 use crate::address::{Address, Transport};
 use crate::credentials::Credentials;
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::options::after;
-use ringbolt_protocol::native::control::{Close, CloseCode, Control, Hello, Renew, encode_with_notices};
+use ringbolt_protocol::native::control::{
+    Close, CloseCode, Control, Hello, RefusalCode, Renew, encode_with_notices,
+};
 use ringbolt_protocol::native::notices::Notices;
 use std::time::{Duration, Instant};
 
@@ -105,6 +108,7 @@ impl Session {
         if was_connected {
             self.events.push(Event::Disconnected(error.clone()));
         }
+        let was_lame_duck = self.link.is_lame_duck;
         self.end_connection(&error);
         (self.stage, self.stage_deadline) = (Stage::Waiting, now);
         let error = if was_connected { error } else { self.record_failed_attempt(error) };
@@ -121,7 +125,7 @@ impl Session {
             self.rounds = self.rounds.saturating_add(1);
             self.servers.begin_round(&mut self.random);
         }
-        if was_connected {
+        if was_connected && (was_lame_duck || is_host(&self.servers.current)) {
             self.servers.demote_current();
         }
     }
@@ -167,7 +171,10 @@ impl Session {
         }
         self.end_connection(&error);
         self.stage = Stage::Closed;
-        self.refuse(self.outbox.next, error.clone());
+        let unsent = self.outbox.next - self.settled;
+        let message = format!("the client closed before it could send {unsent} of its publishes");
+        let refusal = Error::Refused { code: RefusalCode::ShuttingDown, message };
+        self.refuse(self.outbox.next, if error == Error::Closed { refusal } else { error.clone() });
         self.fail_requests(|_| true, &error);
         self.finish_flushes(Token::MAX, &Err(error.clone()));
         while let Some((&id, _)) = self.subscriptions.first_key_value() {
@@ -213,16 +220,9 @@ impl Session {
         if self.outbox.has_barrier() && !self.link.inactive.contains(&INBOX) {
             self.outbox.release();
         }
-        // A server that has paused this client does not read its pings.
         if now >= self.stage_deadline {
             self.stage_deadline = after(now, self.options.ping_interval);
-            if !self.link.is_paused {
-                if self.link.silent_intervals >= SILENT_INTERVALS_MAX {
-                    return Err(Error::Disconnected("the server did not answer pings".into()));
-                }
-                self.link.silent_intervals += 1;
-                self.ping();
-            }
+            self.check_silence()?;
         }
         self.tick_confirmation(now);
         if self.link.is_lame_duck && self.leave_at.is_none() && self.can_move() {
@@ -230,6 +230,25 @@ impl Session {
         }
         if self.leave_at.is_some_and(|time| now >= time) {
             self.leave(now);
+        }
+        Ok(())
+    }
+
+    /// A server that has paused this client does not read its pings, but sends pings at its own interval.
+    #[cold]
+    fn check_silence(&mut self) -> Result<()> {
+        let grace = if self.link.is_paused {
+            self.link.server_ping_interval * SILENT_INTERVALS_MAX
+        } else {
+            Duration::ZERO
+        };
+        let overdue = self.link.silent_intervals.checked_sub(SILENT_INTERVALS_MAX);
+        if overdue.is_some_and(|count| self.options.ping_interval.saturating_mul(count) >= grace) {
+            return Err(Error::Disconnected("the server did not answer pings".into()));
+        }
+        self.link.silent_intervals += 1;
+        if !self.link.is_paused {
+            self.ping();
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ use ringbolt_protocol::subject::Pattern;
 use servers::Servers;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Identifies a request or a flush. The token of a subscription is its id.
 pub type Token = u64;
@@ -120,6 +120,7 @@ struct LinkState {
     is_paused: bool,
     is_lame_duck: bool,
     silent_intervals: u32,
+    server_ping_interval: Duration,
     /// Unanswered pings, each with the end of the publishes that it confirms.
     pings: VecDeque<(Token, u64)>,
     /// Subscriptions that await SUBSCRIBED, and those of them that the server asked to send again.
@@ -283,6 +284,13 @@ impl Session {
         !self.events.is_empty()
     }
 
+    /// Whether an attempt to connect is in progress or due.
+    pub(crate) fn is_connecting(&self, now: Instant) -> bool {
+        matches!(self.stage, Stage::Connecting | Stage::Restoring)
+            || self.stage == Stage::Waiting && now >= self.stage_deadline
+    }
+
+    #[inline]
     pub fn is_connected(&self) -> bool {
         self.stage == Stage::Ready
     }

@@ -10,6 +10,7 @@ use ringbolt_protocol::native::control::{Close, CloseCode, Control, Pong, Refusa
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::header::FrameType;
 use ringbolt_protocol::native::notices::Notices;
+use std::time::Duration;
 
 const LIMITS: DecodeLimits = DecodeLimits { body_bytes_max: FRAME_BODY_BYTES_CEILING };
 
@@ -139,6 +140,7 @@ impl Session {
         if lame_duck && !std::mem::replace(&mut self.link.is_lame_duck, true) {
             self.events.push(Event::LameDuck);
         }
+        self.link.server_ping_interval = Duration::from_millis(welcome.ping_interval_millis.into());
         self.link.is_renewing &= welcome.correlation_id == 0;
         self.outbox.payload_bytes_max = welcome.payload_bytes_max.min(FRAME_BODY_BYTES_CEILING) as usize;
         self.info = Some(ServerInfo {

@@ -40,8 +40,7 @@ impl Servers {
     pub fn begin_round(&mut self, random: &mut Rng) {
         let mut round = [self.configured.as_slice(), &self.learned].concat();
         if !self.retains_order {
-            round
-                .sort_by_cached_key(|own| matches!(own.endpoint, Endpoint::Host(..)).then(|| random.u64(..)));
+            round.sort_by_cached_key(|own| is_host(own).then(|| random.u64(..)));
         }
         self.round = round.into();
     }
@@ -70,6 +69,10 @@ impl Servers {
 
     /// Replaces the learned addresses. They inherit the current credentials and never weaken TLS.
     pub fn learn(&mut self, advertised: &[String]) {
+        // Credentials that were meant for a local socket must not cross the network.
+        if !self.configured.iter().any(is_host) {
+            return;
+        }
         let name = |address: &Address| match &address.endpoint {
             Endpoint::Host(host, _) if host.parse::<IpAddr>().is_err() => Some(host.clone()),
             _ => address.tls_name.clone(),
@@ -88,6 +91,10 @@ impl Servers {
             })
             .collect();
     }
+}
+
+pub(super) fn is_host(address: &Address) -> bool {
+    matches!(address.endpoint, Endpoint::Host(..))
 }
 
 fn is_local(address: &Address) -> bool {

@@ -19,6 +19,19 @@ impl Session {
         self.failure.take().map_or(Ok(()), |(error, _)| Err(error))
     }
 
+    /// Takes back the failure of a flush whose caller has not seen it.
+    pub(crate) fn restore_failure(&mut self, error: Error) {
+        self.record_failure(error, self.settled);
+    }
+
+    /// Uncertainty outranks a refusal, which would tell the caller that sending again is safe.
+    fn record_failure(&mut self, error: Error, end: u64) {
+        self.failure = match self.failure.take() {
+            Some((earlier @ Error::Uncertain(_), _)) => Some((earlier, end)),
+            _ => Some((error, end)),
+        };
+    }
+
     pub(super) fn ping(&mut self) {
         if self.stage == Stage::Ready {
             let correlation_id = self.new_token();
@@ -85,7 +98,7 @@ impl Session {
             self.events.push(event);
             // Requests report their own failures.
             if self.outbox.plain_end > self.settled {
-                self.failure = Some((error, end));
+                self.record_failure(error, end);
             }
         }
         self.settle(end)

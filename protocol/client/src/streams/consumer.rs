@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 /// A longer wait is split into several pulls, so that a pull that was lost with its leader is noticed.
 const PULL_TIME_MAX: Duration = Duration::from_secs(2);
 const PULL_MESSAGES_MAX: usize = 4096;
+/// How long `next_within` waits for the server to confirm that its pull has ended.
+const EXPIRY_GRACE: Duration = Duration::from_secs(1);
 
 /// A handle to a pull consumer. It continues across reconnects and elections, and cancelling its futures
 /// loses no message. Acknowledge messages with [`Client::ack`](crate::Client::ack).
@@ -79,8 +81,21 @@ impl Streams {
 
 impl Consumer {
     /// Waits for one message. It does not prefetch, so workers share the messages fairly.
+    ///
+    /// After a cancellation, the pull stays open for up to 2 s and may take a message, which the next call
+    /// returns. For a time limit, use [`next_within`](Self::next_within).
     pub async fn next(&mut self) -> Result<StoredMessage> {
         self.fetch(1, Duration::MAX).await?.pop().ok_or(Error::TimedOut)
+    }
+
+    /// Like `next`, but fails with [`Error::TimedOut`] after `wait` and leaves later messages to other
+    /// workers. If the server does not answer, it takes a second longer.
+    pub async fn next_within(&mut self, wait: Duration) -> Result<StoredMessage> {
+        let client = self.streams.client.clone();
+        match client.timeout(wait.saturating_add(EXPIRY_GRACE), Box::pin(self.fetch(1, wait))).await? {
+            Err(error) if error.is_transient() => Err(Error::TimedOut),
+            fetched => fetched?.pop().ok_or(Error::TimedOut),
+        }
     }
 
     /// Returns `max` messages, or fewer after `wait`. With a zero wait, it returns those that are available.

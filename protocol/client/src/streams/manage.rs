@@ -36,7 +36,7 @@ impl Streams {
     /// uncertain, and the stream discards the duplicate.
     pub async fn send(&self, publish: Publish<'_>) -> Result<PublishAck> {
         let has_id = headers::find(publish.headers, headers::MESSAGE_ID).is_some_and(|id| !id.is_empty());
-        self.client.call(publish, if has_id { Retry::Always } else { Retry::IfUnapplied }, parse_reply).await
+        self.client.call(publish, if has_id { Retry::Write } else { Retry::IfUnapplied }, parse_reply).await
     }
 
     /// Also succeeds if the stream exists with the same configuration.
@@ -49,7 +49,7 @@ impl Streams {
     }
 
     pub async fn stream_info(&self, stream: &str) -> Result<StreamInfo> {
-        self.idempotent(&format!("STREAM.INFO.{}", token("stream", stream)?), &()).await
+        self.query(&format!("STREAM.INFO.{}", token("stream", stream)?), &()).await
     }
 
     pub async fn list_streams(&self) -> Result<Vec<StreamInfo>> {
@@ -84,7 +84,7 @@ impl Streams {
     }
 
     pub async fn consumer_info(&self, stream: &str, consumer: &str) -> Result<ConsumerInfo> {
-        self.idempotent(&format!("CONSUMER.INFO.{}", consumer_path(stream, consumer)?), &()).await
+        self.query(&format!("CONSUMER.INFO.{}", consumer_path(stream, consumer)?), &()).await
     }
 
     pub async fn list_consumers(&self, stream: &str) -> Result<Vec<ConsumerInfo>> {
@@ -106,6 +106,10 @@ impl Streams {
         operation: &str,
         body: &impl Serialize,
     ) -> Result<T> {
+        self.client.call_json(&format!("$JS.API.{operation}"), &to_json(body)?, Retry::Write).await
+    }
+
+    async fn query<T: DeserializeOwned>(&self, operation: &str, body: &impl Serialize) -> Result<T> {
         self.client.call_json(&format!("$JS.API.{operation}"), &to_json(body)?, Retry::Always).await
     }
 
@@ -129,7 +133,7 @@ impl Streams {
         let mut all = Vec::new();
         loop {
             let offset = all.len();
-            let page: Page<T> = self.idempotent(operation, &json!({ "offset": offset })).await?;
+            let page: Page<T> = self.query(operation, &json!({ "offset": offset })).await?;
             if let Some(missing) = page.missing.filter(|names| !names.is_empty()) {
                 let description = format!("unavailable: {}", missing.join(", "));
                 return Err(Error::Api { code: 503, error_code: 0, description });

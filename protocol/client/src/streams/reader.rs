@@ -6,6 +6,7 @@ use super::stored::StoredMessage;
 use super::types::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::api::RETRY_DELAY;
 use crate::error::{Error, Result};
+use serde_json::Value;
 use std::time::Duration;
 
 const PREFETCH_MESSAGES: usize = 512;
@@ -22,6 +23,19 @@ pub struct Reader {
     consumer: Option<Consumer>,
     delivered: u64,
     pending: u64,
+    /// The stream's creation time, which tells it from a later stream of the same name.
+    created: Option<Value>,
+    /// Present until the last message of each subject has been returned, if the reader starts with those.
+    listing: Option<Listing>,
+}
+
+/// An interrupted listing starts over, because resuming at a sequence would return superseded messages.
+struct Listing {
+    /// The stream's last sequence when the reader started. Every later message is a change.
+    end: u64,
+    /// The sequence of the last message returned.
+    returned: u64,
+    is_repeated: bool,
 }
 
 impl Streams {
@@ -48,18 +62,25 @@ impl Streams {
             num_replicas: 1,
             ..ConsumerConfig::default()
         };
+        let mut info = self.stream_info(stream).await?;
+        let created = info.extra.remove("created");
+        let listing = Listing { end: info.state.last_seq, returned: 0, is_repeated: false };
+        let listing = (config.deliver_policy == DeliverPolicy::LastPerSubject).then_some(listing);
+        let consumer = self.create_consumer(stream, &config).await?;
         let (streams, stream) = (self.clone(), stream.to_owned());
-        let mut reader = Reader { streams, stream, config, consumer: None, delivered: 0, pending: 0 };
-        reader.create().await?;
+        let mut reader =
+            Reader { streams, stream, config, consumer: None, delivered: 0, pending: 0, created, listing };
+        reader.adopt(consumer);
         Ok(reader)
     }
 }
 
 impl Reader {
-    /// Waits for the next message. Fails only if the cause lasts, as when the stream is deleted.
+    /// Waits for the next message. Fails only if the cause lasts, as when the stream is deleted. If the
+    /// stream was created again, one call fails with status 410, and the next reads it from its start.
     pub async fn next(&mut self) -> Result<StoredMessage> {
         loop {
-            if let Some(message) = self.step().await? {
+            if let Some(message) = self.step(Duration::MAX).await? {
                 return Ok(message);
             }
         }
@@ -70,7 +91,7 @@ impl Reader {
         let client = self.streams.client.clone();
         let read = async {
             while self.pending > 0 {
-                match self.step().await? {
+                match self.step(Duration::ZERO).await? {
                     Some(message) => return Ok(Some(message)),
                     // The pending messages may have been removed.
                     None => match &self.consumer {
@@ -91,15 +112,40 @@ impl Reader {
         self.pending
     }
 
-    async fn step(&mut self) -> Result<Option<StoredMessage>> {
+    async fn step(&mut self, wait: Duration) -> Result<Option<StoredMessage>> {
+        while let Some(message) = self.receive(wait).await? {
+            let is_new = self.listing.as_ref().is_none_or(|listing| message.sequence > listing.returned);
+            match &mut self.listing {
+                // The repeated listing has only the last of the changes to each subject.
+                &mut Some(Listing { end, is_repeated: true, .. }) if message.sequence > end => {
+                    self.pending = self.pending.saturating_add(1);
+                    self.resume_after(end);
+                    self.discard();
+                    break;
+                }
+                Some(listing)
+                    if listing.is_repeated || message.sequence < listing.end && message.pending > 0 =>
+                {
+                    listing.returned = listing.returned.max(message.sequence);
+                }
+                _ => self.resume_after(message.sequence),
+            }
+            if is_new {
+                return Ok(Some(message));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The consumer's next message, or `None` if a pull ended or the consumer is being replaced.
+    async fn receive(&mut self, wait: Duration) -> Result<Option<StoredMessage>> {
         let result = match &mut self.consumer {
-            Some(consumer) => consumer.step(PREFETCH_MESSAGES, Duration::MAX).await,
-            None => Box::pin(self.create()).await.map(|()| None),
+            Some(consumer) => consumer.step(PREFETCH_MESSAGES, wait).await,
+            None => Box::pin(self.replace()).await.map(|()| None),
         };
         match result {
             Ok(Some(message)) if message.consumer_sequence == self.delivered + 1 => {
                 (self.delivered, self.pending) = (message.consumer_sequence, message.pending);
-                self.resume_after(message.sequence);
                 return Ok(Some(message));
             }
             Ok(None) => return Ok(None),
@@ -113,8 +159,26 @@ impl Reader {
         Ok(None)
     }
 
-    async fn create(&mut self) -> Result<()> {
-        let mut consumer = self.streams.create_consumer(&self.stream, &self.config).await?;
+    async fn replace(&mut self) -> Result<()> {
+        let consumer = self.streams.create_consumer(&self.stream, &self.config).await?;
+        // In this order, a consumer of a newer stream cannot go unnoticed.
+        let created = self.streams.stream_info(&self.stream).await?.extra.remove("created");
+        self.adopt(consumer);
+        if created != self.created {
+            // A pending message makes `next_stored` look at the new stream.
+            (self.created, self.pending) = (created, 1);
+            self.resume_after(0);
+            self.discard();
+            let description = format!("stream {} was deleted and created again", self.stream);
+            return Err(Error::Api { code: 410, error_code: 0, description });
+        }
+        if let Some(listing) = &mut self.listing {
+            listing.is_repeated = true;
+        }
+        Ok(())
+    }
+
+    fn adopt(&mut self, mut consumer: Consumer) {
         consumer.bytes_max = self.streams.client.session(|session| {
             let largest = session.server_info().map_or(0, |info| info.payload_bytes_max) + OVERHEAD_BYTES;
             largest.max(session.options().receive_buffer_bytes.min(1 << 30) / 4)
@@ -125,10 +189,10 @@ impl Reader {
             self.resume_after(info.delivered.stream_seq);
         }
         (self.delivered, self.pending, self.consumer) = (0, info.num_pending, Some(consumer));
-        Ok(())
     }
 
     fn resume_after(&mut self, sequence: u64) {
+        self.listing = None;
         self.config.deliver_policy =
             DeliverPolicy::ByStartSequence { opt_start_seq: sequence.saturating_add(1) };
     }

@@ -151,7 +151,15 @@ impl TryFrom<StartFields> for DeliverPolicy {
                 DeliverPolicy::ByStartSequence { opt_start_seq }
             }
             ("by_start_time", None, Some(opt_start_time)) => DeliverPolicy::ByStartTime { opt_start_time },
-            _ => return Err(format!("deliver_policy {name:?} is unknown or does not match opt_start_*")),
+            (_, Some(_), Some(_)) => return Err("give either opt_start_seq or opt_start_time".into()),
+            (_, Some(_), _) => return Err(r#"opt_start_seq needs deliver_policy "by_start_sequence""#.into()),
+            (_, _, Some(_)) => return Err(r#"opt_start_time needs deliver_policy "by_start_time""#.into()),
+            ("by_start_sequence", ..) => return Err(format!("{name} needs an opt_start_seq above 0")),
+            ("by_start_time", ..) => return Err(format!("{name} needs opt_start_time")),
+            _ => {
+                let names = "all, last, new, last_per_subject, by_start_sequence or by_start_time";
+                return Err(format!("deliver_policy must be {names}, not {name:?}"));
+            }
         })
     }
 }

@@ -149,3 +149,62 @@ async fn tokio_client_rejoins_a_durable_group_and_a_closed_reader_stops() {
     };
     tokio::time::timeout(PATIENCE, test).await.unwrap().unwrap();
 }
+
+#[test]
+fn occasional_publisher_reconnects_within_one_call() {
+    let (mut server, mut gap) = (start(&[]), Duration::from_millis(100));
+    // The gap limits the wait, so a busy machine needs a longer one.
+    eventually(|| {
+        let mut connection = Connection::connect(&server.native, options()).unwrap();
+        let (client, driver) = options().open(&server.native).unwrap();
+        driver.block_on(client.connected(), None).unwrap().unwrap();
+        server.kill();
+        eventually(|| {
+            connection.write();
+            driver.drive();
+            !connection.is_connected() && !client.is_connected()
+        });
+        server.restart();
+        gap *= 2;
+        std::thread::sleep(gap);
+        connection.write();
+        driver.finish_reconnect();
+        connection.is_connected() && client.is_connected()
+    });
+}
+
+#[test]
+fn cancelled_flush_leaves_its_failure_to_the_next() {
+    let server = start(&[]);
+    let (client, driver) = options().open(&server.native).unwrap();
+    driver.block_on(client.connected(), None).unwrap().unwrap();
+    client.publish("$DLQ.x", "").done();
+    client.publish("data", "").done();
+    let mut flush = Box::pin(client.flush());
+    assert_eq!(flush.as_mut().wait_timeout(Duration::ZERO), None);
+    eventually(|| driver.drive().is_some() && client.statistics().accepted == 1);
+    drop(flush);
+    assert!(matches!(driver.block_on(client.flush(), None), Some(Err(Error::Refused { .. }))));
+}
+
+#[test]
+fn refusal_of_a_repeated_write_is_uncertain() {
+    let server = start(&[]);
+    let (client, service) =
+        (client_of(&cutting_proxy(&server.native, vec![20_000])), client_of(&server.native));
+    let (requests, mut headers) = (service.subscribe("s").done(), Headers::new());
+    headers.insert("Nats-Msg-Id", "1").unwrap();
+    std::thread::spawn({
+        let (client, service) = (client.clone(), service.clone());
+        move || {
+            next(&requests);
+            client.publish("filler", [0; 20_000]).done();
+            while let Some(Ok(request)) = requests.next().wait() {
+                service.respond(&request, r#"{"error": {"code": 400}}"#).wait().ok();
+            }
+        }
+    });
+    let error = client.streams().send(Publish::new("s", b"").headers(&headers)).error();
+    service.close().wait().ok();
+    assert!(matches!(error, Error::Uncertain(_)), "{error}");
+}

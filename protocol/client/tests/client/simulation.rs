@@ -377,3 +377,48 @@ fn unread_events_stay_bounded_and_still_cover_every_failed_publish() {
     assert_eq!(session.next_event(), Some(Event::Uncertain { publishes: 0..2 * (5000 - 4096) - 1 }));
     assert_eq!(std::iter::from_fn(|| session.next_event()).count(), 4096);
 }
+
+#[test]
+fn local_socket_stays_first_and_alone_never_leads_to_the_network() {
+    for (addresses, second) in [("shm:///bus", "shm:///bus"), ("shm:///bus,a", "a:7700")] {
+        let (mut now, options) = (Instant::now(), ConnectOptions::new().retain_servers_order());
+        let mut session = logged_in(addresses, options, "192.0.2.1:7", now);
+        for expected in ["shm:///bus", second] {
+            session.disconnected(Error::Disconnected("cut".into()), now);
+            now = session.deadline().unwrap();
+            assert_eq!(session.tick(now).unwrap().unwrap().to_string(), expected);
+        }
+    }
+}
+
+#[test]
+fn paused_client_stays_while_the_server_pings_and_leaves_when_it_stops() {
+    let mut session = logged_in("a", ConnectOptions::new(), "", Instant::now());
+    let ping = Control::Ping(Ping { correlation_id: 0 });
+    for control in [Control::Flow(Flow { correlation_id: 0, paused: true }), ping, ping] {
+        let mut frame = Vec::new();
+        encode_control(&control, &mut frame);
+        session.receive(&frame, &mut |_, _, _| {}).unwrap();
+        assert!((0..3).all(|_| session.tick(session.deadline().unwrap()).is_ok()));
+    }
+    assert!(session.tick(session.deadline().unwrap()).is_err());
+}
+
+#[test]
+fn closing_reports_unsent_publishes_as_refused_unless_others_are_uncertain() {
+    for is_sent in [false, true] {
+        let now = Instant::now();
+        let mut session = logged_in("a", ConnectOptions::new(), "", now);
+        session.outbox().send(Publish::new("a", b"")).unwrap();
+        while is_sent && let bytes @ 1.. = session.output().len() {
+            session.advance(bytes);
+        }
+        session.disconnected(Error::Disconnected("cut".into()), now);
+        session.outbox().send(Publish::new("a", b"")).unwrap();
+        session.close(now);
+        match (is_sent, session.take_failure()) {
+            (false, Err(Error::Refused { message, .. })) => assert!(message.contains("send 2"), "{message}"),
+            outcome => assert!(matches!(outcome, (true, Err(Error::Uncertain(_)))), "{outcome:?}"),
+        }
+    }
+}

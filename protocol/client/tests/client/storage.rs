@@ -146,3 +146,62 @@ fn reader_continues_past_the_count_and_size_limits_of_a_pull() {
         std::iter::from_fn(|| reader.next_stored().done()).map(|own| number_of(&own.payload)).eq(0..=1200)
     );
 }
+
+#[test]
+fn reader_reports_a_recreated_stream_and_reads_it_from_the_start() {
+    let server = start(&[]);
+    let streams = client_of(&server.native).streams();
+    streams.create_stream(&stream(1)).done();
+    streams.publish("s.a", "old").done();
+    let mut reader = streams.read("S", None, DeliverPolicy::All).done();
+    reader.next().done();
+    streams.delete_stream("S").done();
+    streams.create_stream(&stream(1)).done();
+    streams.publish("s.a", "first").done();
+    streams.publish("s.a", "second").done();
+    assert!(matches!(reader.next().error(), Error::Api { code: 410, .. }));
+    assert_eq!([(); 2].map(|()| reader.next().done().message.payload), ["first", "second"]);
+}
+
+#[test]
+fn interrupted_watch_yields_no_superseded_value_and_every_change() {
+    let mut server = start(&[]);
+    let client = client_of(&server.native);
+    let store =
+        Store::create(&client, &kv::Config { bucket: "b".into(), history: 5, ..Default::default() }).done();
+    // More keys than one pull takes.
+    (0..600).for_each(|key| client.publish_batch(format!("$KV.b.{key}"), ["old", "new"]).done());
+    store.put("last", "new").done();
+    let (mut listing, empty) = (store.watch(">").done(), store.watch("later").done());
+    listing.next().done();
+    server.restart();
+    eventually(|| client.statistics().connects == 2);
+    let changes = ["0", "1", "2"].map(|value| store.put("later", value).done());
+    for revision in (4..=1200).step_by(2).chain([1201]) {
+        assert_eq!(listing.next().done().revision, revision);
+    }
+    for mut watch in [listing, empty] {
+        assert_eq!(changes.map(|_| watch.next().done().revision), changes);
+    }
+}
+
+#[test]
+fn timed_out_worker_leaves_no_pull_open() {
+    let server = start(&[]);
+    let streams = client_of(&server.native).streams();
+    streams.create_stream(&stream(1)).done();
+    let mut consumer = streams.create_consumer("S", &durable()).done();
+    // A stalled server may end the pull late.
+    eventually(|| {
+        assert_eq!(consumer.next_within(Duration::from_millis(10)).error(), Error::TimedOut);
+        consumer.info().done().extra["num_waiting"] == 0
+    });
+    streams.publish("s.a", "").done();
+    assert_eq!(streams.get_consumer("S", "C").done().next_within(PATIENCE).done().deliveries, 1);
+}
+
+#[test]
+fn start_without_its_policy_names_the_policy() {
+    let error = serde_json::from_str::<ConsumerConfig>(r#"{"opt_start_seq": 2}"#).unwrap_err();
+    assert!(error.to_string().contains("by_start_sequence"), "{error}");
+}
