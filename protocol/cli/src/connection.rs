@@ -50,7 +50,10 @@ impl Flags {
     pub fn connect(&self, reconnects: bool, out: Output) -> Result<Client> {
         let options = self.options()?.max_reconnects((!reconnects).then_some(0));
         let client = options.connect_blocking(&self.server).map_err(|error| match error {
-            Error::Connect(_) if self.server == DEFAULT_SERVER => {
+            Error::Connect(ref reason) if self.cert.is_none() && reason.contains("CertificateRequired") => {
+                Status::Connection.because(format!("{error} (give --cert and --key)"))
+            }
+            Error::Connect(ref reason) if self.server == DEFAULT_SERVER && reason.contains("refused") => {
                 Status::Connection.because(format!("{error} (start ringbolt-server, or set --server)"))
             }
             error => Failure::from(error),

@@ -5,7 +5,7 @@ use crate::input::{Outgoing, duration};
 use crate::messaging::Until;
 use crate::output::{self, Output, message_json};
 use clap::{Args, Subcommand, value_parser};
-use ringbolt_client::streams::{ConsumerConfig, DeliverPolicy, StoredMessage};
+use ringbolt_client::streams::{Consumer, ConsumerConfig, DeliverPolicy, StoredMessage};
 use ringbolt_client::{Client, Error};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -208,10 +208,12 @@ impl Reading {
         let start = DeliverPolicy::ByStartSequence { opt_start_seq: from };
         let mut reader = client.streams().read(&self.stream.name, self.subject.as_deref(), start).await?;
         let mut seen = 0;
-        while (self.follow || reader.pending() > 0)
-            && let Some(message) = self.until.next(seen, client, reader.next()).await?
+        let mut next =
+            async || if self.follow { reader.next().await.map(Some) } else { reader.next_stored().await };
+        while let Some(read) = self.until.next(seen, client, next()).await?
+            && let Some(message) = read?
         {
-            self.print(&message?, out)?;
+            self.print(&message, out)?;
             seen += 1;
         }
         Ok(())
@@ -237,7 +239,14 @@ impl Reading {
             && let Some(message) = fetched?.pop()
         {
             self.print(&message, out)?;
-            client.double_ack(&message).await?;
+            match client.double_ack(&message).await {
+                Err(error) if self.follow && error.is_transient() => {
+                    out.note(format!("Retrying the acknowledgement of {}: {error}", message.sequence));
+                    let retry = acknowledge(&message, &consumer, client);
+                    self.until.next(seen, client, retry).await?.ok_or(error)??;
+                }
+                result => result?,
+            }
             seen += 1;
         }
         Ok(())
@@ -246,6 +255,20 @@ impl Reading {
     fn print(&self, message: &StoredMessage, out: Output) -> Result {
         let label = format!("{} {}", message.sequence, message.subject);
         out.message(&stored_json(message), &label, message, self.raw)
+    }
+}
+
+/// Repeats an acknowledgement through an outage. Only a look-up tells an outage from a deleted consumer.
+async fn acknowledge(message: &StoredMessage, consumer: &Consumer, client: &Client) -> Result {
+    loop {
+        let attempt = async {
+            consumer.info().await?;
+            client.double_ack(message).await
+        };
+        match attempt.await {
+            Err(error) if error.is_transient() => {}
+            result => return Ok(result?),
+        }
     }
 }
 

@@ -28,7 +28,10 @@ fn logins_and_permissions_apply_over_mutual_tls() {
     for action in ["pub closed x", "sub closed", "pub closed --lines < <(while echo; do sleep 0.05; done)"] {
         files.fails(&format!("{ringbolt} --user a --password b {action}"), 1, "may not");
     }
-    files.fails(&format!("{ringbolt} pub open x --user a --password c"), 3, "not authorized");
+    files.fails(&format!("{ringbolt} pub open x --user a --password c"), 3, "ringbolt: not authorized\n");
+    // A reset can overtake the server's alert.
+    let anonymous = format!("ringbolt -s {} --ca ca.pem pub open x", secure.0.native);
+    files.run(&format!("until [[ $({anonymous} 2>&1) = *--cert* ]]; do ((SECONDS < 30)); done"));
     files.fails(&format!("{untrusting} pub open x --creds seed"), 3, "certificate");
     files.run("RINGBOLT_USER= RINGBOLT_CREDS= ringbolt pub open x");
     files.fails("ringbolt pub open x --password b", 2, "--user");

@@ -77,3 +77,29 @@ fn server_without_streams_is_not_mistaken_for_a_missing_key() {
         shell.fails(line, 1, "--streams-directory");
     }
 }
+
+#[test]
+fn read_ends_when_the_remaining_messages_are_purged() {
+    let shell = Shell::start(&[]);
+    shell.run("ringbolt stream add S s --storage memory");
+    shell.run("seq -f %04000g 600 | ringbolt pub s --lines; ringbolt stream pub s last");
+    // The full pipe holds the command within its first pull.
+    let rest = shell.run("ringbolt stream read S | { read; ringbolt stream purge S --force >&2; wc -l; }");
+    assert!(rest.trim().parse::<u32>().unwrap() < 600, "{rest}");
+}
+
+#[test]
+fn following_consumer_outlasts_a_stalled_server() {
+    let shell = Shell::start(&["--pid-file", "pid"]);
+    shell.run("ringbolt stream add S s --storage memory; printf %0200000d 0 | ringbolt stream pub s");
+    // The server stops while the command prints. On a busy machine, the command may time out before that.
+    shell.run(
+        r#"stall() {
+            grep -qm1 000 <(head -c 999) || return
+            kill -STOP $(<pid); touch stalled; grep -q Retrying; kill -CONT $(<pid); cat
+        }
+        until timeout 100 "$PROGRAM" --timeout 500ms stream consume S c -fn 1 2>&1 | stall; do
+            [[ ! -e stalled ]]; ((SECONDS < 60))
+        done"#,
+    );
+}
