@@ -1,6 +1,7 @@
 //! The settings of the shared-memory transport.
 
 use super::parse::Reader;
+use super::settings::SETTINGS;
 use super::values::{Config, ShmSettings};
 use ringbolt_shm::{Layout, RING_BYTES_MAX, RING_BYTES_MIN};
 
@@ -21,7 +22,10 @@ impl Reader<'_> {
             self.fail(max_key, format!("must fit one connection: write {one} or more, or 0"));
         }
         for key in [ring_key, max_key] {
-            if config.native_unix.is_none() && bytes_max > 0 && !self.is_default(key) {
+            // The output of print-config repeats every default.
+            let is_default =
+                SETTINGS.iter().any(|setting| setting.key == key && setting.default == self.text(key));
+            if config.native_unix.is_none() && bytes_max > 0 && !is_default {
                 self.fail(key, "has no effect: set native_unix".to_owned());
             }
         }
