@@ -83,7 +83,11 @@ impl Channel {
         }
         // In this order, every loan that precedes the position is seen.
         let mut end = load(self.peer.word(WRITTEN));
-        if load(self.peer.word(LOANS_WRITTEN)) != self.loans_read {
+        let loans = load(self.peer.word(LOANS_WRITTEN)).wrapping_sub(self.loans_read);
+        if loans > 0 {
+            if loans > self.layout.slots.into() {
+                return Err(Violation("there are more unread loans than slots"));
+            }
             end = load(self.peer.word(loan_entry(self.loans_read)));
             if end == self.read {
                 self.loan = self.next_loan()?;

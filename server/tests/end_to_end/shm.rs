@@ -240,6 +240,21 @@ fn a_client_that_breaks_a_rule_is_disconnected() {
 }
 
 #[test]
+fn a_departed_client_cannot_have_its_loans_replayed() {
+    for server in servers("").take(1) {
+        let ((mut socket, mut region, position), frame) = (raw(&server), publish_frame("a", None, 0, b""));
+        region.overwrite(4096 + (256 << 10), &frame);
+        region.overwrite(1024, &[position, frame.len() as u64].map(u64::to_ne_bytes).concat().repeat(64));
+        region.overwrite(8, &u64::MAX.to_ne_bytes());
+        socket.write_all(&[0]).unwrap();
+        drop((socket, region));
+        server.await_metric(VIOLATIONS, |count| count == 1.0);
+        await_release(&server);
+        assert_eq!(server.metric("ringbolt_messages_in_total"), 0.0);
+    }
+}
+
+#[test]
 fn an_unfinished_handshake_times_out() {
     for server in servers("--hello-timeout 100ms") {
         let huge = Layout { ring_bytes: 0, slots: u32::MAX, slot_bytes: u32::MAX };

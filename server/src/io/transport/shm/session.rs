@@ -51,6 +51,8 @@ pub struct Session {
     is_shut_down: bool,
     /// The tick at which the client was seen to be gone.
     pub gone_at: Option<u64>,
+    /// How much more is read once the client is gone. Without a limit, it could keep refilling its region.
+    final_bytes: usize,
     answer: Option<(Preamble, [OwnedFd; 2])>,
     pub must_wake: bool,
     socket_bytes: u64,
@@ -71,6 +73,7 @@ impl Session {
             socket_sending: false,
             is_shut_down: false,
             gone_at: None,
+            final_bytes: 0,
             answer: None,
             must_wake: false,
             socket_bytes: 0,
@@ -79,6 +82,7 @@ impl Session {
 
     pub fn offer(&mut self, reservation: Reservation) -> io::Result<()> {
         let offer = Offer::new(reservation.layout)?;
+        self.final_bytes = reservation.layout.client_bytes();
         self.answer = Some((Preamble::new(reservation.layout), offer.descriptors()?));
         (self.phase, self.reservation) = (Phase::Offered(offer), Some(reservation));
         Ok(())
@@ -121,20 +125,25 @@ impl Session {
     pub fn read(&mut self, scratch: &mut [u8], done: &mut Done) -> usize {
         match &mut self.phase {
             _ if self.reads_left == 0 => {}
-            Phase::Open(channel) if channel.is_ready(Interest::Read) => match channel.read(scratch) {
-                Ok(0) => {}
-                Ok(bytes) => {
-                    self.must_wake |= channel.take_wakeup();
-                    self.reads_left -= 1;
-                    let outcome = ReceiveOutcome::Data {
-                        buffer: Buffer::Scratch(bytes as u32),
-                        armed: self.reads_left > 0,
-                    };
-                    done.push_back(Completion::Received { slot: self.slot, outcome });
-                    return bytes;
+            Phase::Open(channel) if self.final_bytes > 0 && channel.is_ready(Interest::Read) => {
+                match channel.read(scratch) {
+                    Ok(0) => {}
+                    Ok(bytes) => {
+                        self.must_wake |= channel.take_wakeup();
+                        self.reads_left -= 1;
+                        if self.gone_at.is_some() {
+                            self.final_bytes = self.final_bytes.saturating_sub(bytes);
+                        }
+                        let outcome = ReceiveOutcome::Data {
+                            buffer: Buffer::Scratch(bytes as u32),
+                            armed: self.reads_left > 0,
+                        };
+                        done.push_back(Completion::Received { slot: self.slot, outcome });
+                        return bytes;
+                    }
+                    Err(violation) => self.fail(violation.into(), done),
                 }
-                Err(violation) => self.fail(violation.into(), done),
-            },
+            }
             Phase::Ended => self.end_receive(ReceiveOutcome::EndOfStream, done),
             _ if self.gone_at.is_some() => self.end_receive(ReceiveOutcome::EndOfStream, done),
             _ => {}
