@@ -6,8 +6,15 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T> {
-    serde_json::from_str(text.trim_start_matches('\u{feff}'))
-        .map_err(|error| Error::Invalid(format!("invalid JSON document: {error}")))
+    serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
+        // Python callers pass keyword arguments, and never see the document.
+        let (text, position) =
+            (error.to_string(), format!(" at line {} column {}", error.line(), error.column()));
+        Error::Invalid(match text.strip_suffix(&position).filter(|_| error.is_data()) {
+            Some(reason) => format!("invalid configuration: {reason}"),
+            None => format!("invalid JSON document: {text}"),
+        })
+    })
 }
 
 pub fn print(value: impl Serialize) -> Result<String> {

@@ -8,7 +8,7 @@ use ringbolt_client::{Bytes, Compression, Error, Headers, Message, Priority, Res
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 /// A message with its position in a stream, or zeros. For an entry of a bucket, the subject is the key and
 /// the sequence is the revision.
@@ -82,6 +82,7 @@ struct Stored {
     /// with short timeouts would otherwise restart it forever.
     read: Mutex<Option<Read>>,
     pending: AtomicU64,
+    is_consumer: bool,
 }
 
 enum Cursor {
@@ -135,6 +136,25 @@ impl Source {
         Ok(messages.into_iter().map(Received::from).collect())
     }
 
+    /// Waits for one message of a consumer, with a pull that ends after `wait`. Cancelling `receive` would
+    /// leave its pull open, to take a message from the other workers. Concurrent calls take turns, so the
+    /// caller still needs a time limit.
+    pub async fn pull(&self, wait: Duration) -> Result<Vec<Received>> {
+        let start = Instant::now();
+        let Kind::Stored(stored) = &self.0 else { return Err(needs("a consumer")) };
+        let mut read = stored.read.lock().await;
+        *read = None;
+        let mut cursor = stored.cursor.lock().await;
+        let Cursor::Consumer(consumer) = &mut *cursor else { return Err(needs("a consumer")) };
+        let message = consumer.next_within(wait.saturating_sub(start.elapsed())).await?;
+        stored.pending.store(message.pending, Relaxed);
+        Ok(vec![message.into()])
+    }
+
+    pub fn is_consumer(&self) -> bool {
+        matches!(self.0, Kind::Stored(Stored { is_consumer: true, .. }))
+    }
+
     /// The stored messages after the last one received, as the server last reported them.
     pub fn pending(&self) -> u64 {
         if let Kind::Stored(stored) = &self.0 { stored.pending.load(Relaxed) } else { 0 }
@@ -153,8 +173,9 @@ impl Source {
     }
 
     fn stored(pending: u64, cursor: Cursor) -> Self {
+        let is_consumer = matches!(cursor, Cursor::Consumer(_));
         let cursor = Arc::new(Mutex::new(cursor));
-        Self(Kind::Stored(Stored { cursor, read: Mutex::new(None), pending: pending.into() }))
+        Self(Kind::Stored(Stored { cursor, read: Mutex::new(None), pending: pending.into(), is_consumer }))
     }
 }
 

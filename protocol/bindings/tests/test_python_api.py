@@ -237,3 +237,23 @@ def test_registry(client: Client) -> None:
         with pytest.raises(ringbolt.NoRespondersError):
             client.registry.call("ocr")
     assert (watch.next()["event"], client.registry.get(agent.id), list(agent)) == ("down", None, [])
+
+
+def test_timed_out_consumer_leaves_no_pull_open(client: Client) -> None:
+    client.streams.create("S")
+    consumer = client.streams.create_consumer("S", durable_name="C")
+    # A stalled server may end a pull late.
+    for _ in range(30):
+        with pytest.raises(TimeoutError):
+            consumer.next(0.01)
+        if dict(client.streams.consumer_info("S", "C"))["num_waiting"] == 0:
+            break
+    else:
+        pytest.fail("the pull is still open")
+    client.streams.publish("S", "job")
+    assert client.streams.open_consumer("S", "C").next(30).deliveries == 1
+
+
+def test_start_without_its_policy_names_the_policy(client: Client) -> None:
+    with pytest.raises(ValueError, match=r'needs deliver_policy "by_start_sequence"$'):
+        client.streams.read("S", opt_start_seq=2)

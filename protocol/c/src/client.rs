@@ -7,6 +7,7 @@ use ringbolt_client::{Driver, Error, Result};
 use std::ffi::{c_char, c_int};
 use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -21,13 +22,20 @@ pub struct Client {
     driver: Arc<Driver>,
     /// The start of the current period, and its calls so far.
     eager: Arc<Mutex<(Instant, u64)>>,
+    /// The program has asked for the descriptor, so its loop completes reconnects.
+    has_event_loop: Arc<AtomicBool>,
 }
 
 impl Client {
     fn open(addresses: &Text, options: Option<&Options>) -> Result<Client> {
         let options = options.cloned().unwrap_or_default().build()?;
         let (inner, driver) = options.open(addresses.get("addresses")?)?;
-        Ok(Client { inner, driver: Arc::new(driver), eager: Arc::new(Mutex::new((Instant::now(), 0))) })
+        Ok(Client {
+            inner,
+            driver: Arc::new(driver),
+            eager: Arc::new(Mutex::new((Instant::now(), 0))),
+            has_event_loop: Arc::default(),
+        })
     }
 
     pub fn wait<T>(&self, future: impl Future<Output = Result<T>>) -> Result<T> {
@@ -35,21 +43,24 @@ impl Client {
     }
 
     pub fn wait_for<T>(&self, millis: i32, future: impl Future<Output = Result<T>>) -> Result<T> {
-        self.keep_up();
+        self.keep_up(false);
         self.driver.block_on(future, Some(timeout(millis)?)).ok_or(Error::TimedOut)?
     }
 
     /// Like `wait`, for a future that only queues a message.
     pub fn send<T>(&self, future: impl Future<Output = Result<T>>) -> Result<T> {
-        self.wait(future).inspect(|_| self.keep_up())
+        self.wait(future).inspect(|_| self.keep_up(true))
     }
 
     /// A worker with a backlog never waits, but its replies, acknowledgements and pongs must still go out.
-    fn keep_up(&self) {
+    fn keep_up(&self, may_wait: bool) {
         let (now, mut eager) = (Instant::now(), self.eager.lock().unwrap_or_else(PoisonError::into_inner));
         *eager = if now - eager.0 < EAGER_PERIOD { (eager.0, eager.1 + 1) } else { (now, 1) };
         if eager.1 <= EAGER_CALLS_MAX {
             drop(eager);
+            if may_wait && !self.has_event_loop.load(Relaxed) {
+                self.driver.finish_reconnect();
+            }
             // Unlike `drive`, this leaves the descriptor readable, so an event loop sees what arrived.
             self.driver.block_on(std::future::pending::<()>(), Some(Duration::ZERO));
         }
@@ -102,7 +113,10 @@ pub extern "C" fn ringbolt_open(
 /// Do not read or close it.
 #[unsafe(no_mangle)]
 pub extern "C" fn ringbolt_fd(client: Option<&Client>) -> c_int {
-    client.map_or(-1, |client| client.driver.as_raw_fd())
+    client.map_or(-1, |client| {
+        client.has_event_loop.store(true, Relaxed);
+        client.driver.as_raw_fd()
+    })
 }
 
 /// Sends and receives without waiting. Call it again when ringbolt_fd() is readable or after the timeout,

@@ -2,15 +2,18 @@
 
 use crate::client::Client;
 use crate::message::{Message, export_message, export_messages};
-use crate::pointers::{Text, export, required};
+use crate::pointers::{Text, export, required, timeout};
 use crate::status::{Status, guard, guard_value, produce};
-use ringbolt_bindings::Source;
+use ringbolt_bindings::{Received, Source};
 use ringbolt_client::Result;
 use std::mem::MaybeUninit;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::task::{Context, Poll, Wake, Waker};
+
+/// How long a consumer waits for the server to confirm that a pull has ended.
+const PULL_GRACE_MILLIS: i32 = 1000;
 
 /// A source of messages: a subscription to a subject, a consumer, a reader, a watch or an agent.
 /// It continues across reconnects.
@@ -25,6 +28,15 @@ impl Subscription {
         start: impl Future<Output = Result<T>>,
     ) -> Result<*mut Self> {
         Ok(export(Subscription { source: client.wait(start)?.into(), client: client.clone() }))
+    }
+
+    fn receive(&self, max: usize, millis: i32) -> Result<Vec<Received>> {
+        let Subscription { source, client } = self;
+        if source.is_consumer() && max > 0 && millis > 0 {
+            client.wait_for(millis.saturating_add(PULL_GRACE_MILLIS), Box::pin(source.pull(timeout(millis)?)))
+        } else {
+            client.wait_for(millis, source.receive(max))
+        }
     }
 }
 
@@ -56,8 +68,7 @@ pub extern "C" fn ringbolt_next(
     out_message: Option<&mut MaybeUninit<*mut Message>>,
 ) -> Status {
     produce(out_message, || {
-        let Subscription { source, client } = required(subscription, "subscription")?;
-        Ok(export_message(client.wait_for(timeout_ms, source.receive(1))?.remove(0)))
+        Ok(export_message(required(subscription, "subscription")?.receive(1, timeout_ms)?.remove(0)))
     })
 }
 
@@ -70,10 +81,7 @@ pub unsafe extern "C" fn ringbolt_next_many(
     capacity: usize,
     out_count: Option<&mut MaybeUninit<usize>>,
 ) -> Status {
-    let receive = || {
-        let Subscription { source, client } = required(subscription, "subscription")?;
-        client.wait_for(timeout_ms, source.receive(capacity))
-    };
+    let receive = || required(subscription, "subscription")?.receive(capacity, timeout_ms);
     // SAFETY: The array has this capacity.
     produce(out_count, || unsafe { export_messages(messages, capacity, receive) })
 }

@@ -33,6 +33,11 @@ impl Source {
         Operation::on(&self.0, |source| async move { source.fetch(count, timeout).await.map(Message::list) })
     }
 
+    fn pull(&self, timeout: f64) -> PyResult<Operation> {
+        let timeout = seconds("timeout", timeout)?;
+        Operation::on(&self.0, |source| async move { source.pull(timeout).await.map(Message::list) })
+    }
+
     fn pending(&self) -> PyResult<u64> {
         Ok(self.0.get()?.pending())
     }

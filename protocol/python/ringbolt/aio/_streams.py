@@ -28,6 +28,17 @@ class Consumer(Reader[Message]):
         super().__init__(runner, source, lambda message: message)
         self.name = name
 
+    async def next(self, timeout: float | None = None) -> Message:
+        """Waits for a message, and leaves those that arrive after the timeout to other workers.
+
+        If the server does not answer, the timeout takes a second longer. After a timeout of 0 or a
+        cancellation, the pull stays open for up to 2 s, and the next call returns what it took.
+        """
+        if not timeout:
+            return await super().next(timeout)
+        [message] = await self._runner.run(self._source.pull(timeout), timeout + 1)
+        return message
+
     async def fetch(self, count: int, timeout: float = 5) -> list[Message]:
         """Pulls `count` messages, or as many as arrive in time. A timeout of 0 takes those available."""
         return await self._runner.run(self._source.fetch(count, timeout))
