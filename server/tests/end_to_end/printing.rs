@@ -48,6 +48,7 @@ fn what_cannot_be_printed_is_an_error_unless_nobody_reads_it() {
             &["audit", "verify", "--help"],
             &["streams", "--help"],
             &["cluster", "--help"],
+            &["nodes", "--help"],
             &["check-host", "--native", "127.0.0.1:0", "--nats", "off", "--admin", "off"],
             &["nats", "-h"],
             &["nats", "-v"],

@@ -1,7 +1,7 @@
 //! Attacks by who speaks TLS, or begins to, beside clients that speak without.
 
 use super::victim::during_within;
-use crate::harness::server::program;
+use crate::harness::server::{await_some, program};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -53,26 +53,30 @@ fn greeted(address: &str) -> TcpStream {
     stream
 }
 
-/// Somebody whose handshake is done.
+/// Completes a handshake. It tries again because on a starved host the server's timeout can come first.
 fn protected(address: &str, config: &Arc<ClientConfig>) -> (TcpStream, ClientConnection) {
-    let mut stream = greeted(address);
-    let name = ServerName::try_from("localhost").expect("a name");
-    let mut connection = ClientConnection::new(Arc::clone(config), name).expect("a configuration");
-    while connection.is_handshaking() {
-        connection.complete_io(&mut stream).expect("the server agrees");
-    }
-    (stream, connection)
+    await_some("a TLS handshake", || {
+        let mut stream = greeted(address);
+        let name = ServerName::try_from("localhost").expect("a name");
+        let mut connection = ClientConnection::new(Arc::clone(config), name).expect("a configuration");
+        while connection.is_handshaking() {
+            connection.complete_io(&mut stream).ok()?;
+        }
+        Some((stream, connection))
+    })
 }
 
 /// Bytes are cheap to the shard, and records are not.
 #[test]
 fn each_record_has_one_byte() {
     attack("40 whose TLS records have one byte each", |address, config| {
-        let mut all: Vec<_> = (0..40).map(|_| protected(address, config)).collect();
-        for (stream, connection) in &mut all {
-            Stream::new(connection, stream)
+        let mut all = Vec::new();
+        for _ in 0..40 {
+            let (mut stream, mut connection) = protected(address, config);
+            Stream::new(&mut connection, &mut stream)
                 .write_all(b"CONNECT {\"verbose\":false}\r\n")
                 .expect("it is taken");
+            all.push((stream, connection));
         }
         let since = Instant::now();
         thread::scope(|scope| {
