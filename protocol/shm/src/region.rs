@@ -62,7 +62,7 @@ impl Region {
     pub(crate) fn copy_in(&self, offset: usize, from: &[u8]) {
         assert!(self.is_writable);
         // SAFETY: the range is mapped and writable. Only slots have references, and it is not in one.
-        unsafe { copy_nonoverlapping(from.as_ptr(), self.pointer(offset, from.len()), from.len()) }
+        unsafe { copy(from.as_ptr(), self.pointer(offset, from.len()), from.len()) }
     }
 
     #[inline]
@@ -71,7 +71,7 @@ impl Region {
         // mix of old and new bytes. The compiler must assume that the empty assembly rewrote the copy, so it
         // cannot replace a later read of the copy with a second read of the region.
         unsafe {
-            copy_nonoverlapping(self.pointer(offset, into.len()), into.as_mut_ptr(), into.len());
+            copy(self.pointer(offset, into.len()), into.as_mut_ptr(), into.len());
             std::arch::asm!("/* {0} */", in(reg) into.as_mut_ptr(), options(nostack, preserves_flags));
         }
     }
@@ -85,6 +85,19 @@ impl Region {
             use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
             _mm_prefetch::<_MM_HINT_T0>(self.start.wrapping_add(_offset).cast());
         }
+    }
+}
+
+/// Copies in pieces. For longer ones glibc uses `rep movsb`, which halves the throughput on AMD processors.
+///
+/// # Safety
+/// As for [`copy_nonoverlapping`].
+#[inline]
+unsafe fn copy(from: *const u8, to: *mut u8, bytes: usize) {
+    const PIECE_BYTES: usize = 2048;
+    for at in (0..bytes).step_by(PIECE_BYTES) {
+        // SAFETY: the piece lies within both ranges.
+        unsafe { copy_nonoverlapping(from.add(at), to.add(at), PIECE_BYTES.min(bytes - at)) }
     }
 }
 
