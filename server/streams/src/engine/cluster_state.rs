@@ -101,6 +101,7 @@ pub struct ClusterState {
     pub probes: BTreeMap<(GroupId, NodeId), (u64, usize)>,
     /// First steps of catch-ups that have overtaken their records.
     pub early_catch_ups: BTreeMap<GroupId, (NodeId, Vec<u8>)>,
+    pub replicas_created: u64,
     pub told_counts: [u64; 2],
     pub reply: String,
     /// These three are used only on shard 0.

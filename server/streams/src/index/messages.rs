@@ -76,7 +76,7 @@ pub struct Messages {
     pub pager: Pager,
     /// The key from which on small chunks are being merged.
     pub(super) merge_from: Option<u64>,
-    versions: u64,
+    pub versions: u64,
 }
 
 impl Messages {

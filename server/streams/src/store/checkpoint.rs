@@ -229,6 +229,7 @@ impl Checkpoint {
         chunk.seal();
         let ([_, _, file, index], segment) = (&mut self.files.files, self.root.checkpoint);
         let bodies_at = chunk.summary.bodies_at.unwrap_or_else(|| {
+            debug_assert!(chunk.has_all_bodies(), "unwritten bodies were evicted");
             let offset = file.length;
             chunk.loaded().blocks.iter().flatten().for_each(|block| file.push(&block.bytes));
             BodiesPlace { segment, offset, encoding: 0 }

@@ -63,7 +63,7 @@ impl Engine {
         is_replicated: bool,
         turn: &mut Turn<'_>,
     ) -> Result<StreamId> {
-        let (id, machine) =
+        let (id, mut machine) =
             (self.cluster.home(group), Machine::new(birth, config, turn.common.settings.sizes.chunk_bytes));
         SERVER_FULL.when(group != METADATA && self.memory_for(&machine.birth.account, turn).0 == 0)?;
         // An earlier replica had the same id.
@@ -71,6 +71,9 @@ impl Engine {
             self.streams.contains_key(&id)
                 || self.reads.in_flight.iter().any(|(_, (read, _))| read.stream == id),
         )?;
+        // The cache and a checkpoint may still refer to versions of its chunks.
+        self.cluster.replicas_created += 1;
+        machine.messages.versions = self.cluster.replicas_created << 40;
         self.reads.retries.retain(|(_, read)| read.stream != id);
         self.volume(id.volume).witnesses.retain(|witness| witness.0 != id.number);
         let settings = &turn.common.settings;

@@ -4,6 +4,7 @@ use super::client::{NO_LEADER, error_code};
 use super::world::{Cluster, each_seed};
 use crate::client::stream_config;
 use crate::world::SECOND;
+use ringbolt_streams::Sizes;
 use serde_json::json;
 
 #[test]
@@ -96,5 +97,35 @@ fn a_stream_whose_record_a_recovery_has_lost_is_moved_off_its_removed_node() {
         cluster.start(holder);
         cluster.wait_for("the move", |it| it.holders("S") == [0]);
         assert_eq!(cluster.messages(0, "S"), stored);
+    });
+}
+
+#[test]
+fn cache_entries_of_a_deleted_replica_do_not_evict_the_messages_of_its_successor() {
+    each_seed(2, |seed| {
+        let mut cluster = Cluster::new(seed, 3);
+        for node in &mut cluster.nodes {
+            node.settings.sizes = Sizes { chunk_bytes: 128, cache_bytes_max: 32 << 10, ..Sizes::default() };
+        }
+        cluster.form();
+        let others = ["A", "B", "C"];
+        for name in others {
+            cluster.create(name, json!({ "num_replicas": 3 }));
+            cluster.fill(0, name, 200);
+        }
+        cluster.pass(31 * SECOND);
+        cluster.create("S", json!({ "num_replicas": 3 }));
+        let stored = cluster.fill(0, "S", 3);
+        cluster.pass(31 * SECOND);
+        for count in [1, 3] {
+            cluster.must(0, "STREAM.UPDATE.S", stream_config("S", json!({ "num_replicas": count })));
+            cluster.wait_for("the replicas", |it| it.holders("S").len() == count);
+        }
+        let [_, follower] = cluster.roles("S");
+        for name in others {
+            cluster.move_leader(name, follower);
+            cluster.messages(follower, name);
+        }
+        cluster.assert_holds("S", 3, &stored);
     });
 }
