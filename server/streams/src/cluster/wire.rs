@@ -144,6 +144,8 @@ pub enum ReplicaMessage<'a> {
     Unneeded(ReplicaId, u64),
     /// The leader of this term lets a damaged replica delete itself.
     Recopy(ReplicaId, u64),
+    /// Answers a catch-up of an earlier term. A former member gets no Raft message that it could reject.
+    LaterTerm(u64),
 }
 
 /// A *tenure* is a random number that names one period in which a node serves a stream.

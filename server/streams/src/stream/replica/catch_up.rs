@@ -246,11 +246,10 @@ impl Replicator<'_> {
                 (&commands[..], is_last, follows && base.is_partial && command::are_valid(commands))
             }
         };
-        if !fits
-            || term < self.group.consensus.term()
-            || !members.is_valid()
-            || self.is_full && !self.log.uses_reserve && trim.is_empty()
-        {
+        if term < self.group.consensus.term() {
+            return ReplicaMessage::LaterTerm(self.group.consensus.term()).send(node, self.group.id, turn);
+        }
+        if !fits || !members.is_valid() || self.is_full && !self.log.uses_reserve && trim.is_empty() {
             return ReplicaMessage::Refusal(ticket).send(node, self.group.id, turn);
         }
         self.group.consensus.follow(term, leader);

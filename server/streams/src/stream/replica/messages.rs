@@ -1,7 +1,7 @@
 //! Exchanges messages with the other replicas.
 
 use super::state::{Contact, Leading, Replicator};
-use crate::cluster::members::{METADATA, ReplicaId};
+use crate::cluster::members::{EPOCH_SHIFT, METADATA, ReplicaId};
 use crate::cluster::wire::{Health, RaftMessage, ReplicaMessage};
 use crate::machine::command;
 use crate::node::NodeId;
@@ -41,6 +41,12 @@ impl Replicator<'_> {
             ReplicaMessage::CatchUp(step) => self.take_catch_up(from, *step, turn),
             ReplicaMessage::Receipt(receipt) => self.take_receipt(from, receipt, turn),
             ReplicaMessage::Refusal(ticket) => self.take_refusal(ticket, now),
+            ReplicaMessage::LaterTerm(term) => {
+                if term > consensus.term() && term >> EPOCH_SHIFT == consensus.term() >> EPOCH_SHIFT {
+                    consensus.follow(term, 0);
+                    self.group.wake(now);
+                }
+            }
             ReplicaMessage::Chosen => self.group.is_chosen = true,
             ReplicaMessage::Stray(replica) => {
                 let is_needed = consensus.members.node_of(replica).is_some()

@@ -68,27 +68,36 @@ fn deliver_damaged(cluster: &mut Cluster) -> bool {
     true
 }
 
+/// Returns the number of damaged frames.
+fn run(seed: u64) -> u64 {
+    let (mut cluster, mut damaged) = (cluster_for(seed), 0);
+    cluster.form();
+    let mut workload = Workload::new(&mut cluster, ALL_STREAMS, vec![1, 3, 3]);
+    for round in 0..1500 {
+        if round % 5 == 0 {
+            workload.act(&mut cluster);
+        }
+        cluster.steps(10);
+        damaged += u64::from(deliver_damaged(&mut cluster));
+        workload.collect(&mut cluster);
+    }
+    cluster.pass(MILLISECOND);
+    assert_eq!(cluster.gauge(|gauges| gauges.invalid_frames), damaged);
+    cluster.form();
+    workload.verify(&mut cluster);
+    damaged
+}
+
+/// In this seed a voter campaigns while it is removed, and the stream is then raised to three replicas again.
+#[test]
+fn a_former_member_with_a_later_term_rejoins() {
+    assert!(run(1370) > 0);
+}
+
 #[test]
 fn damaged_frames_are_counted_and_do_no_harm() {
     let mut total = 0;
-    each_seed(3, |seed| {
-        let (mut cluster, mut damaged) = (cluster_for(seed), 0);
-        cluster.form();
-        let mut workload = Workload::new(&mut cluster, ALL_STREAMS, vec![1, 3, 3]);
-        for round in 0..1500 {
-            if round % 5 == 0 {
-                workload.act(&mut cluster);
-            }
-            cluster.steps(10);
-            damaged += u64::from(deliver_damaged(&mut cluster));
-            workload.collect(&mut cluster);
-        }
-        cluster.pass(MILLISECOND);
-        assert_eq!(cluster.gauge(|gauges| gauges.invalid_frames), damaged);
-        cluster.form();
-        workload.verify(&mut cluster);
-        total += damaged;
-    });
+    each_seed(3, |seed| total += run(seed));
     println!("{total} damaged frames");
     assert!(total > 100);
 }
