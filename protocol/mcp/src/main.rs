@@ -1,0 +1,3 @@
+//! The `ringbolt-mcp` program.
+
+fn main() {}
