@@ -13,7 +13,7 @@ use crate::host::StreamId;
 use crate::json;
 use crate::peer_message::{Listing, Note, Survey};
 use crate::settings::AccountLimits;
-use crate::turn::Turn;
+use crate::turn::{Common, Turn};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -22,8 +22,6 @@ use std::task::{Poll, ready};
 /// Of all streams of an account: a subject is compared with all of them in one go.
 const SUBJECTS_MAX: usize = 1 << 15;
 const SUBJECTS_BYTES_MAX: usize = 1 << 20;
-/// Who adds to so many calls that wait is slowed down.
-pub const CALLS_AT_EASE: usize = 64;
 
 #[derive(Debug, Default)]
 pub struct Directory {
@@ -114,16 +112,13 @@ impl Catalogue {
         !self.turns.is_empty()
     }
 
-    pub fn take(&mut self, call: Call, turn: &mut Turn<'_>) {
+    pub fn has_backlog(&self, account: &str, common: &Common) -> bool {
+self.lines.get(account).is_some_and(|line| line.bytes > common.settings.requests_pause_bytes())
+}
+
+pub fn take(&mut self, call: Call, turn: &mut Turn<'_>) {
         let line = self.lines.entry(call.account.clone()).or_default();
-        if line.calls.len() > CALLS_AT_EASE {
-            turn.slow_down(call.reply.asker, call.bytes());
-        }
-        let is_crowded = line.parked.get(&call.stream).is_some_and(|parked| parked.len() > CALLS_AT_EASE);
-        if is_crowded {
-            turn.slow_down(call.reply.asker, call.bytes());
-        }
-        if line.bytes > turn.common.settings.backlog_bytes_max().saturating_sub(self.bytes) {
+        if line.bytes > turn.requests_overflow_bytes().saturating_sub(self.bytes) {
             let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
             return turn.answer(call.address(), &call.kind, Err(error));
         }

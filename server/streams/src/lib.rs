@@ -37,7 +37,7 @@ pub use api::subjects::is_request;
 pub use config::shared::is_name;
 pub use consumer::dead_letters::GROUPS;
 pub use content::{Content, DeliveryInfo, Response};
-pub use engine::Streams;
+pub use engine::{RequestQueue, Streams};
 pub use filter::covers;
 pub use host::{ADVISED, Address, Asker, Gauges, Host, Incident, Incoming, Outgoing, Reach, StreamId};
 pub use node::{ClusterGauges, ClusterSettings, FRAME_BYTES_MAX, Lane, NodeId, NodeLoad};

@@ -73,13 +73,18 @@ impl Turn<'_> {
     }
 
     /// The unwritten data at which input is refused. It bounds the input that pausing does not stop, such as
-    /// messages that the server republishes.
+    /// one message from each of thousands of clients.
     pub fn overflow_bytes(&self) -> usize {
         let bytes = self.common.memory_bytes_max() / 4 * 3;
         if self.host.pauses_publishers() { bytes.max(OVERFLOW_BYTES_MIN) } else { bytes }
     }
 
-    /// Gives background work up to `steps` even if the turn has none left, so that it keeps up with the
+    /// Likewise, for a queue of requests.
+pub fn requests_overflow_bytes(&self) -> usize {
+if self.host.pauses_publishers() { self.overflow_bytes() } else { self.common.settings.backlog_bytes_max() }
+}
+
+/// Gives background work up to `steps` even if the turn has none left, so that it keeps up with the
     /// streams.
     pub fn background<R>(&mut self, steps: i64, work: impl FnOnce(&mut Budget) -> R) -> R {
         let granted = self.common.turn_steps.clamp(1, steps);

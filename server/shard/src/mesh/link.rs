@@ -253,10 +253,10 @@ impl Mesh {
         shards.iter().any(|shard| self.is_half_full(shard))
     }
 
-    /// Whether the link accepts the server's own messages to streams, which no window limits.
+    /// Whether the link accepts the server's own messages to streams, beyond those that a window counts.
     pub fn has_room_for_server(&self, shard: ShardId) -> bool {
         !self.is_overfull(shard)
-            || self.links[usize::from(shard)].pending_bytes() <= self.limits.memory_bytes_max / 4
+            || self.links[usize::from(shard)].pending_bytes() <= self.limits.memory_bytes_max / 4 + self.windows.unconfirmed_bytes()
     }
 
     /// Whether records are queued for this shard's streams.

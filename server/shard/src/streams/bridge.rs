@@ -1,7 +1,7 @@
 //! Drives a shard's streams engine: passes it queued messages and disk results, then lets it work.
 
 use super::dead_letters::{DEAD_LETTERS_STREAM, REPLAY_DEAD_LETTER};
-use super::envelope::{ADMINISTRATOR, Envelope, INTERNAL_INBOX, Output, asker_of, publisher_of};
+use super::envelope::{ADMINISTRATOR, Envelope, INTERNAL_INBOX, Output, asker_of};
 use super::host::{Destination, HostState, Scope, ShardHost};
 use super::internal_client::{InternalClient, Request};
 use crate::base::ids::{AccountId, Nanos, PublisherId, ShardId, StreamTarget};
@@ -11,7 +11,7 @@ use crate::clients::Clients;
 use crate::cluster::frame_reader::FrameReader;
 use crate::event::StreamsEvent;
 use crate::event::turn::Turn;
-use crate::mesh::WindowKey;
+
 use crate::message::Publication;
 use crate::message::mesh_batch::MeshBatch;
 use crate::message::mesh_batch::{MeshPublish, Read, Recipient, Record};
@@ -271,6 +271,7 @@ impl Dispatcher<'_, '_> {
             *unfinished = left.map(|more| (batch, done + more));
         }
         self.host.bus.mesh_room(own, self.host.turn);
+if let Some(blocked) = self.host.bus.sinks.mesh.windows.changed_blocked() { self.streams.set_blocked(blocked); }
         self.call(|streams, host, clock| streams.work(steps, host, clock));
         self.host.release_probes(self.streams);
     }
@@ -346,34 +347,13 @@ impl Dispatcher<'_, '_> {
 
     fn dispatch(&mut self, target: StreamTarget, incoming: Incoming<'_>) {
         let shard = match target {
-            StreamTarget::Api => self.route_request(&incoming),
+            StreamTarget::Api => self.host.route_request(&incoming, self.streams),
             StreamTarget::Stream(id) => id.shard(self.host.bus.limits().shards as u16),
         };
         if shard == self.host.bus.sinks.own {
             return self.submit(target, incoming);
         }
         self.host.send_envelope(shard, &Envelope::Incoming(target, incoming));
-    }
-
-    /// Returns the shard that handles a request, and applies that shard's backpressure to the client.
-    fn route_request(&mut self, incoming: &Incoming<'_>) -> ShardId {
-        let Incoming { account, asker, subject, reply, headers, payload } = *incoming;
-        let (sinks, client) = (&mut self.host.bus.sinks, publisher_of(asker));
-        let key = match (!reply.is_empty()).then(|| self.streams.stream_of_ack(account, subject)).flatten() {
-            Some(id) => WindowKey::Acks(id),
-            None => WindowKey::Requests(self.streams.shard_of(account, subject)),
-        };
-        if key == WindowKey::Requests(sinks.own) {
-            return sinks.own;
-        }
-        if sinks.fills_window(key, subject.len() + reply.len() + headers.len() + payload.len(), client) {
-            sinks.delivery.pause(client.connection, self.host.turn);
-        }
-        let shard = key.shard(sinks.limits.shards);
-        if sinks.mesh.is_throttled(shard, client, self.host.turn.now) {
-            self.host.slow_down(asker, payload.len());
-        }
-        shard
     }
 
     fn submit(&mut self, target: StreamTarget, incoming: Incoming<'_>) {

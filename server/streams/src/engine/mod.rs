@@ -1,6 +1,7 @@
 //! The streams of one shard: the ways in, whose turn it is, and their volumes.
 
 mod admission;
+mod backpressure;
 mod backup;
 mod cache;
 mod cluster;
@@ -18,4 +19,5 @@ mod state;
 mod usage;
 
 pub use cluster_state::METADATA_ID;
+pub use backpressure::RequestQueue;
 pub use entry_points::Streams;

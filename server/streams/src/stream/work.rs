@@ -164,7 +164,8 @@ impl Stream {
         };
         let hops =
             message.headers.split(|&byte| byte == b'\n').filter(|line| line.starts_with(b"Nats-Stream:"));
-        if hops.count() >= REPUBLISHED_MAX || is_request(subject.as_bytes()) {
+        let hops = hops.count();
+if hops >= REPUBLISHED_MAX || is_request(subject.as_bytes()) {
             return;
         }
         let config = &self.machine.config;
@@ -172,7 +173,8 @@ impl Stream {
         let headers = raised.as_ref().map_or(message.headers, |(headers, _)| headers);
         let stored =
             Stored { sequence, time, subject: message.subject, header_bytes: headers.len(), whole: headers };
-        turn.compose(
+        turn.host.set_republisher(Some((self.id, hops as u8 + 1)));
+turn.compose(
             Address::new(self.account(), &subject),
             b"",
             Content::stored(stored, &config.name),
@@ -188,6 +190,7 @@ impl Stream {
                 out.len() - payload.len()
             },
         );
+turn.host.set_republisher(None);
     }
 
     /// Refuses what has not reached the disk: messages, or everything. What may have reached it is not

@@ -67,22 +67,9 @@ impl Engine {
             self.cluster.busy_routes.wake(group);
         }
         let bytes = route.waiting_bytes + route.unconfirmed();
-        match (&request, leader) {
-            _ if bytes > WINDOW_BYTES && route.has_timed_out => {
-                return self.refuse(group, request, NO_LEADER, turn);
-            }
-            _ if bytes > turn.overflow_bytes().max(2 * WINDOW_BYTES) => {
-                return self.refuse(group, request, TOO_MANY, turn);
-            }
-            (Request::Direct(incoming), _) if bytes > WINDOW_BYTES => {
-                turn.slow_down(incoming.asker, incoming.bytes());
-            }
-            (Request::Call(call, _), _) if bytes > WINDOW_BYTES => {
-                turn.slow_down(call.reply.asker, call.bytes());
-            }
-            _ => {}
-        }
-        if let Some(leader) = leader {
+        if bytes > WINDOW_BYTES && route.has_timed_out { return self.refuse(group, request, NO_LEADER, turn); }
+if bytes > turn.overflow_bytes().max(2 * WINDOW_BYTES) { return self.refuse(group, request, TOO_MANY, turn); }
+if let Some(leader) = leader {
             return route.forward(leader, group, request, turn);
         }
         let bytes = frame::encode(&request);
@@ -182,7 +169,7 @@ impl Engine {
         let Some(cluster) = cluster.filter(|cluster| cluster.group.is_some()) else {
             return self.execute(group, request, turn);
         };
-        if cluster.reads_bytes > turn.common.settings.backlog_bytes_max().max(WINDOW_BYTES) {
+        if cluster.reads_bytes > turn.requests_overflow_bytes().max(WINDOW_BYTES) {
             return self.refuse(group, request, TOO_MANY, turn);
         }
         let (leading, bytes) =
@@ -297,9 +284,16 @@ impl Engine {
     /// Answers the probes of streams that can take more, or that this node no longer serves.
     pub(super) fn answer_probes(&mut self, turn: &mut Turn<'_>) {
         let mut probes = std::mem::take(&mut self.cluster.probes);
-        probes.retain(|&(group, node), &mut (tenure, bytes)| {
+        // A node's window mixes all hop counts, so streams that republish to each other across nodes could
+// wait for each other. Once a second, only a stream's own backlog counts.
+let second = turn.clock.now / SECOND;
+let is_blocked = |key: &(GroupId, NodeId)| self.blocked.contains_key(&self.cluster.home(key.0));
+let is_new = probes.keys().any(is_blocked) && std::mem::replace(&mut self.cluster.probed_second, second) != second;
+let hops = if is_new { u8::MAX } else { 0 };
+probes.retain(|&(group, node), &mut (tenure, bytes)| {
             let has_ended = self.tenure(group) != Some(tenure);
-            let waits = !has_ended && self.is_backlogged(self.cluster.home(group), turn.common);
+            let id = self.cluster.home(group);
+let waits = !has_ended && (self.is_backlogged_after(id, hops, turn.common) || self.has_request_backlog(id, turn.common));
             if !waits {
                 Message::Credit { tenure, bytes, has_ended }.send(node, group, turn);
             }

@@ -130,3 +130,43 @@ fn acks_that_wait_for_a_stalled_disk_are_all_confirmed() {
     fixture.stall(1);
     fixture.run_until("all confirmations", |fixture| fixture.received[wire].matches("MSG ").count() == ACKS);
 }
+
+fn create_republisher(fixture: &mut Fixture, name: &str, to: &str) {
+    let config = serde_json::json!({
+        "name": name, "storage": "memory", "max_msgs": 1, "republish": { "src": name, "dest": to },
+    });
+    fixture.request(&format!("$JS.API.STREAM.CREATE.{name}"), &config.to_string());
+}
+
+#[test]
+fn a_chain_of_republishing_streams_passes_a_stall_back_to_the_publisher() {
+    let mut fixture = Fixture::new();
+    create_republisher(&mut fixture, "A", "B");
+    create_republisher(&mut fixture, "B", "F");
+    connect(&mut fixture.server, 1, &publish("A", "", &"x".repeat(2000)).repeat(1000));
+    fixture.stall(1);
+    fixture.run_until("all messages", |fixture| fixture.server.count(Counter::StreamMessages) == 1003);
+}
+
+#[test]
+fn streams_that_republish_to_each_other_do_not_deadlock() {
+    let mut fixture = Fixture::new();
+    create_republisher(&mut fixture, "A", "B");
+    create_republisher(&mut fixture, "B", "A");
+    for (shard, name) in [(0, "A"), (1, "B")] {
+        connect(&mut fixture.server, shard, &publish(name, "", &"x".repeat(4000)).repeat(200));
+    }
+    fixture.run_until("all hops", |fixture| fixture.request("$JS.API.STREAM.INFO.A", "").contains(r#""last_seq":1000,"#));
+}
+
+#[test]
+fn api_calls_wait_for_a_stalled_disk() {
+    const EACH: usize = 1000;
+    let mut fixture = Fixture::new();
+    let wires = [0, 1].map(|shard| {
+        let calls = publish("$JS.API.STREAM.MSG.GET.F", &format!("got.{shard}"), r#"{"seq":1}"#).repeat(EACH);
+        connect(&mut fixture.server, shard, &format!("SUB got.{shard} 1\r\n{}{calls}", publish("F", "", "")))
+    });
+    fixture.stall(2);
+    fixture.run_until("all answers", |fixture| wires.iter().all(|&wire| fixture.received[wire].matches(r#""seq":1"#).count() == EACH));
+}

@@ -1,0 +1,55 @@
+//! Tells the host which queues are so long that their senders should pause.
+
+use super::entry_points::Streams;
+use crate::api::subjects::{self, Asks};
+use crate::host::StreamId;
+
+/// Where a request may have to wait.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RequestQueue {
+    None,
+    /// An acknowledgement is confirmed through the stream's log.
+    Log(StreamId),
+    Reads(StreamId),
+    /// The account's queue on shard 0, and then that of the stream, if it exists.
+    Calls(Option<StreamId>),
+}
+
+impl Streams {
+    pub fn queue_of(&self, account: &str, subject: &str) -> RequestQueue {
+        let Some(target) = subjects::read(subject) else { return RequestQueue::None };
+        match (target.asks, self.find(account, target.stream)) {
+            (Asks::Call(..), id) => RequestQueue::Calls(id),
+            (Asks::Acknowledge(_), Some(id)) => RequestQueue::Log(id),
+            (Asks::Direct, Some(id)) => RequestQueue::Reads(id),
+            (Asks::Next, Some(id)) if self.common.network.is_enabled => RequestQueue::Reads(id),
+            _ => RequestQueue::None,
+        }
+    }
+
+    /// Whether clients that send API calls or gets to a stream of this shard should pause.
+    pub fn has_request_backlog(&self, id: StreamId) -> bool {
+        self.engine.has_request_backlog(id, &self.common)
+    }
+
+    /// Whether the clients of an account that send API calls should pause. Only shard 0 knows.
+    pub fn has_call_backlog(&self, account: &str) -> bool {
+        self.engine.catalogue.has_backlog(account, &self.common)
+    }
+
+    /// Names the streams of this shard that republish to a backlogged stream, each with the highest hop
+    /// count among those messages. They count as backlogged too.
+    pub fn set_blocked(&mut self, streams: impl Iterator<Item = (StreamId, u8)>) {
+        self.engine.blocked.clear();
+        for (id, hops) in streams {
+            let highest = self.engine.blocked.entry(id).or_default();
+            *highest = hops.max(*highest);
+        }
+    }
+
+    /// Like [`Streams::is_backlogged`], for messages that were republished `hops` times. They wait only for
+    /// messages with more hops, so a cycle of streams cannot deadlock.
+    pub fn is_backlogged_after(&self, id: StreamId, hops: u8) -> bool {
+        self.engine.is_backlogged_after(id, hops, &self.common)
+    }
+}
