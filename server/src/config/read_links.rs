@@ -46,7 +46,7 @@ impl Reader<'_> {
                 "is presented to discovered nodes: give it in plain text".to_owned(),
             );
         }
-        let listener = self.leaf_listener();
+        let mut listener = self.leaf_listener();
         let mut remotes = self.sections(Section::LeafRemote, |own| {
             let tls = own.tls_settings();
             own.remote(tls, listener.liveness)
@@ -62,9 +62,18 @@ impl Reader<'_> {
         if links.is_enabled && self.path("capture_directory").is_some() {
             self.fail("capture_directory", "cannot be combined with routes or leaf nodes".to_owned());
         }
-        links.settings.leaf_listener = leaf.map(|_| listener);
-        let listed = self.sections(Section::LeafUser, |own| own.leaf_user(true));
-        links.leaf_users = listed.into_iter().chain([self.leaf_user(false)]).flatten().collect();
+        let listed = self.sections(Section::LeafUser, |own| {
+let (user, is_proxied) = (own.leaf_user(true)?, own.is_yes("leaf_proxy_required"));
+listener.proxied_users.extend(is_proxied.then(|| user.0.name.clone()));
+Some(user)
+});
+if listener.proxy_keys.is_empty() && (listener.requires_proxy || !listener.proxied_users.is_empty()) {
+self.fail("leaf_proxy_required", "needs the public key of a trusted proxy".to_owned());
+} else if leaf.is_none() && !listener.proxy_keys.is_empty() {
+self.fail("leaf_proxy_keys", "trusted proxies are supported only for a leaf node listener".to_owned());
+}
+links.settings.leaf_listener = leaf.map(|_| listener);
+links.leaf_users = listed.into_iter().chain([self.leaf_user(false)]).flatten().collect();
         if links.routes.iter().chain(&links.remotes).any(|dial| dial.is_insecure) {
             links.warnings.push("TLS certificates of dialled servers are not verified".to_owned());
         }
@@ -191,8 +200,11 @@ impl Reader<'_> {
                 format!("'{version}' is not valid: write 2.8.0 or a later version"),
             );
         }
-        LeafListener {
-            advertise: self.advertised("leaf_advertise").unwrap_or_default(),
+        let proxy_keys = self.list("leaf_proxy_keys");
+if proxy_keys.iter().any(|key| nkeys::KeyPair::from_public_key(key).is_err()) {
+self.fail("leaf_proxy_keys", "has an entry that is not a public nkey".to_owned());
+}
+LeafListener { proxy_keys, requires_proxy: self.is_yes("leaf_proxy_required"), proxied_users: Vec::new(), advertise: self.advertised("leaf_advertise").unwrap_or_default(),
             no_advertise: self.is_yes("leaf_no_advertise"),
             access: Access::default(),
             account: self.text("leaf_account"),
@@ -240,7 +252,8 @@ impl Reader<'_> {
             deny_exports,
             is_isolated: self.is_yes("leaf_remote_isolate"),
             requests_isolation: self.is_yes("leaf_remote_request_isolation"),
-            reconnect_nanos: self.duration("leaf_remote_reconnect"),
+            migrate_nanos: (!self.text("leaf_remote_migrate_delay").is_empty()).then(|| self.duration("leaf_remote_migrate_delay")),
+reconnect_nanos: self.duration("leaf_remote_reconnect"),
             liveness: Liveness { handshake_nanos: dial.hello_timeout.as_nanos() as u64, ..liveness },
         };
         (!self.is_yes("leaf_remote_disabled")).then_some((remote, dial))

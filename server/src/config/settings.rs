@@ -215,6 +215,11 @@ settings! {
             "Public nkey that leaf nodes must sign with.";
         leaf_account: "TEXT" = "",
             "Account of `leaf_user` or `leaf_nkey`. If unset, it is the global account.";
+        leaf_proxy_keys: "LIST" = "",
+            "Public nkeys of the proxies whose signature (`proxy_sig`) in a leaf node's login is trusted.";
+        leaf_proxy_required: "yes|no" = "no",
+            "Accept only leaf nodes that connect through such a proxy. In a `[[leaf_users]]` table, \
+             `proxy_required` applies to that user.";
         leaf_min_version: "VERSION" = "",
             "Oldest nats-server version that a leaf node may report, such as 2.10.0.";
         leaf_isolate: "yes|no" = "no",
@@ -255,7 +260,7 @@ settings! {
         leaf_remote_tls_insecure: "yes|no" = "no",
             "Do not verify the hub's certificate. For tests only.";
         leaf_remote_deny_imports: "LIST" = "",
-            "Subjects that are not accepted from the hub.";
+            "Subjects that are not accepted from the hub. As in nats-server, they are not sent to it either.";
         leaf_remote_deny_exports: "LIST" = "",
             "Subjects that are not sent to the hub.";
         leaf_remote_hub: "yes|no" = "no",
@@ -268,6 +273,9 @@ settings! {
             "Try the URLs in the order given.";
         leaf_remote_ignore_discovered: "yes|no" = "no",
             "Do not fail over to addresses that the hub announces.";
+        leaf_remote_migrate_delay: "TIME" = "",
+            "Time without the hub after which this node lets other nodes lead the account's replicated \
+             streams. If unset, it keeps them.";
         leaf_remote_reconnect: "TIME" = "1s",
             "Delay before the hub is dialled again.";
         leaf_remote_dial_timeout: "TIME" = "2s",

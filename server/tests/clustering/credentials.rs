@@ -165,3 +165,50 @@ fn node_catches_up_on_a_revocation_that_it_missed() {
         Node::member(RINGBOLT, &[&stale], &file(json!({ "iat": 2000, "revocations": { "*": 2000 } })));
     assert!(client.rest().contains("Revoked"));
 }
+
+#[test]
+fn a_leaf_user_can_be_bound_to_trusted_proxies() {
+    use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+    let keys = [(); 3].map(|()| KeyPair::new_user());
+    let users = "{ user: far, pass: p, proxy_required: true }, { user: near, pass: p }";
+    let file = format!(
+        "proxies {{ trusted: [{{ key: {} }}, {{ key: {} }}] }}
+        leafnodes {{ {LISTEN}, compression: off, authorization {{ users: [{users}] }} }}",
+        keys[0].public_key(), keys[1].public_key());
+    both_ways(|kind, _| {
+        let hub = Node::start(kind, &file)?;
+        for (user, pass, proxy, is_admitted) in [
+            ("far", "p", Some(0), true), ("far", "p", Some(1), true), ("far", "wrong", Some(0), false), ("far", "p", Some(2), false),
+            ("far", "p", None, false), ("near", "p", None, true), ("near", "p", Some(2), false),
+        ] {
+            let mut leaf = RawNats::over(std::net::TcpStream::connect(hub.leaf_address()).expect("connects"));
+            let info: Value = serde_json::from_str(&leaf.read_until("\n")[5..]).expect("INFO");
+            let nonce = info["nonce"].as_str().expect("a nonce").as_bytes();
+            let signed = proxy.map_or(Vec::new(), |key: usize| keys[key].sign(nonce).expect("signs"));
+            let (name, signed) = (format!("n{}", info["client_id"]), BASE64_URL_SAFE_NO_PAD.encode(signed));
+            let login = json!({ "name": name, "user": user, "pass": pass, "proxy_sig": signed });
+            leaf.say(&format!("CONNECT {login}\r\n"));
+            assert_eq!(leaf.read_until("connect_info").ends_with("connect_info"), is_admitted, "{login}");
+        }
+        Some(())
+    });
+}
+
+#[test]
+fn deny_imports_stops_the_same_messages_as_in_nats_server() {
+    both_ways(|hub, leaf| {
+        let hub = Node::hub(hub, "")?;
+        let leaf = Node::start(leaf, &remote(&format!("nats://{}", hub.leaf_address()), "deny_imports: [a, s.a]"))?;
+        for (from, to, crosses) in [(&hub, &leaf, [false, false]), (&leaf, &hub, [false, false])] {
+            let mut subscriber = RawNats::connect(&to.nats, "{}");
+            subscriber.say("SUB a 1\r\nSUB s.* 2\r\n");
+            subscriber.settle();
+            await_interest(from, to, "");
+            let mut publisher = RawNats::connect(&from.nats, "{}");
+            publisher.say("PUB a 0\r\n\r\nPUB s.a 0\r\n\r\nPUB s.end 0\r\n\r\n");
+            let text = subscriber.read_past("MSG s.end");
+            assert_eq!(["MSG a", "MSG s.a"].map(|line| text.contains(line)), crosses);
+        }
+        Some(())
+    });
+}

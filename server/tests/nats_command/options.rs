@@ -90,7 +90,6 @@ fn each_part_that_is_not_served_is_named_and_can_be_let_be() {
         ("trusted_keys", "trusted_keys: [OA]".to_owned()),
         ("ocsp", "ocsp: true".to_owned()),
         ("ocsp_cache", "ocsp_cache: true".to_owned()),
-        ("proxies", "proxies { trusted: [{key: a}] }".to_owned()),
         ("proxy_protocol", "proxy_protocol: true".to_owned()),
         ("some_day", "some_day: 1".to_owned()),
     ] {

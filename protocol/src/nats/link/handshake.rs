@@ -101,6 +101,8 @@ sparse_json! {
         nkey: String,
         jwt: String,
         sig: String,
+        /// A proxy's signature of the nonce.
+        proxy_sig: String,
         tls_required: bool,
         headers: bool,
         /// The server id on a route, and the server name of a leaf node.

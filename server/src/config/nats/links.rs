@@ -55,6 +55,7 @@ const LEAF_USER: &Options = &[
     ("pass password", "leaf_password", Form::Text),
     ("nkey", "leaf_nkey", Form::Text),
     ("account", "leaf_account", Form::Text),
+("proxy_required", "leaf_proxy_required", Form::Switch),
 ];
 /// Options of the `leafnodes` block that each remote inherits.
 const ALL_REMOTES: &Options = &[
@@ -119,9 +120,9 @@ pub(super) fn leaf_nodes(section: &Entry, surroundings: &dyn Surroundings, conte
                     match entry.key.to_ascii_lowercase().as_str() {
                         "timeout" => set("leaf_hello_timeout", Form::Time, entry, context),
                         "users" => sections(Section::LeafUser, entry, context, |entries, context| {
-                            entries.iter().for_each(|entry| leaf_user(entry, context));
+                            entries.iter().for_each(|entry| option(LEAF_USER, entry, context));
                         }),
-                        _ => leaf_user(entry, context),
+                        _ => option(LEAF_USER, entry, context),
                     }
                 }
             }
@@ -199,12 +200,33 @@ fn route_permissions(entry: &Entry, context: &mut Context<'_>) {
     }
 }
 
-fn leaf_user(entry: &Entry, context: &mut Context<'_>) {
-    if entry.key.eq_ignore_ascii_case("proxy_required") {
-        context.unsupported(entry);
-    } else {
-        option(LEAF_USER, entry, context);
-    }
+/// `proxies { trusted: [{ key: KEY }] }`
+pub(super) fn trusted_proxies(section: &Entry, context: &mut Context<'_>) {
+if asks_for_nothing(section) || context.is_let_be(&section.key) { return; }
+let mut keys = Vec::new();
+for list in context.block(&section.node) {
+let (Value::List(nodes), true) = (&list.node.value, list.key.eq_ignore_ascii_case("trusted")) else {
+return context.refuse(&section.node, "takes trusted: [{ key: … }]");
+};
+for node in nodes { for entry in context.block(node) {
+match entry.key.to_ascii_lowercase().as_str() {
+"key" | "public_key" => keys.extend(context.text(&entry.node)),
+_ => context.unknown(entry),
+} } }
+}
+set_list("leaf_proxy_keys", &keys, section, context);
+}
+
+/// A switch, or `{ leader_migrate_delay: TIME }`.
+fn migrate(entry: &Entry, context: &mut Context<'_>) {
+const KEY: &str = "leaf_remote_migrate_delay";
+let entries = match &entry.node.value {
+Value::Block(entries) => &entries[..],
+_ if context.flag(&entry.node) => &[],
+_ => return,
+};
+context.set(KEY, "1ms".to_owned(), entry);
+entries.iter().for_each(|entry| option(&[("leader_migrate_delay", KEY, Form::Time)], entry, context));
 }
 
 fn remote(entry: &Entry, surroundings: &dyn Surroundings, context: &mut Context<'_>) {
@@ -220,7 +242,7 @@ fn remote(entry: &Entry, surroundings: &dyn Surroundings, context: &mut Context<
         "compression" | "ws_compress" | "ws_compression" | "websocket_compress" | "websocket_compression" => {
             compression(entry, context);
         }
-        "jetstream_cluster_migrate" | "js_cluster_migrate" => context.unsupported(entry),
+        "jetstream_cluster_migrate" | "js_cluster_migrate" => migrate(entry, context),
         "proxy" => proxy(entry, context),
         _ => option(REMOTE, entry, context),
     }

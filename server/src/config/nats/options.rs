@@ -32,7 +32,7 @@ pub struct NatsOptions {
 
 /// Sections that later versions will serve.
 const SECTIONS_NOT_SUPPORTED: &[&str] =
-    &["gateway", "mqtt", "resolver_tls", "mappings", "maps", "ocsp", "ocsp_cache", "proxies"];
+    &["gateway", "mqtt", "resolver_tls", "mappings", "maps", "ocsp", "ocsp_cache"];
 /// What changes nothing a client sees here, and what it takes.
 const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("logtime", Kind::Switch),
@@ -137,6 +137,7 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
                             context.unknown(entry);
                         }
                         "cluster" => links::cluster(entry, &mut context),
+"proxies" => links::trusted_proxies(entry, &mut context),
                         "leaf" | "leafnodes" => links::leaf_nodes(entry, surroundings, &mut context),
                         _ => context.entry(entry, &mut listening, &mut access),
                     }

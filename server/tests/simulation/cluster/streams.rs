@@ -388,3 +388,21 @@ fn a_copy_of_a_store_gets_no_route_to_the_original() {
     world.run(SECOND);
     assert!(world.logged("copy of the same store") > 0 && world.status(3).peers == 0);
 }
+
+#[test]
+fn a_node_without_its_hub_hands_over_its_streams() {
+    for mut world in World::each(2) {
+        world.start(6, &hub(6));
+        // Only node 2 has a hub that exists.
+        world.start_nodes(|host| {
+            let mut settings = leaf(node(host), 4 + host);
+            settings.leaf_remotes[0].migrate_nanos = Some(SECOND);
+            settings
+        });
+        if world.create("", 3) == 2 {
+            world.call((0, ""), "$JS.API.STREAM.LEADER.STEPDOWN.S", "");
+        }
+        world.run(5 * SECOND);
+        assert_eq!(leader_of(&world.info((0, ""), "S")), 2);
+    }
+}

@@ -30,7 +30,8 @@ impl LinkClient {
         if !connect.lang.is_empty() || !connect.gateway.is_empty() {
             return Err(format!("attempted to connect to {port} port").into());
         }
-        let Connect { user, pass, auth_token, nkey, sig, jwt, .. } = &mut connect;
+        if self.needs_proxy_check(&connect, bus) { self.connect = connect; return self.try_next_proxy_key(bus, turn); }
+let Connect { user, pass, auth_token, nkey, sig, jwt, .. } = &mut connect;
         let [user, pass, auth_token, nkey, sig, jwt] = [user, pass, auth_token, nkey, sig, jwt].map(take);
         let credentials = Credentials { user, pass, auth_token, nkey, sig, jwt, account: String::new() };
         self.connect = connect;
@@ -84,18 +85,24 @@ impl LinkClient {
     /// Applies a result from another thread.
     pub fn apply_auth_result(&mut self, result: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         bus.sinks.delivery.resume(self.sender.id, turn);
-        if let Err(fault) = self.finish_login(result, bus, turn) {
+        let outcome = match self.phase {
+Phase::Proxy if result.is_ok() => { let connect = take(&mut self.connect); self.log_in(connect, bus, turn) }
+Phase::Proxy => self.try_next_proxy_key(bus, turn),
+_ => self.finish_login(result, bus, turn),
+};
+if let Err(fault) = outcome {
             self.fail(fault, bus, turn);
         }
     }
 
-    fn finish_login(&mut self, result: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+    pub(super) fn finish_login(&mut self, result: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
         let result = result.and_then(|identity| match identity {
             Identity::Granted(_) => Ok(identity),
             Identity::Anyone => self.bind(None, bus, turn),
             Identity::Listed(user) => self.bind(Some(user), bus, turn),
         });
-        let text = format!(
+        let result = result.and_then(|identity| self.is_proxy_accepted(bus).then_some(identity).ok_or("a trusted proxy is required".into()));
+let text = format!(
             "the login was refused: {}",
             result.as_ref().map_or_else(|denial| &*denial.why, |_| "invalid grant")
         );
@@ -146,9 +153,10 @@ impl LinkClient {
                     .is_some_and(|name| LinkClient::find_account(name, bus) == Ok(self.sender.account))
         };
         match (&self.user, self.phase) {
-            (_, Phase::Connect) => true,
+            (_, Phase::Connect | Phase::Proxy) => true,
             (_, Phase::Verdict) => self.access(before) == Some(access),
-            (None, _) if self.sender.principal.grant.is_some() => access.delegation != Delegation::None,
+            _ if !self.is_proxy_accepted(bus) => false,
+(None, _) if self.sender.principal.grant.is_some() => access.delegation != Delegation::None,
             (None, _) => !access.required(self.sender.transport) && is_in_account(None),
             (Some(had), _) => access.users().iter().any(|user| {
                 (&user.name, &user.credential, &user.permissions)

@@ -170,7 +170,7 @@ impl LinkClient {
             shares_streams: self.info.stream_node.and(bus.sinks.links.channels.node).is_some(),
             streams_group: Some(STREAMS_GROUP.to_owned()),
             loop_subject: String::new(),
-            is_trusted: true,
+            is_trusted: true, migrates_streams: false,
             is_isolated: false,
             needs_domain: false,
             takes_headers: self.info.headers,

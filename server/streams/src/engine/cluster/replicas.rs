@@ -217,8 +217,9 @@ impl Engine {
             || self.volumes.get(&id.volume).is_some_and(|own| own.is_full);
         if let Some((stream, _)) = self.streams.get_mut(&id) {
             (stream.clustered().is_backlogged, stream.clustered().lacks_room) = (is_backlogged, lacks_room);
-            stream.clustered().lacks_account =
-                stream.key.number != METADATA && turn.host.allowance(stream.account()).is_none();
+            let is_avoided = self.cluster.avoided_accounts.iter().any(|name| name == stream.account());
+stream.clustered().lacks_account =
+                stream.key.number != METADATA && (is_avoided || turn.host.allowance(stream.account()).is_none());
         }
     }
 
