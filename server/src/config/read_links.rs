@@ -62,18 +62,24 @@ impl Reader<'_> {
         if links.is_enabled && self.path("capture_directory").is_some() {
             self.fail("capture_directory", "cannot be combined with routes or leaf nodes".to_owned());
         }
-        let listed = self.sections(Section::LeafUser, |own| {
-let (user, is_proxied) = (own.leaf_user(true)?, own.is_yes("leaf_proxy_required"));
-listener.proxied_users.extend(is_proxied.then(|| user.0.name.clone()));
-Some(user)
-});
-if listener.proxy_keys.is_empty() && (listener.requires_proxy || !listener.proxied_users.is_empty()) {
-self.fail("leaf_proxy_required", "needs the public key of a trusted proxy".to_owned());
-} else if leaf.is_none() && !listener.proxy_keys.is_empty() {
-self.fail("leaf_proxy_keys", "trusted proxies are supported only for a leaf node listener".to_owned());
-}
-links.settings.leaf_listener = leaf.map(|_| listener);
-links.leaf_users = listed.into_iter().chain([self.leaf_user(false)]).flatten().collect();
+        let listed =
+            self.sections(Section::LeafUser, |own| (own.leaf_user(true), own.is_yes("leaf_proxy_required")));
+        listener.proxied_users = listed
+            .iter()
+            .filter(|own| own.1)
+            .filter_map(|own| Some(own.0.as_ref()?.0.name.clone()))
+            .collect();
+        if listener.proxy_keys.is_empty() && (listener.requires_proxy || !listener.proxied_users.is_empty()) {
+            self.fail("leaf_proxy_required", "needs the public key of a trusted proxy".to_owned());
+        } else if leaf.is_none() && !listener.proxy_keys.is_empty() {
+            self.fail(
+                "leaf_proxy_keys",
+                "trusted proxies are supported only for a leaf node listener".to_owned(),
+            );
+        }
+        links.settings.leaf_listener = leaf.map(|_| listener);
+        links.leaf_users =
+            listed.into_iter().map(|own| own.0).chain([self.leaf_user(false)]).flatten().collect();
         if links.routes.iter().chain(&links.remotes).any(|dial| dial.is_insecure) {
             links.warnings.push("TLS certificates of dialled servers are not verified".to_owned());
         }
@@ -201,10 +207,14 @@ links.leaf_users = listed.into_iter().chain([self.leaf_user(false)]).flatten().c
             );
         }
         let proxy_keys = self.list("leaf_proxy_keys");
-if proxy_keys.iter().any(|key| nkeys::KeyPair::from_public_key(key).is_err()) {
-self.fail("leaf_proxy_keys", "has an entry that is not a public nkey".to_owned());
-}
-LeafListener { proxy_keys, requires_proxy: self.is_yes("leaf_proxy_required"), proxied_users: Vec::new(), advertise: self.advertised("leaf_advertise").unwrap_or_default(),
+        if proxy_keys.iter().any(|key| nkeys::KeyPair::from_public_key(key).is_err()) {
+            self.fail("leaf_proxy_keys", "has an entry that is not a public nkey".to_owned());
+        }
+        LeafListener {
+            proxy_keys,
+            requires_proxy: self.is_yes("leaf_proxy_required"),
+            proxied_users: Vec::new(),
+            advertise: self.advertised("leaf_advertise").unwrap_or_default(),
             no_advertise: self.is_yes("leaf_no_advertise"),
             access: Access::default(),
             account: self.text("leaf_account"),
@@ -252,8 +262,9 @@ LeafListener { proxy_keys, requires_proxy: self.is_yes("leaf_proxy_required"), p
             deny_exports,
             is_isolated: self.is_yes("leaf_remote_isolate"),
             requests_isolation: self.is_yes("leaf_remote_request_isolation"),
-            migrate_nanos: (!self.text("leaf_remote_migrate_delay").is_empty()).then(|| self.duration("leaf_remote_migrate_delay")),
-reconnect_nanos: self.duration("leaf_remote_reconnect"),
+            migrate_nanos: (!self.text("leaf_remote_migrate_delay").is_empty())
+                .then(|| self.duration("leaf_remote_migrate_delay")),
+            reconnect_nanos: self.duration("leaf_remote_reconnect"),
             liveness: Liveness { handshake_nanos: dial.hello_timeout.as_nanos() as u64, ..liveness },
         };
         (!self.is_yes("leaf_remote_disabled")).then_some((remote, dial))

@@ -50,9 +50,9 @@ impl Section {
         match self {
             Section::ClusterTls => tls(&["verify", "handshakes_per_second_max"]),
             Section::LeafTls => tls(&["verify", "handshakes_per_second_max", "handshake_first"]),
-            Section::LeafUser => {
-                key.strip_prefix("leaf_").filter(|key| ["user", "password", "nkey", "account", "proxy_required"].contains(key))
-            }
+            Section::LeafUser => key
+                .strip_prefix("leaf_")
+                .filter(|key| ["user", "password", "nkey", "account", "proxy_required"].contains(key)),
             Section::LeafRemote => {
                 key.strip_prefix("leaf_remote_").or(tls(&["handshake_first"]).map(|_| key))
             }

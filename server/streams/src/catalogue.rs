@@ -113,10 +113,10 @@ impl Catalogue {
     }
 
     pub fn has_backlog(&self, account: &str, common: &Common) -> bool {
-self.lines.get(account).is_some_and(|line| line.bytes > common.settings.requests_pause_bytes())
-}
+        self.lines.get(account).is_some_and(|line| line.bytes > common.settings.requests_pause_bytes())
+    }
 
-pub fn take(&mut self, call: Call, turn: &mut Turn<'_>) {
+    pub fn take(&mut self, call: Call, turn: &mut Turn<'_>) {
         let line = self.lines.entry(call.account.clone()).or_default();
         if line.bytes > turn.requests_overflow_bytes().saturating_sub(self.bytes) {
             let error = turn.refusal(&call.account, &call.stream, TOO_MANY);

@@ -156,10 +156,10 @@ pub trait Host {
     }
 
     /// Until the call with `None`, the messages sent are republished by this stream, with this hop count.
-/// See [`crate::Streams::set_blocked`].
-fn set_republisher(&mut self, _republisher: Option<(StreamId, u8)>) {}
+    /// See [`crate::Streams::set_blocked`].
+    fn set_republisher(&mut self, _republisher: Option<(StreamId, u8)>) {}
 
-/// Somebody sends faster than it is dealt with.
+    /// Somebody sends faster than it is dealt with.
     fn slow_down(&mut self, asker: Asker, bytes: usize);
 
     /// `None`: the account may have no streams.

@@ -53,8 +53,10 @@ impl Settings {
         (self.memory_bytes_max / 16).min(128 << 20)
     }
 
-/// The part of that at which their senders are paused.
-pub(crate) fn requests_pause_bytes(&self) -> usize { self.backlog_bytes_max() / 8 }
+    /// The part of that at which their senders are paused.
+    pub(crate) fn requests_pause_bytes(&self) -> usize {
+        self.backlog_bytes_max() / 8
+    }
 }
 
 /// Of files and buffers; a simulation makes them small.

@@ -80,11 +80,15 @@ impl Turn<'_> {
     }
 
     /// Likewise, for a queue of requests.
-pub fn requests_overflow_bytes(&self) -> usize {
-if self.host.pauses_publishers() { self.overflow_bytes() } else { self.common.settings.backlog_bytes_max() }
-}
+    pub fn requests_overflow_bytes(&self) -> usize {
+        if self.host.pauses_publishers() {
+            self.overflow_bytes()
+        } else {
+            self.common.settings.backlog_bytes_max()
+        }
+    }
 
-/// Gives background work up to `steps` even if the turn has none left, so that it keeps up with the
+    /// Gives background work up to `steps` even if the turn has none left, so that it keeps up with the
     /// streams.
     pub fn background<R>(&mut self, steps: i64, work: impl FnOnce(&mut Budget) -> R) -> R {
         let granted = self.common.turn_steps.clamp(1, steps);

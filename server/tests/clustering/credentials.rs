@@ -174,12 +174,19 @@ fn a_leaf_user_can_be_bound_to_trusted_proxies() {
     let file = format!(
         "proxies {{ trusted: [{{ key: {} }}, {{ key: {} }}] }}
         leafnodes {{ {LISTEN}, compression: off, authorization {{ users: [{users}] }} }}",
-        keys[0].public_key(), keys[1].public_key());
+        keys[0].public_key(),
+        keys[1].public_key()
+    );
     both_ways(|kind, _| {
         let hub = Node::start(kind, &file)?;
         for (user, pass, proxy, is_admitted) in [
-            ("far", "p", Some(0), true), ("far", "p", Some(1), true), ("far", "wrong", Some(0), false), ("far", "p", Some(2), false),
-            ("far", "p", None, false), ("near", "p", None, true), ("near", "p", Some(2), false),
+            ("far", "p", Some(0), true),
+            ("far", "p", Some(1), true),
+            ("far", "wrong", Some(0), false),
+            ("far", "p", Some(2), false),
+            ("far", "p", None, false),
+            ("near", "p", None, true),
+            ("near", "p", Some(2), false),
         ] {
             let mut leaf = RawNats::over(std::net::TcpStream::connect(hub.leaf_address()).expect("connects"));
             let info: Value = serde_json::from_str(&leaf.read_until("\n")[5..]).expect("INFO");
@@ -198,7 +205,8 @@ fn a_leaf_user_can_be_bound_to_trusted_proxies() {
 fn deny_imports_stops_the_same_messages_as_in_nats_server() {
     both_ways(|hub, leaf| {
         let hub = Node::hub(hub, "")?;
-        let leaf = Node::start(leaf, &remote(&format!("nats://{}", hub.leaf_address()), "deny_imports: [a, s.a]"))?;
+        let leaf =
+            Node::start(leaf, &remote(&format!("nats://{}", hub.leaf_address()), "deny_imports: [a, s.a]"))?;
         for (from, to, crosses) in [(&hub, &leaf, [false, false]), (&leaf, &hub, [false, false])] {
             let mut subscriber = RawNats::connect(&to.nats, "{}");
             subscriber.say("SUB a 1\r\nSUB s.* 2\r\n");

@@ -47,8 +47,11 @@ impl Sinks {
     /// Counts a message against a stream window. Returns whether the caller must pause its publisher.
     #[inline]
     pub fn fills_window(&mut self, key: WindowKey, bytes: usize, publisher: PublisherId) -> bool {
-        if !self.mesh.can_pause(publisher) { self.mesh.windows.add_republished(key, bytes); return false; }
-let fills = self.mesh.windows.add(key, bytes, publisher.connection);
+        if !self.mesh.can_pause(publisher) {
+            self.mesh.windows.add_republished(key, bytes);
+            return false;
+        }
+        let fills = self.mesh.windows.add(key, bytes, publisher.connection);
         if fills {
             self.count_window_excess();
         }

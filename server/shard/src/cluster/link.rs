@@ -65,8 +65,8 @@ pub struct Link {
     pub loop_subject: String,
     /// The peer is a member of the cluster, or a server that this one chose to dial.
     pub is_trusted: bool,
-/// Its remote has [`super::LeafRemote::migrate_nanos`].
-pub migrates_streams: bool,
+    /// Its remote has [`super::LeafRemote::migrate_nanos`].
+    pub migrates_streams: bool,
     pub is_isolated: bool,
     /// JetStream is reached over this link only through a domain.
     pub needs_domain: bool,

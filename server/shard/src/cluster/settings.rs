@@ -163,11 +163,11 @@ pub struct LeafListener {
     /// The account if `access` requires no login. Empty selects the global account.
     pub account: String,
     pub min_version: Option<[u32; 3]>,
-/// The public nkeys of trusted proxies.
-pub proxy_keys: Vec<String>,
-/// All leaf nodes, or those of these users, must connect through such a proxy.
-pub requires_proxy: bool,
-pub proxied_users: Vec<String>,
+    /// The public nkeys of trusted proxies.
+    pub proxy_keys: Vec<String>,
+    /// All leaf nodes, or those of these users, must connect through such a proxy.
+    pub requires_proxy: bool,
+    pub proxied_users: Vec<String>,
     pub liveness: Liveness,
 }
 
@@ -191,8 +191,8 @@ pub struct LeafRemote {
     pub is_isolated: bool,
     pub requests_isolation: bool,
     pub reconnect_nanos: u64,
-/// After this long without the link, other nodes should lead the account's streams.
-pub migrate_nanos: Option<u64>,
+    /// After this long without the link, other nodes should lead the account's streams.
+    pub migrate_nanos: Option<u64>,
     pub liveness: Liveness,
 }
 
@@ -210,7 +210,8 @@ impl Default for LeafRemote {
             deny_exports: Vec::new(),
             is_isolated: false,
             requests_isolation: false,
-            reconnect_nanos: SECOND, migrate_nanos: None,
+            reconnect_nanos: SECOND,
+            migrate_nanos: None,
             liveness: Liveness::default(),
         }
     }

@@ -256,7 +256,8 @@ impl Mesh {
     /// Whether the link accepts the server's own messages to streams, beyond those that a window counts.
     pub fn has_room_for_server(&self, shard: ShardId) -> bool {
         !self.is_overfull(shard)
-            || self.links[usize::from(shard)].pending_bytes() <= self.limits.memory_bytes_max / 4 + self.windows.unconfirmed_bytes()
+            || self.links[usize::from(shard)].pending_bytes()
+                <= self.limits.memory_bytes_max / 4 + self.windows.unconfirmed_bytes()
     }
 
     /// Whether records are queued for this shard's streams.

@@ -22,20 +22,23 @@ pub enum WindowKey {
     /// Acks that ask for a confirmation, which has to wait for the stream's log.
     Acks(StreamId),
     /// Messages that streams have republished so many times.
-Republished(StreamId, u8),
-/// API calls and gets for one stream.
-Reads(StreamId),
-/// An account's API calls, which pass through shard 0.
-Calls(AccountId),
-/// All other requests to the streams of another shard.
+    Republished(StreamId, u8),
+    /// API calls and gets for one stream.
+    Reads(StreamId),
+    /// An account's API calls, which pass through shard 0.
+    Calls(AccountId),
+    /// All other requests to the streams of another shard.
     Requests(ShardId),
 }
 
 impl WindowKey {
     pub fn shard(self, shards: usize) -> ShardId {
         match self {
-            WindowKey::Messages(id) | WindowKey::Reads(id) | WindowKey::Republished(id, _) | WindowKey::Acks(id) => id.shard(shards as u16),
-WindowKey::Calls(_) => 0,
+            WindowKey::Messages(id)
+            | WindowKey::Reads(id)
+            | WindowKey::Republished(id, _)
+            | WindowKey::Acks(id) => id.shard(shards as u16),
+            WindowKey::Calls(_) => 0,
             WindowKey::Requests(shard) => shard,
         }
     }
@@ -59,11 +62,11 @@ pub struct StreamWindows {
     unprobed_bytes: usize,
     /// A paused publisher may depend on bytes that no probe follows yet.
     is_urgent: bool,
-/// The stream that sends the current message, and the message's hop count.
-pub republisher: Option<(StreamId, u8)>,
-/// The republishers that have filled a window. Their own publishers are paused in their place.
-blocked: BTreeMap<WindowKey, BTreeSet<(StreamId, u8)>>,
-has_blocked_changed: bool,
+    /// The stream that sends the current message, and the message's hop count.
+    pub republisher: Option<(StreamId, u8)>,
+    /// The republishers that have filled a window. Their own publishers are paused in their place.
+    blocked: BTreeMap<WindowKey, BTreeSet<(StreamId, u8)>>,
+    has_blocked_changed: bool,
 }
 
 impl StreamWindows {
@@ -76,41 +79,47 @@ impl StreamWindows {
     #[inline]
     pub fn add(&mut self, key: WindowKey, bytes: usize, publisher: ConnectionId) -> bool {
         self.fill(key, bytes).is_some_and(|window| window.paused.insert(publisher))
-}
+    }
 
-/// Counts a message of the server, if a stream republishes it.
-pub fn add_republished(&mut self, key: WindowKey, bytes: usize) {
-let (WindowKey::Messages(id), Some(republisher)) = (key, self.republisher) else { return };
-let key = WindowKey::Republished(id, republisher.1);
-if self.fill(key, bytes).is_some() {
-self.has_blocked_changed |= self.blocked.entry(key).or_default().insert(republisher);
-}
-}
+    /// Counts a message of the server, if a stream republishes it.
+    pub fn add_republished(&mut self, key: WindowKey, bytes: usize) {
+        let (WindowKey::Messages(id), Some(republisher)) = (key, self.republisher) else { return };
+        let key = WindowKey::Republished(id, republisher.1);
+        if self.fill(key, bytes).is_some() {
+            self.has_blocked_changed |= self.blocked.entry(key).or_default().insert(republisher);
+        }
+    }
 
-/// The blocked republishers, if they have changed since the last call.
-pub fn changed_blocked(&mut self) -> Option<impl Iterator<Item = (StreamId, u8)>> {
-std::mem::take(&mut self.has_blocked_changed).then(|| self.blocked.values().flatten().copied())
-}
+    /// The blocked republishers, if they have changed since the last call.
+    pub fn changed_blocked(&mut self) -> Option<impl Iterator<Item = (StreamId, u8)>> {
+        std::mem::take(&mut self.has_blocked_changed).then(|| self.blocked.values().flatten().copied())
+    }
 
-pub fn unconfirmed_bytes(&self) -> usize { self.bytes }
+    pub fn unconfirmed_bytes(&self) -> usize {
+        self.bytes
+    }
 
-/// Returns the window if it is full now.
-#[inline]
-fn fill(&mut self, key: WindowKey, bytes: usize) -> Option<&mut Window> {
-let (window, bytes) = (self.windows.entry(key).or_default(), bytes + MESSAGE_BYTES);
+    /// Returns the window if it is full now.
+    #[inline]
+    fn fill(&mut self, key: WindowKey, bytes: usize) -> Option<&mut Window> {
+        let (window, bytes) = (self.windows.entry(key).or_default(), bytes + MESSAGE_BYTES);
         if window.unprobed_bytes == 0 {
             self.unprobed.push(key);
         }
         (window.bytes, window.unprobed_bytes) = (window.bytes + bytes, window.unprobed_bytes + bytes);
         (self.bytes, self.unprobed_bytes) = (self.bytes + bytes, self.unprobed_bytes + bytes);
         if may_have(window.bytes, 0, self.bytes, self.bytes_max) {
-            return None; }
-self.is_urgent = true;
-Some(window)
+            return None;
+        }
+        self.is_urgent = true;
+        Some(window)
     }
 
     pub fn needs_probes(&self) -> bool {
-        self.has_blocked_changed || self.is_urgent || self.unprobed_bytes > self.bytes_max / 8 || self.unprobed.len() >= UNPROBED_MAX
+        self.has_blocked_changed
+            || self.is_urgent
+            || self.unprobed_bytes > self.bytes_max / 8
+            || self.unprobed.len() >= UNPROBED_MAX
     }
 
     /// The next probe to send, with the bytes that it confirms when it returns.
@@ -131,7 +140,7 @@ Some(window)
             return BTreeSet::new();
         }
         self.has_blocked_changed |= self.blocked.remove(&key).is_some();
-let resumed = std::mem::take(&mut window.paused);
+        let resumed = std::mem::take(&mut window.paused);
         if window.bytes == 0 {
             self.windows.remove(&key);
         }

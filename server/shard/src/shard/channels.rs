@@ -1,13 +1,13 @@
 //! Connects the streams engine to its cluster: the start, the peers, the load and the frames of channels.
 
-use crate::auth::GLOBAL_ACCOUNT;
-use crate::cluster::link::Place;
 use super::{Shard, ShardState};
+use crate::auth::GLOBAL_ACCOUNT;
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::ConnectionId;
 use crate::clients::Client;
 use crate::cluster::LinkEffect;
 use crate::cluster::coordinator::COORDINATOR;
+use crate::cluster::link::Place;
 use crate::cluster::notes::{Nodes, Note};
 use crate::event::turn::{Turn, UNBOUNDED};
 use crate::metrics::Counter;
@@ -38,28 +38,31 @@ impl ShardState {
     }
 
     /// Lets other nodes lead the streams of accounts whose hub this node cannot reach.
-pub(super) fn migrate_streams(&mut self, turn: &mut Turn<'_>) {
-let (Some(bridge), links) = (&mut self.streams, &mut self.bus.sinks.links) else { return };
-let mut delays = BTreeMap::<&str, Vec<u64>>::new();
-for remote in links.settings.leaf_remotes.iter().filter(|remote| remote.migrate_nanos.is_some()) {
-let account = if remote.account.is_empty() { GLOBAL_ACCOUNT } else { &remote.account };
-delays.entry(account).or_default().extend(remote.migrate_nanos);
-}
-turn.charge(delays.len() * links.directory.len());
-delays.retain(|&account, delays| {
-let place = links.numbers.get(account).copied().map(Place::Leaf);
-let own = links.directory.values().filter(|link| link.migrates_streams && Some(&link.place) == place.as_ref());
-own.filter(|link| link.is_up.get()).count() < delays.len()
-});
-links.cut_off.retain(|account, _| delays.contains_key(&**account));
-delays.retain(|&account, delays| {
-let since = *links.cut_off.entry(account.to_owned()).or_insert(turn.now);
-delays.iter().any(|&delay| turn.now.since(since) >= delay)
-});
-bridge.streams.avoid_leading(delays.into_keys().map(str::to_owned).collect());
-}
+    pub(super) fn migrate_streams(&mut self, turn: &mut Turn<'_>) {
+        let (Some(bridge), links) = (&mut self.streams, &mut self.bus.sinks.links) else { return };
+        let mut delays = BTreeMap::<&str, Vec<u64>>::new();
+        for remote in links.settings.leaf_remotes.iter().filter(|remote| remote.migrate_nanos.is_some()) {
+            let account = if remote.account.is_empty() { GLOBAL_ACCOUNT } else { &remote.account };
+            delays.entry(account).or_default().extend(remote.migrate_nanos);
+        }
+        turn.charge(delays.len() * links.directory.len());
+        delays.retain(|&account, delays| {
+            let place = links.numbers.get(account).copied().map(Place::Leaf);
+            let own = links
+                .directory
+                .values()
+                .filter(|link| link.migrates_streams && Some(&link.place) == place.as_ref());
+            own.filter(|link| link.is_up.get()).count() < delays.len()
+        });
+        links.cut_off.retain(|account, _| delays.contains_key(&**account));
+        delays.retain(|&account, delays| {
+            let since = *links.cut_off.entry(account.to_owned()).or_insert(turn.now);
+            delays.iter().any(|&delay| turn.now.since(since) >= delay)
+        });
+        bridge.streams.avoid_leading(delays.into_keys().map(str::to_owned).collect());
+    }
 
-pub(super) fn set_load(&mut self, cpu_percent: u8, memory_bytes: u64, queued_bytes: u64) {
+    pub(super) fn set_load(&mut self, cpu_percent: u8, memory_bytes: u64, queued_bytes: u64) {
         let limit = (self.bus.limits().memory_bytes_max * self.bus.limits().shards) as u64;
         let memory_percent = (100 * memory_bytes / limit).min(100) as u8;
         if let Some(bridge) = &mut self.streams {

@@ -284,7 +284,8 @@ impl ShardState {
             self.bus.sinks.expire_offers(turn);
             self.coordinate(turn, Coordinator::tick);
             self.dial_channels(turn);
-            self.continue_start(turn); self.migrate_streams(turn);
+            self.continue_start(turn);
+            self.migrate_streams(turn);
             if self.drain.awaits_hand_over {
                 self.hand_over_and_finish(turn);
             }

@@ -275,8 +275,8 @@ impl ShardState {
 
     fn close_everyone_if_quiet(&mut self, turn: &mut Turn<'_>) {
         // The last answers of other shards' streams come before their fences, but are queued once more.
-let has_answers = self.streams.as_ref().is_some_and(|bridge| bridge.has_input(&self.bus));
-let quiet = self.drain.is_fenced() && self.bus.fan_outs.is_empty() && !has_answers;
+        let has_answers = self.streams.as_ref().is_some_and(|bridge| bridge.has_input(&self.bus));
+        let quiet = self.drain.is_fenced() && self.bus.fan_outs.is_empty() && !has_answers;
         if !self.bus.draining || self.drain.closing || !quiet {
             return;
         }

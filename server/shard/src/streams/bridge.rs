@@ -271,7 +271,9 @@ impl Dispatcher<'_, '_> {
             *unfinished = left.map(|more| (batch, done + more));
         }
         self.host.bus.mesh_room(own, self.host.turn);
-if let Some(blocked) = self.host.bus.sinks.mesh.windows.changed_blocked() { self.streams.set_blocked(blocked); }
+        if let Some(blocked) = self.host.bus.sinks.mesh.windows.changed_blocked() {
+            self.streams.set_blocked(blocked);
+        }
         self.call(|streams, host, clock| streams.work(steps, host, clock));
         self.host.release_probes(self.streams);
     }

@@ -468,9 +468,11 @@ impl Host for ShardHost<'_, '_> {
         true
     }
 
-    fn set_republisher(&mut self, republisher: Option<(StreamId, u8)>) { self.bus.sinks.mesh.windows.republisher = republisher; }
+    fn set_republisher(&mut self, republisher: Option<(StreamId, u8)>) {
+        self.bus.sinks.mesh.windows.republisher = republisher;
+    }
 
-fn slow_down(&mut self, asker: Asker, bytes: usize) {
+    fn slow_down(&mut self, asker: Asker, bytes: usize) {
         if asker.slot != ADMINISTRATOR.slot {
             self.turn.charge(1);
             self.bus.sinks.delivery.throttle(publisher_of(asker), bytes, self.turn);

@@ -55,7 +55,7 @@ const LEAF_USER: &Options = &[
     ("pass password", "leaf_password", Form::Text),
     ("nkey", "leaf_nkey", Form::Text),
     ("account", "leaf_account", Form::Text),
-("proxy_required", "leaf_proxy_required", Form::Switch),
+    ("proxy_required", "leaf_proxy_required", Form::Switch),
 ];
 /// Options of the `leafnodes` block that each remote inherits.
 const ALL_REMOTES: &Options = &[
@@ -202,31 +202,36 @@ fn route_permissions(entry: &Entry, context: &mut Context<'_>) {
 
 /// `proxies { trusted: [{ key: KEY }] }`
 pub(super) fn trusted_proxies(section: &Entry, context: &mut Context<'_>) {
-if asks_for_nothing(section) || context.is_let_be(&section.key) { return; }
-let mut keys = Vec::new();
-for list in context.block(&section.node) {
-let (Value::List(nodes), true) = (&list.node.value, list.key.eq_ignore_ascii_case("trusted")) else {
-return context.refuse(&section.node, "takes trusted: [{ key: … }]");
-};
-for node in nodes { for entry in context.block(node) {
-match entry.key.to_ascii_lowercase().as_str() {
-"key" | "public_key" => keys.extend(context.text(&entry.node)),
-_ => context.unknown(entry),
-} } }
-}
-set_list("leaf_proxy_keys", &keys, section, context);
+    if asks_for_nothing(section) || context.is_let_be(&section.key) {
+        return;
+    }
+    let mut keys = Vec::new();
+    for list in context.block(&section.node) {
+        let (Value::List(nodes), true) = (&list.node.value, list.key.eq_ignore_ascii_case("trusted")) else {
+            return context.refuse(&section.node, "takes trusted: [{ key: … }]");
+        };
+        for node in nodes {
+            for entry in context.block(node) {
+                match entry.key.to_ascii_lowercase().as_str() {
+                    "key" | "public_key" => keys.extend(context.text(&entry.node)),
+                    _ => context.unknown(entry),
+                }
+            }
+        }
+    }
+    set_list("leaf_proxy_keys", &keys, section, context);
 }
 
 /// A switch, or `{ leader_migrate_delay: TIME }`.
 fn migrate(entry: &Entry, context: &mut Context<'_>) {
-const KEY: &str = "leaf_remote_migrate_delay";
-let entries = match &entry.node.value {
-Value::Block(entries) => &entries[..],
-_ if context.flag(&entry.node) => &[],
-_ => return,
-};
-context.set(KEY, "1ms".to_owned(), entry);
-entries.iter().for_each(|entry| option(&[("leader_migrate_delay", KEY, Form::Time)], entry, context));
+    const KEY: &str = "leaf_remote_migrate_delay";
+    let entries = match &entry.node.value {
+        Value::Block(entries) => &entries[..],
+        _ if context.flag(&entry.node) => &[],
+        _ => return,
+    };
+    context.set(KEY, "1ms".to_owned(), entry);
+    entries.iter().for_each(|entry| option(&[("leader_migrate_delay", KEY, Form::Time)], entry, context));
 }
 
 fn remote(entry: &Entry, surroundings: &dyn Surroundings, context: &mut Context<'_>) {

@@ -137,7 +137,7 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
                             context.unknown(entry);
                         }
                         "cluster" => links::cluster(entry, &mut context),
-"proxies" => links::trusted_proxies(entry, &mut context),
+                        "proxies" => links::trusted_proxies(entry, &mut context),
                         "leaf" | "leafnodes" => links::leaf_nodes(entry, surroundings, &mut context),
                         _ => context.entry(entry, &mut listening, &mut access),
                     }

@@ -59,11 +59,13 @@ impl Engine {
     /// See [`crate::Streams::is_backlogged`].
     pub fn is_backlogged(&self, id: StreamId, common: &Common) -> bool {
         self.is_backlogged_after(id, 0, common)
-}
+    }
 
-pub fn is_backlogged_after(&self, id: StreamId, hops: u8, common: &Common) -> bool {
-if self.blocked.get(&id).is_some_and(|&own| own > hops) { return true; }
-let throttles = || {
+    pub fn is_backlogged_after(&self, id: StreamId, hops: u8, common: &Common) -> bool {
+        if self.blocked.get(&id).is_some_and(|&own| own > hops) {
+            return true;
+        }
+        let throttles = || {
             self.streams
                 .get(&id)
                 .and_then(|(stream, _)| stream.group())
@@ -77,14 +79,15 @@ let throttles = || {
     }
 
     pub fn has_request_backlog(&self, id: StreamId, common: &Common) -> bool {
-let queued = self.streams.get(&id).map_or(0, |(stream, _)| {
-let unconfirmed = stream.cluster.as_ref().map_or(0, |cluster| cluster.reads_bytes);
-stream.calls_bytes + stream.reads.active_bytes() + unconfirmed
-});
-queued > common.settings.requests_pause_bytes() || common.network.is_enabled && self.route_is_backlogged(id)
-}
+        let queued = self.streams.get(&id).map_or(0, |(stream, _)| {
+            let unconfirmed = stream.cluster.as_ref().map_or(0, |cluster| cluster.reads_bytes);
+            stream.calls_bytes + stream.reads.active_bytes() + unconfirmed
+        });
+        queued > common.settings.requests_pause_bytes()
+            || common.network.is_enabled && self.route_is_backlogged(id)
+    }
 
-pub fn is_behind_disk(&self, id: StreamId, common: &Common) -> bool {
+    pub fn is_behind_disk(&self, id: StreamId, common: &Common) -> bool {
         let Some((stream, weight)) = self.streams.get(&id) else { return false };
         let most = self.pending_bytes_max(common);
         // A stream waits only for its own data, because that of a failed volume is never written.

@@ -72,15 +72,15 @@ impl Streams {
     }
 
     /// Names the accounts whose streams this node leads only if no other replica is fit to.
-pub fn avoid_leading(&mut self, accounts: Vec<String>) {
-let Engine { cluster, streams, agenda, .. } = &mut self.engine;
-if cluster.avoided_accounts != accounts {
-(cluster.avoided_accounts, self.due) = (accounts, Some(0));
-streams.keys().for_each(|&id| agenda.wake(id));
-}
-}
+    pub fn avoid_leading(&mut self, accounts: Vec<String>) {
+        let Engine { cluster, streams, agenda, .. } = &mut self.engine;
+        if cluster.avoided_accounts != accounts {
+            (cluster.avoided_accounts, self.due) = (accounts, Some(0));
+            streams.keys().for_each(|&id| agenda.wake(id));
+        }
+    }
 
-/// Takes a frame that another node gave to [`Host::send_to_node`]. Any shard can take any frame.
+    /// Takes a frame that another node gave to [`Host::send_to_node`]. Any shard can take any frame.
     pub fn receive(&mut self, from: NodeId, frame: &[u8], host: &mut dyn Host, clock: Clock) -> usize {
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| match open_frame(frame) {
             Some((cluster, items)) if turn.common.network.is_enabled => {

@@ -99,9 +99,9 @@ pub struct ClusterState {
     pub busy_routes: Agenda<GroupId>,
     /// Probes that wait for a backlogged stream: the tenure and the bytes.
     pub probes: BTreeMap<(GroupId, NodeId), (u64, usize)>,
-pub probed_second: u64,
-/// See [`crate::Streams::avoid_leading`].
-pub avoided_accounts: Vec<String>,
+    pub probed_second: u64,
+    /// See [`crate::Streams::avoid_leading`].
+    pub avoided_accounts: Vec<String>,
     /// First steps of catch-ups that have overtaken their records.
     pub early_catch_ups: BTreeMap<GroupId, (NodeId, Vec<u8>)>,
     pub replicas_created: u64,

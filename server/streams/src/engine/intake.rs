@@ -57,11 +57,13 @@ impl Engine {
     }
 
     /// Reports a client to a host that does not pause clients by itself.
-pub fn throttle_requester(&self, id: StreamId, asker: Asker, bytes: usize, turn: &mut Turn<'_>) {
-if !turn.host.pauses_publishers() && self.has_request_backlog(id, turn.common) { turn.slow_down(asker, bytes); }
-}
+    pub fn throttle_requester(&self, id: StreamId, asker: Asker, bytes: usize, turn: &mut Turn<'_>) {
+        if !turn.host.pauses_publishers() && self.has_request_backlog(id, turn.common) {
+            turn.slow_down(asker, bytes);
+        }
+    }
 
-pub fn take_request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
+    pub fn take_request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
         let is_clustered = turn.common.network.is_enabled;
         if let Asks::Call(verb, kind) = target.asks {
             let [account, kind, stream, rest] =
@@ -75,8 +77,10 @@ pub fn take_request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn:
                 rest,
                 payload: incoming.payload.to_vec(),
             };
-            if !turn.host.pauses_publishers() && self.catalogue.has_backlog(incoming.account, turn.common) { turn.slow_down(incoming.asker, call.bytes()); }
-let is_enabled = verb == Verb::Operate || turn.host.allowance(incoming.account).is_some();
+            if !turn.host.pauses_publishers() && self.catalogue.has_backlog(incoming.account, turn.common) {
+                turn.slow_down(incoming.asker, call.bytes());
+            }
+            let is_enabled = verb == Verb::Operate || turn.host.allowance(incoming.account).is_some();
             return match Error::new(10185, "JetStream minimum api level required")
                 .when(is_too_new(incoming))
                 .and(NOT_ENABLED.when(!is_enabled))
@@ -107,8 +111,10 @@ let is_enabled = verb == Verb::Operate || turn.host.allowance(incoming.account).
         if matches!(target.asks, Asks::Backup) {
             return self.backup_request(target.stream, incoming, turn);
         }
-        if matches!(target.asks, Asks::Direct) { self.throttle_requester(id, incoming.asker, incoming.bytes(), turn); }
-let is_open = turn.host.allowance(incoming.account).is_some() && self.is_there(id);
+        if matches!(target.asks, Asks::Direct) {
+            self.throttle_requester(id, incoming.asker, incoming.bytes(), turn);
+        }
+        let is_open = turn.host.allowance(incoming.account).is_some() && self.is_there(id);
         if is_open && is_too_new(incoming) {
             turn.status(incoming.reply().within(incoming.account), &Status::new(412, "Required Api Level"));
         } else if !is_open || self.rouse(id, |stream| stream.request(target, incoming, turn)) != Some(true) {

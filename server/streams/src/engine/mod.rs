@@ -18,6 +18,6 @@ mod replication;
 mod state;
 mod usage;
 
-pub use cluster_state::METADATA_ID;
 pub use backpressure::RequestQueue;
+pub use cluster_state::METADATA_ID;
 pub use entry_points::Streams;

@@ -98,13 +98,13 @@ impl Engine {
 
     pub fn call(&mut self, id: StreamId, call: Call, is_new: bool, turn: &mut Turn<'_>) {
         self.throttle_requester(id, call.reply.asker, call.bytes(), turn);
-if is_new && let Err(error) = self.make(id, &call, turn) {
+        if is_new && let Err(error) = self.make(id, &call, turn) {
             let error = turn.refusal(&call.account, &call.stream, error);
             return Note::Settled(call, None, Err(error)).send_round(turn);
         }
         let (stream, _) = self.streams.get(&id).expect("nothing is passed on behind a deletion");
         let most = if turn.common.is_tight { 64 << 10 } else { turn.requests_overflow_bytes() };
-if stream.calls_bytes > most && !call.verb.is_change() {
+        if stream.calls_bytes > most && !call.verb.is_change() {
             let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
             return turn.answer(call.address(), &call.kind, Err(error));
         }

@@ -30,8 +30,8 @@ pub struct Engine {
     /// Push consumers by account and deliver subject.
     pub bindings: BTreeSet<(String, String, StreamId, usize)>,
     /// See [`crate::Streams::set_blocked`].
-pub blocked: BTreeMap<StreamId, u8>,
-pub reads: ReadQueue,
+    pub blocked: BTreeMap<StreamId, u8>,
+    pub reads: ReadQueue,
     pub cache: Cache,
     pub cluster: ClusterState,
     /// The stream that was last published to, and bytes that it may take before it is counted again.

@@ -55,8 +55,8 @@ pub struct Read {
     /// The stream's end when a search for the latest messages began, and whether one was replaced since.
     searched_end: Option<u64>,
     is_stale: bool,
-/// It has waited for its receiver.
-has_rested: bool,
+    /// It has waited for its receiver.
+    has_rested: bool,
     /// Of a batch: messages and bytes that may still be sent.
     batch: Option<(i64, i64)>,
     /// What matches and was not sent, the last that was, and when.
@@ -73,43 +73,45 @@ pub struct Reads {
     resting: Vec<Read>,
     rested: Option<u64>,
     /// The bytes of the reads that have waited for their receivers, by client and in total.
-by_client: BTreeMap<(u16, u32), usize>,
-rested_bytes: usize,
+    by_client: BTreeMap<(u16, u32), usize>,
+    rested_bytes: usize,
     pub bytes: usize,
 }
 
 impl Reads {
     /// A client that does not read its answers may have as much waiting as it leaves to others.
-pub fn push(&mut self, read: Read, turn: &mut Turn<'_>) -> Result<(), Error> {
-let most = if turn.common.is_tight { 0 } else { turn.common.settings.backlog_bytes_max() / 2 };
-if let Some(&own) = self.by_client.get(&read.client()) {
-turn.slow_down(read.reply.asker, read.bytes());
-TOO_MANY.when(own > most.saturating_sub(self.rested_bytes))?;
-}
-TOO_MANY.when(self.bytes > turn.requests_overflow_bytes())?;
-self.bytes += read.bytes();
-self.ready.push_back(read);
-Ok(())
-}
+    pub fn push(&mut self, read: Read, turn: &mut Turn<'_>) -> Result<(), Error> {
+        let most = if turn.common.is_tight { 0 } else { turn.common.settings.backlog_bytes_max() / 2 };
+        if let Some(&own) = self.by_client.get(&read.client()) {
+            turn.slow_down(read.reply.asker, read.bytes());
+            TOO_MANY.when(own > most.saturating_sub(self.rested_bytes))?;
+        }
+        TOO_MANY.when(self.bytes > turn.requests_overflow_bytes())?;
+        self.bytes += read.bytes();
+        self.ready.push_back(read);
+        Ok(())
+    }
 
-/// The reads that wait for the server, and not for a client.
-pub fn active_bytes(&self) -> usize { self.bytes - self.rested_bytes }
+    /// The reads that wait for the server, and not for a client.
+    pub fn active_bytes(&self) -> usize {
+        self.bytes - self.rested_bytes
+    }
 
-fn rest(&mut self, mut read: Read, due: u64) {
-if !std::mem::replace(&mut read.has_rested, true) {
-*self.by_client.entry(read.client()).or_default() += read.bytes();
-self.rested_bytes += read.bytes();
-}
-self.rested = earliest([self.rested, Some(due)]);
-self.resting.push(read);
-}
+    fn rest(&mut self, mut read: Read, due: u64) {
+        if !std::mem::replace(&mut read.has_rested, true) {
+            *self.by_client.entry(read.client()).or_default() += read.bytes();
+            self.rested_bytes += read.bytes();
+        }
+        self.rested = earliest([self.rested, Some(due)]);
+        self.resting.push(read);
+    }
 
-fn forget(&mut self, read: &Read) {
-let bytes = read.bytes();
-self.bytes -= bytes;
-let Some(own) = self.by_client.get_mut(&read.client()).filter(|_| read.has_rested) else { return };
-(*own, self.rested_bytes) = (*own - bytes, self.rested_bytes - bytes);
-if *own == 0 {
+    fn forget(&mut self, read: &Read) {
+        let bytes = read.bytes();
+        self.bytes -= bytes;
+        let Some(own) = self.by_client.get_mut(&read.client()).filter(|_| read.has_rested) else { return };
+        (*own, self.rested_bytes) = (*own - bytes, self.rested_bytes - bytes);
+        if *own == 0 {
             self.by_client.remove(&read.client());
         }
     }
@@ -144,7 +146,7 @@ if *own == 0 {
                 Poll::Pending => self.ready.push_back(read),
                 Poll::Ready(Halt::Cold) => self.cold.push(read),
                 Poll::Ready(Halt::Until(due)) => self.rest(read, due),
-Poll::Ready(Halt::Dry | Halt::Blocked) => self.forget(&read),
+                Poll::Ready(Halt::Dry | Halt::Blocked) => self.forget(&read),
             }
         }
         if self.bytes == 0 && self.ready.capacity() > 1024 {
@@ -188,7 +190,8 @@ impl Read {
             times,
             searched_end: (get.multi_last.is_empty() || get.up_to_seq == 0 && times[1].is_none())
                 .then(|| machine.end()),
-            is_stale: false, has_rested: false,
+            is_stale: false,
+            has_rested: false,
             search,
             batch,
             pending: 0,

@@ -165,7 +165,7 @@ impl Stream {
         let hops =
             message.headers.split(|&byte| byte == b'\n').filter(|line| line.starts_with(b"Nats-Stream:"));
         let hops = hops.count();
-if hops >= REPUBLISHED_MAX || is_request(subject.as_bytes()) {
+        if hops >= REPUBLISHED_MAX || is_request(subject.as_bytes()) {
             return;
         }
         let config = &self.machine.config;
@@ -174,7 +174,7 @@ if hops >= REPUBLISHED_MAX || is_request(subject.as_bytes()) {
         let stored =
             Stored { sequence, time, subject: message.subject, header_bytes: headers.len(), whole: headers };
         turn.host.set_republisher(Some((self.id, hops as u8 + 1)));
-turn.compose(
+        turn.compose(
             Address::new(self.account(), &subject),
             b"",
             Content::stored(stored, &config.name),
@@ -190,7 +190,7 @@ turn.compose(
                 out.len() - payload.len()
             },
         );
-turn.host.set_republisher(None);
+        turn.host.set_republisher(None);
     }
 
     /// Refuses what has not reached the disk: messages, or everything. What may have reached it is not

@@ -18,8 +18,8 @@ pub struct Links {
     pub settings: Rc<LinkSettings>,
     pub server_name: String,
     pub view: View,
-/// Since when an account lacks a leaf link on which the leadership of its streams depends.
-pub cut_off: BTreeMap<String, crate::base::ids::Nanos>,
+    /// Since when an account lacks a leaf link on which the leadership of its streams depends.
+    pub cut_off: BTreeMap<String, crate::base::ids::Nanos>,
     /// The links of all shards.
     pub directory: BTreeMap<LinkId, Rc<Link>>,
     /// This shard's connections to servers in any state, and those that were established.

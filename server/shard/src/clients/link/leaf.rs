@@ -133,7 +133,9 @@ impl LinkClient {
             Phase::Confirmation if info.connect_info => {
                 self.sender.account = LinkClient::find_account(&remote.account, bus)?;
                 // nats-server applies `deny_imports` in both directions.
-let outgoing = Filter::from_wire(&info.export).denying(&remote.deny_exports).denying(&remote.deny_imports);
+                let outgoing = Filter::from_wire(&info.export)
+                    .denying(&remote.deny_exports)
+                    .denying(&remote.deny_imports);
                 let incoming = Filter::from_wire(&info.import).denying(&remote.deny_imports);
                 self.info = Info { cluster: std::mem::take(&mut self.info.cluster), ..info };
                 self.establish_leaf((remote.is_hub, remote.is_isolated), (outgoing, incoming), bus, turn);
@@ -205,7 +207,8 @@ let outgoing = Filter::from_wire(&info.export).denying(&remote.deny_exports).den
             streams_group: is_one_of_many
                 .then(|| format!("{STREAMS_GROUP}.{}", bus.sinks.links.view.name.text)),
             loop_subject,
-            is_trusted: self.attempt.is_some(), migrates_streams: self.remote().is_some_and(|remote| remote.migrate_nanos.is_some()),
+            is_trusted: self.attempt.is_some(),
+            migrates_streams: self.remote().is_some_and(|remote| remote.migrate_nanos.is_some()),
             is_isolated: is_isolated || bus.sinks.links.settings.isolates_leaves,
             takes_headers: info.headers,
             takes_origins: false,

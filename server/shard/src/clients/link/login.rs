@@ -30,8 +30,11 @@ impl LinkClient {
         if !connect.lang.is_empty() || !connect.gateway.is_empty() {
             return Err(format!("attempted to connect to {port} port").into());
         }
-        if self.needs_proxy_check(&connect, bus) { self.connect = connect; return self.try_next_proxy_key(bus, turn); }
-let Connect { user, pass, auth_token, nkey, sig, jwt, .. } = &mut connect;
+        if self.needs_proxy_check(&connect, bus) {
+            self.connect = connect;
+            return self.try_next_proxy_key(bus, turn);
+        }
+        let Connect { user, pass, auth_token, nkey, sig, jwt, .. } = &mut connect;
         let [user, pass, auth_token, nkey, sig, jwt] = [user, pass, auth_token, nkey, sig, jwt].map(take);
         let credentials = Credentials { user, pass, auth_token, nkey, sig, jwt, account: String::new() };
         self.connect = connect;
@@ -86,23 +89,33 @@ let Connect { user, pass, auth_token, nkey, sig, jwt, .. } = &mut connect;
     pub fn apply_auth_result(&mut self, result: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         bus.sinks.delivery.resume(self.sender.id, turn);
         let outcome = match self.phase {
-Phase::Proxy if result.is_ok() => { let connect = take(&mut self.connect); self.log_in(connect, bus, turn) }
-Phase::Proxy => self.try_next_proxy_key(bus, turn),
-_ => self.finish_login(result, bus, turn),
-};
-if let Err(fault) = outcome {
+            Phase::Proxy if result.is_ok() => {
+                let connect = take(&mut self.connect);
+                self.log_in(connect, bus, turn)
+            }
+            Phase::Proxy => self.try_next_proxy_key(bus, turn),
+            _ => self.finish_login(result, bus, turn),
+        };
+        if let Err(fault) = outcome {
             self.fail(fault, bus, turn);
         }
     }
 
-    pub(super) fn finish_login(&mut self, result: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+    pub(super) fn finish_login(
+        &mut self,
+        result: AuthResult<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Outcome {
         let result = result.and_then(|identity| match identity {
             Identity::Granted(_) => Ok(identity),
             Identity::Anyone => self.bind(None, bus, turn),
             Identity::Listed(user) => self.bind(Some(user), bus, turn),
         });
-        let result = result.and_then(|identity| self.is_proxy_accepted(bus).then_some(identity).ok_or("a trusted proxy is required".into()));
-let text = format!(
+        let result = result.and_then(|identity| {
+            self.is_proxy_accepted(bus).then_some(identity).ok_or("a trusted proxy is required".into())
+        });
+        let text = format!(
             "the login was refused: {}",
             result.as_ref().map_or_else(|denial| &*denial.why, |_| "invalid grant")
         );
@@ -156,7 +169,7 @@ let text = format!(
             (_, Phase::Connect | Phase::Proxy) => true,
             (_, Phase::Verdict) => self.access(before) == Some(access),
             _ if !self.is_proxy_accepted(bus) => false,
-(None, _) if self.sender.principal.grant.is_some() => access.delegation != Delegation::None,
+            (None, _) if self.sender.principal.grant.is_some() => access.delegation != Delegation::None,
             (None, _) => !access.required(self.sender.transport) && is_in_account(None),
             (Some(had), _) => access.users().iter().any(|user| {
                 (&user.name, &user.credential, &user.permissions)

@@ -43,8 +43,9 @@ const ADDED_HEADER_BYTES: usize = 4 << 10;
 enum Phase {
     Tls,
     Connect,
-/// The check of a proxy's signature.
-Proxy, Verdict,
+    /// The check of a proxy's signature.
+    Proxy,
+    Verdict,
     Info,
     Signature,
     /// The proof that the peer accepted the login: `PONG` on a route, and a second `INFO` from a hub.
@@ -87,8 +88,8 @@ pub struct LinkClient {
     /// The configured user that the peer logged in as.
     pub user: Option<User>,
     pub round_trip_nanos: u64,
-/// The key of the proxy that signed the login. In [`Phase::Proxy`], it is the one being tried.
-proxy_key: Option<String>,
+    /// The key of the proxy that signed the login. In [`Phase::Proxy`], it is the one being tried.
+    proxy_key: Option<String>,
     phase: Phase,
     framing: Framing,
     limits: Limits,
@@ -115,7 +116,8 @@ impl LinkClient {
             info: Info::default(),
             connect: Connect::default(),
             user: None,
-            round_trip_nanos: 0, proxy_key: None,
+            round_trip_nanos: 0,
+            proxy_key: None,
             limits: Limits { line_bytes_max: LINE_BYTES_MAX, payload_bytes_max: 0 },
             nonce,
             frame_reader: FrameReader::default(),
@@ -289,7 +291,8 @@ impl LinkClient {
             self.tick_channel(bus, turn);
         } else if self.phase != Phase::Established {
             // The I/O layer enforces the timeout of TLS.
-            let is_timed = !self.sender.awaits_tls() && (is_read || matches!(self.phase, Phase::Proxy | Phase::Verdict));
+            let is_timed =
+                !self.sender.awaits_tls() && (is_read || matches!(self.phase, Phase::Proxy | Phase::Verdict));
             if is_timed && turn.now.since(self.sender.admitting_since) > liveness.handshake_nanos {
                 let text = format!("the handshake timed out waiting for {}", self.awaited());
                 self.fail(Fault { reason: CloseReason::AdmissionTimeout, text }, bus, turn);
@@ -310,7 +313,9 @@ impl LinkClient {
             Phase::Connect => "CONNECT",
             Phase::Info => "INFO (does only one side use TLS?)",
             Phase::Confirmation => "the answer to CONNECT",
-            Phase::Proxy | Phase::Verdict | Phase::Signature | Phase::Place | Phase::Established => "this server",
+            Phase::Proxy | Phase::Verdict | Phase::Signature | Phase::Place | Phase::Established => {
+                "this server"
+            }
         }
     }
 

@@ -14,7 +14,8 @@ impl LinkClient {
     }
 
     pub(super) fn needs_proxy_check(&self, connect: &Connect, bus: &Bus) -> bool {
-        self.phase != Phase::Proxy && !connect.proxy_sig.is_empty()
+        self.phase != Phase::Proxy
+            && !connect.proxy_sig.is_empty()
             && self.leaf_listener(bus).is_some_and(|listener| !listener.proxy_keys.is_empty())
     }
 
@@ -26,8 +27,11 @@ impl LinkClient {
             return self.finish_login(Err("the proxy is not trusted".into()), bus, turn);
         };
         let (message, signature) = (self.nonce().into_bytes(), self.connect.proxy_sig.clone());
-        turn.effects.verify.push((self.sender.id, Verification::Signature { public_key, message, signature }));
-        self.sender.principal.pending_auth = Some(Box::new(PendingAuth { user: Some(NO_USER), ..PendingAuth::default() }));
+        turn.effects
+            .verify
+            .push((self.sender.id, Verification::Signature { public_key, message, signature }));
+        self.sender.principal.pending_auth =
+            Some(Box::new(PendingAuth { user: Some(NO_USER), ..PendingAuth::default() }));
         self.enter(Phase::Proxy, turn.now);
         bus.sinks.delivery.pause_and_yield(self.sender.id, turn);
         Ok(())
@@ -37,7 +41,10 @@ impl LinkClient {
     pub(super) fn is_proxy_accepted(&self, bus: &Bus) -> bool {
         self.leaf_listener(bus).is_none_or(|listener| match &self.proxy_key {
             Some(key) => listener.proxy_keys.contains(key),
-            None => !listener.requires_proxy && self.user.as_ref().is_none_or(|user| !listener.proxied_users.contains(&user.name)),
+            None => {
+                !listener.requires_proxy
+                    && self.user.as_ref().is_none_or(|user| !listener.proxied_users.contains(&user.name))
+            }
         })
     }
 }

@@ -184,7 +184,9 @@ impl LinkClient {
                     text: format!("the peer reports: {text}"),
                 });
             }
-            (_, Phase::Connect | Phase::Tls | Phase::Proxy | Phase::Verdict | Phase::Place) => return Err(self.unexpected()),
+            (_, Phase::Connect | Phase::Tls | Phase::Proxy | Phase::Verdict | Phase::Place) => {
+                return Err(self.unexpected());
+            }
             (Op::Info(json), _) => {
                 turn.charge(CONNECT_STEPS);
                 let info: Info = serde_json::from_slice(json).map_err(|_| "INFO is not valid JSON")?;

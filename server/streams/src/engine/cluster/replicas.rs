@@ -218,8 +218,8 @@ impl Engine {
         if let Some((stream, _)) = self.streams.get_mut(&id) {
             (stream.clustered().is_backlogged, stream.clustered().lacks_room) = (is_backlogged, lacks_room);
             let is_avoided = self.cluster.avoided_accounts.iter().any(|name| name == stream.account());
-stream.clustered().lacks_account =
-                stream.key.number != METADATA && (is_avoided || turn.host.allowance(stream.account()).is_none());
+            stream.clustered().lacks_account = stream.key.number != METADATA
+                && (is_avoided || turn.host.allowance(stream.account()).is_none());
         }
     }
 

@@ -67,9 +67,13 @@ impl Engine {
             self.cluster.busy_routes.wake(group);
         }
         let bytes = route.waiting_bytes + route.unconfirmed();
-        if bytes > WINDOW_BYTES && route.has_timed_out { return self.refuse(group, request, NO_LEADER, turn); }
-if bytes > turn.overflow_bytes().max(2 * WINDOW_BYTES) { return self.refuse(group, request, TOO_MANY, turn); }
-if let Some(leader) = leader {
+        if bytes > WINDOW_BYTES && route.has_timed_out {
+            return self.refuse(group, request, NO_LEADER, turn);
+        }
+        if bytes > turn.overflow_bytes().max(2 * WINDOW_BYTES) {
+            return self.refuse(group, request, TOO_MANY, turn);
+        }
+        if let Some(leader) = leader {
             return route.forward(leader, group, request, turn);
         }
         let bytes = frame::encode(&request);
@@ -285,15 +289,18 @@ if let Some(leader) = leader {
     pub(super) fn answer_probes(&mut self, turn: &mut Turn<'_>) {
         let mut probes = std::mem::take(&mut self.cluster.probes);
         // A node's window mixes all hop counts, so streams that republish to each other across nodes could
-// wait for each other. Once a second, only a stream's own backlog counts.
-let second = turn.clock.now / SECOND;
-let is_blocked = |key: &(GroupId, NodeId)| self.blocked.contains_key(&self.cluster.home(key.0));
-let is_new = probes.keys().any(is_blocked) && std::mem::replace(&mut self.cluster.probed_second, second) != second;
-let hops = if is_new { u8::MAX } else { 0 };
-probes.retain(|&(group, node), &mut (tenure, bytes)| {
+        // wait for each other. Once a second, only a stream's own backlog counts.
+        let second = turn.clock.now / SECOND;
+        let is_blocked = |key: &(GroupId, NodeId)| self.blocked.contains_key(&self.cluster.home(key.0));
+        let is_new = probes.keys().any(is_blocked)
+            && std::mem::replace(&mut self.cluster.probed_second, second) != second;
+        let hops = if is_new { u8::MAX } else { 0 };
+        probes.retain(|&(group, node), &mut (tenure, bytes)| {
             let has_ended = self.tenure(group) != Some(tenure);
             let id = self.cluster.home(group);
-let waits = !has_ended && (self.is_backlogged_after(id, hops, turn.common) || self.has_request_backlog(id, turn.common));
+            let waits = !has_ended
+                && (self.is_backlogged_after(id, hops, turn.common)
+                    || self.has_request_backlog(id, turn.common));
             if !waits {
                 Message::Credit { tenure, bytes, has_ended }.send(node, group, turn);
             }

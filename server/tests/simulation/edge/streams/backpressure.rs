@@ -156,7 +156,9 @@ fn streams_that_republish_to_each_other_do_not_deadlock() {
     for (shard, name) in [(0, "A"), (1, "B")] {
         connect(&mut fixture.server, shard, &publish(name, "", &"x".repeat(4000)).repeat(200));
     }
-    fixture.run_until("all hops", |fixture| fixture.request("$JS.API.STREAM.INFO.A", "").contains(r#""last_seq":1000,"#));
+    fixture.run_until("all hops", |fixture| {
+        fixture.request("$JS.API.STREAM.INFO.A", "").contains(r#""last_seq":1000,"#)
+    });
 }
 
 #[test]
@@ -168,5 +170,7 @@ fn api_calls_wait_for_a_stalled_disk() {
         connect(&mut fixture.server, shard, &format!("SUB got.{shard} 1\r\n{}{calls}", publish("F", "", "")))
     });
     fixture.stall(2);
-    fixture.run_until("all answers", |fixture| wires.iter().all(|&wire| fixture.received[wire].matches(r#""seq":1"#).count() == EACH));
+    fixture.run_until("all answers", |fixture| {
+        wires.iter().all(|&wire| fixture.received[wire].matches(r#""seq":1"#).count() == EACH)
+    });
 }
