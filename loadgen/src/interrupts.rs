@@ -35,6 +35,11 @@ pub fn catch() -> Result<(), String> {
     Ok(())
 }
 
+/// Acts like a first signal.
+pub(crate) fn raise() {
+    CAUGHT.store(true, Ordering::Relaxed);
+}
+
 pub fn caught() -> bool {
     CAUGHT.load(Ordering::Relaxed)
 }

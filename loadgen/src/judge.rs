@@ -65,18 +65,22 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets:
         usage: usage(outcome),
         host: Fingerprint::gather(),
     };
-    for target in targets.iter().map(|target| target.look(&run)).collect::<Vec<_>>() {
+    check_targets(&mut run, targets);
+    if outcome.interrupted {
+        let asked = workload.duration.as_secs_f64();
+        run.interrupt(format!("interrupted after {seconds:.1} s of {asked:.1} s"));
+    }
+    run
+}
+
+pub(crate) fn check_targets(run: &mut RunResult, targets: &[Target]) {
+    for target in targets.iter().map(|target| target.look(run)).collect::<Vec<_>>() {
         if !target.pass {
             run.verdict.reasons.push(format!("{}: {}", target.asked, target.seen));
             run.verdict.pass = false;
         }
         run.verdict.targets.push(target);
     }
-    if outcome.interrupted {
-        let asked = workload.duration.as_secs_f64();
-        run.interrupt(format!("interrupted after {seconds:.1} s of {asked:.1} s"));
-    }
-    run
 }
 
 fn verdict(
@@ -249,7 +253,7 @@ fn usage(outcome: &Outcome) -> Usage {
 }
 
 /// The command line without secrets, because results get shared.
-fn command_line() -> Vec<String> {
+pub(crate) fn command_line() -> Vec<String> {
     let is_secret = |flag: &str| ["--password", "--token"].contains(&flag);
     let mut follows_flag = false;
     let mask = |word: String| match word.split_once('=') {

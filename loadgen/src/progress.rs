@@ -11,11 +11,23 @@ pub struct Reporter {
     quiet: bool,
     bar: Option<ProgressBar>,
     last: (f64, u64, u64),
+    on_connected: Option<fn()>,
 }
 
 impl Reporter {
     pub fn new(quiet: bool) -> Reporter {
         Reporter { quiet, ..Reporter::default() }
+    }
+
+    /// A quiet reporter whose run connects, and then starts when `wait` returns.
+    pub(crate) fn starting_after(wait: fn()) -> Reporter {
+        Reporter { on_connected: Some(wait), ..Reporter::new(true) }
+    }
+
+    pub(crate) fn connected(&self) {
+        if let Some(wait) = self.on_connected {
+            wait();
+        }
     }
 
     /// A line about what comes next.

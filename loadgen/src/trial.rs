@@ -2,7 +2,7 @@
 
 use crate::check::check;
 use crate::dialect::Dialect;
-use crate::judge::judge;
+use crate::judge::{check_targets, judge};
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::server_process::{Door, ServerProcess, find_ringbolt};
@@ -78,8 +78,14 @@ impl Trial {
     ) -> Result<RunResult, String> {
         check(&self.workload)?;
         let outcome = engine::run(&self.workload, address, pid, reporter)?;
+        let mut run = judge(&self.workload, address, &outcome, &[]);
+        self.check_targets(&mut run);
+        Ok(run)
+    }
+
+    pub(crate) fn check_targets(&self, run: &mut RunResult) {
         let slo = self.slo.map(|slo| Target::response_p99(slo.as_nanos() as u64));
         let targets: Vec<Target> = slo.into_iter().chain(self.targets.iter().copied()).collect();
-        Ok(judge(&self.workload, address, &outcome, &targets))
+        check_targets(run, &targets);
     }
 }

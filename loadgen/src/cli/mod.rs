@@ -3,11 +3,15 @@
 mod commands;
 mod crowd;
 mod delivery;
+mod fleet;
 mod io;
 mod manual;
+mod phases;
 mod run;
 mod streams;
+mod sweep;
 mod transport;
+mod workload_file;
 
 use crate::progress::Reporter;
 use crate::words::{heed, say, status, tell};
@@ -66,6 +70,12 @@ enum Sub {
     /// ("nats@127.0.0.1:4333 nats-server -a 127.0.0.1 -p 4333"). With --profile, the second variant runs on a
     /// tuned host, and the tuning is reverted after every round.
     Ab(AbArgs),
+    /// Run the phases of a workload file
+    Phases(phases::PhasesArgs),
+    /// Measure a range of rates and plot the knee of the latency curve
+    Sweep(sweep::SweepArgs),
+    /// Generate load from several processes or hosts, and merge the histograms
+    Fleet(fleet::FleetArgs),
     /// Show latency and throughput histograms, then compare host tuning
     Demo(DemoArgs),
     /// Benchmark ringbolt against other servers
@@ -105,6 +115,7 @@ pub fn command() -> Command {
     };
     shorten(Cli::command(), COMMON_OPTIONS).mut_subcommands(|sub| match sub.get_name() {
         "ab" => shorten(sub, "Also accepts the options of a run, such as --rate; --help lists them."),
+        "sweep" => shorten(sub, "Also accepts the options of a run, such as --out; --help lists them."),
         _ => sub,
     })
 }
@@ -125,6 +136,9 @@ pub fn main() -> ExitCode {
     let result = prepared.and_then(|()| match &cli.command {
         Some(Sub::Compare(args)) => Ok(compare::run(&args.plan())),
         Some(Sub::Ab(args)) => ab::run(&args.plan()?),
+        Some(Sub::Phases(args)) => args.run(&cli.io.io),
+        Some(Sub::Sweep(args)) => crate::sweep::run(&args.plan()?),
+        Some(Sub::Fleet(args)) => args.run(&cli.io.io),
         Some(Sub::Demo(args)) => demo::run(&args.plan(), read),
         Some(Sub::Crowd(args)) => crate::crowd::run(&args.plan()?),
         Some(Sub::Limit(args)) => limit::run(&args.plan()?),

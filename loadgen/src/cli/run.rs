@@ -9,7 +9,7 @@ use crate::transport::Transport;
 use crate::trial::{ServerPlan, Trial};
 use crate::workload::{Kind, Node, Pacing, Ramp, Sizes, Workload};
 use clap::builder::PossibleValue;
-use clap::{Args, Parser, ValueEnum};
+use clap::{Args, CommandFactory, Parser, ValueEnum};
 use ringbolt_ring::Address;
 use std::net::ToSocketAddrs;
 use std::path::PathBuf;
@@ -221,6 +221,19 @@ struct Alone {
 pub fn read(flags: &str) -> Result<Trial, String> {
     let words = ["ringbolt-loadgen"].into_iter().chain(flags.split_whitespace());
     Alone::try_parse_from(words).map_err(|error| error.to_string())?.run.trial()
+}
+
+/// The definitions of the options of a run.
+pub fn options() -> clap::Command {
+    Alone::command()
+}
+
+/// Reads the options of a run. An error leaves out clap's usage text.
+pub fn parse(arguments: &[String]) -> Result<RunArgs, String> {
+    let words = ["ringbolt-loadgen"].into_iter().chain(arguments.iter().map(String::as_str));
+    Alone::try_parse_from(words).map(|alone| alone.run).map_err(|error| {
+        error.to_string().trim_start_matches("error: ").split("\n\n").next().unwrap_or_default().to_owned()
+    })
 }
 
 impl RunArgs {

@@ -3,7 +3,7 @@
 use super::run::{cores, resolve, words};
 use crate::dialect::Dialect;
 use crate::parse::{parse_count, parse_time};
-use crate::streams::{Consumer, Crashes, Get, Kind, Plan, Program, Site, capacity, scale};
+use crate::streams::{Batching, Consumer, Crashes, Get, Kind, Plan, Program, Site, capacity, scale};
 use clap::{Args, Parser, ValueEnum, value_parser};
 use ringbolt_ring::Address;
 use std::path::PathBuf;
@@ -17,6 +17,10 @@ const READ_BATCH: u64 = 500;
 enum Workload {
     /// Publish and wait for acknowledgements
     StreamPublish,
+    /// Publish atomic batches of --batch messages
+    BatchAtomic,
+    /// Publish one fast batch, with an acknowledgement per --batch messages
+    BatchFast,
     /// Store --messages, then read them with a --consumer
     StreamConsume,
     /// Store --messages, then read them with an ordered consumer
@@ -186,6 +190,7 @@ impl StreamsArgs {
             ),
             (self.streams > 1 && kind != Kind::Publish, "--streams requires stream-publish or kv-put"),
             (!reads && batch > self.window, "--batch must not exceed --window"),
+            (is(Workload::BatchFast) && batch > 500, "servers acknowledge a fast --batch of at most 500"),
             (kind == Kind::Watch && self.window > self.keys, "--window must not exceed --keys"),
             (
                 kind == Kind::Get(Get::MultiLast) && self.keys > MULTI_LAST_KEYS_MAX,
@@ -222,6 +227,8 @@ impl StreamsArgs {
         match self.workload {
             Workload::StreamPublish | Workload::KvPut if self.checkpoints => Kind::Checkpoints,
             Workload::StreamPublish | Workload::KvPut => Kind::Publish,
+            Workload::BatchAtomic => Kind::Batches(Batching::Atomic),
+            Workload::BatchFast => Kind::Batches(Batching::Fast),
             Workload::Replay => Kind::Consume(Consumer::Ordered),
             Workload::KvWatch => Kind::Watch,
             Workload::StreamConsume => Kind::Consume(match self.consumer {

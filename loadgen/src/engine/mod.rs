@@ -89,6 +89,9 @@ pub fn run(
     let is_ready = workload.other_nodes.is_empty() || shared.stop.load(Ordering::Relaxed);
     let connected = if is_ready { Ok(()) } else { interest::await_propagation(&workload, address) };
     shared.stop.fetch_or(connected.is_err(), Ordering::Relaxed);
+    if !shared.stop.load(Ordering::Relaxed) {
+        reporter.connected();
+    }
     let outcome = supervise(&workload, &shared, window, server_pid, reporter);
     let recorder = connected.and(join(threads, window))?;
     let mut outcome = outcome?;

@@ -52,6 +52,13 @@ pub fn over_time(lines: &[Line], label: &str) -> Result<String, Fault> {
     draw(lines, Plain(0.0, seconds), axis, "seconds", label)
 }
 
+/// Latencies in microseconds over rates, both on logarithmic axes.
+pub fn over_rate(lines: &[Line]) -> Result<String, Fault> {
+    let [rates, latencies] = [span(lines, |point| point.0), span(lines, |point| point.1)]
+        .map(|(least, most)| Log { low: least.max(0.1), high: most.max(1.0) });
+    draw(lines, rates, latencies, "offered rate, msg/s", "latency, µs")
+}
+
 fn tail_points(histogram: &Histogram<u64>) -> Vec<(f64, f64)> {
     let mut points = Vec::new();
     for step in 0..=400 {
@@ -123,6 +130,7 @@ struct Log {
 
 impl Axis for Plain {}
 impl Axis for Nines {}
+impl Axis for Log {}
 
 impl Ranged for Plain {
     type FormatOption = plotters::coord::ranged1d::NoDefaultFormatting;

@@ -78,6 +78,12 @@ impl Session {
         self.out.extend_from_slice(encode::CRLF);
     }
 
+    pub fn publish(&mut self, subject: &[u8], reply: Option<&[u8]>, headers: &[u8], payload: &[u8]) {
+        encode::publish_head_unchecked(&mut self.out, subject, reply, headers, payload.len());
+        self.out.extend_from_slice(payload);
+        self.out.extend_from_slice(encode::CRLF);
+    }
+
     /// A new subscription for the answers with this token.
     pub fn listen(&mut self, token: &str) -> u32 {
         let subject = self.next_inbox(token);

@@ -1,5 +1,6 @@
 //! One measured run: from a moment when nothing is under way to the next.
 
+use super::batches::BatchPublisher;
 use super::checkpoints::Checkpoints;
 use super::client::{Client, Load};
 use super::consume::{Reader, Watch};
@@ -36,8 +37,11 @@ pub fn measure(plan: &Plan) -> Result<Result<Measured, String>, String> {
         }
     };
     let keys = plan.keys.map_or(Keys::None, Keys::Cycle);
+    let batching = if let Kind::Batches(batching) = plan.kind { Some(batching) } else { None };
     let stores: Vec<Store> = (0..plan.streams)
-        .map(|place| Store::new(place, keys, plan.payload_bytes).with_replicas(plan.replicas))
+        .map(|place| {
+            Store::new(place, keys, plan.payload_bytes).with_replicas(plan.replicas).with_batching(batching)
+        })
         .collect();
     plan.site.drive(|| {
         let mut client = Client::connect(address)?;
@@ -66,11 +70,17 @@ impl Run<'_> {
     fn workload(&mut self, stores: &[Store]) -> Result<Measured, String> {
         let Plan { kind, keys, messages, window, batch, .. } = *self.plan;
         let (store, stored) = (&stores[0], keys.unwrap_or(messages));
-        if !matches!(kind, Kind::Publish | Kind::Checkpoints) {
+        if !matches!(kind, Kind::Publish | Kind::Checkpoints | Kind::Batches(_)) {
             fill(self.client, store, stored)?;
         }
         match kind {
             Kind::Publish | Kind::Checkpoints => self.publish(stores),
+            Kind::Batches(batching) => {
+                let mut publisher =
+                    BatchPublisher::new(&mut self.client.session, store, batching, window, batch);
+                let measured = self.steady(&mut publisher)?;
+                publisher.close(self.client).map(|()| measured)
+            }
             Kind::Get(get) => self.steady(&mut Getter::new(store, get, stored, window, batch)),
             Kind::Consume(consumer) => {
                 let mut reader = Reader::create(self.client, store, consumer, 1..=stored, batch)?;

@@ -1,5 +1,6 @@
 //! `ringbolt-loadgen streams`: workloads of the JetStream API, every acknowledgement and message checked.
 
+mod batches;
 mod bound;
 pub mod capacity;
 mod cgroup;
@@ -17,7 +18,7 @@ mod store;
 
 pub use bound::Bound;
 pub use measure::{Measured, measure};
-pub use plan::{Consumer, Crashes, Get, Kind, Plan};
+pub use plan::{Batching, Consumer, Crashes, Get, Kind, Plan};
 pub use server::{Program, Site};
 
 use crate::host::SyncTime;

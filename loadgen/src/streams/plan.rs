@@ -37,6 +37,13 @@ pub enum Kind {
     Consume(Consumer),
     Get(Get),
     Watch,
+    Batches(Batching),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Batching {
+    Atomic,
+    Fast,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

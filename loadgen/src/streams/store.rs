@@ -1,6 +1,7 @@
 //! A stream or bucket with one writer, so that each message follows from its sequence.
 
 use super::client::{Client, number};
+use super::plan::Batching;
 use crate::payload::{Pattern, Stamp};
 use ringbolt_protocol::decimal;
 use serde_json::{Value, json};
@@ -23,6 +24,7 @@ pub struct Store {
     prefix: String,
     pub keys: Keys,
     allows_direct: bool,
+    batching: Option<Batching>,
     replicas: u8,
     place: u16,
     payload_bytes: usize,
@@ -41,6 +43,7 @@ impl Store {
             prefix,
             keys,
             allows_direct: keys != Keys::None,
+            batching: None,
             replicas: 1,
             place,
             payload_bytes,
@@ -50,6 +53,10 @@ impl Store {
 
     pub fn with_direct_gets(self) -> Store {
         Store { allows_direct: true, ..self }
+    }
+
+    pub fn with_batching(self, batching: Option<Batching>) -> Store {
+        Store { batching, ..self }
     }
 
     pub fn with_replicas(self, replicas: u8) -> Store {
@@ -75,13 +82,16 @@ impl Store {
 
     pub fn create(&self, client: &mut Client) -> Result<(), String> {
         let bucket = self.keys != Keys::None;
-        let config = json!({
+        let mut config = json!({
             "name": self.name, "subjects": [self.subjects()], "storage": "file",
             "num_replicas": self.replicas,
             "max_msgs_per_subject": if bucket { 1 } else { -1 },
             "discard": if bucket { "new" } else { "old" },
             "allow_direct": self.allows_direct, "allow_rollup_hdrs": bucket, "deny_delete": bucket,
         });
+        if let Some(batching) = self.batching {
+            config[if batching == Batching::Atomic { "allow_atomic" } else { "allow_batched" }] = true.into();
+        }
         client.api(&format!("STREAM.CREATE.{}", self.name), &config).map(drop)
     }
 

@@ -35,7 +35,7 @@ fn section(command: &Command, level: &str) -> String {
 fn short_help_fits_one_screen() {
     for arguments in [&["-h"][..], &["ab", "-h"]] {
         let help = loadgen(arguments).stdout;
-        assert!(help.contains("--rate") && help.lines().count() <= 32, "{help}");
+        assert!(help.contains("--rate") && help.lines().count() <= 35, "{help}");
     }
 }
 

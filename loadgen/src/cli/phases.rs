@@ -1,0 +1,85 @@
+//! `ringbolt-loadgen phases`: runs a workload file against one server.
+
+use super::workload_file;
+use crate::fleet::{self, Member};
+use crate::interrupts;
+use crate::output::series;
+use crate::progress::Reporter;
+use crate::result::RunResult;
+use crate::words::say;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+#[derive(clap::Args, Debug)]
+pub struct PhasesArgs {
+    /// The workload file (TOML)
+    file: PathBuf,
+    /// Server to test; overrides `address` in the file
+    #[arg(long, value_name = "HOST:PORT|unix:PATH")]
+    address: Option<String>,
+    /// Check the file and list its phases without running them
+    #[arg(long, conflicts_with = "out")]
+    check: bool,
+    /// Write index.html and the results of each phase to this directory
+    #[arg(short, long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Print only the final table
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl PhasesArgs {
+    pub fn run(&self, io: &str) -> Result<ExitCode, String> {
+        let phases = std::fs::read_to_string(&self.file)
+            .map_err(|error| error.to_string())
+            .and_then(|text| workload_file::read(&text, self.address.as_deref()))
+            .map_err(|error| format!("{}: {error}", self.file.display()))?;
+        if self.check {
+            for workload in phases.iter().flatten().map(|load| &load.trial.workload) {
+                let (kind, connections) = (workload.kind.name(), workload.connections());
+                say(format_args!(
+                    "{}: {kind}, {connections} connections, {:?}\n",
+                    workload.name, workload.duration
+                ));
+            }
+            return Ok(ExitCode::SUCCESS);
+        }
+        let mut runs = Vec::new();
+        let ended = self.measure(&phases, io, &mut runs);
+        if !runs.is_empty() {
+            say(format_args!("{}\n{}", series::table(&runs), series::remarks(&runs)));
+            if let Some(directory) = &self.out {
+                series::write(directory, &self.file.display().to_string(), "", &runs)
+                    .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;
+                say(format_args!("written to {}\n", directory.join("index.html").display()));
+            }
+        }
+        ended.map(
+            |()| if runs.iter().all(|run| run.verdict.pass) { ExitCode::SUCCESS } else { ExitCode::FAILURE },
+        )
+    }
+
+    fn measure(&self, phases: &[Vec<Member>], io: &str, runs: &mut Vec<RunResult>) -> Result<(), String> {
+        let (first, mut reporter) = (&phases[0][0].trial, Reporter::new(self.quiet));
+        let server = first.server.reach(first.workload.dialect, &first.workload.transport)?;
+        for loads in phases {
+            interrupts::check()?;
+            loads.iter().for_each(|load| reporter.say(&load.trial.workload.name));
+            let named = |error| format!("{}: {error}", loads[0].trial.workload.name);
+            if let [load] = &loads[..] {
+                let mut trial = load.trial.clone();
+                // A started server has the certificates that were generated for the first phase.
+                trial.workload.transport = first.workload.transport.clone();
+                runs.push(trial.measure_at(&server.1, server.2, &mut reporter).map_err(named)?);
+                continue;
+            }
+            for (load, mut run) in
+                loads.iter().zip(fleet::measure(loads, &server, io, &reporter).map_err(named)?)
+            {
+                load.trial.check_targets(&mut run);
+                runs.push(run);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,56 @@
+//! One process of a fleet.
+
+use crate::interrupts;
+use crate::progress::Reporter;
+use crate::trial::Trial;
+use crate::words::say;
+use ringbolt_ring::Address;
+use serde::{Deserialize, Serialize};
+use std::io::{BufRead, stdin};
+use std::process::ExitCode;
+use std::sync::OnceLock;
+
+pub const READY: &str = "ready";
+pub const GO: &str = "go";
+
+static RELEASED: OnceLock<()> = OnceLock::new();
+
+/// The options of a run, and what the lead has decided for this process.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Job {
+    pub arguments: Vec<String>,
+    pub prefix: String,
+    /// The address and process of a server that the lead has started.
+    pub server: Option<(String, Option<u32>)>,
+    pub cores: Option<Vec<usize>>,
+}
+
+pub fn serve(parse: fn(&[String]) -> Result<Trial, String>) -> Result<ExitCode, String> {
+    let line = stdin().lock().lines().next().and_then(Result::ok).unwrap_or_default();
+    let job: Job = serde_json::from_str(&line)
+        .map_err(|error| format!("--worker expects a job from `fleet` of the same version: {error}"))?;
+    let mut trial = parse(&job.arguments)?;
+    // The lead checks the targets.
+    (trial.targets, trial.slo, trial.workload.prefix) = (Vec::new(), None, job.prefix);
+    trial.workload.driver_cores = job.cores.unwrap_or(trial.workload.driver_cores);
+    if let Some((address, pid)) = job.server {
+        trial.server.pid = pid;
+        trial.server.address = Some(match address.strip_prefix("unix:") {
+            Some(path) => Address::Unix(path.into()),
+            None => Address::Inet(address.parse().map_err(|error| format!("{address}: {error}"))?),
+        });
+    }
+    std::thread::spawn(|| {
+        for _ in stdin().lock().lines().map_while(Result::ok).take_while(|line| line == GO) {
+            RELEASED.get_or_init(|| ());
+        }
+        interrupts::raise();
+        RELEASED.get_or_init(|| ());
+    });
+    let run = trial.measure(&mut Reporter::starting_after(|| {
+        say(format_args!("{READY}\n"));
+        RELEASED.wait();
+    }))?;
+    say(format_args!("{}\n", serde_json::to_string(&run).map_err(|error| error.to_string())?));
+    Ok(ExitCode::SUCCESS)
+}

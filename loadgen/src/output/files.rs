@@ -1,0 +1,16 @@
+//! The files of one run.
+
+use super::{hgrm, hlog, html};
+use crate::result::RunResult;
+use std::io;
+use std::path::Path;
+
+/// Writes `run.json`, `run.hlog`, `run.hgrm` (response times) and `report.html`.
+pub fn write_all(directory: &Path, run: &RunResult) -> io::Result<()> {
+    std::fs::create_dir_all(directory)?;
+    run.save(&directory.join("run.json"))?;
+    std::fs::write(directory.join("run.hlog"), hlog::render(run)?)?;
+    let mark = if run.interrupted { hlog::INTERRUPTED } else { "" };
+    std::fs::write(directory.join("run.hgrm"), hgrm::render(&run.latency.decode()?.response) + mark)?;
+    std::fs::write(directory.join("report.html"), html::runs(&[run])?)
+}

@@ -1,0 +1,111 @@
+//! Atomic and fast batch publishing. Every acknowledgement is checked against what was sent.
+
+use super::client::{Client, Load, Session, unexpected};
+use super::plan::Batching;
+use super::store::Store;
+use crate::dialect::nats::Delivery;
+use ringbolt_protocol::decimal;
+use serde_json::Value;
+use std::collections::VecDeque;
+
+/// Publishes groups of `size` messages. A group is an atomic batch, or the messages between two flow
+/// acknowledgements of one long fast batch.
+pub struct BatchPublisher<'s> {
+    store: &'s Store,
+    batching: Batching,
+    size: u64,
+    groups_max: usize,
+    acknowledged: u64,
+    sent_at: VecDeque<u64>,
+    is_ending: bool,
+    inbox: String,
+    subject: Vec<u8>,
+    payload: Vec<u8>,
+}
+
+impl<'s> BatchPublisher<'s> {
+    pub fn new(session: &mut Session, store: &'s Store, batching: Batching, window: u64, size: u64) -> Self {
+        let (inbox, mut subject) = (session.next_inbox(&format!("{}.{size}.fail", store.name)), Vec::new());
+        session.listen(">");
+        store.put_subject(1, &mut subject);
+        BatchPublisher {
+            store,
+            batching,
+            size,
+            groups_max: (window / size) as usize,
+            acknowledged: 0,
+            sent_at: VecDeque::new(),
+            is_ending: false,
+            inbox,
+            subject,
+            payload: Vec::new(),
+        }
+    }
+
+    /// Commits a fast batch, and checks that the stream has every message.
+    pub fn close(mut self, client: &mut Client) -> Result<(), String> {
+        if self.batching == Batching::Fast {
+            self.is_ending = true;
+            let reply = format!("{}.{}.3.$FI", self.inbox, self.acknowledged + 1);
+            client.session.publish(&self.subject, Some(reply.as_bytes()), b"", b"");
+            while self.is_ending {
+                client.turn(&mut self)?;
+            }
+        }
+        self.store.expect_last(client, self.acknowledged)
+    }
+
+    fn send_group(&mut self, after: u64, session: &mut Session) {
+        // The headers of an atomic batch, or the reply subject of a fast one.
+        let mut control = Vec::from(match self.batching {
+            Batching::Atomic => format!("NATS/1.0\r\nNats-Batch-Id: {after}\r\nNats-Batch-Sequence: "),
+            Batching::Fast => format!("{}.", self.inbox),
+        });
+        let shared = control.len();
+        for place in 1..=self.size {
+            self.payload.clear();
+            self.store.put_payload(after + place, session.now, &mut self.payload);
+            control.truncate(shared);
+            if self.batching == Batching::Atomic {
+                let reply = (place == self.size).then_some(self.inbox.as_bytes());
+                decimal::put(&mut control, place);
+                control.extend_from_slice(if reply.is_some() { b"\r\nNats-Batch-Commit: 1" } else { b"" });
+                control.extend_from_slice(b"\r\n\r\n");
+                session.publish(&self.subject, reply, &control, &self.payload);
+            } else {
+                decimal::put(&mut control, after + place);
+                control.extend_from_slice(if after + place == 1 { b".0.$FI" } else { b".1.$FI" });
+                session.publish(&self.subject, Some(&control), b"", &self.payload);
+            }
+        }
+    }
+}
+
+impl Load for BatchPublisher<'_> {
+    fn ask(&mut self, session: &mut Session) {
+        while self.sent_at.len() < self.groups_max {
+            self.send_group(self.acknowledged + self.size * self.sent_at.len() as u64, session);
+            self.sent_at.push_back(session.now);
+        }
+    }
+
+    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+        let wrong = || unexpected("the acknowledgement of a batch", message);
+        let answer: Value = serde_json::from_slice(message.payload).map_err(|_| wrong())?;
+        let sequence = answer["seq"].as_u64().ok_or_else(wrong)?;
+        let fits = match self.batching {
+            Batching::Atomic => answer["count"] == self.size && sequence == self.acknowledged + self.size,
+            Batching::Fast if std::mem::take(&mut self.is_ending) => answer["count"] == self.acknowledged,
+            Batching::Fast => answer["type"] == "ack" && answer["msgs"] == self.size,
+        };
+        while fits && self.acknowledged < sequence {
+            session.record(self.sent_at.pop_front().ok_or_else(wrong)?, self.size);
+            self.acknowledged += self.size;
+        }
+        if fits && self.acknowledged == sequence { Ok(()) } else { Err(wrong()) }
+    }
+
+    fn settled(&self) -> bool {
+        self.sent_at.is_empty()
+    }
+}

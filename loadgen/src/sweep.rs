@@ -1,0 +1,139 @@
+//! A rate sweep: one run per rate, and the knee after which latency climbs.
+
+use crate::check::check;
+use crate::output::plot::{self, Line};
+use crate::output::series::{self, PERCENTILES, response};
+use crate::output::{grouped, html};
+use crate::progress::Reporter;
+use crate::result::RunResult;
+use crate::trial::Trial;
+use crate::words::say;
+use crate::workload::{Pacing, Ramp};
+use crate::{engine, interrupts};
+use serde::Serialize;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+/// The sweep ends after this many runs in a row have failed.
+const FAILURES_MAX: usize = 2;
+
+#[derive(Debug)]
+pub struct Plan {
+    pub trial: Trial,
+    /// In ascending order.
+    pub rates: Vec<f64>,
+    /// A p99 of more than this multiple of the lowest is past the knee.
+    pub factor: f64,
+    pub out: Option<PathBuf>,
+    pub quiet: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Step {
+    rate: f64,
+    p99_nanos: Option<u64>,
+    pass: bool,
+}
+
+/// The highest rate that is not past the knee. A stall at a lower rate therefore does not move it.
+fn last_flat(steps: &[Step], factor: f64) -> Option<f64> {
+    let passed = steps.iter().filter(|step| step.pass).filter_map(|step| Some((step.rate, step.p99_nanos?)));
+    let lowest = passed.clone().map(|(_, p99)| p99).min()?;
+    passed.rev().find(|&(_, p99)| p99 as f64 <= factor * lowest as f64).map(|(rate, _)| rate)
+}
+
+pub fn run(plan: &Plan) -> Result<ExitCode, String> {
+    let (mut steps, mut runs) = (Vec::new(), Vec::new());
+    let ended = measure(plan, &mut steps, &mut runs);
+    if runs.is_empty() {
+        return ended.and(Err("the server did not keep up with the lowest rates: lower --from".to_owned()));
+    }
+    let flat = last_flat(&steps, plan.factor);
+    let knee = flat.filter(|&rate| steps.iter().any(|step| step.rate > rate));
+    let finding = match (knee, flat) {
+        (Some(rate), _) => format!("knee: {} msg/s", grouped(rate)),
+        (None, Some(rate)) => format!("no knee up to {} msg/s", grouped(rate)),
+        (None, None) => "no rate passed: lower --from".to_owned(),
+    };
+    say(format_args!("{}\n{}{finding}\n", series::table(&runs), series::remarks(&runs)));
+    if let Some(directory) = &plan.out {
+        write(directory, (&finding, knee), &steps, &runs)
+            .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;
+        say(format_args!("written to {}\n", directory.join("index.html").display()));
+    }
+    // Overload explains a missed rate or a dropped subscriber, but not these.
+    let is_wrong = runs.iter().any(|run| run.counts.corrupted + run.counts.reordered > 0);
+    ended.map(|()| if flat.is_none() || is_wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+fn measure(plan: &Plan, steps: &mut Vec<Step>, runs: &mut Vec<RunResult>) -> Result<(), String> {
+    let (mut trial, mut reporter) = (plan.trial.clone(), Reporter::new(plan.quiet));
+    check(&trial.workload)?;
+    let poisson = matches!(trial.workload.pacing, Pacing::Open { poisson: true, .. });
+    let (_server, address, pid) = trial.server.reach(trial.workload.dialect, &trial.workload.transport)?;
+    for &rate in &plan.rates {
+        trial.workload.pacing = Pacing::Open { rate: Ramp::constant(rate), poisson };
+        trial.workload.name = format!("{} at {} msg/s", plan.trial.workload.name, grouped(rate));
+        reporter.say(&trial.workload.name);
+        let run = match trial.measure_at(&address, pid, &mut reporter) {
+            Err(error) if error.starts_with(engine::TOO_SLOW) => {
+                say(format_args!("{}: failed: {error}\n", trial.workload.name));
+                None
+            }
+            run => Some(run?),
+        };
+        interrupts::check()?;
+        let p99_nanos = run.as_ref().and_then(|run| response(run, 0.99));
+        steps.push(Step { rate, p99_nanos, pass: run.as_ref().is_some_and(|run| run.verdict.pass) });
+        runs.extend(run);
+        if steps.iter().rev().take_while(|step| !step.pass).count() == FAILURES_MAX {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn write(
+    directory: &Path,
+    (finding, knee): (&str, Option<f64>),
+    steps: &[Step],
+    runs: &[RunResult],
+) -> Result<(), Box<dyn std::error::Error>> {
+    let mut lines = Vec::from(PERCENTILES.map(|(name, share)| {
+        let point = |run: &RunResult| Some((run.workload.rate_asked?, response(run, share)? as f64 / 1e3));
+        Line { name: name.to_owned(), points: runs.iter().filter_map(point).collect() }
+    }));
+    let latencies: Vec<f64> = lines.iter().flat_map(|line| &line.points).map(|point| point.1).collect();
+    if let Some(rate) = knee {
+        lines.push(Line { name: finding.to_owned(), points: latencies.iter().map(|&y| (rate, y)).collect() });
+    }
+    let (names, mut lead): (Vec<_>, _) =
+        (lines.iter().map(|line| line.name.clone()).collect(), String::new());
+    if !latencies.is_empty() {
+        html::section(&mut lead, "Response time by rate", &names, &plot::over_rate(&lines)?);
+    }
+    series::write(directory, &format!("Rate sweep, {finding}"), &lead, runs)?;
+    let summary = serde_json::json!({ "knee": knee, "steps": steps });
+    Ok(std::fs::write(directory.join("sweep.json"), format!("{summary:#}\n"))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_knee_ignores_an_early_stall_and_failed_runs() {
+        let knee = |p99s: &[i64]| {
+            let step = |(rate, &p99): (u32, &i64)| Step {
+                rate: rate.into(),
+                p99_nanos: Some(p99.unsigned_abs()),
+                pass: p99 > 0,
+            };
+            last_flat(&(1..).zip(p99s).map(step).collect::<Vec<_>>(), 5.0)
+        };
+        assert_eq!(knee(&[30, 20, 100, 101, 9000]), Some(3.0));
+        assert_eq!(knee(&[20, 4000, 25, 900]), Some(3.0));
+        assert_eq!(knee(&[20, 25, -1]), Some(2.0));
+        assert_eq!(knee(&[-20, -20]), None);
+    }
+}
