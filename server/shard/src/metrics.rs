@@ -1,5 +1,9 @@
 //! A shard's counters: plain numbers that only the shard writes. The I/O layer copies them out.
 
+pub mod subject_counts;
+
+use subject_counts::SubjectCounts;
+
 /// The Prometheus metric type.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
@@ -400,11 +404,17 @@ impl TurnHistogram {
 pub struct Counters {
     values: [u64; Counter::COUNT],
     pub turns: TurnHistogram,
+    /// Dropped messages whose subject is known, since the I/O layer last took them.
+    pub drops: SubjectCounts,
 }
 
 impl Default for Counters {
     fn default() -> Counters {
-        Counters { values: [0; Counter::COUNT], turns: TurnHistogram::default() }
+        Counters {
+            values: [0; Counter::COUNT],
+            turns: TurnHistogram::default(),
+            drops: SubjectCounts::default(),
+        }
     }
 }
 

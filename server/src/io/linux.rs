@@ -3,6 +3,7 @@
 use super::channels::mesh::MeshEndpoint;
 use super::os::clock::{Clock, unix_nanos};
 use super::os::pinning::Pin;
+use super::os::thread_times::{ThreadStatistics, ThreadTimes};
 use super::platform::{Platform, Ring, Transport};
 use super::storage::Disk;
 use super::transport::shm::{Buffer, Sessions, map_buffer};
@@ -20,11 +21,12 @@ pub struct Linux {
     clock: Clock,
     nonce_key: RandomState,
     nonces: u64,
+    thread: ThreadStatistics,
 }
 
 impl Linux {
     pub fn new(clock: Clock) -> Linux {
-        Linux { clock, nonce_key: RandomState::new(), nonces: 0 }
+        Linux { clock, nonce_key: RandomState::new(), nonces: 0, thread: ThreadStatistics::open() }
     }
 }
 
@@ -40,6 +42,10 @@ impl Platform for Linux {
 
     fn unix_epoch_nanos(&self) -> u64 {
         unix_nanos().saturating_sub(self.clock.now().0)
+    }
+
+    fn thread_times(&self) -> ThreadTimes {
+        self.thread.read()
     }
 
     /// Two keyed hashes (SipHash) of a count.

@@ -1,6 +1,7 @@
 //! What the event loop needs from its environment: I/O, the mesh, worker threads and a clock. The loop is
 //! generic over these traits, which `linux.rs` and the simulator implement.
 
+use super::os::thread_times::ThreadTimes;
 pub use super::transport::Transport;
 use ringbolt_ring::{FileOutcome, Slot, Wait};
 use ringbolt_shard::MeshBatch;
@@ -24,6 +25,11 @@ pub trait Platform {
 
     /// The Unix time at which the monotonic clock started, according to the current wall clock.
     fn unix_epoch_nanos(&self) -> u64;
+
+    /// The scheduler's statistics of the loop's thread.
+    fn thread_times(&self) -> ThreadTimes {
+        ThreadTimes::default()
+    }
 
     /// An unpredictable number.
     fn nonce(&mut self) -> u128;

@@ -44,6 +44,7 @@ pages! {
     audit_page_verifies_a_log: "docs/operating/audit.md",
     storage_page_restores_a_backup: "docs/operating/storage.md",
     monitoring_page_scrapes_and_reloads: "docs/operating/monitoring.md",
+    diagnostics_page_reports_a_stall: "docs/operating/diagnostics.md",
     troubleshooting_page_finds_a_slow_consumer: "docs/operating/troubleshooting.md",
 }
 

@@ -35,6 +35,7 @@ use crate::event::turn::Turn;
 use crate::limits::{Limits, UNADMITTED_BYTES_MAX};
 use crate::metrics::{Counter, Counters};
 use crate::monitoring::incidents::{self, SlowConsumerCause};
+use crate::monitoring::sampling::SubjectTraffic;
 use fan_out_queue::FanOutQueue;
 use rate_limit_buckets::Buckets;
 use registry::state::Registry;
@@ -89,6 +90,7 @@ pub struct Bus {
     pub ignores_backpressure: bool,
     /// The last subject checked does not accept runs.
     pub refuses_runs: bool,
+    pub traffic: SubjectTraffic,
     pub incidents: IncidentLog,
     /// Expiry times of grants, in Unix nanoseconds.
     pub expiries: BTreeSet<(u64, ConnectionId)>,
@@ -119,6 +121,7 @@ impl Bus {
             draining: false,
             ignores_backpressure: false,
             refuses_runs: false,
+            traffic: SubjectTraffic::default(),
             incidents: IncidentLog::default(),
             expiries: BTreeSet::new(),
             buckets: Buckets::default(),

@@ -16,6 +16,7 @@ use crate::message::mesh_batch::MeshPublish;
 use crate::message::source::Source;
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
+use crate::metrics::subject_counts::SubjectKey;
 use crate::router::subjects::SubjectId;
 use crate::router::{MatchSet, Size};
 use bytes::Bytes;
@@ -35,11 +36,21 @@ impl Bus {
             publication.header_bytes as usize <= publication.payload.bytes().len(),
             "headers exceed the payload"
         );
+        if self.traffic.sampler.is_due(1) {
+            self.sample_subject(publication, publication.payload.bytes().len() as u64);
+        }
         if publication.header_bytes > 0 || self.accounts.imports.involves(account) || !self.requests.is_idle()
         {
             return self.publish_slow_path(publication, turn);
         }
         self.publish_in_account(publication, None, turn)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn sample_subject(&mut self, publication: &Publication<'_>, message_bytes: u64) {
+        let subject = self.accounts.namespace(publication.account).subjects.text(publication.subject);
+        self.traffic.sample(&SubjectKey::new(publication.account.0, subject), message_bytes);
     }
 
     /// The slow path of [`Bus::publish`], for headers, imports and tracked requests.
@@ -262,6 +273,9 @@ impl Bus {
             let sinks = &mut self.sinks;
             let message = Message { subject, publication: common };
             FanOut { sinks, subject_hash, hops: 0, foreign: false }.run(match_set, &run, &message, turn);
+            if self.traffic.sampler.is_due(run.messages()) {
+                self.sample_subject(common, run.payload_bytes as u64 / run.messages());
+            }
         }
         run
     }
@@ -350,7 +364,7 @@ impl Bus {
         turn.charge(match_set.search_steps());
         match match_set.group(name) {
             Some(group) => fan_out.chosen(group, &message, turn),
-            None => turn.counters.add(Counter::DropsNoQueueMember, 1),
+            None => turn.count_drops(Counter::DropsNoQueueMember, 1, &message),
         }
         false
     }

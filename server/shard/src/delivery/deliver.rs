@@ -124,6 +124,9 @@ impl Delivery {
         }
         turn.counters.add(Counter::MessagesOut, 1);
         turn.counters.add(Counter::MessageBytesOut, payload_bytes as u64);
+        if self.latency.is_due(publication.lane(), 1) {
+            self.latency.follow(receiver.id, &mut receiver.outbox, publication.lane(), turn.received);
+        }
         true
     }
 }

@@ -102,6 +102,9 @@ impl Delivery {
         subscription.left -= run.messages();
         turn.counters.add(Counter::MessagesOut, run.messages());
         turn.counters.add(Counter::MessageBytesOut, run.payload_bytes as u64);
+        if self.latency.is_due(Lane::Normal, run.messages()) {
+            self.latency.follow(receiver.id, &mut receiver.outbox, Lane::Normal, turn.received);
+        }
     }
 }
 

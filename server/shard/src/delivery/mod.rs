@@ -8,6 +8,7 @@ mod deliver_run;
 mod discarded;
 mod expired;
 mod frame_scan;
+mod latency;
 mod long_ids;
 mod memory_pressure;
 pub(crate) mod outbox;
@@ -41,6 +42,7 @@ use crate::monitoring::incidents::SlowConsumerCause;
 use crate::router::Target;
 use discarded::Discarded;
 use expired::drop_expired;
+use latency::Latency;
 use memory_pressure::MemoryPressure;
 use receiver::{Receiver, Receivers};
 use ringbolt_protocol::native::control::{Control, encode_control};
@@ -105,6 +107,7 @@ pub(crate) struct Delivery {
     /// Scratch space for one run: message positions and encoded deliveries.
     pub spans: Vec<Span>,
     encoded: Encoded,
+    pub latency: Latency,
 }
 
 impl Delivery {
@@ -134,6 +137,7 @@ impl Delivery {
             expired: Vec::new(),
             spans: Vec::new(),
             encoded: Encoded::default(),
+            latency: Latency::default(),
             limits,
         }
     }
@@ -299,11 +303,22 @@ impl Delivery {
     /// there is nothing to send or a send is in flight.
     pub fn take_segments(&mut self, now: Nanos, id: ConnectionId, into: &mut Vec<Segment>) -> usize {
         let Some(receiver) = self.receivers.get_mut(id) else { return 0 };
+        if receiver.outbox.has_lanes() || receiver.outbox.has_probes {
+            return self.take_segments_slow_path(now, id, into);
+        }
+        receiver.outbox.take(now, &self.limits.lane_shares, into)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn take_segments_slow_path(&mut self, now: Nanos, id: ConnectionId, into: &mut Vec<Segment>) -> usize {
+        let Some(Receiver { outbox, .. }) = self.receivers.get_mut(id) else { return 0 };
+        let (held, lanes) = (outbox.held_bytes(), outbox.lane_bytes());
+        let bytes = outbox.take(now, &self.limits.lane_shares, into);
         // Data in flight is still held, so only the overhead of the priority queues is released.
-        let held = if receiver.outbox.has_lanes() { receiver.outbox.held_bytes() } else { 0 };
-        let bytes = receiver.outbox.take(now, &self.limits.lane_shares, into);
-        if held > 0 {
-            self.outbox_bytes -= held - receiver.outbox.held_bytes();
+        self.outbox_bytes -= held - outbox.held_bytes();
+        if outbox.has_probes && bytes > 0 {
+            self.latency.advance(id, outbox, lanes, true);
         }
         bytes
     }
@@ -312,6 +327,9 @@ impl Delivery {
     #[inline(always)]
     pub fn sent(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let Some(receiver) = self.receivers.get_mut(id) else { return };
+        if receiver.outbox.has_probes {
+            self.latency.sent(id, &mut receiver.outbox, turn.now);
+        }
         if receiver.outbox.has_lanes() {
             let (freed, more) = drop_expired(receiver, &mut self.pool, turn);
             self.outbox_bytes -= freed;
@@ -352,6 +370,7 @@ impl Delivery {
         assert_eq!(receiver.subscriptions.count(), 0, "subscriptions are removed first");
         assert!(receiver.outbox.held_bytes() <= self.outbox_bytes, "accounting underflow");
         self.outbox_bytes -= receiver.outbox.held_bytes();
+        self.latency.forget(id, &mut receiver.outbox);
         self.discarded.add(&mut receiver.outbox, &mut self.pool);
         assert!(receiver.pauses == 0 || self.paused_publishers > 0, "resume without pause");
         self.paused_publishers -= u64::from(receiver.pauses > 0);
@@ -379,6 +398,7 @@ impl Delivery {
             return false;
         };
         receiver.open = false;
+        self.latency.forget(id, &mut receiver.outbox);
         let held = receiver.outbox.held_bytes();
         assert!(held <= self.outbox_bytes, "accounting underflow");
         self.discarded.add(&mut receiver.outbox, &mut self.pool);
@@ -450,7 +470,7 @@ impl Delivery {
             Admission::DropNewest => self.make_room(slot, false, message, turn),
             Admission::DropOldest => self.make_room(slot, true, message, turn),
             Admission::DropHardLimit => {
-                turn.counters.add(Counter::DropsOutboxHardLimit, 1);
+                turn.count_drops(Counter::DropsOutboxHardLimit, 1, message);
                 false
             }
             Admission::PausePublisher => {
@@ -469,7 +489,7 @@ impl Delivery {
         message: &Message<'_>,
         turn: &mut Turn<'_>,
     ) {
-        turn.counters.add(Counter::DropsEmergency, 1);
+        turn.count_drops(Counter::DropsEmergency, 1, message);
         // Remote publishers are not held back until memory is short. A subscriber that expects every
         // message is disconnected, as for a full outbox, so that it learns of the gap.
         let policy = || policy.unwrap_or_else(|| self.limits.slow_consumer_for(message.subject));
@@ -488,13 +508,14 @@ impl Delivery {
         let payload_bytes = message.publication.payload.bytes().len();
         let (held, mut taken, mut wasted) = (receiver.outbox.held_bytes(), 0, 0);
         let wasted_max = if self.turns.is_short() { PASSING_STEPS_MAX } else { ROOM_STEPS_MAX };
+        let lanes = receiver.outbox.lane_bytes();
         let fits = loop {
             if receiver.outbox.queued_bytes() + payload_bytes <= self.limits.outbox_bytes_max {
                 break true;
             }
             let (dropped, steps) =
                 receiver.outbox.drop_oldest(message.publication.lane(), own, &mut self.pool);
-            turn.counters.add(Counter::DropsSlowConsumerOldest, dropped);
+            turn.count_drops(Counter::DropsSlowConsumerOldest, dropped, message);
             taken += steps;
             wasted += if dropped == 0 { steps } else { 0 };
             if steps == 0 || taken > ROOM_STEPS_MAX || wasted > wasted_max {
@@ -502,7 +523,10 @@ impl Delivery {
             }
         };
         turn.charge(taken);
-        turn.counters.add(Counter::DropsSlowConsumerNewest, u64::from(!fits));
+        if receiver.outbox.has_probes && taken > 0 {
+            self.latency.advance(receiver.id, &receiver.outbox, lanes, false);
+        }
+        turn.count_drops(Counter::DropsSlowConsumerNewest, u64::from(!fits), message);
         self.outbox_bytes -= held - receiver.outbox.held_bytes();
         fits
     }

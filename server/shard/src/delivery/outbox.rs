@@ -11,7 +11,7 @@ use super::priority_queues::PriorityQueues;
 use super::segment::{SEND_BYTES_MAX, SEND_SEGMENTS_MAX, Segment};
 use super::shared_frames::SharedFrames;
 use crate::base::ids::{Nanos, PublisherId};
-use crate::base::lanes::Lane;
+use crate::base::lanes::{LANES, Lane};
 use crate::budget::steps::BYTES_PER_STEP;
 use crate::collections::segmented_map::shrink_queue;
 use crate::event::Dialect;
@@ -43,6 +43,8 @@ pub struct Outbox {
     was_slow: bool,
     /// The I/O layer was notified and has not taken the data yet.
     announced: bool,
+    /// The latency of a message in this outbox is being measured.
+    pub has_probes: bool,
     /// Publishers that are paused until this outbox is half empty.
     pub paused: BTreeSet<PublisherId>,
 }
@@ -60,6 +62,7 @@ impl Outbox {
             taken_at: Nanos(0),
             was_slow: false,
             announced: false,
+            has_probes: false,
             paused: BTreeSet::new(),
         }
     }
@@ -393,6 +396,14 @@ impl Outbox {
     #[inline]
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes
+    }
+
+    /// The queued bytes of each lane, without messages that are ordered by deadline.
+    pub fn lane_bytes(&self) -> [usize; LANES] {
+        match &self.priority_queues {
+            Some(priority_queues) => priority_queues.lane_bytes(),
+            None => Lane::ALL.map(|lane| if lane == Lane::Normal { self.queued_bytes } else { 0 }),
+        }
     }
 
     pub fn is_empty(&self) -> bool {

@@ -102,6 +102,10 @@ impl PriorityQueues {
         self.entered[lane as usize] += bytes as u64;
     }
 
+    pub(super) fn lane_bytes(&self) -> [usize; LANES] {
+        std::array::from_fn(|lane| (self.entered[lane] - self.left[lane]) as usize)
+    }
+
     pub fn left(&mut self, lane: Lane, bytes: usize) {
         self.left[lane as usize] += bytes as u64;
         self.leading.take_if(|leading| *leading == lane);

@@ -82,6 +82,9 @@ impl Delivery {
         turn.counters.add(Counter::MessageBytesOut, frames.payload_bytes);
         turn.counters.add(Counter::LinkMessagesOut, frames.messages);
         turn.counters.add(Counter::LinkBytesOut, frames.payload_bytes);
+        if self.latency.is_due(lane, frames.messages) {
+            self.latency.follow(receiver.id, &mut receiver.outbox, lane, turn.received);
+        }
         Some(queued)
     }
 

@@ -5,7 +5,9 @@ use super::follow_up::FollowUps;
 use crate::base::ids::Nanos;
 use crate::base::random::Random;
 use crate::budget::step_check;
-use crate::metrics::Counters;
+use crate::message::Message;
+use crate::metrics::subject_counts::SubjectKey;
+use crate::metrics::{Counter, Counters};
 
 /// An event's time, effects, follow-ups and work budget.
 ///
@@ -15,6 +17,8 @@ use crate::metrics::Counters;
 #[derive(Debug)]
 pub struct Turn<'a> {
     pub now: Nanos,
+    /// When the server read the input that is being processed. It affects only metrics.
+    pub received: Nanos,
     pub effects: &'a mut Effects,
     pub counters: &'a mut Counters,
     pub random: &'a mut Random,
@@ -39,6 +43,7 @@ impl<'a> Turn<'a> {
     ) -> Turn<'a> {
         Turn {
             now,
+            received: now,
             effects,
             counters,
             random,
@@ -53,6 +58,17 @@ impl<'a> Turn<'a> {
     pub fn charge(&mut self, steps: usize) {
         step_check::charged(steps);
         self.left -= steps as i64;
+    }
+
+    /// Counts dropped messages by reason, and under the subject of `message`.
+    #[cold]
+    #[inline(never)]
+    pub fn count_drops(&mut self, reason: Counter, messages: u64, message: &Message<'_>) {
+        if messages > 0 {
+            self.counters.add(reason, messages);
+            let key = SubjectKey::new(message.publication.account.0, message.subject);
+            self.counters.drops.add(&key, reason.description().reason, messages, 0);
+        }
     }
 
     /// Starts a new allowance.

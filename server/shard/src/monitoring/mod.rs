@@ -3,3 +3,5 @@
 pub mod closed_connections;
 pub mod connections;
 pub mod incidents;
+pub mod latency;
+pub(crate) mod sampling;

@@ -14,10 +14,26 @@ use crate::control::{ConnectionEvent, ControlEvent, Request, Service, SystemMess
 use crate::delivery::subscription::Subscription;
 use crate::event::Dialect;
 use crate::event::turn::Turn;
+use crate::limits::{LANES, Limits};
+use crate::metrics::subject_counts::SubjectCounts;
 use crate::monitoring::closed_connections::ClosedTotals;
 use crate::monitoring::connections::{ConnectionReport, Ended, PatternReport, Traffic};
+use crate::monitoring::latency::LatencyHistogram;
 
 impl Shard {
+    pub fn latency(&self) -> &[LatencyHistogram; LANES] {
+        &self.state.bus.sinks.delivery.latency.histograms
+    }
+
+    /// The estimated publishes by subject, since the I/O layer last took them.
+    pub fn traffic_mut(&mut self) -> &mut SubjectCounts {
+        &mut self.state.bus.traffic.counts
+    }
+
+    pub fn limits(&self) -> &Limits {
+        self.state.bus.limits()
+    }
+
     /// Up to `most` connections starting at slot `from`, and the cursor for the next page.
     pub fn report(&self, from: u32, most: usize) -> (Vec<ConnectionReport>, Option<u32>) {
         let mut ids = self.state.clients.iter_from(from).filter(|client| !client.is_link()).map(Client::id);

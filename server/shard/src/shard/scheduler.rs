@@ -228,6 +228,8 @@ impl ShardState {
 
     fn process_deferred_input(&mut self, id: ConnectionId, share: i64, turn: &mut Turn<'_>) {
         let Some(client) = self.clients.get_mut(id) else { return };
+        // The socket is not read while input is deferred.
+        turn.received = client.sender().received_at;
         turn.allow(share);
         while self.bus.sinks.delivery.is_open(id)
             && turn.has_budget()
@@ -245,6 +247,7 @@ impl ShardState {
             }
         }
         self.budget.spend(turn.taken());
+        turn.received = turn.now;
         let open = self.bus.sinks.delivery.is_open(id);
         let over = turn.overspent();
         client.sender_mut().add_debt(over);

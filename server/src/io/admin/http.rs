@@ -30,6 +30,7 @@ pub(super) struct Request {
     pub from_browser: bool,
     /// The bearer token (RFC 6750).
     pub bearer: Option<Vec<u8>>,
+    pub accept: Vec<u8>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -104,6 +105,7 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         origin,
         from_browser,
         bearer,
+        accept: value("accept").unwrap_or_default().to_vec(),
     })
 }
 
@@ -187,6 +189,7 @@ mod tests {
             origin,
             from_browser,
             bearer: None,
+            accept: Vec::new(),
         });
         assert_eq!(parse(request), whole);
     }

@@ -5,6 +5,8 @@ use super::backup::{self, Sessions};
 use super::cluster;
 use super::connection::HttpConnection;
 use super::dead_letters;
+use super::diagnostics;
+use super::exposition;
 use super::http::{self, Method, Parsed, Request};
 use super::liveness::Liveness;
 use super::nats;
@@ -298,6 +300,9 @@ async fn answer(request: &Request, caller: Caller, names: &[String], context: &C
     } else {
         route(request.method, path, &query, context).await
     };
+    if path == "/metrics" && answer.0 == 200 && exposition::prefers_plain_text(&request.accept) {
+        (answer.1, answer.2) = exposition::to_plain_text(&answer.2);
+    }
     if was_starting && answer.0 >= 500 && NEED_READINESS.contains(&path) {
         await_ready(state).await;
         answer = route(request.method, path, &query, context).await;
@@ -341,6 +346,7 @@ async fn route(method: Method, path: &str, query: &Query<'_>, context: &Context)
             cluster::to_response(cluster::operate(state, path, query).await)
         }
         (Method::Post, _) => (405, TEXT, "method not allowed: use GET or HEAD\n".to_owned()),
+        _ if diagnostics::PATHS.contains(&path) => diagnostics::page(state, path, query),
         _ => nats::page(state, path, query)
             .await
             .unwrap_or_else(|| state.answer(path, &context.liveness.borrow())),

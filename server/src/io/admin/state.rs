@@ -1,6 +1,7 @@
 //! The admin API's shared state, and the responses that need no shard query.
 
 use super::cpu_usage::CpuUsage;
+use super::history::History;
 use super::liveness::Liveness;
 use super::pages::Requests;
 use super::security_metrics::SecurityMetrics;
@@ -66,6 +67,7 @@ pub struct AdminState {
     pub(super) stop: AtomicBool,
     pub(super) requests: Requests,
     usage: Mutex<CpuUsage>,
+    history: Mutex<History>,
     credentials: Mutex<AdminCredentials>,
     /// Requests that wait for the result of the next reload.
     reload_waiters: Mutex<Vec<Sender<Result<(), String>>>>,
@@ -94,6 +96,7 @@ impl AdminState {
             credentials: Mutex::default(),
             reload_waiters: Mutex::default(),
             registry,
+            history: Mutex::new(History::new(counters.len())),
             counters,
             info,
             settings: Mutex::new(Settings::new(access, limits, digest)),
@@ -182,13 +185,18 @@ impl AdminState {
         self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(super) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn liveness(&self) -> Liveness {
         Liveness::new(self.counters.len(), Instant::now())
     }
 
-    /// Samples CPU use and, once they have started, the liveness of the shards.
+    /// Samples CPU use, the history and, once they have started, the liveness of the shards.
     pub(super) fn observe(&self, liveness: &mut Liveness) {
         self.usage().observe(Instant::now());
+        self.history().collect(self.running_since.elapsed().as_secs_f64(), &self.counters);
         if self.ready.load(Ordering::Relaxed) {
             liveness.observe(self.counters.iter().map(|counters| counters.published()), Instant::now());
         } else {

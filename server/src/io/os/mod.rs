@@ -6,3 +6,4 @@ pub mod huge_pages;
 pub mod memory_purge;
 pub mod pinning;
 pub mod secrets;
+pub mod thread_times;

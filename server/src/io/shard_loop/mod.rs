@@ -48,6 +48,7 @@ use state::listeners::Listeners;
 use state::mesh_links::MeshLinks;
 use state::receive_quotas::ReceiveQuotas;
 use state::send_queues::SendQueues;
+use state::stopwatch::{Activity, Stopwatch};
 use state::stream_io::StreamIo;
 use state::timers::Timers;
 use state::turn_mode::TurnMode;
@@ -92,6 +93,7 @@ pub struct ShardLoop<P: Platform> {
     waiter: Waiter,
     log: ClientLog,
     usage: Usage,
+    stopwatch: Stopwatch,
 }
 
 /// The inputs of [`ShardLoop::new`]. The ring identifies each listener by its index in `listeners`.
@@ -164,6 +166,7 @@ impl<P: Platform> ShardLoop<P> {
             waiter: Waiter::new(setup.wait),
             log: ClientLog::new(setup.traced_payload_bytes_max),
             usage: Usage::new(setup.shared),
+            stopwatch: Stopwatch::default(),
         };
         shard_loop.listeners.accepts_only_routes = shard_loop.shard.is_starting();
         shard_loop.listeners.arm(&mut shard_loop.ring)?;
@@ -185,6 +188,8 @@ impl<P: Platform> ShardLoop<P> {
     pub fn step(&mut self) -> io::Result<Step> {
         self.mesh.finish_sleep();
         let started = self.platform.now();
+        let platform = &self.platform;
+        self.stopwatch.lap(started, || (platform.thread_times(), platform.unix_epoch_nanos() + started.0));
         let worked = self.turn(started)?;
         // The core can be drained while a connection in peer lookup has yet to be refused.
         let over = self.drained && self.connections.is_empty() && !self.mesh.has_pending();
@@ -195,6 +200,7 @@ impl<P: Platform> ShardLoop<P> {
         if worked {
             let ended = self.platform.now();
             self.waiter.worked();
+            self.stopwatch.activity = Activity::Busy { submitted: ended };
             let counters = self.shard.counters_mut();
             counters.observe_turn(ended.since(started));
             counters.add(Counter::Turns, 1);
@@ -252,6 +258,7 @@ impl<P: Platform> ShardLoop<P> {
             return Ok(Step::Awake);
         }
         self.shard.counters_mut().add(Counter::Waits, 1);
+        self.stopwatch.activity = Activity::Sleep { from: now, timeout_nanos: until };
         self.ring.turn(Wait::Block(Some(Duration::from_nanos(until))))?;
         Ok(Step::Slept)
     }

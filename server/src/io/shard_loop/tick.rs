@@ -2,6 +2,7 @@
 
 use super::ShardLoop;
 use crate::io::platform::{Platform, Ring, WorkKind};
+use crate::io::telemetry::profile::Profile;
 use ringbolt_ring::Wait;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{Event, Nanos};
@@ -25,6 +26,7 @@ impl<P: Platform> ShardLoop<P> {
         self.listeners.arm(&mut self.ring)?;
         self.fit_window();
         self.publish_counters();
+        self.publish_profile();
         self.usage.trim_memory(self.shard.memory_bytes() + self.layers.bytes(), self.shard.is_behind());
         self.close_revoked(now)?;
         self.log.tick();
@@ -48,6 +50,23 @@ impl<P: Platform> ShardLoop<P> {
             self.handle(now, Event::ClockSet(epoch))?;
         }
         Ok(())
+    }
+
+    fn publish_profile(&mut self) {
+        self.stopwatch.set_thread_times(self.platform.thread_times());
+        let Some(mut report) = self.usage.shared.try_report() else { return };
+        let limits = self.shard.limits();
+        report.profile = Profile {
+            latency: *self.shard.latency(),
+            times: self.stopwatch.times,
+            memory_bytes_max: limits.memory_bytes_max as u64,
+            connections_max: self.admission.connections_limit(limits.shards) as u64,
+        };
+        self.shard.traffic_mut().hand_over(&mut report.traffic);
+        self.shard.counters_mut().drops.hand_over(&mut report.drops);
+        if report.stalls.is_empty() {
+            report.stalls.append(&mut self.stopwatch.stalls);
+        }
     }
 
     pub(super) fn publish_counters(&mut self) {

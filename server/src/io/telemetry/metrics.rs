@@ -2,14 +2,15 @@
 //! shard.
 
 use super::log;
+use super::profile::{self, TickReport};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use ringbolt_shard::metrics::{Counter, Counters, Kind, TURN_BUCKETS, TurnHistogram};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// One shard's numbers, written by its thread only. Aligned so that no two shards share a cache line.
@@ -21,6 +22,7 @@ pub struct SharedCounters {
     turn_sum_nanos: AtomicU64,
     /// The number of updates. A live shard publishes on every tick.
     published: AtomicU64,
+    report: Mutex<TickReport>,
 }
 
 impl Default for SharedCounters {
@@ -30,6 +32,7 @@ impl Default for SharedCounters {
             turns: std::array::from_fn(|_| AtomicU64::new(0)),
             turn_sum_nanos: AtomicU64::new(0),
             published: AtomicU64::new(0),
+            report: Mutex::default(),
         }
     }
 }
@@ -51,6 +54,15 @@ impl SharedCounters {
     /// How often `publish` was called: the shard's heartbeat.
     pub fn published(&self) -> u64 {
         self.published.load(Ordering::Relaxed)
+    }
+
+    pub fn report(&self) -> MutexGuard<'_, TickReport> {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// For the shard, which skips an update instead of waiting for a reader.
+    pub fn try_report(&self) -> Option<MutexGuard<'_, TickReport>> {
+        self.report.try_lock().ok()
     }
 
     pub fn load(&self) -> Counters {
@@ -151,6 +163,8 @@ impl Collector for ShardCollector {
                 None,
             )?;
         }
+        let profiles: Vec<_> = self.shards.iter().map(|shared| shared.report().profile).collect();
+        profile::encode(&mut encoder, &profiles)?;
         let gauges = [
             ("start_time_seconds", "Server start time as a Unix timestamp", self.started_unix_seconds),
             ("uptime_seconds", "Time since the server started", self.started.elapsed().as_secs_f64()),

@@ -3,4 +3,5 @@
 pub mod capture_file;
 pub mod log;
 pub mod metrics;
+pub mod profile;
 pub mod trace;

@@ -17,6 +17,7 @@ use super::state::{AdminState, JSON, Response};
 pub(super) use clustering::{links, status};
 pub(super) use connections::open;
 use layout::render;
+pub(super) use time::rfc3339;
 pub use varz::websocket;
 
 /// All but the last parameter skip the stream check.
@@ -61,7 +62,7 @@ fn health(state: &AdminState, query: &Query<'_>) -> Option<Response> {
 
 /// The HTML index of the pages.
 fn index() -> String {
-    let others = ["/metrics", "/readyz"];
+    let others = ["/metrics", "/readyz", "/shards", "/subjects", "/stalls", "/hints"];
     let links = PAGES[1..].iter().chain(&others).map(|path| {
         // Relative links stay under `http_base_path`.
         format!("<li><a href=\"{name}\">{name}</a></li>\n", name = &path[1..])

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Formats Unix nanoseconds as RFC 3339.
-pub(super) fn rfc3339(unix_nanos: u64) -> String {
+pub fn rfc3339(unix_nanos: u64) -> String {
     humantime::format_rfc3339_nanos(UNIX_EPOCH + Duration::from_nanos(unix_nanos)).to_string()
 }
 

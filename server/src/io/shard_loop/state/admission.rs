@@ -53,6 +53,11 @@ impl Admission {
         self.nats_connections_max
     }
 
+    /// The shard's own limit or its share of the server's, whichever is lower.
+    pub fn connections_limit(&self, shards: usize) -> usize {
+        self.connections_max.min(self.nats_connections_max.div_ceil(shards))
+    }
+
     pub fn unadmitted(&self) -> usize {
         self.unadmitted.len()
     }

@@ -11,6 +11,7 @@ pub mod mesh_links;
 pub mod receive_quotas;
 pub mod receive_window;
 pub mod send_queues;
+pub mod stopwatch;
 pub mod stream_io;
 pub mod timers;
 pub mod turn_mode;

@@ -12,7 +12,7 @@ const PUBLISH_NANOS: u64 = 10_000_000;
 const TRIM_BYTES_MIN: usize = 4 << 20;
 
 pub struct Usage {
-    shared: Arc<SharedCounters>,
+    pub shared: Arc<SharedCounters>,
     published_at: Nanos,
     /// The most memory held for clients since memory was last returned.
     peak_bytes: usize,

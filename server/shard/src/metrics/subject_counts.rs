@@ -1,0 +1,104 @@
+//! A bounded table of message counts by subject. It allocates once, and the I/O layer empties it at ticks.
+
+use foldhash::fast::FixedState;
+use hashbrown::HashTable;
+use std::hash::BuildHasher;
+
+/// Further subjects are not counted until the table is emptied. Frequent subjects tend to arrive first.
+const ROWS_MAX: usize = 112;
+const SUBJECT_BYTES_MAX: usize = 128;
+/// Subjects under these prefixes are used once, and knowing one allows forging a reply.
+const COLLAPSED: [&str; 5] = ["_INBOX.>", "_R_.>", "$JS.ACK.>", "$JS.FC.>", "$SYS._INBOX.>"];
+
+/// An account and a subject, of which only the beginning is kept.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SubjectKey {
+    pub account: u16,
+    length: usize,
+    bytes: [u8; SUBJECT_BYTES_MAX],
+}
+
+impl SubjectKey {
+    pub fn new(account: u16, subject: &str) -> SubjectKey {
+        let collapsed = COLLAPSED.into_iter().find(|all| subject.starts_with(&all[..all.len() - 1]));
+        let subject = collapsed.unwrap_or(subject).as_bytes();
+        let (mut bytes, kept) = ([0; SUBJECT_BYTES_MAX], subject.len().min(SUBJECT_BYTES_MAX));
+        bytes[..kept].copy_from_slice(&subject[..kept]);
+        SubjectKey { account, length: subject.len().min(SUBJECT_BYTES_MAX + 1), bytes }
+    }
+
+    /// The subject, with an ellipsis if it was shortened.
+    pub fn subject(&self) -> String {
+        let text = self.kept().utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        if self.length > SUBJECT_BYTES_MAX { format!("{text}…") } else { text.to_owned() }
+    }
+
+    fn kept(&self) -> &[u8] {
+        &self.bytes[..self.length.min(SUBJECT_BYTES_MAX)]
+    }
+
+    /// The seed is fixed, since the table is too small for collisions to matter.
+    fn digest(&self) -> u64 {
+        FixedState::with_seed(self.account.into()).hash_one(self.kept())
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct SubjectCount {
+    pub key: SubjectKey,
+    /// Why the messages were dropped, if they were.
+    pub reason: Option<&'static str>,
+    pub messages: u64,
+    pub bytes: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct SubjectCounts(HashTable<SubjectCount>);
+
+impl SubjectCounts {
+    pub fn add(&mut self, key: &SubjectKey, reason: Option<&'static str>, messages: u64, bytes: u64) {
+        let digest = key.digest();
+        if let Some(row) = self.0.find_mut(digest, |row| row.key == *key && row.reason == reason) {
+            row.messages += messages;
+            row.bytes += bytes;
+        } else if self.0.len() < ROWS_MAX {
+            let row = SubjectCount { key: *key, reason, messages, bytes };
+            self.0.reserve(ROWS_MAX - self.0.len(), |row| row.key.digest());
+            self.0.insert_unique(digest, row, |row| row.key.digest());
+        }
+    }
+
+    pub fn drain(&mut self) -> impl Iterator<Item = SubjectCount> {
+        self.0.drain()
+    }
+
+    /// Moves the rows to `reader` once it has been drained. Until then they accumulate here.
+    pub fn hand_over(&mut self, reader: &mut SubjectCounts) {
+        if reader.0.is_empty() && !self.0.is_empty() {
+            std::mem::swap(self, reader);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_table_keeps_counting_its_subjects() {
+        let mut counts = SubjectCounts::default();
+        for number in 0..1000 {
+            counts.add(&SubjectKey::new(0, "busy"), None, 2, 0);
+            counts.add(&SubjectKey::new(0, &format!("once.{number}")), None, 1, 0);
+        }
+        let messages: Vec<u64> = counts.drain().map(|row| row.messages).collect();
+        assert_eq!((messages.len(), messages.iter().max()), (ROWS_MAX, Some(&2000)));
+    }
+
+    #[test]
+    fn reply_subjects_are_collapsed_and_long_ones_cut_between_characters() {
+        assert_eq!(SubjectKey::new(0, "_INBOX.secret.1").subject(), "_INBOX.>");
+        assert_eq!(SubjectKey::new(0, &"€".repeat(50)).subject(), "€".repeat(42) + "…");
+        assert_eq!(SubjectKey::new(0, &"a".repeat(128)).subject(), "a".repeat(128));
+    }
+}
