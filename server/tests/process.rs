@@ -7,6 +7,7 @@ mod exposure;
 mod harness;
 mod identity;
 mod manual;
+mod monitoring;
 mod nats_command;
 mod nats_differential;
 mod nats_files;

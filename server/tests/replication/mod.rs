@@ -5,4 +5,4 @@ mod clients;
 mod discovery;
 mod operations;
 mod stored_data;
-mod support;
+pub mod support;

@@ -1,0 +1,343 @@
+# Each alert sees two instances, one on each side of its threshold, and must fire only for "bad".
+rule_files: [alerts.yml]
+evaluation_interval: 5m
+tests:
+  - interval: 30s
+    input_series:
+      - {series: 'up{instance="good"}', values: '1+0x80'}
+      - {series: 'up{instance="bad"}', values: '0+0x80'}
+      - {series: 'ringbolt_build_info{instance="good"}', values: '1'}
+      - {series: 'ringbolt_build_info{instance="bad"}', values: '1'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltDown",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_loop_seconds_total{instance="good"}', values: '0+1x80'}
+      - {series: 'ringbolt_loop_seconds_total{instance="bad"}', values: '0+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltShardStuck",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="good",le="0.001"}', values: '0+951x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="bad",le="0.001"}', values: '0+949x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="good",le="0.01"}', values: '0+1000x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="bad",le="0.01"}', values: '0+1000x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="good",le="+Inf"}', values: '0+1000x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="bad",le="+Inf"}', values: '0+1000x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltLatencyP95",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="good",le="0.005"}', values: '0+991x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="bad",le="0.005"}', values: '0+989x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="good",le="0.01"}', values: '0+1000x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="bad",le="0.01"}', values: '0+1000x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="good",le="+Inf"}', values: '0+1000x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="bad",le="+Inf"}', values: '0+1000x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltLatencyP99",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_loop_seconds_total{instance="good",state="busy"}', values: '0+25x80'}
+      - {series: 'ringbolt_loop_seconds_total{instance="bad",state="busy"}', values: '0+26x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltShardBusy",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_run_queue_seconds_total{instance="good"}', values: '0+2.9x80'}
+      - {series: 'ringbolt_run_queue_seconds_total{instance="bad"}', values: '0+3.1x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltCpuContention",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_stall_seconds_total{instance="good"}', values: '0+0.09x80'}
+      - {series: 'ringbolt_stall_seconds_total{instance="bad"}', values: '0+0.11x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltStalls",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_messages_dropped_total{instance="good"}', values: '0+9x80'}
+      - {series: 'ringbolt_messages_dropped_total{instance="bad"}', values: '0+11x80'}
+      - {series: 'ringbolt_messages_in_total{instance="good"}', values: '0+10000x80'}
+      - {series: 'ringbolt_messages_in_total{instance="bad"}', values: '0+10000x80'}
+      - {series: 'ringbolt_messages_out_total{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_messages_out_total{instance="bad"}', values: '0+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltDrops",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_messages_dropped_total{instance="good"}', values: '0+99x80'}
+      - {series: 'ringbolt_messages_dropped_total{instance="bad"}', values: '0+101x80'}
+      - {series: 'ringbolt_messages_in_total{instance="good"}', values: '0+100x80'}
+      - {series: 'ringbolt_messages_in_total{instance="bad"}', values: '0+100x80'}
+      - {series: 'ringbolt_messages_out_total{instance="good"}', values: '0+10000x80'}
+      - {series: 'ringbolt_messages_out_total{instance="bad"}', values: '0+10000x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltDropsHigh",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_messages_dropped_total{instance="good"}', values: '0+499x80'}
+      - {series: 'ringbolt_messages_dropped_total{instance="bad"}', values: '0+501x80'}
+      - {series: 'ringbolt_messages_in_total{instance="good"}', values: '0+10000x80'}
+      - {series: 'ringbolt_messages_in_total{instance="bad"}', values: '0+10000x80'}
+      - {series: 'ringbolt_messages_out_total{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_messages_out_total{instance="bad"}', values: '0+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltDropsCritical",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_connections_closed_total{instance="good",reason="slow_consumer"}', values: '0+0x80'}
+      - {series: 'ringbolt_connections_closed_total{instance="bad",reason="slow_consumer"}', values: '0+0x75 1+0x4'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltSlowConsumer",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_publishers_paused{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_publishers_paused{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltPublishersPaused",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_work_messages{instance="good"}', values: '10000+0x80'}
+      - {series: 'ringbolt_work_messages{instance="bad"}', values: '10001+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltQueueBacklog",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_dead_letters_total{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_dead_letters_total{instance="bad"}', values: '0+0x75 1+0x4'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltDeadLetters",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_receive_buffers_free{instance="good"}', values: '11+0x80'}
+      - {series: 'ringbolt_receive_buffers_free{instance="bad"}', values: '9+0x80'}
+      - {series: 'ringbolt_receive_buffers{instance="good"}', values: '100+0x80'}
+      - {series: 'ringbolt_receive_buffers{instance="bad"}', values: '100+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltReceiveBuffersLow",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_memory_bytes{instance="good"}', values: '69+0x80'}
+      - {series: 'ringbolt_memory_bytes{instance="bad"}', values: '71+0x80'}
+      - {series: 'ringbolt_memory_limit_bytes{instance="good"}', values: '100+0x80'}
+      - {series: 'ringbolt_memory_limit_bytes{instance="bad"}', values: '100+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltMemoryHigh",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_memory_bytes{instance="good"}', values: '0+17x80'}
+      - {series: 'ringbolt_memory_bytes{instance="bad"}', values: '0+21x80'}
+      - {series: 'ringbolt_memory_limit_bytes{instance="good"}', values: '10000+0x80'}
+      - {series: 'ringbolt_memory_limit_bytes{instance="bad"}', values: '10000+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltMemoryGrowing",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_emergency_level{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_emergency_level{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltMemoryPressure",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_connections{instance="good"}', values: '89+0x80'}
+      - {series: 'ringbolt_connections{instance="bad"}', values: '91+0x80'}
+      - {series: 'ringbolt_connections_limit{instance="good"}', values: '100+0x80'}
+      - {series: 'ringbolt_connections_limit{instance="bad"}', values: '100+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltConnectionsHigh",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_connections_refused_total{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_connections_refused_total{instance="bad"}', values: '0+0x75 1+0x4'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltConnectionsRefused",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_limited_total{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_limited_total{instance="bad"}', values: '0+0x75 1+0x4'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltConnectionsLimited",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_stream_volumes_full{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_stream_volumes_full{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltDiskFull",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_stream_volumes_failed{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_stream_volumes_failed{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltDiskFailed",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_stream_messages_lost{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_stream_messages_lost{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltMessagesLost",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_stream_refusals_total{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_stream_refusals_total{instance="bad"}', values: '0+0x75 1+0x4'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltStreamRefusals",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_cluster_metadata_current{instance="good"}', values: '1+0x80'}
+      - {series: 'ringbolt_cluster_metadata_current{instance="bad"}', values: '0+0x80'}
+      - {series: 'ringbolt_cluster_nodes{instance="good"}', values: '3+0x80'}
+      - {series: 'ringbolt_cluster_nodes{instance="bad"}', values: '3+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltMetadataUnavailable",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_cluster_leaderless{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_cluster_leaderless{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltNoLeader",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_cluster_nodes_down{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_cluster_nodes_down{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltNodeDown",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_cluster_under_replicated{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_cluster_under_replicated{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltUnderReplicated",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_cluster_elections_won_total{instance="good"}', values: '0+1x80'}
+      - {series: 'ringbolt_cluster_elections_won_total{instance="bad"}', values: '0+1x80'}
+      - {series: 'ringbolt_cluster_replicas{instance="good"}', values: '20+0x80'}
+      - {series: 'ringbolt_cluster_replicas{instance="bad"}', values: '18+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltFrequentElections",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_links_lost_total{instance="good"}', values: '0+0.14x80'}
+      - {series: 'ringbolt_links_lost_total{instance="bad"}', values: '0+0.16x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltLinksFlapping",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_tls_certificate_not_after_seconds{instance="good"}', values: '1212001+0x80'}
+      - {series: 'ringbolt_tls_certificate_not_after_seconds{instance="bad"}', values: '1211999+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltCertificateExpiring",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_audit_lost_total{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_audit_lost_total{instance="bad"}', values: '0+0x75 1+0x4'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltAuditLoss",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_listener_open{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_listener_open{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltOpenListener",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]

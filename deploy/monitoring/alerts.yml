@@ -1,0 +1,288 @@
+# Prometheus rules for ringbolt, for scrape intervals of up to one minute.
+# Each `runbook` is a section of the manual. Test changes with `promtool test rules alerts.test.yml`.
+groups:
+  - name: ringbolt
+    rules:
+      # Relative to publishes or deliveries, whichever are more. Exclude the reasons that you intend.
+      - record: instance:ringbolt_messages_dropped:ratio_rate5m
+        expr: |
+          sum by (job, instance) (rate(ringbolt_messages_dropped_total[5m])) / (
+            sum by (job, instance) (rate(ringbolt_messages_out_total[5m]))
+              > sum by (job, instance) (rate(ringbolt_messages_in_total[5m]))
+            or sum by (job, instance) (rate(ringbolt_messages_in_total[5m]))
+          )
+
+      - record: instance:ringbolt_memory:ratio
+        expr: |
+          sum by (job, instance) (ringbolt_memory_bytes)
+          / sum by (job, instance) (ringbolt_memory_limit_bytes)
+
+      - alert: RingboltDown
+        expr: up == 0 and on (job, instance) last_over_time(ringbolt_build_info[1d])
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          runbook: docs/operating/troubleshooting.md#the-server-does-not-start
+
+      - alert: RingboltShardStuck
+        expr: sum without (state) (rate(ringbolt_loop_seconds_total[2m])) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a shard that makes no progress"
+          runbook: docs/operating/troubleshooting.md#a-shard-stalls
+
+      - alert: RingboltLatencyP95
+        expr: |
+          histogram_quantile(0.95, sum by (job, instance, lane, le) (
+            rate(ringbolt_delivery_latency_seconds_bucket{lane!~"low|background"}[2m])
+          )) > 0.001
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a p95 latency above 1 ms in lane {{ $labels.lane }}"
+          runbook: docs/operating/troubleshooting.md#latency-is-high
+
+      - alert: RingboltLatencyP99
+        expr: |
+          histogram_quantile(0.99, sum by (job, instance, lane, le) (
+            rate(ringbolt_delivery_latency_seconds_bucket{lane!~"low|background"}[2m])
+          )) > 0.005
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a p99 latency above 5 ms in lane {{ $labels.lane }}"
+          runbook: docs/operating/troubleshooting.md#latency-is-high
+
+      - alert: RingboltShardBusy
+        expr: rate(ringbolt_loop_seconds_total{state="busy"}[5m]) > 0.85
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a shard that is over 85% busy"
+          runbook: docs/operating/troubleshooting.md#a-shard-is-overloaded
+
+      - alert: RingboltCpuContention
+        expr: rate(ringbolt_run_queue_seconds_total[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a shard that waits for a CPU over 10% of the time"
+          runbook: docs/operating/troubleshooting.md#a-shard-stalls
+
+      - alert: RingboltStalls
+        expr: increase(ringbolt_stall_seconds_total[5m]) > 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} stalled for over 1 s in 5 minutes ({{ $labels.cause }})"
+          runbook: docs/operating/troubleshooting.md#a-shard-stalls
+
+      - alert: RingboltDrops
+        expr: instance:ringbolt_messages_dropped:ratio_rate5m > 0.001
+        for: 2m
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.instance }} drops over 0.1% of its messages"
+          runbook: docs/operating/troubleshooting.md#messages-are-missing
+
+      - alert: RingboltDropsHigh
+        expr: instance:ringbolt_messages_dropped:ratio_rate5m > 0.01
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} drops over 1% of its messages"
+          runbook: docs/operating/troubleshooting.md#messages-are-missing
+
+      - alert: RingboltDropsCritical
+        expr: instance:ringbolt_messages_dropped:ratio_rate5m > 0.05
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} drops over 5% of its messages"
+          runbook: docs/operating/troubleshooting.md#messages-are-missing
+
+      - alert: RingboltSlowConsumer
+        expr: |
+          sum by (job, instance) (increase(ringbolt_connections_closed_total{reason="slow_consumer"}[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} disconnected a slow consumer"
+          runbook: docs/operating/troubleshooting.md#finding-a-slow-consumer
+
+      - alert: RingboltPublishersPaused
+        expr: sum by (job, instance) (ringbolt_publishers_paused) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps pausing publishers"
+          runbook: docs/operating/troubleshooting.md#finding-a-slow-consumer
+
+      - alert: RingboltQueueBacklog
+        expr: sum by (job, instance) (ringbolt_work_messages) > 10000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} holds over 10,000 messages in ack groups"
+          runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
+
+      - alert: RingboltDeadLetters
+        expr: sum by (job, instance) (increase(ringbolt_dead_letters_total[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has new dead letters"
+          runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
+
+      - alert: RingboltReceiveBuffersLow
+        expr: 1 - ringbolt_receive_buffers_free / ringbolt_receive_buffers > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a shard that uses over 90% of its receive buffers"
+          runbook: docs/operating/troubleshooting.md#latency-is-high
+
+      - alert: RingboltMemoryHigh
+        expr: instance:ringbolt_memory:ratio > 0.7
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses over 70% of its memory limit"
+          runbook: docs/operating/troubleshooting.md#memory-use-grows
+
+      - alert: RingboltMemoryGrowing
+        expr: predict_linear(instance:ringbolt_memory:ratio[1h], 4 * 3600) > 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will reach its memory limit within 4 hours"
+          runbook: docs/operating/troubleshooting.md#memory-use-grows
+
+      - alert: RingboltMemoryPressure
+        expr: sum by (job, instance) (ringbolt_emergency_level) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} sheds messages for lack of memory"
+          runbook: docs/operating/troubleshooting.md#memory-use-grows
+
+      - alert: RingboltConnectionsHigh
+        expr: |
+          sum by (job, instance) (ringbolt_connections)
+          / sum by (job, instance) (ringbolt_connections_limit) > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90% of its connection limit"
+          runbook: docs/operating/troubleshooting.md#clients-cannot-connect-or-are-disconnected
+
+      - alert: RingboltConnectionsRefused
+        expr: sum by (job, instance) (increase(ringbolt_connections_refused_total[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses connections"
+          runbook: docs/operating/troubleshooting.md#clients-cannot-connect-or-are-disconnected
+
+      - alert: RingboltConnectionsLimited
+        expr: sum by (job, instance) (increase(ringbolt_limited_total[5m])) > 0
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.instance }} rejects connections by rate or address"
+          runbook: docs/operating/troubleshooting.md#clients-cannot-connect-or-are-disconnected
+
+      - alert: RingboltDiskFull
+        expr: sum by (job, instance) (ringbolt_stream_volumes_full) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a full disk"
+          runbook: docs/operating/storage.md#a-full-disk
+
+      - alert: RingboltDiskFailed
+        expr: sum by (job, instance) (ringbolt_stream_volumes_failed) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a failed stream volume"
+          runbook: docs/operating/storage.md#disk-failures
+
+      - alert: RingboltMessagesLost
+        expr: sum by (job, instance) (ringbolt_stream_messages_lost) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has damaged stream messages"
+          runbook: docs/operating/storage.md#check-and-repair
+
+      - alert: RingboltStreamRefusals
+        expr: sum by (job, instance) (increase(ringbolt_stream_refusals_total[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses stream messages or requests"
+          runbook: docs/operating/troubleshooting.md#streams-are-slow-or-refuse-messages
+
+      - alert: RingboltMetadataUnavailable
+        expr: ringbolt_cluster_metadata_current == 0 and ringbolt_cluster_nodes > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no current cluster metadata"
+          runbook: docs/operating/cluster.md#recover-from-a-lost-majority
+
+      - alert: RingboltNoLeader
+        expr: sum by (job, instance) (ringbolt_cluster_leaderless) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has stream replicas without a leader"
+          runbook: docs/operating/cluster.md#recover-from-a-lost-majority
+
+      - alert: RingboltNodeDown
+        expr: sum by (job, instance) (ringbolt_cluster_nodes_down) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} considers another node down"
+          runbook: docs/operating/troubleshooting.md#the-cluster-is-unstable
+
+      - alert: RingboltUnderReplicated
+        expr: sum by (job, instance) (ringbolt_cluster_under_replicated) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} leads under-replicated streams"
+          runbook: docs/operating/troubleshooting.md#the-cluster-is-unstable
+
+      - alert: RingboltFrequentElections
+        expr: |
+          sum by (job, instance) (increase(ringbolt_cluster_elections_won_total[10m]))
+          / (sum by (job, instance) (ringbolt_cluster_replicas) + 1) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} wins more elections in 10 minutes than it has replicas"
+          runbook: docs/operating/troubleshooting.md#the-cluster-is-unstable
+
+      - alert: RingboltLinksFlapping
+        expr: sum by (job, instance) (increase(ringbolt_links_lost_total[10m])) > 3
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps losing routes or leaf connections"
+          runbook: docs/operating/troubleshooting.md#the-cluster-is-unstable
+
+      - alert: RingboltCertificateExpiring
+        expr: ringbolt_tls_certificate_not_after_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a certificate that expires within 14 days"
+          runbook: docs/operating/security.md#renewing-certificates
+
+      - alert: RingboltAuditLoss
+        expr: sum by (job, instance) (increase(ringbolt_audit_lost_total[5m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} lost audit events"
+          runbook: docs/operating/audit.md#under-load
+
+      - alert: RingboltOpenListener
+        expr: sum by (job, instance) (ringbolt_listener_open) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} accepts remote clients without credentials"
+          runbook: docs/operating/security.md#public-listeners

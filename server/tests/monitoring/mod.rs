@@ -1,0 +1,4 @@
+//! The diagnostic pages, and the alerts and dashboards with a real Prometheus.
+
+mod diagnostics;
+mod prometheus;

@@ -1,0 +1,147 @@
+//! Checks `/metrics` and the files in `deploy/monitoring` with promtool and Prometheus.
+
+use crate::harness::http;
+use crate::harness::nats::Nats;
+use crate::harness::server::{Running, Server, await_some, scratch};
+use crate::replication::support::{Cluster, await_replicas};
+use ringbolt_testkit::tool;
+use serde_json::Value;
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/monitoring");
+
+fn read(name: &str) -> String {
+    fs::read_to_string(format!("{FILES}/{name}")).expect(name)
+}
+
+/// The values of a key in the rule file.
+fn values<'r>(rules: &'r str, key: &str) -> Vec<&'r str> {
+    rules.lines().filter_map(|line| line.trim().strip_prefix(key)).collect()
+}
+
+#[test]
+fn each_alert_fires_only_beyond_its_threshold_and_has_a_runbook() {
+    let (rules, tests) = (read("alerts.yml"), read("alerts.test.yml"));
+    let (alerts, runbooks) = (values(&rules, "- alert: "), values(&rules, "runbook: "));
+    assert!(!alerts.is_empty() && alerts.len() == runbooks.len());
+    for (alert, runbook) in alerts.into_iter().zip(runbooks) {
+        assert!(tests.contains(&format!("alertname=\"{alert}\"")), "{alert} has no test");
+        let (page, anchor) = runbook.split_once('#').expect("an anchor");
+        let text = read(&format!("../../{page}")).to_lowercase().replace(' ', "-");
+        assert!(text.contains(&format!("#-{anchor}\n")), "{runbook}");
+    }
+    // Another test compares the reference with a scrape.
+    let reference = read("../../docs/reference/metrics.md");
+    for name in rules.split([' ', '\n', '(', ')', '[', '{']).filter(|word| word.starts_with("ringbolt_")) {
+        assert!(reference.contains(&format!("`{}`", name.trim_end_matches("_bucket"))), "{name}");
+    }
+    let Some(promtool) = tool("promtool") else { return };
+    for arguments in [["check", "config", "prometheus.yml"], ["test", "rules", "alerts.test.yml"]] {
+        let output = Command::new(&promtool).args(arguments).current_dir(FILES).output().expect("it runs");
+        assert!(output.status.success(), "{output:?}");
+    }
+}
+
+#[test]
+fn metrics_follow_the_accept_header_and_promtools_conventions() {
+    let server = Server::start(&[]);
+    let scrape = |accept| http::request(&server.admin, "GET /metrics", &[accept]);
+    assert!(scrape("Accept: */*").head.contains("Content-Type: application/openmetrics-text"));
+    let plain = scrape("Accept: text/plain");
+    assert!(plain.head.contains("Content-Type: text/plain; version=0.0.4"), "{}", plain.head);
+    assert!(plain.body.contains("\n# TYPE ringbolt_messages_in_total counter\n"));
+    let Some(promtool) = tool("promtool") else { return };
+    let path = server.folder.path().join("metrics");
+    fs::write(&path, plain.body).expect("a writable directory");
+    let input = File::open(path).expect("it was written");
+    let output = Command::new(promtool).args(["check", "metrics"]).stdin(input).output().expect("it runs");
+    // This released name must stay, although its unit is not seconds.
+    let known =
+        "ringbolt_stream_flush_nanoseconds_total use base unit \"seconds\" instead of \"nanoseconds\"";
+    assert_eq!(String::from_utf8_lossy(&output.stderr).trim(), known);
+}
+
+struct Prometheus {
+    _process: Running,
+    address: String,
+}
+
+impl Prometheus {
+    /// Runs the example configuration with other targets and short intervals.
+    fn start(program: &Path, folder: &Path, targets: &[&String]) -> Prometheus {
+        let config = read("prometheus.yml")
+            .replace("[\"127.0.0.1:9090\"]", &format!("{targets:?}"))
+            .replace("15s", "1s")
+            .replace("alerts.yml", &format!("\"{FILES}/alerts.yml\""));
+        fs::write(folder.join("prometheus.yml"), config).expect("a writable directory");
+        // No other test process uses this loopback address.
+        let [low, high, ..] = std::process::id().to_le_bytes();
+        let address = format!("127.{high}.{low}.251:19091");
+        let mut command = Command::new(program);
+        command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--log.level=error"]);
+        command.args(["--web.listen-address", &address]).current_dir(folder).stdin(Stdio::null());
+        let process = Running(command.spawn().expect("it runs"));
+        await_some("Prometheus's listener", || std::net::TcpStream::connect(&address).ok());
+        await_some("Prometheus", || (http::get(&address, "/-/ready").status == 200).then_some(()));
+        Prometheus { _process: process, address }
+    }
+
+    /// The finite values of a query.
+    fn query(&self, query: &str) -> Vec<f64> {
+        let encoded: String = form_urlencoded::byte_serialize(query.as_bytes()).collect();
+        let response = http::get(&self.address, &format!("/api/v1/query?query={encoded}")).json();
+        let series = response["data"]["result"].as_array().unwrap_or_else(|| panic!("{query}: {response}"));
+        let values = series.iter().filter_map(|series| series["value"][1].as_str()?.parse().ok());
+        values.filter(|value: &f64| value.is_finite()).collect()
+    }
+}
+
+/// The queries of all panels, with Grafana's variables filled in.
+fn dashboard_queries() -> Vec<String> {
+    let mut queries = Vec::new();
+    for entry in fs::read_dir(format!("{FILES}/dashboards")).expect("a directory") {
+        let bytes = fs::read(entry.expect("an entry").path()).expect("a file");
+        let dashboard: Value = serde_json::from_slice(&bytes).expect("JSON");
+        let panels = dashboard["panels"].as_array().expect("panels");
+        for target in panels.iter().flat_map(|panel| panel["targets"].as_array().expect("targets")) {
+            let query = target["expr"].as_str().expect("a query").replace("$__rate_interval", "1m");
+            queries.push(query.replace("$job", "ringbolt").replace("$instance", ".*"));
+        }
+    }
+    queries
+}
+
+#[test]
+fn every_dashboard_query_returns_data_from_a_loaded_cluster() {
+    let Some(program) = tool("prometheus") else { return };
+    let (cluster, folder) = (Cluster::start(3, ""), scratch());
+    let prometheus =
+        Prometheus::start(&program, folder.path(), &[0, 1, 2].map(|node| &cluster.node(node).admin));
+    let mut clients = [0, 1, 2].map(|node| Nats::connect(cluster.node(node), ""));
+    await_some("the stream", || {
+        let config = r#"{"name":"ORDERS","subjects":["orders"],"num_replicas":3}"#;
+        clients[0].try_api("STREAM.CREATE.ORDERS", config).filter(|reply| reply["error"].is_null())
+    });
+    await_replicas(&mut clients[0], "ORDERS", 3);
+    clients.iter_mut().for_each(|client| client.subscribe("orders"));
+    let mut await_series = |query: &str, count: usize| {
+        await_some(query, || {
+            for client in &mut clients {
+                client.say(&"PUB orders 5\r\nhello\r\n".repeat(5));
+                client.drain();
+            }
+            (prometheus.query(query).len() >= count).then_some(())
+        });
+    };
+    for metric in ["delivery_latency_seconds_count", "stream_flushes_total", "link_messages_in_total"] {
+        await_series(&format!("sum by (instance) (rate(ringbolt_{metric}[1m])) > 0"), 3);
+    }
+    let queries = dashboard_queries();
+    assert!(queries.len() > 50, "{}", queries.len());
+    queries.iter().for_each(|query| await_series(query, 1));
+    values(&read("alerts.yml"), "- record: ").iter().for_each(|record| await_series(record, 3));
+    let rules = http::get(&prometheus.address, "/api/v1/rules").body;
+    assert!(rules.contains(r#""health":"ok""#) && !rules.contains(r#""health":"err""#), "{rules}");
+}
