@@ -120,6 +120,8 @@ impl Catalogue {
         let line = self.lines.entry(call.account.clone()).or_default();
         if line.bytes > turn.requests_overflow_bytes().saturating_sub(self.bytes) {
             let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
+            let fields = json!({ "server": turn.common.settings.server_name, "dropped": 1 });
+            turn.advise_operator("API.LIMIT_REACHED", "api_limit_reached", fields);
             return turn.answer(call.address(), &call.kind, Err(error));
         }
         if line.calls.is_empty() {

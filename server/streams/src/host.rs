@@ -133,6 +133,24 @@ pub trait Host {
         false
     }
 
+    /// Asks for a stream that stores the account's dead letters with at least so many replicas.
+    fn prepare_dead_letters(&mut self, _account: &str, _replicas: u8) {}
+
+    /// The minimum share of each priority in a durable group, in thousandths, highest priority first.
+    fn lane_shares(&self) -> [u16; 5] {
+        [0; 5]
+    }
+
+    /// The largest payload that clients may publish.
+    fn payload_bytes_max(&self) -> usize {
+        1 << 20
+    }
+
+    /// The account that receives the advisories about servers.
+    fn system_account(&self) -> Option<String> {
+        None
+    }
+
     fn reach(&mut self, to: Address<'_>) -> Reach;
 
     /// Steps that the host has taken since it was last asked.

@@ -33,7 +33,7 @@ mod time;
 mod transform;
 mod turn;
 
-pub use api::subjects::is_request;
+pub use api::subjects::{is_request, response_kind};
 pub use config::shared::is_name;
 pub use consumer::dead_letters::GROUPS;
 pub use content::{Content, DeliveryInfo, Response};

@@ -214,12 +214,17 @@ impl Turn<'_> {
 
     /// Likewise, with JSON that is text already, and what it goes after.
     pub fn answer_with(&mut self, to: Address<'_>, kind: &str, result: Result<Value>, more: (&str, &str)) {
-        let [total, errors] = self.common.calls.entry(to.account.to_owned()).or_default();
+        let value = self.counted_answer(to.account, kind, result);
+        self.send_json(to, &value, more);
+    }
+
+    pub fn counted_answer(&mut self, account: &str, kind: &str, result: Result<Value>) -> Value {
+        let [total, errors] = self.common.calls.entry(account.to_owned()).or_default();
         *total += u64::from(result.is_err() || kind != "stream_msg_get");
         *errors += u64::from(result.is_err());
         let mut value = result.unwrap_or_else(|error| json!({ "error": error }));
         value["type"] = format!("io.nats.jetstream.api.v1.{kind}_response").into();
-        self.send_json(to, &value, more);
+        value
     }
 
     /// Publishes an advisory, if somebody listens.
@@ -231,10 +236,28 @@ impl Turn<'_> {
         fields: impl FnOnce() -> Value,
     ) {
         let subject = format!("$JS.EVENT.ADVISORY.{subject}");
-        let to = Address::new(account, &subject);
+        self.publish_event(account, &subject, format_args!("advisory.v1.{kind}"), fields);
+    }
+
+    /// Publishes an advisory about the servers in the system account.
+    pub fn advise_operator(&mut self, subject: &str, kind: &str, mut fields: Value) {
+        if let Some(system) = self.host.system_account() {
+            fields["cluster"] = json!(self.common.network.settings.name);
+            self.advise(&system, format_args!("{subject}"), kind, || fields);
+        }
+    }
+
+    pub fn publish_event(
+        &mut self,
+        account: &str,
+        subject: &str,
+        kind: Arguments<'_>,
+        fields: impl FnOnce() -> Value,
+    ) {
+        let to = Address::new(account, subject);
         if self.reach(Address { group: ADVISED, ..to }) != Reach::Nobody {
             let mut value = self.with_domain(fields());
-            value["type"] = format!("io.nats.jetstream.advisory.v1.{kind}").into();
+            value["type"] = format!("io.nats.jetstream.{kind}").into();
             value["id"] = self.random_name(22).into();
             value["timestamp"] = json!(Time(self.clock.unix));
             self.send_json(to, &value, ("", ""));

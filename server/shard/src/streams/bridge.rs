@@ -52,6 +52,7 @@ impl Bridge {
     pub fn has_input(&self, bus: &Bus) -> bool {
         self.unfinished.is_some()
             || !self.state.answers.is_empty()
+            || !self.state.dead_letter_needs.is_empty()
             || bus.sinks.mesh.has_own()
             || bus.sinks.mesh.windows.needs_probes()
     }
@@ -67,6 +68,7 @@ impl Bridge {
             .chain(self.state.watched.first_key_value().map(|_| self.watch_due))
             .chain(self.internal_client.due(bus, &self.streams))
             .chain(self.state.probes.due)
+            .chain(self.state.audits.due())
             .min()
     }
 
@@ -275,6 +277,7 @@ impl Dispatcher<'_, '_> {
             self.streams.set_blocked(blocked);
         }
         self.call(|streams, host, clock| streams.work(steps, host, clock));
+        self.host.publish_overdue_audits();
         self.host.release_probes(self.streams);
     }
 
@@ -323,10 +326,11 @@ impl Dispatcher<'_, '_> {
         {
             return;
         }
-        self.dispatch(
-            target,
-            Incoming { account, asker, subject: &subject, reply, headers: &headers, payload },
-        );
+        let incoming = Incoming { account, asker, subject: &subject, reply, headers: &headers, payload };
+        if target == StreamTarget::Api && subject.starts_with("$JS.API.") {
+            self.host.audit(&incoming);
+        }
+        self.dispatch(target, incoming);
     }
 
     /// Maps `$JS.<domain>.API.…` to its `$JS.API.…` subject, if the publisher is permitted to use that.

@@ -9,7 +9,7 @@ use crate::message::{HeaderOptions, Payload, Publication};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ringbolt_protocol::headers::{self, MESSAGE_ID, REPLY, UNROUTABLE};
-use ringbolt_streams::without_headers;
+use ringbolt_streams::{Host, Incident, without_headers};
 use serde_json::{Value, json};
 
 pub const DEAD_LETTERS_STREAM: &str = "DEAD_LETTERS";
@@ -24,6 +24,23 @@ pub fn creation(limits: &Limits, replicas: u8) -> (String, Value) {
         "num_replicas": replicas,
     });
     (format!("$JS.API.STREAM.CREATE.{DEAD_LETTERS_STREAM}"), config)
+}
+
+/// The request that gives the stream enough replicas, from the response to a request for its info.
+pub fn provision(info: &Value, limits: &Limits, replicas: u8) -> Option<(String, Value)> {
+    let mut config = info["config"].clone();
+    let Some(present) = config["num_replicas"].as_u64() else { return Some(creation(limits, replicas)) };
+    config["num_replicas"] = replicas.into();
+    (present < replicas.into()).then(|| (format!("$JS.API.STREAM.UPDATE.{DEAD_LETTERS_STREAM}"), config))
+}
+
+/// An overlap is no failure: the account has its own stream for dead letters.
+pub fn report_failure(answer: &Value, host: &mut ShardHost<'_, '_>) {
+    const OVERLAP: u64 = 10065;
+    let error = &answer["error"];
+    if let Some(why) = error["description"].as_str().filter(|_| error["err_code"] != OVERLAP) {
+        host.report(Incident::Refused, format_args!("cannot set up stream {DEAD_LETTERS_STREAM}: {why}"));
+    }
 }
 
 /// Republishes a dead letter given in API format. Returns whether a stream will acknowledge with the ticket,

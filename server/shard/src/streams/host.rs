@@ -1,5 +1,6 @@
 //! The shard's side of [`Host`]: resolves the engine's addresses and reports whether their receivers keep up.
 
+use super::api_audit::{AUDIT_SUBJECT, Audit, Audits};
 use super::envelope::{ADMINISTRATOR, Envelope, EnvelopeWriter, INTERNAL_INBOX, Output, publisher_of};
 use super::output::StreamMessage;
 use crate::accounts::imports::Hop;
@@ -23,8 +24,8 @@ use ringbolt_protocol::headers;
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::swar;
 use ringbolt_streams::{
-    ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Lane, NodeId, Operation,
-    Outgoing, Reach, Response, StreamId,
+    ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Incoming, Lane, NodeId,
+    Operation, Outgoing, Reach, Response, StreamId,
 };
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -54,6 +55,9 @@ pub struct HostState {
     /// Responses for the internal client, with their tickets.
     pub answers: VecDeque<(u64, Vec<u8>)>,
     pub probes: HeldProbes,
+    pub audits: Audits,
+    /// Accounts that need a dead-letter stream, with its least number of replicas.
+    pub dead_letter_needs: BTreeMap<AccountId, u8>,
     /// When each kind of incident may be logged again.
     lines_due: [Nanos; 3],
     envelopes: EnvelopeWriter,
@@ -108,6 +112,47 @@ impl<'a> Destination<'a> {
 impl ShardHost<'_, '_> {
     pub fn send_envelope(&mut self, shard: ShardId, envelope: &Envelope<'_>) {
         self.state.envelopes.send(shard, envelope, &mut self.bus.sinks, self.turn);
+    }
+
+    /// Begins the audit advisory of a request under `$JS.API`.
+    #[inline(never)]
+    pub fn audit(&mut self, incoming: &Incoming<'_>) {
+        let to = Address { group: ADVISED, ..Address::new(incoming.account, AUDIT_SUBJECT) };
+        if let Some(kind) = ringbolt_streams::response_kind(incoming.subject)
+            && self.reach(to) != Reach::Nobody
+        {
+            let audit = Audit::new((incoming, kind), self.clients, self.bus, self.turn);
+            if incoming.reply.is_empty() {
+                return self.publish_audit(&audit);
+            }
+            self.state.audits.insert(audit);
+            self.publish_overdue_audits();
+        }
+    }
+
+    pub fn publish_overdue_audits(&mut self) {
+        while let Some(audit) = self.state.audits.pop_overdue(self.turn.now) {
+            self.publish_audit(&audit);
+        }
+    }
+
+    #[cold]
+    fn audit_response(&mut self, Output { to, message, content }: &Output<'_>) {
+        if let Content::Response(Response { error, .. }) = *content
+            && let Some(audit) =
+                self.state.audits.answered(*to, &message.whole[message.header_bytes..], error > 0)
+        {
+            self.publish_audit(&audit);
+        }
+    }
+
+    fn publish_audit(&mut self, Audit { account, advisory, .. }: &Audit) {
+        let text = advisory.to_string();
+        self.turn.charge(steps_of_text(8 * text.len()));
+        self.send(
+            Address::new(account, AUDIT_SUBJECT),
+            Outgoing { whole: text.as_bytes(), ..Outgoing::default() },
+        );
     }
 
     /// Looks up a subject into [`HostState::match_set`]. Returns false if the subject or account is invalid.
@@ -386,6 +431,9 @@ impl Host for ShardHost<'_, '_> {
                 }
             }
             asker => {
+                if !self.state.audits.is_empty() {
+                    self.audit_response(&output);
+                }
                 let Some(found) = self.resolve(to) else { return };
                 self.route_output(found, &output);
                 if let (Some(asker), Content::Delivery(_), Some(_)) =
@@ -399,6 +447,26 @@ impl Host for ShardHost<'_, '_> {
 
     fn confirms_dead_letters(&self) -> bool {
         true
+    }
+
+    fn prepare_dead_letters(&mut self, account: &str, replicas: u8) {
+        if let Some(&account) = self.state.accounts.get(account) {
+            let least = self.state.dead_letter_needs.entry(account).or_default();
+            *least = replicas.max(*least);
+        }
+    }
+
+    fn lane_shares(&self) -> [u16; 5] {
+        self.bus.limits().lane_shares.0
+    }
+
+    fn payload_bytes_max(&self) -> usize {
+        self.bus.limits().payload_bytes_max
+    }
+
+    fn system_account(&self) -> Option<String> {
+        let access = self.bus.accounts.access();
+        Some(access.account(access.system_account?)?.name.clone())
     }
 
     fn reach(&mut self, to: Address<'_>) -> Reach {

@@ -32,6 +32,9 @@ enum Pending {
     /// Creating the stream for this dead letter, then storing it.
     Prepare(u64),
     File(u64),
+    /// Looking whether consumers' dead letters have a stream with so many replicas, then providing it.
+    Inspect(u8),
+    Provide,
     /// The stages of replaying a dead letter.
     Read(Replay),
     Publish(Replay),
@@ -103,6 +106,12 @@ impl InternalClient {
             } else {
                 self.join(durable_join, None, host);
             }
+        } else if let Some((account, replicas)) = host.state.dead_letter_needs.pop_first() {
+            // A consumer asks again whenever a dead letter is not confirmed.
+            if self.outstanding.len() < BACKGROUND_MAX {
+                let request = (format!("$JS.API.STREAM.INFO.{DEAD_LETTERS_STREAM}"), json!({}));
+                self.ask(account, request, Pending::Inspect(replicas), host);
+            }
         } else if let Some(number) = self.next_dead_letter(host.bus, streams) {
             self.filed = number;
             self.file(number, true, streams, host);
@@ -153,6 +162,12 @@ impl InternalClient {
                 self.join_without_leader(DurableJoin { retries: join.retries + 1, ..join }, streams, host);
             }
             Pending::Join(durable_join, stage) => self.join(durable_join, Some((stage, answer)), host),
+            Pending::Inspect(replicas) => {
+                if let Some(request) = dead_letters::provision(answer, host.bus.limits(), replicas) {
+                    self.ask(account, request, Pending::Provide, host);
+                }
+            }
+            Pending::Provide => dead_letters::report_failure(answer, host),
             Pending::Prepare(number) => self.file(number, false, streams, host),
             Pending::File(number) if is_done => drop(host.bus.sinks.ack_groups.dead_letters.take(number)),
             // Storing failed, so the dead letter stays in memory.

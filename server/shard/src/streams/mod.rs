@@ -5,6 +5,7 @@
 //! `envelope` for the shard that owns the stream. The engine acts through `host`, which passes its `output`
 //! back to the fan-out.
 
+mod api_audit;
 pub mod bridge;
 pub mod dead_letters;
 mod durable_groups;

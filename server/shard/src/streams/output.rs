@@ -123,12 +123,15 @@ impl StreamMessage<'_> {
 }
 
 impl<'a> Output<'a> {
-    /// Output takes the lane and correlation id of its request. The stored lanes would reorder a stream.
+    /// Output takes the lane and correlation id of its request. The stored lanes would reorder a stream, so
+    /// only native members of durable groups get those.
     pub fn header_options(&self, with_compression: bool) -> HeaderOptions<'a> {
         let (asker, block) =
             (self.to.asker.unwrap_or_default(), &self.message.whole[..self.message.header_bytes]);
         let stored = if with_compression { ServerHeaders::read(block).flags } else { Flags::default() };
-        let flags = Flags::new(Flags(asker.flags).priority(), stored.compression());
+        let lane =
+            if with_compression && self.to.subject.starts_with(GROUPS) { stored } else { Flags(asker.flags) };
+        let flags = Flags::new(lane.priority(), stored.compression());
         HeaderOptions { flags, correlation_id: asker.correlation_id, ..HeaderOptions::PLAIN }
     }
 

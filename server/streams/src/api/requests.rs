@@ -1,5 +1,6 @@
 //! The bodies of requests, and what is refused of them whatever their stream is like.
 
+use super::consumer_control::Control;
 use super::subjects::{Verb, first};
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::{Placement, SEQUENCE_MAX, StreamConfig};
@@ -87,6 +88,8 @@ pub struct Define {
     pub config: ConsumerConfig,
     pub action: Action,
     pub pedantic: bool,
+    #[serde(rename = "nats-stream-identity")]
+    pub identity: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -108,6 +111,7 @@ pub enum Request {
     Define(Box<Define>),
     Consumers(Page),
     StepDown(StepDown),
+    Control(Control),
     ConsumerInfo,
     Dismiss,
 }
@@ -207,6 +211,9 @@ impl Call {
                 Request::Define(define)
             }
             Verb::ConsumerNames | Verb::ConsumerList => Request::Consumers(parse_optional(text, strict)?),
+            Verb::Pause | Verb::Unpin | Verb::Reset => {
+                Request::Control(Control::read(self.verb, text, strict)?)
+            }
             Verb::ConsumerInfo => Request::ConsumerInfo,
             Verb::Dismiss => Request::Dismiss,
             Verb::StepDown if is_clustered => Request::StepDown(parse_optional(text, strict)?),

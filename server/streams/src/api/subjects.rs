@@ -28,6 +28,9 @@ pub enum Verb {
     /// An operator's request under `$CLUSTER`, which no client can send.
     Operate,
     Unsupported,
+    Pause,
+    Unpin,
+    Reset,
 }
 
 impl Verb {
@@ -60,9 +63,9 @@ const ENDPOINTS: &[(&str, Verb, [usize; 2], &str)] = &[
     ("CONSUMER.LEADER.STEPDOWN.", Verb::StepDown, [2, 2], "consumer_leader_stepdown"),
     ("STREAM.SNAPSHOT.", Verb::Unsupported, [1, 1], "stream_snapshot"),
     ("STREAM.RESTORE.", Verb::Unsupported, [1, 1], "stream_restore"),
-    ("CONSUMER.PAUSE.", Verb::Unsupported, [2, 2], "consumer_pause"),
-    ("CONSUMER.UNPIN.", Verb::Unsupported, [2, 2], "consumer_unpin"),
-    ("CONSUMER.RESET.", Verb::Unsupported, [2, 2], "consumer_reset"),
+    ("CONSUMER.PAUSE.", Verb::Pause, [2, 2], "consumer_pause"),
+    ("CONSUMER.UNPIN.", Verb::Unpin, [2, 2], "consumer_unpin"),
+    ("CONSUMER.RESET.", Verb::Reset, [2, 2], "consumer_reset"),
 ];
 
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +90,11 @@ pub struct Target<'a> {
 /// Whether streams listen at a subject.
 pub fn is_request(subject: &[u8]) -> bool {
     [&b"$JS.ACK."[..], b"$JS.API.", b"$JS.FC."].iter().any(|prefix| subject.starts_with(prefix))
+}
+
+/// If a subject is that of an API call: the type of its response, like `stream_info`.
+pub fn response_kind(subject: &str) -> Option<&'static str> {
+    if let Asks::Call(_, kind) = read(subject)?.asks { Some(kind) } else { None }
 }
 
 /// The first token, and the others.

@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 
 /// Filters with wildcards, times the bytes of all filters: each is compared with each.
 const COMPARED_BYTES_MAX: usize = 1 << 20;
+/// A wait that never ends, and can still be added to a time.
+const FOREVER_NANOS: u64 = 1 << 62;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -33,6 +35,25 @@ pub enum AckPolicy {
     None,
     All,
     Explicit,
+    /// Like `All`, by the answers to flow control.
+    FlowControl,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PriorityPolicy {
+    #[default]
+    #[serde(alias = "")]
+    None,
+    Overflow,
+    PinnedClient,
+    Prioritized,
+}
+
+impl PriorityPolicy {
+    pub fn is_none(&self) -> bool {
+        *self == PriorityPolicy::None
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -73,15 +94,16 @@ pub struct ConsumerConfig {
     pub inactive_threshold: i64,
     pub num_replicas: i64,
     pub mem_storage: bool,
-    metadata: Metadata,
-    rate_limit_bps: u64,
-    sample_freq: String,
-    direct: bool,
-    sourcing: bool,
-    pause_until: Option<Time>,
-    priority_policy: String,
-    priority_groups: Vec<String>,
-    priority_timeout: i64,
+    pub metadata: Metadata,
+    pub rate_limit_bps: u64,
+    pub sample_freq: String,
+    pub direct: bool,
+    pub sourcing: bool,
+    pub pause_until: Option<Time>,
+    #[serde(skip_serializing_if = "PriorityPolicy::is_none")]
+    pub priority_policy: PriorityPolicy,
+    pub priority_groups: Vec<String>,
+    pub priority_timeout: i64,
 }
 
 impl ConsumerConfig {
@@ -97,6 +119,9 @@ impl ConsumerConfig {
     /// How long the acknowledgement of the delivery with that number is waited for.
     pub fn wait(&self, deliveries: u64) -> u64 {
         debug_assert!(deliveries > 0, "they are counted from 1");
+        if self.ack_policy == AckPolicy::FlowControl {
+            return FOREVER_NANOS;
+        }
         *self.backoff.get(deliveries as usize - 1).or(self.backoff.last()).unwrap_or(&self.ack_wait) as u64
     }
 
@@ -115,6 +140,9 @@ impl ConsumerConfig {
         let pending_max = ceilings.into_iter().filter(|&most| most > 0).min().unwrap_or(i64::MAX);
         self.fill_in(stream, pending_max, pedantic)?;
         self.check_alone(stream)?;
+        if self.ack_policy == AckPolicy::FlowControl {
+            self.normalise_flow_acks(pedantic)?;
+        }
         if self.is_push() {
             self.check_push(stream)?;
         } else {
@@ -140,9 +168,7 @@ impl ConsumerConfig {
         if self.durable_name.is_empty() && self.inactive_threshold == 0 {
             self.inactive_threshold = 5 * SECOND as i64;
         }
-        (self.priority_policy, self.pause_until) = (String::new(), None);
-        shared::stamp(&mut self.metadata, 0);
-        Ok(())
+        self.normalise_options(stream)
     }
 
     fn fill_in(&mut self, stream: &StreamConfig, pending_max: i64, pedantic: bool) -> Result<()> {
@@ -157,12 +183,13 @@ impl ConsumerConfig {
             ("max_bytes", &mut self.max_bytes),
             ("idle_heartbeat", &mut self.idle_heartbeat),
             ("inactive_threshold", &mut self.inactive_threshold),
+            ("priority_timeout", &mut self.priority_timeout),
         ] {
             refuse! { pedantic && *amount < 0 => 10157, "pedantic mode: {name} must not be negative"; }
             *amount = (*amount).max(0);
         }
         let acknowledges = self.ack_policy != AckPolicy::None;
-        if self.ack_wait == 0 && acknowledges {
+        if self.ack_wait == 0 && matches!(self.ack_policy, AckPolicy::All | AckPolicy::Explicit) {
             self.ack_wait = 30 * SECOND as i64;
         }
         if let Some(&first) = self.backoff.first() {
@@ -192,17 +219,6 @@ impl ConsumerConfig {
     }
 
     fn check_alone(&self, stream: &StreamConfig) -> Result<()> {
-        shared::unsupported(
-            10012,
-            &[
-                ("rate_limit_bps", self.rate_limit_bps > 0 && self.is_push()),
-                ("sample_freq", !self.sample_freq.is_empty()),
-                ("direct", self.direct || self.sourcing),
-                ("pause_until", self.pause_until.is_some_and(|time| time.0 > 0)),
-                ("priority_policy", !matches!(self.priority_policy.as_str(), "" | "none")),
-                ("priority_groups", !self.priority_groups.is_empty() || self.priority_timeout != 0),
-            ],
-        )?;
         refuse! {
             !shared::is_name(&self.name) => 10052, "consumer name can not contain {NOT_IN_NAMES}";
             self.name.len() > NAME_BYTES_MAX => 10102, "consumer name is too long, maximum allowed is 255";
@@ -297,6 +313,8 @@ impl ConsumerConfig {
         refuse! {
             self.deliver_policy != old.deliver_policy => 10012, "deliver policy can not be updated";
             self.mem_storage != old.mem_storage => 10012, "storage type can not be updated";
+            self.direct != old.direct => 10012, "direct can not be updated";
+            self.sourcing != old.sourcing => 10012, "sourcing can not be updated";
             self.opt_start_seq != old.opt_start_seq => 10012, "start sequence can not be updated";
             self.opt_start_time != old.opt_start_time => 10012, "start time can not be updated";
             self.ack_policy != old.ack_policy => 10012, "ack policy can not be updated";

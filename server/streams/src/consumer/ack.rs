@@ -6,10 +6,10 @@ use super::pull::Pull;
 use super::state::Consumer;
 use crate::config::consumer::AckPolicy;
 use crate::content::Status;
-use crate::host::Reply;
+use crate::host::{Incoming, Reply};
 use crate::turn::Turn;
 use ringbolt_protocol::ack::{AckKind, parse_ack};
-use serde_json::json;
+use ringbolt_protocol::{decimal, headers};
 
 /// Requests that are looked at for one that is no longer wanted, when there is no room for another.
 const LOOKED_AT_MAX: usize = 512;
@@ -32,17 +32,15 @@ impl Consumer {
         origin: &mut Origin<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let (Delivery { deliveries, sequence, consumer_seq }, now) = (delivery, turn.clock.now);
+        let (sequence, now) = (delivery.sequence, turn.clock.now);
         if sequence > self.progress.delivered.stream_seq {
             return false;
         }
         self.times.active = Some(now);
         if matches!(words, b"" | b"+ACK") {
-            self.settle(delivery, origin, turn);
+            self.accept(delivery, origin, turn);
             return true;
         }
-        let about =
-            || json!({ "consumer_seq": consumer_seq, "stream_seq": sequence, "deliveries": deliveries });
         // nats-server ignores `+ACK` and `+WPI` with an argument. Members of a group may add their load.
         let is_group = self.is_of_group();
         let ack = parse_ack(if is_group { words.trim_ascii() } else { words }).filter(|(kind, argument)| {
@@ -52,9 +50,9 @@ impl Consumer {
         // Any acknowledgement ends or replaces a logged delay.
         self.has_moved |= pending.is_some_and(|pending| pending.not_before > 0);
         match (ack, pending) {
-            (Some((AckKind::Ack, _)), _) => self.settle(delivery, origin, turn),
+            (Some((AckKind::Ack, _)), _) => self.accept(delivery, origin, turn),
             (Some((AckKind::Next, request)), _) => {
-                self.settle(delivery, origin, turn);
+                self.accept(delivery, origin, turn);
                 self.pull(request, reply.clone(), origin, turn);
                 return false;
             }
@@ -66,24 +64,24 @@ impl Consumer {
                 self.progress.reschedule(sequence, Next::Timer(now + self.config.wait(pending.deliveries)));
             }
             (Some((AckKind::Nak(delay), _)), Some(pending)) => {
-                self.advise(("MSG_NAKED", "nak"), about(), origin, turn);
+                self.advise(("MSG_NAKED", "nak"), delivery.fields(), origin.names(), turn);
                 match (delay, pending.next) {
                     (Some(nanos), _) => {
                         self.progress.delay(sequence, nanos, turn.clock);
                         self.has_moved = true;
                     }
                     (None, Next::Line(_)) => {}
-                    (None, _) if self.is_of_group() => self.retry(sequence, origin, turn),
+                    (None, _) if self.has_dead_letters() => self.retry(sequence, origin, turn),
                     (None, _) => self.progress.line_up(sequence),
                 }
             }
             (Some((AckKind::Term, reason)), _) => {
-                if !self.condemn(sequence, Death::Rejected) {
+                if self.has_dead_letters() {
+                    self.condemn(sequence, Death::Rejected);
+                } else {
                     self.settle(delivery, origin, turn);
                 }
-                let mut about = about();
-                about["reason"] = String::from_utf8_lossy(reason.trim_ascii()).into();
-                self.advise(("MSG_TERMINATED", "terminated"), about, origin, turn);
+                self.advise_end(delivery, &String::from_utf8_lossy(reason.trim_ascii()), origin, turn);
             }
             _ => {}
         }
@@ -98,12 +96,32 @@ impl Consumer {
         }
     }
 
+    /// Takes the answer to a flow control request. Under that ack policy it names the last stored message.
+    #[inline(never)]
+    pub fn answer_flow(&mut self, incoming: Incoming<'_>, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+        let number = |name| headers::find(incoming.headers, name).and_then(|text| decimal::parse(text, 19));
+        if self.window.answered(incoming.subject)
+            && self.config.ack_policy == AckPolicy::FlowControl
+            && let Some(last) = number("Nats-Last-Stream").filter(|last| (1..origin.end).contains(last))
+        {
+            let sequence = last.min(self.progress.delivered.stream_seq);
+            let consumer_seq = number("Nats-Last-Consumer").unwrap_or(0);
+            self.accept(Delivery { deliveries: 1, sequence, consumer_seq }, origin, turn);
+        }
+    }
+
+    fn accept(&mut self, delivery: Delivery, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+        if !self.config.sample_freq.is_empty() {
+            self.sample(delivery, origin, turn);
+        }
+        self.settle(delivery, origin, turn);
+    }
+
     fn settle(&mut self, delivery: Delivery, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
         let (last, floor) = (delivery.sequence, self.progress.floor);
         self.times.acknowledged = turn.clock.unix;
-        while self.config.ack_policy == AckPolicy::All
-            && let Some((&first, _)) = self.progress.pending.range(..last).next()
-        {
+        let is_cumulative = matches!(self.config.ack_policy, AckPolicy::All | AckPolicy::FlowControl);
+        while is_cumulative && let Some((&first, _)) = self.progress.pending.range(..last).next() {
             turn.budget.charge(4);
             self.progress.set(first, Standing::Settled);
             origin.settled.push(first);
@@ -111,7 +129,7 @@ impl Consumer {
         if self.progress.settle(last) {
             origin.settled.push(last);
         }
-        if self.config.ack_policy == AckPolicy::All && last > floor.stream_seq {
+        if is_cumulative && last > floor.stream_seq {
             let consumer_seq =
                 delivery.consumer_seq.max(floor.consumer_seq).min(self.progress.delivered.consumer_seq);
             self.progress.floor = Pair { consumer_seq, stream_seq: last };
@@ -129,10 +147,13 @@ impl Consumer {
             Err(status) => return turn.status(to, &status),
         };
         self.times.active = Some(turn.clock.now);
+        if !self.renew_pin(&pull, turn.clock.now) {
+            return turn.status(to, &Status::new(423, "Nats-Pin-Id mismatch"));
+        }
         // Many are looked at once a second anyway.
         let competes = pull.no_wait && self.backlog.count() > 0 && self.pulls.count() > 0;
         if (competes || self.pulls.is_full(&self.config)) && self.pulls.count() <= LOOKED_AT_MAX {
-            self.look(origin.account, turn);
+            self.look(origin, turn);
         }
         let ready = self.backlog.count() + self.progress.line().len() as u64;
         turn.budget.charge(if pull.no_wait { self.pulls.count() / 16 } else { 0 });

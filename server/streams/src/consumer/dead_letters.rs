@@ -1,38 +1,97 @@
-//! Sends a durable group's failed messages to the dead-letter stream. A message stays pending until that
-//! stream acknowledges it.
+//! Sends a consumer's failed messages to the dead-letter stream. A message stays pending until that stream
+//! acknowledges it.
 
-use super::progress::{Death, Pending};
-use crate::index::messages::Stored;
-use crate::time::Time;
-use crate::turn::{put_headers, without_headers};
+use super::delivery::{Origin, write_ack_subject};
+use super::progress::{Death, Next, Pending, Standing};
+use super::state::Consumer;
+use crate::content::Content;
+use crate::host::Address;
+use crate::index::messages::{Stored, Unread};
+use crate::time::{MILLISECOND, SECOND, Time};
+use crate::turn::{Turn, put_headers, without_headers};
 use ringbolt_protocol::headers::{ACCEPTED, CLASS, DEADLINE, DELIVERIES, MESSAGE_ID, REASON, SUBJECT};
 
 /// How the deliver subjects of durable groups begin.
 pub const GROUPS: &str = "$GROUP.";
 
 impl Death {
-    pub fn name(self) -> &'static str {
+    fn reason_and_class(self) -> (&'static str, &'static str) {
         match self {
-            Death::Exhausted => "exhausted",
-            Death::Rejected => "rejected",
+            Death::Exhausted => ("exhausted", "transient"),
+            Death::Rejected => ("rejected", "permanent"),
+            Death::Expired | Death::ExpiredWaiting => ("expired", "overload"),
         }
     }
 }
 
+impl Consumer {
+    pub fn is_of_group(&self) -> bool {
+        self.config.deliver_subject.starts_with(GROUPS)
+    }
+
+    pub(super) fn has_dead_letters(&self) -> bool {
+        self.is_of_group() || self.config.wants_dead_letters()
+    }
+
+    /// Makes a dead letter of a message, if it is pending.
+    pub(super) fn condemn(&mut self, sequence: u64, death: Death) {
+        if let Some(&pending) = self.progress.pending.get(&sequence) {
+            let pending = Pending { death: Some(death), next: Next::Unknown, ..pending };
+            self.progress.set(sequence, Standing::Pending(pending));
+            self.has_moved = true;
+        }
+    }
+
+    pub fn prepare_dead_letters(&self, origin: &Origin<'_>, turn: &mut Turn<'_>) {
+        if self.config.wants_dead_letters() {
+            turn.host.prepare_dead_letters(origin.account, origin.config.num_replicas as u8);
+        }
+    }
+
+    /// Returns how long to wait before the next attempt.
+    #[cold]
+    pub(super) fn send_dead_letter(
+        &mut self,
+        sequence: u64,
+        death: Death,
+        origin: &mut Origin<'_>,
+        turn: &mut Turn<'_>,
+    ) -> u64 {
+        let (pending, mut reply) = (self.progress.pending[&sequence], Vec::new());
+        if pending.next != Next::Unknown {
+            self.prepare_dead_letters(origin, turn);
+        }
+        let message = match origin.messages.read(sequence, false) {
+            Ok(message) => message,
+            Err(Unread::Cold) => return MILLISECOND,
+            Err(_) => return 60 * SECOND,
+        };
+        // In a copy of the dead-letter stream, each failure would otherwise cause another.
+        if message.subject.starts_with("$DLQ.") && !self.is_of_group() {
+            self.progress.set(sequence, Standing::Exhausted);
+            self.has_moved = true;
+            return 0;
+        }
+        write_ack_subject(&mut reply, self.delivery_info(origin.name, message, pending.deliveries));
+        let subject = format!("$DLQ.{}.{}", death.reason_and_class().0, message.subject);
+        let owner =
+            if self.is_of_group() { origin.name } else { &format!("{}.{}", origin.name, self.config.name) };
+        turn.compose(Address::new(origin.account, &subject), &reply, Content::DeadLetter, |out| {
+            write(message, owner, (pending, death), out)
+        });
+        // The more are stuck, the less often each is tried.
+        5 * SECOND + self.progress.condemned as u64 * 10 * MILLISECOND
+    }
+}
+
 /// Appends a dead letter, whose id is the same if it is filed again. Returns the length of its headers.
-pub fn write(
-    message: Stored<'_>,
-    stream: &str,
-    (pending, death): (Pending, Death),
-    out: &mut Vec<u8>,
-) -> usize {
+fn write(message: Stored<'_>, owner: &str, (pending, death): (Pending, Death), out: &mut Vec<u8>) -> usize {
     let (Stored { sequence, time, subject, .. }, (block, payload)) = (message, message.parts());
-    let class = if death == Death::Rejected { "permanent" } else { "transient" };
+    let (reason, class) = death.reason_and_class();
+    let deliveries = if death == Death::ExpiredWaiting { 0 } else { pending.deliveries };
     let lines = format_args!(
-        "{MESSAGE_ID}: {stream}:{sequence}:{time}\r\n{SUBJECT}: {subject}\r\n{REASON}: {}\r\n\
-         {CLASS}: {class}\r\n{DELIVERIES}: {}\r\n{ACCEPTED}: {}",
-        death.name(),
-        pending.deliveries,
+        "{MESSAGE_ID}: {owner}:{sequence}:{time}\r\n{SUBJECT}: {subject}\r\n{REASON}: {reason}\r\n\
+         {CLASS}: {class}\r\n{DELIVERIES}: {deliveries}\r\n{ACCEPTED}: {}",
         Time(time)
     );
     put_headers(out, &without_headers(block, &["Nats-", DEADLINE]), lines);

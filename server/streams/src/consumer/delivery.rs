@@ -1,19 +1,19 @@
 //! A consumer's turn: timeouts, deliveries, redeliveries and heartbeats.
 
-use super::dead_letters::{self, GROUPS};
 use super::progress::{Death, Next, Pending, Standing};
+use super::pull::{Pull, Supply};
 use super::push::Window;
 use super::state::Consumer;
-use crate::config::consumer::{AckPolicy, ReplayPolicy};
+use crate::config::consumer::{AckPolicy, PriorityPolicy, ReplayPolicy};
+use crate::config::stream::StreamConfig;
 use crate::content::{Content, DeliveryInfo, Status};
-use crate::host::{Address, Outgoing, Reach};
+use crate::host::{Outgoing, Reach};
 use crate::index::messages::{Messages, Stored, Unread};
-use crate::json::without_empty;
 use crate::scheduler::earliest;
 use crate::time::{MILLISECOND, SECOND};
-use crate::turn::{Turn, put_headers};
+use crate::turn::{Turn, put_headers, without_headers};
 use ringbolt_protocol::decimal;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::task::{Poll, ready};
 
 /// Whatever `max_ack_pending` says: one acknowledgement may settle all of them.
@@ -27,6 +27,7 @@ const LOOK_NANOS: u64 = SECOND;
 pub struct Origin<'a> {
     pub account: &'a str,
     pub name: &'a str,
+    pub config: &'a StreamConfig,
     pub messages: &'a mut Messages,
     /// The sequence after the last.
     pub end: u64,
@@ -36,10 +37,16 @@ pub struct Origin<'a> {
     pub settled: &'a mut Vec<u64>,
 }
 
+impl<'a> Origin<'a> {
+    pub fn names(&self) -> (&'a str, &'a str) {
+        (self.account, self.name)
+    }
+}
+
 /// Why no more is delivered for now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Halt {
-    /// There are no more messages.
+    /// There are no more messages for those who wait.
     Dry,
     /// It is up to a client.
     Blocked,
@@ -62,7 +69,7 @@ impl Consumer {
             || self.pulls.due.is_some_and(|due| due <= now)
             || now / LOOK_NANOS > self.times.looked / LOOK_NANOS
         {
-            self.look(origin.account, turn);
+            self.look(origin, turn);
             // However long that took, something is delivered.
             return turn.share(i64::MAX, |turn| self.deliver_all(origin, turn));
         }
@@ -70,7 +77,19 @@ impl Consumer {
     }
 
     fn deliver_all(&mut self, origin: &mut Origin<'_>, turn: &mut Turn<'_>) -> Poll<Halt> {
+        if !self.removed.is_empty() {
+            ready!(self.advise_removals(origin, turn));
+        }
+        if self.lanes.is_some() {
+            ready!(self.tend_lanes(origin, turn));
+        }
         ready!(self.end_waits(origin, turn));
+        self.expire_pin(origin, turn);
+        if self.config.pause_until.is_some()
+            && let Some(due) = self.follow_pause(origin, turn)
+        {
+            return Poll::Ready(Halt::Until(due));
+        }
         let mut reply = Vec::new();
         let halt = loop {
             if let Some(halt) = ready!(self.deliver_one(&mut reply, origin, turn)) {
@@ -79,9 +98,23 @@ impl Consumer {
             ready!(turn.budget.take(2));
         };
         if halt == Halt::Dry && self.pulls.impatient > 0 {
-            self.pulls.sweep(true, &self.heartbeat(), origin.account, turn);
+            self.pulls.sweep(Supply::Dry, &self.heartbeat(), origin.account, turn);
         }
         Poll::Ready(halt)
+    }
+
+    /// Returns when to look again, while the consumer is paused.
+    #[cold]
+    fn follow_pause(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) -> Option<u64> {
+        let (now, left) = (turn.clock.now, self.config.pause_remaining(turn.clock.unix));
+        if std::mem::replace(&mut self.is_paused, left > 0) && left == 0 {
+            self.advise_pause(origin, turn);
+        }
+        if self.is_paused && self.pulls.impatient > 0 {
+            self.pulls.sweep(Supply::Dry, &self.heartbeat(), origin.account, turn);
+        }
+        // The wall clock may be set meanwhile.
+        self.is_paused.then_some(now + left.min(60 * SECOND))
     }
 
     /// When it has something to do though nothing happens.
@@ -91,6 +124,7 @@ impl Consumer {
         earliest([
             self.progress.timer().map(|(due, _)| due),
             self.pulls.due,
+            self.pin_due().or_else(|| self.lanes.as_ref()?.due),
             beats.then(|| self.times.sent + self.config.idle_heartbeat as u64),
             // All at the same time, so that an idle shard wakes once.
             looks.then(|| (self.times.looked / LOOK_NANOS + 1) * LOOK_NANOS),
@@ -99,7 +133,10 @@ impl Consumer {
 
     /// When it is deleted for not being used.
     pub fn expires(&self) -> Option<u64> {
-        let is_idle = self.config.inactive_threshold > 0 && !self.is_bound && self.pulls.count() == 0;
+        let is_idle = self.config.inactive_threshold > 0
+            && !self.is_bound
+            && self.pulls.count() == 0
+            && self.progress.condemned == 0;
         Some(self.times.active.filter(|_| is_idle)? + self.config.inactive_threshold as u64)
     }
 
@@ -113,14 +150,15 @@ impl Consumer {
     }
 
     /// Finds out who still listens, and sends the heartbeats that are due.
-    pub fn look(&mut self, account: &str, turn: &mut Turn<'_>) {
-        let now = turn.clock.now;
+    pub fn look(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) {
+        let (now, account) = (turn.clock.now, origin.account);
         self.times.looked = now;
         if self.is_bound || self.pulls.count() > 0 {
             self.times.active = Some(now);
         }
         if !self.config.is_push() {
-            return self.pulls.sweep(false, &self.heartbeat(), account, turn);
+            let supply = if self.is_saturated() { Supply::Blocked } else { Supply::Open };
+            return self.pulls.sweep(supply, &self.heartbeat(), account, turn);
         }
         let was_bound = self.is_bound;
         self.is_bound = turn.reach(self.address(account)) != Reach::Nobody;
@@ -131,6 +169,9 @@ impl Consumer {
         } else if (1..=now - self.times.sent).contains(&(self.config.idle_heartbeat as u64)) {
             self.times.sent = now;
             turn.status_with(self.address(account), &Status::HEARTBEAT, format_args!("{}", self.heartbeat()));
+            if self.config.ack_policy == AckPolicy::FlowControl && !self.progress.pending.is_empty() {
+                self.control_flow(0, true, origin.names(), turn);
+            }
         }
     }
 
@@ -141,34 +182,7 @@ impl Consumer {
             let pending = self.progress.pending[&sequence];
             let mut wait = self.config.wait(pending.deliveries);
             if let Some(death) = pending.death {
-                let mut reply = Vec::new();
-                wait = match origin.messages.read(sequence, false) {
-                    Ok(message) => {
-                        write_ack_subject(
-                            &mut reply,
-                            self.delivery_info(origin.name, message, pending.deliveries),
-                        );
-                        let subject = format!("$DLQ.{}.{}", death.name(), message.subject);
-                        let write = |out: &mut Vec<u8>| {
-                            dead_letters::write(message, origin.name, (pending, death), out)
-                        };
-                        turn.compose(
-                            Address::new(origin.account, &subject),
-                            &reply,
-                            Content::DeadLetter,
-                            write,
-                        );
-                        // The more are stuck, the less often each is tried.
-                        5 * SECOND + self.progress.condemned as u64 * 10 * MILLISECOND
-                    }
-                    Err(unread) => {
-                        if unread == Unread::Cold {
-                            MILLISECOND
-                        } else {
-                            60 * SECOND
-                        }
-                    }
-                };
+                wait = self.send_dead_letter(sequence, death, origin, turn);
             } else if pending.next != Next::Unknown {
                 self.retry(sequence, origin, turn);
                 continue;
@@ -187,46 +201,18 @@ impl Consumer {
         if deliveries < self.config.max_deliver as u64 {
             return self.progress.line_up(sequence);
         }
-        if !self.condemn(sequence, Death::Exhausted) {
+        if self.has_dead_letters() {
+            self.condemn(sequence, Death::Exhausted);
+        } else {
             self.progress.set(sequence, Standing::Exhausted);
         }
         self.has_moved = true;
         self.advise(
             ("MAX_DELIVERIES", "max_deliver"),
             json!({ "stream_seq": sequence, "deliveries": deliveries }),
-            origin,
+            origin.names(),
             turn,
         );
-    }
-
-    pub fn is_of_group(&self) -> bool {
-        self.config.deliver_subject.starts_with(GROUPS)
-    }
-
-    /// Returns whether the message becomes a dead letter.
-    pub fn condemn(&mut self, sequence: u64, death: Death) -> bool {
-        let Some(&pending) = self.progress.pending.get(&sequence).filter(|_| self.is_of_group()) else {
-            return false;
-        };
-        self.progress
-            .set(sequence, Standing::Pending(Pending { death: Some(death), next: Next::Unknown, ..pending }));
-        self.has_moved = true;
-        true
-    }
-
-    pub fn advise(
-        &self,
-        (event, kind): (&str, &str),
-        mut fields: Value,
-        origin: &Origin<'_>,
-        turn: &mut Turn<'_>,
-    ) {
-        let (stream, name) = (origin.name, &self.config.name);
-        turn.budget.charge(16);
-        turn.advise(origin.account, format_args!("CONSUMER.{event}.{stream}.{name}"), kind, || {
-            (fields["stream"], fields["consumer"]) = (json!(stream), json!(name));
-            without_empty(fields, "")
-        });
     }
 
     /// `None`: the next may follow.
@@ -241,24 +227,34 @@ impl Consumer {
             Err(halt) => return Poll::Ready(Some(halt)),
         };
         if sequence < self.backlog.next()
-            && self.progress.pending[&sequence].deliveries >= self.config.max_deliver as u64
+            && let Some(pending) = self.progress.pending.get(&sequence)
+            && pending.deliveries >= self.config.max_deliver as u64
         {
             self.retry(sequence, origin, turn);
             return Poll::Ready(None);
         }
+        let (now, is_new) = (turn.clock.now, sequence >= self.backlog.next());
         let reach = if self.config.is_push() {
             turn.reach(self.address(origin.account))
-        } else {
+        } else if self.config.priority_policy.is_none() {
             self.pulls.find_taker(origin.account, turn)
+        } else {
+            self.find_preferred(is_new, origin.account, turn)
         };
-        let (now, is_new) = (turn.clock.now, sequence >= self.backlog.next());
         match reach {
-            Reach::Nobody => return Poll::Ready(Some(Halt::Blocked)),
+            Reach::Nobody => return Poll::Ready(Some(Halt::Dry)),
             Reach::Full => return Poll::Ready(Some(Halt::Until(retry_time(self.times.sent, now)))),
             Reach::Ready => {}
         }
         match origin.messages.read(sequence, is_new && self.is_dense(origin.end)) {
-            Ok(message) => self.hand_out(message, reply, (origin.account, origin.name), origin.settled, turn),
+            Ok(message) => {
+                if self.config.rate_limit_bps > 0
+                    && let Err(due) = self.pace(message, reply, origin.config, turn)
+                {
+                    return Poll::Ready(Some(Halt::Until(due)));
+                }
+                self.hand_out(message, reply, (origin.account, origin.name), origin.settled, turn);
+            }
             Err(Unread::Cold | Unread::Failing) => return Poll::Ready(Some(Halt::Cold)),
             // It is reported, stays in the stream, and holds nobody up.
             Err(Unread::Lost) => {
@@ -269,6 +265,31 @@ impl Consumer {
             Err(Unread::Absent) => self.progress.set(sequence, Standing::Settled),
         }
         Poll::Ready(None)
+    }
+
+    /// Charges a delivery to the rate limit, or returns when it may be sent.
+    #[cold]
+    fn pace(
+        &mut self,
+        message: Stored<'_>,
+        reply: &mut Vec<u8>,
+        stream: &StreamConfig,
+        turn: &Turn<'_>,
+    ) -> Result<(), u64> {
+        write_ack_subject(reply, self.delivery_info(&stream.name, message, 1));
+        let body = if self.config.headers_only { message.header_bytes } else { message.whole.len() };
+        let burst = stream.max_msg_size.try_into().unwrap_or_else(|_| turn.host.payload_bytes_max());
+        let bytes = message.subject.len() + reply.len() + body;
+        self.bucket.take(bytes, burst, self.config.rate_limit_bps, turn.clock.now)
+    }
+
+    fn pending_max(&self) -> usize {
+        (self.config.max_ack_pending as usize).saturating_add(self.progress.condemned).min(PENDING_MAX)
+    }
+
+    /// Whether the next new message must wait for an acknowledgement.
+    fn is_saturated(&self) -> bool {
+        !self.progress.pending.is_empty() && self.progress.pending.len() >= self.pending_max()
     }
 
     /// Whether enough of the following messages are delivered for prefetching to pay.
@@ -284,19 +305,17 @@ impl Consumer {
         if let Some(again) = self.progress.line().next() {
             return Poll::Ready(Ok(again));
         }
-        let pending = self.progress.pending.len();
-        if pending > 0
-            && pending
-                >= (self.config.max_ack_pending as usize)
-                    .saturating_add(self.progress.condemned)
-                    .min(PENDING_MAX)
-        {
+        if self.is_saturated() {
             return Poll::Ready(Err(Halt::Blocked));
         }
-        if turn.common.is_tight && pending >= PENDING_TIGHT_MAX {
+        if turn.common.is_tight && self.progress.pending.len() >= PENDING_TIGHT_MAX {
             return Poll::Ready(Err(Halt::Until(turn.clock.now + SECOND)));
         }
         let first = self.backlog.first(&self.filter, origin.messages, origin.end, &mut turn.budget);
+        if let Some(lanes) = &mut self.lanes {
+            let unparked = ready!(first).map(|entry| entry.sequence);
+            return lanes.choose(unparked, &self.progress, turn).map(|next| next.ok_or(Halt::Dry));
+        }
         let Some(entry) = ready!(first) else { return Poll::Ready(Err(Halt::Dry)) };
         let is_paced =
             self.config.replay_policy == ReplayPolicy::Original && entry.sequence < self.definition.end;
@@ -308,7 +327,10 @@ impl Consumer {
         Poll::Ready(if due > turn.clock.now { Err(Halt::Until(due)) } else { Ok(entry.sequence) })
     }
 
-    fn pass(&mut self, sequence: u64) {
+    pub(super) fn pass(&mut self, sequence: u64) {
+        if let Some(lanes) = &mut self.lanes {
+            lanes.delivered(sequence);
+        }
         if sequence >= self.backlog.next() {
             self.backlog.pop(sequence);
             self.progress.delivered.stream_seq = sequence;
@@ -316,7 +338,7 @@ impl Consumer {
         self.has_moved = true;
     }
 
-    fn delivery_info<'a>(
+    pub(super) fn delivery_info<'a>(
         &'a self,
         stream: &'a str,
         message: Stored<'_>,
@@ -395,16 +417,10 @@ impl Consumer {
         let content = Content::Delivery(self.delivery_info(stream, stored, deliveries));
         let Some(mut pull) = pull else {
             turn.send(self.address(account), message, content);
-            let subject = || format!("$JS.FC.{stream}.{}.{}", self.config.name, turn.random_name(4));
-            if self.config.flow_control
-                && let Some(reply) = self.window.sent(bytes, subject).map(str::to_owned)
-            {
-                let whole = b"NATS/1.0 100 FlowControl Request\r\n\r\n";
-                turn.send(
-                    self.address(account),
-                    Outgoing { shown: "", reply: reply.as_bytes(), header_bytes: whole.len(), whole },
-                    Content::status(100, "FlowControl Request"),
-                );
+            if self.config.flow_control {
+                let needs_acks = self.config.ack_policy == AckPolicy::FlowControl
+                    && self.progress.pending.len() + 1 >= self.pending_max();
+                self.control_flow(bytes, needs_acks, (account, stream), turn);
             }
             return true;
         };
@@ -412,7 +428,11 @@ impl Consumer {
             pull.end(&Status::new(409, "Message Size Exceeds MaxBytes"), account, turn);
             return false;
         }
-        turn.send(pull.reply.within(account), message, content);
+        if self.config.priority_policy == PriorityPolicy::PinnedClient {
+            self.send_pinned(&mut pull, message, (stored, deliveries), (account, stream), turn);
+        } else {
+            turn.send(pull.reply.within(account), message, content);
+        }
         (pull.messages_left, pull.bytes_left) =
             (pull.messages_left - 1, pull.bytes_left.map(|left| left - bytes));
         (pull.heard, pull.has_got_some) = (turn.clock.now, true);
@@ -423,9 +443,51 @@ impl Consumer {
         }
         true
     }
+
+    #[inline(never)]
+    fn send_pinned(
+        &mut self,
+        pull: &mut Pull,
+        message: Outgoing<'_>,
+        (stored, deliveries): (Stored<'_>, u64),
+        (account, stream): (&str, &str),
+        turn: &mut Turn<'_>,
+    ) {
+        let (id, mut whole) = (self.pin_to(pull, (account, stream), turn), Vec::new());
+        let (block, payload) = message.whole.split_at(message.header_bytes);
+        // A client that forwards a delivery to another stream also forwards its pin.
+        put_headers(
+            &mut whole,
+            &without_headers(block, &["Nats-Pin-Id:"]),
+            format_args!("Nats-Pin-Id: {id}"),
+        );
+        let header_bytes = whole.len();
+        whole.extend_from_slice(payload);
+        let content = Content::Delivery(self.delivery_info(stream, stored, deliveries));
+        turn.send(pull.reply.within(account), Outgoing { header_bytes, whole: &whole, ..message }, content);
+    }
+
+    /// Counts sent bytes, and sends a flow control request if one is due.
+    fn control_flow(
+        &mut self,
+        bytes: usize,
+        is_urgent: bool,
+        (account, stream): (&str, &str),
+        turn: &mut Turn<'_>,
+    ) {
+        let subject = || format!("$JS.FC.{stream}.{}.{}", self.config.name, turn.random_name(4));
+        if let Some(reply) = self.window.sent(bytes, is_urgent, subject).map(str::to_owned) {
+            let whole = b"NATS/1.0 100 FlowControl Request\r\n\r\n";
+            turn.send(
+                self.address(account),
+                Outgoing { shown: "", reply: reply.as_bytes(), header_bytes: whole.len(), whole },
+                Content::status(100, "FlowControl Request"),
+            );
+        }
+    }
 }
 
-fn write_ack_subject(out: &mut Vec<u8>, info: DeliveryInfo<'_>) {
+pub(super) fn write_ack_subject(out: &mut Vec<u8>, info: DeliveryInfo<'_>) {
     out.clear();
     for part in ["$JS.ACK.", info.stream, ".", info.consumer] {
         out.extend_from_slice(part.as_bytes());

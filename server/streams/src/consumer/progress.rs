@@ -16,11 +16,14 @@ pub struct Pair {
     pub stream_seq: u64,
 }
 
-/// Why a message of a durable group becomes a dead letter.
+/// Why a message becomes a dead letter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Death {
     Exhausted,
     Rejected,
+    /// Its deadline passed after a delivery, or before the first.
+    Expired,
+    ExpiredWaiting,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -86,7 +89,7 @@ pub struct Progress {
     pub redelivered: u64,
     /// Those that wait to be stored as dead letters.
     pub condemned: usize,
-    /// Delivered as often as they may be. They stay in the stream.
+    /// Delivered as often as they may be. They stay in the stream. In a durable group: parked messages.
     pub exhausted: Sequences,
     /// The due times and sequences of pending messages, except for those in the line or above `timed`.
     timers: BTreeSet<(u64, u64)>,
@@ -149,6 +152,9 @@ impl Progress {
         }
         match standing {
             Standing::Pending(pending) => {
+                if !matches!(self.exhausted, Sequences::None) {
+                    self.exhausted.remove(sequence);
+                }
                 self.redelivered += u64::from(pending.deliveries > 1);
                 self.condemned += usize::from(pending.death.is_some());
                 match pending.next {

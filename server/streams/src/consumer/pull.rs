@@ -1,5 +1,6 @@
 //! Pull requests that wait for messages.
 
+use super::priority::Terms;
 use crate::config::consumer::ConsumerConfig;
 use crate::content::Status;
 use crate::host::{Reach, Reply};
@@ -24,6 +25,17 @@ struct Asked {
     min_pending: i64,
     min_ack_pending: i64,
     id: String,
+    group: String,
+    priority: i64,
+}
+
+/// Whether a consumer has messages for its waiting pulls.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Supply {
+    Open,
+    /// `max_ack_pending` holds them back.
+    Blocked,
+    Dry,
 }
 
 #[derive(Debug)]
@@ -37,6 +49,7 @@ pub struct Pull {
     /// When it was last sent something.
     pub heard: u64,
     pub has_got_some: bool,
+    pub terms: Option<Box<Terms>>,
 }
 
 impl Pull {
@@ -50,6 +63,9 @@ impl Pull {
                 ..Asked::default()
             },
         };
+        let Asked { group, min_pending, min_ack_pending, id: pin_id, priority, .. } = asked;
+        let terms = Terms { group, min_pending, min_ack_pending, pin_id, priority };
+        let is_json = words.trim_ascii_start().starts_with(b"{");
         let exceeds = |amount: i64, most: i64| most > 0 && amount > most;
         let positive = |amount: i64| (amount > 0).then_some(amount as u64);
         match () {
@@ -67,12 +83,6 @@ impl Pull {
             () if exceeds(asked.max_bytes, config.max_bytes) => {
                 Err(Status::owned(409, format!("Exceeded MaxRequestMaxBytes of {}", config.max_bytes)))
             }
-            () if asked.min_pending != 0 || asked.min_ack_pending != 0 => {
-                Err(Status::new(400, "Bad Request - Not a Overflow Priority consumer"))
-            }
-            () if !asked.id.is_empty() => {
-                Err(Status::new(400, "Bad Request - Not a Pinned Client Priority consumer"))
-            }
             () => Ok(Pull {
                 reply,
                 messages_left: asked.batch.max(1) as u64,
@@ -82,6 +92,7 @@ impl Pull {
                 heartbeat: positive(asked.idle_heartbeat).map(|nanos| nanos.max(crate::time::MILLISECOND)),
                 heard: now,
                 has_got_some: false,
+                terms: if is_json { terms.checked(config)? } else { None },
             }),
         }
     }
@@ -91,7 +102,8 @@ impl Pull {
     }
 
     fn bytes(&self) -> usize {
-        2 * size_of::<Pull>() + self.reply.subject.len()
+        let terms = self.terms.as_ref().map_or(0, |terms| 2 * size_of::<Terms>() + terms.pin_id.len());
+        2 * size_of::<Pull>() + self.reply.subject.len() + terms
     }
 
     /// Tells its client why it ends, and what it has not got.
@@ -155,20 +167,70 @@ impl Pulls {
         if self.line.is_empty() { Reach::Nobody } else { Reach::Full }
     }
 
-    /// Ends those that have expired or whose client has gone, and sends heartbeats. `is_dry`: there are no
-    /// more messages.
-    pub fn sweep(&mut self, is_dry: bool, heartbeat: &str, account: &str, turn: &mut Turn<'_>) {
+    /// Like [`Pulls::find_taker`], for the pull with the lowest rank. One without a rank keeps waiting.
+    pub fn find_ranked(
+        &mut self,
+        rank: impl Fn(&Pull) -> Option<i64>,
+        account: &str,
+        turn: &mut Turn<'_>,
+    ) -> Reach {
+        let mut last_full = None;
+        loop {
+            turn.budget.charge(self.count() / 8);
+            let ranked = self.line.iter().enumerate().filter_map(|(place, pull)| Some((rank(pull)?, place)));
+            let Some(best @ (_, place)) = ranked.filter(|&own| Some(own) > last_full).min() else {
+                return last_full.map_or(Reach::Nobody, |_| Reach::Full);
+            };
+            match turn.reach(self.line[place].reply.within(account)) {
+                Reach::Full => last_full = Some(best),
+                reach => {
+                    let pull = self.line.remove(place).expect("it was found there");
+                    self.line.push_front(pull);
+                    if reach == Reach::Ready {
+                        return reach;
+                    }
+                    self.pop();
+                }
+            }
+            if turn.budget.is_spent() {
+                return Reach::Full;
+            }
+        }
+    }
+
+    pub fn end_if(
+        &mut self,
+        ends: impl Fn(&Pull) -> bool,
+        status: &Status,
+        account: &str,
+        turn: &mut Turn<'_>,
+    ) {
+        if !self.line.iter().any(&ends) {
+            return;
+        }
+        for _ in 0..self.count() {
+            match self.pop().expect("they were counted") {
+                pull if ends(&pull) => pull.end(status, account, turn),
+                pull => self.push(pull),
+            }
+        }
+    }
+
+    /// Ends those that have expired, need not wait or whose client has gone, and sends heartbeats.
+    pub fn sweep(&mut self, supply: Supply, heartbeat: &str, account: &str, turn: &mut Turn<'_>) {
         let now = turn.clock.now;
         self.due = None;
         for _ in 0..self.count() {
             let Some(mut pull) = self.pop() else { break };
             let to = pull.reply.within(account);
+            let is_due = pull.due().is_some_and(|due| due <= now);
+            let is_dry = supply == Supply::Dry || supply == Supply::Blocked && is_due;
             if pull.expires.is_some_and(|expires| expires <= now) {
                 pull.end(&Status::new(408, "Request Timeout"), account, turn);
             } else if is_dry && pull.no_wait && (pull.has_got_some || pull.expires.is_none()) {
                 turn.status(to, &Status::new(404, "No Messages"));
             } else if turn.reach(to) != Reach::Nobody {
-                if pull.due().is_some_and(|due| due <= now) {
+                if is_due {
                     turn.status_with(to, &Status::HEARTBEAT, format_args!("{heartbeat}"));
                     pull.heard = now;
                 }

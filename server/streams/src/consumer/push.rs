@@ -20,16 +20,17 @@ impl Window {
         self.out > self.bytes() && self.asked.is_some()
     }
 
-    /// Returns the subject of a request that is to follow.
-    pub fn sent(&mut self, bytes: usize, subject: impl FnOnce() -> String) -> Option<&str> {
+    /// Returns the subject of a request that is to follow. `is_urgent`: however little is out.
+    pub fn sent(&mut self, bytes: usize, is_urgent: bool, subject: impl FnOnce() -> String) -> Option<&str> {
         self.out += bytes;
-        let asks = self.asked.is_none() && self.out > self.bytes() / 2;
+        let asks = self.asked.is_none() && (is_urgent || self.out > self.bytes() / 2);
         asks.then(|| self.asked.insert((subject(), self.out)).0.as_str())
     }
 
-    pub fn answered(&mut self, subject: &str) {
-        if let Some((_, bytes)) = self.asked.take_if(|(asked, _)| asked == subject) {
-            (self.out, self.doublings) = (self.out - bytes, (self.doublings + 1).min(DOUBLINGS_MAX));
-        }
+    /// Returns whether this answer was awaited.
+    pub fn answered(&mut self, subject: &str) -> bool {
+        let Some((_, bytes)) = self.asked.take_if(|(asked, _)| asked == subject) else { return false };
+        (self.out, self.doublings) = (self.out - bytes, (self.doublings + 1).min(DOUBLINGS_MAX));
+        true
     }
 }

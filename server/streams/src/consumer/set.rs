@@ -1,5 +1,6 @@
 //! The consumers of one stream, by name and by the subjects they want.
 
+use super::progress::Progress;
 use super::state::{Consumer, Definition};
 use crate::budget::Budget;
 use crate::index::messages::Messages;
@@ -18,6 +19,9 @@ pub struct Consumers {
     /// Bytes of their filters with wildcards.
     pub wildcard_bytes: usize,
     pub bytes: usize,
+    /// How many feed a mirror or a source, and how many of those are unlisted.
+    pub copiers: usize,
+    pub direct: usize,
     pub agenda: Agenda<usize>,
     /// Logged ones whose progress is not.
     pub moved: BTreeSet<usize>,
@@ -55,6 +59,13 @@ impl Consumers {
         key
     }
 
+    /// Changes a consumer, and restarts its committed progress at the start of the definition.
+    pub fn reset(&mut self, definition: Definition, is_logged: bool) -> usize {
+        let key = self.define(definition, is_logged);
+        self.change(key, |consumer| *consumer.committed_mut() = Progress::new(consumer.definition.start));
+        key
+    }
+
     pub fn remove(&mut self, name: &str) -> Option<Box<Consumer>> {
         let key = self.names.remove(name)?;
         self.list(key, false);
@@ -68,6 +79,8 @@ impl Consumers {
         let mark = |set: &mut BTreeSet<usize>| if is_there { set.insert(key) } else { set.remove(&key) };
         let count = |sum: &mut usize, own: usize| *sum = if is_there { *sum + own } else { *sum - own };
         count(&mut self.bytes, consumer.bytes());
+        count(&mut self.direct, consumer.config.direct.into());
+        count(&mut self.copiers, consumer.config.is_copier().into());
         count(&mut self.wildcard_bytes, consumer.filter.wildcards.iter().map(String::len).sum());
         if consumer.config.is_push() {
             self.bindings.push((consumer.config.deliver_subject.clone(), key, is_there));
@@ -145,7 +158,10 @@ impl Consumers {
     pub fn removing(&mut self, entry: Entry, messages: &Messages, budget: &mut Budget) {
         self.each(messages.subject(entry), budget, |consumer| {
             consumer.removing(entry, messages);
-            consumer.is_bound || consumer.pulls.count() > 0 || consumer.backlog.is_listing()
+            consumer.is_bound
+                || consumer.pulls.count() > 0
+                || consumer.backlog.is_listing()
+                || !consumer.removed.is_empty()
         });
     }
 

@@ -1,12 +1,17 @@
 //! One consumer: what it is, which messages it wants, and how many of them there are.
 
+use super::ack::Delivery;
 use super::backlog::Backlog;
-use super::progress::{Next, Pending, Progress};
+use super::dead_letters::GROUPS;
+use super::lanes::Lanes;
+use super::priority::Pin;
+use super::progress::{Next, Pair, Pending, Progress};
 use super::pull::Pulls;
 use super::push::Window;
+use super::rate_limit::Bucket;
 use crate::budget::Budget;
 use crate::cluster::network::RELAYED;
-use crate::config::consumer::{ConsumerConfig, DeliverPolicy};
+use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::content::Status;
 use crate::filter::Filter;
 use crate::host::Address;
@@ -18,6 +23,7 @@ use crate::time::Time;
 use crate::turn::Turn;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::collections::VecDeque;
 use std::task::{Poll, ready};
 
 /// What is logged of a consumer when it is made or changed.
@@ -48,7 +54,15 @@ pub struct Consumer {
     pub pulls: Pulls,
     pub window: Window,
     pub times: Times,
-    /// Its creation is not answered yet, which shows it as it was before any delivery.
+    pub(super) bucket: Bucket,
+    pub(super) pin: Option<Box<Pin>>,
+    /// Only a durable group has them.
+    pub(super) lanes: Option<Box<Lanes>>,
+    /// Pending messages that were removed from the stream, until their advisories are published.
+    pub(super) removed: VecDeque<Delivery>,
+    /// As of its last turn.
+    pub(super) is_paused: bool,
+    /// Its creation or reset is not answered yet, which shows it as it was before any delivery.
     pub is_held: bool,
     /// Somebody listens at its deliver subject.
     pub is_bound: bool,
@@ -84,6 +98,11 @@ impl Definition {
     }
 }
 
+fn lanes_for(config: &ConsumerConfig) -> Option<Box<Lanes>> {
+    (config.deliver_subject.starts_with(GROUPS) && config.ack_policy == AckPolicy::Explicit)
+        .then(Box::default)
+}
+
 impl Consumer {
     pub fn new(definition: Definition, config: ConsumerConfig) -> Consumer {
         Consumer {
@@ -96,6 +115,11 @@ impl Consumer {
             pulls: Pulls::default(),
             window: Window::default(),
             times: Times::default(),
+            bucket: Bucket::default(),
+            pin: None,
+            lanes: lanes_for(&config),
+            removed: VecDeque::new(),
+            is_paused: false,
             is_held: false,
             is_bound: false,
             relay: None,
@@ -111,6 +135,7 @@ impl Consumer {
             self.reset_backlog(Tally::EMPTY);
         }
         self.is_unsaved = true;
+        self.pin.take_if(|_| config.priority_policy != self.config.priority_policy);
         if config.deliver_subject != self.config.deliver_subject {
             let pending: Vec<u64> = self.progress.pending.keys().copied().collect();
             pending.into_iter().for_each(|sequence| self.progress.line_up(sequence));
@@ -130,6 +155,23 @@ impl Consumer {
     fn reset_backlog(&mut self, tally: Tally) {
         let next = self.progress.delivered.stream_seq + 1;
         self.backlog = Backlog::new(next, self.definition.lasts_end(&self.config), tally);
+        self.lanes = lanes_for(&self.config);
+    }
+
+    /// Forgets all deliveries of the working copy, and waits until that is answered.
+    pub fn restart(&mut self, start: u64) {
+        (self.progress, self.window) = (Progress::new(start).working_copy(), Window::default());
+        (self.times.delivered, self.times.acknowledged, self.times.replayed) = (0, 0, None);
+        self.is_held = true;
+        self.reset_backlog(self.backlog.tally);
+    }
+
+    /// A durable group delivers out of order, so its progress alone does not show the floor.
+    pub fn ack_floor(&self) -> Pair {
+        let Progress { floor, pending, exhausted, .. } = &self.progress;
+        let open = pending.keys().next().copied().into_iter().chain(exhausted.at_least(0));
+        let below = open.filter(|_| self.lanes.is_some()).map(|first| first - 1);
+        Pair { stream_seq: below.fold(floor.stream_seq, u64::min), ..*floor }
     }
 
     pub fn committed(&self) -> &Progress {
@@ -153,6 +195,7 @@ impl Consumer {
             pull.end(status, account, turn);
         }
         (self.is_held, self.is_bound, self.times.active) = (false, false, None);
+        (self.pin, self.removed, self.is_paused) = Default::default();
         self.is_logged
     }
 
@@ -164,6 +207,7 @@ impl Consumer {
             + self.committed.bytes()
             + self.backlog.heap_bytes()
             + self.pulls.bytes
+            + self.lanes.as_ref().map_or(0, |lanes| lanes.bytes())
     }
 
     pub fn address<'a>(&'a self, account: &'a str) -> Address<'a> {
@@ -176,8 +220,21 @@ impl Consumer {
     /// Call this before a message that the filter matches is removed.
     pub fn removing(&mut self, entry: Entry, messages: &Messages) {
         self.backlog.removing(entry, messages);
-        self.progress.settle(entry.sequence);
+        if self.progress.is_open(entry.sequence) {
+            self.remove_open(entry.sequence);
+        }
         self.is_unsaved |= self.committed.settle(entry.sequence);
+    }
+
+    #[cold]
+    fn remove_open(&mut self, sequence: u64) {
+        // Neither a follower nor a recovery has been active.
+        if let (Some(&Pending { deliveries, consumer_seq, .. }), Some(_)) =
+            (self.progress.pending.get(&sequence), self.times.active)
+        {
+            self.removed.push_back(Delivery { deliveries, sequence, consumer_seq });
+        }
+        self.progress.settle(sequence);
     }
 
     /// Call this before all messages below `end` are removed.
@@ -213,15 +270,17 @@ impl Consumer {
             }
             pair
         };
-        let redelivered =
-            if self.config.max_deliver == 1 { 0 } else { progress.redelivered + progress.exhausted.count() };
+        let (exhausted, pause) =
+            (progress.exhausted.count() - self.parked(), self.config.pause_remaining(unix));
+        let redelivered = if self.config.max_deliver == 1 { 0 } else { progress.redelivered + exhausted };
         let info = json!({
             "stream_name": stream, "name": self.config.name, "created": Time(self.definition.created),
             "config": if is_alone { self.config.shown() } else { self.config.to_json() },
             "delivered": with_time(json!(progress.delivered), self.times.delivered),
-            "ack_floor": with_time(json!(progress.floor), self.times.acknowledged),
+            "ack_floor": with_time(json!(self.ack_floor()), self.times.acknowledged),
             "num_ack_pending": progress.pending.len(), "num_redelivered": redelivered,
-            "num_waiting": self.pulls.count(), "num_pending": self.backlog.count(),
+            "num_waiting": self.pulls.count(), "num_pending": self.backlog.count() + self.parked(),
+            "paused": pause > 0, "pause_remaining": pause, "priority_groups": self.priority_info(),
             "push_bound": self.is_bound, "ts": Time(unix),
         });
         without_empty(info, "num_ack_pending num_redelivered num_waiting num_pending")

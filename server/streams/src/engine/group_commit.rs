@@ -126,6 +126,10 @@ impl Engine {
             volume.relocating.clear();
         }
         let Err(error) = volume.takes_messages() else { return };
+        if error == DISK_FULL {
+            let fields = serde_json::json!({ "server": turn.common.settings.server_name });
+            turn.advise_operator("SERVER.OUT_OF_STORAGE", "server_out_of_space", fields);
+        }
         for id in ids {
             self.rouse(id, |stream| {
                 stream.is_read_only = error != DISK_FULL;

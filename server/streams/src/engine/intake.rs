@@ -1,6 +1,7 @@
 //! Admits clients' messages and requests, and passes them to their streams.
 
 use super::state::Engine;
+use crate::api::consumer_control::body_of;
 use crate::api::requests::Call;
 use crate::api::subjects::{Asks, Target, Verb};
 use crate::cluster::wire::Request;
@@ -75,7 +76,7 @@ impl Engine {
                 kind,
                 stream,
                 rest,
-                payload: incoming.payload.to_vec(),
+                payload: body_of(verb, incoming),
             };
             if !turn.host.pauses_publishers() && self.catalogue.has_backlog(incoming.account, turn.common) {
                 turn.slow_down(incoming.asker, call.bytes());

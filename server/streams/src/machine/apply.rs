@@ -6,6 +6,7 @@ use crate::budget::Budget;
 use crate::config::source::Source;
 use crate::config::stream::{Storage, StreamConfig};
 use crate::consumer::progress::{Standing, Update};
+use crate::consumer::state::Definition;
 use crate::error::Error;
 use crate::filter::Filter;
 use crate::index::page::Entry;
@@ -64,6 +65,7 @@ impl Machine {
             Command::Cluster(ref command) => ready!(self.apply_cluster_command(time, command, budget)),
             Command::Configure(text) => self.configure(text, time, budget),
             Command::Delete => self.is_deleted = true,
+            Command::Reset(ref definition) => return Poll::Ready(self.reset(definition, budget)),
             Command::Define(ref definition) => {
                 budget.charge(json::steps(definition.config.len()));
                 return Poll::Ready(Outcome::Defined(self.consumers.define(definition.clone(), true)));
@@ -93,6 +95,11 @@ impl Machine {
             }
         }
         Poll::Ready(Outcome::Done)
+    }
+
+    fn reset(&mut self, definition: &Definition, budget: &mut Budget) -> Outcome {
+        budget.charge(json::steps(definition.config.len()));
+        Outcome::Defined(self.consumers.reset(definition.clone(), true))
     }
 
     /// Applies an update, then settles the messages that were removed after the update was proposed.

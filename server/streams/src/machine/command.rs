@@ -77,6 +77,8 @@ pub enum Command<'a> {
     /// Adds to the held messages of a work queue, and replaces its copiers' positions.
     Handover(Vec<u64>, BTreeMap<CopierId, u64>),
     Cluster(Box<ClusterCommand<'a>>),
+    /// Like `Define`, and restarts the consumer's progress at the definition's start.
+    Reset(Definition),
 }
 
 /// The first two are replicated. The others are only in local entries, which Raft does not see.
@@ -116,7 +118,9 @@ impl Command<'_> {
             Command::Create(_, config) | Command::Configure(config) => {
                 serde_json::from_str::<StreamConfig>(config).is_ok()
             }
-            Command::Define(definition) => serde_json::from_str::<ConsumerConfig>(&definition.config).is_ok(),
+            Command::Define(definition) | Command::Reset(definition) => {
+                serde_json::from_str::<ConsumerConfig>(&definition.config).is_ok()
+            }
             Command::Cluster(command) => match &**command {
                 ClusterCommand::Assign(assignment) => Command::Configure(&assignment.config).is_well_formed(),
                 ClusterCommand::Members(members) | ClusterCommand::Rebase(_, members) => members.is_valid(),

@@ -234,7 +234,7 @@ impl Machine {
             "last_seq": counters.last, "last_ts": Time(counters.last_time),
             "num_subjects": messages.subjects.count(),
             "num_deleted": self.end() - self.first() - messages.count,
-            "consumer_count": self.consumers.all.len(),
+            "consumer_count": self.consumers.all.len() - self.consumers.direct,
         });
         if self.lost() > 0 {
             let lost: Vec<u64> = counters

@@ -55,6 +55,7 @@ impl Stream {
             Step::Logged => unreachable!("it waits for its outcome"),
             Step::Waiting => self.begin(turn)?,
             Step::Placing(define, range) => ready!(self.place(&define.config, range, turn))?,
+            Step::Resetting(key, sequence) => ready!(self.reset_to(*key, *sequence, turn))?,
             Step::Showing(key) => {
                 let info = ready!(self.show(*key, turn));
                 self.answer(Ok(self.with_cluster(info, turn)), turn);
@@ -121,6 +122,7 @@ impl Stream {
             }
             Request::Consumers(page) => self.step = Step::Listing(page),
             Request::ConsumerInfo => self.step = Step::Showing(consumer.ok_or(NO_CONSUMER)?),
+            Request::Control(control) => self.control(consumer.ok_or(NO_CONSUMER)?, control, turn)?,
             Request::Dismiss => self.dismiss(consumer.ok_or(NO_CONSUMER)?, turn)?,
         }
         Ok(())
@@ -215,6 +217,9 @@ impl Stream {
             (Verb::Create | Verb::Update | Verb::Delete, _) => {}
             // The stream's own: nobody has asked.
             _ if call.kind.is_empty() => return,
+            (Verb::Define | Verb::DefineDurable | Verb::Reset, _) => {
+                return self.answer_definition(&call, result, turn);
+            }
             _ => return turn.answer(call.address(), &call.kind, result),
         }
         let listing =

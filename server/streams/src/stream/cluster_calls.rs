@@ -62,23 +62,6 @@ impl Stream {
         info
     }
 
-    pub fn advise_election(&self, turn: &mut Turn<'_>) {
-        let name = &self.machine.config.name;
-        if self.key.number == METADATA {
-            turn.host.log(false, format_args!("this node now leads the cluster's metadata"));
-        } else if self.group().is_some() {
-            let shown = self.with_cluster(json!({}), turn)["cluster"].take();
-            let fields =
-                || json!({ "stream": name, "leader": shown["leader"], "replicas": shown["replicas"] });
-            turn.advise(
-                self.account(),
-                format_args!("STREAM.LEADER_ELECTED.{name}"),
-                "stream_leader_elected",
-                fields,
-            );
-        }
-    }
-
     pub fn step_down(&mut self, StepDown { placement }: StepDown, turn: &mut Turn<'_>) -> Result<()> {
         let (cluster, network) = (self.cluster.as_mut().ok_or(NOT_CLUSTERED)?, &turn.common.network);
         let preferred = &placement.preferred;

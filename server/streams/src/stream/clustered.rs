@@ -7,6 +7,12 @@ use crate::cluster::records::StreamRecord;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Change {
+    Elected,
+    QuorumLost,
+}
+
 #[derive(Debug, Default)]
 pub struct Clustered {
     pub id: GroupId,
@@ -24,8 +30,13 @@ pub struct Clustered {
     pub early_calls: Vec<(Call, u64, u64)>,
     /// When to report to the metadata leader next.
     pub report_at: u64,
+    pub had_quorum: bool,
+    /// The change whose advisories are being published, and the key of the next consumer.
+    pub announcing: Option<(Change, usize)>,
     pub has_conflict: bool,
     pub is_discarded: bool,
+    /// This node served the stream when it was deleted.
+    pub announces_deletion: bool,
     /// As the engine found before the stream's turn or message.
     pub lacks_room: bool,
     pub lacks_account: bool,

@@ -6,6 +6,7 @@ use crate::api::subjects::Verb;
 use crate::cluster::network::Ingress;
 use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::config::stream::Retention;
+use crate::consumer::dead_letters::GROUPS;
 use crate::consumer::state::{Consumer, Definition};
 use crate::content::Status;
 use crate::error::{NOT_ENABLED, Result, SERVER_FULL, refuse};
@@ -25,14 +26,12 @@ const COMPARED_BYTES_MAX: usize = 4 << 20;
 
 impl Stream {
     pub fn define(&mut self, mut define: Box<Define>, turn: &mut Turn<'_>) -> Result<()> {
+        self.adapt(&mut define, turn)?;
         let (config, limits) = (&mut define.config, turn.host.allowance(self.account()).ok_or(NOT_ENABLED)?);
-        if config.name.is_empty() {
-            config.name = turn.random_name(8);
-        }
         config.normalise(&self.machine.config, (&turn.common.settings, limits), define.pedantic)?;
         let consumers = &self.machine.consumers;
         let old = consumers.find(&config.name).map(|key| (key, &consumers.all[key]));
-        if let Some((key, _)) = old.filter(|(_, old)| old.config == *config) {
+        if let Some((key, _)) = old.filter(|(_, old)| old.config == *config && !config.sourcing) {
             self.step = Step::Showing(key);
             return Ok(());
         }
@@ -40,11 +39,14 @@ impl Stream {
             .into_iter()
             .filter(|&most| most > 0)
             .fold(CONSUMERS_MAX, i64::min);
+        let is_full = consumers.all.len() as i64 >= CONSUMERS_MAX
+            || !config.is_copier() && (consumers.all.len() - consumers.copiers) as i64 >= most;
+        let differs = old.is_some_and(|(_, old)| old.config != *config);
         let wildcard_bytes: usize = Filter::new(config.patterns()).wildcards.iter().map(String::len).sum();
         refuse! {
-            old.is_some() && define.action == Action::Create => 10148, "consumer already exists";
+            differs && define.action == Action::Create => 10148, "consumer already exists";
             old.is_none() && define.action == Action::Update => 10149, "consumer does not exist";
-            old.is_none() && consumers.all.len() as i64 >= most => 10026, "maximum consumers limit reached";
+            old.is_none() && is_full => 10026, "maximum consumers limit reached";
             consumers.wildcard_bytes + wildcard_bytes > WILDCARD_BYTES_MAX
                 => 10026, "the consumers of this stream have too many filters with wildcards";
         }
@@ -52,10 +54,10 @@ impl Stream {
         if turn.common.is_tight && consumers.bytes + 16 * self.first_call().bytes() > 64 << 10 {
             return Err(turn.refusal(self.account(), &self.machine.config.name, SERVER_FULL));
         }
-        if self.machine.config.retention == Retention::WorkQueue {
+        if self.machine.config.retention == Retention::WorkQueue && !config.is_copier() {
             self.check_worker(config, old.is_none(), turn)?;
         }
-        let Some((_, old)) = old else {
+        let Some((key, old)) = old else {
             self.step = Step::Placing(define, 0..self.machine.end());
             return Ok(());
         };
@@ -63,8 +65,16 @@ impl Stream {
         turn.budget.charge(8 * old.progress.pending.len());
         let moves = config.deliver_subject != old.config.deliver_subject;
         let is_bound = moves && turn.reach(old.address(self.account())) != Reach::Nobody;
-        refuse! { is_bound => 10013, "consumer name already in use"; }
-        self.enact(Definition { config: config.to_json().to_string(), ..old.definition }, old.is_logged, turn)
+        refuse! {
+            is_bound => 10013, "consumer name already in use";
+            old.is_of_group() != config.deliver_subject.starts_with(GROUPS)
+                => 10012, "a consumer can not be moved into or out of a durable group";
+        }
+        let definition = Definition { config: config.to_json().to_string(), ..old.definition };
+        if config.sourcing {
+            return self.reset(key, Definition { start: old.ack_floor().stream_seq + 1, ..definition }, turn);
+        }
+        self.enact(definition, old.is_logged || config.wants_dead_letters(), turn)
     }
 
     fn check_worker(&self, config: &ConsumerConfig, is_new: bool, turn: &mut Turn<'_>) -> Result<()> {
@@ -74,7 +84,7 @@ impl Stream {
                 .all
                 .iter()
                 .map(|(_, other)| &other.config)
-                .filter(|other| other.name != config.name)
+                .filter(|other| other.name != config.name && !other.is_copier())
         };
         let compared = config.patterns().count()
             * others().flat_map(ConsumerConfig::patterns).map(str::len).sum::<usize>();
@@ -85,7 +95,7 @@ impl Stream {
                 || other.patterns().any(|theirs| config.patterns().any(|own| overlap(own, theirs)))
         };
         refuse! {
-            is_new && config.ack_policy != AckPolicy::Explicit
+            is_new && !matches!(config.ack_policy, AckPolicy::Explicit | AckPolicy::FlowControl)
                 => 10098, "workqueue stream requires explicit ack";
             is_new && config.deliver_policy != DeliverPolicy::All
                 => 10101, "consumer must be deliver all on workqueue stream";
@@ -121,8 +131,10 @@ impl Stream {
         };
         let is_replicated =
             config.num_replicas > 1 || self.cluster.is_some() && !config.durable_name.is_empty();
-        let is_logged =
-            !config.mem_storage || is_replicated || self.machine.config.retention != Retention::Limits;
+        let is_logged = !(config.mem_storage || config.direct)
+            || is_replicated
+            || config.wants_dead_letters()
+            || self.machine.config.retention != Retention::Limits;
         Poll::Ready(self.enact(
             Definition { config: config.to_json().to_string(), created: turn.clock.unix, start, end },
             is_logged,
@@ -130,7 +142,12 @@ impl Stream {
         ))
     }
 
-    fn enact(&mut self, definition: Definition, is_logged: bool, turn: &mut Turn<'_>) -> Result<()> {
+    pub(super) fn enact(
+        &mut self,
+        definition: Definition,
+        is_logged: bool,
+        turn: &mut Turn<'_>,
+    ) -> Result<()> {
         if is_logged {
             return self.order(&Command::Define(definition), turn);
         }
@@ -138,20 +155,33 @@ impl Stream {
         let config = &self.machine.consumers.all[key].config;
         let relay = Ingress::relay(self.first_call().reply.within(""), &config.deliver_subject)
             .filter(|_| config.flow_control && config.deliver_group.is_empty());
-        self.with_consumer(key, |consumer, _| consumer.relay = relay);
+        if self.first_call().verb != Verb::Pause {
+            self.with_consumer(key, |consumer, _| consumer.relay = relay);
+        }
         self.defined(key, turn);
         Ok(())
     }
 
     pub fn defined(&mut self, key: usize, turn: &mut Turn<'_>) {
-        let is_new = self.with_consumer(key, |consumer, _| {
+        if self.first_call().verb == Verb::Pause {
+            self.with_consumer(key, |consumer, origin| consumer.advise_pause(origin, turn));
+            return self.answer_pause(key, turn);
+        }
+        let is_new = self.with_consumer(key, |consumer, origin| {
+            consumer.prepare_dead_letters(origin, turn);
             consumer.is_held = true;
             consumer.times.looked == 0
         });
-        if is_new {
+        if is_new && self.first_call().verb != Verb::Reset {
             self.announce(&self.machine.consumers.all[key], ("CREATED", "create"), turn);
+            self.advise_consumer_leader(key, turn);
         } else {
             self.releases.sweep_anew();
+        }
+        if self.first_call().verb != Verb::Reset
+            && self.machine.consumers.all[key].config.pause_remaining(turn.clock.unix) > 0
+        {
+            self.with_consumer(key, |consumer, origin| consumer.advise_pause(origin, turn));
         }
         self.step = Step::Showing(key);
     }
@@ -174,30 +204,39 @@ impl Stream {
     pub fn show(&mut self, key: usize, turn: &mut Turn<'_>) -> Poll<Value> {
         ready!(self.count(key, turn));
         self.machine.consumers.agenda.wake(key);
+        let is_reset = self.first_call().verb == Verb::Reset;
         Poll::Ready(self.with_consumer(key, |consumer, origin| {
-            consumer.look(origin.account, turn);
+            consumer.look(origin, turn);
             consumer.is_held = false;
-            consumer.info(origin.name, true, turn.clock.unix)
+            let mut info = consumer.info(origin.name, true, turn.clock.unix);
+            if is_reset {
+                info["reset_seq"] = consumer.definition.start.into();
+            }
+            info
         }))
     }
 
     pub fn list(&mut self, page: &Page, turn: &mut Turn<'_>) -> Poll<Value> {
         let consumers = &self.machine.consumers;
+        let listed = consumers
+            .names
+            .iter()
+            .filter(|own| consumers.direct == 0 || !consumers.all[*own.1].config.direct);
+        let listed = listed.collect::<Vec<_>>().into_iter();
         if self.first_call().verb == Verb::ConsumerNames {
-            let (mut answer, names) = page.of(consumers.names.keys(), NAMES_A_PAGE, |_| 0);
+            let (mut answer, names) = page.of(listed.map(|own| own.0), NAMES_A_PAGE, |_| 0);
             answer["consumers"] = json!(names);
             return Poll::Ready(answer);
         }
-        let (mut answer, keys) = page.of(consumers.names.values().copied(), INFOS_A_PAGE, |&key| {
-            consumers.all[key].definition.config.len()
-        });
+        let (mut answer, keys) = page
+            .of(listed.map(|own| *own.1), INFOS_A_PAGE, |&key| consumers.all[key].definition.config.len());
         for &key in &keys {
             ready!(self.count(key, turn));
         }
         // Those that there are no steps for have looked within the last second.
         for &key in &keys {
             if !turn.budget.is_spent() {
-                self.with_consumer(key, |consumer, origin| consumer.look(origin.account, turn));
+                self.with_consumer(key, |consumer, origin| consumer.look(origin, turn));
                 self.machine.consumers.agenda.wake(key);
             }
         }
@@ -249,7 +288,7 @@ impl Stream {
         while let Some(pull) = consumer.pulls.pop() {
             turn.status(pull.reply.within(self.account()), &Status::new(409, "Consumer Deleted"));
         }
-        if !self.machine.is_deleted {
+        if !self.machine.is_deleted || self.cluster.as_ref().is_none_or(|own| own.announces_deletion) {
             self.announce(consumer, ("DELETED", "delete"), turn);
         }
         self.releases.sweep_anew();

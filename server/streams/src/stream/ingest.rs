@@ -114,7 +114,7 @@ impl Stream {
             }
             Asks::Next if more.is_empty() => self
                 .with_consumer(key, |consumer, origin| consumer.pull(incoming.payload, reply, origin, turn)),
-            Asks::Flow => self.with_consumer(key, |consumer, _| consumer.window.answered(incoming.subject)),
+            Asks::Flow => self.with_consumer(key, |own, origin| own.answer_flow(incoming, origin, turn)),
             _ => return false,
         }
         self.machine.consumers.agenda.wake(key);

@@ -2,8 +2,10 @@
 
 mod api_calls;
 mod backup;
+mod cluster_advisories;
 mod cluster_calls;
 pub mod clustered;
+mod consumer_control;
 mod consumers;
 mod details;
 mod export_session;

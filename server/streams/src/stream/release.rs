@@ -143,7 +143,7 @@ impl Releases {
         budget: &mut Budget,
     ) -> Poll<()> {
         let retention = machine.config.retention;
-        if retention == Retention::WorkQueue && self.copiers.is_empty() {
+        if retention == Retention::WorkQueue && self.copiers.is_empty() && machine.consumers.copiers == 0 {
             unneeded.append(&mut self.settled);
         }
         self.postpone(retention);

@@ -75,7 +75,8 @@ impl Stream {
             replicator.compact(turn);
             ticks = ticks.or(replicator.group.quiesced.is_none().then_some(0));
         }
-        earliest([due, reports, calls, ticks, (progress(self) != before).then_some(0)])
+        let has_more = self.advise_changes(turn) || progress(self) != before;
+        earliest([due, reports, calls, ticks, has_more.then_some(0)])
     }
 
     fn propose_or_hand_over(&mut self, turn: &mut Turn<'_>) {
@@ -250,6 +251,7 @@ impl Stream {
 
     /// Deletes this node's replica. `is_deleted`: so do all other nodes.
     pub fn discard(&mut self, is_deleted: bool, turn: &mut Turn<'_>) {
+        self.clustered().announces_deletion |= is_deleted && self.is_serving();
         self.stop_serving(
             &if is_deleted { Status::new(409, "Consumer Deleted") } else { LEADERSHIP_CHANGE },
             turn,

@@ -34,6 +34,8 @@ pub enum Step {
     Placing(Box<Define>, Range<u64>),
     /// That consumer is shown once it has counted.
     Showing(usize),
+    /// That consumer is reset to a sequence, once that is checked.
+    Resetting(usize, u64),
     Listing(Page),
 }
 
@@ -175,8 +177,15 @@ impl Stream {
         let (end, is_clearing, settled) =
             (self.machine.end(), self.machine.is_clearing(), &mut self.releases.settled);
         let Machine { birth, config, messages, consumers, .. } = &mut self.machine;
-        let mut origin =
-            Origin { account: &birth.account, name: &config.name, messages, end, is_clearing, settled };
+        let mut origin = Origin {
+            account: &birth.account,
+            name: &config.name,
+            config,
+            messages,
+            end,
+            is_clearing,
+            settled,
+        };
         consumers.change(key, |consumer| act(consumer, &mut origin))
     }
 

@@ -94,6 +94,8 @@ impl Engine {
             return Err(Error::new(10044, "server is not a member of the cluster"));
         };
         refuse! { members.len() == 1 => 10003, "the last server cannot be removed"; }
+        let fields = json!({ "server": member.profile.name, "server_id": member.node.to_string() });
+        turn.advise_operator("SERVER.REMOVED", "server_removed", fields);
         Ok(self.write_node(
             member.node,
             NodeRecord { profile: member.profile.clone(), state: NodeState::Removed },

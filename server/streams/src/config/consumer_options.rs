@@ -1,0 +1,105 @@
+//! The rules for a consumer's optional features: priority groups, sourcing, sampling and dead letters.
+
+use super::consumer::{AckPolicy, ConsumerConfig, PriorityPolicy};
+use super::shared;
+use super::stream::StreamConfig;
+use crate::error::{Result, refuse};
+use crate::filter::overlap;
+use crate::time::{SECOND, Time};
+
+/// The metadata key that enables dead letters. Unlike a new field, every client can set it.
+const DEAD_LETTERS: &str = "ringbolt.dead_letters";
+
+pub fn check_group_name(name: &str) -> Result<()> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/_=-".contains(&byte);
+    refuse! {
+        name.is_empty() => 10161, "Group name cannot be an empty string";
+        name.len() > 16 || !name.bytes().all(is_allowed) => 10162,
+            "Valid priority group name must match A-Z, a-z, 0-9, -_/=)+ and may not exceed 16 characters";
+    }
+    Ok(())
+}
+
+impl ConsumerConfig {
+    /// Whether the consumer feeds a mirror or a source.
+    pub fn is_copier(&self) -> bool {
+        self.direct || self.sourcing
+    }
+
+    pub fn wants_dead_letters(&self) -> bool {
+        self.metadata.get(DEAD_LETTERS).is_some_and(|value| value == "true")
+    }
+
+    pub fn sample_percent(&self) -> Option<u64> {
+        self.sample_freq.strip_suffix('%').unwrap_or(&self.sample_freq).parse().ok()
+    }
+
+    pub fn pause_remaining(&self, unix: u64) -> u64 {
+        self.pause_until.map_or(0, |until| until.0.saturating_sub(unix))
+    }
+
+    /// Also records the API level that the configuration needs.
+    pub fn set_pause(&mut self, until: Option<Time>) {
+        self.pause_until = until.filter(|until| until.0 > 0);
+        let level = match self.ack_policy {
+            AckPolicy::FlowControl => 4,
+            _ => u8::from(self.pause_until.is_some() || !self.priority_policy.is_none()),
+        };
+        shared::stamp(&mut self.metadata, level);
+    }
+
+    /// Makes a sourcing consumer durable, for a stream that removes what its consumers have passed.
+    pub fn make_reliable(&mut self) {
+        (self.direct, self.ack_policy) = (false, AckPolicy::FlowControl);
+        (self.ack_wait, self.max_deliver, self.inactive_threshold) = (0, 0, 0);
+        self.durable_name.clone_from(&self.name);
+    }
+
+    pub(super) fn normalise_flow_acks(&mut self, pedantic: bool) -> Result<()> {
+        if !pedantic {
+            (self.flow_control, self.idle_heartbeat) = (true, SECOND as i64);
+        }
+        refuse! {
+            !self.is_push() => 10218, "flow control ack policy requires a push based consumer";
+            !self.flow_control => 10219, "flow control ack policy requires flow control";
+            self.idle_heartbeat != SECOND as i64 => 10052, "flow control ack policy heartbeat needs to be 1s";
+            self.max_ack_pending <= 0 => 10220, "flow control ack policy requires max ack pending";
+            self.ack_wait != 0 || !self.backoff.is_empty()
+                => 10221, "flow control ack policy requires unset ack wait";
+            self.max_deliver > 0 => 10222, "flow control ack policy requires unset max deliver";
+        }
+        Ok(())
+    }
+
+    pub(super) fn normalise_options(&mut self, stream: &StreamConfig) -> Result<()> {
+        let (has_policy, has_groups) = (!self.priority_policy.is_none(), !self.priority_groups.is_empty());
+        refuse! {
+            self.direct && !self.is_push() => 10090, "consumer direct requires a push based consumer";
+            self.direct && !self.durable_name.is_empty()
+                => 10091, "consumer direct requires an ephemeral consumer";
+            !self.sample_freq.is_empty() && self.sample_percent().is_none()
+                => 10095, "failed to parse consumer sampling configuration: expected a percentage like 30%";
+            has_policy && self.is_push() => 10178, "priority groups can not be used with push consumers";
+            has_policy && !has_groups
+                => 10159, "Setting PriorityPolicy requires at least one PriorityGroup to be set";
+            !has_policy && has_groups => 10196, "consumer can not have priority groups when policy is none";
+            !has_policy && self.priority_timeout > 0
+                => 10197, "PinnedTTL cannot be set when PriorityPolicy is none";
+        }
+        self.priority_groups.iter().try_for_each(|name| check_group_name(name))?;
+        if self.priority_policy == PriorityPolicy::PinnedClient && self.priority_timeout == 0 {
+            self.priority_timeout = 120 * SECOND as i64;
+        }
+        let is_wanted = self.wants_dead_letters();
+        refuse! {
+            !is_wanted && self.metadata.get(DEAD_LETTERS).is_some_and(|value| value != "false")
+                => 10012, "the metadata key {DEAD_LETTERS} must be \"true\" or \"false\"";
+            is_wanted && self.ack_policy != AckPolicy::Explicit
+                => 10012, "{DEAD_LETTERS} requires the ack policy explicit";
+            is_wanted && stream.subjects.iter().any(|own| overlap(own, "$DLQ.*.>"))
+                => 10012, "{DEAD_LETTERS} cannot be used on a stream that stores dead letters";
+        }
+        self.set_pause(self.pause_until);
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! A consumer's advisories and acknowledgement samples.
+
+use super::ack::Delivery;
+use super::delivery::Origin;
+use super::progress::Next;
+use super::state::Consumer;
+use crate::json::without_empty;
+use crate::turn::Turn;
+use serde_json::{Value, json};
+use std::task::{Poll, ready};
+
+impl Delivery {
+    pub(super) fn fields(self) -> Value {
+        let Delivery { deliveries, sequence, consumer_seq } = self;
+        json!({ "consumer_seq": consumer_seq, "stream_seq": sequence, "deliveries": deliveries })
+    }
+}
+
+impl Consumer {
+    pub fn advise(
+        &self,
+        (event, kind): (&str, &str),
+        mut fields: Value,
+        (account, stream): (&str, &str),
+        turn: &mut Turn<'_>,
+    ) {
+        let name = &self.config.name;
+        turn.budget.charge(16);
+        turn.advise(account, format_args!("CONSUMER.{event}.{stream}.{name}"), kind, || {
+            (fields["stream"], fields["consumer"]) = (json!(stream), json!(name));
+            without_empty(fields, "paused")
+        });
+    }
+
+    pub fn pause_info(&self, unix: u64) -> Value {
+        let until = self.config.pause_until.unwrap_or_default();
+        json!({ "paused": until.0 > unix, "pause_until": until })
+    }
+
+    pub fn advise_pause(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) {
+        self.is_paused = self.config.pause_remaining(turn.clock.unix) > 0;
+        self.advise(("PAUSE", "consumer_pause"), self.pause_info(turn.clock.unix), origin.names(), turn);
+    }
+
+    pub(super) fn advise_end(
+        &self,
+        delivery: Delivery,
+        reason: &str,
+        origin: &Origin<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let mut fields = delivery.fields();
+        fields["reason"] = reason.into();
+        self.advise(("MSG_TERMINATED", "terminated"), fields, origin.names(), turn);
+    }
+
+    #[cold]
+    pub(super) fn advise_removals(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) -> Poll<()> {
+        while let Some(delivery) = self.removed.pop_front() {
+            self.advise_end(delivery, "Unacknowledged message was deleted", origin, turn);
+            ready!(turn.budget.take(1));
+        }
+        self.removed.shrink_to_fit();
+        Poll::Ready(())
+    }
+
+    /// Call this before an acknowledgement is applied.
+    #[cold]
+    pub(super) fn sample(&self, delivery: Delivery, origin: &Origin<'_>, turn: &mut Turn<'_>) {
+        let Some(pending) = self.progress.pending.get(&delivery.sequence) else { return };
+        if turn.random() % 100 >= self.config.sample_percent().unwrap_or(0) {
+            return;
+        }
+        // The delivery time follows from the redelivery timer, so that it need not be stored.
+        let left = if let Next::Timer(due) = pending.next { due.saturating_sub(turn.clock.now) } else { 0 };
+        let subject = format!("$JS.EVENT.METRIC.CONSUMER.ACK.{}.{}", origin.name, self.config.name);
+        turn.publish_event(origin.account, &subject, format_args!("metric.v1.consumer_ack"), || {
+            let mut fields = delivery.fields();
+            (fields["stream"], fields["consumer"]) = (json!(origin.name), json!(self.config.name));
+            fields["ack_time"] = self.config.wait(pending.deliveries).saturating_sub(left).into();
+            fields
+        });
+    }
+}

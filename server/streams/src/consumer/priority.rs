@@ -1,0 +1,140 @@
+//! Priority groups: chooses among waiting pulls by overflow threshold, priority or pin.
+//!
+//! Like the pulls, a pin exists only on the serving node. After a failover the old id is refused.
+
+use super::delivery::Origin;
+use super::pull::Pull;
+use super::state::Consumer;
+use crate::config::consumer::{ConsumerConfig, PriorityPolicy};
+use crate::content::Status;
+use crate::host::Reach;
+use crate::time::Time;
+use crate::turn::Turn;
+use serde_json::{Value, json};
+
+const LOWEST_PRIORITY: i64 = 9;
+
+/// The conditions under which a pull wants messages.
+#[derive(Debug, Default)]
+pub struct Terms {
+    pub group: String,
+    pub min_pending: i64,
+    pub min_ack_pending: i64,
+    pub pin_id: String,
+    pub priority: i64,
+}
+
+#[derive(Debug)]
+pub struct Pin {
+    pub id: String,
+    group: String,
+    since: Time,
+    /// When a pull last named the id.
+    renewed: u64,
+}
+
+impl Terms {
+    /// Returns the terms if the consumer has a policy that uses them.
+    pub fn checked(self, config: &ConsumerConfig) -> Result<Option<Box<Terms>>, Status> {
+        let (policy, has_threshold) =
+            (config.priority_policy, self.min_pending != 0 || self.min_ack_pending != 0);
+        let fault = match () {
+            () if has_threshold && policy != PriorityPolicy::Overflow => "Not a Overflow Priority consumer",
+            () if !self.pin_id.is_empty() && policy != PriorityPolicy::PinnedClient => {
+                "Not a Pinned Client Priority consumer"
+            }
+            () if !(0..=LOWEST_PRIORITY).contains(&self.priority) => "Priority must be between 0 and 9",
+            () if policy.is_none() => return Ok(None),
+            () if self.group.is_empty() => "Priority Group missing",
+            () if !config.priority_groups.contains(&self.group) => "Invalid Priority Group",
+            () => return Ok(Some(Box::new(self))),
+        };
+        Err(Status::owned(400, format!("Bad Request - {fault}")))
+    }
+
+    fn overflows(&self, pending: u64, ack_pending: usize) -> bool {
+        self.min_pending <= 0 && self.min_ack_pending <= 0
+            || (1..=pending as i64).contains(&self.min_pending)
+            || (1..=ack_pending as i64).contains(&self.min_ack_pending)
+    }
+}
+
+impl Pull {
+    fn pin_id(&self) -> &str {
+        self.terms.as_ref().map_or("", |terms| &terms.pin_id)
+    }
+}
+
+impl Consumer {
+    /// Moves the pull that gets the next message to the front.
+    #[inline(never)]
+    pub(super) fn find_preferred(&mut self, is_new: bool, account: &str, turn: &mut Turn<'_>) -> Reach {
+        let (pending, ack_pending) = (self.backlog.count() + u64::from(!is_new), self.progress.pending.len());
+        let (policy, pinned) = (self.config.priority_policy, self.pin.as_ref().map_or("", |pin| &pin.id));
+        let is_stale = |pull: &Pull| !["", pinned].contains(&pull.pin_id());
+        self.pulls.end_if(is_stale, &Status::new(423, "Nats-Wrong-Pin-Id"), account, turn);
+        let rank = |pull: &Pull| match (policy, &pull.terms) {
+            (PriorityPolicy::PinnedClient, _) => (pull.pin_id() == pinned).then_some(0),
+            (PriorityPolicy::Overflow, Some(terms)) => terms.overflows(pending, ack_pending).then_some(0),
+            (PriorityPolicy::Prioritized, Some(terms)) => Some(terms.priority),
+            (PriorityPolicy::Prioritized, None) => Some(LOWEST_PRIORITY + 1),
+            _ => Some(0),
+        };
+        self.pulls.find_ranked(rank, account, turn)
+    }
+
+    /// Returns false if another client holds the pin that an arriving pull claims.
+    pub(super) fn renew_pin(&mut self, pull: &Pull, now: u64) -> bool {
+        match &mut self.pin {
+            Some(pin) if pin.id == pull.pin_id() => pin.renewed = now,
+            Some(_) => return pull.pin_id().is_empty(),
+            None => {}
+        }
+        true
+    }
+
+    /// Pins the pull unless it is pinned already. Returns the id.
+    pub(super) fn pin_to(&mut self, pull: &mut Pull, names: (&str, &str), turn: &mut Turn<'_>) -> String {
+        if let Some(pin) = &self.pin {
+            return pin.id.clone();
+        }
+        let terms = pull.terms.get_or_insert_with(|| {
+            let group = self.config.priority_groups.first().cloned().unwrap_or_default();
+            Box::new(Terms { group, ..Terms::default() })
+        });
+        terms.pin_id = turn.random_name(22);
+        let (id, group) = (terms.pin_id.clone(), terms.group.clone());
+        let fields = json!({ "account": names.0, "group": group, "pinned_id": id });
+        self.advise(("PINNED", "consumer_group_pinned"), fields, names, turn);
+        self.pin = Some(Box::new(Pin { id, group, since: Time(turn.clock.unix), renewed: turn.clock.now }));
+        terms.pin_id.clone()
+    }
+
+    pub fn unpin(&mut self, group: &str, reason: &str, origin: &Origin<'_>, turn: &mut Turn<'_>) {
+        self.pin = None;
+        let fields = json!({ "account": origin.account, "group": group, "reason": reason });
+        self.advise(("UNPINNED", "consumer_group_unpinned"), fields, origin.names(), turn);
+    }
+
+    pub(super) fn pin_due(&self) -> Option<u64> {
+        self.pin.as_ref().map(|pin| pin.renewed.saturating_add(self.config.priority_timeout as u64))
+    }
+
+    pub(super) fn expire_pin(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) {
+        if self.pin_due().is_some_and(|due| due <= turn.clock.now)
+            && let Some(pin) = self.pin.take()
+        {
+            self.unpin(&pin.group, "timeout", origin, turn);
+        }
+    }
+
+    pub(super) fn priority_info(&self) -> Value {
+        match (self.config.priority_groups.first(), &self.pin) {
+            (None, _) => Value::Null,
+            (Some(group), None) => json!([{ "group": group, "pinned_ts": Time(0) }]),
+            (Some(group), Some(pin)) => {
+                json!([{ "group": group, "pinned_client_id": pin.id, "pinned_ts": pin.since }])
+            }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Pauses, unpins and resets consumers, and adapts those that mirrors and sources ask for.
+
+use super::state::{Step, Stream};
+use crate::api::consumer_control::{Control, Pause, Reset, STREAM_IDENTITY, Unpin};
+use crate::api::requests::{Call, Define};
+use crate::api::subjects::{Verb, first};
+use crate::config::consumer::DeliverPolicy;
+use crate::config::stream::Retention;
+use crate::consumer::state::Definition;
+use crate::content::Content;
+use crate::error::{Error, Result, refuse};
+use crate::json::{self, without_empty};
+use crate::machine::command::Command;
+use crate::turn::{Turn, put, put_headers};
+use serde_json::{Value, json};
+use std::task::{Poll, ready};
+
+impl Stream {
+    pub fn control(&mut self, key: usize, control: Control, turn: &mut Turn<'_>) -> Result<()> {
+        let consumer = &self.machine.consumers.all[key];
+        turn.budget.charge(json::steps(consumer.definition.config.len()));
+        match control {
+            Control::Pause(Pause { pause_until }) => {
+                let mut config = consumer.config.clone();
+                config.set_pause(pause_until);
+                let definition = Definition { config: config.to_json().to_string(), ..consumer.definition };
+                if config == consumer.config {
+                    self.answer_pause(key, turn);
+                } else {
+                    self.enact(definition, consumer.is_logged, turn)?;
+                }
+            }
+            Control::Unpin(Unpin { group }) => {
+                refuse! {
+                    !consumer.config.priority_groups.contains(&group)
+                        => 10160, "Provided priority group does not exist for this consumer";
+                }
+                self.with_consumer(key, |consumer, origin| consumer.unpin(&group, "admin", origin, turn));
+                self.machine.consumers.agenda.wake(key);
+                self.answer(Ok(json!({})), turn);
+            }
+            Control::Reset(Reset { seq, .. }) => self.step = Step::Resetting(key, seq),
+        }
+        Ok(())
+    }
+
+    pub(super) fn answer_pause(&mut self, key: usize, turn: &mut Turn<'_>) {
+        let consumer = &self.machine.consumers.all[key];
+        let mut answer = consumer.pause_info(turn.clock.unix);
+        answer["pause_remaining"] = consumer.config.pause_remaining(turn.clock.unix).into();
+        self.answer(Ok(without_empty(answer, "paused")), turn);
+    }
+
+    /// Sequence 0 stands for the first unacknowledged message.
+    pub fn reset_to(&mut self, key: usize, sequence: u64, turn: &mut Turn<'_>) -> Poll<Result<()>> {
+        let consumer = &self.machine.consumers.all[key];
+        let (least, fault) = match consumer.config.deliver_policy {
+            DeliverPolicy::All => (0, ""),
+            DeliverPolicy::ByStartSequence => (consumer.config.opt_start_seq, "below start seq"),
+            DeliverPolicy::ByStartTime => {
+                let since = self.machine.messages.since(consumer.config.opt_start_time.unwrap_or_default().0);
+                (ready!(since).unwrap_or(self.machine.end()), "below start time")
+            }
+            _ => (u64::MAX, "not allowed"),
+        };
+        Error::new(10204, format!("invalid reset: {fault}")).when((1..least).contains(&sequence))?;
+        let start = if sequence == 0 { consumer.ack_floor().stream_seq + 1 } else { sequence };
+        Poll::Ready(self.reset(key, Definition { start, ..consumer.definition.clone() }, turn))
+    }
+
+    /// The working copy restarts at once, so that all progress after the command in the log builds on it.
+    pub(super) fn reset(&mut self, key: usize, definition: Definition, turn: &mut Turn<'_>) -> Result<()> {
+        let (consumer, start) = (&self.machine.consumers.all[key], definition.start);
+        turn.budget.charge(consumer.bytes() / 512);
+        if consumer.is_logged {
+            self.order(&Command::Reset(definition), turn)?;
+        } else {
+            self.machine.consumers.reset(definition, false);
+            self.step = Step::Showing(key);
+        }
+        self.with_consumer(key, |consumer, _| consumer.restart(start));
+        Ok(())
+    }
+
+    fn identity(&self) -> String {
+        format!("{:x}", self.machine.birth.created)
+    }
+
+    /// Completes a request with what depends on this stream and on the consumer's earlier configuration.
+    pub(super) fn adapt(&self, define: &mut Define, turn: &mut Turn<'_>) -> Result<()> {
+        let (Define { config, identity, .. }, own) = (define, self.identity());
+        refuse! {
+            config.is_copier() && !identity.is_empty() && *identity != own
+                => 10225, "consumer's stream identity does not match: {own}";
+        }
+        if config.name.is_empty() {
+            config.name = turn.random_name(8);
+        } else if config.direct && config.sourcing {
+            match self.machine.config.retention {
+                // A source asks under the same name each time, and its previous consumer may still exist.
+                Retention::Limits => config.name = format!("{}-{}", config.name, turn.random_name(8)),
+                _ => config.make_reliable(),
+            }
+        }
+        if let Some(key) = self.machine.consumers.find(&config.name) {
+            let old = &self.machine.consumers.all[key].config;
+            config.pause_until = old.pause_until;
+            if config.sourcing && !config.durable_name.is_empty() {
+                (config.deliver_policy, config.opt_start_seq, config.opt_start_time) =
+                    (old.deliver_policy, old.opt_start_seq, old.opt_start_time);
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers a create or a reset.
+    pub fn answer_definition(&mut self, call: &Call, result: Result<Value>, turn: &mut Turn<'_>) {
+        let consumers = &mut self.machine.consumers;
+        // A reset that could not be logged has left its consumer held.
+        if let Some(key) = consumers.find(first(&call.rest).0) {
+            consumers.all[key].is_held = false;
+            consumers.agenda.wake(key);
+        }
+        let has_identity = |info: &Value| match call.verb {
+            Verb::Reset => json::parse(&call.payload, false).is_ok_and(|own: Reset| own.identity.is_some()),
+            _ => info["config"]["direct"] == true || info["config"]["sourcing"] == true,
+        };
+        if !result.as_ref().is_ok_and(has_identity) {
+            return turn.answer(call.address(), &call.kind, result);
+        }
+        let answer = turn.counted_answer(&call.account, &call.kind, result);
+        turn.budget.charge(json::steps(call.payload.len()));
+        turn.compose(call.address(), b"", Content::response(&answer), |out| {
+            put_headers(out, b"", format_args!("{STREAM_IDENTITY}: {}", self.identity()));
+            let header_bytes = out.len();
+            put(out, format_args!("{answer}"));
+            header_bytes
+        });
+    }
+}
