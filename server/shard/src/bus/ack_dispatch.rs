@@ -66,7 +66,7 @@ impl Sinks {
             return true;
         }
         if self.delivery.pressure.sheds(task.lane()) {
-            turn.counters.add(Counter::DropsEmergency, 1);
+            turn.count_drops(Counter::DropsEmergency, 1, message);
             self.confirm(message.publication, confirm, None, false, turn);
             return false;
         }
@@ -80,7 +80,8 @@ impl Sinks {
         let groups = self.ack_groups.groups.len();
         let (kept, shed) = self.ack_groups.add(task, self.limits.work_bytes_max);
         if shed > 0 {
-            self.count_shed(shed, groups, turn);
+            turn.count_drops(Counter::DropsWorkFull, shed, message);
+            self.charge_shed(shed, groups, turn);
         }
         if let (Some(id), Some(task)) = (header_options.message_id, kept) {
             self.ack_groups.seen.note(group, id, task, turn.now);
@@ -94,11 +95,10 @@ impl Sinks {
         kept.is_some()
     }
 
-    /// Counts and charges evictions. `groups` is the earlier group count, since evictions can remove
+    /// Charges evictions. `groups` is the earlier group count, since evictions can remove
     /// memberless groups.
     #[cold]
-    fn count_shed(&self, shed: u64, groups: usize, turn: &mut Turn<'_>) {
-        turn.counters.add(Counter::DropsWorkFull, shed);
+    fn charge_shed(&self, shed: u64, groups: usize, turn: &mut Turn<'_>) {
         turn.charge(shed as usize * EVICT_STEPS + (groups - self.ack_groups.groups.len()) * GROUP_STEPS);
     }
 
@@ -112,7 +112,8 @@ impl Sinks {
         let (bytes_max, groups) = (self.limits.work_bytes_max, self.ack_groups.groups.len());
         if self.ack_groups.unpublished.leave_room(bytes_max) {
             let shed = self.ack_groups.make_room_for_idle(&task, bytes_max);
-            self.count_shed(shed, groups, turn);
+            turn.counters.add(Counter::DropsWorkFull, shed);
+            self.charge_shed(shed, groups, turn);
         }
         let before = self.ack_groups.tasks.len();
         let kept = if self.ack_groups.has_room_for(&task, bytes_max) {

@@ -209,7 +209,7 @@ impl FanOut<'_> {
     #[inline]
     pub fn plain(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         if message.publication.header_options.is_expired(turn.now) && !match_set.plain.is_empty() {
-            turn.counters.add(Counter::DropsExpired, 1);
+            turn.count_drops(Counter::DropsExpired, 1, message);
             return true;
         }
         if self.foreign {
@@ -238,7 +238,7 @@ impl FanOut<'_> {
         if let Some(message) = message.published()
             && message.publication.header_bytes > 0
         {
-            if self.drops_expired_for(group, message.publication, turn) {
+            if self.drops_expired_for(group, message, turn) {
                 return true;
             }
             home = self.home(group, message.publication, turn);
@@ -259,8 +259,8 @@ impl FanOut<'_> {
 
     /// Delivers a queue group message for which another shard chose this one.
     pub fn chosen(&mut self, group: &GroupMatch, message: &impl Deliverable, turn: &mut Turn<'_>) {
-        let late = message.published().is_some_and(|Message { publication, .. }| {
-            publication.header_bytes > 0 && self.drops_expired_for(group, publication, turn)
+        let late = message.published().is_some_and(|message| {
+            message.publication.header_bytes > 0 && self.drops_expired_for(group, message, turn)
         });
         if !late {
             let members = group.local.len() as u32;
@@ -271,19 +271,14 @@ impl FanOut<'_> {
 
     /// Counts and drops an expired message, unless an ack group will dead-letter it.
     #[cold]
-    fn drops_expired_for(
-        &mut self,
-        group: &GroupMatch,
-        publication: &Publication<'_>,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let is_expired = publication.header_options.is_expired(turn.now);
+    fn drops_expired_for(&mut self, group: &GroupMatch, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        let is_expired = message.publication.header_options.is_expired(turn.now);
         turn.charge(if is_expired { group.local.len() / MEMBERS_PER_STEP } else { 0 });
         let subscriptions = &self.sinks.delivery.subscriptions;
         let acknowledges = |target: &Target| subscriptions.at(target.subscription).ack_group().is_some();
         // Without local members, the receiving shard decides.
         let drops = is_expired && !group.local.is_empty() && !group.local.iter().any(acknowledges);
-        turn.counters.add(Counter::DropsExpired, u64::from(drops));
+        turn.count_drops(Counter::DropsExpired, u64::from(drops), message);
         drops
     }
 
@@ -381,7 +376,10 @@ impl FanOut<'_> {
         let remote: u32 = group.remote.iter().map(|&(_, count)| count).sum();
         debug_assert_eq!(remote + members as u32, group.members(), "member count");
         if remote == 0 || self.hops >= HOPS_MAX {
-            turn.counters.add(Counter::DropsNoQueueMember, 1);
+            match message.published() {
+                Some(message) => turn.count_drops(Counter::DropsNoQueueMember, 1, message),
+                None => turn.counters.add(Counter::DropsNoQueueMember, 1),
+            }
             return false;
         }
         let number = members as u32 + turn.random.below(remote);

@@ -20,6 +20,7 @@ impl Bus {
         debug_assert!(!batch.is_empty(), "empty batch");
         turn.counters.add(Counter::MeshMessagesIn, u64::from(batch.messages()));
         let (mut interest, mut fenced) = (None, None);
+        turn.received = batch.received.near(turn.now);
         let mut reader = batch.reader();
         let until = turn.left() - i64::from(self.limits().turn_steps);
         while let Some(kind) = reader.kind() {

@@ -121,7 +121,7 @@ impl Bus {
             draining: false,
             ignores_backpressure: false,
             refuses_runs: false,
-            traffic: SubjectTraffic::default(),
+            traffic: SubjectTraffic::new(seed),
             incidents: IncidentLog::default(),
             expiries: BTreeSet::new(),
             buckets: Buckets::default(),

@@ -83,10 +83,8 @@ impl Delivery {
             return self.admit_over_limit(slot, policy, message, turn)
                 && self.deliver_within(usize::MAX, target, message, turn);
         }
-        let deadline = publication
-            .header_options
-            .deadline
-            .filter(|_| receiver.outbox.prepare_deadline(publication.lane()));
+        let lane = publication.lane();
+        let deadline = publication.header_options.deadline.filter(|_| receiver.outbox.prepare_deadline(lane));
         let pool = &mut self.pool;
         let written = if subscription.is_native() {
             write_native::write_frame(receiver, subscription, message, pool.segment_bytes, pool)
@@ -96,13 +94,12 @@ impl Delivery {
         debug_assert!(written > payload_bytes || receiver.outbox.dialect() == Dialect::Nats);
         self.outbox_bytes += written;
         let notify = match deadline {
-            None => receiver.outbox.wrote_in(publication.lane(), written),
+            None => receiver.outbox.wrote_in(lane, written),
             Some(deadline) => {
-                turn.charge(DEADLINE_STEPS + receiver.outbox.steps_of_moving(publication.lane(), written));
+                turn.charge(DEADLINE_STEPS + receiver.outbox.steps_of_moving(lane, written));
                 let stream = (publication.publisher, self.seed.digest().hash_one(message.subject));
                 let before = receiver.outbox.held_bytes();
-                let notify =
-                    receiver.outbox.wrote_with_deadline(publication.lane(), written, deadline, stream, pool);
+                let notify = receiver.outbox.wrote_with_deadline(lane, written, deadline, stream, pool);
                 self.outbox_bytes += receiver.outbox.held_bytes() - before - written;
                 notify
             }
@@ -124,8 +121,8 @@ impl Delivery {
         }
         turn.counters.add(Counter::MessagesOut, 1);
         turn.counters.add(Counter::MessageBytesOut, payload_bytes as u64);
-        if self.latency.is_due(publication.lane(), 1) {
-            self.latency.follow(receiver.id, &mut receiver.outbox, publication.lane(), turn.received);
+        if self.latency.is_due(lane, 1) {
+            self.latency.follow(receiver.id, &mut receiver.outbox, lane, turn.received);
         }
         true
     }

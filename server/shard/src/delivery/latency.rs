@@ -1,7 +1,7 @@
 //! Follows sampled deliveries through their outboxes until the kernel has taken them.
 
 use super::outbox::Outbox;
-use crate::base::ids::{ConnectionId, Nanos};
+use crate::base::ids::{ConnectionId, HashSeed, Nanos};
 use crate::base::lanes::{LANES, Lane};
 use crate::monitoring::latency::LatencyHistogram;
 use crate::monitoring::sampling::Sampler;
@@ -22,7 +22,7 @@ struct Probe {
     position: Option<usize>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Latency {
     pub histograms: [LatencyHistogram; LANES],
     samplers: [Sampler; LANES],
@@ -30,6 +30,11 @@ pub struct Latency {
 }
 
 impl Latency {
+    pub fn new(seed: HashSeed) -> Latency {
+        let samplers = Lane::ALL.map(|_| Sampler::new(seed));
+        Latency { histograms: Default::default(), samplers, probes: Vec::new() }
+    }
+
     /// Counts queued messages. If this returns true, the caller must call [`Latency::follow`].
     #[inline(always)]
     pub fn is_due(&mut self, lane: Lane, messages: u64) -> bool {
@@ -101,7 +106,7 @@ mod tests {
     const BYTES: usize = 64 << 10;
 
     fn queue(lanes: &[Lane]) -> (Latency, Outbox, BufferPool) {
-        let (mut latency, mut outbox) = (Latency::default(), Outbox::new(Dialect::Nats));
+        let (mut latency, mut outbox) = (Latency::new(HashSeed::new(1)), Outbox::new(Dialect::Nats));
         let mut pool = BufferPool::new(4, BYTES);
         for &lane in lanes {
             outbox.tail_in(lane, BYTES, BYTES, &mut pool).resize(BYTES, 0);

@@ -137,7 +137,7 @@ impl Delivery {
             expired: Vec::new(),
             spans: Vec::new(),
             encoded: Encoded::default(),
-            latency: Latency::default(),
+            latency: Latency::new(seed),
             limits,
         }
     }

@@ -13,6 +13,7 @@ use crate::limits::{Limits, Shares};
 use crate::message::Message;
 use crate::message::mesh_batch::{Forward, HEAD_BYTES, MeshBatch, Record};
 use crate::metrics::Counter;
+use crate::monitoring::latency::ShortTime;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
@@ -95,7 +96,7 @@ impl Mesh {
         let publisher = forward.message.publication.publisher;
         let can_pause = self.can_pause(publisher);
         if !can_pause && !self.has_room_for_server(self.own) {
-            turn.counters.add(Counter::DropsMeshFull, 1);
+            turn.count_drops(Counter::DropsMeshFull, 1, forward.message);
             return Forwarded::Dropped;
         }
         let link = &mut self.links[usize::from(self.own)];
@@ -115,7 +116,7 @@ impl Mesh {
     #[inline]
     fn push_message(&mut self, shard: ShardId, forward: &Forward<'_>, turn: &mut Turn<'_>) {
         turn.counters.add(Counter::MeshMessagesOut, 1);
-        if self.links[usize::from(shard)].push_message(forward, self.batch_bytes) {
+        if self.links[usize::from(shard)].push_message(forward, self.batch_bytes, turn.received) {
             turn.effects.mesh.push(shard);
         }
     }
@@ -146,7 +147,7 @@ impl Mesh {
             && link.paused.insert(connection);
         // The server cannot be paused, so it may not use the headroom meant for paused publishers.
         if is_full && publisher.is_server() {
-            turn.counters.add(Counter::DropsMeshFull, 1);
+            turn.count_drops(Counter::DropsMeshFull, 1, forward.message);
             return Forwarded::Dropped;
         }
         let size = forward.message.publication.size(forward.message.subject);
@@ -158,7 +159,7 @@ impl Mesh {
         };
         while link.pending_bytes() > most {
             let shed = link.shed_below(forward.message.publication.lane());
-            turn.counters.add(Counter::DropsMeshFull, shed.max(1));
+            turn.count_drops(Counter::DropsMeshFull, shed.max(1), forward.message);
             if shed == 0 && is_new {
                 return Forwarded::DroppedAndPause(connection);
             } else if shed == 0 {
@@ -212,7 +213,7 @@ impl Mesh {
                 batch.push(head);
                 batch.push_message(forward);
             };
-            if self.links[usize::from(shard)].append(lane, self.batch_bytes, write) {
+            if self.links[usize::from(shard)].append(lane, self.batch_bytes, turn.received, write) {
                 turn.effects.mesh.push(shard);
             }
         }
@@ -406,17 +407,17 @@ impl Link {
             self.merge();
         }
         if record.overtakes_messages() {
-            return self.append(Queue::Control, batch_bytes, |batch| batch.push(record));
+            return self.append(Queue::Control, batch_bytes, Nanos(0), |batch| batch.push(record));
         }
-        self.append(Queue::Lane(Lane::Normal), batch_bytes, |batch| batch.push(record))
+        self.append(Queue::Lane(Lane::Normal), batch_bytes, Nanos(0), |batch| batch.push(record))
     }
 
     /// Appends a message to its lane. Returns whether to notify the I/O layer.
     #[inline]
     #[must_use = "the edge takes only what it is told of"]
-    pub fn push_message(&mut self, forward: &Forward<'_>, batch_bytes: usize) -> bool {
+    pub fn push_message(&mut self, forward: &Forward<'_>, batch_bytes: usize, received: Nanos) -> bool {
         let lane = forward.message.publication.lane();
-        self.append(Queue::Lane(lane), batch_bytes, |batch| batch.push_message(forward))
+        self.append(Queue::Lane(lane), batch_bytes, received, |batch| batch.push_message(forward))
     }
 
     /// Appends an offer to the normal lane, where it cannot be shed.
@@ -424,14 +425,20 @@ impl Link {
     #[inline(never)]
     #[must_use = "the edge takes only what it is told of"]
     pub fn push_offer(&mut self, head: &Record<'_>, offer: &Forward<'_>, batch_bytes: usize) -> bool {
-        self.append(Queue::Lane(Lane::Normal), batch_bytes, |batch| {
+        self.append(Queue::Lane(Lane::Normal), batch_bytes, Nanos(0), |batch| {
             batch.push(head);
             batch.push_message(offer);
         })
     }
 
     #[inline(always)]
-    fn append(&mut self, queue: Queue, batch_bytes: usize, write: impl FnOnce(&mut MeshBatch)) -> bool {
+    fn append(
+        &mut self,
+        queue: Queue,
+        batch_bytes: usize,
+        received: Nanos,
+        write: impl FnOnce(&mut MeshBatch),
+    ) -> bool {
         step_check::record(1);
         let queue = match queue {
             Queue::Lane(Lane::Normal) => &mut self.pending,
@@ -441,7 +448,9 @@ impl Link {
         let batch = match queue.back_mut() {
             Some(last) if last.size_bytes() < batch_bytes => last,
             _ => {
-                queue.push_back(MeshBatch::with_capacity(self.last_bytes.min(batch_bytes)));
+                let mut batch = MeshBatch::with_capacity(self.last_bytes.min(batch_bytes));
+                batch.received = ShortTime::of(received);
+                queue.push_back(batch);
                 queue.back_mut().expect("pushed above")
             }
         };

@@ -5,6 +5,7 @@
 
 use super::{HeaderOptions, Message, Payload, Publication};
 use crate::base::ids::{AccountId, ConnectionId, PublisherId, StreamTarget};
+use crate::monitoring::latency::ShortTime;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
 use ringbolt_protocol::command::Flags;
@@ -19,6 +20,8 @@ pub struct MeshBatch {
     /// Large payloads, in the order of their records.
     shared: Vec<Bytes>,
     messages: u32,
+    /// When the server read the first message.
+    pub received: ShortTime,
     payload_bytes: usize,
 }
 

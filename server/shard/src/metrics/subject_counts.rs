@@ -1,17 +1,13 @@
 //! A bounded table of message counts by subject. It allocates once, and the I/O layer empties it at ticks.
 
-use foldhash::fast::FixedState;
-use hashbrown::HashTable;
-use std::hash::BuildHasher;
-
 /// Further subjects are not counted until the table is emptied. Frequent subjects tend to arrive first.
-const ROWS_MAX: usize = 112;
+const ROWS_MAX: usize = 128;
 const SUBJECT_BYTES_MAX: usize = 128;
 /// Subjects under these prefixes are used once, and knowing one allows forging a reply.
 const COLLAPSED: [&str; 5] = ["_INBOX.>", "_R_.>", "$JS.ACK.>", "$JS.FC.>", "$SYS._INBOX.>"];
 
 /// An account and a subject, of which only the beginning is kept.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct SubjectKey {
     pub account: u16,
     length: usize,
@@ -36,11 +32,6 @@ impl SubjectKey {
     fn kept(&self) -> &[u8] {
         &self.bytes[..self.length.min(SUBJECT_BYTES_MAX)]
     }
-
-    /// The seed is fixed, since the table is too small for collisions to matter.
-    fn digest(&self) -> u64 {
-        FixedState::with_seed(self.account.into()).hash_one(self.kept())
-    }
 }
 
 #[derive(Clone, Debug)]
@@ -52,24 +43,27 @@ pub struct SubjectCount {
     pub bytes: u64,
 }
 
+/// Sorted by key and reason.
 #[derive(Clone, Debug, Default)]
-pub struct SubjectCounts(HashTable<SubjectCount>);
+pub struct SubjectCounts(Vec<SubjectCount>);
 
 impl SubjectCounts {
     pub fn add(&mut self, key: &SubjectKey, reason: Option<&'static str>, messages: u64, bytes: u64) {
-        let digest = key.digest();
-        if let Some(row) = self.0.find_mut(digest, |row| row.key == *key && row.reason == reason) {
-            row.messages += messages;
-            row.bytes += bytes;
-        } else if self.0.len() < ROWS_MAX {
-            let row = SubjectCount { key: *key, reason, messages, bytes };
-            self.0.reserve(ROWS_MAX - self.0.len(), |row| row.key.digest());
-            self.0.insert_unique(digest, row, |row| row.key.digest());
+        match self.0.binary_search_by(|row| (&row.key, row.reason).cmp(&(key, reason))) {
+            Ok(index) => {
+                self.0[index].messages += messages;
+                self.0[index].bytes += bytes;
+            }
+            Err(index) if self.0.len() < ROWS_MAX => {
+                self.0.reserve_exact(ROWS_MAX - self.0.len());
+                self.0.insert(index, SubjectCount { key: *key, reason, messages, bytes });
+            }
+            Err(_) => {}
         }
     }
 
     pub fn drain(&mut self) -> impl Iterator<Item = SubjectCount> {
-        self.0.drain()
+        self.0.drain(..)
     }
 
     /// Moves the rows to `reader` once it has been drained. Until then they accumulate here.

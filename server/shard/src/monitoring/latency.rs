@@ -1,6 +1,26 @@
 //! The histogram of the time that messages spend in the server.
 
+use crate::base::ids::Nanos;
+
 pub const LATENCY_BUCKETS: usize = 20;
+
+/// A time within half an hour of the present, to about a microsecond. The default is unknown.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ShortTime(u32);
+
+impl ShortTime {
+    #[inline]
+    pub fn of(time: Nanos) -> ShortTime {
+        ShortTime((time.0 >> 10) as u32)
+    }
+
+    /// The time nearest to `now`. It is later if another shard's turn began after this one's.
+    #[inline]
+    pub fn near(self, now: Nanos) -> Nanos {
+        let offset = if self.0 == 0 { 0 } else { self.0.wrapping_sub(ShortTime::of(now).0) as i32 };
+        Nanos(now.0.saturating_add_signed(i64::from(offset) << 10))
+    }
+}
 
 /// Bucket bounds run 1, 2.5, 5, 10 and so on from 1 µs to 1 s, so that they include common alert thresholds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -23,5 +43,17 @@ impl LatencyHistogram {
     /// The upper bound of a bucket. The last has none.
     pub fn bound_nanos(bucket: usize) -> Option<u64> {
         (bucket + 1 < LATENCY_BUCKETS).then(|| [1000, 2500, 5000][bucket % 3] * 10u64.pow(bucket as u32 / 3))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_times_survive_wrapping_in_both_directions() {
+        let (before, after) = (Nanos((1 << 42) - 4096), Nanos((1 << 42) + 4096));
+        assert_eq!((ShortTime::of(before).near(after), ShortTime::of(after).near(before)), (before, after));
+        assert_eq!(ShortTime::default().near(after), after);
     }
 }

@@ -1,7 +1,9 @@
 //! Picks a few hundred messages per second for measurement. Any other message costs one subtraction.
 
+use crate::base::ids::HashSeed;
 use crate::base::random::Random;
 use crate::metrics::subject_counts::{SubjectCounts, SubjectKey};
+use std::hash::BuildHasher;
 
 const SAMPLES_PER_TICK: u64 = 32;
 /// Beyond this multiple of the expected messages, gaps grow geometrically, which bounds the work per tick.
@@ -20,13 +22,12 @@ pub struct Sampler {
     random: Random,
 }
 
-impl Default for Sampler {
-    fn default() -> Sampler {
-        Sampler { gap: 0, left: 0, seen: 0, expected: 0, random: Random::new(0) }
-    }
-}
-
 impl Sampler {
+    pub fn new(seed: HashSeed) -> Sampler {
+        let random = Random::new(seed.digest().hash_one("sampling"));
+        Sampler { gap: 0, left: 0, seen: 0, expected: 0, random }
+    }
+
     /// Counts messages. If this returns true, the caller must take a sample.
     #[inline(always)]
     pub fn is_due(&mut self, messages: u64) -> bool {
@@ -55,7 +56,7 @@ impl Sampler {
 }
 
 /// Estimates the published messages and bytes by subject.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct SubjectTraffic {
     pub sampler: Sampler,
     pub counts: SubjectCounts,
@@ -64,6 +65,10 @@ pub struct SubjectTraffic {
 }
 
 impl SubjectTraffic {
+    pub fn new(seed: HashSeed) -> SubjectTraffic {
+        SubjectTraffic { sampler: Sampler::new(seed), counts: SubjectCounts::default(), last: None }
+    }
+
     pub fn sample(&mut self, key: &SubjectKey, message_bytes: u64) {
         let weight = self.sampler.take();
         self.counts.add(key, None, weight, weight * message_bytes);
@@ -84,7 +89,7 @@ mod tests {
 
     #[test]
     fn few_samples_estimate_the_shares_of_periodic_traffic() {
-        let mut traffic = SubjectTraffic::default();
+        let mut traffic = SubjectTraffic::new(HashSeed::new(1));
         for _ in 0..100 {
             let mut samples = 0;
             for number in 0..10_000 {

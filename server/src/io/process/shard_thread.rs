@@ -52,6 +52,8 @@ pub(super) type Report = (ShardId, Result<(RegionBacking, bool), String>);
 /// The inputs of a shard's thread.
 pub(super) struct ShardSetup {
     pub id: ShardId,
+    /// Common to all shards, so that times in mesh batches are comparable.
+    pub clock: Clock,
     pub mesh: MeshEndpoint<Doorbell>,
     pub listeners: ShardListeners,
     pub dialler: Option<Dialler>,
@@ -165,15 +167,17 @@ fn with_fallback<T>(
 }
 
 fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
-    let ShardSetup { id, limits, report, .. } = setup;
-    let clock = Clock::new();
+    let ShardSetup { id, limits, report, clock, .. } = setup;
     let header = Header {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         shard: id,
         payloads: setup.capture.as_ref().map_or(Payloads::Lengths, |file| file.settings.payloads),
         limits: limits.clone(),
         access: setup.access,
-        identity: ServerIdentity { unix_epoch_nanos: unix_nanos(), ..setup.identity },
+        identity: ServerIdentity {
+            unix_epoch_nanos: unix_nanos().saturating_sub(clock.now().0),
+            ..setup.identity
+        },
         hash_seed: setup.hash_seed,
         random_seed: setup.random_seed,
     };

@@ -211,7 +211,7 @@ impl Sinks {
     ) -> bool {
         let queued = self.delivery.write_frames(frames, message, turn);
         match queued {
-            None => turn.counters.add(Counter::DropsLink, frames.messages),
+            None => turn.count_drops(Counter::DropsLink, frames.messages, message),
             Some(bytes) if bytes > self.congestion_bytes() => self.report_congestion(frames.connection, turn),
             Some(_) => {}
         }

@@ -30,7 +30,7 @@ fn interest_overtakes_every_message_and_no_other_interest() {
     let publication = Publication { flags: Flags(1), ..Publication::EMPTY };
     let message = Message { subject: "a", publication: &publication };
     let way = Routing { subject_hash: 0, plain: true, recipient: None, hops: 0 };
-    let _told = link.push_message(&Forward { message: &message, way }, 64);
+    let _told = link.push_message(&Forward { message: &message, way }, 64, Nanos(0));
     for sequence in 1..=9 {
         let account = publication.account;
         let record = Record::Interest { sequence, account, count: 1, pattern: "inbox", group: None };
@@ -58,7 +58,7 @@ fn lanes_overtake_each_other_and_a_fence_is_last() {
             Publication { flags: Flags(lane), correlation_id: number, payload, ..Publication::EMPTY };
         let message = Message { subject: "a", publication: &publication };
         let way = Routing { subject_hash: 0, plain: true, recipient: None, hops: 0 };
-        link.push_message(&Forward { message: &message, way }, 1)
+        link.push_message(&Forward { message: &message, way }, 1, Nanos(0))
     };
     // Lane 4 of the wire is background, 0 normal, 1 critical.
     for number in 0..3 {
@@ -92,7 +92,7 @@ fn a_single_small_message_is_not_paused_for_other_publishers() {
         let way = Routing { subject_hash: 0, plain: true, recipient: None, hops: 0 };
         let forward = Forward { message: &message, way };
         let is_paused = link.exceeds_quota(&forward, (4096, 1024), Nanos(0));
-        let _told = link.push_message(&forward, 4096);
+        let _told = link.push_message(&forward, 4096, Nanos(0));
         is_paused
     };
     assert!(says(&mut link, 0, 5000), "a flood");

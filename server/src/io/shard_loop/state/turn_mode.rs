@@ -37,7 +37,7 @@ pub fn long_receive_bytes(deferred_bytes_max: usize) -> u32 {
 pub struct TurnMode {
     fixed: Option<TurnLength>,
     length: TurnLength,
-    /// The last value of the shared counter. It is not a timestamp because shards have no common clock.
+    /// The last value of the shared counter.
     seen: u64,
     short_until: Nanos,
     shortest_until: Nanos,
