@@ -3,7 +3,7 @@
 //! Neither is on disk. A stream exists because its own volume says so, so no two logs can disagree.
 
 use crate::api::requests::{Call, INFOS_A_PAGE, NAMES_A_PAGE, Page};
-use crate::api::subjects::Verb;
+use crate::api::subjects::{Asks, Target, Verb};
 use crate::config::stream::{PersistMode, Storage, StreamConfig};
 use crate::error::{
     NO_STREAM, NOT_ENABLED, OTHER_NAME, READ_ONLY, REPLICATED, Result, SERVER_FULL, TOO_MANY, refuse,
@@ -26,6 +26,8 @@ const SUBJECTS_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Default)]
 pub struct Directory {
     accounts: BTreeMap<String, BTreeMap<String, Listing>>,
+    /// The account, origin and name of each mirror that answers direct gets for its origin.
+    stand_ins: BTreeSet<[String; 3]>,
     /// Streams by volume.
     loads: BTreeMap<u16, u64>,
     /// The sum of `max_bytes`, in memory and in files.
@@ -36,6 +38,34 @@ pub struct Directory {
 impl Directory {
     pub fn get(&self, account: &str, name: &str) -> Option<&Listing> {
         self.accounts.get(account)?.get(name)
+    }
+
+    /// The stream that a request goes to. A mirror answers direct gets if its origin does not do so here.
+    pub fn serving(&self, account: &str, target: Target<'_>) -> Option<&Listing> {
+        let named = self.get(account, target.stream);
+        if !matches!(target.asks, Asks::Direct) || named.is_some_and(|own| own.allows_direct) {
+            return named;
+        }
+        let next = self.stand_ins.range([account, target.stream, ""].map(str::to_owned)..).next();
+        next.filter(|key| key[..2] == [account, target.stream])
+            .map_or(named, |key| self.get(account, &key[2]))
+    }
+
+    /// Refuses a source that copies all of an earlier one, as nats-server does.
+    fn check_origins(&self, account: &str, config: &StreamConfig, turn: &mut Turn<'_>) -> Result<()> {
+        let (known, mut copied) = (self.get(account, &config.name), BTreeSet::new());
+        // A stream that has such sources already must remain open to updates.
+        let is_old = |name| known.is_some_and(|own| own.origins.iter().any(|origin| origin.0 == name));
+        for source in config.local_origins() {
+            for (further, taken) in self.get(account, &source.name).into_iter().flat_map(|own| &own.origins) {
+                turn.budget.charge(1);
+                let repeats = taken == ">" && copied.contains(further) && !config.is_restoring();
+                let is_new = || !is_old(&**further) || !is_old(&source.name);
+                refuse! { repeats && is_new() => 10052, "detected cycle"; }
+            }
+            copied.insert(&source.name);
+        }
+        Ok(())
     }
 
     pub fn of(&self, account: &str) -> impl Iterator<Item = &Listing> + Clone + use<'_> {
@@ -54,6 +84,7 @@ impl Directory {
         *self.loads.entry(listing.id.volume).or_default() += 1;
         self.reserved[listing.storage as usize] += u128::from(listing.reserved);
         self.bytes += listing.bytes();
+        self.stand_ins.extend(stand_in(&listing));
         self.accounts.entry(listing.account.clone()).or_default().insert(listing.name.clone(), listing);
     }
 
@@ -62,8 +93,13 @@ impl Directory {
         *self.loads.entry(listing.id.volume).or_default() -= 1;
         self.reserved[listing.storage as usize] -= u128::from(listing.reserved);
         self.bytes -= listing.bytes();
+        stand_in(&listing).inspect(|key| _ = self.stand_ins.remove(key));
         Some(listing)
     }
+}
+
+fn stand_in(listing: &Listing) -> Option<[String; 3]> {
+    Some([&listing.account, listing.stands_in_for.as_ref()?, &listing.name].map(String::clone))
 }
 
 /// The calls of one account, in order.
@@ -255,12 +291,16 @@ impl Catalogue {
                 => 10052, "async persist mode is not supported on replicated streams";
         }
         READ_ONLY.when(known.is_none() && !self.failed.is_empty() && !is_clustered)?;
-        if let Some(origin) =
-            config.mirror.as_ref().and_then(|mirror| directory.get(&call.account, &mirror.name))
+        if let Some(origin) = config
+            .mirror
+            .as_ref()
+            .filter(|own| own.external.is_none())
+            .and_then(|mirror| directory.get(&call.account, &mirror.name))
         {
             config.mirror_direct = origin.allows_direct;
         }
-        for origin in config.origins().filter_map(|origin| directory.get(&call.account, &origin.name)) {
+        directory.check_origins(&call.account, &config, turn)?;
+        for origin in config.local_origins().filter_map(|origin| directory.get(&call.account, &origin.name)) {
             let is_narrower = (1..origin.message_bytes_max).contains(&config.max_msg_size);
             refuse! {
                 is_narrower && config.mirror.is_some()

@@ -4,6 +4,8 @@ use crate::content::Content;
 use crate::node::{Lane, NodeId};
 use crate::settings::AccountLimits;
 use crate::store::disk::Operation;
+use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
+use ringbolt_protocol::{decimal, headers};
 use serde::{Deserialize, Serialize};
 
 /// A stream for as long as it lives. It stays in its volume, and so with that volume's shard.
@@ -46,6 +48,17 @@ pub struct Incoming<'a> {
 impl Incoming<'_> {
     pub(crate) fn bytes(&self) -> usize {
         self.subject.len() + self.reply.len() + self.headers.len() + self.payload.len()
+    }
+
+    pub(crate) fn is_too_new(&self) -> bool {
+        let level = headers::find(self.headers, "Nats-Required-Api-Level");
+        level.is_some_and(|text| {
+            decimal::parse(text, 9).is_none_or(|level| level > COMPATIBLE_API_LEVEL.into())
+        })
+    }
+
+    pub(crate) fn is_fast_batch(&self) -> bool {
+        self.reply.as_bytes().last_chunk() == Some(b".$FI")
     }
 
     pub(crate) fn reply(&self) -> Reply {
@@ -158,6 +171,15 @@ pub trait Host {
 
     /// What is published to a pattern on this shard is for that stream from now on, or no longer.
     fn listen(&mut self, account: &str, pattern: &str, stream: StreamId, listens: bool);
+
+    /// What is published or delivered to a subject on this shard goes to [`crate::Streams::deliver`] from now
+    /// on, or no longer. Only external mirrors and sources, and source consumers, need it.
+    fn listen_inbox(&mut self, _account: &str, _subject: &str, _stream: StreamId, _listens: bool) {}
+
+    /// Publishes for a mirror or source. Unlike other output, the message may reach the JetStream API.
+    fn request(&mut self, to: Address<'_>, message: Outgoing<'_>) {
+        self.send(to, message);
+    }
 
     /// A stream was created or deleted, on any shard.
     fn listed(&mut self, _account: &str, _stream: &str, _exists: bool) {}

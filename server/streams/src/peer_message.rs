@@ -29,6 +29,8 @@ pub struct Listing {
     /// By origin and source key: the exact patterns that it copies.
     pub(crate) sources: BTreeMap<String, BTreeMap<String, Vec<String>>>,
     pub(crate) allows_direct: bool,
+    /// The origin whose direct gets it answers as a mirror.
+    pub(crate) stands_in_for: Option<String>,
     pub(crate) no_ack: bool,
     pub(crate) message_bytes_max: i64,
     pub(crate) storage: Storage,
@@ -42,7 +44,7 @@ impl Listing {
             if origin.filter_subject.is_empty() { ">".to_owned() } else { origin.filter_subject.clone() }
         };
         let mut sources = BTreeMap::<String, BTreeMap<_, _>>::new();
-        for origin in config.origins() {
+        for origin in config.origins().filter(|origin| !origin.uses_consumer()) {
             let patterns = origin.mappings().into_iter().map(|mapping| mapping.src).collect();
             sources.entry(origin.name.clone()).or_default().insert(origin.key(), patterns);
         }
@@ -53,8 +55,9 @@ impl Listing {
             account: account.to_owned(),
             name: config.name.clone(),
             subjects: config.subjects.clone(),
-            origins: config.origins().map(|origin| (origin.name.clone(), taken(origin))).collect(),
+            origins: config.local_origins().map(|origin| (origin.name.clone(), taken(origin))).collect(),
             allows_direct: config.allow_direct,
+            stands_in_for: config.stands_in_for().map(str::to_owned),
             no_ack: config.no_ack,
             message_bytes_max: config.max_msg_size,
             storage: config.storage,
@@ -148,6 +151,36 @@ pub struct Fetched {
     pub needs_sync: bool,
 }
 
+/// For every shard: a mirror or source starts or stops listening. The last shard then sends the request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Inboxes {
+    pub stream: StreamId,
+    pub account: String,
+    /// The first is the request's reply subject.
+    pub subjects: [String; 2],
+    pub listens: bool,
+    /// A subject, headers and a payload.
+    pub request: Option<[String; 3]>,
+}
+
+impl Inboxes {
+    pub fn visit(self, turn: &mut Turn<'_>) {
+        for subject in &self.subjects {
+            turn.host.listen_inbox(&self.account, subject, self.stream, self.listens);
+        }
+        if let Some(next) = turn.common.shard.checked_sub(1) {
+            Note::Inboxes(self).send(next, turn);
+        } else if let Some([subject, headers, payload]) = &self.request {
+            turn.request(
+                &self.account,
+                (subject, &self.subjects[0]),
+                headers.len(),
+                format!("{headers}{payload}").as_bytes(),
+            );
+        }
+    }
+}
+
 /// Those that every shard is to see go from the last shard down to shard 0.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Note {
@@ -161,6 +194,7 @@ pub enum Note {
     Fetch(Fetch),
     Fetched(StreamId, u64, Result<Fetched>),
     Cluster(ClusterNote),
+    Inboxes(Inboxes),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

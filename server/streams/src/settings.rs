@@ -59,6 +59,27 @@ impl Settings {
     }
 }
 
+/// Limits on uncommitted atomic batches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct BatchLimits {
+    pub messages_max: u64,
+    pub per_stream_max: usize,
+    pub per_shard_max: usize,
+    /// A batch is abandoned after this long without a message. That holds for fast batches too.
+    pub timeout_nanos: u64,
+}
+
+impl Default for BatchLimits {
+    fn default() -> BatchLimits {
+        BatchLimits {
+            messages_max: 1000,
+            per_stream_max: 50,
+            per_shard_max: 1000,
+            timeout_nanos: 10 * SECOND,
+        }
+    }
+}
+
 /// Of files and buffers; a simulation makes them small.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sizes {

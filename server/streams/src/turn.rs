@@ -8,13 +8,14 @@ use crate::host::Asker;
 use crate::host::{ADVISED, Address, Host, Incident, Outgoing, Reach};
 use crate::json;
 use crate::node::Lane;
-use crate::settings::Settings;
+use crate::settings::{BatchLimits, Settings};
 use crate::time::{Clock, Time};
 use ringbolt_protocol::headers::first_line;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Arguments;
 use std::io::Write;
+use std::sync::Arc;
 use twox_hash::XxHash3_64;
 
 const SCRATCH_BYTES_MAX: usize = 256 << 10;
@@ -41,6 +42,10 @@ pub struct Common {
     /// The last checkpoint is being written.
     pub is_stopping: bool,
     pub network: Network,
+    pub batch_limits: BatchLimits,
+    /// Each open batch holds a clone.
+    pub atomic_batches: Arc<()>,
+    pub fast_batches: Arc<()>,
 }
 
 impl Common {
@@ -158,6 +163,19 @@ impl Turn<'_> {
         let reach = self.host.reach(to);
         self.budget.charge(self.host.steps());
         reach
+    }
+
+    /// Publishes to a subject, with a reply subject, for a mirror or source.
+    pub fn request(
+        &mut self,
+        account: &str,
+        (subject, reply): (&str, &str),
+        header_bytes: usize,
+        whole: &[u8],
+    ) {
+        let message = Outgoing { shown: "", reply: reply.as_bytes(), header_bytes, whole };
+        self.host.request(Address::new(account, subject), message);
+        self.budget.charge(self.host.steps());
     }
 
     /// Sends what `write` writes; that returns how much of it is headers.
@@ -293,6 +311,29 @@ pub fn put_headers(out: &mut Vec<u8>, block: &[u8], lines: Arguments<'_>) {
         b"NATS/1.0\r\n"
     });
     put(out, format_args!("{lines}\r\n\r\n"));
+}
+
+/// A block in which a header has this value, in its old place or else at the end.
+pub fn with_header(block: &[u8], name: &str, value: &str) -> Vec<u8> {
+    let (mut out, mut start) = (Vec::new(), 0);
+    for line in block.split_inclusive(|&byte| byte == b'\n') {
+        if start > 0 && line.strip_prefix(name.as_bytes()).is_some_and(|rest| rest.starts_with(b":")) {
+            return [
+                &block[..start],
+                format!("{name}: {value}\r\n").as_bytes(),
+                &block[start + line.len()..],
+            ]
+            .concat();
+        }
+        start += line.len();
+    }
+    // A block that does not end in an empty line keeps its headers too.
+    out.extend_from_slice(match block.strip_suffix(b"\r\n\r\n").unwrap_or(block.trim_ascii_end()) {
+        b"" => b"NATS/1.0",
+        lines => lines,
+    });
+    put(&mut out, format_args!("\r\n{name}: {value}\r\n\r\n"));
+    out
 }
 
 /// A block without the headers whose lines begin with one of these.

@@ -40,11 +40,3 @@ pub fn unlimited(name: &str, limit: &mut i64, pedantic: bool) -> Result<()> {
     }
     Ok(())
 }
-
-/// Refuses the first of these that is asked for.
-pub fn unsupported(err_code: u16, features: &[(&str, bool)]) -> Result<()> {
-    for &(name, is_asked_for) in features {
-        refuse! { is_asked_for => err_code, "{name} is not supported by this server"; }
-    }
-    Ok(())
-}

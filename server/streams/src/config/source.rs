@@ -1,11 +1,12 @@
 //! A stream that another one copies: as its mirror, or as one of its sources.
 
-use super::shared::{NAME_BYTES_MAX, is_name, unsupported};
+use super::shared::{NAME_BYTES_MAX, is_name};
 use crate::error::{Error, Result, refuse};
 use crate::filter;
 use crate::json::without_empty;
 use crate::time::Time;
 use crate::transform::Transform;
+use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -26,8 +27,35 @@ pub struct Source {
     pub opt_start_time: Option<Time>,
     pub filter_subject: String,
     pub subject_transforms: Vec<Mapping>,
-    external: Option<Value>,
-    consumer: Option<Value>,
+    pub external: Option<External>,
+    pub consumer: Option<SourceConsumer>,
+}
+
+/// The prefixes by which an origin in another account or domain is reached.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct External {
+    pub api: String,
+    pub deliver: String,
+}
+
+/// A consumer that the user has created on the origin.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SourceConsumer {
+    pub name: String,
+    pub deliver_subject: String,
+}
+
+fn is_subject(text: &str) -> bool {
+    filter::is_valid(text) && filter::is_literal(text)
+}
+
+/// The eight characters by which `Nats-Stream-Source` names an API prefix.
+fn short_hash(text: &str) -> String {
+    const DIGITS: &[u8] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    let sum = digest(&SHA256, text.as_bytes());
+    sum.as_ref()[..8].iter().map(|&byte| char::from(DIGITS[usize::from(byte) % DIGITS.len()])).collect()
 }
 
 impl Source {
@@ -40,7 +68,7 @@ impl Source {
         let (copied, filters) =
             if is_mirror { ("mirrored", "subject filters") } else { ("sourced", "filters") };
         let (mappings, is_filtered) = (&self.subject_transforms, !self.filter_subject.is_empty());
-        unsupported(10052, &[("external", self.external.is_some()), ("consumer", self.consumer.is_some())])?;
+        self.check_access(role, if is_mirror { 10213 } else { 10215 })?;
         refuse! {
             !is_name(&self.name) || self.name.len() > NAME_BYTES_MAX
                 => name, "{copied} stream name is invalid";
@@ -58,6 +86,40 @@ impl Source {
         Ok(())
     }
 
+    fn check_access(&self, role: &str, bad_consumer: u16) -> Result<()> {
+        if let Some(SourceConsumer { name, deliver_subject }) = &self.consumer {
+            let selects =
+                self.opt_start_seq > 0 || self.opt_start_time.is_some() || !self.filter_subject.is_empty();
+            refuse! {
+                selects || !is_name(name) || name.len() > NAME_BYTES_MAX || !is_subject(deliver_subject)
+                    => bad_consumer, "stream {role} consumer config is invalid";
+            }
+        }
+        if let Some(External { api, deliver }) = &self.external {
+            refuse! {
+                !is_subject(self.deliver_prefix())
+                    => 10024, "stream external delivery prefix {deliver} must not contain wildcards";
+                !is_subject(self.api())
+                    => 10052, "stream external api prefix {api:?} must be a valid subject without wildcards";
+                api == "$JS.API" => 10021, "stream external api prefix {api} must not overlap with $JS.API";
+            }
+        }
+        Ok(())
+    }
+
+    /// Otherwise the origin hands its messages over directly.
+    pub fn uses_consumer(&self) -> bool {
+        self.external.is_some() || self.consumer.is_some()
+    }
+
+    pub fn api(&self) -> &str {
+        self.external.as_ref().filter(|own| !own.api.is_empty()).map_or("$JS.API", |own| &own.api)
+    }
+
+    pub fn deliver_prefix(&self) -> &str {
+        self.external.as_ref().filter(|own| !own.deliver.is_empty()).map_or("$JS", |own| &own.deliver)
+    }
+
     /// Which subjects are copied, and what they become.
     pub fn mappings(&self) -> Vec<Mapping> {
         if self.subject_transforms.is_empty() {
@@ -72,7 +134,10 @@ impl Source {
             let or_all = |text: String| if text.is_empty() { ">".to_owned() } else { text };
             self.mappings().into_iter().map(of).map(or_all).collect::<Vec<String>>().join("\x0c")
         };
-        format!("{} {} {}", self.name, all(|mapping| mapping.src), all(|mapping| mapping.dest))
+        let mut name = self.name.clone();
+        name.extend(self.external.as_ref().map(|own| format!(":{}", short_hash(&own.api))));
+        name.extend(self.consumer.as_ref().map(|own| format!(":C={}", own.name)));
+        format!("{name} {} {}", all(|mapping| mapping.src), all(|mapping| mapping.dest))
     }
 
     pub fn shown(&self) -> Value {

@@ -130,10 +130,10 @@ pub struct StreamConfig {
     pub consumer_limits: ConsumerLimits,
     pub allow_msg_ttl: bool,
     pub subject_delete_marker_ttl: i64,
-    allow_msg_counter: bool,
-    allow_atomic: bool,
-    allow_batched: bool,
-    allow_msg_schedules: bool,
+    pub allow_msg_counter: bool,
+    pub allow_atomic: bool,
+    pub allow_batched: bool,
+    pub allow_msg_schedules: bool,
     pub persist_mode: PersistMode,
     metadata: Metadata,
     /// Of the request: what would be corrected is refused.
@@ -172,10 +172,16 @@ impl StreamConfig {
         }
         self.normalise_times(settings, pedantic)?;
         self.normalise_features(pedantic)?;
+        self.normalise_publishing(pedantic)?;
         self.check_origins()?;
         self.normalise_subjects()?;
         self.normalise_transforms(pedantic)?;
-        let level = if self.persist_mode == PersistMode::Async { 2 } else { self.allow_msg_ttl.into() };
+        let level = match () {
+            () if self.allow_batched || self.origins().any(|origin| origin.consumer.is_some()) => 4,
+            () if self.allow_msg_counter || self.allow_atomic || self.allow_msg_schedules => 2,
+            () if self.persist_mode == PersistMode::Async => 2,
+            () => self.allow_msg_ttl.into(),
+        };
         shared::stamp(&mut self.metadata, level);
         Ok(())
     }
@@ -207,15 +213,6 @@ impl StreamConfig {
     }
 
     fn normalise_features(&mut self, pedantic: bool) -> Result<()> {
-        shared::unsupported(
-            10052,
-            &[
-                ("allow_msg_counter", self.allow_msg_counter),
-                ("allow_atomic", self.allow_atomic),
-                ("allow_batched", self.allow_batched),
-                ("allow_msg_schedules", self.allow_msg_schedules),
-            ],
-        )?;
         let marker = self.subject_delete_marker_ttl;
         refuse! {
             self.deny_purge && self.allow_rollup_hdrs => 10052, "roll-ups require the purge permission";
@@ -239,6 +236,34 @@ impl StreamConfig {
         Ok(())
     }
 
+    fn normalise_publishing(&mut self, pedantic: bool) -> Result<()> {
+        let (counts, schedules, is_mirror) =
+            (self.allow_msg_counter, self.allow_msg_schedules, self.mirror.is_some());
+        // Sealing sets that policy, and a backup keeps it.
+        let discards_new = self.discard == Discard::New && !self.sealed && !self.is_restoring();
+        refuse! {
+            counts && discards_new => 10052, "counter stream cannot use discard new";
+            counts && self.allow_msg_ttl => 10052, "counter stream cannot use message TTLs";
+            counts && schedules => 10052, "counter stream cannot use message schedules";
+            counts && self.retention != Retention::Limits
+                => 10052, "counter stream can only use limits retention";
+            schedules && discards_new => 10052, "message scheduling cannot use discard new";
+            schedules && pedantic && !self.allow_rollup_hdrs
+                => 10052, "message scheduling cannot be set if roll-ups are disabled";
+            self.allow_atomic && self.persist_mode == PersistMode::Async
+                => 10052, "async persist mode is not supported with atomic batch publish";
+            is_mirror && counts => 10173, "stream mirrors can not also calculate counters";
+            is_mirror && self.allow_atomic => 10198, "stream mirrors can not also use atomic publishing";
+            is_mirror && self.allow_batched => 10209, "stream mirrors can not also use batch publishing";
+            is_mirror && schedules => 10186, "stream mirrors can not also schedule messages";
+            schedules && !self.sources.is_empty() => 10187, "stream source can not also schedule messages";
+        }
+        if schedules {
+            (self.allow_rollup_hdrs, self.deny_purge) = (true, false);
+        }
+        Ok(())
+    }
+
     fn check_origins(&self) -> Result<()> {
         if self.mirror.is_some() {
             refuse! {
@@ -251,10 +276,15 @@ impl StreamConfig {
         refuse! { self.sources.len() > SOURCES_MAX => 10052, "a stream is limited to {SOURCES_MAX} sources"; }
         let transforms: usize = self.sources.iter().map(|source| source.subject_transforms.len()).sum();
         refuse! { transforms > SOURCES_MAX => 10052, "a stream is limited to {SOURCES_MAX} transforms"; }
-        let mut keys = BTreeSet::new();
+        let (mut keys, mut consumers) = (BTreeSet::new(), BTreeSet::new());
         for origin in self.origins() {
             origin.check(self.mirror.is_some())?;
-            refuse! { !keys.insert(origin.key()) => 10140, "duplicate source configuration detected"; }
+            let consumer = origin.consumer.as_ref().map(|own| (origin.api(), &origin.name, &own.name));
+            refuse! {
+                !keys.insert(origin.key()) => 10140, "duplicate source configuration detected";
+                consumer.is_some() && !consumers.insert(consumer)
+                    => 10216, "duplicate stream source consumer detected";
+            }
         }
         Ok(())
     }
@@ -323,6 +353,10 @@ impl StreamConfig {
             self.mirror.is_some() && self.mirror != old.mirror
                 => 10055, "stream mirror configuration can not be updated";
             old.allow_msg_ttl && !self.allow_msg_ttl => 10052, "message TTL status can not be disabled";
+            self.allow_msg_counter != old.allow_msg_counter
+                => 10052, "{cannot} change message counter setting";
+            old.allow_msg_schedules && !self.allow_msg_schedules
+                => 10052, "message schedules can not be disabled";
             self.persist_mode != old.persist_mode => 10052, "{cannot} change persist mode";
         }
         if self.sealed {
@@ -344,6 +378,16 @@ impl StreamConfig {
     /// The streams that it copies.
     pub fn origins(&self) -> impl Iterator<Item = &Source> {
         self.mirror.iter().chain(&self.sources)
+    }
+
+    /// Those in its own account and domain.
+    pub fn local_origins(&self) -> impl Iterator<Item = &Source> {
+        self.origins().filter(|origin| origin.api() == "$JS.API")
+    }
+
+    /// The origin whose direct gets it answers as a mirror.
+    pub fn stands_in_for(&self) -> Option<&str> {
+        self.mirror.as_ref().filter(|_| self.mirror_direct).map(|mirror| mirror.name.as_str())
     }
 
     /// As it is stored.

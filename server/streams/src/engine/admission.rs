@@ -145,9 +145,10 @@ impl Engine {
         }
         let most = [turn.common.settings.stored_bytes_max, limits.stored_bytes_max()]
             .map(|most| most[storage as usize]);
+        let staged = stream.publishing.as_ref().map_or(0, |own| own.staged_bytes);
         self.usage.admit(
             stream.account(),
-            (storage as usize, stream.machine.messages.size("", false, bytes)),
+            (storage as usize, stream.machine.messages.size("", false, bytes + staged)),
             most,
         )
     }

@@ -12,7 +12,7 @@ use crate::filter::{covers, is_literal};
 use crate::host::{Gauges, Host, Incoming, StreamId};
 use crate::peer_message::Listing;
 use crate::scheduler::earliest;
-use crate::settings::Settings;
+use crate::settings::{BatchLimits, Settings};
 use crate::store::disk::{Done, Tag};
 use crate::store::recovery::Recovered;
 use crate::stream::state::Stream;
@@ -72,6 +72,10 @@ impl Streams {
         Streams { engine, common, due: Some(0) }
     }
 
+    pub fn set_batch_limits(&mut self, limits: BatchLimits) {
+        self.common.batch_limits = limits;
+    }
+
     pub fn domain(&self) -> &str {
         &self.common.settings.domain
     }
@@ -110,7 +114,7 @@ impl Streams {
         match (shards > 1).then(|| subjects::read(subject)).flatten() {
             Some(target) if matches!(target.asks, Asks::Call(..)) => 0,
             target => target
-                .and_then(|target| self.engine.directory.get(account, target.stream))
+                .and_then(|target| self.engine.directory.serving(account, target))
                 .map_or(shard, |listing| listing.id.shard(shards)),
         }
     }

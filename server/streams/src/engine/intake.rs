@@ -10,17 +10,11 @@ use crate::error::{Error, NOT_ENABLED};
 use crate::host::{Asker, Incoming, StreamId};
 use crate::stream::state::Stream;
 use crate::turn::{Turn, put};
-use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
-use ringbolt_protocol::{decimal, headers};
+use ringbolt_protocol::headers;
 
 const CREDIT_BYTES: usize = 16 << 10;
 /// What a message takes in the log beside its own bytes, at most.
 const MESSAGE_OVERHEAD_BYTES: usize = 80;
-
-fn is_too_new(incoming: Incoming<'_>) -> bool {
-    let level = headers::find(incoming.headers, "Nats-Required-Api-Level");
-    level.is_some_and(|text| decimal::parse(text, 9).is_none_or(|level| level > COMPATIBLE_API_LEVEL.into()))
-}
 
 impl Engine {
     /// Messages that follow one another are admitted and counted together.
@@ -83,7 +77,7 @@ impl Engine {
             }
             let is_enabled = verb == Verb::Operate || turn.host.allowance(incoming.account).is_some();
             return match Error::new(10185, "JetStream minimum api level required")
-                .when(is_too_new(incoming))
+                .when(incoming.is_too_new())
                 .and(NOT_ENABLED.when(!is_enabled))
             {
                 Ok(()) if is_clustered => self.take_cluster_call(call, turn),
@@ -91,7 +85,7 @@ impl Engine {
                 Err(error) => turn.answer(call.address(), &call.kind, Err(error)),
             };
         }
-        match self.directory.get(incoming.account, target.stream) {
+        match self.directory.serving(incoming.account, target) {
             Some(listing) if is_clustered => self.route(listing.key.number, Request::Direct(incoming), turn),
             Some(listing) => self.serve_request(listing.id, target, incoming, turn),
             None if matches!(target.asks, Asks::Backup) => self.backup_request(target.stream, incoming, turn),
@@ -116,7 +110,7 @@ impl Engine {
             self.throttle_requester(id, incoming.asker, incoming.bytes(), turn);
         }
         let is_open = turn.host.allowance(incoming.account).is_some() && self.is_there(id);
-        if is_open && is_too_new(incoming) {
+        if is_open && incoming.is_too_new() {
             turn.status(incoming.reply().within(incoming.account), &Status::new(412, "Required Api Level"));
         } else if !is_open || self.rouse(id, |stream| stream.request(target, incoming, turn)) != Some(true) {
             no_responders(incoming, turn);

@@ -10,6 +10,7 @@ mod cluster_state;
 mod disk_reads;
 mod entry_points;
 mod group_commit;
+mod inboxes;
 mod intake;
 mod maintenance;
 mod peers;

@@ -61,8 +61,11 @@ impl Engine {
 
     /// Gives a stream its turn, and takes over what it leaves.
     pub fn work(&mut self, id: StreamId, turn: &mut Turn<'_>) {
-        turn.common.is_tight =
-            self.streams.get(&id).is_some_and(|(stream, _)| self.memory_for(stream.account(), turn).1);
+        let Some((stream, _)) = self.streams.get(&id) else { return };
+        turn.common.is_tight = self.memory_for(stream.account(), turn).1;
+        let has_room = (stream.machine.config.allow_msg_schedules || stream.copies.has_sessions)
+            && self.room(id, 0, turn).is_ok()
+            && !self.is_backlogged(id, turn.common);
         let is_clustered = turn.common.network.is_enabled;
         if is_clustered {
             self.measure_room(id, turn);
@@ -76,6 +79,7 @@ impl Engine {
             (stream.is_full, stream.is_cramped) =
                 (volume.is_full, volume.is_cramped(turn.common.settings.sizes));
         }
+        stream.has_room = has_room;
         let due = if is_clustered { stream.work_in_cluster(turn) } else { stream.work(turn) };
         let has_more = stream.is_on_disk() && serve_volume(stream, volume, has_memory, turn);
         self.agenda.wake_at(id, if has_more { Some(0) } else { due }, turn.clock.now);

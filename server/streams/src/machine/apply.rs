@@ -16,7 +16,7 @@ use std::task::{Poll, ready};
 
 impl Machine {
     pub fn apply(&mut self, time: u64, command: &Command<'_>, budget: &mut Budget) -> Poll<Outcome> {
-        self.markers.clear();
+        self.derived.clear();
         if self.outcome.is_none() {
             // Local entries have no time.
             if time > 0 && self.has_stepped_back(time) {
@@ -45,6 +45,13 @@ impl Machine {
             Command::Publish(message) => return self.publish(time, message, budget),
             Command::Copy { origin, after, at, message } => {
                 return self.copy(time, origin, (after, at), message, budget);
+            }
+            Command::Batch(messages) => return self.batch(time, messages, budget),
+            Command::Append(batch, message) => return self.append(time, batch, message, budget),
+            Command::ForgetBatch(batch) => self.forget_batch(batch),
+            Command::Totals(ref totals) => self.set_totals(totals, budget),
+            Command::Fire { schedule, fired_to, message } => {
+                ready!(self.fire(time, (schedule, fired_to), message, budget));
             }
             Command::Remove(sequence) => {
                 return self.messages.get(sequence).map(|entry| self.remove_one(sequence, entry, budget));
@@ -160,7 +167,7 @@ impl Machine {
         let is_thinner = (config.max_msgs_per_subject as u64) < self.config.max_msgs_per_subject as u64;
         self.chore = Some(if is_thinner { Chore::Thin(0) } else { Chore::Expire(time) });
         let origins: BTreeSet<String> = config.origins().map(Source::key).collect();
-        self.counters.positions.retain(|origin, _| origins.contains(origin));
+        self.counters.positions.retain(|origin, _| origin.starts_with(' ') || origins.contains(origin));
         self.messages.set_subject_limit(config.max_msgs_per_subject);
         self.is_restoring = config.is_restoring();
         (self.config, self.config_text) = (config, text.to_owned());

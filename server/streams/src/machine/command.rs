@@ -6,6 +6,7 @@ use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::StreamConfig;
 use crate::consumer::progress::Update;
 use crate::consumer::state::{Consumer, Definition};
+use crate::counter::Totals;
 use crate::error::Error;
 use crate::host::StreamId;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,13 @@ pub struct Message<'a> {
     pub headers: &'a [u8],
     #[serde(with = "serde_bytes")]
     pub payload: &'a [u8],
+}
+
+impl<'a> Message<'a> {
+    /// The first message of a batch, and the others.
+    pub fn take(batch: &'a [u8]) -> Option<(Message<'a>, &'a [u8])> {
+        postcard::take_from_bytes(batch).ok()
+    }
 }
 
 /// What does not change while a stream lives.
@@ -79,6 +87,20 @@ pub enum Command<'a> {
     Cluster(Box<ClusterCommand<'a>>),
     /// Like `Define`, and restarts the consumer's progress at the definition's start.
     Reset(Definition),
+    /// The encoded messages of an atomic batch.
+    Batch(&'a serde_bytes::Bytes),
+    /// A message of the fast batch with this token, unless one of its earlier messages was refused.
+    Append(u64, Message<'a>),
+    /// No more messages of that fast batch follow.
+    ForgetBatch(u64),
+    /// Begins an entry of a counter stream, with the totals of the subjects that it adds to.
+    Totals(Totals),
+    /// The output of the schedule with this sequence.
+    Fire {
+        schedule: u64,
+        fired_to: Position,
+        message: Message<'a>,
+    },
 }
 
 /// The first two are replicated. The others are only in local entries, which Raft does not see.
@@ -104,6 +126,8 @@ pub enum Outcome {
     Done,
     /// Its sequence, and if it is kept, that of the one before with the same subject.
     Stored(u64, Option<u64>),
+    /// Its sequence, and the counter's new total.
+    Counted(u64, Box<str>),
     Duplicate(u64),
     Purged(u64),
     Defined(usize),
@@ -111,7 +135,21 @@ pub enum Outcome {
     Refused(Error),
 }
 
-impl Command<'_> {
+impl<'a> Command<'a> {
+    /// The single message that a publisher or an origin has sent.
+    pub fn message(&self) -> Option<&Message<'a>> {
+        match self {
+            Command::Publish(message) | Command::Copy { message, .. } | Command::Append(_, message) => {
+                Some(message)
+            }
+            _ => None,
+        }
+    }
+
+    pub fn stores_messages(&self) -> bool {
+        self.message().is_some() || matches!(self, Command::Batch(_) | Command::Fire { .. })
+    }
+
     /// Whether the JSON that the command carries parses.
     pub fn is_well_formed(&self) -> bool {
         match self {
@@ -126,6 +164,10 @@ impl Command<'_> {
                 ClusterCommand::Members(members) | ClusterCommand::Rebase(_, members) => members.is_valid(),
                 ClusterCommand::Gaps(_) | ClusterCommand::CatchUp(_) => true,
             },
+            Command::Batch(batch) => {
+                std::iter::successors(Message::take(batch), |(_, rest)| Message::take(rest))
+                    .any(|(_, rest)| rest.is_empty())
+            }
             _ => true,
         }
     }
@@ -145,9 +187,8 @@ pub fn try_read(bytes: &[u8]) -> Option<Decoded<'_>> {
 }
 
 pub fn add_messages(commands: &[u8]) -> bool {
-    std::iter::successors(try_read(commands), |(_, rest)| try_read(rest)).any(|((_, command), _)| {
-        matches!(command, Command::Publish(_) | Command::Copy { .. } | Command::Import(_))
-    })
+    std::iter::successors(try_read(commands), |(_, rest)| try_read(rest))
+        .any(|((_, command), _)| command.stores_messages() || matches!(command, Command::Import(_)))
 }
 
 pub fn are_valid(mut commands: &[u8]) -> bool {

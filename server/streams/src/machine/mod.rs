@@ -4,7 +4,9 @@
 //! stream, what is cached or how many steps a turn has. A replay of the log therefore reaches the same state.
 
 mod apply;
+mod batch;
 pub mod command;
+mod derived;
 pub mod export;
 mod import;
 mod publish;

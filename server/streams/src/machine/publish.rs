@@ -4,6 +4,7 @@ use super::command::{Message, Outcome, Position};
 use super::state::{CLOCK_STEP_MAX, Chore, Machine};
 use crate::budget::Budget;
 use crate::config::stream::{Discard, Retention};
+use crate::counter;
 use crate::error::{Result, SEALED, refuse};
 use crate::filter::Filter;
 use crate::index::messages::Fresh;
@@ -14,24 +15,24 @@ use std::task::{Poll, ready};
 
 /// The headers that ask something of a stream; of each the first counts.
 #[derive(Clone, Copy, Debug, Default)]
-struct Asked<'a> {
-    id: Option<&'a [u8]>,
-    stream: Option<&'a [u8]>,
-    last: Option<&'a [u8]>,
-    last_id: Option<&'a [u8]>,
-    last_of_subject: Option<&'a [u8]>,
-    subject: Option<&'a [u8]>,
-    rollup: Option<&'a [u8]>,
+pub struct Asked<'a> {
+    pub id: Option<&'a [u8]>,
+    pub stream: Option<&'a [u8]>,
+    pub last: Option<&'a [u8]>,
+    pub last_id: Option<&'a [u8]>,
+    pub last_of_subject: Option<&'a [u8]>,
+    pub subject: Option<&'a [u8]>,
+    pub rollup: Option<&'a [u8]>,
     ttl: Option<&'a [u8]>,
     marker: Option<&'a [u8]>,
     source: Option<&'a [u8]>,
-    increment: Option<&'a [u8]>,
-    batch: Option<&'a [u8]>,
+    pub increment: Option<&'a [u8]>,
+    pub batch: Option<&'a [u8]>,
     schedule: Option<&'a [u8]>,
 }
 
 impl<'a> Asked<'a> {
-    fn read(block: &'a [u8]) -> Asked<'a> {
+    pub fn read(block: &'a [u8]) -> Asked<'a> {
         let mut asked = Asked::default();
         if block.is_empty() {
             return asked;
@@ -62,7 +63,7 @@ impl<'a> Asked<'a> {
         asked
     }
 
-    fn rolls_up(&self, what: &[u8]) -> bool {
+    pub fn rolls_up(&self, what: &[u8]) -> bool {
         self.rollup.is_some_and(|value| value.eq_ignore_ascii_case(what))
     }
 
@@ -103,6 +104,9 @@ impl Machine {
         Poll::Ready(match ready!(screened) {
             Ok(None) => {
                 let previous = ready!(self.previous_for_republish(message.subject, budget));
+                if self.config.allow_msg_counter {
+                    return Poll::Ready(self.increment((self.stamp(time), previous), message, budget));
+                }
                 self.accept((self.stamp(time), previous), message, &asked, budget)
             }
             Ok(Some(first)) => Outcome::Duplicate(first),
@@ -111,7 +115,7 @@ impl Machine {
     }
 
     /// A search for the last of a subject goes back from `end`.
-    fn screen(
+    pub(super) fn screen(
         &self,
         time: u64,
         message: Message<'_>,
@@ -121,7 +125,7 @@ impl Machine {
     ) -> Poll<Screened> {
         let config = &self.config;
         let is_plain = message.headers.is_empty() && message.payload.len() <= config.max_msg_size as usize;
-        if is_plain && !config.sealed && config.discard == Discard::Old {
+        if is_plain && !config.sealed && !config.allow_msg_counter && config.discard == Discard::Old {
             return Poll::Ready(Ok(None));
         }
         let mut last_of_subject = 0;
@@ -164,7 +168,11 @@ impl Machine {
             message.headers.len() + message.payload.len() > self.config.max_msg_size as usize
                 => 10054, "message size exceeds maximum allowed";
             asked.batch.is_some() => 10174, "atomic publish is disabled";
-            asked.increment.is_some() => 10168, "message counters is disabled";
+        }
+        if let Some(increment) = asked.increment {
+            self.check_increment(increment, message, asked)?;
+        }
+        refuse! {
             asked.stream.is_some_and(|name| name != self.config.name.as_bytes())
                 => 10060, "expected stream does not match";
             !self.config.allow_msg_ttl && asked.life().is_some_and(|life| life != (0, 0))
@@ -174,7 +182,9 @@ impl Machine {
             asked.subject.is_some() && asked.last_of_subject.is_none()
                 => 10193, "missing sequence for expected last sequence per subject";
             differs(asked.last, last) => 10071, "wrong last sequence: {last}";
-            asked.schedule.is_some() => 10188, "message schedules is disabled";
+            // The leader adds the rollup when it has checked a schedule.
+            asked.schedule.is_some() && !(self.config.allow_msg_schedules && asked.rollup.is_some())
+                => 10188, "message schedules is disabled";
             asked.source.is_some() => 10227, "message stream source header is not allowed";
         }
         Ok(())
@@ -193,6 +203,8 @@ impl Machine {
             }
         }
         refuse! {
+            self.config.allow_msg_counter && asked.increment.is_none()
+                => 10169, "message counter increment is missing";
             message.headers.len() > u16::MAX.into() => 10097, "header size exceeds maximum allowed of 64k";
             asked.life().is_none() => 10165, "invalid per-message TTL";
         }
@@ -242,7 +254,7 @@ impl Machine {
     }
 
     /// The last sequence of a subject, which only the headers of a republished message need.
-    fn previous_for_republish(&self, subject: &str, budget: &mut Budget) -> Poll<u64> {
+    pub(super) fn previous_for_republish(&self, subject: &str, budget: &mut Budget) -> Poll<u64> {
         if self.config.republish.is_none() {
             return Poll::Ready(0);
         }
@@ -272,7 +284,7 @@ impl Machine {
         Some((raised, seconds))
     }
 
-    fn accept(
+    pub(super) fn accept(
         &mut self,
         (stamp, previous): (u64, u64),
         message: Message<'_>,
@@ -297,6 +309,9 @@ impl Machine {
         if is_kept && asked.rollup.is_some() && self.config.allow_rollup_hdrs {
             let filter = if asked.rolls_up(b"all") { Filter::default() } else { Filter::only(subject) };
             self.chore = Some(Chore::Purge(filter, 0..sequence, 0));
+        }
+        if self.config.allow_msg_schedules {
+            self.end_schedule(headers);
         }
         Outcome::Stored(sequence, is_kept.then_some(previous))
     }
@@ -333,8 +348,17 @@ impl Machine {
             return Poll::Ready(Outcome::Refused(error));
         }
         let previous = ready!(self.previous_for_republish(message.subject, budget));
+        let is_known =
+            if is_mirror { at.sequence < self.end() } else { self.duplicate_of(&asked, time).is_some() };
+        let counts = self.config.allow_msg_counter;
+        if counts && !is_known && asked.increment.and(counter::value_of(message.payload)).is_some() {
+            let outcome = self.increment((self.stamp(time), previous), message, budget);
+            if matches!(outcome, Outcome::Refused(_)) {
+                return Poll::Ready(outcome);
+            }
+        }
         self.counters.positions.insert(origin.to_owned(), at);
-        if if is_mirror { at.sequence < self.end() } else { self.duplicate_of(&asked, time).is_some() } {
+        if is_known || counts {
             return Poll::Ready(Outcome::Done);
         }
         if is_mirror {

@@ -1,7 +1,7 @@
 //! Purges, limits and expiry. They can remove many messages, so they may span turns.
 
 use super::command::Outcome;
-use super::state::{Chore, Machine, Marker};
+use super::state::{Chore, Derived, Machine};
 use crate::budget::Budget;
 use crate::config::stream::Discard;
 use crate::index::messages::Fresh;
@@ -185,7 +185,8 @@ impl Machine {
             let at = (self.end(), self.stamp(time));
             if self.store(at.1, marker, budget) && self.config.republish.is_some() {
                 budget.charge(16);
-                self.markers.push(Marker { subject, headers, at, before: entry.sequence });
+                let (headers, payload) = (headers.into_bytes(), Vec::new());
+                self.derived.push(Derived { subject, headers, payload, at, before: entry.sequence });
             }
         }
     }

@@ -5,6 +5,7 @@ use crate::budget::Budget;
 use crate::cluster::members::Replication;
 use crate::config::stream::StreamConfig;
 use crate::consumer::set::Consumers;
+use crate::counter::{Counted, Totals};
 use crate::filter::Filter;
 use crate::index::duplicates::Duplicates;
 use crate::index::messages::Messages;
@@ -14,9 +15,10 @@ use crate::index::sequences::Sequences;
 use crate::index::tally::Tally;
 use crate::json::without_empty;
 use crate::time::{SECOND, Time};
+use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// A wall clock that goes back by less than this is waited for; by more, it is followed.
@@ -33,7 +35,7 @@ pub struct Counters {
     pub last_id: Vec<u8>,
     /// The last sequence before the clock went back, and the time it went to: those age from there.
     pub stepped: (u64, u64),
-    /// What was last copied from each origin.
+    /// What was last copied from each origin. Keys that begin with a space are the stream's own bookmarks.
     pub positions: BTreeMap<String, Position>,
     /// Sequences whose entries or index could not be recovered.
     pub lost: Vec<Range<u64>>,
@@ -50,14 +52,31 @@ pub struct Handover {
     pub held: Sequences,
 }
 
-/// It says that the last message of a subject has expired.
+/// A stored message that is not a command of its own, such as a delete marker or a part of a batch.
 #[derive(Debug)]
-pub struct Marker {
+pub struct Derived {
     pub subject: String,
-    pub headers: String,
-    /// Its sequence and stamp, and the sequence of that message.
+    pub headers: Vec<u8>,
+    pub payload: Vec<u8>,
+    /// Its sequence and stamp, and the previous sequence of its subject.
     pub at: (u64, u64),
     pub before: u64,
+}
+
+/// How far an atomic batch is checked and stored.
+#[derive(Debug, Default)]
+pub struct BatchProgress {
+    pub checked_bytes: usize,
+    pub searched_to: Option<u64>,
+    /// What the checked messages add to the stream.
+    pub subjects: BTreeMap<CompactString, u64>,
+    pub ids: BTreeSet<Vec<u8>>,
+    pub added: u64,
+    pub added_bytes: u64,
+    pub totals: Totals,
+    pub counted: Vec<Counted>,
+    pub stored_bytes: usize,
+    pub stored: usize,
 }
 
 /// What a command leaves to be done before the next is applied.
@@ -100,7 +119,10 @@ pub struct Machine {
     /// An index page is lost. Commands could have different results without it, so none may be applied.
     pub is_broken: bool,
     /// Those that the last call of `apply` has stored, if they are to be republished.
-    pub markers: Vec<Marker>,
+    pub derived: Vec<Derived>,
+    /// The counters that the current entry adds to.
+    pub(super) totals: Totals,
+    pub(super) batch: Option<Box<BatchProgress>>,
     /// Of the command that is being applied: its outcome once that is known, and what is left to do.
     pub(super) outcome: Option<Outcome>,
     pub(super) chore: Option<Chore>,
@@ -128,7 +150,9 @@ impl Machine {
             is_restoring: config.is_restoring(),
             removals: Removals::default(),
             is_broken: false,
-            markers: Vec::new(),
+            derived: Vec::new(),
+            totals: Totals::new(),
+            batch: None,
             outcome: None,
             chore: None,
             cursor: None,
@@ -158,7 +182,7 @@ impl Machine {
     /// Gives up a chunk whose page cannot be read. Returns the message for the operator.
     pub fn lose(&mut self, page: Load, index_file: impl std::fmt::Display) -> String {
         self.counters.lost.push(self.messages.lose(page));
-        (self.is_broken, self.chore) = (true, None);
+        (self.is_broken, self.chore, self.batch) = (true, None, None);
         self.consumers.change_all(|consumer| consumer.backlog.tally = Tally::EMPTY);
         format!(
             "stream {:?} has lost messages: neither {index_file} nor its segment can be read",
@@ -169,6 +193,16 @@ impl Machine {
     /// Whether a purge is removing messages without telling the consumers about each.
     pub fn is_clearing(&self) -> bool {
         matches!(self.chore, Some(Chore::Clear(..)))
+    }
+
+    /// Whether a part of an atomic batch is stored. Nothing may read the stream then.
+    pub fn is_storing_batch(&self) -> bool {
+        self.batch.as_ref().is_some_and(|batch| batch.stored > 0)
+    }
+
+    /// Like [`Machine::end`], without that part.
+    pub fn visible_end(&self) -> u64 {
+        self.end() - self.batch.as_ref().map_or(0, |batch| batch.stored as u64)
     }
 
     /// The sequence of the next message.

@@ -47,7 +47,12 @@ impl Stream {
         if expiry.take_if(|due| *due <= now).is_some() {
             self.expiring = (self.log.propose(unix, &Command::Expire, Waiter::Nobody), now);
         }
-        earliest([expiry, progress, releases, self.copies.ask(self.key, &self.machine, &self.log, turn)])
+        earliest([
+            expiry,
+            progress,
+            releases,
+            self.copies.ask([self.id, self.key], (&self.machine, &self.log), self.has_room, turn),
+        ])
     }
 
     /// On a full disk the log does not grow: it is used once a second, and at last not at all.

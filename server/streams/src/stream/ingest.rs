@@ -35,18 +35,13 @@ pub fn refuse_publish(to: Address<'_>, stream: &str, error: &Error, turn: &mut T
 impl Stream {
     /// `room`: what the limits of the server and of the account say.
     pub fn publish(&mut self, incoming: Incoming<'_>, room: Result<()>, turn: &mut Turn<'_>) {
-        let reply = if self.machine.config.no_ack {
-            Reply { asker: incoming.asker, subject: "".into() }
-        } else {
-            incoming.reply()
-        };
         if self.machine.is_restoring {
-            return self.confirm(&reply, 0, &Err(RESTORING), turn);
+            return self.publish_with_features(&incoming, Err(RESTORING), turn);
         }
         let fits = Error::new(10077, "message too large").when(incoming.bytes() >= MESSAGE_BYTES_MAX);
         if let Err(error) = fits.and(room) {
             let error = turn.refusal(self.account(), &self.machine.config.name, error);
-            return self.confirm(&reply, 0, &Err(error), turn);
+            return self.publish_with_features(&incoming, Err(error), turn);
         }
         let mapped = self.transform.as_ref().and_then(|transform| transform.apply(incoming.subject));
         let stripped = headers::find(incoming.headers, REQUEST_INFO)
@@ -54,6 +49,22 @@ impl Stream {
         let (subject, headers) =
             (mapped.as_deref().unwrap_or(incoming.subject), stripped.as_deref().unwrap_or(incoming.headers));
         let message = Message { subject, headers, payload: incoming.payload };
+        if self.publishing.is_some() || incoming.is_fast_batch() {
+            return self.publish_with_features(&incoming, Ok(message), turn);
+        }
+        self.propose_message(message, self.reply_to(&incoming), turn);
+    }
+
+    #[inline(always)]
+    pub fn reply_to(&self, incoming: &Incoming<'_>) -> Reply {
+        Reply {
+            asker: incoming.asker,
+            subject: if self.machine.config.no_ack { "" } else { incoming.reply }.into(),
+        }
+    }
+
+    #[inline(always)]
+    pub fn propose_message(&mut self, message: Message<'_>, reply: Reply, turn: &mut Turn<'_>) {
         // With nothing in flight the state is final: what it refuses need not wait for the disk.
         // A Raft leader may have been deposed, so it refuses only through its log.
         if self.log.is_empty()
@@ -88,12 +99,13 @@ impl Stream {
             return false;
         }
         if matches!(target.asks, Asks::Direct) {
-            if self.machine.config.allow_direct
-                && let Err(status) = self.get(target.rest, incoming, reply, turn)
-            {
+            let config = &self.machine.config;
+            let answers = config.allow_direct && config.name == target.stream
+                || config.stands_in_for() == Some(target.stream) && !self.copies.is_catching_up();
+            if answers && let Err(status) = self.get(target.rest, incoming, reply, turn) {
                 turn.status(incoming.reply().within(incoming.account), &status);
             }
-            return self.machine.config.allow_direct;
+            return answers;
         }
         let Some(key) = self.machine.consumers.find(name) else { return false };
         let consumer = &self.machine.consumers.all[key];

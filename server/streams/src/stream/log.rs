@@ -19,6 +19,18 @@ pub enum Waiter {
     Importer(Reply),
     /// The stream itself, which adapts to its new assignment.
     Assigner,
+    Committer(Box<Committer>),
+    /// The token of a fast batch, and the message's sequence and operation in it.
+    Appender((u64, u64, u8)),
+    Scheduler,
+}
+
+/// The publisher of an atomic batch.
+#[derive(Debug)]
+pub struct Committer {
+    pub reply: Reply,
+    pub id: String,
+    pub count: u64,
 }
 
 impl Waiter {
@@ -32,7 +44,15 @@ impl Waiter {
     }
 
     pub fn adds_message(&self) -> bool {
-        matches!(self, Waiter::Publisher(_) | Waiter::Copier(_) | Waiter::Importer(_))
+        matches!(
+            self,
+            Waiter::Publisher(_)
+                | Waiter::Copier(_)
+                | Waiter::Importer(_)
+                | Waiter::Committer(_)
+                | Waiter::Appender(_)
+                | Waiter::Scheduler
+        )
     }
 }
 
@@ -56,6 +76,10 @@ pub struct Batch {
     pub has_messages: bool,
     /// Bytes of commands that were applied.
     pub applied: usize,
+    /// It is neither written nor replicated until it has its [`Command::Totals`].
+    lacks_totals: bool,
+    /// It takes no more commands, because the totals would not cover them.
+    is_complete: bool,
     bytes: usize,
 }
 
@@ -64,6 +88,8 @@ pub struct Log {
     pub entry_bytes_max: usize,
     /// Its messages may use the room that a full write-ahead log keeps for deletions.
     pub uses_reserve: bool,
+    /// It is the log of a counter stream.
+    pub needs_totals: bool,
     batches: VecDeque<Batch>,
     /// The index of the last applied entry.
     applied: u64,
@@ -231,6 +257,7 @@ impl Log {
     /// Closes the next batch of a leader, unless it is the last and `may_wait` for more commands.
     pub fn seal(&mut self, term: u64, may_wait: bool) -> Option<&[u8]> {
         let position = self.sealed();
+        self.batches.get(position).filter(|batch| !batch.lacks_totals)?;
         let unsealed = &mut self.replicated().unsealed;
         *unsealed = unsealed.checked_sub(1).filter(|&left| left > 0 || !may_wait)?;
         let batch = &mut self.batches[position];
@@ -298,7 +325,12 @@ impl Log {
 
     fn add(&mut self, number: u64, time: u64, command: &Command<'_>, waiter: Waiter) {
         let is_open = self.batches.len() > self.closed();
-        if !is_open || self.batches.back().is_some_and(|last| last.commands.len() >= self.entry_bytes_max) {
+        if !is_open
+            || self
+                .batches
+                .back()
+                .is_some_and(|last| last.is_complete || last.commands.len() >= self.entry_bytes_max)
+        {
             let (bytes, count) = self.last;
             self.replicated.iter_mut().for_each(|state| state.unsealed += 1);
             self.batches.push_back(Batch {
@@ -313,14 +345,32 @@ impl Log {
         let bytes = batch.commands.len() - before + waiter.bytes();
         batch.need = batch.need.max(match command {
             Command::Progress(..) | Command::Handover(..) => Need::Write,
-            Command::Publish(_) | Command::Copy { .. } | Command::Release(_) | Command::Expire => {
-                Need::Policy
-            }
+            Command::Release(_) | Command::Expire | Command::ForgetBatch(_) => Need::Policy,
+            _ if command.stores_messages() => Need::Policy,
             _ => Need::Sync,
         });
+        if self.needs_totals {
+            batch.lacks_totals |= command.stores_messages();
+            // An API call may delete a counter's last message, which makes an older total the current one.
+            batch.is_complete |= matches!(waiter, Waiter::Caller);
+        }
         batch.has_messages |= waiter.adds_message();
         batch.waiters.push_back((number, waiter));
         (batch.bytes, self.bytes) = (batch.bytes + bytes, self.bytes + bytes);
+    }
+
+    /// If the first entry waits for its totals: the number of its first command, and its commands.
+    pub fn awaiting_totals(&mut self) -> Option<(u64, &[u8])> {
+        let batch = self.batches.front_mut().filter(|batch| batch.lacks_totals)?;
+        batch.is_complete = true;
+        Some((batch.waiters[0].0, &batch.commands))
+    }
+
+    pub fn prepend_totals(&mut self, time: u64, totals: &Command<'_>) {
+        let (batch, encoded) = (&mut self.batches[0], frame::encode(&(time, totals)));
+        (batch.bytes, self.bytes) = (batch.bytes + encoded.len(), self.bytes + encoded.len());
+        (batch.commands, batch.lacks_totals) = ([&encoded[..], &batch.commands].concat(), false);
+        batch.waiters.push_front((batch.waiters[0].0, Waiter::Nobody));
     }
 
     /// The next record for a flush, what commits it, and whether it adds messages.
@@ -336,8 +386,10 @@ impl Log {
                 return Some((Record::HardState(hard_state), Need::Sync, false));
             }
         }
-        let Batch { term, commands, need, has_messages, .. } =
-            self.batches.get(self.handed).filter(|_| self.handed < self.sealed())?;
+        let Batch { term, commands, need, has_messages, .. } = self
+            .batches
+            .get(self.handed)
+            .filter(|batch| self.handed < self.sealed() && !batch.lacks_totals)?;
         Some((Record::Entry { term: *term, index: last + 1, commands }, *need, *has_messages))
     }
 
@@ -401,7 +453,7 @@ impl Log {
                 let ((time, command), more) = command::read(rest);
                 if goes(&waiter) {
                     gone.push(waiter);
-                } else {
+                } else if !matches!(command, Command::Totals(_)) {
                     self.add(number, time, &command, waiter);
                 }
                 rest = more;

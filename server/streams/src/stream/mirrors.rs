@@ -1,14 +1,16 @@
 //! Mirrors and sources. A stream requests a batch from its origin, logs it, and requests the next once it
 //! is applied. An origin without new messages replies when it has some.
+//! External origins and source consumers deliver through a [`Session`] instead.
 
 use super::log::{Log, Waiter};
 use super::release::Releases;
+use super::remote::{Session, Target};
 use crate::budget::Budget;
 use crate::config::source::Source;
 use crate::config::stream::{Retention, StreamConfig};
 use crate::error::{Error, Result};
 use crate::filter::Filter;
-use crate::host::StreamId;
+use crate::host::{Incoming, StreamId};
 use crate::index::messages::Unread;
 use crate::json::without_empty;
 use crate::machine::command::{Command, Message, Position};
@@ -25,6 +27,9 @@ use std::task::{Poll, ready};
 const RETRY_NANOS: u64 = SECOND / 2;
 /// In a cluster, a fetch or its answer can be lost.
 const REPEAT_NANOS: u64 = 3 * SECOND;
+const CAUGHT_UP_LAG: u64 = 10;
+/// The largest message that can be published, with room for the headers that copying adds.
+const MESSAGE_BYTES_MAX: usize = 33 << 20;
 const FETCHED_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug)]
@@ -40,6 +45,73 @@ struct Copier {
     lag: u64,
     heard: Option<u64>,
     error: Option<Error>,
+    has_caught_up: bool,
+    session: Option<Box<Session>>,
+}
+
+impl Copier {
+    fn propose(
+        &mut self,
+        at: Position,
+        Message { subject, headers: block, payload }: Message<'_>,
+        config: &StreamConfig,
+        log: &mut Log,
+        turn: &mut Turn<'_>,
+    ) -> Result<()> {
+        Error::new(10054, "message size exceeds maximum allowed")
+            .when(block.len() + payload.len() > (config.max_msg_size as usize).min(MESSAGE_BYTES_MAX))?;
+        turn.budget.charge(16 + self.transforms.len() + block.len() / 32);
+        let mut headers = without_headers(block, &["Nats-Expected-", "Nats-Batch-"]);
+        if config.mirror.is_none() {
+            let (name, mappings) = self.key.split_once(' ').expect("a key begins with a name");
+            let others = without_headers(&std::mem::take(&mut headers), &["Nats-Stream-Source:"]);
+            put_headers(
+                &mut headers,
+                &others,
+                format_args!("Nats-Stream-Source: {name} {} {mappings} {subject}", at.sequence),
+            );
+        }
+        let mapped = self.transforms.iter().find_map(|transform| transform.apply(subject));
+        let message = Message { subject: mapped.as_deref().unwrap_or(subject), headers: &headers, payload };
+        let after = std::mem::replace(&mut self.position, at);
+        let command = Command::Copy { origin: &self.key, after, at, message };
+        log.propose(turn.clock.unix, &command, Waiter::Copier(self.ticket));
+        Ok(())
+    }
+
+    fn fail(&mut self, error: Error, now: u64) {
+        (self.error, self.next) =
+            (Some(error), Some((now + RETRY_NANOS, self.next.map_or(0, |next| next.1))));
+        self.session.iter_mut().for_each(|session| session.fail(now));
+    }
+
+    fn set_lag(&mut self, lag: u64, now: u64) {
+        (self.lag, self.heard, self.error) = (lag, Some(now), None);
+        self.has_caught_up |= lag < CAUGHT_UP_LAG;
+    }
+
+    /// Returns when there is more to do.
+    fn tend_session(
+        &mut self,
+        (id, tickets): (StreamId, &mut u64),
+        (machine, log): (&Machine, &Log),
+        has_room: bool,
+        turn: &mut Turn<'_>,
+    ) -> Option<u64> {
+        let (session, now) = (self.session.as_mut()?, turn.clock.now);
+        let target = Target { id, source: &self.source, machine, position: self.position };
+        if session.has_timed_out(now) {
+            self.error = Some(target.error("the origin does not answer"));
+            session.fail(now);
+        }
+        if session.is_ready(log, now) {
+            *tickets += 1;
+            let position = machine.counters.positions.get(&self.key).copied().unwrap_or_default();
+            (self.ticket, self.position) = (*tickets, position);
+            session.connect(Target { position, ..target }, turn);
+        }
+        session.acknowledge(&machine.birth.account, log, has_room, turn)
+    }
 }
 
 /// A fetch of another stream, as far as it has come.
@@ -58,6 +130,9 @@ struct Follower {
 pub struct Copies {
     copiers: Vec<Copier>,
     tickets: u64,
+    pub has_sessions: bool,
+    /// The notes that end the sessions of former copiers.
+    closings: Vec<Note>,
     followers: VecDeque<Follower>,
     /// Followers that have not been looked at since the stream last changed, and its end then.
     unserved: usize,
@@ -68,7 +143,51 @@ pub struct Copies {
 impl Copies {
     /// Forgets all fetches. Answers to those of another tenure match no ticket.
     pub fn restart(&mut self, tenure: u64) {
-        *self = Copies { tickets: tenure >> 33 << 32, ..Copies::default() };
+        let mut closings = std::mem::take(&mut self.closings);
+        closings.extend(self.copiers.iter_mut().filter_map(|copier| copier.session.as_mut()?.close(false)));
+        *self = Copies { tickets: tenure >> 33 << 32, closings, ..Copies::default() };
+    }
+
+    /// Drops all copiers for good, and deletes the consumers that origins keep for them.
+    pub fn end(&mut self) {
+        self.closings.extend(self.copiers.drain(..).filter_map(|copier| copier.session?.close(true)));
+    }
+
+    /// Whether a mirror is known to be far behind, and has not been current since it started.
+    pub fn is_catching_up(&self) -> bool {
+        self.copiers.iter().any(|copier| copier.heard.is_some() && !copier.has_caught_up)
+    }
+
+    /// Takes a message on the inbox of a session. `room`: what the limits say.
+    pub fn hear(
+        &mut self,
+        incoming: Incoming<'_>,
+        room: Result<()>,
+        (id, machine): (StreamId, &Machine),
+        log: &mut Log,
+        turn: &mut Turn<'_>,
+    ) {
+        let (Incoming { headers, payload, .. }, now) = (incoming, turn.clock.now);
+        turn.budget.charge(self.copiers.len() / 4);
+        for copier in &mut self.copiers {
+            let Some(session) = copier.session.as_mut().filter(|own| own.listens(incoming.subject)) else {
+                continue;
+            };
+            let target = Target { id, source: &copier.source, machine, position: copier.position };
+            let (heard, lag, needs_sync) =
+                (session.hear(incoming, target, log, now), session.lag, session.needs_sync());
+            let copied = heard.and_then(|delivery| {
+                let Some((at, subject)) = delivery else { return Ok(()) };
+                room?;
+                copier.propose(at, Message { subject, headers, payload }, &machine.config, log, turn)?;
+                needs_sync.then(|| log.require_sync());
+                Ok(())
+            });
+            return match copied {
+                Ok(()) => copier.set_lag(lag, now),
+                Err(error) => copier.fail(error, now),
+            };
+        }
     }
 
     pub fn follow(&mut self, config: &StreamConfig) {
@@ -86,9 +205,18 @@ impl Copies {
             lag: 0,
             heard: None,
             error: None,
+            has_caught_up: false,
+            session: source.uses_consumer().then(Box::default),
         };
         if !self.copiers.iter().map(|copier| &copier.source).eq(config.origins()) {
-            self.copiers = config.origins().map(copier).collect();
+            let mut copiers: Vec<Copier> = config.origins().map(copier).collect();
+            for new in &mut copiers {
+                // The origin's durable consumer belongs to the key, and must outlive other changes.
+                let Some(old) = self.copiers.iter_mut().find(|old| old.key == new.key) else { continue };
+                self.closings.extend(old.session.take().and_then(|mut session| session.close(false)));
+            }
+            self.end();
+            (self.copiers, self.has_sessions) = (copiers, config.origins().any(Source::uses_consumer));
         }
     }
 
@@ -96,7 +224,7 @@ impl Copies {
         let info = |Copier { source, lag, heard, error, position, .. }: &Copier| {
             let info = json!({
                 "name": source.name, "lag": lag, "active": heard.map_or(-1, |heard| (now - heard) as i64),
-                "error": error, "filter_subject": source.filter_subject,
+                "error": error, "external": source.external, "filter_subject": source.filter_subject,
                 "subject_transforms": source.subject_transforms,
                 "seq": (!is_mirror).then_some(position.sequence),
             });
@@ -108,13 +236,18 @@ impl Copies {
     /// Returns when there is more to do.
     pub fn ask(
         &mut self,
-        target: StreamId,
-        machine: &Machine,
-        log: &Log,
+        [id, target]: [StreamId; 2],
+        (machine, log): (&Machine, &Log),
+        has_room: bool,
         turn: &mut Turn<'_>,
     ) -> Option<u64> {
         let mut due = None;
         for copier in &mut self.copiers {
+            if copier.session.is_some() {
+                let own = copier.tend_session((id, &mut self.tickets), (machine, log), has_room, turn);
+                due = earliest([due, own]);
+                continue;
+            }
             let Some((at, _)) = copier.next.filter(|&(_, command)| log.has_applied(command)) else {
                 continue;
             };
@@ -147,8 +280,7 @@ impl Copies {
 
     pub fn failed(&mut self, ticket: u64, error: Error, now: u64) {
         if let Some(copier) = self.copiers.iter_mut().find(|copier| copier.ticket == ticket) {
-            (copier.error, copier.next) =
-                (Some(error), Some((now + RETRY_NANOS, copier.next.map_or(0, |next| next.1))));
+            copier.fail(error, now);
         }
     }
 
@@ -163,41 +295,20 @@ impl Copies {
         let Some(copier) = self.copiers.iter_mut().find(|copier| copier.ticket == ticket) else { return };
         let (mut lag, mut error) = (fetched.lag + fetched.messages.len() as u64, None);
         for Copied { at, subject, header_bytes, whole } in fetched.messages {
-            if whole.len() > config.max_msg_size as usize {
-                error = Some(Error::new(10054, "message size exceeds maximum allowed"));
+            let (headers, payload) = whole.split_at(header_bytes);
+            error =
+                copier.propose(at, Message { subject: &subject, headers, payload }, config, log, turn).err();
+            if error.is_some() {
                 break;
             }
             lag -= 1;
-            turn.budget.charge(16 + copier.transforms.len() + header_bytes / 32);
-            let (block, payload) = whole.split_at(header_bytes);
-            let mut headers = without_headers(block, &["Nats-Expected-", "Nats-Batch-"]);
-            if config.mirror.is_none() {
-                let (name, mappings) = copier.key.split_once(' ').expect("a key begins with a name");
-                let others = without_headers(&std::mem::take(&mut headers), &["Nats-Stream-Source:"]);
-                put_headers(
-                    &mut headers,
-                    &others,
-                    format_args!("Nats-Stream-Source: {name} {} {mappings} {subject}", at.sequence),
-                );
-            }
-            let subject =
-                copier.transforms.iter().find_map(|transform| transform.apply(&subject)).unwrap_or(subject);
-            let (message, after) = (
-                Message { subject: &subject, headers: &headers, payload },
-                std::mem::replace(&mut copier.position, at),
-            );
-            log.propose(
-                turn.clock.unix,
-                &Command::Copy { origin: &copier.key, after, at, message },
-                Waiter::Copier(ticket),
-            );
             if fetched.needs_sync {
                 log.require_sync();
             }
         }
         let next = if error.is_some() { turn.clock.now + RETRY_NANOS } else { 0 };
-        (copier.lag, copier.heard, copier.error, copier.next) =
-            (lag, Some(turn.clock.now), error, Some((next, log.proposed)));
+        copier.set_lag(lag, turn.clock.now);
+        (copier.error, copier.next) = (error, Some((next, log.proposed)));
     }
 
     /// Another stream asks this one.
@@ -230,6 +341,12 @@ impl Copies {
         turn: &mut Turn<'_>,
     ) -> Option<u64> {
         let now = turn.clock.now;
+        if machine.is_deleted {
+            self.end();
+        }
+        while let Some(note) = self.closings.pop() {
+            note.send_round(turn);
+        }
         if std::mem::replace(&mut self.end, machine.end()) != self.end
             || self.followers_due.is_some_and(|due| due <= now)
             || machine.is_deleted

@@ -160,8 +160,11 @@ impl Read {
     pub fn new(get: &Get, reply: Reply, is_direct: bool, machine: &Machine) -> Read {
         let (start, times) =
             (get.seq, [get.start_time, get.up_to_time.filter(|_| !get.multi_last.is_empty())]);
+        // Unless publishing replaces messages, a read can keep to one moment between two atomic batches.
+        let config = &machine.config;
+        let is_pinned = config.allow_atomic && config.max_msgs_per_subject < 0 && !config.allow_rollup_hdrs;
         let (filter, end, search) = if !get.multi_last.is_empty() {
-            let end = if get.up_to_seq > 0 { get.up_to_seq.saturating_add(1) } else { machine.end() };
+            let end = if get.up_to_seq > 0 { get.up_to_seq.saturating_add(1) } else { machine.visible_end() };
             (
                 Filter::new(get.multi_last.iter().map(String::as_str)),
                 end,
@@ -188,7 +191,8 @@ impl Read {
             filter,
             range: start..end,
             times,
-            searched_end: (get.multi_last.is_empty() || get.up_to_seq == 0 && times[1].is_none())
+            searched_end: (get.multi_last.is_empty()
+                || get.up_to_seq == 0 && times[1].is_none() && !is_pinned)
                 .then(|| machine.end()),
             is_stale: false,
             has_rested: false,

@@ -234,6 +234,7 @@ impl Stream {
         }
         self.acknowledgers.clear();
         self.copies.restart(0);
+        self.publishing.iter_mut().for_each(|publishing| **publishing = Default::default());
         for (name, key) in self.machine.consumers.names.clone() {
             turn.budget.charge(8);
             if !self.with_consumer(key, |consumer, origin| consumer.suspend(status, origin.account, turn)) {
@@ -251,6 +252,9 @@ impl Stream {
 
     /// Deletes this node's replica. `is_deleted`: so do all other nodes.
     pub fn discard(&mut self, is_deleted: bool, turn: &mut Turn<'_>) {
+        if is_deleted {
+            self.copies.end();
+        }
         self.clustered().announces_deletion |= is_deleted && self.is_serving();
         self.stop_serving(
             &if is_deleted { Status::new(409, "Consumer Deleted") } else { LEADERSHIP_CHANGE },

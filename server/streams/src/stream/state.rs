@@ -5,6 +5,7 @@ use super::details::Listed;
 use super::export_session::ExportSession;
 use super::log::Log;
 use super::mirrors::Copies;
+use super::publishing::state::Publishing;
 use super::reads::Reads;
 use super::release::Releases;
 use super::replica::state::Group;
@@ -53,6 +54,10 @@ pub struct Stream {
     pub step: Step,
     pub reads: Reads,
     pub copies: Copies,
+    /// Only if the stream uses batches, counters or schedules.
+    pub publishing: Option<Box<Publishing>>,
+    /// The limits and the disk allow more messages from schedules and external origins.
+    pub has_room: bool,
     pub export: Option<Box<ExportSession>>,
     pub transform: Option<Transform>,
     pub republish: Option<Transform>,
@@ -101,6 +106,8 @@ impl Stream {
             step: Step::Waiting,
             reads: Reads::default(),
             copies: Copies::default(),
+            publishing: None,
+            has_room: false,
             export: None,
             transform: None,
             republish: None,
@@ -135,6 +142,7 @@ impl Stream {
         self.republish = config.republish.as_ref().and_then(|own| Transform::new(&own.src, &own.dest).ok());
         self.copies.follow(config);
         self.releases.sweep_anew();
+        self.configure_publishing();
     }
 
     pub fn account(&self) -> &str {
@@ -166,7 +174,11 @@ impl Stream {
     }
 
     pub fn backlog_bytes(&self) -> usize {
-        self.log.bytes + self.calls_bytes + self.reads.bytes + self.releases.bytes()
+        self.log.bytes
+            + self.calls_bytes
+            + self.reads.bytes
+            + self.releases.bytes()
+            + self.publishing.as_ref().map_or(0, |own| own.bytes())
     }
 
     pub fn with_consumer<R>(

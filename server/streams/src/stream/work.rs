@@ -11,8 +11,8 @@ use crate::content::Content;
 use crate::error::Error;
 use crate::host::{Address, Incident, Reply};
 use crate::index::messages::Stored;
-use crate::machine::command::{self, Command, Message, Outcome};
-use crate::machine::state::Marker;
+use crate::machine::command::{self, Message, Outcome};
+use crate::machine::state::Derived;
 use crate::scheduler::earliest;
 use crate::turn::{Turn, put};
 use std::task::{Poll, ready};
@@ -26,6 +26,9 @@ impl Stream {
     /// Returns when it has more to do that no message, note or disk brings.
     pub fn work(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         let applies = self.has_more(|stream| turn.share(SHARE_STEPS, |turn| stream.apply(turn)));
+        if self.machine.is_storing_batch() {
+            return applies.then_some(0);
+        }
         let calls = self.has_more(|stream| turn.share(SHARE_STEPS, |turn| stream.do_calls(turn)));
         if self.machine.is_restoring && !self.machine.is_deleted {
             return (applies || calls || self.is_behind()).then_some(0);
@@ -37,6 +40,9 @@ impl Stream {
             return Some(0);
         }
         let reads = turn.share(SHARE_STEPS, |turn| self.reads.serve(&mut self.machine, turn));
+        let publishing =
+            self.publishing.is_some().then(|| turn.share(SHARE_STEPS, |turn| self.tend_publishing(turn)));
+        let reads = publishing.map_or(reads, |due| earliest([reads, due]));
         if !self.is_serving() {
             return earliest([(applies || self.is_behind()).then_some(0), reads]);
         }
@@ -86,19 +92,16 @@ impl Stream {
                 );
             }
             let outcome = self.machine.apply(time, &command, &mut turn.budget);
-            for Marker { subject, headers, at, before } in
-                self.machine.markers.iter().filter(|_| !waiters.is_empty())
+            for Derived { subject, headers, payload, at, before } in
+                self.machine.derived.iter().filter(|_| !waiters.is_empty())
             {
-                let message = Message { subject, headers: headers.as_bytes(), payload: b"" };
+                let message = Message { subject, headers, payload };
                 self.publish_again(message, *at, *before, turn);
             }
             let Poll::Ready(outcome) = outcome else { break };
             turn.budget.charge(2);
             applied = commands.len() - rest.len();
-            if let (
-                Command::Publish(message) | Command::Copy { message, .. },
-                &Outcome::Stored(_, Some(before)),
-            ) = (&command, &outcome)
+            if let (Some(message), &Outcome::Stored(_, Some(before))) = (command.message(), &outcome)
                 && !waiters.is_empty()
             {
                 let counters = &self.machine.counters;
@@ -131,6 +134,17 @@ impl Stream {
                 self.confirm(&reply, 0, &Ok(Some(first)), turn);
             }
             (Waiter::Publisher(reply), Outcome::Refused(error)) => self.confirm(&reply, 0, &Err(error), turn),
+            (Waiter::Publisher(reply), Outcome::Counted(sequence, value)) => {
+                self.confirm_with(
+                    reply.within(self.account()),
+                    sequence,
+                    format_args!(r#","val":"{value}""#),
+                    turn,
+                );
+            }
+            (Waiter::Committer(committer), outcome) => self.confirm_batch(&committer, outcome, turn),
+            (Waiter::Appender(place), outcome) => self.settle_fast(place, outcome, turn),
+            (Waiter::Scheduler, Outcome::Refused(_)) => self.restart_schedules(),
             (Waiter::Copier(ticket), Outcome::Refused(error)) => {
                 self.copies.failed(ticket, error, turn.clock.now);
             }

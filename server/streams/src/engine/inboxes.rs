@@ -1,0 +1,24 @@
+//! The subjects on which mirrors and sources receive from a consumer on their origin.
+
+use super::entry_points::{INTAKE_STEPS, Streams};
+use crate::host::{Host, Incoming, StreamId};
+use crate::time::Clock;
+
+impl Streams {
+    /// A message to a subject of [`Host::listen_inbox`]. In a consumer's delivery, the reply subject is
+    /// followed by `@` and the stored subject, as it is between servers.
+    pub fn deliver(
+        &mut self,
+        id: StreamId,
+        incoming: Incoming<'_>,
+        host: &mut dyn Host,
+        clock: Clock,
+    ) -> usize {
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
+            let room = engine.room(id, incoming.bytes(), turn);
+            engine.rouse(id, |stream| {
+                stream.copies.hear(incoming, room, (id, &stream.machine), &mut stream.log, turn);
+            });
+        })
+    }
+}

@@ -1,0 +1,169 @@
+//! Applies atomic batches, and the messages of fast batches that stop at their first failure.
+
+use super::command::{Message, Outcome, Position};
+use super::publish::Asked;
+use super::state::{BatchProgress, Machine};
+use crate::budget::Budget;
+use crate::config::stream::Discard;
+use crate::error::{Error, Result, refuse};
+use crate::time::SECOND;
+use std::task::{Poll, ready};
+
+const STOPPED: &str = " batch ";
+/// A leader that crashes cannot remove its stopped batches. They are dropped at this age.
+const STOPPED_NANOS: u64 = 3600 * SECOND;
+
+impl Machine {
+    /// Checks all messages against the state before the batch, and then stores all of them.
+    pub(super) fn batch(&mut self, time: u64, messages: &[u8], budget: &mut Budget) -> Poll<Outcome> {
+        let was_hiding = self.is_storing_batch();
+        let mut progress = self.batch.take().unwrap_or_default();
+        let Poll::Ready(result) = self.advance_batch(time, messages, &mut progress, budget) else {
+            self.batch = Some(progress);
+            return Poll::Pending;
+        };
+        if was_hiding {
+            // Readers have waited for this batch, and go before the next.
+            budget.0 = budget.0.min(0);
+        }
+        Poll::Ready(result.map_or_else(Outcome::Refused, |()| Outcome::Stored(self.counters.last, None)))
+    }
+
+    fn advance_batch(
+        &mut self,
+        time: u64,
+        messages: &[u8],
+        progress: &mut BatchProgress,
+        budget: &mut Budget,
+    ) -> Poll<Result<()>> {
+        while let Some((message, rest)) = Message::take(&messages[progress.checked_bytes..]) {
+            ready!(budget.take(0));
+            ready!(self.check_batched(time, message, progress, budget))?;
+            budget.charge(1 + message.headers.len() / 32);
+            (progress.checked_bytes, progress.searched_to) = (messages.len() - rest.len(), None);
+        }
+        loop {
+            ready!(self.do_chores(budget));
+            let Some((message, rest)) = Message::take(&messages[progress.stored_bytes..]) else {
+                return Poll::Ready(Ok(()));
+            };
+            ready!(budget.take(0));
+            let place = (self.stamp(time), ready!(self.previous_for_republish(message.subject, budget)));
+            match progress.counted.get(progress.stored) {
+                Some(counted) => _ = self.accept_counted(place, message.subject, counted, budget),
+                None => self.accept_derived(place, message, budget),
+            }
+            (progress.stored_bytes, progress.stored) = (messages.len() - rest.len(), progress.stored + 1);
+        }
+    }
+
+    fn check_batched(
+        &self,
+        time: u64,
+        message: Message<'_>,
+        progress: &mut BatchProgress,
+        budget: &mut Budget,
+    ) -> Poll<Result<()>> {
+        let mut asked = Asked::read(message.headers);
+        asked.batch = None;
+        check_conditions(message, &asked, progress, self.counters.last)?;
+        let end = progress.searched_to.get_or_insert(self.end());
+        let is_duplicate = ready!(self.screen(time, message, &asked, end, budget))?.is_some();
+        Poll::Ready(self.add_checked(message, &asked, is_duplicate, progress, budget))
+    }
+
+    /// Makes the checks that depend on the batch's earlier messages.
+    fn add_checked(
+        &self,
+        message: Message<'_>,
+        asked: &Asked<'_>,
+        is_duplicate: bool,
+        progress: &mut BatchProgress,
+        budget: &mut Budget,
+    ) -> Result<()> {
+        let (Message { subject, headers, payload }, config) = (message, &self.config);
+        let earlier = match progress.subjects.get_mut(subject) {
+            Some(count) => std::mem::replace(count, *count + 1),
+            None => progress.subjects.insert(subject.into(), 1).unwrap_or(0),
+        };
+        let is_first = progress.checked_bytes == 0;
+        refuse! {
+            is_duplicate || asked.id.is_some_and(|id| !progress.ids.insert(id.to_vec()))
+                => 10201, "atomic publish batch contains duplicate message id";
+            asked.rolls_up(b"sub") && earlier > 0 => 10111, "batch rollup sub invalid";
+            asked.rolls_up(b"all") && !is_first => 10111, "batch rollup all invalid";
+        }
+        if config.allow_msg_counter {
+            let counted = self.count(message, progress.totals.remove(subject).flatten(), budget)?;
+            progress.totals.insert(subject.to_owned(), Some(counted.total.clone()));
+            progress.counted.push(counted);
+        }
+        if config.discard == Discard::New {
+            let replaces = self.count_of(subject) + earlier >= config.max_msgs_per_subject as u64;
+            progress.added += u64::from(!replaces);
+            progress.added_bytes += self.messages.size(subject, true, headers.len() + payload.len());
+            refuse! {
+                replaces && config.discard_new_per_subject && asked.rollup.is_none()
+                    => 10077, "maximum messages per subject exceeded";
+                !replaces && self.messages.count + progress.added > config.max_msgs as u64
+                    => 10077, "maximum messages exceeded";
+                self.messages.bytes + progress.added_bytes > config.max_bytes as u64
+                    => 10077, "maximum bytes exceeded";
+            }
+        }
+        Ok(())
+    }
+
+    /// When a message is refused, later ones may be in the log already. A bookmark makes them do nothing.
+    pub(super) fn append(
+        &mut self,
+        time: u64,
+        batch: u64,
+        message: Message<'_>,
+        budget: &mut Budget,
+    ) -> Poll<Outcome> {
+        if self.has_stopped(batch) {
+            return Poll::Ready(Outcome::Done);
+        }
+        let outcome = ready!(self.publish(time, message, budget));
+        if matches!(outcome, Outcome::Refused(_)) {
+            let positions = &mut self.counters.positions;
+            budget.charge(positions.len());
+            positions.retain(|key, own| {
+                !key.starts_with(STOPPED) || time.saturating_sub(own.time) < STOPPED_NANOS
+            });
+            positions.insert(format!("{STOPPED}{batch}"), Position { time, ..Position::default() });
+        }
+        Poll::Ready(outcome)
+    }
+
+    pub fn has_stopped(&self, batch: u64) -> bool {
+        let positions = &self.counters.positions;
+        !positions.is_empty() && positions.contains_key(&format!("{STOPPED}{batch}"))
+    }
+
+    pub(super) fn forget_batch(&mut self, batch: u64) {
+        self.counters.positions.remove(&format!("{STOPPED}{batch}"));
+    }
+}
+
+/// Refuses the conditions that the state before the batch cannot decide.
+fn check_conditions(
+    message: Message<'_>,
+    asked: &Asked<'_>,
+    progress: &BatchProgress,
+    last: u64,
+) -> Result<()> {
+    if let Some(expected) = asked.last.filter(|_| progress.checked_bytes > 0) {
+        let last = (last + progress.subjects.values().sum::<u64>()).to_string();
+        refuse! { expected != last.as_bytes() => 10071, "wrong last sequence: {last}"; }
+        return Err(Error::new(10164, "wrong last sequence"));
+    }
+    let subject = || asked.subject.map_or(message.subject.into(), String::from_utf8_lossy);
+    refuse! {
+        asked.last_id.is_some() => 10177, "atomic publish unsupported header used: Nats-Expected-Last-Msg-Id";
+        asked.last_of_subject.is_some() && progress.subjects.contains_key(&*subject())
+            => 10164, "wrong last sequence";
+    }
+    Ok(())
+}

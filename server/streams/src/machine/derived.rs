@@ -1,0 +1,146 @@
+//! Stores the messages that a stream makes itself: counter totals and the output of schedules.
+
+use super::command::{Message, Outcome, Position};
+use super::publish::Asked;
+use super::state::{Chore, Derived, Machine};
+use crate::budget::Budget;
+use crate::counter::{self, Counted, Total, Totals};
+use crate::error::{Result, TOO_MANY, refuse};
+use crate::filter::Filter;
+use crate::schedule;
+use std::task::{Poll, ready};
+
+const SCHEDULES: &str = " schedules";
+
+impl Machine {
+    /// Like [`Machine::accept`], for a message that the stream cannot republish from its command.
+    pub(super) fn accept_derived(&mut self, place: (u64, u64), message: Message<'_>, budget: &mut Budget) {
+        if let Outcome::Stored(sequence, Some(before)) =
+            self.accept(place, message, &Asked::read(message.headers), budget)
+            && self.config.republish.is_some()
+        {
+            budget.charge(16);
+            self.derived.push(Derived {
+                subject: message.subject.to_owned(),
+                headers: message.headers.to_vec(),
+                payload: message.payload.to_vec(),
+                at: (sequence, place.0),
+                before,
+            });
+        }
+    }
+
+    pub(super) fn count_of(&self, subject: &str) -> u64 {
+        self.messages.subjects.number(subject).map_or(0, |number| self.messages.occurrences(number).count())
+    }
+
+    pub(super) fn check_increment(
+        &self,
+        increment: &[u8],
+        message: Message<'_>,
+        asked: &Asked<'_>,
+    ) -> Result<()> {
+        counter::invalid().when(!counter::is_integer(increment))?;
+        refuse! {
+            !self.config.allow_msg_counter => 10168, "message counters is disabled";
+            !message.payload.is_empty() => 10170, "message counter has payload";
+        }
+        let Asked { rollup, stream, last, last_id, last_of_subject, subject, .. } = *asked;
+        counter::invalid()
+            .when(rollup.or(stream).or(last).or(last_id).or(last_of_subject).or(subject).is_some())
+    }
+
+    /// Adds a message to `total`, or else to its subject's current total.
+    pub(super) fn count(
+        &self,
+        message: Message<'_>,
+        total: Option<Total>,
+        budget: &mut Budget,
+    ) -> Result<Counted> {
+        let total = match total {
+            Some(total) => total,
+            None if self.count_of(message.subject) == 0 => Total::zero(),
+            None => self.totals.get(message.subject).ok_or(TOO_MANY)?.clone().ok_or_else(counter::broken)?,
+        };
+        let counted = total.add(message.headers, message.payload)?;
+        let bytes = counted.headers.len() + counted.payload.len();
+        budget.charge(8 + bytes / 4);
+        refuse! {
+            bytes > self.config.max_msg_size as usize => 10054, "message size exceeds maximum allowed";
+            counted.headers.len() > u16::MAX.into() => 10097, "header size exceeds maximum allowed of 64k";
+        }
+        Ok(counted)
+    }
+
+    pub(super) fn set_totals(&mut self, totals: &Totals, budget: &mut Budget) {
+        budget.charge(4 * totals.len());
+        self.totals.clone_from(totals);
+    }
+
+    #[inline(never)]
+    pub(super) fn increment(
+        &mut self,
+        place: (u64, u64),
+        message: Message<'_>,
+        budget: &mut Budget,
+    ) -> Outcome {
+        match self.count(message, None, budget) {
+            Ok(counted) => self.accept_counted(place, message.subject, &counted, budget),
+            Err(error) => Outcome::Refused(error),
+        }
+    }
+
+    pub(super) fn accept_counted(
+        &mut self,
+        place: (u64, u64),
+        subject: &str,
+        Counted { total, headers, payload }: &Counted,
+        budget: &mut Budget,
+    ) -> Outcome {
+        self.accept_derived(place, Message { subject, headers, payload: payload.as_bytes() }, budget);
+        self.totals.insert(subject.to_owned(), Some(total.clone()));
+        Outcome::Counted(self.counters.last, total.value.as_str().into())
+    }
+
+    /// Schedules fire in the order of their due times and sequences. Those with a sequence below `created`
+    /// have fired up to this `time` and `sequence`.
+    pub fn fired_to(&self) -> Position {
+        self.counters.positions.get(SCHEDULES).copied().unwrap_or_default()
+    }
+
+    /// Whether the message exists and is the last of its subject, as that of an active schedule is.
+    fn is_last_of_subject(&self, sequence: u64, budget: &mut Budget) -> Poll<bool> {
+        let Some(entry) = ready!(self.messages.get(sequence)) else { return Poll::Ready(false) };
+        self.messages.last_of(self.messages.subject(entry), budget).map(|last| last == Some(sequence))
+    }
+
+    /// Stores a schedule's output, unless the schedule has ended since the leader proposed that.
+    pub(super) fn fire(
+        &mut self,
+        time: u64,
+        (schedule, fired_to): (u64, Position),
+        message: Message<'_>,
+        budget: &mut Budget,
+    ) -> Poll<()> {
+        if !self.config.sealed && ready!(self.is_last_of_subject(schedule, budget)) {
+            let previous = ready!(self.previous_for_republish(message.subject, budget));
+            self.accept_derived((self.stamp(time), previous), message, budget);
+        }
+        self.counters.positions.insert(SCHEDULES.to_owned(), fired_to);
+        Poll::Ready(())
+    }
+
+    /// Purges the schedule that the last stored message ends, along with what that message rolls up.
+    #[inline(never)]
+    pub(super) fn end_schedule(&mut self, headers: &[u8]) {
+        let Some(subject) = schedule::cancelled(headers) else { return };
+        match &mut self.chore {
+            Some(Chore::Purge(filter, ..)) if filter.is_all() => {}
+            Some(Chore::Purge(filter, ..)) => {
+                filter.literals.push(subject.to_owned());
+                filter.literals.sort_unstable();
+            }
+            chore => *chore = Some(Chore::Purge(Filter::only(subject), 0..self.counters.last, 0)),
+        }
+    }
+}

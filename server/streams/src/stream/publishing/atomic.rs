@@ -1,0 +1,127 @@
+//! Collects an atomic batch in memory. Its commit is one command, so a crash or a failover cannot split it.
+
+use super::state::{AtomicBatch, BATCH_ID_BYTES_MAX};
+use crate::error::{Error, Result, refuse};
+use crate::host::Incoming;
+use crate::machine::command::{Command, Message, Outcome};
+use crate::store::frame;
+use crate::stream::log::{Committer, Waiter};
+use crate::stream::state::Stream;
+use crate::turn::{Turn, with_header};
+use ringbolt_protocol::{decimal, headers};
+use serde_json::json;
+use std::sync::Arc;
+
+/// A batch must fit a frame between nodes, like the largest message.
+const BATCH_BYTES_MAX: usize = 32 << 20;
+const COMMIT: &str = "Nats-Batch-Commit";
+
+impl Stream {
+    pub(super) fn publish_atomic(
+        &mut self,
+        id: &[u8],
+        incoming: &Incoming<'_>,
+        message: Result<Message<'_>>,
+        turn: &mut Turn<'_>,
+    ) {
+        match self.stage(id, incoming, message, turn) {
+            Ok(false) if incoming.reply.is_empty() => {}
+            Ok(false) => turn.confirm_ack(self.reply_to(incoming).within(incoming.account)),
+            Ok(true) => {
+                let batch = self.publishing().take_atomic(id).expect("the batch is open");
+                let (reply, id) = (self.reply_to(incoming), String::from_utf8_lossy(id).into_owned());
+                let waiter = Waiter::Committer(Box::new(Committer { reply, id, count: batch.count }));
+                turn.budget.charge_bytes(batch.messages.len());
+                self.log.propose(turn.clock.unix, &Command::Batch(batch.messages[..].into()), waiter);
+            }
+            Err(error) => {
+                match error.err_code {
+                    10174 | 10175 => {}
+                    10200 => drop(self.publishing().take_atomic(id)),
+                    10185 => self.abandon_batch(id, "unsupported", turn),
+                    10199 => self.abandon_batch(id, "large", turn),
+                    _ => self.abandon_batch(id, "incomplete", turn),
+                }
+                self.confirm(&self.reply_to(incoming), 0, &Err(error), turn);
+            }
+        }
+    }
+
+    /// Returns whether the batch is complete.
+    fn stage(
+        &mut self,
+        id: &[u8],
+        incoming: &Incoming<'_>,
+        message: Result<Message<'_>>,
+        turn: &Turn<'_>,
+    ) -> Result<bool> {
+        refuse! {
+            !self.machine.config.allow_atomic => 10174, "atomic publish is disabled";
+            id.len() > BATCH_ID_BYTES_MAX => 10179, "atomic publish batch ID is invalid";
+        }
+        let sequence = headers::find(incoming.headers, "Nats-Batch-Sequence")
+            .and_then(|text| decimal::parse(text, 19))
+            .ok_or(Error::new(10175, "atomic publish sequence is missing"))?;
+        let (own, limits, shares) =
+            (self.publishing(), turn.common.batch_limits, &turn.common.atomic_batches);
+        let most = limits.messages_max;
+        if sequence == 1 && !own.atomic.contains_key(id) {
+            refuse! {
+                own.atomic.len() >= limits.per_stream_max || Arc::strong_count(shares) > limits.per_shard_max
+                    => 10210, "atomic publish too many inflight";
+            }
+            own.atomic
+                .insert(id.into(), AtomicBatch { _share: Arc::clone(shares), ..AtomicBatch::default() });
+        }
+        let Some(batch) = own.atomic.get_mut(id) else {
+            refuse! { sequence > most => 10199, "atomic publish batch is too large: {most}"; }
+            return Err(Error::new(10176, "atomic publish batch is incomplete"));
+        };
+        let commit = headers::find(incoming.headers, COMMIT);
+        let (is_end_marker, before) = (commit == Some(b"eob"), batch.messages.len());
+        refuse! {
+            !matches!(commit, None | Some(b"1" | b"eob")) => 10200, "atomic publish batch commit is invalid";
+            incoming.is_too_new() => 10185, "JetStream minimum api level required";
+            sequence != batch.count + 1 || is_end_marker && sequence == 1
+                => 10176, "atomic publish batch is incomplete";
+            sequence - u64::from(is_end_marker) > most => 10199, "atomic publish batch is too large: {most}";
+            before + incoming.bytes() > BATCH_BYTES_MAX
+                => 10199, "atomic publish batch is too large: {BATCH_BYTES_MAX} bytes";
+        }
+        let message = message?;
+        if is_end_marker {
+            let last = batch.messages.split_off(batch.last_offset);
+            let (last, _) = Message::take(&last).expect("the batch has a message");
+            let headers = &with_header(last.headers, COMMIT, "1");
+            frame::append(&Message { headers, ..last }, &mut batch.messages);
+        } else {
+            frame::append(&message, &mut batch.messages);
+            (batch.last_offset, batch.count, batch.heard_at) = (before, sequence, turn.clock.now);
+        }
+        own.staged_bytes = own.staged_bytes + batch.messages.len() - before;
+        Ok(commit.is_some())
+    }
+
+    pub(super) fn abandon_batch(&mut self, id: &[u8], reason: &str, turn: &mut Turn<'_>) {
+        if self.publishing().take_atomic(id).is_some() {
+            let stream = &self.machine.config.name;
+            turn.advise(
+                self.account(),
+                format_args!("STREAM.BATCH_ABANDONED.{stream}"),
+                "stream_batch_abandoned",
+                || json!({ "stream": stream, "batch": String::from_utf8_lossy(id), "reason": reason }),
+            );
+        }
+    }
+
+    pub fn confirm_batch(&self, committer: &Committer, outcome: Outcome, turn: &mut Turn<'_>) {
+        let Committer { reply, id, count } = committer;
+        let sequence = match outcome {
+            Outcome::Stored(sequence, _) => sequence,
+            Outcome::Refused(error) => return self.confirm(reply, 0, &Err(error), turn),
+            _ => return,
+        };
+        let members = format_args!(r#","batch":{},"count":{count}"#, json!(id));
+        self.confirm_with(reply.within(self.account()), sequence, members, turn);
+    }
+}

@@ -1,0 +1,160 @@
+//! Finds the schedules among a stream's messages, and proposes their output when they are due.
+
+use super::state::{Scan, Timetable};
+use crate::budget::Budget;
+use crate::filter::Filter;
+use crate::index::messages::{Messages, Stored, Unread};
+use crate::index::page::{Entry, HAS_HEADERS};
+use crate::index::search::SubjectCursor;
+use crate::machine::command::{Command, Message, Position};
+use crate::machine::state::CLOCK_STEP_MAX;
+use crate::schedule::Schedule;
+use crate::stream::log::Waiter;
+use crate::stream::state::Stream;
+use crate::time::SECOND;
+use crate::turn::Turn;
+use std::task::{Poll, ready};
+
+/// A due schedule's message, and the schedule's next time.
+struct Output {
+    target: String,
+    headers: Vec<u8>,
+    payload: Vec<u8>,
+    next: Option<u64>,
+}
+
+fn read(messages: &mut Messages, sequence: u64) -> Poll<Option<Stored<'_>>> {
+    match messages.read(sequence, false) {
+        Err(Unread::Cold | Unread::Failing) => Poll::Pending,
+        result => Poll::Ready(result.ok()),
+    }
+}
+
+impl Timetable {
+    fn catch_up(&mut self, messages: &mut Messages, budget: &mut Budget) -> Poll<()> {
+        while let Scan::Subjects(cursor, found) = &mut self.scan {
+            if found.is_none() {
+                *found = ready!(messages.next_last(&Filter::default(), 0..self.scanned, cursor, budget));
+            }
+            let (cursor, Some(sequence)) = (*cursor, *found) else { break };
+            if let Some(entry) = ready!(messages.get(sequence)) {
+                ready!(self.examine(entry, messages, budget));
+            }
+            self.scan = Scan::Subjects(cursor, None);
+        }
+        self.scan = Scan::Sequences;
+        while let Some(entry) = ready!(messages.at_least(self.scanned)) {
+            ready!(budget.take(2));
+            ready!(self.examine(entry, messages, budget));
+            self.scanned = entry.sequence + 1;
+        }
+        Poll::Ready(())
+    }
+
+    /// Each message replaces or ends the schedule of its subject.
+    fn examine(&mut self, entry: Entry, messages: &mut Messages, budget: &mut Budget) -> Poll<()> {
+        let message =
+            if entry.flags & HAS_HEADERS == 0 { None } else { ready!(read(messages, entry.sequence)) };
+        let due = message.and_then(|message| Schedule::stored(message.parts().0)).and_then(|schedule| {
+            budget.charge(schedule.steps());
+            let Position { created: end, sequence, time } = self.fired_to;
+            let fired = if entry.sequence < end {
+                time.saturating_sub((entry.sequence > sequence).into())
+            } else {
+                0
+            };
+            schedule.next(entry.time, fired.max(entry.time))
+        });
+        self.set(entry.subject, due.map(|due| (due, entry.sequence)));
+        Poll::Ready(())
+    }
+
+    fn first_due(&self, unix: u64) -> Option<((u64, u64), u32)> {
+        self.timers.first_key_value().map(|(&timer, &subject)| (timer, subject)).filter(|own| own.0.0 <= unix)
+    }
+}
+
+impl Stream {
+    /// Rebuilds the timetable, because a schedule's output did not reach the log.
+    pub fn restart_schedules(&mut self) {
+        self.publishing().timetable = Timetable::default();
+    }
+
+    /// Returns when there is more to do.
+    pub(super) fn fire_schedules(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        let (config, now, unix) = (&self.machine.config, turn.clock.now, turn.clock.unix);
+        if !config.allow_msg_schedules || config.sealed || !self.is_serving() || turn.common.is_leaving {
+            return None;
+        }
+        let table = &mut self.publishing.get_or_insert_default().timetable;
+        let has_stepped_back = |fired_to: Position| fired_to.time > unix + CLOCK_STEP_MAX;
+        if matches!(table.scan, Scan::New) || has_stepped_back(table.fired_to) {
+            *table = Timetable { scan: Scan::After(self.log.proposed), ..Timetable::default() };
+        }
+        if let Scan::After(command) = table.scan {
+            self.log.has_applied(command).then_some(())?;
+            (table.scanned, table.fired_to) = (self.machine.end(), self.machine.fired_to());
+            table.scan = Scan::Subjects(SubjectCursor::default(), None);
+            if has_stepped_back(table.fired_to) {
+                table.fired_to.time = unix;
+            }
+        }
+        if table.catch_up(&mut self.machine.messages, &mut turn.budget).is_pending()
+            || self.fire_due(turn).is_pending()
+        {
+            return Some(if turn.budget.is_spent() { 0 } else { now + SECOND / 4 });
+        }
+        // The wall clock may be set meanwhile.
+        let (&(due, _), _) = self.publishing().timetable.timers.first_key_value()?;
+        Some(now + (due - unix).min(60 * SECOND))
+    }
+
+    fn fire_due(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
+        let unix = turn.clock.unix;
+        while let Some((timer @ (_, schedule), subject)) = self.publishing().timetable.first_due(unix) {
+            if !self.has_room {
+                return Poll::Pending;
+            }
+            ready!(turn.budget.take(4));
+            let output = ready!(self.output_of(schedule, unix, &mut turn.budget));
+            let table = &mut self.publishing().timetable;
+            table.set(subject, output.as_ref().and_then(|output| Some((output.next?, schedule))));
+            let Some(Output { target, headers, payload, .. }) = &output else { continue };
+            // The last of a round also covers the times that were missed while no leader ran.
+            let reached = if table.first_due(unix).is_some() { timer } else { (unix, table.scanned) };
+            let (time, sequence) = reached.max((table.fired_to.time, table.fired_to.sequence));
+            let fired_to = Position { created: table.scanned, sequence, time };
+            table.fired_to = fired_to;
+            let mapped = self.transform.as_ref().and_then(|transform| transform.apply(target));
+            let message = Message { subject: mapped.as_deref().unwrap_or(target), headers, payload };
+            self.log.propose(unix, &Command::Fire { schedule, fired_to, message }, Waiter::Scheduler);
+        }
+        Poll::Ready(())
+    }
+
+    /// `None`: the schedule has ended.
+    fn output_of(&mut self, sequence: u64, unix: u64, budget: &mut Budget) -> Poll<Option<Output>> {
+        let messages = &mut self.machine.messages;
+        let Some(own) = ready!(read(messages, sequence)) else { return Poll::Ready(None) };
+        let (subject, stored, header_bytes) = (own.subject.to_owned(), own.time, own.header_bytes);
+        let whole = own.whole.to_vec();
+        let mut parts = whole.split_at(header_bytes);
+        let Some(schedule) = Schedule::stored(parts.0) else { return Poll::Ready(None) };
+        if let Some(source) = schedule.source
+            && let Some(last) = ready!(messages.last_of(source, budget))
+            && let Some(sample) = ready!(read(messages, last))
+        {
+            parts = sample.parts();
+        }
+        budget.charge(schedule.steps() + parts.0.len() / 8);
+        budget.charge_bytes(whole.len() + 2 * parts.1.len());
+        let next = schedule.next(stored, unix).filter(|_| schedule.repeats());
+        let headers = schedule.produce(&subject, parts.0, next);
+        Poll::Ready(Some(Output {
+            target: schedule.target.to_owned(),
+            headers,
+            payload: parts.1.to_vec(),
+            next,
+        }))
+    }
+}
