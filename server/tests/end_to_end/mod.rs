@@ -15,6 +15,7 @@ mod hostile;
 mod hosts;
 mod idle;
 mod isolation;
+mod live_page;
 mod nats_async;
 mod nats_foreign;
 mod nats_interoperation;

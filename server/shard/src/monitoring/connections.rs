@@ -1,4 +1,4 @@
-//! Connection and subscription snapshots for monitoring.
+//! Connection, subscription and agent snapshots for monitoring.
 
 use crate::auth::tls::TlsInfo;
 use crate::auth::{Dialect, Method, Transport};
@@ -108,4 +108,25 @@ impl Traffic {
         self.bytes_in += more.bytes_in;
         self.bytes_out += more.bytes_out;
     }
+}
+
+/// An account's name and a row of its table. The default is the start.
+pub type AgentCursor = (String, usize);
+
+#[derive(Default, Debug)]
+pub struct AgentPage {
+    pub agents: Vec<AgentReport>,
+    pub next: Option<AgentCursor>,
+}
+
+#[derive(Debug)]
+pub struct AgentReport {
+    pub account: String,
+    pub id: String,
+    pub name: String,
+    pub zone: String,
+    /// Separated by spaces.
+    pub capabilities: String,
+    pub load: f64,
+    pub is_healthy: bool,
 }

@@ -7,5 +7,6 @@ pub mod engine;
 pub mod notes;
 mod owned;
 mod replication;
+mod report;
 mod requests;
 mod table;

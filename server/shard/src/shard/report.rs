@@ -17,7 +17,9 @@ use crate::event::turn::Turn;
 use crate::limits::{LANES, Limits};
 use crate::metrics::subject_counts::SubjectCounts;
 use crate::monitoring::closed_connections::ClosedTotals;
-use crate::monitoring::connections::{ConnectionReport, Ended, PatternReport, Traffic};
+use crate::monitoring::connections::{
+    AgentCursor, AgentPage, ConnectionReport, Ended, PatternReport, Traffic,
+};
 use crate::monitoring::latency::LatencyHistogram;
 
 impl Shard {
@@ -45,6 +47,11 @@ impl Shard {
     /// Up to `most` recently closed connections starting at `from`, and the cursor for the next page.
     pub fn report_closed(&self, from: u64, most: usize) -> (Vec<ConnectionReport>, Option<u64>) {
         self.state.closed.part(from, most)
+    }
+
+    /// Up to `most` agents starting at `from`.
+    pub fn report_agents(&self, from: &AgentCursor, most: usize) -> AgentPage {
+        self.state.bus.registry.engine().map(|engine| engine.report(from, most)).unwrap_or_default()
     }
 
     /// Traffic totals of closed connections, by account.

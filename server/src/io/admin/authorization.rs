@@ -20,6 +20,8 @@ use std::time::{Duration, Instant};
 
 /// Load balancer probes use any host name and have no token. These pages reveal nothing.
 pub(super) const PUBLIC_PATHS: [&str; 2] = ["/healthz", "/readyz"];
+/// The live page has no data, and must load before it can ask for a token.
+pub(super) const LIVE_PAGE: &str = "/live";
 const REFUSALS_REPORTED_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,7 +93,7 @@ impl Guard {
         }
         let (limiter, credentials) = (&state.info.limiter, state.credentials());
         let is_guarded = is_admin_path(path) || state.info.is_exposed && credentials.exist();
-        if !is_guarded {
+        if !is_guarded || path == LIVE_PAGE {
             return None;
         }
         if !limiter.allows(address, Activity::AdminFailure, self.now()) {

@@ -16,6 +16,7 @@ mod http;
 mod liveness;
 mod nats;
 mod operations;
+mod overview;
 mod pages;
 mod query;
 mod security_metrics;

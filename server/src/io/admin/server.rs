@@ -1,6 +1,8 @@
 //! The admin listener on a single-threaded tokio runtime, which works with and without io_uring.
 
-use super::authorization::{Caller, Guard, PUBLIC_PATHS, is_admin_path, is_administrator, local_socket};
+use super::authorization::{
+    Caller, Guard, LIVE_PAGE, PUBLIC_PATHS, is_admin_path, is_administrator, local_socket,
+};
 use super::backup::{self, Sessions};
 use super::cluster;
 use super::connection::HttpConnection;
@@ -11,6 +13,7 @@ use super::http::{self, Method, Parsed, Request};
 use super::liveness::Liveness;
 use super::nats;
 use super::operations;
+use super::overview::{self, Baselines};
 use super::query::Query;
 use super::shard_queries::REQUEST_TIME_MAX;
 use super::state::{AdminState, Response, TEXT};
@@ -123,6 +126,7 @@ struct Context {
     guard: RefCell<Guard>,
     clients: RefCell<Vec<Client>>,
     backups: Sessions,
+    baselines: Baselines,
 }
 
 /// Hands the listener to tokio. Returns the configured address with the actual port.
@@ -152,6 +156,7 @@ async fn serve(
         guard,
         clients: RefCell::default(),
         backups: Sessions::default(),
+        baselines: Baselines::default(),
     });
     spawn_local(accept(listener, Rc::clone(&context)));
     while !context.state.stop.load(Ordering::Relaxed) {
@@ -347,6 +352,11 @@ async fn route(method: Method, path: &str, query: &Query<'_>, context: &Context)
         }
         (Method::Post, _) => (405, TEXT, "method not allowed: use GET or HEAD\n".to_owned()),
         _ if diagnostics::PATHS.contains(&path) => diagnostics::page(state, path, query),
+        (_, LIVE_PAGE) => overview::live_page(),
+        _ if path.starts_with(overview::PATH) => {
+            let stuck = context.liveness.borrow().unresponsive(Instant::now());
+            overview::answer(state, &context.baselines, stuck, path, query).await
+        }
         _ => nats::page(state, path, query)
             .await
             .unwrap_or_else(|| state.answer(path, &context.liveness.borrow())),

@@ -7,7 +7,7 @@ use ringbolt_shard::auth::Access;
 use ringbolt_shard::cluster::{ClusterStatus, LinkReport};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
-use ringbolt_shard::monitoring::connections::{ConnectionReport, PatternReport};
+use ringbolt_shard::monitoring::connections::{AgentCursor, AgentPage, ConnectionReport, PatternReport};
 use ringbolt_shard::{ConnectionId, DeadLettersDone, ShardId};
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -88,6 +88,12 @@ pub enum ShardQuery {
     },
     Cluster {
         answer: Sender<ClusterStatus>,
+    },
+    /// A page of the registry, which shard 0 holds.
+    Agents {
+        from: AgentCursor,
+        max: usize,
+        answer: Sender<AgentPage>,
     },
     /// The result of a dial that the shard asked for.
     Dialled {

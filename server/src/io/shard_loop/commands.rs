@@ -86,6 +86,9 @@ impl<P: Platform> ShardLoop<P> {
                 ShardQuery::Cluster { answer } => {
                     let _ = answer.send(self.shard.cluster_status());
                 }
+                ShardQuery::Agents { from, max, answer } => {
+                    let _ = answer.send(self.shard.report_agents(&from, max));
+                }
                 ShardQuery::Dialled { ticket, result } => self.dialled(now, ticket, result)?,
                 ShardQuery::Link(event) => self.handle(now, Event::Link(&event))?,
                 ShardQuery::Past { answer } => {

@@ -61,6 +61,10 @@ impl Registry {
         self.pending_bytes + self.engine.as_ref().map_or(0, |engine| engine.bytes())
     }
 
+    pub fn engine(&self) -> Option<&Engine> {
+        self.engine.as_deref()
+    }
+
     pub fn has_pending(&self) -> bool {
         !self.pending.is_empty()
     }

@@ -36,7 +36,7 @@ pub async fn open(state: &AdminState) -> Result<Vec<ConnectionReport>, Response>
 
 /// Recently closed connections. It stops at the current time, because they may close faster than they are
 /// fetched.
-pub(super) async fn closed(state: &AdminState) -> Result<Vec<ConnectionReport>, Response> {
+pub async fn closed(state: &AdminState) -> Result<Vec<ConnectionReport>, Response> {
     let (mut reports, now) = (Vec::new(), time::now());
     for shard in state.shards() {
         let mut from = Some(0);
@@ -55,10 +55,7 @@ pub(super) async fn closed(state: &AdminState) -> Result<Vec<ConnectionReport>, 
 }
 
 /// The subscriptions of the listed connections.
-pub(super) async fn patterns_of(
-    state: &AdminState,
-    listed: &[ConnectionReport],
-) -> Result<Patterns, Response> {
+pub async fn patterns_of(state: &AdminState, listed: &[ConnectionReport]) -> Result<Patterns, Response> {
     let (mut patterns, mut capacity, mut subject_bytes) = (Patterns::new(), PATTERNS_MAX, SUBJECT_BYTES_MAX);
     for shard in state.shards() {
         let own = listed.iter().filter(|report| report.ended.is_none() && report.at.shard == shard);

@@ -71,7 +71,7 @@ pub(super) async fn summary(state: &AdminState) -> Value {
 }
 
 /// `$JS.API.INFO` plus `id` for each account with streams enabled, or for `only`.
-pub(super) async fn infos(state: &AdminState, only: Option<&str>) -> Result<Vec<Value>, Response> {
+pub async fn infos(state: &AdminState, only: Option<&str>) -> Result<Vec<Value>, Response> {
     if state.info.streams.is_none() {
         return Ok(Vec::new());
     }
@@ -156,7 +156,12 @@ async fn account(state: &AdminState, info: &Value, depth: Depth) -> Result<Value
 }
 
 /// All pages of a list.
-async fn list(state: &AdminState, account: &str, subject: &str, key: &str) -> Result<Vec<Value>, Response> {
+pub async fn list(
+    state: &AdminState,
+    account: &str,
+    subject: &str,
+    key: &str,
+) -> Result<Vec<Value>, Response> {
     let mut all = Vec::new();
     loop {
         let mut page =

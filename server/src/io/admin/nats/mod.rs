@@ -3,9 +3,9 @@
 
 mod accounts;
 mod clustering;
-mod connections;
+pub(super) mod connections;
 mod connz;
-mod jsz;
+pub(super) mod jsz;
 mod layout;
 mod subsz;
 mod time;
@@ -62,7 +62,7 @@ fn health(state: &AdminState, query: &Query<'_>) -> Option<Response> {
 
 /// The HTML index of the pages.
 fn index() -> String {
-    let others = ["/metrics", "/readyz", "/shards", "/subjects", "/stalls", "/hints"];
+    let others = ["/live", "/metrics", "/readyz", "/shards", "/subjects", "/stalls", "/hints"];
     let links = PAGES[1..].iter().chain(&others).map(|path| {
         // Relative links stay under `http_base_path`.
         format!("<li><a href=\"{name}\">{name}</a></li>\n", name = &path[1..])

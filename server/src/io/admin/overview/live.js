@@ -1,0 +1,243 @@
+// Polls /overview and draws it. Text from the server reaches the document only through setText.
+
+const INTERVAL_MS = 1000;
+const TIMEOUT_MS = 12000;
+const TYPING_MS = 150;
+// A request that is expensive for the server is repeated only after this multiple of its duration.
+const BACKOFF = 3;
+const HISTORY_MS = { min: 30e3, max: 300e3 };
+const HINTS_MAX = 3;
+const TOKEN = `ringbolt-token:${location.pathname}`;
+
+const $ = (id) => document.getElementById(id);
+let samples = [];
+let isPaused = false;
+let selection;
+
+// Leaves unchanged text alone, so that it stays selected.
+function setText(element, text) {
+  const controls = /[\p{Cc}\u2028-\u202e\u2066-\u2069]/gu;
+  const visible = text.replace(controls, (letter) => `\\u{${letter.codePointAt(0).toString(16)}}`);
+  if (element.textContent !== visible) element.textContent = visible;
+}
+
+// Gives `parent` one copy of a template per item. Reusing them keeps focus and scroll positions.
+function drawEach(parent, template, items, draw) {
+  while (parent.children.length > items.length) parent.lastElementChild.remove();
+  const add = () => parent.appendChild($(template).content.firstElementChild.cloneNode(true));
+  items.forEach((item, index) => draw(parent.children[index] ?? add(), item, index));
+}
+
+function drawStatus(status) {
+  setText($("status"), status);
+  $("status").className = status;
+  document.title = [status, $("server").textContent, "ringbolt"].filter(Boolean).join(" · ");
+}
+
+function drawFigure(card, figure, index) {
+  const [title, value, detail, chart] = card.children;
+  const now = samples.at(-1).time;
+  const span = Math.max(HISTORY_MS.min, now - samples[0].time);
+  const points = samples.map(({ time, figures }) => ({
+    ...figures[index], time, x: 100 - (100 * (now - time)) / span,
+  }));
+  const peak = Math.max(...points.map((point) => point.value)) || 1;
+  const line = points.map((point) => `${point.x},${39 - (32 * point.value) / peak}`).join(" ");
+  chart.children[0].setAttribute("points", `${points[0].x},40 ${line} 100,40`);
+  chart.children[1].setAttribute("points", line);
+  const pointed = points.find((point) => point.x >= chart.pointerX);
+  setText(title, figure.title);
+  setText(value, (pointed ?? figure).text);
+  setText(detail, pointed ? `at ${new Date(pointed.time).toLocaleTimeString()}` : figure.detail);
+  card.classList.toggle("alert", figure.alert);
+  chart.onpointermove = chart.onpointerleave = (event) => {
+    chart.pointerX = event.type === "pointermove" ? (100 * event.offsetX) / chart.clientWidth : NaN;
+    drawFigure(card, figure, index);
+  };
+}
+
+function drawShard(label, busy, shard) {
+  const [name, bar, percent] = label.children;
+  setText(name, `Shard ${shard} busy`);
+  setText(percent, `${Math.round(100 * busy)}%`);
+  bar.value = busy;
+  label.className = busy >= 0.85 ? "critical" : busy >= 0.7 ? "warning" : "healthy";
+}
+
+function drawHint(card, { severity, summary, advice, runbook }) {
+  const texts = [severity, summary, advice, runbook];
+  card.querySelectorAll("b, strong, span, code").forEach((part, index) => setText(part, texts[index]));
+  card.className = `card ${severity}`;
+}
+
+function markCurrentTab() {
+  for (const tab of $("tabs").children) tab.ariaCurrent = tab.hash === `#/${selection.table}`;
+}
+
+function drawSummary({ server, version, uptime, status, figures, busy, hints, tables }) {
+  const time = Date.now();
+  samples = [...samples.filter((sample) => time - sample.time < HISTORY_MS.max), { time, figures }];
+  $("outage").hidden = true;
+  $("main").hidden = false;
+  $("main").className = "";
+  setText($("server"), server);
+  setText($("about"), `up ${uptime} · version ${version}`);
+  drawStatus(status);
+  drawEach($("figures"), "figure", figures, drawFigure);
+  drawEach($("shards"), "shard", busy, drawShard);
+  drawEach($("hints"), "hint", hints.slice(0, HINTS_MAX), drawHint);
+  drawEach($("tabs"), "tab", tables, (tab, { name, title, alert }) => {
+    setText(tab, name === "hints" && hints.length ? `${title} (${hints.length})` : title);
+    tab.href = `#/${name}`;
+    tab.classList.toggle("alert", alert);
+  });
+  markCurrentTab();
+  if (!tablePoll.isActive) tablePoll.start();
+}
+
+function drawOutage(problem) {
+  const time = samples.length && new Date(samples.at(-1).time).toLocaleTimeString();
+  setText($("outage"), `Retrying: ${problem}.${time ? ` The data below is from ${time}.` : ""}`);
+  $("outage").hidden = false;
+  $("main").className = "stale";
+  drawStatus("unreachable");
+}
+
+function drawTable({ columns, rows, sort, descending, total, note }) {
+  drawEach($("columns"), "column", columns, (heading, { key, title, numeric }) => {
+    setText(heading.firstChild, title);
+    heading.className = numeric ? "number" : "";
+    heading.ariaSort = key !== sort ? "none" : descending ? "descending" : "ascending";
+    heading.onclick = () => select({ sort: key, reverse: key === sort && !selection.reverse });
+  });
+  drawEach($("rows"), "row", rows, (line, row) => {
+    line.classList.toggle("alert", row.alert);
+    drawEach(line, "cell", row.text, (cell, text, index) => {
+      setText(cell, text);
+      cell.className = columns[index].numeric ? "number" : text.length > 40 ? "long" : "";
+    });
+  });
+  // Columns only grow, so that they do not jump with each update.
+  columns.forEach(({ numeric }, index) => {
+    const { style } = $("columns").children[index];
+    const width = Math.max(parseInt(style.minWidth) || 0, ...rows.map((row) => row.text[index].length + 3));
+    if (numeric) style.minWidth = `${width}ch`;
+  });
+  $("scroller").hidden = !rows.length;
+  $("empty").hidden = rows.length > 0;
+  $("note").className = $("scroller").className = "";
+  setText($("empty"), note);
+  setText($("note"), rows.length ? note : "");
+  setText($("count"), rows.length ? `${rows.length} of ${total.toLocaleString()}` : "");
+}
+
+function drawTableError(problem) {
+  setText($("note"), problem);
+  $("note").className = "alert";
+  $("scroller").className = "stale";
+  $("empty").hidden = true;
+}
+
+// Polling stops, because the server locks out an address after a few failed attempts.
+function askForToken() {
+  summaryPoll.stop();
+  tablePoll.stop();
+  $("refused").hidden = !sessionStorage.getItem(TOKEN);
+  sessionStorage.removeItem(TOKEN);
+  $("main").hidden = $("outage").hidden = $("pause").hidden = true;
+  $("login").hidden = false;
+  $("token").focus();
+  drawStatus("locked");
+}
+
+async function get(url) {
+  const token = sessionStorage.getItem(TOKEN);
+  const headers = token ? { Authorization: `Bearer ${token}` } : {};
+  try {
+    const answer = await fetch(url, { headers, cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+    if (answer.ok) return { data: await answer.json() };
+    return { status: answer.status, problem: (await answer.text()).trim().slice(0, 300) };
+  } catch {
+    return { problem: "the server does not respond" };
+  }
+}
+
+// Repeats a request. After `stop` or another `start`, the response to an earlier request is discarded.
+function poll(url, draw, drawError, isWanted) {
+  let current = null;
+  const sleep = (time) => new Promise((resolve) => setTimeout(resolve, time));
+  return {
+    get isActive() { return current !== null; },
+    stop() { current = null; },
+    async start(delay = 0) {
+      const own = (current = Symbol());
+      await sleep(delay);
+      while (current === own) {
+        const started = performance.now();
+        const { data, status, problem } = await get(url());
+        const elapsed = performance.now() - started;
+        if (current !== own) return;
+        if (status === 401) return askForToken();
+        if (data) draw(data);
+        else drawError(problem);
+        await sleep(data ? Math.max(INTERVAL_MS, BACKOFF * elapsed) - elapsed : INTERVAL_MS);
+        while (current === own && !isWanted()) await sleep(INTERVAL_MS / 4);
+      }
+    },
+  };
+}
+
+function selectionPath() {
+  const { table, ...parameters } = selection;
+  const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)).toString();
+  return `/${table}${query && "?"}${query}`;
+}
+
+// The address holds the selection, so that a view can be bookmarked and shared.
+function select(change, delay) {
+  Object.assign(selection, change);
+  history.replaceState(null, "", `#${selectionPath()}`);
+  tablePoll.start(delay);
+}
+
+function readAddress() {
+  const [, table = "connections", query] = location.hash.match(/^#\/([a-z-]+)(\?.*)?$/) ?? [];
+  selection = { ...Object.fromEntries(new URLSearchParams(query)), table };
+  $("filter").value = selection.filter ?? "";
+  markCurrentTab();
+  drawTable({ columns: [], rows: [], note: "Loading…" });
+  if (tablePoll.isActive) tablePoll.start();
+}
+
+// Relative addresses stay under a base path. A hidden tab keeps only its title and its charts current.
+const isWatched = () => !isPaused && !document.hidden;
+const summaryPoll = poll(() => "overview", drawSummary, drawOutage, () => !isPaused);
+const tablePoll = poll(() => `overview${selectionPath()}`, drawTable, drawTableError, isWatched);
+
+$("filter").oninput = () => select({ filter: $("filter").value }, TYPING_MS);
+$("pause").onclick = () => {
+  isPaused = !isPaused;
+  setText($("pause"), isPaused ? "Resume" : "Pause");
+  if (isPaused) {
+    summaryPoll.stop();
+    drawStatus("paused");
+  } else {
+    summaryPoll.start();
+  }
+};
+$("login").onsubmit = (event) => {
+  event.preventDefault();
+  sessionStorage.setItem(TOKEN, $("token").value.trim());
+  $("login").reset();
+  $("login").hidden = true;
+  $("pause").hidden = false;
+  summaryPoll.start();
+};
+addEventListener("keydown", (event) => {
+  if (event.key !== "/" || event.target.matches("input")) return;
+  event.preventDefault();
+  $("filter").focus();
+});
+addEventListener("hashchange", readAddress);
+readAddress();
+summaryPoll.start();

@@ -1,0 +1,94 @@
+//! The headline figures and the state of the server.
+
+use super::columns::Unit::{self, *};
+use super::table::{Layout, items};
+use super::{clients, load, peers, storage};
+use crate::io::admin::state::{AdminState, Response};
+use ringbolt_shard::metrics::Counter;
+use serde_json::{Value, json};
+use std::sync::atomic::Ordering;
+
+pub const TABLES: [&Layout; 12] = [
+    &clients::CONNECTIONS,
+    &load::SHARDS,
+    &load::SUBJECTS,
+    &load::DROPS,
+    &storage::STREAMS,
+    &storage::CONSUMERS,
+    &storage::DEAD_LETTERS,
+    &peers::NODES,
+    &peers::AGENTS,
+    &clients::CLOSED,
+    &load::STALLS,
+    &load::HINTS,
+];
+
+pub fn summary(state: &AdminState, stuck: Option<usize>) -> Result<Value, Response> {
+    let (load, hints) = (load::source(state, "/shards")?, load::source(state, "/hints")?["hints"].take());
+    let stuck = stuck.filter(|_| !state.draining.load(Ordering::Relaxed)).map(|shard| {
+        json!({
+            "id": "stuck", "severity": "critical", "kind": "fault",
+            "summary": format!("Shard {shard} is not responding."),
+            "advice": "Restart the server if this lasts.",
+            "runbook": "docs/operating/monitoring.md#probes",
+        })
+    });
+    let hints: Value = stuck.into_iter().chain(items(&hints).cloned()).collect();
+    let has_hint = |key: &str, value: &str| items(&hints).any(|hint| hint[key] == value);
+    let states = [
+        (!state.ready.load(Ordering::Relaxed), "starting"),
+        (state.draining.load(Ordering::Relaxed), "draining"),
+        (has_hint("severity", "critical"), "critical"),
+        (has_hint("severity", "warning") || state.streams_problem().is_some(), "warning"),
+    ];
+    let sum = state.sum();
+    let has_alert = |name| match name {
+        "connections" => sum.get(Counter::OutboxQueuedBytes) >= clients::slow_bytes(state) as u64,
+        "shards" => items(&load["shards"]).any(load::is_overloaded),
+        "drops" => total(&load, "drops_per_second") > 0.0,
+        "streams" => state.streams_problem().is_some() || sum.get(Counter::ClusterUnderReplicated) > 0,
+        "dead-letters" => sum.get(Counter::DeadLettersKept) > 0 || has_hint("id", "dead_letters"),
+        "nodes" => sum.get(Counter::ClusterNodesDown) + sum.get(Counter::ClusterNodesUnhealthy) > 0,
+        "stalls" => has_hint("id", "stalls"),
+        _ => false,
+    };
+    let tab = |one: &Layout| json!({ "name": one.name, "title": one.title, "alert": has_alert(one.name) });
+    Ok(json!({
+        "server": state.info.server_name, "version": env!("CARGO_PKG_VERSION"),
+        "uptime": Seconds.format(&state.running_since.elapsed().as_secs().into()),
+        "status": states.iter().find(|(applies, _)| *applies).map_or("healthy", |found| found.1),
+        "figures": figures(&load, sum.get(Counter::EmergencyLevel) > 0),
+        "busy": items(&load["shards"]).map(|shard| shard["busy"].as_f64().unwrap_or(0.0)).collect::<Value>(),
+        "hints": hints, "tables": TABLES.map(tab),
+    }))
+}
+
+fn total(load: &Value, key: &str) -> f64 {
+    items(&load["shards"]).filter_map(|shard| shard[key].as_f64()).fold(0.0, |sum, more| sum + more)
+}
+
+fn figures(load: &Value, lacks_memory: bool) -> [Value; 6] {
+    let figure = |key: &str, title: &str, unit: Unit, value: &Value, detail: String, alert: bool| {
+        let text = unit.format(value);
+        json!({ "key": key, "title": title, "value": value, "text": text, "detail": detail, "alert": alert })
+    };
+    let sum =
+        |key, title, unit, detail, alert| figure(key, title, unit, &total(load, key).into(), detail, alert);
+    let text = |unit: Unit, key| unit.format(&total(load, key).into());
+    let (latency, has_drops) = (&load["latency"], total(load, "drops_per_second") > 0.0);
+    let median = format!("p50 {}", Seconds.format(&latency["p50"]));
+    [
+        sum("messages_in_per_second", "Msgs in/s", Count, text(Bytes, "bytes_in_per_second") + "/s", false),
+        sum(
+            "messages_out_per_second",
+            "Msgs out/s",
+            Count,
+            text(Bytes, "bytes_out_per_second") + "/s",
+            false,
+        ),
+        figure("latency_p99_seconds", "Latency p99", Seconds, &latency["p99"], median, false),
+        sum("drops_per_second", "Drops/s", Count, text(Count, "publishers_paused") + " paused", has_drops),
+        sum("connections", "Clients", Count, text(Count, "subscriptions") + " subs", false),
+        sum("memory_bytes", "Memory", Bytes, format!("of {}", text(Bytes, "memory_bytes_max")), lacks_memory),
+    ]
+}
