@@ -11,12 +11,12 @@ use std::time::Duration;
 const DEFAULT_SERVER: &str = "127.0.0.1:7700";
 
 #[derive(Args)]
-#[command(next_help_heading = "Connection (for every command)")]
+#[command(next_help_heading = "Connection")]
 pub struct Flags {
     /// Native listeners, separated by commas: [tls://]HOST:PORT, unix://PATH or shm://PATH
     #[arg(short, long, global = true, value_name = "URLS", default_value = DEFAULT_SERVER)]
     #[arg(env = "RINGBOLT_URL", hide_env_values = true)]
-    server: String,
+    pub server: String,
     /// User name
     #[arg(long, global = true, env = "RINGBOLT_USER", hide_env_values = true)]
     user: Option<String>,
@@ -43,7 +43,7 @@ pub struct Flags {
     inbox_prefix: Option<String>,
     /// How long to wait for the connection and for each reply
     #[arg(long, global = true, value_name = "TIME", default_value = "5s", value_parser = duration)]
-    timeout: Duration,
+    pub timeout: Duration,
 }
 
 impl Flags {
@@ -66,7 +66,7 @@ impl Flags {
     }
 
     /// Checks the combinations itself, because clap does not relate global flags across subcommands.
-    fn options(&self) -> Result<ConnectOptions> {
+    pub fn options(&self) -> Result<ConnectOptions> {
         let options = ConnectOptions::new().name("ringbolt").connection_timeout(self.timeout);
         let mut options = options.request_timeout(self.timeout);
         options = match (&self.user, &self.password, &self.token) {

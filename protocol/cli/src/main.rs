@@ -1,18 +1,17 @@
 //! The `ringbolt` command: a client for the shell.
 
 mod agents;
-mod connection;
-mod failure;
-mod input;
 mod kv;
 mod manual;
 mod messaging;
-mod output;
 mod stream;
+mod top;
 
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use failure::{Failure, Result, Status};
 use output::Output;
+use ringbolt_cli::{connection, failure, input, output};
 use ringbolt_client::Wait;
 use std::process::ExitCode;
 
@@ -51,14 +50,12 @@ enum Action {
     /// Register, find, watch and call agents
     #[command(subcommand)]
     Agents(agents::Action),
+    /// Watch a server: rates, latency, slow consumers, streams, nodes and agents
+    Top(top::Top),
 }
 
 fn command() -> Command {
-    // An empty variable counts as unset.
-    let command = Arguments::command().mut_args(|flag| match flag.get_env().and_then(std::env::var_os) {
-        Some(value) if value.is_empty() => flag.env(None),
-        _ => flag,
-    });
+    let command = ringbolt_cli::ignore_empty_variables(Arguments::command());
     command.subcommands(manual::commands()).max_term_width(100)
 }
 
@@ -67,8 +64,22 @@ fn with_short_help(command: Command) -> Command {
     let shared = command.get_arguments().filter(|flag| flag.get_help_heading().is_some());
     let hidden: Vec<_> = shared.map(|flag| flag.clone().hide(true)).collect();
     command.mut_subcommands(|command| {
-        command.args(&hidden).after_help("For the connection flags, see 'ringbolt --help'.")
+        let help = match command.get_name() {
+            "top" => "Of the connection flags in 'ringbolt --help', only --timeout applies.",
+            _ => "For the connection flags, see 'ringbolt --help'.",
+        };
+        command.args(&hidden).after_help(help)
     })
+}
+
+fn refuse_connection_flags(matches: &ArgMatches) -> Result {
+    let command = Arguments::command();
+    let mut flags = command.get_arguments().filter(|flag| flag.get_help_heading().is_some());
+    let is_given = |id: &str| id != "timeout" && matches.value_source(id) == Some(ValueSource::CommandLine);
+    match flags.find(|flag| is_given(flag.get_id().as_str())).and_then(|flag| flag.get_long()) {
+        Some(flag) => Err(Status::Usage.because(format!("top takes the --admin flags, not --{flag}"))),
+        None => Ok(()),
+    }
 }
 
 fn run(matches: &ArgMatches, out: Output) -> Result {
@@ -85,6 +96,10 @@ fn run(matches: &ArgMatches, out: Output) -> Result {
         return Err(Status::Usage.because("give either --json or --raw"));
     }
     let Arguments { action, connection, .. } = Arguments::from_arg_matches(matches).expect("clap checked it");
+    if let Action::Top(top) = action {
+        refuse_connection_flags(matches)?;
+        return top.run(connection.timeout, out);
+    }
     // A registration ends with its connection, and a watcher of the registry would miss changes.
     let client = &connection.connect(!matches!(action, Action::Agents(_)), out)?;
     match action {
@@ -95,6 +110,7 @@ fn run(matches: &ArgMatches, out: Output) -> Result {
         Action::Stream(action) => action.run(client, out).wait(),
         Action::Kv(action) => action.run(client, out).wait(),
         Action::Agents(action) => action.run(client, out).wait(),
+        Action::Top(_) => unreachable!("top needs no client"),
     }
 }
 

@@ -6,3 +6,4 @@ mod help;
 mod messaging;
 mod storage;
 mod support;
+mod top;

@@ -22,6 +22,7 @@ impl Shell {
         let mut bash = Command::new("bash");
         bash.args(["-c", &format!("{PRELUDE}\n{line}")]).current_dir(&self.0.directory).stdin(Stdio::null());
         bash.env("PROGRAM", PROGRAM).env("SERVER", server_program()).env("RINGBOLT_URL", &self.0.native);
+        bash.env("RINGBOLT_ADMIN", &self.0.admin);
         bash
     }
 

@@ -45,6 +45,7 @@ pages! {
     storage_page_restores_a_backup: "docs/operating/storage.md",
     monitoring_page_scrapes_and_reloads: "docs/operating/monitoring.md",
     diagnostics_page_reports_a_stall: "docs/operating/diagnostics.md",
+    live_views_page_prints_a_table: "docs/operating/live-views.md",
     troubleshooting_page_finds_a_slow_consumer: "docs/operating/troubleshooting.md",
 }
 

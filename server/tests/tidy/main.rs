@@ -58,6 +58,7 @@ const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
     ("protocol/client", &["ringbolt-protocol", "ringbolt-shm"]),
     ("protocol/messages", &["ringbolt-client"]),
     ("protocol/cli", &["ringbolt-client"]),
+    ("protocol/mcp", &["ringbolt-cli", "ringbolt-client", "ringbolt-protocol"]),
     ("protocol/bindings", &["ringbolt-client"]),
     ("protocol/c", &["ringbolt-bindings", "ringbolt-client"]),
     ("protocol/python", &["ringbolt-bindings", "ringbolt-client"]),
@@ -84,7 +85,7 @@ const CONFINED: &[(&[&str], &[&str])] = &[
 
 /// Where flags are read; below they are plain values. A dialect is named in flags and in variants alike.
 const FLAGS: &[&str] =
-    &["protocol/cli/", "server/src/cli/", "loadgen/src/cli/", "loadgen/src/dialect/mod.rs"];
+    &["protocol/cli/", "protocol/mcp/", "server/src/cli/", "loadgen/src/cli/", "loadgen/src/dialect/mod.rs"];
 
 /// What code that decides and does nothing may not name.
 const IMPURE: &[&str] = &[

@@ -16,7 +16,7 @@ fn published_packages() -> Vec<Value> {
     let metadata: Value = serde_json::from_str(&metadata).expect("JSON");
     let mut packages = metadata["packages"].as_array().expect("packages").clone();
     packages.retain(|package| package["publish"].is_null());
-    for program in ["ringbolt-server", "ringbolt-cli", "ringbolt-loadgen", "ringbolt-tune"] {
+    for program in ["ringbolt-server", "ringbolt-cli", "ringbolt-mcp", "ringbolt-loadgen", "ringbolt-tune"] {
         assert!(packages.iter().any(|package| package["name"] == program), "{program} is not publishable");
     }
     packages

@@ -78,6 +78,16 @@ impl Streams {
         self.get(stream, json!({ "last_by_subj": subject })).await
     }
 
+    /// The first message from `start` on that matches a pattern.
+    pub async fn next_message(
+        &self,
+        stream: &str,
+        start: u64,
+        pattern: &str,
+    ) -> Result<Option<StoredMessage>> {
+        self.get(stream, json!({ "seq": start, "next_by_subj": pattern })).await
+    }
+
     pub async fn delete_message(&self, stream: &str, sequence: u64) -> Result<()> {
         let operation = format!("STREAM.MSG.DELETE.{}", token("stream", stream)?);
         self.api::<IgnoredAny>(&operation, &json!({ "seq": sequence })).await.map(drop)

@@ -1,0 +1,193 @@
+//! A client of the admin API, and its flags.
+
+use crate::failure::{Failure, Result, Status};
+use clap::Args;
+use rustls::crypto::aws_lc_rs::default_provider;
+use serde_json::Value;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use ureq::http::{Request, Uri};
+use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, TlsConfig};
+
+/// The tables under `/overview`.
+pub const TABLES: [&str; 12] = [
+    "connections",
+    "shards",
+    "subjects",
+    "drops",
+    "streams",
+    "consumers",
+    "dead-letters",
+    "nodes",
+    "agents",
+    "closed",
+    "stalls",
+    "hints",
+];
+/// Enough for a dead letter with the largest payload.
+const RESPONSE_BYTES_MAX: u64 = 128 << 20;
+
+#[derive(Args)]
+#[command(next_help_heading = "Admin API")]
+pub struct AdminFlags {
+    /// Admin listener: [https://]HOST:PORT[/BASE_PATH]
+    #[arg(long, value_name = "URL", default_value = "127.0.0.1:9090")]
+    #[arg(env = "RINGBOLT_ADMIN", hide_env_values = true)]
+    admin: String,
+    /// File with the token of a reader or an administrator
+    #[arg(long, value_name = "FILE", env = "RINGBOLT_ADMIN_TOKEN_FILE", hide_env_values = true)]
+    admin_token_file: Option<PathBuf>,
+    /// Use HTTPS and trust these CA certificates
+    #[arg(long, value_name = "FILE")]
+    admin_ca: Option<PathBuf>,
+    /// Use HTTPS and present this client certificate
+    #[arg(long, value_name = "FILE", requires = "admin_key")]
+    admin_cert: Option<PathBuf>,
+    /// Private key of the client certificate
+    #[arg(long, value_name = "FILE", requires = "admin_cert")]
+    admin_key: Option<PathBuf>,
+}
+
+#[derive(Clone)]
+pub struct Admin {
+    pub url: String,
+    pub has_credentials: bool,
+    /// Read for each request, so that the token can be rotated.
+    token_file: Option<PathBuf>,
+    agent: ureq::Agent,
+}
+
+impl AdminFlags {
+    pub fn client(&self, timeout: Duration) -> Result<Admin> {
+        let (url, token_file) = (self.url()?, self.admin_token_file.clone());
+        token_file.as_deref().map(token).transpose()?;
+        let mut config = ureq::Agent::config_builder().timeout_global(Some(timeout));
+        if url.starts_with("https") {
+            config = config.tls_config(self.tls()?);
+        }
+        let agent = config.http_status_as_error(false).max_redirects(0).proxy(None).build().into();
+        Ok(Admin {
+            url,
+            has_credentials: token_file.is_some() || self.admin_cert.is_some(),
+            token_file,
+            agent,
+        })
+    }
+
+    fn url(&self) -> Result<String> {
+        let invalid = |problem: &str| Status::Usage.because(format!("--admin {}: {problem}", self.admin));
+        let has_tls = self.admin_ca.is_some() || self.admin_cert.is_some();
+        let default = if has_tls { "https" } else { "http" };
+        let (scheme, rest) = self.admin.split_once("://").unwrap_or((default, &self.admin));
+        let url = format!("{scheme}://{}", rest.trim_end_matches('/'));
+        let is_plain = ["http", "https"].contains(&scheme) && !rest.contains(['?', '#', '@']);
+        let parsed = url.parse::<Uri>().ok().filter(|_| is_plain);
+        let host =
+            parsed.as_ref().and_then(Uri::host).ok_or_else(|| invalid("expected [https://]HOST:PORT"))?;
+        let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        let is_local = host == "localhost" || address.is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
+        match scheme {
+            "http" if has_tls => Err(invalid("certificates need https://")),
+            "http" if self.admin_token_file.is_some() && !is_local && rest == self.admin => {
+                Err(invalid("write https://, or http:// to send the token unencrypted"))
+            }
+            _ => Ok(url),
+        }
+    }
+
+    fn tls(&self) -> Result<TlsConfig> {
+        let roots = match &self.admin_ca {
+            Some(file) => certificates(file)?,
+            None => {
+                let system = rustls_native_certs::load_native_certs().certs;
+                system.iter().map(|root| Certificate::from_der(root).to_owned()).collect()
+            }
+        };
+        let provider = default_provider().into();
+        let mut tls =
+            TlsConfig::builder().root_certs(roots.into()).unversioned_rustls_crypto_provider(provider);
+        if let Some((chain, key)) = self.admin_cert.as_ref().zip(self.admin_key.as_ref()) {
+            tls = tls.client_cert(Some(identity(chain, key)?));
+        }
+        Ok(tls.build())
+    }
+}
+
+impl Admin {
+    pub fn get(&self, path: &str, query: &Value) -> Result<Value> {
+        self.request("GET", path, query)
+    }
+
+    /// `query` is an object. Its members that are not null become the query parameters.
+    pub fn request(&self, method: &str, path: &str, query: &Value) -> Result<Value> {
+        let mut encoded = form_urlencoded::Serializer::new(String::new());
+        for (key, value) in query.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null()) {
+            encoded.append_pair(key, &value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+        }
+        let url = format!("{}{path}?{}", self.url, encoded.finish());
+        let mut request = Request::builder().method(method).uri(url).header("Ringbolt-Admin", "1");
+        if let Some(file) = &self.token_file {
+            request = request.header("Authorization", format!("Bearer {}", token(file)?));
+        }
+        let request =
+            request.header("Content-Length", 0).body(()).map_err(|error| Status::Usage.because(error))?;
+        let mut response = self.agent.run(request).map_err(|error| self.unreachable(&error))?;
+        let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
+        let body = body.map_err(|error| self.unreachable(&error))?;
+        let text: String = String::from_utf8_lossy(&body).trim().chars().take(500).collect();
+        let foreign = || Status::Failed.because("not the admin API of a current ringbolt").about(&self.url);
+        let denied = |problem| Err(Status::Connection.because(problem).about(&self.url));
+        match response.status().as_u16() {
+            200 => serde_json::from_slice(&body).map_err(|_| foreign()),
+            400 => Err(Status::Usage.because(text)),
+            401 if self.has_credentials => denied("the credentials were not accepted"),
+            401 => denied("authentication required: give --admin-token-file"),
+            404 if path.starts_with("/overview") => Err(foreign()),
+            _ => Err(Status::Failed.because(text)),
+        }
+    }
+
+    fn unreachable(&self, error: &ureq::Error) -> Failure {
+        let failure = match error {
+            ureq::Error::Timeout(_) => Status::Timeout.because("no response in time"),
+            _ => Status::Connection.because(format!("{error} (is the server running, and --admin correct?)")),
+        };
+        failure.about(&self.url)
+    }
+}
+
+fn bad_file(file: &Path, problem: impl std::fmt::Display) -> Failure {
+    Status::Usage.because(problem).about(file.display())
+}
+
+/// The text without byte order marks, carriage returns and indentation.
+fn read(file: &Path) -> Result<String> {
+    let text = std::fs::read_to_string(file).map_err(|error| bad_file(file, error))?.replace('\u{feff}', "");
+    Ok(text.trim().lines().map(str::trim).collect::<Vec<_>>().join("\n"))
+}
+
+fn token(file: &Path) -> Result<String> {
+    let token = Some(read(file)?).filter(|text| !text.is_empty() && !text.contains(char::is_control));
+    token.ok_or_else(|| bad_file(file, "expected one line with a token"))
+}
+
+/// ureq panics on a key that does not match its certificate.
+fn identity(chain: &Path, file: &Path) -> Result<ClientCert> {
+    let chain = certificates(chain)?;
+    let key = PrivateKey::from_pem(read(file)?.as_bytes()).map_err(|error| bad_file(file, error))?;
+    let secret = key.der().to_vec().try_into().map_err(|error| bad_file(file, error))?;
+    rustls::sign::CertifiedKey::from_der(vec![chain[0].der().to_vec().into()], secret, &default_provider())
+        .map_err(|error| bad_file(file, error))?;
+    Ok(ClientCert::new_with_certs(&chain, key))
+}
+
+fn certificates(file: &Path) -> Result<Vec<Certificate<'static>>> {
+    let mut found = Vec::new();
+    for item in ureq::tls::parse_pem(read(file)?.as_bytes()) {
+        if let PemItem::Certificate(certificate) = item.map_err(|error| bad_file(file, error))? {
+            found.push(certificate);
+        }
+    }
+    if found.is_empty() { Err(bad_file(file, "no PEM certificate found")) } else { Ok(found) }
+}

@@ -1,0 +1,116 @@
+//! `ringbolt top`: a live view of one server. The server selects and formats the rows.
+
+mod model;
+mod poll;
+mod screen;
+mod table;
+mod view;
+
+use crate::failure::{Result, Status};
+use crate::input::duration;
+use crate::output::{self, Output};
+use clap::Args;
+use model::{Summary, Table, parse};
+use poll::Poll;
+use ratatui::DefaultTerminal;
+use ratatui::crossterm::event;
+use ringbolt_cli::admin::{Admin, AdminFlags, TABLES};
+use serde_json::{Value, json};
+use std::io::{self, IsTerminal};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use view::{Selection, View};
+
+const SUMMARY: &str = "/overview";
+const INPUT_WAIT: Duration = Duration::from_millis(50);
+
+#[derive(Args)]
+pub struct Top {
+    /// The table to show first
+    #[arg(default_value = TABLES[0], value_parser = TABLES)]
+    table: String,
+    /// Sort by this column, named as in the JSON output
+    #[arg(long, value_name = "COLUMN")]
+    sort: Option<String>,
+    /// Show only the rows that contain this text
+    #[arg(long, value_name = "TEXT")]
+    filter: Option<String>,
+    /// Maximum number of rows, up to 1000
+    #[arg(long, value_name = "N", default_value = "200")]
+    limit: usize,
+    /// Time between updates
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = duration, conflicts_with = "once")]
+    interval: Duration,
+    /// Print once and exit, which is also the behaviour with --json or without a terminal
+    #[arg(long)]
+    once: bool,
+    #[command(flatten)]
+    admin: AdminFlags,
+}
+
+impl Top {
+    pub fn run(self, timeout: Duration, out: Output) -> Result {
+        let Top { table, sort, filter, limit, interval, once, admin } = self;
+        let selection = Selection { table, sort, filter: filter.unwrap_or_default(), limit, reverse: false };
+        let admin = admin.client(timeout)?;
+        let summary = admin.get(SUMMARY, &Value::Null)?;
+        if once || out.json || !io::stdout().is_terminal() {
+            return print(summary, admin.get(&selection.path(), &selection.query())?, out);
+        }
+        let mut view = View::new(admin.url.clone(), selection);
+        view.set_summary(Ok(parse(summary)?));
+        let result =
+            ratatui::try_init().and_then(|mut terminal| watch(&mut terminal, view, &admin, interval));
+        result.and(ratatui::try_restore()).map_err(|error| Status::Failed.because(error).about("terminal"))
+    }
+}
+
+fn watch(
+    terminal: &mut DefaultTerminal,
+    mut view: View,
+    admin: &Admin,
+    interval: Duration,
+) -> io::Result<()> {
+    // The default action of these signals would leave the terminal in raw mode.
+    let is_stopped = Arc::new(AtomicBool::new(false));
+    for signal in [signal_hook::consts::SIGTERM, signal_hook::consts::SIGINT] {
+        signal_hook::flag::register(signal, Arc::clone(&is_stopped))?;
+    }
+    // The summary needs no reply from the shards, so it stays current while a table is stuck.
+    let (mut summaries, mut tables) = (Poll::new(admin, interval), Poll::new(admin, interval));
+    let mut has_changed = true;
+    while !view.has_quit && !is_stopped.load(Ordering::Relaxed) {
+        if let Some(summary) = summaries.next(SUMMARY.into(), Value::Null, view.is_paused) {
+            view.set_summary(summary.and_then(parse));
+            has_changed = true;
+        }
+        if let Some(table) = tables.next(view.selection.path(), view.selection.query(), view.is_paused) {
+            view.set_table(table.and_then(parse));
+            has_changed = true;
+        }
+        if has_changed {
+            terminal.draw(|frame| screen::draw(frame, &mut view))?;
+        }
+        has_changed = event::poll(INPUT_WAIT)?;
+        if has_changed && let Some(key) = event::read()?.as_key_press_event() {
+            view.press(key);
+        }
+    }
+    Ok(())
+}
+
+fn print(mut summary: Value, table: Value, out: Output) -> Result {
+    let (Summary { server, version, uptime, status, figures, hints, .. }, rows): (_, Table) =
+        (parse(summary.clone())?, parse(table.clone())?);
+    if out.json {
+        summary["rows"] =
+            table["rows"].as_array().into_iter().flatten().map(|row| row["values"].clone()).collect();
+        summary["total"] = json!(rows.total);
+        return out.line(&summary, "");
+    }
+    let mut text = format!("{server}: {status}, ringbolt {version}, up {uptime}\n");
+    text.extend(figures.iter().map(|one| format!("{:<14}{:>10}  {}\n", one.title, one.text, one.detail)));
+    text.extend(hints.iter().map(|hint| format!("{}: {} {}\n", hint.severity, hint.summary, hint.advice)));
+    output::write(text + "\n" + &table::plain(&rows))
+}

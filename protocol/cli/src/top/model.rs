@@ -1,0 +1,82 @@
+//! The responses of `/overview`.
+
+use crate::failure::{Result, Status};
+use crate::output::cell;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+#[derive(Default, Deserialize)]
+pub struct Summary {
+    pub server: String,
+    pub version: String,
+    pub uptime: String,
+    pub status: String,
+    pub figures: Vec<Figure>,
+    /// By shard.
+    pub busy: Vec<f64>,
+    pub hints: Vec<Hint>,
+    pub tables: Vec<Tab>,
+}
+
+#[derive(Deserialize)]
+pub struct Figure {
+    pub title: String,
+    pub value: Option<f64>,
+    pub text: String,
+    pub detail: String,
+    pub alert: bool,
+}
+
+#[derive(Deserialize)]
+pub struct Hint {
+    pub severity: String,
+    pub summary: String,
+    pub advice: String,
+}
+
+#[derive(Deserialize)]
+pub struct Tab {
+    pub name: String,
+    pub title: String,
+    pub alert: bool,
+}
+
+#[derive(Default, Deserialize)]
+pub struct Table {
+    pub columns: Vec<Column>,
+    pub rows: Vec<Row>,
+    pub total: usize,
+    pub sort: String,
+    pub descending: bool,
+    pub note: String,
+}
+
+#[derive(Deserialize)]
+pub struct Column {
+    pub key: String,
+    pub title: String,
+    pub numeric: bool,
+}
+
+#[derive(Deserialize)]
+pub struct Row {
+    pub id: String,
+    pub text: Vec<String>,
+    pub alert: bool,
+}
+
+/// Reads a response, and escapes the characters that would control the terminal.
+pub fn parse<T: DeserializeOwned>(mut response: Value) -> Result<T> {
+    escape(&mut response);
+    serde_json::from_value(response).map_err(|error| Status::Failed.because(error).about("invalid response"))
+}
+
+fn escape(value: &mut Value) {
+    match value {
+        Value::String(text) if !text.is_empty() => *value = cell(value).into(),
+        Value::Array(items) => items.iter_mut().for_each(escape),
+        Value::Object(members) => members.values_mut().for_each(escape),
+        _ => {}
+    }
+}

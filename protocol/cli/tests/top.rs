@@ -1,0 +1,71 @@
+//! `ringbolt top`, in a pipe and in a terminal.
+
+use crate::support::Shell;
+use ringbolt_cli::admin::TABLES;
+use serde_json::{Value, json};
+
+/// Connects a client that never reads and whose name would clear the screen.
+fn slow_client(shell: &Shell) -> String {
+    let address = shell.0.nats.replace(':', "/");
+    format!(
+        r#"exec 3<>/dev/tcp/{address}
+        printf '%s\r\n' 'CONNECT {{"name":"slow\u001b[2J界","verbose":false}}' 'SUB prices.> 1' >&3
+        for i in {{1..200}}; do printf 'PUB prices.eur 100000\r\n%100000s\r\n' x; done >&3"#
+    )
+}
+
+#[test]
+fn every_table_prints_and_shows_what_clients_created() {
+    let shell = Shell::start(&[]);
+    let rows = |words: &str| shell.json(&format!("ringbolt top {words}"))[0]["rows"].take();
+    let tables = shell.json("ringbolt top")[0]["tables"].take();
+    assert_eq!(tables.as_array().unwrap().iter().map(|one| &one["name"]).collect::<Vec<&Value>>(), TABLES);
+    shell.run(&format!("for table in {}; do ringbolt top $table; done", TABLES.join(" ")));
+    shell.run(
+        r#"ringbolt request '$JS.API.STREAM.CREATE.S' '{"name":"S","max_msgs":4}'; ringbolt request S x"#,
+    );
+    let consumer = json!({ "stream_name": "S", "config": { "durable_name": "c", "ack_policy": "explicit" } });
+    shell.run(&format!("ringbolt request '$JS.API.CONSUMER.CREATE.S.c' '{consumer}'"));
+    assert_eq!((&rows("streams")[0]["full"], &rows("consumers")[0]["pending"]), (&json!(0.25), &json!(1)));
+    shell.fails("ringbolt top --sort size", 2, "pending_bytes");
+    shell.fails("ringbolt top --server $RINGBOLT_URL", 2, "--admin");
+    shell.fails(&format!("ringbolt top --admin {}", shell.0.nats), 3, "--admin");
+}
+
+#[test]
+fn admin_api_is_reached_over_tls() {
+    let files = Shell::start(&[]);
+    files.run(r#""$SERVER" dev-certs ."#);
+    let flags = [("cert", "server"), ("key", "server-key"), ("ca", "ca")]
+        .map(|(flag, name)| format!("--tls-{flag}-file={}/{name}.pem", files.0.directory.path().display()));
+    let [cert, key, ca] = flags.each_ref().map(String::as_str);
+    let secure = Shell::start(&[cert, key, ca, "--tls-admin=required", "--admin=127.0.0.1:0"]);
+    let top = format!("ringbolt top --admin https://{} --admin-cert client.pem", secure.0.admin);
+    files.run(r"sed -i '1s/^/\xef\xbb\xbf/; s/$/\r/' ca.pem client*.pem");
+    assert!(files.run(&format!("{top} --admin-key client-key.pem --admin-ca ca.pem")).contains("No client"));
+    files.fails(&format!("{top} --admin-key client-key.pem"), 3, "certificate");
+    files.fails(&format!("{top} --admin-key server-key.pem --admin-ca ca.pem"), 2, "server-key.pem");
+}
+
+#[test]
+fn terminal_shows_a_slow_consumer_as_text_and_follows_keys() {
+    let Some(_) = ringbolt_testkit::tool("tmux") else { return };
+    let shell = Shell::start(&["--send-stall-time-max=10m"]);
+    let session = r#"
+        export LC_ALL=C.UTF-8 SHELL=/bin/sh
+        t() { tmux -S socket -f /dev/null "$@"; }
+        see() { until [[ $(t capture-pane -p) = *$1* ]]; do ((SECONDS < 100)); sleep 0.05; done; }
+        trap 't capture-pane -p; t kill-server' EXIT
+        t new -d -x 120 -y 30 '"$PROGRAM" top --timeout 60s; echo "exit $?"; stty -a; sleep 100'
+        see '! *slow?u{1b}?2J界*MiB*prices.>'
+        [[ $(ringbolt top) = *'slow\u{1b}[2J界'* ]]
+        t send / none Enter; see 'No row matches'
+        t send Escape; see '1 of 1'
+        t send s r; see 'In/s▲'
+        t send Enter; see 'Account  *$G*esc closes'
+        for size in 2 9 20 80; do t resize-window -x $size -y $size; sleep 0.1; done
+        t send Right; see 'Shard▲'
+        t send p; see PAUSED
+        t send q; see 'exit 0*[[:space:]]icanon'"#;
+    shell.run(&(slow_client(&shell) + session));
+}

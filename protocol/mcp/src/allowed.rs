@@ -1,0 +1,62 @@
+//! The writes that the operator has allowed.
+
+use clap::Args;
+use ringbolt_cli::failure::{Result, Status};
+use ringbolt_protocol::subject::{Pattern, Subject, matches};
+
+#[derive(Args)]
+#[command(next_help_heading = "Writes (none by default; each flag can be repeated)")]
+pub struct Allowed {
+    /// Allow calls to agents by these capabilities, such as 'translate' or '>'
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    allow_call: Vec<String>,
+    /// Allow requests to these subjects
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    allow_request: Vec<String>,
+    /// Allow publishing to these subjects
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    allow_publish: Vec<String>,
+    /// Allow replaying the dead letters of these subjects
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    pub allow_replay: Vec<String>,
+}
+
+fn pattern(text: &str) -> std::result::Result<String, String> {
+    Pattern::new(text.as_bytes()).map(|_| text.to_owned()).map_err(|error| error.to_string())
+}
+
+impl Allowed {
+    /// The patterns of a tool, or `None` if the tool only reads.
+    pub fn scope(&self, tool: &str) -> Option<&[String]> {
+        match tool {
+            "agent_call" => Some(&self.allow_call),
+            "request" => Some(&self.allow_request),
+            "publish" => Some(&self.allow_publish),
+            "dead_letter_replay" => Some(&self.allow_replay),
+            _ => None,
+        }
+    }
+
+    /// A leading wildcard does not match `$` subjects, or `>` would allow deleting streams.
+    pub fn check(&self, tool: &str, subject: &str) -> Result {
+        Subject::new(subject.as_bytes()).map_err(|error| Status::Usage.because(error).about(subject))?;
+        let scope = self.scope(tool).unwrap_or_default();
+        let allows = |one: &String| matches(one, subject) && one.starts_with('$') == subject.starts_with('$');
+        if scope.iter().any(allows) {
+            return Ok(());
+        }
+        let rule = if subject.starts_with('$') { " (a leading wildcard excludes $ subjects)" } else { "" };
+        Err(Status::Usage
+            .because(format!("{subject} is not allowed: {tool} may use {}{rule}", scope.join(" "))))
+    }
+}
+
+/// Other `Nats-` headers can purge a stream or make the server publish to another subject.
+pub fn check_header(name: &str) -> Result {
+    match name.to_ascii_lowercase().strip_prefix("nats-") {
+        Some(rest) if rest != "msg-id" && !rest.starts_with("expected-") => Err(Status::Usage.because(
+            format!("{name} is not allowed: use no Nats- header but Nats-Msg-Id and Nats-Expected-*"),
+        )),
+        _ => Ok(()),
+    }
+}

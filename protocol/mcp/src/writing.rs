@@ -1,0 +1,159 @@
+//! The tools that send messages. Each use is checked against the operator's patterns, and logged.
+
+use crate::allowed::check_header;
+use crate::bus::{Bus, log};
+use crate::reply::{self, Outcome, PAYLOAD_BYTES, Problem, Reply};
+use ringbolt_cli::failure::unanswered;
+use ringbolt_cli::output::time;
+use ringbolt_client::{Error, Headers, Priority, Publish};
+use rmcp::handler::server::wrapper::Parameters;
+use rmcp::schemars::{self, JsonSchema};
+use rmcp::{tool, tool_router};
+use serde::Deserialize;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+struct Content {
+    /// Text, such as serialized JSON.
+    payload: String,
+    headers: BTreeMap<String, String>,
+    priority: Lane,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+enum Lane {
+    Critical,
+    High,
+    #[default]
+    Normal,
+    Low,
+    Background,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Call {
+    capability: String,
+    /// How long to wait for the reply: 30 by default, at most 600.
+    seconds: Option<usize>,
+    #[serde(flatten)]
+    content: Content,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Request {
+    subject: String,
+    /// How long to wait for the reply: 30 by default, at most 600.
+    seconds: Option<usize>,
+    #[serde(flatten)]
+    content: Content,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Outgoing {
+    subject: String,
+    #[serde(flatten)]
+    content: Content,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Replay {
+    /// From dead_letters.
+    id: String,
+}
+
+#[tool_router(router = writing_tools, vis = "pub")]
+impl Bus {
+    /// Sends a task to the least loaded healthy agent that has a capability, and returns its reply.
+    #[tool]
+    async fn agent_call(&self, Parameters(call): Parameters<Call>) -> Outcome {
+        self.authorize("agent_call", &call.capability)?;
+        let nobody = "no healthy agent has this capability: see agents_find";
+        self.ask(&format!("$REG.call.{}", call.capability), &call.content, call.seconds, nobody).await
+    }
+
+    /// Sends a request and returns the first reply. On the subject of a stream, that is the stream's
+    /// acknowledgement.
+    #[tool]
+    async fn request(&self, Parameters(request): Parameters<Request>) -> Outcome {
+        self.authorize("request", &request.subject)?;
+        self.ask(&request.subject, &request.content, request.seconds, "the subject has no subscriber").await
+    }
+
+    /// Publishes a message. Success means that the server accepted it, not that a client received it.
+    #[tool]
+    async fn publish(&self, Parameters(message): Parameters<Outgoing>) -> Outcome {
+        self.authorize("publish", &message.subject)?;
+        // On a shared connection, a concurrent call could take the report of a refusal.
+        let (headers, client) = (message.content.headers()?, self.connect().await?);
+        client.send(message.content.to(&message.subject, &headers)).await?;
+        client.flush().await?;
+        Ok(Reply(json!({ "published": message.subject })))
+    }
+
+    /// Publishes a dead letter again to all subscribers of its subject, and then deletes it.
+    #[tool]
+    async fn dead_letter_replay(&self, Parameters(Replay { id }): Parameters<Replay>) -> Outcome {
+        let letter = self.letters(json!({ "id": id })).await?;
+        self.authorize("dead_letter_replay", letter["subject"].as_str().unwrap_or_default())?;
+        match self.http("POST", "/dead-letters/replay", json!({ "id": id })).await?["count"].as_u64() {
+            Some(1..) => Ok(Reply(json!({ "replayed": id }))),
+            _ => Err(Problem(format!(
+                "dead letter {id} was not replayed: does its subject have a subscriber?"
+            ))),
+        }
+    }
+}
+
+impl Bus {
+    fn authorize(&self, tool: &str, subject: &str) -> Outcome<()> {
+        let verdict = self.allowed.check(tool, subject);
+        let outcome = if verdict.is_ok() { "allowed" } else { "refused" };
+        log(&format!("{} {outcome} {tool} {subject}", time(SystemTime::now())));
+        Ok(verdict?)
+    }
+
+    async fn ask(&self, subject: &str, content: &Content, seconds: Option<usize>, nobody: &str) -> Outcome {
+        let (headers, seconds) = (content.headers()?, reply::bounded("seconds", seconds, 30, 600)?);
+        let timeout = Duration::from_secs(seconds as u64);
+        match self.client().await?.send_request(content.to(subject, &headers), timeout).await {
+            Ok(message) => match message.headers.get("Nats-Service-Error") {
+                Some(error) => Err(Problem(format!("the responder reported an error: {error}"))),
+                None => Ok(Reply(reply::message(&message, PAYLOAD_BYTES))),
+            },
+            Err(Error::TimedOut) => {
+                Err(Problem(format!("no reply in {seconds} s: it may still take effect")))
+            }
+            Err(error) => Err(unanswered(error, nobody).into()),
+        }
+    }
+}
+
+impl Content {
+    fn headers(&self) -> Outcome<Headers> {
+        let mut headers = Headers::new();
+        for (name, value) in &self.headers {
+            check_header(name)?;
+            headers.append(name, value)?;
+        }
+        Ok(headers)
+    }
+
+    fn to<'a>(&'a self, subject: &'a str, headers: &'a Headers) -> Publish<'a> {
+        Publish::new(subject, self.payload.as_bytes()).headers(headers).priority(match self.priority {
+            Lane::Critical => Priority::Critical,
+            Lane::High => Priority::High,
+            Lane::Normal => Priority::Normal,
+            Lane::Low => Priority::Low,
+            Lane::Background => Priority::Background,
+        })
+    }
+}

@@ -1,0 +1,53 @@
+//! Runs `ringbolt-mcp` under the official Python client, and the example, against real servers.
+
+use ringbolt_testkit::{Server, python};
+use std::process::Command;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_ringbolt-mcp");
+const GUIDE: &str = include_str!("../../../docs/guides/mcp.md");
+
+fn run(command: &mut Command) -> String {
+    let output = command.current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn client_finds_a_slow_consumer_and_a_dead_letter_and_calls_an_agent() {
+    let Some(mut python) = python() else { return };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "\u{feff}0123456789abcdef0123456789abcdef\r\n").unwrap();
+    let token = file.path().to_str().unwrap();
+    let server = Server::start(&["--admin-token-file", token, "--send-stall-time-max=10m"]);
+    run(python.args(["tests/scenarios.py", PROGRAM, &server.nats, &server.native, &server.admin, token]));
+}
+
+#[test]
+fn example_prints_what_the_guide_shows() {
+    let Some(mut python) = python() else { return };
+    let server = Server::start(&["--shards=2"]);
+    let printed = run(python.args(["examples/agents.py", &server.nats]));
+    assert!(GUIDE.contains(&format!("```text\n{printed}```")), "{printed}");
+}
+
+#[test]
+fn bad_flags_fail_at_the_start() {
+    for (flags, reason) in [
+        ("--allow-publish a..b", "--allow-publish"),
+        ("--allow-replay jobs", "--admin-token-file"),
+        ("--admin-token-file /dev/null", "one line"),
+        ("--admin ftp://localhost", "HOST:PORT"),
+        ("--user alone", "--password"),
+    ] {
+        let output = Command::new(PROGRAM).args(flags.split(' ')).env_clear().output().unwrap();
+        let has_reason = String::from_utf8_lossy(&output.stderr).contains(reason);
+        assert!(output.status.code() == Some(2) && has_reason, "{output:?}");
+    }
+}
+
+#[test]
+fn man_page_and_completions_are_generated() {
+    for words in [&["man"][..], &["completions", "bash"]] {
+        assert!(run(Command::new(PROGRAM).args(words)).contains("replay"));
+    }
+}

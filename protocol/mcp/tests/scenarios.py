@@ -1,0 +1,191 @@
+"""Uses every tool through the official MCP client. official_client.rs starts the server and this script."""
+
+import asyncio
+import json
+import socket
+import sys
+import urllib.request
+from collections.abc import Callable
+from typing import Any, Literal
+
+import nats
+from mcp import Client, StdioServerParameters
+from nats.aio.client import Client as Bus
+from nats.aio.msg import Msg
+from nats.js.api import RetentionPolicy
+
+PROGRAM, NATS, NATIVE, ADMIN, TOKEN_FILE = sys.argv[1:]
+PATIENCE = 60
+WRITERS = {"agent_call", "request", "publish", "dead_letter_replay"}
+
+
+def start(mode: Literal["auto", "legacy"], *flags: str) -> Client:
+    arguments = ["--server", NATIVE, "--admin", ADMIN, f"--timeout={PATIENCE}s", *flags]
+    return Client(StdioServerParameters(command=PROGRAM, args=arguments), mode=mode)
+
+
+async def call(mcp: Client, tool: str, **arguments: object) -> Any:
+    result = await mcp.call_tool(tool, arguments)
+    assert not result.is_error, (tool, result)
+    [content] = result.content
+    assert content.type == "text" and len(content.text.encode()) <= 16384
+    assert json.loads(content.text) == result.structured_content
+    return result.structured_content
+
+
+async def until(holds: Callable[[Any], object], mcp: Client, tool: str, **arguments: object) -> Any:
+    for _ in range(5 * PATIENCE):
+        if holds(result := await call(mcp, tool, **arguments)):
+            return result
+        await asyncio.sleep(0.2)
+    raise AssertionError((tool, result))
+
+
+async def fails(reason: str, mcp: Client, tool: str, **arguments: object) -> None:
+    result = await mcp.call_tool(tool, arguments)
+    assert result.is_error and reason in str(result.content), (tool, result)
+
+
+async def writes_need_a_flag(reader: Client, writer: Client) -> None:
+    some, every = (await reader.list_tools()).tools, (await writer.list_tools()).tools
+    assert len(every) <= 12 and {tool.name for tool in some} == {tool.name for tool in every} - WRITERS
+    for tool in every:
+        assert tool.description and tool.annotations
+        assert tool.annotations.read_only_hint == (tool.name not in WRITERS)
+    [refusal] = await asyncio.gather(reader.call_tool("publish", {"subject": "a"}), return_exceptions=True)
+    assert "not found" in str(refusal)
+    await fails("not allowed", writer, "publish", subject="orders.eu")
+    await fails("not allowed", writer, "request", subject="$JS.API.STREAM.DELETE.ORDERS")
+    await fails("not allowed", writer, "agent_call", capability="deploy")
+    await fails("not allowed", writer, "publish", subject="notes.a", headers={"Nats-Rollup": "all"})
+    await fails("wildcard", writer, "publish", subject="notes.*")
+    await fails("unknown field", writer, "publish", subject="notes.a", paylod="x")
+    await fails("must start with", reader, "messages_sample", subject="$REG.>")
+    await fails("from 1 to 100", reader, "agents_find", limit=101)
+    await fails("must be one of", reader, "bus_inspect", table="../dead-letters")
+
+
+async def slow_consumer_is_found(mcp: Client, bus: Bus) -> None:
+    host, port = NATS.split(":")
+    with socket.create_connection((host, int(port)), PATIENCE) as slow:
+        slow.sendall(b'CONNECT {"name":"dashboard","verbose":false}\r\nSUB prices.> 1\r\nPING\r\n')
+        assert b"PONG\r\n" in slow.makefile("rb")
+        for _ in range(200):
+            await bus.publish("prices.eur", bytes(100_000))
+        await bus.flush(PATIENCE)
+        await until(lambda status: "connections" in status["tables_with_alerts"], mcp, "bus_status")
+        first, *others = (await call(mcp, "bus_inspect", table="connections"))["rows"]
+        assert (first["name"], first["subjects"], first["alert"]) == ("dashboard", "prices.>", True)
+        assert first["pending_bytes"] > 1_000_000 and others and not any("alert" in row for row in others)
+
+
+async def dead_letters_are_explained_and_replayed(reader: Client, writer: Client, bus: Bus) -> None:
+    for subject, group in ("jobs.resize", "a;ack"), ("billing", "b;ack;durable"):
+        jobs = await bus.subscribe(subject, queue=group)
+        await bus.publish(subject, b"chart.tiff")
+        await bus.publish((await jobs.next_msg(PATIENCE)).reply, b"+TERM unsupported format")
+        counts = await until(lambda found: found["groups"], reader, "dead_letters", filter=subject)
+        assert [(one["reason"], one["count"]) for one in counts["groups"]] == [("rejected", 1)]
+        assert "token" in counts["letters_unavailable"] and "unsupported" not in str(counts)
+        [listed] = (await call(writer, "dead_letters", filter=subject))["letters"]
+        letter = await call(writer, "dead_letters", id=listed["id"])
+        assert letter["payload"] == "chart.tiff" and "rejected" in letter["explanation"]
+        if subject == "billing":
+            await fails("not allowed", writer, "dead_letter_replay", id=letter["id"])
+        else:
+            assert letter["error"] == "unsupported format"
+            await call(writer, "dead_letter_replay", id=letter["id"])
+            assert (await jobs.next_msg(PATIENCE)).data == b"chart.tiff"
+
+
+async def agent_is_called_by_capability(mcp: Client, bus: Bus) -> None:
+    async def answer(task: Msg) -> None:
+        await task.respond(f"{task.subject.split('.')[2]}: {task.data.decode()}".encode())
+
+    await fails("no healthy agent", mcp, "agent_call", capability="translate")
+    await bus.subscribe("$REG.agent.>", cb=answer)
+    for name, capability, load in ("busy", "translate", 9), ("idle", "translate", 1), ("other", "ocr", 0):
+        registration = {"name": name, "inbox": name, "caps": [capability], "load": load}
+        await bus.request("$REG.register", json.dumps(registration).encode(), PATIENCE)
+    found = await call(mcp, "agents_find", capabilities=["translate"])
+    assert [agent["name"] for agent in found["agents"]] == ["idle", "busy"]
+    assert (await call(mcp, "agent_call", capability="translate", payload="hi"))["payload"] == "idle: hi"
+
+
+async def stream_is_read_in_bounded_pages(reader: Client, writer: Client, bus: Bus) -> None:
+    streams = bus.jetstream(timeout=PATIENCE)
+    await streams.add_stream(name="ORDERS", subjects=["orders.*"], retention=RetentionPolicy.WORK_QUEUE)
+    await asyncio.gather(*(streams.publish("orders.eu", "€".encode() * 2000) for _ in range(30)))
+    await streams.publish("orders.odd", bytes(100_000), headers={f"H{n}": "x" * 9 for n in range(2000)})
+    await streams.publish("orders.raw", b"\xff")
+    assert '"seq":33' in (await call(writer, "request", subject="orders.us", payload="last"))["payload"]
+    seen: list[Any] = []
+    while page := (await call(reader, "stream_read", stream="ORDERS", start=len(seen) + 1, limit=99))[
+        "messages"
+    ]:
+        seen += page
+    assert [message["sequence"] for message in seen] == list(range(1, 34))
+    assert (seen[0]["payload"], seen[0]["truncated"], seen[31]["payload_base64"]) == ("€" * 341, True, "/w==")
+    assert (await call(reader, "stream_read", stream="ORDERS", start=-1))["messages"] == seen[-1:]
+    assert (await call(reader, "stream_read", stream="ORDERS", subject="*.raw"))["messages"] == [seen[31]]
+    assert (await call(reader, "storage_list", prefix="ORD"))["streams"][0]["messages"] == 33
+    await fails("not found", reader, "stream_read", stream="NONE")
+
+
+async def bucket_is_read(mcp: Client, bus: Bus) -> None:
+    bucket = await bus.jetstream(timeout=PATIENCE).create_key_value(bucket="settings")
+    for key in "abc":
+        await bucket.put(key, b"dark")
+    await bucket.delete("c")
+    assert (await call(mcp, "storage_list", bucket="settings", after="a"))["keys"] == ["b"]
+    assert (await call(mcp, "kv_get", bucket="settings", key="a"))["payload"] == "dark"
+    await fails("no key", mcp, "kv_get", bucket="settings", key="c")
+
+
+async def sampling_takes_nothing_from_workers(reader: Client, writer: Client, bus: Bus) -> None:
+    worker = await bus.subscribe("notes.*", queue="workers")
+    await bus.flush(PATIENCE)
+    sample = asyncio.create_task(call(reader, "messages_sample", subject="notes.>", limit=1, seconds=30))
+    while not sample.done():
+        await call(writer, "publish", subject="notes.a", payload="x", headers={"A": "b"}, priority="high")
+        assert (await worker.next_msg(PATIENCE)).data == b"x"
+    [message] = sample.result()["messages"]
+    assert (message["payload"], message["headers"]["A"], message["priority"]) == ("x", ["b"], "high")
+
+
+async def lost_connection_is_replaced(mcp: Client, token: str) -> None:
+    own = {"table": "connections", "filter": "ringbolt-mcp"}
+    headers = {"Authorization": f"Bearer {token}", "Ringbolt-Admin": "1"}
+    for row in (await until(lambda found: found["total"] == 2, mcp, "bus_inspect", **own))["rows"]:
+        kick = urllib.request.Request(f"http://{ADMIN}/kick?cid={row['cid']}", b"", headers)
+        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(kick).close()
+    await until(lambda found: found["total"] == 0, mcp, "bus_inspect", **own)
+    assert (await call(mcp, "agents_find"))["total"] == 3
+
+
+async def main(token: str) -> None:
+    writes = [
+        "--allow-call=translate",
+        "--allow-request=>",
+        "--allow-publish=notes.*",
+        "--allow-replay=jobs.*",
+    ]
+    async with (
+        asyncio.timeout(4 * PATIENCE),
+        await nats.connect(NATS, connect_timeout=PATIENCE) as bus,
+        start("legacy") as reader,
+        start("auto", "--admin-token-file", TOKEN_FILE, *writes) as writer,
+    ):
+        assert (reader.protocol_version, writer.protocol_version) == ("2025-11-25", "2026-07-28")
+        await writes_need_a_flag(reader, writer)
+        await slow_consumer_is_found(reader, bus)
+        await dead_letters_are_explained_and_replayed(reader, writer, bus)
+        await agent_is_called_by_capability(writer, bus)
+        await stream_is_read_in_bounded_pages(reader, writer, bus)
+        await bucket_is_read(reader, bus)
+        await sampling_takes_nothing_from_workers(reader, writer, bus)
+        await lost_connection_is_replaced(reader, token)
+
+
+with open(TOKEN_FILE, encoding="utf-8-sig") as file:
+    asyncio.run(main(file.read().strip()))
