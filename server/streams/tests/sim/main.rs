@@ -6,6 +6,7 @@ mod backup;
 mod bounds;
 mod client;
 mod cluster;
+mod consumer_features;
 mod copiers;
 mod disk_errors;
 mod follower;

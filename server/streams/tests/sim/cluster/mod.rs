@@ -4,6 +4,7 @@
 mod adoption;
 mod basics;
 mod client;
+mod consumer_features;
 mod faults;
 mod frames;
 mod history;

@@ -1,0 +1,72 @@
+//! Pauses, resets, pins and the lanes of durable groups, across failovers.
+
+use super::client::status;
+use super::world::{Cluster, each_seed};
+use crate::world::{SECOND, Sent};
+use serde_json::json;
+
+/// Returns a node that has stayed up.
+fn fail_over(cluster: &mut Cluster) -> usize {
+    let [leader, follower] = cluster.roles("S");
+    cluster.lose_power(leader);
+    cluster.leader("S");
+    cluster.heal();
+    cluster.converge("S", 3);
+    cluster.retry(follower, "CONSUMER.INFO.S.C", json!({}));
+    follower
+}
+
+#[test]
+fn pauses_and_resets_survive_failovers() {
+    each_seed(4, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({}));
+        cluster.consume("S", json!({}));
+        cluster.fill(0, "S", 4);
+        assert_eq!(cluster.pull(0, "S", 4).len(), 4);
+        cluster.must(1, "CONSUMER.RESET.S.C", json!({ "seq": 3 }));
+        cluster.must(2, "CONSUMER.PAUSE.S.C", json!({ "pause_until": "2200-01-01T00:00:00Z" }));
+        let node = fail_over(&mut cluster);
+        assert!(cluster.pull(node, "S", 4).is_empty());
+        cluster.all().for_each(|node| cluster.lose_power(node));
+        cluster.form();
+        assert_eq!(cluster.retry(node, "CONSUMER.INFO.S.C", json!({}))["paused"], true);
+        cluster.retry(node, "CONSUMER.PAUSE.S.C", json!({}));
+        let node = fail_over(&mut cluster);
+        assert_eq!(Vec::from_iter(cluster.pull(node, "S", 4).iter().map(Sent::sequence)), [3, 4]);
+    });
+}
+
+#[test]
+fn a_new_leader_refuses_the_old_pin() {
+    each_seed(2, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({}));
+        cluster.consume("S", json!({ "priority_policy": "pinned_client", "priority_groups": ["g"] }));
+        cluster.fill(0, "S", 2);
+        let pull = |cluster: &mut Cluster, node, id: Option<&str>| {
+            let inbox = cluster.call(node, "CONSUMER.MSG.NEXT.S.C", json!({ "group": "g", "id": id }));
+            cluster.answer(&inbox).expect("an answer")
+        };
+        let first = pull(&mut cluster, 0, None);
+        let (old, node) = (first.header("Nats-Pin-Id"), fail_over(&mut cluster));
+        assert_eq!(status(&pull(&mut cluster, node, old)), Some(423));
+        assert!(pull(&mut cluster, node, None).header("Nats-Pin-Id").is_some_and(|new| Some(new) != old));
+    });
+}
+
+#[test]
+fn a_new_leader_delivers_the_overtaken_jobs_of_a_group() {
+    each_seed(3, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({ "retention": "workqueue" }));
+        for priority in ["low", "normal", "critical", "high"] {
+            cluster.publish(0, "S.a", &format!("Ringbolt-Priority: {priority}"), priority);
+        }
+        cluster.consume("S", json!({ "deliver_subject": "$GROUP.w", "max_ack_pending": 1 }));
+        for priority in ["critical", "high", "normal", "low"] {
+            cluster.pass(SECOND);
+            let node = fail_over(&mut cluster);
+            let job = cluster.take("$GROUP.w").pop().expect("a job");
+            assert_eq!(job.payload, priority);
+            assert!(cluster.acknowledge(node, &job));
+        }
+    });
+}
