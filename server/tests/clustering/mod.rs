@@ -10,6 +10,7 @@ mod partitions;
 mod registry;
 mod settings;
 mod shared_streams;
+mod sourcing_consumers;
 mod support;
 mod topology;
 mod transports;

@@ -4,6 +4,7 @@ use super::dead_letters::dlq;
 use super::store::{Store, connect_as};
 use crate::harness::native::{Client, Delivery, Got, publish_frame, publish_frame_with};
 use crate::harness::server::{PATIENCE, Server, await_some, program, scratch};
+use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::native::control::{Control, RefusalCode, SlowConsumer, Subscribe};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -148,6 +149,60 @@ fn its_dead_letters_outlast_a_crash_and_stay_until_it_has_room_for_them() {
     assert_eq!(member.delivery().payload, b"+TERM");
     assert_eq!(dlq(&server, &["purge", &names[1]]).1, "1 purged\n");
     letters(&server, 0);
+}
+
+#[test]
+fn urgent_jobs_go_first_without_starving_others_and_late_ones_expire() {
+    let store = Store::new();
+    let server = store.start(&[]);
+    told(&server, "", "SUB jobs w;ack;durable;inflight=1 1");
+    request(&server, "$JS.API.CONSUMER.PAUSE.GROUP_w.members", r#"{"pause_until":"2200-01-01T00:00:00Z"}"#);
+    request(&server, "jobs", "normal");
+    let mut client = crate::harness::nats::Nats::connect(&server, "");
+    (0..12).for_each(|_| client.publish("jobs", "", &["Ringbolt-Priority: critical"], "urgent"));
+    client.publish("jobs", "", &["Ringbolt-Deadline: 2020-01-01T00:00:00Z"], "late");
+    assert!(dlq(&server, &["show", &letters(&server, 1)[0]]).1.contains("expired"));
+    drop(server);
+
+    let server = store.start(&[]);
+    let mut member = server.connect();
+    member.subscribe("jobs", GROUP);
+    request(&server, "$JS.API.CONSUMER.PAUSE.GROUP_w.members", "");
+    for place in 0..13 {
+        let job = member.delivery();
+        assert_eq!(job.flags.priority(), if place == 10 { Priority::Normal } else { Priority::Critical });
+        settle(&mut member, &job, "+ACK");
+    }
+}
+
+#[test]
+fn dead_letters_of_consumers_outlast_a_crash_and_are_replayed() {
+    let store = Store::new();
+    let server = store.start(&[]);
+    let mut client = crate::harness::nats::Nats::connect(&server, "");
+    client.api("STREAM.CREATE.S", r#"{"name":"S"}"#);
+    client.request("S", "job");
+    let mut create = |name: &str, ack_policy: &str, value: &str| {
+        let metadata = serde_json::json!({ "ringbolt.dead_letters": value });
+        let body = serde_json::json!({ "stream_name": "S", "config": {
+            "durable_name": name, "ack_policy": ack_policy, "max_deliver": 1, "metadata": metadata,
+        }});
+        client.api(&format!("CONSUMER.CREATE.S.{name}"), &body.to_string())["error"]["err_code"].as_u64()
+    };
+    assert_eq!([create("A", "all", "true"), create("A", "explicit", "yes")], [Some(10012); 2]);
+    assert_eq!([create("A", "explicit", "true"), create("B", "explicit", "true")], [None; 2]);
+    for name in ["A", "B"] {
+        let job = client.request(&format!("$JS.API.CONSUMER.MSG.NEXT.S.{name}"), "");
+        client.request(&job.reply, "-NAK");
+    }
+    drop(server);
+
+    let server = store.start(&[]);
+    let names = letters(&server, 2);
+    let shown: String = names.iter().map(|name| dlq(&server, &["show", name]).1).collect();
+    assert!(["exhausted", "S.A:1:", "S.B:1:", "job"].iter().all(|part| shown.contains(part)), "{shown}");
+    assert_eq!(dlq(&server, &["replay", &names[0]]).1, "1 replayed\n");
+    assert!(request(&server, "$JS.API.CONSUMER.MSG.NEXT.S.A", "").ends_with("job"));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod answers;
 mod clients;
+mod consumer_features;
 mod discovery;
 mod operations;
 mod stored_data;

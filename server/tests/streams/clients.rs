@@ -46,6 +46,11 @@ fn nats_js_works_unchanged() {
 }
 
 #[test]
+fn nats_js_pauses_resets_and_pins() {
+    run(ringbolt_testkit::node(), "consumer_features.cjs");
+}
+
+#[test]
 fn async_nats_works_unchanged() {
     against_both(|address| run_async_nats(address, 1));
 }

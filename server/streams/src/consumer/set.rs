@@ -3,6 +3,7 @@
 use super::progress::Progress;
 use super::state::{Consumer, Definition};
 use crate::budget::Budget;
+use crate::config::consumer::PriorityPolicy;
 use crate::index::messages::Messages;
 use crate::index::page::Entry;
 use crate::scheduler::Agenda;
@@ -138,7 +139,7 @@ impl Consumers {
     pub fn stored(&mut self, entry: Entry, subject: &str, budget: &mut Budget) {
         self.each(subject, budget, |consumer| {
             consumer.backlog.stored(entry);
-            consumer.backlog.count() == 1
+            consumer.backlog.count() == 1 || consumer.config.priority_policy == PriorityPolicy::Overflow
         });
     }
 

@@ -146,7 +146,7 @@ impl Known {
     pub fn pardon(&self, step: &str, mut pair: [Value; 2]) -> [Value; 2] {
         let body = format!("/{INBOX}/0/body");
         if pair[1][INBOX][0]["body"].get("error").is_some() {
-            for key in ["total", "offset", "limit", "streams", "consumers", "purged"] {
+            for key in "total offset limit streams consumers purged reset_seq paused pause_until".split(' ') {
                 omit(&mut pair, &format!("{body}/{key}"));
             }
         }

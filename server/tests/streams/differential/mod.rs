@@ -142,11 +142,18 @@ fn random_sequences_get_the_answers_and_deliveries_of_nats_server() {
 
 #[test]
 fn scripts_get_the_answers_and_deliveries_of_nats_server() {
+    play_scripts("scripts.txt");
+}
+
+#[test]
+fn consumer_options_behave_as_in_nats_server() {
+    play_scripts("consumers.txt");
+}
+
+fn play_scripts(file: &str) {
     let Some(stage) = Stage::new() else { return };
-    let text = std::fs::read_to_string(concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/streams/differential/scripts.txt"
-    ));
+    let text =
+        std::fs::read_to_string(format!("{}/tests/streams/differential/{file}", env!("CARGO_MANIFEST_DIR")));
     let text = text.expect("the scripts").replace("\n    ", "").replace("LARGE", &"x".repeat(400_000));
     let scripts = text.split("\n\n").map(|script| script.lines().map(str::to_owned).collect::<Vec<_>>());
     let failures =

@@ -5,7 +5,7 @@
 //! - `say SUBJECT payload`: one that need not be; `tell`: without a reply subject;
 //! - `pull INBOX SUBJECT payload`: one with an inbox of its own;
 //! - `sub SUBJECT [GROUP]`, `unsub SUBJECT`; `wait MILLISECONDS`;
-//! - `flow`: the last request of flow control is answered;
+//! - `flow [Name: value|]`: the last request of flow control is answered;
 //! - `mark`: from here on `MARK` is the time of this step.
 
 use super::known::Known;
@@ -56,7 +56,9 @@ impl Play {
         let (verb, words) = split(&step);
         match verb {
             "mark" => self.mark = jiff::Timestamp::now(),
-            "flow" => self.clients.iter_mut().zip(&self.flow).for_each(|(client, to)| send(client, "", to)),
+            "flow" => self.clients.iter_mut().zip(&self.flow).for_each(|(client, to)| {
+                send(client, "", &format!("{to} {words}"));
+            }),
             "wait" => std::thread::sleep(Duration::from_millis(words.parse().expect("milliseconds"))),
             _ => self.clients.iter_mut().for_each(|client| act(client, verb, words)),
         }

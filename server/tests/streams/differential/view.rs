@@ -36,6 +36,7 @@ fn is_of_the_clock(text: &str) -> bool {
 fn head(block: &str) -> String {
     let lines = block.split("\r\n").map(|line| match line.split_once(": ") {
         Some((name, value)) if is_of_the_clock(value) || value.starts_with("$JS.FC.") => name,
+        Some((name @ ("Nats-Pin-Id" | "Nats-Stream-Identity"), _)) => name,
         // Without the identity of the origin, which only nats-server adds.
         Some(("Nats-Stream-Source", _)) => {
             line.match_indices(' ').nth(5).map_or(line, |(end, _)| &line[..end])
@@ -49,8 +50,11 @@ fn level(key: &str, value: &mut Value) {
     match value {
         Value::Object(members) => {
             // The words are those of the parser.
-            if members.get("err_code").is_some_and(|code| code == 10025) {
+            if members.get("err_code").is_some_and(|code| code == 10025 || code == 10095 || code == 10225) {
                 members.remove("description");
+            }
+            if key == "client" {
+                members.retain(|name, _| ["acc", "user", "host", "kind", "client_type"].contains(&&**name));
             }
             members.iter_mut().for_each(|(key, value)| level(key, value));
         }
@@ -63,6 +67,12 @@ fn level(key: &str, value: &mut Value) {
         }
         Value::String(text) if is_of_the_clock(text) => *text = "time".to_owned(),
         Value::String(text) if key == "name" && text.len() == 8 => *text = "made up".to_owned(),
+        Value::String(text) if key.ends_with("id") && text.len() == 22 => *text = "made up".to_owned(),
+        Value::String(text) if key == "response" => {
+            *value = serde_json::from_str(text).expect("an audited response is JSON");
+            level("", value);
+        }
+        Value::Number(_) if key == "pause_remaining" || key == "ack_time" => *value = json!("time"),
         Value::String(text) if key == "description" => *text = text.replace("start start", "start"),
         Value::String(text) if key == "hdrs" => {
             let block = base64::engine::general_purpose::STANDARD.decode(&text).expect("base64");

@@ -1,0 +1,72 @@
+//! Consumer options, dead letters and advisories with three replicas.
+
+use super::support::{Cluster, await_replicas, move_leader};
+use crate::harness::cluster::await_interest;
+use crate::harness::nats::{INBOX, Nats};
+use crate::harness::server::await_some;
+use crate::streams::clients::run_script;
+use serde_json::{Value, json};
+
+const ACCOUNTS: &str = "system_account: SYS, accounts { SYS { users: [{ user: s, pass: s }] }
+                        A { jetstream: enabled, users: [{ user: a, pass: a }] } }";
+
+fn event(client: &mut Nats, subject: &str) -> Value {
+    serde_json::from_slice(&client.message(subject).payload).expect("JSON")
+}
+
+#[test]
+fn nats_js_pauses_resets_and_pins() {
+    let Some(node) = ringbolt_testkit::node() else { return };
+    run_script(&node, "consumer_features.cjs", &Cluster::start(3, "").node(0).nats, 3);
+}
+
+#[test]
+fn dead_letters_are_replicated_and_cluster_changes_are_announced() {
+    let mut cluster = Cluster::start(3, ACCOUNTS);
+    let [mut client, mut operator] = ["a", "s"].map(|user| Nats::connect(cluster.node(0), user));
+    let subjects = ["API", "CONSUMER.LEADER_ELECTED.S.C", "STREAM.QUORUM_LOST.S", "CONSUMER.QUORUM_LOST.S.C"];
+    let [audit, elected, lost, stalled] = &subjects.map(|rest| format!("$JS.EVENT.ADVISORY.{rest}"));
+    let domain = "$JS.EVENT.ADVISORY.DOMAIN.LEADER_ELECTED";
+    client.subscribe(audit);
+    client.api("STREAM.CREATE.S", r#"{"name":"S","num_replicas":3}"#);
+    let audited = event(&mut client, audit);
+    assert_eq!([&audited["client"]["user"], &audited["subject"]], ["a", "$JS.API.STREAM.CREATE.S"]);
+    assert!(audited["response"].as_str().is_some_and(|text| text.contains("did_create")), "{audited}");
+    move_leader(&mut client, "S", 1);
+
+    let metadata = json!({ "ringbolt.dead_letters": "true" });
+    let config = json!({ "durable_name": "C", "ack_policy": "explicit", "metadata": metadata });
+    client.api("CONSUMER.CREATE.S.C", &json!({ "stream_name": "S", "config": config }).to_string());
+    await_replicas(&mut client, "DEAD_LETTERS", 3);
+    move_leader(&mut client, "DEAD_LETTERS", 2);
+    client.request("S", "job");
+    let job = client.request("$JS.API.CONSUMER.MSG.NEXT.S.C", "");
+    client.request(&job.reply, "+TERM");
+    await_some("the settled job", || {
+        (client.api("CONSUMER.INFO.S.C", "")["num_ack_pending"] == 0).then_some(())
+    });
+    assert_eq!(client.api("STREAM.INFO.DEAD_LETTERS", "")["state"]["messages"], 1);
+
+    [elected, stalled].into_iter().for_each(|subject| client.subscribe(subject));
+    [lost, domain].into_iter().for_each(|subject| operator.subscribe(subject));
+    operator.drain();
+    (1..3).for_each(|other| await_interest(cluster.node(other), cluster.node(0), "s"));
+    move_leader(&mut client, "S", 0);
+    while event(&mut client, elected)["leader"] != "n0" {}
+    await_some("a step-down", || operator.try_api("META.LEADER.STEPDOWN", "")?["success"].as_bool());
+    assert_eq!(event(&mut operator, domain)["cluster"], "test");
+    (1..3).for_each(|other| cluster.kill(other));
+    assert_eq!(event(&mut operator, lost)["account"], "A");
+    assert_eq!(event(&mut client, stalled)["type"], "io.nats.jetstream.advisory.v1.consumer_quorum_lost");
+}
+
+#[test]
+fn the_removal_of_a_node_is_announced() {
+    let (cluster, subject) = (Cluster::start(3, ACCOUNTS), "$JS.EVENT.ADVISORY.SERVER.REMOVED");
+    let mut operator = Nats::connect(cluster.node(0), "s");
+    operator.subscribe(subject);
+    operator.drain();
+    (1..3).for_each(|other| await_interest(cluster.node(other), cluster.node(0), "s"));
+    operator.publish("$JS.API.SERVER.REMOVE", INBOX, &[], r#"{"peer":"n2"}"#);
+    assert_eq!(event(&mut operator, subject)["server"], "n2");
+}
