@@ -15,6 +15,7 @@ mod log_schedules;
 mod membership_schedules;
 mod network;
 mod operations;
+mod publishing;
 mod random;
 mod recovery;
 mod workload;
