@@ -14,7 +14,8 @@ use std::process::ExitCode;
 #[command(group = clap::ArgGroup::new("generators").required(true).multiple(true))]
 pub struct FleetArgs {
     /// Generator processes on this host; they divide --driver-cores among them
-    #[arg(long, value_name = "N", group = "generators", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    #[arg(long, value_name = "N", group = "generators")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1024))]
     processes: Option<u16>,
     /// Shell command that starts a generator, such as "ssh load-1 ringbolt-loadgen"; may be repeated
     #[arg(long, value_name = "COMMAND", group = "generators")]

@@ -17,7 +17,8 @@ pub struct SweepArgs {
     #[arg(long, value_name = "RATE", value_parser = parse_pace)]
     to: f64,
     /// Number of rates, each the same multiple of the previous one
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(2..=1000))]
+    #[arg(long, value_name = "N", default_value_t = 10)]
+    #[arg(value_parser = clap::value_parser!(u32).range(2..=1000))]
     steps: u32,
     /// A rate is past the knee if its p99 exceeds the lowest p99 by this factor
     #[arg(long, value_name = "FACTOR", default_value_t = 5.0)]

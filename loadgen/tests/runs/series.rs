@@ -41,7 +41,8 @@ fn a_fleet_adds_up_the_counts_and_histograms_of_its_processes() {
 fn phases_run_in_order_and_each_load_has_its_own_verdict() {
     let out = tempfile::tempdir().expect("a directory");
     let file = out.path().join("load.toml");
-    let text = "warm_up = '0s'\nduration = '500ms'\nrate = 500\ncount = 1000000\n[[phase]]\nname = '<first>'\n\
+    let text = "warm_up = '0s'\nduration = '500ms'\nrate = 500\ncount = 1000000\n\
+        [[phase]]\nname = '<first>'\n\
         [[phase]]\n[[phase.load]]\nworkload = 'request'\n[[phase.load]]\ntarget = 'rate>1M'";
     fs::write(&file, text).expect("it is written");
     let finished = loadgen(&["phases", &file.to_string_lossy(), "--out", &out.path().to_string_lossy()]);

@@ -20,6 +20,8 @@ fn passes(line: &str) -> String {
 fn every_write_is_acknowledged_and_every_value_is_the_last() {
     for workload in [
         "stream-publish --streams 3 --window 20 --batch 10",
+        "batch-atomic --window 20 --batch 10",
+        "batch-fast --window 20 --batch 10",
         "kv-watch --window 8",
         "kv-get --window 8",
         "kv-get --get batch --batch 7",

@@ -4,6 +4,7 @@ mod agents;
 mod kv;
 mod manual;
 mod messaging;
+mod migrate;
 mod stream;
 mod top;
 
@@ -52,6 +53,8 @@ enum Action {
     Agents(agents::Action),
     /// Watch a server: rates, latency, slow consumers, streams, nodes and agents
     Top(top::Top),
+    /// Copy streams, consumers, buckets and objects from nats-server, and verify them
+    Migrate(migrate::Migrate),
 }
 
 fn command() -> Command {
@@ -100,6 +103,9 @@ fn run(matches: &ArgMatches, out: Output) -> Result {
         refuse_connection_flags(matches)?;
         return top.run(connection.timeout, out);
     }
+    if let Action::Migrate(migrate) = action {
+        return migrate.run(matches, out);
+    }
     // A registration ends with its connection, and a watcher of the registry would miss changes.
     let client = &connection.connect(!matches!(action, Action::Agents(_)), out)?;
     match action {
@@ -110,7 +116,7 @@ fn run(matches: &ArgMatches, out: Output) -> Result {
         Action::Stream(action) => action.run(client, out).wait(),
         Action::Kv(action) => action.run(client, out).wait(),
         Action::Agents(action) => action.run(client, out).wait(),
-        Action::Top(_) => unreachable!("top needs no client"),
+        Action::Top(_) | Action::Migrate(_) => unreachable!("top needs no client"),
     }
 }
 

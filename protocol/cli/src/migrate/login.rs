@@ -1,0 +1,66 @@
+//! Applies the global connection flags to a NATS connection.
+
+use crate::failure::{Result, Status};
+use async_nats::{ConnectOptions, ServerAddr};
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use percent_encoding::percent_decode_str;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Replaces the default of `--timeout`, because deleting or completing a large stream takes longer.
+const REPLY_TIME: Duration = Duration::from_secs(60);
+
+/// Credentials in `url` or `own_creds` replace those of the flags.
+pub fn options(flags: &ArgMatches, url: &ServerAddr, own_creds: Option<&Path>) -> Result<ConnectOptions> {
+    let (text, path) =
+        (|id| flags.get_one::<String>(id).cloned(), |id| flags.get_one::<PathBuf>(id).cloned());
+    let is_given = |id| flags.value_source(id) == Some(ValueSource::CommandLine);
+    if is_given("server") {
+        return Err(Status::Usage.because("migrate takes its servers as arguments: remove --server"));
+    }
+    let timeout = *flags.get_one("timeout").expect("it has a default");
+    let mut options = ConnectOptions::new()
+        .name("ringbolt migrate")
+        .connection_timeout(timeout)
+        .request_timeout(Some(if is_given("timeout") { timeout } else { REPLY_TIME }));
+    let decode = |part| Some(percent_decode_str(part).decode_utf8_lossy().into_owned());
+    let own_creds = own_creds.map(PathBuf::from);
+    let (login, creds) = match (url.username(), url.password()) {
+        (Some(user), Some(password)) => ((decode(user), decode(password), None), own_creds),
+        (Some(token), None) => ((None, None, decode(token)), own_creds),
+        _ if own_creds.is_some() => ((None, None, None), own_creds),
+        _ => ((text("user"), text("password"), text("token")), path("creds")),
+    };
+    options = match login {
+        (None, None, None) => options,
+        (Some(user), Some(password), None) => options.user_and_password(user, password),
+        (None, None, Some(token)) => options.token(token),
+        _ => return Err(Status::Usage.because("give either --user with --password, or --token")),
+    };
+    options = match (path("cert"), path("cert_key")) {
+        (None, None) => options,
+        (Some(cert), Some(key)) => options.require_tls(true).add_client_certificate(cert, key),
+        _ => return Err(Status::Usage.because("give both --cert and --key")),
+    };
+    if let Some(file) = path("ca") {
+        options = options.require_tls(true).add_root_certificates(file);
+    }
+    if let Some(prefix) = text("inbox_prefix") {
+        options = options.custom_inbox_prefix(prefix);
+    }
+    match creds {
+        Some(file) => {
+            with_file(options, &file).map_err(|error| Status::Usage.because(error).about(file.display()))
+        }
+        None => Ok(options),
+    }
+}
+
+fn with_file(options: ConnectOptions, file: &Path) -> std::io::Result<ConnectOptions> {
+    let text = std::fs::read_to_string(file)?.replace(['\r', '\u{feff}'], "") + "\n";
+    match text.lines().map(str::trim).find(|line| line.starts_with("SU")) {
+        Some(seed) if !text.contains("USER JWT") => Ok(options.nkey(seed.to_owned())),
+        _ => options.credentials(&text),
+    }
+}

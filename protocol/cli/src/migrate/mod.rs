@@ -1,0 +1,204 @@
+//! `ringbolt migrate`: copies streams from nats-server and verifies them. It only reads from the source, and
+//! keeps no state of its own: a stream that the target already has is verified instead of copied.
+
+mod archive;
+mod copy;
+mod login;
+mod progress;
+mod server;
+mod verify;
+
+use crate::failure::{Result, Status};
+use crate::output::Output;
+use async_nats::ServerAddr;
+use serde_json::{Value, json};
+use server::{Server, number};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use verify::{Compared, Stop, Verified, verify};
+
+#[derive(clap::Args)]
+pub struct Migrate {
+    /// The nats-server, as [nats://|tls://][USER:PASSWORD@|TOKEN@]HOST:PORT
+    source: String,
+    /// The NATS listener of ringbolt, in the same form
+    target: String,
+    /// Only this stream (KV_NAME for a bucket, OBJ_NAME for an object store); may be repeated
+    #[arg(long, value_name = "NAME")]
+    stream: Vec<String>,
+    /// Give the copies this many replicas, and no placement
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=5))]
+    replicas: Option<u8>,
+    /// Delete a target stream that differs and copy it again, unless it has newer messages
+    #[arg(long)]
+    replace: bool,
+    /// Compare without copying
+    #[arg(long, conflicts_with_all = ["replace", "replicas"])]
+    verify_only: bool,
+    /// Credentials file or NKey seed file for the source
+    #[arg(long, value_name = "FILE")]
+    source_creds: Option<PathBuf>,
+}
+
+impl Migrate {
+    pub fn run(&self, flags: &clap::ArgMatches, out: Output) -> Result {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.map_err(|error| Status::Failed.because(error))?.block_on(async {
+            let connect = async |role, url: &str, creds| {
+                let url: ServerAddr =
+                    url.parse().map_err(|error| Status::Usage.because(error).about(role))?;
+                Server::connect(role, &url, login::options(flags, &url, creds)?, out).await
+            };
+            let source = connect("source", &self.source, self.source_creds.as_deref()).await?;
+            let target = connect("target", &self.target, None).await?;
+            let [from, to] = [&source, &target].map(|server| server.client.server_info());
+            if to.go.starts_with("go1") || from.server_id == to.server_id {
+                return Err(
+                    Status::Usage.because("the target must be a ringbolt server other than the source")
+                );
+            }
+            self.migrate(&[source, target], out).await
+        })
+    }
+
+    async fn migrate(&self, servers: &[Server; 2], out: Output) -> Result {
+        let names = copiers_first(&self.selected(&servers[0]).await?);
+        let (mut done, mut missing, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut report = |name: &str, stop| {
+            let failure = match stop {
+                Stop::Failed(failure) if failure.status == Status::Timeout => return Err(failure.about(name)),
+                Stop::Failed(failure) => failure,
+                Stop::Differs(how) => {
+                    Status::Failed.because(format!("{how} (stop all clients, then use --replace)"))
+                }
+            };
+            out.failure(&failure.about(name));
+            failed.push(name.to_owned());
+            Ok(())
+        };
+        // All outdated copies go first, so that a new mirror never meets an old origin.
+        for name in &names {
+            match self.keep_or_delete(servers, name, out).await {
+                Ok(Some(verified)) => done.push((name, (false, verified))),
+                Ok(None) => missing.push(name),
+                Err(stop) => report(name, stop)?,
+            }
+        }
+        for (place, &name) in (1..).zip(&missing) {
+            out.note(format!("{name}: copying stream {place} of {}", missing.len()));
+            match self.copy_and_verify(servers, name, out).await {
+                Ok(verified) => done.push((name, (true, verified))),
+                Err(stop) => report(name, stop)?,
+            }
+        }
+        let mut rows = Vec::new();
+        // A client may have used a stream while the later ones were copied.
+        for (name, (copied, Verified { messages, consumers, end })) in done {
+            match verify(servers, name, end, out).await {
+                Ok(_) => rows.push(
+                    json!({ "stream": name, "messages": messages, "consumers": consumers, "copied": copied }),
+                ),
+                Err(stop) => report(name, stop)?,
+            }
+        }
+        failed.extend(self.selected(&servers[0]).await?.into_keys().filter(|name| !names.contains(name)));
+        out.table(&["/stream", "/messages", "/consumers", "/copied"], &rows)?;
+        if !failed.is_empty() {
+            return Err(Status::Failed.because(format!("not verified: {}", failed.join(", "))));
+        }
+        out.note(format!("Streams verified: {}", rows.len()));
+        Ok(())
+    }
+
+    async fn selected(&self, source: &Server) -> Result<BTreeMap<String, Value>> {
+        let mut streams = if self.stream.is_empty() { source.streams().await? } else { BTreeMap::new() };
+        for name in &self.stream {
+            let is_name =
+                !name.is_empty() && !name.contains(|c: char| c.is_whitespace() || ".*>".contains(c));
+            let info = if is_name { source.info(name).await? } else { Value::Null };
+            if info.is_null() {
+                return Err(Status::NotFound.because(format!("the source has no stream {name:?}")));
+            }
+            streams.insert(name.clone(), info);
+        }
+        if streams.is_empty() {
+            return Err(Status::NotFound.because("the source has no streams in this user's account"));
+        }
+        Ok(streams)
+    }
+
+    /// Verifies what an earlier run has copied. Returns `None` if the stream is to be copied.
+    async fn keep_or_delete(
+        &self,
+        servers: &[Server; 2],
+        name: &str,
+        out: Output,
+    ) -> Compared<Option<Verified>> {
+        let [_, target] = servers;
+        let existing = target.info(name).await?;
+        let is_unfinished = !existing["config"]["metadata"]["_ringbolt.restoring"].is_null();
+        if !existing.is_null() && !is_unfinished {
+            out.note(format!("{name}: verifying the existing copy"));
+            match verify(servers, name, 1, out).await {
+                Err(Stop::Differs(how)) if self.replace => out.note(format!("{name}: {how}")),
+                other => return other.map(Some),
+            }
+            if has_own_messages(servers, name).await? {
+                return Err(target
+                    .failure("it has messages of its own: delete the stream to discard them")
+                    .into());
+            }
+        } else if self.verify_only {
+            return Err(target.failure("the stream is missing or unfinished").into());
+        }
+        if !existing.is_null() {
+            target.api(&format!("STREAM.DELETE.{name}"), json!({})).await?;
+        }
+        Ok(None)
+    }
+
+    async fn copy_and_verify(&self, servers: &[Server; 2], name: &str, out: Output) -> Compared<Verified> {
+        let [source, _] = servers;
+        let info = source.info(name).await?;
+        if info["config"]["storage"] == "memory" && !source.client.is_server_compatible(2, 15, 0) {
+            archive::copy(servers, name, &info, self.replicas, out).await?;
+        } else {
+            copy::copy(servers, name, self.replicas, out).await?;
+        }
+        verify(servers, name, 1, out).await
+    }
+}
+
+/// Whether the target's last message cannot have come from the source.
+async fn has_own_messages([source, target]: &[Server; 2], name: &str) -> Result<bool> {
+    let request = json!({ "last_by_subj": ">" });
+    let Some(last) = target.get(name, request).await? else { return Ok(false) };
+    Ok(match source.next(name, last.seq).await? {
+        Some(original) if original.seq == last.seq => original != last,
+        Some(later) => later.time < last.time,
+        None => number(&source.info(name).await?["state"]["last_seq"]) < last.seq,
+    })
+}
+
+/// Puts mirrors and sourcing streams before their origins. Then no copy is ahead of its origin, and an
+/// interest stream knows them before it drops a message.
+fn copiers_first(streams: &BTreeMap<String, Value>) -> Vec<String> {
+    let mut copiers = BTreeMap::<&str, Vec<&str>>::new();
+    for (name, info) in streams {
+        let origins =
+            info["config"]["sources"].as_array().into_iter().flatten().chain([&info["config"]["mirror"]]);
+        for origin in origins.filter_map(|origin| origin["name"].as_str()) {
+            copiers.entry(origin).or_default().push(name);
+        }
+    }
+    let (mut ordered, mut stack): (Vec<String>, Vec<&str>) =
+        (Vec::new(), streams.keys().rev().map(String::as_str).collect());
+    while let Some(name) = stack.pop() {
+        match copiers.remove(name) {
+            Some(first) => stack.extend([name].into_iter().chain(first)),
+            None if ordered.iter().any(|own| own == name) => {}
+            None => ordered.push(name.to_owned()),
+        }
+    }
+    ordered
+}

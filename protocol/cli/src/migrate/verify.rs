@@ -1,0 +1,174 @@
+//! Compares a stream on both servers, message by message. It shares no code with snapshots and restores.
+
+use super::progress::Progress;
+use super::server::{Server, Stored, number};
+use crate::failure::Failure;
+use crate::output::Output;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde_json::Value;
+use std::cell::Cell;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+const IN_FLIGHT_MAX: usize = 32;
+/// Well below the 64 MiB at which nats-server drops a client.
+const IN_FLIGHT_BYTES: usize = 32 << 20;
+/// The sequences are split into at most this many ranges, which are compared concurrently.
+const RANGES_MAX: u64 = 4096;
+/// The servers do not remove an expired message at the same moment.
+const EXPIRY_SKEW: Duration = Duration::from_secs(3);
+
+pub enum Stop {
+    Differs(String),
+    Failed(Failure),
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Stop {
+        Stop::Failed(failure)
+    }
+}
+
+pub type Compared<T = ()> = Result<T, Stop>;
+
+#[derive(Clone, Copy)]
+pub struct Verified {
+    pub messages: u64,
+    pub consumers: usize,
+    /// The sequence after the last that was compared.
+    pub end: u64,
+}
+
+struct Comparison<'a> {
+    servers: &'a [Server; 2],
+    name: &'a str,
+    expires: bool,
+    progress: Progress,
+    /// Differing messages that a server wrote by itself.
+    generated: Cell<u64>,
+}
+
+pub fn is_durable(consumer: &Value) -> bool {
+    consumer["config"]["durable_name"].is_string()
+}
+
+/// Compares the state, the consumers, and the messages from sequence `start` on.
+pub async fn verify(servers: &[Server; 2], name: &str, start: u64, out: Output) -> Compared<Verified> {
+    let [source, target] = servers;
+    let (theirs, ours) = tokio::try_join!(source.info(name), target.info(name))?;
+    if theirs.is_null() {
+        return Err(source.failure("the stream was deleted").into());
+    }
+    let settings = ["name", "subjects", "retention", "storage", "max_age", "max_msgs", "max_bytes", "sealed"];
+    settings.iter().try_for_each(|key| same(key, &theirs["config"][key], &ours["config"][key]))?;
+    let comparison = Comparison {
+        servers,
+        name,
+        expires: number(&theirs["config"]["max_age"]) > 0 || theirs["config"]["allow_msg_ttl"] == true,
+        progress: Progress::new(
+            out,
+            format!("{name}: verified"),
+            format!("of {} messages", theirs["state"]["messages"]),
+        ),
+        generated: Cell::new(0),
+    };
+    let (theirs, ours) = (&theirs["state"], &ours["state"]);
+    let first = number(&theirs["first_seq"]).min(number(&ours["first_seq"])).max(start);
+    let end = number(&theirs["last_seq"]).max(number(&ours["last_seq"])) + 1;
+    let step = (end.saturating_sub(first) / number(&theirs["messages"]).clamp(1, RANGES_MAX)).max(16);
+    let in_flight =
+        (IN_FLIGHT_BYTES / source.client.server_info().max_payload.max(1)).clamp(1, IN_FLIGHT_MAX);
+    stream::iter((first..end).step_by(step as usize))
+        .map(Ok)
+        .try_for_each_concurrent(in_flight, |at| comparison.messages(at..end.min(at + step)))
+        .await?;
+    let is_moving = comparison.expires || comparison.generated.get() > 0;
+    match comparison.generated.get() {
+        0 => same("the last sequence", &theirs["last_seq"], &ours["last_seq"])?,
+        count => out.note(format!("{name}: skipped {count} new scheduled messages and expiry markers")),
+    }
+    if !is_moving {
+        same("the message count", &theirs["messages"], &ours["messages"])?;
+    }
+    let consumers = comparison.consumers().await?;
+    Ok(Verified { messages: comparison.progress.done.get(), consumers, end })
+}
+
+fn same(what: &str, source: &Value, target: &Value) -> Compared {
+    if source == target {
+        return Ok(());
+    }
+    Err(Stop::Differs(format!("{what} is {source} on the source and {target} on the target")))
+}
+
+/// Schedules and TTLs keep running on both servers.
+fn is_generated(message: &Stored) -> bool {
+    let headers = BASE64_STANDARD.decode(&message.hdrs).unwrap_or_default();
+    let mut lines = headers.split(|&byte| byte == b'\n');
+    lines.any(|line| line.starts_with(b"Nats-Scheduler:") || line.starts_with(b"Nats-Marker-Reason:"))
+}
+
+impl Comparison<'_> {
+    async fn messages(&self, mut range: Range<u64>) -> Compared {
+        let [source, target] = self.servers;
+        while !range.is_empty() {
+            let found =
+                tokio::try_join!(source.next(self.name, range.start), target.next(self.name, range.start))?;
+            let found = <[_; 2]>::from(found);
+            let lowest = found.iter().flatten().map(|message| message.seq).min();
+            let Some(sequence) = lowest.filter(|&sequence| sequence < range.end) else { break };
+            match found.map(|message| message.filter(|message| message.seq == sequence)) {
+                [theirs, ours] if theirs == ours => self.progress.add(1),
+                pair if pair.iter().flatten().all(is_generated) => {
+                    self.generated.set(self.generated.get() + 1)
+                }
+                [Some(theirs), Some(ours)] => {
+                    let parts = [
+                        (theirs.subject != ours.subject).then_some("subject"),
+                        (theirs.time != ours.time).then_some("timestamp"),
+                        (theirs.hdrs != ours.hdrs).then_some("headers"),
+                        (theirs.data != ours.data).then_some("payload"),
+                    ];
+                    let parts = parts.into_iter().flatten().collect::<Vec<_>>().join(", ");
+                    return Err(Stop::Differs(format!("message {sequence} differs in its {parts}")));
+                }
+                [Some(_), None] => self.await_expiry(source, sequence).await?,
+                [None, _] => self.await_expiry(target, sequence).await?,
+            }
+            range.start = range.start.max(sequence) + 1;
+        }
+        Ok(())
+    }
+
+    async fn await_expiry(&self, holder: &Server, sequence: u64) -> Compared {
+        let began = Instant::now();
+        while self.expires && began.elapsed() < EXPIRY_SKEW {
+            if holder.next(self.name, sequence).await?.is_none_or(|message| message.seq > sequence) {
+                return Ok(());
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Err(Stop::Differs(format!("message {sequence} is only on the {}", holder.role)))
+    }
+
+    async fn consumers(&self) -> Compared<usize> {
+        let [source, target] = self.servers;
+        let (mut all, copies) = tokio::try_join!(source.consumers(self.name), target.consumers(self.name))?;
+        all.retain(|_, consumer| is_durable(consumer));
+        for (name, theirs) in &all {
+            let ours = copies
+                .get(name)
+                .ok_or_else(|| Stop::Differs(format!("consumer {name} is only on the source")))?;
+            let check = |path: &str| {
+                let [theirs, ours] = [theirs, ours].map(|info| info.pointer(path).unwrap_or_default());
+                same(&format!("{} of consumer {name}", &path[1..]), theirs, ours)
+            };
+            // A consumer's position may or may not have moved over messages that its filter excludes.
+            check("/delivered/stream_seq").or_else(|_| check("/num_pending"))?;
+            check("/delivered/consumer_seq")?;
+            check("/num_ack_pending")?;
+        }
+        Ok(all.len())
+    }
+}
