@@ -3,6 +3,7 @@
 //! Neither is on disk. A stream exists because its own volume says so, so no two logs can disagree.
 
 use crate::api::requests::{Call, INFOS_A_PAGE, NAMES_A_PAGE, Page};
+use crate::api::restore;
 use crate::api::subjects::{Asks, Target, Verb};
 use crate::config::stream::{PersistMode, Storage, StreamConfig};
 use crate::error::{
@@ -229,6 +230,7 @@ impl Catalogue {
         let (known, begun) = (directory.get(&call.account, &call.stream), proposal.take());
         let limits = turn.host.allowance(&call.account).ok_or(NOT_ENABLED)?;
         turn.budget.charge(if begun.is_none() { json::steps(call.payload.len()) } else { 0 });
+        restore::check(&call.kind, &call.rest, known.map(|own| own.restore.as_deref()))?;
         let id = match (call.verb, known) {
             (Verb::Account | Verb::Names | Verb::List, _) => {
                 return Poll::Ready(survey(call, limits, directory, turn));

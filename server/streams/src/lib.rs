@@ -10,6 +10,7 @@ pub mod backup;
 pub mod sim;
 
 mod api;
+mod archive;
 mod budget;
 mod catalogue;
 mod cluster;
@@ -46,7 +47,8 @@ pub use node::{ClusterGauges, ClusterSettings, FRAME_BYTES_MAX, Lane, NodeId, No
 pub use peer_message::Listing;
 pub use settings::{AccountLimits, BatchLimits, Settings, Sizes, SyncPolicy};
 pub use store::disk::{Action, BLOCK_BYTES, Done, Failure, FileKind, FileName, Files, Operation, Tag};
+pub use store::encryption::{Cipher, Keys};
 pub use store::recovery::{Mode, Recovered, recover};
-pub use store::root::{Root, open};
+pub use store::root::{Root, open, open_with_keys};
 pub use time::{Clock, Time, parse_duration};
 pub use turn::without_headers;

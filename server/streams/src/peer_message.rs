@@ -1,6 +1,7 @@
 //! Messages between the stream engines of different shards.
 
 use crate::api::requests::Call;
+use crate::api::restore::Marker;
 use crate::cluster::members::GroupId;
 use crate::cluster::network::View;
 use crate::cluster::records::StreamRecord;
@@ -36,6 +37,8 @@ pub struct Listing {
     pub(crate) storage: Storage,
     pub(crate) reserved: u64,
     pub(crate) config_bytes: usize,
+    /// The id of the `STREAM.RESTORE` that is filling it.
+    pub(crate) restore: Option<String>,
 }
 
 impl Listing {
@@ -62,6 +65,7 @@ impl Listing {
             message_bytes_max: config.max_msg_size,
             storage: config.storage,
             reserved: (config.max_bytes.max(0) as u64).saturating_mul(config.num_replicas.max(1) as u64),
+            restore: Marker::of(config).map(|marker| marker.id),
             config_bytes: config.to_json().to_string().len(),
         }
     }
@@ -189,6 +193,8 @@ pub enum Note {
     /// A stream was made, changed or deleted, or not. It is answered when every shard knows.
     Settled(Call, Option<Listing>, Result<String>),
     Survey(Survey),
+    /// From a stream to the catalogue.
+    Submit(Call),
     /// Of a shard: whether one of its volumes has failed, its memory, and the accounts whose use has changed.
     Usage(u16, bool, Footprint, Vec<(String, [u64; 3])>),
     Fetch(Fetch),

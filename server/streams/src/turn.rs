@@ -237,6 +237,7 @@ impl Turn<'_> {
     }
 
     pub fn counted_answer(&mut self, account: &str, kind: &str, result: Result<Value>) -> Value {
+        let (kind, result) = crate::api::restore::response(kind, result);
         let [total, errors] = self.common.calls.entry(account.to_owned()).or_default();
         *total += u64::from(result.is_err() || kind != "stream_msg_get");
         *errors += u64::from(result.is_err());

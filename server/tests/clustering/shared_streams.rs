@@ -57,6 +57,30 @@ fn run(node: &Node, arguments: &str) -> String {
 }
 
 #[test]
+fn snapshots_are_restored_through_each_node_and_every_replica_erases() {
+    use crate::streams::snapshots::{describe, populate, restore, snapshot};
+    let nodes = start([""; 3]);
+    let mut client = Nats::connect(&nodes[0], "");
+    populate(&mut client);
+    let (expected, mut saved) = (describe(&mut client), snapshot(&mut client, "T"));
+    for (node, replicas) in nodes.iter().zip([1, 3, 3]) {
+        client = Nats::connect(node, "");
+        assert_eq!(client.api("STREAM.DELETE.T", "")["success"], true);
+        saved.0["config"]["num_replicas"] = replicas.into();
+        assert_eq!(restore(&mut client, &(saved.0.clone(), vec![1; 99]))["error"]["err_code"], 10062);
+        let info = restore(&mut client, &saved);
+        assert_eq!(info["config"]["num_replicas"], replicas, "{info}");
+        assert_eq!(describe(&mut client), expected);
+        saved = snapshot(&mut client, "T");
+    }
+    assert_eq!(client.request("t.new", "confidential").json()["seq"], 41);
+    assert_eq!(client.api("STREAM.MSG.DELETE.T", r#"{"seq":41}"#)["success"], true);
+    for node in &nodes {
+        crate::streams::encryption::await_absence(&node.folder.path().join("store"), "confidential");
+    }
+}
+
+#[test]
 fn large_messages_and_flow_control_cross_authenticated_tls_channels() {
     let certificates = Certificates::new();
     let options = certificates.block("") + "\nauthorization { user: u, password: p, timeout: 20 }";

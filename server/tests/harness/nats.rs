@@ -45,12 +45,16 @@ impl Nats {
 
     /// The reply may be empty. Headers are like `Name: value`.
     pub fn publish(&mut self, subject: &str, reply: &str, headers: &[&str], payload: &str) {
+        self.publish_bytes(subject, reply, headers, payload.as_bytes());
+    }
+
+    pub fn publish_bytes(&mut self, subject: &str, reply: &str, headers: &[&str], payload: &[u8]) {
         let block = match headers {
             [] => String::new(),
             _ => format!("NATS/1.0\r\n{}\r\n\r\n", headers.join("\r\n")),
         };
         let (mut out, reply) = (Vec::new(), Some(reply.as_bytes()).filter(|reply| !reply.is_empty()));
-        encode::publish(&mut out, subject.as_bytes(), reply, block.as_bytes(), payload.as_bytes())
+        encode::publish(&mut out, subject.as_bytes(), reply, block.as_bytes(), payload)
             .expect("a valid message");
         self.stream.write_all(&out).expect("the connection is open");
     }

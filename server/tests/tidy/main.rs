@@ -359,7 +359,10 @@ fn what_decides_knows_no_socket_file_thread_or_clock() {
             // Streams are recovered by one thread and served by another, and format into vectors.
             let is_memory = source.name.starts_with("server/streams/")
                 && ["std::sync::Arc", "std::io::Write"].contains(&&*whole);
-            if IMPURE.iter().any(is_impure) && !is_memory {
+            // The copies of a root share the counter of their keys, and move between threads together.
+            let is_counter =
+                source.name.ends_with("/store/encryption.rs") && whole.starts_with("std::sync::atomic");
+            if IMPURE.iter().any(is_impure) && !is_memory && !is_counter {
                 found.push(format!("{}:{line}: {whole}", source.name));
             }
         }

@@ -87,7 +87,7 @@ impl Bridge {
                 .map(|account| account.name.clone())
                 .unwrap_or_default();
             let of_domain = (!domain.is_empty()).then(|| format!("$JS.{domain}.API.>"));
-            let requests = ["$JS.API.>", "$JS.ACK.>", "$JS.FC.>"]
+            let requests = ["$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "$JS.SNAPSHOT.*.>"]
                 .into_iter()
                 .chain(of_domain.as_deref())
                 .map(|pattern| (pattern, StreamTarget::Api));

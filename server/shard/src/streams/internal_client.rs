@@ -183,7 +183,9 @@ impl InternalClient {
             }
             Pending::Publish(replay) if is_done => {
                 host.turn.counters.add(Counter::DeadLettersReplayed, 1);
-                let request = (format!("$JS.API.STREAM.MSG.DELETE.{DEAD_LETTERS_STREAM}"), replay.1.clone());
+                let mut request =
+                    (format!("$JS.API.STREAM.MSG.DELETE.{DEAD_LETTERS_STREAM}"), replay.1.clone());
+                request.1["no_erase"] = true.into();
                 self.ask(account, request, Pending::Delete(replay), host);
             }
             Pending::Publish((ticket, _)) | Pending::Delete((ticket, _)) => {

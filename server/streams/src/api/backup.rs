@@ -15,7 +15,7 @@ use serde_bytes::Bytes;
 pub const CALL: &str = "$BACKUP.CALL.";
 /// Likewise. It is the only update that a stream accepts while it is being restored.
 pub const FINISH: &str = "$BACKUP.FINISH.";
-pub const FINISH_KIND: &str = "stream_restored";
+pub use super::restore::FINISH_KIND;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Request<'a> {

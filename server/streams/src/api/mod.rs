@@ -3,4 +3,5 @@
 pub mod backup;
 pub mod consumer_control;
 pub mod requests;
+pub mod restore;
 pub mod subjects;

@@ -1,6 +1,8 @@
 //! The bodies of requests, and what is refused of them whatever their stream is like.
 
+use super::backup::FINISH_KIND;
 use super::consumer_control::Control;
+use super::restore::{ABORT_KIND, BEGIN_KIND};
 use super::subjects::{Verb, first};
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::{Placement, SEQUENCE_MAX, StreamConfig};
@@ -50,10 +52,19 @@ pub struct Details {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Removal {
-    seq: u64,
-    #[serde(rename = "no_erase")]
-    _no_erase: bool,
+pub struct Removal {
+    pub seq: u64,
+    pub no_erase: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Snapshot {
+    pub deliver_subject: String,
+    pub no_consumers: bool,
+    pub chunk_size: i64,
+    pub window_size: i64,
+    pub jsck: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -107,7 +118,8 @@ pub enum Request {
     Info(Details),
     Purge(Purge),
     Get(Get),
-    Remove(u64),
+    Remove(Removal),
+    Snapshot(Snapshot),
     Define(Box<Define>),
     Consumers(Page),
     StepDown(StepDown),
@@ -173,6 +185,13 @@ impl Call {
     /// Publishes the advisory for a create, an update or a delete.
     pub fn advise_change(&self, turn: &mut Turn<'_>) {
         let (event, action) = match self.verb {
+            _ if self.kind.starts_with(ABORT_KIND) => return,
+            _ if self.kind == BEGIN_KIND => {
+                let fields = || json!({ "stream": self.stream, "client": { "acc": self.account } });
+                let subject = format_args!("STREAM.RESTORE_CREATE.{}", self.stream);
+                return turn.advise(&self.account, subject, "restore_create", fields);
+            }
+            _ if self.kind == FINISH_KIND && !self.rest.is_empty() => ("CREATED", "create"),
             Verb::Create => ("CREATED", "create"),
             Verb::Update => ("UPDATED", "modify"),
             _ => ("DELETED", "delete"),
@@ -186,7 +205,7 @@ impl Call {
         let (text, is_empty) = (&self.payload, json::is_empty(&self.payload));
         let has_no_body = matches!(self.verb, Verb::Delete | Verb::Dismiss | Verb::ConsumerInfo);
         refuse! { has_no_body && !is_empty => 10038, "expected an empty request payload"; }
-        BAD_REQUEST.when(is_empty && matches!(self.verb, Verb::Get | Verb::Remove))?;
+        BAD_REQUEST.when(is_empty && matches!(self.verb, Verb::Get | Verb::Remove | Verb::Snapshot))?;
         Ok(match self.verb {
             Verb::Create => Request::Create(parse(text, strict)?),
             Verb::Update => Request::Update(parse(text, strict)?),
@@ -204,7 +223,8 @@ impl Call {
                 )?;
                 Request::Get(get)
             }
-            Verb::Remove => Request::Remove(parse::<Removal>(text, strict)?.seq),
+            Verb::Remove => Request::Remove(parse(text, strict)?),
+            Verb::Snapshot => Request::Snapshot(parse(text, strict)?),
             Verb::Define | Verb::DefineDurable => {
                 let define = self.named(parse(text, strict)?)?;
                 REPLICATED.when(define.config.num_replicas > 1 && !is_clustered)?;

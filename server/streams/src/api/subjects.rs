@@ -1,6 +1,6 @@
 //! What a subject under `$JS` asks for.
 
-use super::backup;
+use super::{backup, restore};
 use crate::consumer::ack::Delivery;
 use ringbolt_protocol::decimal;
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,7 @@ pub enum Verb {
     Pause,
     Unpin,
     Reset,
+    Snapshot,
 }
 
 impl Verb {
@@ -61,8 +62,8 @@ const ENDPOINTS: &[(&str, Verb, [usize; 2], &str)] = &[
     ("STREAM.LEADER.STEPDOWN.", Verb::StepDown, [1, 1], "stream_leader_stepdown"),
     ("STREAM.PEER.REMOVE.", Verb::RemovePeer, [1, 1], "stream_remove_peer"),
     ("CONSUMER.LEADER.STEPDOWN.", Verb::StepDown, [2, 2], "consumer_leader_stepdown"),
-    ("STREAM.SNAPSHOT.", Verb::Unsupported, [1, 1], "stream_snapshot"),
-    ("STREAM.RESTORE.", Verb::Unsupported, [1, 1], "stream_restore"),
+    ("STREAM.SNAPSHOT.", Verb::Snapshot, [1, 1], "stream_snapshot"),
+    ("STREAM.RESTORE.", Verb::Create, [1, 1], restore::BEGIN_KIND),
     ("CONSUMER.PAUSE.", Verb::Pause, [2, 2], "consumer_pause"),
     ("CONSUMER.UNPIN.", Verb::Unpin, [2, 2], "consumer_unpin"),
     ("CONSUMER.RESET.", Verb::Reset, [2, 2], "consumer_reset"),
@@ -75,6 +76,8 @@ pub enum Asks {
     Next,
     Direct,
     Backup,
+    /// A chunk of a restore, or the acknowledgement of a snapshot's chunk.
+    Transfer,
     /// It goes through the catalogue, and is answered with JSON of that type.
     Call(Verb, &'static str),
 }
@@ -89,7 +92,9 @@ pub struct Target<'a> {
 
 /// Whether streams listen at a subject.
 pub fn is_request(subject: &[u8]) -> bool {
-    [&b"$JS.ACK."[..], b"$JS.API.", b"$JS.FC."].iter().any(|prefix| subject.starts_with(prefix))
+    [&b"$JS.ACK."[..], b"$JS.API.", b"$JS.FC.", b"$JS.SNAPSHOT."]
+        .iter()
+        .any(|prefix| subject.starts_with(prefix))
 }
 
 /// If a subject is that of an API call: the type of its response, like `stream_info`.
@@ -124,6 +129,8 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
         ("$JS.API.DIRECT.GET.", Asks::Direct),
         ("$JS.API.CONSUMER.MSG.NEXT.", Asks::Next),
         ("$JS.FC.", Asks::Flow),
+        (restore::CHUNKS, Asks::Transfer),
+        (restore::SNAPSHOT_ACKS, Asks::Transfer),
         (backup::CALL, Asks::Backup),
         ("$CLUSTER.", Asks::Call(Verb::Operate, "cluster")),
         (backup::FINISH, Asks::Call(Verb::Update, backup::FINISH_KIND)),

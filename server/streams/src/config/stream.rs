@@ -371,6 +371,14 @@ impl StreamConfig {
         self.metadata.get("ringbolt.reads").is_some_and(|value| value == "local")
     }
 
+    pub fn is_compressed(&self) -> bool {
+        self.compression == Compression::S2
+    }
+
+    pub fn restore_marker(&self) -> Option<&str> {
+        self.metadata.get(RESTORING_KEY).map(String::as_str)
+    }
+
     pub fn is_restoring(&self) -> bool {
         self.metadata.contains_key(RESTORING_KEY)
     }

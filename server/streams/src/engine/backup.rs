@@ -3,7 +3,7 @@
 use super::state::Engine;
 use crate::api::backup::{Answer, Listed, Request, answer};
 use crate::error::{BAD_REQUEST, NO_STREAM, READ_ONLY, Result};
-use crate::host::{Incoming, StreamId};
+use crate::host::{Incoming, Reply, StreamId};
 use crate::machine::command::Command;
 use crate::stream::log::Waiter;
 use crate::turn::Turn;
@@ -44,28 +44,28 @@ impl Engine {
                 Ok(None)
             }
             Request::Health => READ_ONLY.when(!self.catalogue.failed.is_empty()).map(|()| Some(Answer::Done)),
-            Request::Import(records) => self.import(id?, records, incoming, turn),
+            Request::Import(_) if self.is_backlogged(id.clone()?, turn.common) => Ok(Some(Answer::Busy)),
+            Request::Import(records) => {
+                self.propose_import(id?, records, incoming.reply(), turn).map(|()| None)
+            }
         }
     }
 
-    fn import(
+    pub fn propose_import(
         &mut self,
         id: StreamId,
         records: &[u8],
-        incoming: Incoming<'_>,
+        reply: Reply,
         turn: &mut Turn<'_>,
-    ) -> Result<Option<Answer<'static>>> {
+    ) -> Result<()> {
         let (stream, _) = &self.streams[&id];
-        if self.is_backlogged(id, turn.common) {
-            return Ok(Some(Answer::Busy));
-        }
         let (records, bytes) = stream.screen_import(records, turn)?;
         if bytes > 0 {
             // `room` adds the overhead of one message.
             self.room(id, (bytes - stream.machine.messages.size("", false, 0)) as usize, turn)?;
         }
-        let (command, waiter) = (Command::Import(records[..].into()), Waiter::Importer(incoming.reply()));
+        let (command, waiter) = (Command::Import(records[..].into()), Waiter::Importer(reply));
         self.rouse(id, |stream| stream.log.propose(turn.clock.unix, &command, waiter));
-        Ok(None)
+        Ok(())
     }
 }

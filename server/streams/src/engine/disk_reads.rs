@@ -5,7 +5,7 @@ use super::state::Engine;
 use crate::host::{Incident, StreamId};
 use crate::index::pager::{Load, Location, Part};
 use crate::store::disk::{Action, Failure, Operation, Tag};
-use crate::store::pages;
+use crate::store::{bodies, pages};
 use crate::time::{MILLISECOND, SECOND};
 use crate::turn::Turn;
 
@@ -92,6 +92,11 @@ impl Engine {
                 self.change(id, |stream| stream.machine.messages.install_page(load, page, read.attempt > 0));
             }
             (Ok(bytes), Location::Bodies { .. }) => {
+                let wanted = self.streams[&id].0.machine.messages.bodies_of(load);
+                if !wanted.1.block_ends.is_empty() {
+                    turn.budget.charge_bytes(2 * wanted.2.len());
+                }
+                let bytes = bodies::decode(&self.volumes[&id.volume].root, wanted, bytes);
                 self.change(id, |stream| {
                     stream.machine.messages.install_bodies(load, bytes, &mut turn.budget);
                 });

@@ -209,7 +209,7 @@ impl Streams {
     pub fn disk(&mut self, Done { tag, result }: Done, host: &mut dyn Host, clock: Clock) -> usize {
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| match tag {
             Tag::Flush(volume) => engine.flushed(volume, result.map(drop), turn),
-            Tag::Upkeep(volume) => engine.kept_up(volume, result.map(drop), turn),
+            Tag::Upkeep(volume) => engine.kept_up(volume, result, turn),
             Tag::Read(read) => engine.read_done(read, result, turn),
         })
     }

@@ -3,6 +3,7 @@
 use super::state::Engine;
 use crate::api::consumer_control::body_of;
 use crate::api::requests::Call;
+use crate::api::restore;
 use crate::api::subjects::{Asks, Target, Verb};
 use crate::cluster::wire::Request;
 use crate::content::{Content, Status};
@@ -15,6 +16,15 @@ use ringbolt_protocol::headers;
 const CREDIT_BYTES: usize = 16 << 10;
 /// What a message takes in the log beside its own bytes, at most.
 const MESSAGE_OVERHEAD_BYTES: usize = 80;
+
+/// Makes a restore request the create request that it begins with.
+fn prepare(call: &mut Call, turn: &mut Turn<'_>) -> Result<(), Error> {
+    if call.kind == restore::BEGIN_KIND {
+        call.payload =
+            restore::marked_config(&call.payload, &call.stream, turn.random_name(22), &turn.common.settings)?;
+    }
+    Ok(())
+}
 
 impl Engine {
     /// Messages that follow one another are admitted and counted together.
@@ -63,7 +73,7 @@ impl Engine {
         if let Asks::Call(verb, kind) = target.asks {
             let [account, kind, stream, rest] =
                 [incoming.account, kind, target.stream, target.rest].map(str::to_owned);
-            let call = Call {
+            let mut call = Call {
                 account,
                 reply: incoming.reply(),
                 verb,
@@ -79,6 +89,7 @@ impl Engine {
             return match Error::new(10185, "JetStream minimum api level required")
                 .when(incoming.is_too_new())
                 .and(NOT_ENABLED.when(!is_enabled))
+                .and_then(|()| prepare(&mut call, turn))
             {
                 Ok(()) if is_clustered => self.take_cluster_call(call, turn),
                 Ok(()) => self.catalogue.take(call, turn),
@@ -89,6 +100,8 @@ impl Engine {
             Some(listing) if is_clustered => self.route(listing.key.number, Request::Direct(incoming), turn),
             Some(listing) => self.serve_request(listing.id, target, incoming, turn),
             None if matches!(target.asks, Asks::Backup) => self.backup_request(target.stream, incoming, turn),
+            // The stream may be beyond a leaf connection.
+            None if matches!(target.asks, Asks::Transfer) => {}
             None => no_responders(incoming, turn),
         }
     }
@@ -108,6 +121,10 @@ impl Engine {
         }
         if matches!(target.asks, Asks::Direct) {
             self.throttle_requester(id, incoming.asker, incoming.bytes(), turn);
+        }
+        if matches!(target.asks, Asks::Transfer) {
+            self.rouse(id, |stream| stream.take_transfer(target.rest, incoming, turn));
+            return;
         }
         let is_open = turn.host.allowance(incoming.account).is_some() && self.is_there(id);
         if is_open && incoming.is_too_new() {

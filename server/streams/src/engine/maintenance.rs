@@ -16,7 +16,20 @@ impl Engine {
             return;
         }
         volume.retry_at.take_if(|due| *due <= now);
-        self.flush(number, is_last, turn).into_iter().for_each(|operation| turn.host.disk(operation));
+        if is_last {
+            volume.scrub.stop(now);
+        }
+        if (!volume.scrub.holds_log() || volume.wal.is_stuck)
+            && let Some(operation) = self.flush(number, is_last, turn)
+        {
+            let volume = self.volume(number);
+            volume
+                .wal
+                .in_flight()
+                .into_iter()
+                .for_each(|(file, bytes)| volume.scrub.log_written(file, bytes));
+            turn.host.disk(operation);
+        }
         self.punch_holes(number);
         self.volume(number).shrink_log(now);
         let is_urgent = is_last || self.needs_checkpoint(turn);
@@ -26,9 +39,9 @@ impl Engine {
             let cursors =
                 streams().map(|stream| (stream.id.number, Cursor::new(stream.log.commit_index()))).collect();
             let live_bytes = streams().map(|stream| stream.machine.resident_bytes() as u64).sum();
-            self.volume(number).begin_checkpoint(cursors, live_bytes, sizes);
+            self.volume(number).begin_checkpoint(cursors, live_bytes, sizes, now);
         }
-        if let Some(operation) = self.volume(number).next(sizes) {
+        if let Some(operation) = self.volume(number).next(sizes, now) {
             turn.host.disk(operation);
             for stream in std::mem::take(&mut self.volume(number).throttled) {
                 self.agenda.wake(StreamId { volume: number, number: stream });
@@ -81,7 +94,7 @@ impl Engine {
         }
     }
 
-    pub fn kept_up(&mut self, number: u16, result: Result<(), Failure>, turn: &mut Turn<'_>) {
+    pub fn kept_up(&mut self, number: u16, result: Result<Vec<u8>, Failure>, turn: &mut Turn<'_>) {
         match self.volume(number).landed(result, turn.common.settings.sizes, turn.clock.now) {
             Err(words) => self.troubled(number, &words, turn),
             Ok(None) => {}
@@ -97,6 +110,11 @@ impl Engine {
                     }
                 }
                 self.begin_compaction(number);
+                let volume = self.volume(number);
+                if volume.is_converting && !volume.has_plain_files() && !volume.scrub.is_owed() {
+                    volume.is_converting = false;
+                    turn.host.log(false, format_args!("volume {number} is now fully encrypted"));
+                }
             }
         }
     }

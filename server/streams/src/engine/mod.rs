@@ -17,6 +17,7 @@ mod peers;
 mod read_queue;
 mod replication;
 mod state;
+mod transfers;
 mod usage;
 
 pub use backpressure::RequestQueue;

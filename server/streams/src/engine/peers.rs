@@ -37,6 +37,8 @@ impl Engine {
             Note::Call(id, call, is_new) => self.call(id, call, is_new, turn),
             Note::Settled(call, listing, result) => self.settle(call, listing, result, turn),
             Note::Inboxes(inboxes) => inboxes.visit(turn),
+            Note::Submit(call) if is_clustered => self.take_cluster_call(call, turn),
+            Note::Submit(call) => self.catalogue.take(call, turn),
             Note::Survey(survey) => self.survey(survey, turn),
             Note::Usage(shard, has_failed, footprint, accounts) => {
                 self.usage.hear_footprint(shard, footprint);

@@ -98,6 +98,9 @@ impl Engine {
                 self.bindings.remove(&binding);
             }
         }
+        if stream.machine.is_restoring || stream.restore.is_some() || !stream.snapshots.is_empty() {
+            self.work_transfers(id, turn);
+        }
         if is_clustered {
             self.after_turn(id, turn);
         }

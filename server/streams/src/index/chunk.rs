@@ -14,8 +14,16 @@ pub const ROWS_MAX: usize = 4096;
 pub struct BodiesPlace {
     pub segment: u64,
     pub offset: u64,
-    /// Reserved for compression and encryption. Always 0.
-    pub encoding: u8,
+    pub encoding: Encoding,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Encoding {
+    Plain,
+    /// Compressed or encrypted blocks of this total length. See [`Page::block_ends`].
+    Blocks {
+        bytes: u32,
+    },
 }
 
 /// A page is stored twice: in a segment and in that segment's index file.
@@ -97,6 +105,14 @@ impl Summary {
         self.bodies_at.is_some() && self.page_at.is_some()
     }
 
+    /// The length of the bodies in their segment.
+    pub fn stored_bytes(&self) -> u32 {
+        match self.bodies_at {
+            Some(BodiesPlace { encoding: Encoding::Blocks { bytes }, .. }) => bytes,
+            _ => self.bytes,
+        }
+    }
+
     pub fn is_sparse(&self) -> bool {
         self.live_rows * 3 <= self.rows || self.live_bytes * 3 <= self.bytes
     }
@@ -131,7 +147,7 @@ impl Summary {
             (u64::from(bytes) * sixteenths).div_ceil(16)
         };
         [
-            self.bodies_at.map(|place| (place.segment, live(self.bytes))),
+            self.bodies_at.map(|place| (place.segment, live(self.stored_bytes()))),
             self.page_at.map(|place| (place.segment, live(place.bytes))),
         ]
     }

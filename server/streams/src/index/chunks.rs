@@ -126,7 +126,7 @@ impl Chunks {
         self.unsaved.extend(self.is_durable.then_some(key));
         if let Some(place) = chunk.summary.bodies_at {
             let page = chunk.summary.page_at.filter(|page| page.segment == place.segment);
-            let bytes = u64::from(chunk.summary.bytes) + page.map_or(0, |page| page.bytes.into());
+            let bytes = u64::from(chunk.summary.stored_bytes()) + page.map_or(0, |page| page.bytes.into());
             self.retired.push(Retired { sequences: key..chunk.summary.end, place, bytes });
         }
         chunk
@@ -151,6 +151,10 @@ impl Chunks {
 
     pub fn has_unsaved(&self) -> bool {
         !self.unsaved.is_empty()
+    }
+
+    pub fn unsaved_from(&self, key: u64) -> Option<u64> {
+        self.unsaved.range(key..).next().copied()
     }
 
     pub fn pop_unsaved(&mut self) -> Option<u64> {

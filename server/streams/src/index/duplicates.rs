@@ -45,7 +45,7 @@ impl Duplicates {
         read(&self.pages[offset / PAGE_BYTES][offset % PAGE_BYTES..])
     }
 
-    fn hash(&self, id: &[u8]) -> [u64; 2] {
+    pub fn hash(&self, id: &[u8]) -> [u64; 2] {
         [self.seed, !self.seed.rotate_left(17)].map(|seed| XxHash3_64::oneshot_with_seed(seed, id))
     }
 

@@ -4,11 +4,12 @@ use super::chunk::{self, Chunk, PagePlace, ROWS_MAX, Resident};
 use super::chunks::Chunks;
 use super::occurrences::Occurrences;
 use super::page::{Entry, HAS_HEADERS, Page};
-use super::pager::Pager;
+use super::pager::{Load, Pager};
 use super::sequences::Sequences;
 use super::subjects::{GROUP, Subject, Subjects};
 use crate::budget::Budget;
 use crate::config::stream::Storage;
+use std::collections::BTreeSet;
 use std::task::{Poll, ready};
 
 /// How many sequences are listed per subject, unless a per-subject limit needs more.
@@ -77,6 +78,10 @@ pub struct Messages {
     /// The key from which on small chunks are being merged.
     pub(super) merge_from: Option<u64>,
     pub versions: u64,
+    /// Erased messages whose chunks may still hold their bodies, the next to look at, and the read for it.
+    pub erasing: BTreeSet<u64>,
+    pub(super) erasing_from: u64,
+    pub(super) erasing_load: Option<Load>,
 }
 
 impl Messages {

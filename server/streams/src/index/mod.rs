@@ -8,6 +8,7 @@ pub mod chunk;
 pub mod chunks;
 mod compaction;
 pub mod duplicates;
+mod erasure;
 pub mod messages;
 pub mod occurrences;
 pub mod page;

@@ -63,6 +63,9 @@ pub struct Page {
     masks: [u64; COLUMNS],
     #[serde(with = "serde_bytes")]
     data: Vec<u8>,
+    /// If the bodies are compressed or encrypted: where each block ends, before and after encoding.
+    #[serde(skip)]
+    pub block_ends: Box<[[u32; 2]]>,
 }
 
 impl Page {
@@ -78,7 +81,15 @@ impl Page {
     }
 
     pub fn heap_bytes(&self) -> usize {
-        self.data.capacity()
+        self.data.capacity() + size_of_val(&*self.block_ends)
+    }
+
+    /// The encoded blocks that hold a span of the bodies, each as its range before and after encoding.
+    pub fn blocks_of(&self, span: Range<usize>) -> impl Iterator<Item = [Range<usize>; 2]> {
+        let bounds = [&[0; 2]].into_iter().chain(&self.block_ends).zip(&self.block_ends);
+        bounds
+            .map(|(start, end)| [0, 1].map(|side| start[side] as usize..end[side] as usize))
+            .filter(move |[plain, _]| plain.start < span.end && span.start < plain.end)
     }
 
     fn row_bytes(&self) -> usize {

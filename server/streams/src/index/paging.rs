@@ -1,6 +1,6 @@
 //! Moves index pages and bodies between disk and memory. The engine performs the reads.
 
-use super::chunk::{self, Block, BodiesPlace, Chunk, PagePlace, Recency, Resident};
+use super::chunk::{self, Block, BodiesPlace, Chunk, Encoding, PagePlace, Recency, Resident};
 use super::messages::{Messages, Stored, Unread};
 use super::page::Page;
 use super::pager::{Load, Location, Part};
@@ -82,13 +82,29 @@ impl Messages {
     /// Returns `None` if the chunk was removed or rewritten since the load was requested.
     pub fn locate(&self, load: Load) -> Option<Location> {
         let chunk = self.current(load)?;
-        let span = match load.part {
-            Part::Page => return chunk.summary.page_at.map(Location::Page),
-            Part::Block(number) => self.block_span(&chunk.loaded().page, number),
-            Part::Bodies => 0..chunk.summary.bytes as usize,
+        if load.part == Part::Page {
+            return chunk.summary.page_at.map(Location::Page);
+        }
+        let BodiesPlace { segment, offset, encoding } = chunk.summary.bodies_at?;
+        let span = match (load.part, encoding) {
+            (Part::Block(number), Encoding::Plain) => self.block_span(&chunk.loaded().page, number),
+            (Part::Block(_), Encoding::Blocks { .. }) => {
+                let (_, page, span) = self.bodies_of(load);
+                page.blocks_of(span).map(|[_, stored]| stored).reduce(|first, last| first.start..last.end)?
+            }
+            _ => 0..chunk.summary.stored_bytes() as usize,
         };
-        let BodiesPlace { segment, offset, .. } = chunk.summary.bodies_at?;
         Some(Location::Bodies { segment, offset: offset + span.start as u64, bytes: span.len() })
+    }
+
+    /// The place, the page and the span of the bodies that a located load asks for.
+    pub fn bodies_of(&self, load: Load) -> (BodiesPlace, &Page, Range<usize>) {
+        let chunk = &self.chunks.all()[&load.key];
+        let span = match load.part {
+            Part::Block(number) => self.block_span(&chunk.loaded().page, number),
+            Part::Page | Part::Bodies => 0..chunk.summary.bytes as usize,
+        };
+        (chunk.summary.bodies_at.expect("the load was located"), &chunk.loaded().page, span)
     }
 
     /// Completes a load of a page. If one copy was unreadable, the next checkpoint writes both again.

@@ -56,6 +56,7 @@ impl Machine {
             Command::Remove(sequence) => {
                 return self.messages.get(sequence).map(|entry| self.remove_one(sequence, entry, budget));
             }
+            Command::Erase(sequence) => return self.erase(sequence, budget),
             Command::Release(ref sequences) => {
                 for (place, &sequence) in sequences.iter().enumerate().skip(self.cursor.unwrap_or(0) as usize)
                 {
@@ -131,6 +132,12 @@ impl Machine {
             }
             Poll::Ready(())
         })
+    }
+
+    fn erase(&mut self, sequence: u64, budget: &mut Budget) -> Poll<Outcome> {
+        let entry = ready!(self.messages.get(sequence));
+        entry.inspect(|_| self.messages.erase(sequence));
+        Poll::Ready(self.remove_one(sequence, entry, budget))
     }
 
     fn remove_one(&mut self, sequence: u64, entry: Option<Entry>, budget: &mut Budget) -> Outcome {

@@ -101,6 +101,8 @@ pub enum Command<'a> {
         fired_to: Position,
         message: Message<'a>,
     },
+    /// Removes a message, and has each replica overwrite its bytes.
+    Erase(u64),
 }
 
 /// The first two are replicated. The others are only in local entries, which Raft does not see.

@@ -15,4 +15,4 @@ mod retention;
 pub mod snapshot;
 pub mod state;
 
-pub use publish::Screened;
+pub use publish::{Screened, flags_and_ttl};

@@ -87,6 +87,13 @@ fn number(text: &[u8]) -> Option<u64> {
     ringbolt_protocol::decimal::parse(text, 19)
 }
 
+/// The flags and the TTL in seconds of a message that another server has stored.
+pub fn flags_and_ttl(headers: &[u8], config: &crate::config::stream::StreamConfig) -> (u8, u64) {
+    let asked = Asked::read(headers);
+    let (flags, seconds) = asked.life().filter(|_| config.allow_msg_ttl).unwrap_or_default();
+    (flags | if asked.marker.is_some() { IS_MARKER } else { 0 }, seconds)
+}
+
 /// Whether a message may be stored; with the sequence of the first, if it is a duplicate.
 pub type Screened = Result<Option<u64>>;
 

@@ -11,7 +11,7 @@ use crate::machine::state::Counters;
 use crate::store::disk::{Action, FileKind, FileName, Operation};
 use crate::store::flush::{self, Record};
 use crate::store::root::Root;
-use crate::store::{frame, pages};
+use crate::store::{bodies, frame, pages};
 use crate::stream::state::Stream;
 use twox_hash::XxHash3_64;
 
@@ -92,7 +92,10 @@ pub fn describe(streams: &Streams, id: StreamId, disk: &Disk) -> Vec<String> {
         let page = page.as_ref().unwrap_or_else(|| &chunk.loaded().page);
         let bodies: &[u8] = match chunk.summary.bodies_at {
             Some(at) => {
-                &disk.files[&FileKind::Segment.named(id.volume, at.segment)].seen[at.offset as usize..]
+                let file =
+                    &disk.files[&FileKind::Segment.named(id.volume, at.segment)].seen[at.offset as usize..];
+                let stored = file[..file.len().min(chunk.summary.stored_bytes() as usize)].to_vec();
+                &bodies::decode(root, (at, page, 0..chunk.summary.bytes as usize), stored)
             }
             None => &chunk
                 .loaded()

@@ -1,6 +1,7 @@
 //! Writes a file in operations small enough not to delay a flush for long.
 
 use super::disk::{Action, BLOCK_BYTES, FileName};
+use super::encryption::{Encryptor, TRAILER_BYTES};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -9,11 +10,30 @@ const WRITE_BYTES_MAX: u64 = 256 << 10;
 /// in a hundred is delayed.
 const ZEROS_BYTES_MAX: u64 = 1 << 20;
 
+#[derive(Debug)]
+struct Piece {
+    bytes: Arc<Vec<u8>>,
+    /// Set until the bytes are encrypted, with the seed of their place.
+    encryption: Option<(Arc<Encryptor>, u64)>,
+}
+
+impl Piece {
+    fn stored(&mut self) -> &[u8] {
+        if let Some((encryptor, seed)) = self.encryption.take() {
+            let mut copy = Vec::with_capacity(self.bytes.len() + TRAILER_BYTES);
+            copy.extend_from_slice(&self.bytes);
+            encryptor.encrypt(&mut copy, 0, seed, &[]);
+            self.bytes = Arc::new(copy);
+        }
+        &self.bytes
+    }
+}
+
 /// Appends to a file. The bytes are shared with their owner until they are written.
 #[derive(Debug)]
 pub struct Appender {
     pub file: FileName,
-    pieces: VecDeque<Arc<Vec<u8>>>,
+    pieces: VecDeque<Piece>,
     /// The length of the file with all pieces. Zeros fill what they leave of it.
     pub length: u64,
     written: u64,
@@ -41,7 +61,14 @@ impl Appender {
 
     pub fn push(&mut self, piece: &Arc<Vec<u8>>) {
         self.length += piece.len() as u64;
-        self.pieces.push_back(Arc::clone(piece));
+        self.pieces.push_back(Piece { bytes: Arc::clone(piece), encryption: None });
+    }
+
+    /// The piece is encrypted just before it is written, so that no second copy of it waits for the disk.
+    pub fn push_encrypted(&mut self, piece: &Arc<Vec<u8>>, encryptor: &Arc<Encryptor>, seed: u64) {
+        self.length += (piece.len() + TRAILER_BYTES) as u64;
+        self.pieces
+            .push_back(Piece { bytes: Arc::clone(piece), encryption: Some((Arc::clone(encryptor), seed)) });
     }
 
     pub fn is_backlogged(&self) -> bool {
@@ -61,7 +88,7 @@ impl Appender {
         let length = (left.min(bytes_max) as usize).next_multiple_of(BLOCK_BYTES);
         let (offset, mut bytes) = (self.written, Vec::with_capacity(length));
         while bytes.len() < length
-            && let Some(piece) = self.pieces.front()
+            && let Some(piece) = self.pieces.front_mut().map(Piece::stored)
         {
             let end = piece.len().min(self.taken + length - bytes.len());
             bytes.extend_from_slice(&piece[self.taken..end]);

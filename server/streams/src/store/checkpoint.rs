@@ -4,20 +4,22 @@
 //! changing. The second runs between two entries, with applying paused, and writes what changed meanwhile.
 
 use super::background_io::{Appender, FileSet};
+use super::bodies::{self, Blocks};
 use super::disk::{Action, BLOCK_BYTES, FileKind, FileName};
 use super::flush::Mark;
 use super::frame::{self, HEAD_BYTES};
 use super::pages;
 use super::replica::Replica;
 use super::root::Root;
+use super::scrub::Extents;
 use super::segments::Segments;
 use super::state::{Header, Item};
 use crate::budget::Budget;
 use crate::index::chunk::{BodiesPlace, Chunk, PagePlace, Summary};
-use crate::index::messages::Messages;
 use crate::index::pager::{Load, Part};
 use crate::machine::state::Machine;
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
@@ -33,6 +35,7 @@ pub struct Cursor {
     is_second_pass: bool,
     subject: u32,
     chunk: u64,
+    compressed: u64,
     consumer: usize,
 }
 
@@ -63,6 +66,10 @@ pub struct Checkpoint {
     subject: String,
     is_complete: bool,
     pub written: Vec<Written>,
+    /// The chunks that first passes have compressed, by stream.
+    compressed: BTreeMap<(u64, Load), Blocks>,
+    /// For a scrub: what this checkpoint needs of each segment.
+    pub needed: Option<BTreeMap<u64, Extents>>,
 }
 
 impl Checkpoint {
@@ -85,6 +92,8 @@ impl Checkpoint {
             subject: String::new(),
             is_complete: false,
             written: Vec::new(),
+            compressed: BTreeMap::new(),
+            needed: None,
         }
     }
 
@@ -94,6 +103,12 @@ impl Checkpoint {
     }
 
     fn put(&mut self, stream: u64, item: &Item<'_>, budget: &mut Budget) {
+        if let (Some(needed), Item::Chunk(_, Some(summary))) = (&mut self.needed, item)
+            && let Some((bodies, page)) = summary.bodies_at.zip(summary.page_at)
+        {
+            needed.entry(bodies.segment).or_default().add(bodies.offset, summary.stored_bytes());
+            needed.entry(page.segment).or_default().add(page.offset, page.bytes);
+        }
         let before = self.frame.len();
         if self.stream.replace(stream) != Some(stream) {
             frame::append(&Item::Stream(stream), &mut self.frame);
@@ -107,7 +122,7 @@ impl Checkpoint {
 
     fn end_frame(&mut self) {
         let seed = frame::seed(self.root.salt(FileKind::State), self.root.state, self.files.files[0].length);
-        frame::seal(&mut self.frame, seed);
+        self.root.seal(self.root.state, &mut self.frame, seed);
         let frame = Arc::new(std::mem::replace(&mut self.frame, vec![0; HEAD_BYTES]));
         self.files.files[..2].iter_mut().for_each(|file| file.push(&frame));
     }
@@ -147,6 +162,19 @@ impl Checkpoint {
             ready!(self.pace(cursor, budget));
         }
         cursor.chunk = u64::MAX;
+        while machine.config.is_compressed()
+            && let Some(key) = chunks.unsaved_from(cursor.compressed)
+        {
+            cursor.compressed = key + 1;
+            if let Some(chunk) =
+                chunks.all().get(&key).filter(|own| own.is_sealed && own.summary.bodies_at.is_none())
+            {
+                self.compressed
+                    .insert((stream, Load::new(key, chunk, Part::Bodies)), bodies::compress(chunk, budget));
+            }
+            ready!(budget.take(1));
+        }
+        cursor.compressed = u64::MAX;
         ready!(self.put_tables(stream, machine, cursor, budget));
         (cursor.is_second_pass, cursor.subject) = (true, 0);
         Poll::Ready(())
@@ -173,7 +201,7 @@ impl Checkpoint {
             }
         }
         while let Some(key) = machine.messages.chunks.pop_unsaved() {
-            self.put_chunk(stream, key, &mut machine.messages, budget);
+            self.put_chunk(stream, key, machine, budget);
             ready!(budget.take(4));
         }
         Poll::Ready(())
@@ -210,32 +238,39 @@ impl Checkpoint {
         Poll::Ready(())
     }
 
-    fn put_chunk(&mut self, stream: u64, key: u64, messages: &mut Messages, budget: &mut Budget) {
+    fn put_chunk(&mut self, stream: u64, key: u64, machine: &mut Machine, budget: &mut Budget) {
+        let (messages, compresses) = (&mut machine.messages, machine.config.is_compressed());
         let summary = match messages.chunks.all().get(&key).map(|chunk| &chunk.summary) {
             // The rewritten chunk and the old key are both unsaved again.
             Some(summary) if summary.bodies_at.is_none() && summary.is_sparse() => {
                 return messages.rewrite(key, None, budget);
             }
-            Some(summary) if !summary.is_written() => {
-                Some(messages.chunks.change(key, |chunk| self.write_chunk(stream, key, chunk, budget)))
-            }
+            Some(summary) if !summary.is_written() => Some(
+                messages
+                    .chunks
+                    .change(key, |chunk| self.write_chunk((stream, key), chunk, compresses, budget)),
+            ),
             summary => summary.cloned(),
         };
         self.put(stream, &Item::Chunk(key, summary), budget);
     }
 
     /// The chunk itself learns its places only once the checkpoint is durable.
-    fn write_chunk(&mut self, stream: u64, key: u64, chunk: &mut Chunk, budget: &mut Budget) -> Summary {
+    fn write_chunk(
+        &mut self,
+        (stream, key): (u64, u64),
+        chunk: &mut Chunk,
+        compresses: bool,
+        budget: &mut Budget,
+    ) -> Summary {
         chunk.seal();
         let ([_, _, file, index], segment) = (&mut self.files.files, self.root.checkpoint);
         let bodies_at = chunk.summary.bodies_at.unwrap_or_else(|| {
-            debug_assert!(chunk.has_all_bodies(), "unwritten bodies were evicted");
-            let offset = file.length;
-            chunk.loaded().blocks.iter().flatten().for_each(|block| file.push(&block.bytes));
-            BodiesPlace { segment, offset, encoding: 0 }
+            let early = self.compressed.remove(&(stream, Load::new(key, chunk, Part::Bodies)));
+            let compressed = early.or_else(|| compresses.then(|| bodies::compress(chunk, budget)));
+            bodies::write(&self.root, chunk, compressed, file)
         });
-        let page =
-            Arc::new(pages::encode(&chunk.loaded().page, pages::seed(&self.root, segment, index.length)));
+        let page = Arc::new(pages::encode(&self.root, &chunk.loaded().page, segment, index.length));
         let page_at =
             PagePlace { segment, offset: file.length, index_offset: index.length, bytes: page.len() as u32 };
         file.push(&page);
@@ -273,6 +308,9 @@ impl Checkpoint {
         };
         if machine.replication.is_used() || machine.replication.is_lossy {
             self.put(stream, &Item::Replication(Cow::Borrowed(&machine.replication)), budget);
+        }
+        if !machine.messages.erasing.is_empty() {
+            self.put(stream, &Item::Erasing(Cow::Borrowed(&machine.messages.erasing)), budget);
         }
         self.put(stream, &Item::Header(Box::new(header)), budget);
     }

@@ -1,11 +1,12 @@
 //! What one write adds to a log: a frame of a header and records, padded to whole blocks.
 
 use super::disk::BLOCK_BYTES;
+use super::encryption::Encryptor;
 use super::frame::{self, HEAD_BYTES};
 use serde::{Deserialize, Serialize};
 
-/// Of a frame's head with a header, and of an entry without its commands, at most.
-pub const OVERHEAD_BYTES: usize = 64;
+/// Of a frame's head with a header, and of an entry without its commands but with a trailer, at most.
+pub const OVERHEAD_BYTES: usize = 96;
 
 /// A flush among all that were ever written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
@@ -67,7 +68,13 @@ pub fn begin(header: Header) -> Vec<u8> {
     bytes
 }
 
-pub fn seal(bytes: &mut Vec<u8>, seed: u64) {
+/// The header is authenticated and not encrypted, because its epoch tells whether the records are.
+pub fn seal(bytes: &mut Vec<u8>, seed: u64, encryptor: Option<&Encryptor>) {
+    if let Some(encryptor) = encryptor {
+        let header: Header = postcard::from_bytes(&bytes[HEAD_BYTES..]).expect("a flush has a header");
+        let header = frame::encode(&header);
+        encryptor.encrypt(bytes, HEAD_BYTES + header.len(), seed, &header);
+    }
     frame::seal(bytes, seed);
     bytes.resize(bytes.len().next_multiple_of(BLOCK_BYTES), 0);
 }

@@ -4,14 +4,17 @@
 //! appends all other changes to the state. The root names both. See `docs/reference/storage-format.md`.
 
 pub mod background_io;
+pub mod bodies;
 pub mod checkpoint;
 pub mod disk;
+pub mod encryption;
 pub mod flush;
 pub mod frame;
 pub mod pages;
 pub mod recovery;
 pub mod replica;
 pub mod root;
+pub mod scrub;
 pub mod segments;
 pub mod state;
 pub mod volume;

@@ -11,15 +11,24 @@ pub fn seed(root: &Root, segment: u64, index_offset: u64) -> u64 {
     frame::seed(root.salt(FileKind::Index), segment, index_offset)
 }
 
-pub fn encode(page: &Page, seed: u64) -> Vec<u8> {
+pub fn encode(root: &Root, page: &Page, segment: u64, index_offset: u64) -> Vec<u8> {
     let mut bytes = vec![0; HEAD_BYTES];
     frame::append(page, &mut bytes);
-    frame::seal(&mut bytes, seed);
+    if !page.block_ends.is_empty() {
+        frame::append(&page.block_ends, &mut bytes);
+    }
+    root.seal(segment, &mut bytes, seed(root, segment, index_offset));
     bytes
 }
 
 pub fn decode(root: &Root, place: PagePlace, bytes: &[u8]) -> Option<Page> {
-    postcard::from_bytes(frame::read(seed(root, place.segment, place.index_offset), bytes)?).ok()
+    let seed = seed(root, place.segment, place.index_offset);
+    let content = root.decrypt(place.segment, seed, frame::read(seed, bytes)?)?;
+    let (mut page, rest): (Page, _) = postcard::take_from_bytes(&content).ok()?;
+    if !rest.is_empty() {
+        page.block_ends = postcard::from_bytes(rest).ok()?;
+    }
+    Some(page)
 }
 
 /// The file, offset and length to read. Successive attempts at a page alternate between its two copies.

@@ -13,6 +13,8 @@ pub struct Segment {
     pub bytes: u64,
     /// As of the time each stream was last saved.
     live: u64,
+    /// The dead bytes that scrubs have overwritten since the start.
+    pub scrubbed: u64,
 }
 
 #[derive(Debug, Default)]
@@ -35,7 +37,8 @@ impl Segments {
     }
 
     /// Mostly dead or small segments, the emptiest first, with up to about `bytes_max` live bytes.
-    pub fn to_compact(&self, bytes_max: u64) -> BTreeSet<u64> {
+    /// Segments up to the number `plain` are chosen too, so that their chunks get encrypted.
+    pub fn to_compact(&self, bytes_max: u64, plain: u64) -> BTreeSet<u64> {
         let is_small = |segment: &Segment| segment.bytes < bytes_max / 32;
         let merges = self.0.values().filter(|segment| is_small(segment)).count() > SMALL_SEGMENTS_MAX;
         // While little is wasted, waiting is cheaper: the oldest segment of a stream at its limit empties
@@ -45,7 +48,8 @@ impl Segments {
         let reclaims = 4 * bytes > 5 * live;
         let is_candidate =
             |segment: &Segment| reclaims && 2 * segment.live < segment.bytes || merges && is_small(segment);
-        let mut candidates: Vec<_> = self.0.iter().filter(|(_, segment)| is_candidate(segment)).collect();
+        let mut candidates: Vec<_> =
+            self.0.iter().filter(|&(&number, segment)| number <= plain || is_candidate(segment)).collect();
         candidates.sort_by_key(|(_, segment)| segment.live * 1024 / segment.bytes.max(1));
         let mut total = 0;
         let fits = |(_, segment): &(&u64, &Segment)| {

@@ -11,6 +11,7 @@ use crate::machine::command::Birth;
 use crate::machine::state::{Counters, Handover};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 /// A frame holds several items. An item replaces earlier ones with the same key. The order of variants is
 /// part of the format.
@@ -37,6 +38,8 @@ pub enum Item<'a> {
     End(Vec<(u64, u64)>),
     /// Precedes the header of a stream in a cluster.
     Replication(Cow<'a, Replication>),
+    /// Precedes the header if chunks may still hold the bodies of these erased messages.
+    Erasing(Cow<'a, BTreeSet<u64>>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ use super::checkpoint::{Checkpoint, Cursor, STATE_KINDS, Written};
 use super::disk::{Action, Failure, FileKind, FileName, Operation, Tag};
 use super::flush::Record;
 use super::root::Root;
+use super::scrub::Scrub;
 use super::segments::{SEGMENT_KINDS, Segments};
 use super::wal::Wal;
 use crate::error::{DISK_FULL, READ_ONLY, Result};
@@ -26,6 +27,7 @@ enum Job {
     Checkpoint,
     Root,
     Tidying,
+    Scrub,
 }
 
 #[derive(Debug, Default)]
@@ -64,6 +66,11 @@ pub struct Volume {
     retired_bytes: u64,
     /// Nothing depends on these.
     pub tidying: VecDeque<(FileName, Action)>,
+    pub scrub: Scrub,
+    /// Scrubs and checkpoints take turns.
+    has_just_scrubbed: bool,
+    /// Encryption was turned on, and the operator has not been told yet that all older data is encrypted.
+    pub is_converting: bool,
     growth: Option<FileSet<1>>,
     /// The next root, and which copy is next.
     rooting: Option<(Root, u64)>,
@@ -72,7 +79,37 @@ pub struct Volume {
 
 impl Volume {
     pub fn new(root: Root) -> Volume {
-        Volume { root, ..Volume::default() }
+        let mut volume = Volume { root, ..Volume::default() };
+        if volume.root.needs_scrub {
+            volume.scrub.request(0);
+        }
+        volume
+    }
+
+    /// Whether an encrypted volume has a state or segments from before encryption was turned on.
+    pub fn has_plain_files(&self) -> bool {
+        let plain = 1..=self.root.plain_checkpoint();
+        !plain.is_empty()
+            && self.segments.0.keys().take(1).chain([&self.root.state]).any(|own| plain.contains(own))
+    }
+
+    fn checkpoint_due(&self) -> Option<u64> {
+        let delay = match (self.scrub.is_stopping(), self.is_converting) {
+            (true, _) => 0,
+            (false, true) => SECOND,
+            (false, false) => CHECKPOINT_NANOS,
+        };
+        earliest([self.changed_since.map(|since| since + delay), self.scrub.due()])
+    }
+
+    /// Removes a file of an earlier checkpoint. It is overwritten first if it may hold erased data, or data
+    /// that should be encrypted.
+    pub fn discard(&mut self, file: FileName) {
+        if self.scrub.is_requested() || file.number <= self.root.plain_checkpoint() || self.scrub.has(file) {
+            self.scrub.shred(file);
+        } else {
+            self.tidying.push_back((file, Action::Remove));
+        }
     }
 
     pub fn takes_messages(&self) -> Result<()> {
@@ -92,6 +129,7 @@ impl Volume {
         let is_saved = self.changed_since.is_none()
             && self.checkpoint.is_none()
             && self.waiting.is_empty()
+            && !self.scrub.delays_stop()
             && self.wal.is_idle()
             && self.wal.unsynced_since.is_none();
         self.flight.is_none() && (is_saved || self.has_failed || self.retry_at.is_some())
@@ -102,15 +140,15 @@ impl Volume {
     }
 
     pub fn due(&self, policy: SyncPolicy) -> Option<u64> {
-        let of_log = earliest([self.wal.vouch_due, self.sync_due(policy)]).filter(|_| self.wal.is_idle());
-        let of_checkpoint =
-            self.changed_since.filter(|_| self.checkpoint.is_none()).map(|since| since + CHECKPOINT_NANOS);
+        let of_log = earliest([self.wal.vouch_due, self.sync_due(policy)])
+            .filter(|_| self.wal.is_idle() && !self.scrub.holds_log());
+        let of_checkpoint = self.checkpoint_due().filter(|_| self.checkpoint.is_none());
         earliest([of_log, self.retry_at.or(of_checkpoint), self.shrink_due()]).filter(|_| !self.has_failed)
     }
 
     fn shrink_due(&self) -> Option<u64> {
         let is_idle = self.changed_since.is_none() && self.checkpoint.is_none() && self.flight.is_none();
-        self.wal.shrink_due().filter(|_| is_idle && self.retry_at.is_none())
+        self.wal.shrink_due().filter(|_| is_idle && self.retry_at.is_none() && !self.scrub.is_active())
     }
 
     /// Gives up a file of an idle log, after a checkpoint if that is needed.
@@ -137,17 +175,32 @@ impl Volume {
 
     pub fn wants_checkpoint(&self, sizes: Sizes, is_urgent: bool, now: u64) -> bool {
         let is_large = self.wal.bytes.max(self.retired_bytes) >= sizes.checkpoint_bytes;
-        let is_due =
-            self.changed_since.is_some_and(|since| is_urgent || is_large || now >= since + CHECKPOINT_NANOS);
+        let is_due = self.changed_since.is_some() && (is_urgent || is_large)
+            || self.checkpoint_due().is_some_and(|due| due <= now);
         let frees_log = self.wal.starving.is_some() && self.wal.wanted(&self.root, sizes).is_none();
         self.checkpoint.is_none() && self.retry_at.is_none() && (is_due || frees_log || self.is_full)
     }
 
     /// `live_bytes` is an upper estimate of what a full checkpoint would write to the state.
-    pub fn begin_checkpoint(&mut self, streams: BTreeMap<u64, Cursor>, live_bytes: u64, sizes: Sizes) {
+    pub fn begin_checkpoint(
+        &mut self,
+        streams: BTreeMap<u64, Cursor>,
+        live_bytes: u64,
+        sizes: Sizes,
+        now: u64,
+    ) {
         let bytes_max = 2 * self.full_state_bytes.min(live_bytes) + sizes.wal_bytes / 2;
-        let is_full = self.full_state_bytes == 0 || self.root.state_bytes > bytes_max;
+        // On a full disk, the smallest checkpoint has the best chance to free space.
+        let scrubs = !self.is_full && self.scrub.due().is_some_and(|due| due <= now);
+        let is_full = self.full_state_bytes == 0
+            || scrubs
+            || self.root.state <= self.root.plain_checkpoint()
+            || self.root.state_bytes > bytes_max;
         let checkpoint = self.checkpoint.insert(Checkpoint::new(&self.root, self.wal.written, is_full));
+        if scrubs {
+            checkpoint.needed = Some(BTreeMap::new());
+            self.scrub.begin(self.wal.extents(&self.root), now);
+        }
         for (stream, changes) in self.deleted.drain(..) {
             checkpoint.put_deletion(stream);
             self.segments.apply(changes);
@@ -156,18 +209,42 @@ impl Volume {
     }
 
     /// The next operation in the background, if none is in flight.
-    pub fn next(&mut self, sizes: Sizes) -> Option<Operation> {
+    pub fn next(&mut self, sizes: Sizes, now: u64) -> Option<Operation> {
         if self.flight.is_some() {
             return None;
         }
         // Before all else: what is removed may have the name of what is made next.
         let (job, (file, action)) = match self.tidying.pop_front() {
             Some(step) => (Job::Tidying, step),
+            None if self.scrub.is_active() => self.next_while_scrubbing(sizes, now)?,
             None if self.retry_at.is_some() => return None,
             None => self.next_step(sizes)?,
         };
         self.flight = Some((job, file));
         Some(Operation { tag: Tag::Upkeep(self.root.volume), file, action })
+    }
+
+    fn next_while_scrubbing(&mut self, sizes: Sizes, now: u64) -> Option<(Job, (FileName, Action))> {
+        if let Some(write) = self.scrub.next_write(self.wal.is_idle()) {
+            return Some((Job::Scrub, write));
+        }
+        self.scrub.advance(now);
+        let removal = self.scrub.next_removal(self.is_full);
+        if !self.scrub.is_active() {
+            // The next root records that.
+            self.changed_since.get_or_insert(now);
+        }
+        if removal.is_some() || self.retry_at.is_some() {
+            return Some((Job::Tidying, removal?));
+        }
+        if (std::mem::take(&mut self.has_just_scrubbed) || self.is_full)
+            && let Some(step) = self.next_step(sizes)
+        {
+            return Some(step);
+        }
+        self.has_just_scrubbed = true;
+        let read = if self.is_full { None } else { self.scrub.next_read() };
+        read.map(|read| (Job::Scrub, read)).or_else(|| self.next_step(sizes))
     }
 
     fn next_step(&mut self, sizes: Sizes) -> Option<(Job, (FileName, Action))> {
@@ -207,23 +284,34 @@ impl Volume {
 
     fn begin_root(&mut self, mut root: Root) {
         (root.generation, root.durable) = (root.generation + 1, self.wal.durable);
+        root.needs_scrub = self.scrub.is_owed();
         self.rooting = Some((root, 0));
     }
 
     /// Returns the chunks of a checkpoint that counts from now on. The error is for the operator.
     pub fn landed(
         &mut self,
-        result: std::result::Result<(), Failure>,
+        result: std::result::Result<Vec<u8>, Failure>,
         sizes: Sizes,
         now: u64,
     ) -> std::result::Result<Option<Vec<Written>>, String> {
         let (job, file) = self.flight.take().expect("it was in flight");
-        let Err(failure) = result else {
-            return Ok(if job == Job::Root { self.rooted(sizes) } else { None });
+        let failure = match result {
+            Ok(read) if job == Job::Scrub => {
+                self.scrub.step_done(read);
+                return Ok(None);
+            }
+            Ok(_) => return Ok(if job == Job::Root { self.rooted(sizes) } else { None }),
+            Err(failure) => failure,
         };
         match job {
             Job::Tidying => return Err(format!("{file}: {failure}")),
             Job::Root => {}
+            Job::Scrub => {
+                if self.scrub.step_failed(matches!(failure, Failure::Broken(_))) {
+                    return Err(format!("cannot overwrite the deleted data in {file}: {failure}"));
+                }
+            }
             Job::Growth => {
                 self.growth = None;
                 self.tidying.push_back((file, Action::Remove));
@@ -231,6 +319,7 @@ impl Volume {
             Job::Checkpoint => {
                 let checkpoint = self.checkpoint.take().expect("it was being written");
                 self.tidying.extend(checkpoint.created_files().map(|file| (file, Action::Remove)));
+                self.scrub.checkpoint_failed();
                 // The streams have forgotten which of their changes were in it.
                 (self.full_state_bytes, self.unsaved) = (0, BTreeMap::new());
                 (self.changed_since, self.wal.bytes) = (Some(now), sizes.checkpoint_bytes);
@@ -272,20 +361,24 @@ impl Volume {
             self.tidying.extend([(file, Action::Remove), (file, Action::SyncDirectory)]);
             return None;
         }
-        let checkpoint = self.checkpoint.take().expect("a root names other log files or a checkpoint");
-        let removals = |kinds: [FileKind; 2], number| {
-            kinds.map(|kind| (kind.named(before.volume, number), Action::Remove))
-        };
+        let mut checkpoint = self.checkpoint.take().expect("a root names other log files or a checkpoint");
         for number in self.segments.remove_unused() {
             self.retired.remove(&number);
-            self.tidying.extend(removals(SEGMENT_KINDS, number));
+            SEGMENT_KINDS.into_iter().for_each(|kind| self.discard(kind.named(before.volume, number)));
         }
         if checkpoint.is_full {
             self.full_state_bytes = self.root.state_bytes;
-            self.tidying.extend(removals(STATE_KINDS, before.state));
+            for kind in STATE_KINDS.into_iter().filter(|_| before.state > 0) {
+                self.discard(kind.named(before.volume, before.state));
+            }
+        }
+        if let Some(mut needed) = checkpoint.needed.take() {
+            // A stream that is being deleted may keep a segment of which nothing is needed.
+            self.segments.0.keys().for_each(|&number| _ = needed.entry(number).or_default());
+            self.scrub.checkpointed(before.volume, needed, &mut self.segments);
         }
         if self.relocating.is_empty() {
-            self.compacting = self.segments.to_compact(sizes.checkpoint_bytes);
+            self.compacting = self.segments.to_compact(sizes.checkpoint_bytes, self.root.plain_checkpoint());
         }
         // The streams report their use of the new segment to the next checkpoint.
         checkpoint.segment().into_iter().for_each(|(number, bytes)| self.segments.add(number, bytes));

@@ -1,11 +1,12 @@
 //! The writer of a log: files that were filled with zeros and are used again and again, one flush in flight.
 
-use super::disk::{Action, Failure, FileKind, Operation, Tag};
+use super::disk::{Action, Failure, FileKind, FileName, Operation, Tag};
 use super::flush::{self, Header, Mark};
 use super::frame;
 use super::root::Root;
 use crate::settings::Sizes;
 use crate::time::{MILLISECOND, SECOND};
+use std::ops::Range;
 
 /// So long after its last sync an idle log says so in an empty flush: damage to the last real one is then not
 /// taken for a torn write.
@@ -102,6 +103,24 @@ impl Wal {
         }
     }
 
+    /// The bytes that the flush in flight writes.
+    pub fn in_flight(&self) -> Option<(FileName, Range<u64>)> {
+        let Operation { file, action, .. } = &self.flight.as_ref()?.operation;
+        let Action::Write { offset, bytes, .. } = action else { return None };
+        Some((*file, *offset..offset + bytes.len() as u64))
+    }
+
+    /// All of the log except the flush in flight, divided where the next flush goes.
+    pub fn extents(&self, root: &Root) -> Vec<(FileName, Range<u64>)> {
+        let parts = |number: usize| {
+            let file = FileKind::Wal.named(root.volume, number as u64);
+            let next = self.at.filter(|at| at.0 == number).map_or(0, |at| at.1);
+            let end = self.in_flight().filter(|own| own.0 == file).map_or(next, |own| own.1.start);
+            [(file, 0..end), (file, next..root.wal[number])]
+        };
+        (0..self.lasts.len()).flat_map(parts).collect()
+    }
+
     /// The last flush that was started.
     pub fn started(&self, root: &Root) -> Mark {
         match &self.flight {
@@ -125,7 +144,11 @@ impl Wal {
         now: u64,
     ) -> Operation {
         let (file, offset) = self.at.expect("there is room");
-        flush::seal(&mut bytes, frame::seed(root.salt(FileKind::Wal), file as u64, offset));
+        flush::seal(
+            &mut bytes,
+            frame::seed(root.salt(FileKind::Wal), file as u64, offset),
+            root.log_encryptor(root.epoch),
+        );
         assert!(offset + bytes.len() as u64 <= root.wal[file], "a flush is in one file");
         (self.at, self.lasts[file]) = (Some((file, offset + bytes.len() as u64)), self.written.number + 1);
         (self.bytes, self.vouch_due) = (self.bytes + bytes.len() as u64, None);

@@ -5,7 +5,7 @@ use super::log::Waiter;
 use super::reads::Read;
 use super::state::{Step, Stream};
 use crate::api::backup::FINISH_KIND;
-use crate::api::requests::{Call, Request};
+use crate::api::requests::{Call, Removal, Request};
 use crate::api::subjects::Verb;
 use crate::config::stream::{Retention, StreamConfig};
 use crate::error::{
@@ -106,9 +106,10 @@ impl Stream {
                 refuse! { config.deny_purge => 10110, "stream purge not permitted"; }
                 self.order(&Command::Purge(purge), turn)?;
             }
-            Request::Remove(sequence) => {
+            Request::Snapshot(request) => self.begin_snapshot(request, turn)?,
+            Request::Remove(Removal { seq, no_erase }) => {
                 refuse! { config.deny_delete => 10057, "message delete not permitted"; }
-                self.order(&Command::Remove(sequence), turn)?;
+                self.order(&if no_erase { Command::Remove(seq) } else { Command::Erase(seq) }, turn)?;
             }
             Request::Get(get) => {
                 self.reads.push(Read::new(&get, call.reply.clone(), false, &self.machine), turn)?;

@@ -403,9 +403,11 @@ impl Follower {
     /// Checks the copier's position, finds where it continues, and reports what it no longer needs.
     fn place(&mut self, machine: &Machine, releases: &mut Releases) -> Poll<Result<()>> {
         let Position { created, sequence, time } = self.fetch.position;
+        // A snapshot of nats-server has only the sequence.
+        let is_restored = created == 0 && (1..machine.end()).contains(&sequence);
         let (is_same, id) =
-            (created == machine.birth.created, (self.fetch.target, self.fetch.source.clone()));
-        let has_diverged = is_same && ready!(has_diverged(self.fetch.position, machine));
+            (is_restored || created == machine.birth.created, (self.fetch.target, self.fetch.source.clone()));
+        let has_diverged = is_same && !is_restored && ready!(has_diverged(self.fetch.position, machine));
         if self.fetch.is_mirror && (sequence > 0 && !is_same || has_diverged || releases.is_detached(&id)) {
             releases.detach(&id);
             return Poll::Ready(Err(Error::new(

@@ -18,6 +18,7 @@ pub fn serve_volume(stream: &mut Stream, volume: &mut Volume, has_memory: bool, 
     let compacts = stream.has_more(|stream| {
         turn.background(BACKGROUND_STEPS, |budget| compact(stream, volume, has_memory, budget))
     });
+    let erases = !stream.machine.messages.erasing.is_empty() && erase(stream, volume, has_memory, turn);
     let saves = turn.background(BACKGROUND_STEPS, |budget| save(stream, volume, budget));
     let chunks = &mut stream.machine.messages.chunks;
     volume.take_retired(number, chunks);
@@ -34,7 +35,27 @@ pub fn serve_volume(stream: &mut Stream, volume: &mut Volume, has_memory: bool, 
     if stream.log.offered().is_some() && !std::mem::replace(&mut stream.is_lined_up, true) {
         volume.waiting.push_back(number);
     }
-    compacts || saves
+    compacts || erases || saves
+}
+
+/// Takes erased messages out of their chunks, and has the volume overwrite the old copies. Returns whether
+/// the stream needs another turn.
+#[cold]
+fn erase(stream: &mut Stream, volume: &mut Volume, has_memory: bool, turn: &mut Turn<'_>) -> bool {
+    let (now, may_load) = (turn.clock.now, has_memory || turn.common.is_leaving);
+    if stream.machine.is_deleted || !may_load {
+        // The scrub's checkpoint frees memory and wakes the stream.
+        volume.scrub.request(now);
+        return false;
+    }
+    stream.has_more(|stream| {
+        turn.background(BACKGROUND_STEPS, |budget| {
+            while ready!(stream.machine.messages.erase_next(budget)) {
+                volume.scrub.request(now);
+            }
+            Poll::Ready(())
+        })
+    })
 }
 
 /// Continues saving a stream to the checkpoint under way. Returns whether the stream needs another turn.

@@ -232,6 +232,7 @@ impl Stream {
         if self.export.is_some() {
             self.end_export(turn);
         }
+        self.end_transfers(turn);
         self.acknowledgers.clear();
         self.copies.restart(0);
         self.publishing.iter_mut().for_each(|publishing| **publishing = Default::default());

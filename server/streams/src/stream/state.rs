@@ -9,6 +9,8 @@ use super::publishing::state::Publishing;
 use super::reads::Reads;
 use super::release::Releases;
 use super::replica::state::Group;
+use super::restore_session::RestoreSession;
+use super::snapshot_session::SnapshotSession;
 use crate::api::requests::{Call, Define, Page};
 use crate::cluster::records::StreamRecord;
 use crate::consumer::delivery::Origin;
@@ -59,6 +61,8 @@ pub struct Stream {
     /// The limits and the disk allow more messages from schedules and external origins.
     pub has_room: bool,
     pub export: Option<Box<ExportSession>>,
+    pub snapshots: Vec<SnapshotSession>,
+    pub restore: Option<Box<RestoreSession>>,
     pub transform: Option<Transform>,
     pub republish: Option<Transform>,
     /// How its acknowledgements begin.
@@ -109,6 +113,8 @@ impl Stream {
             publishing: None,
             has_room: false,
             export: None,
+            snapshots: Vec::new(),
+            restore: None,
             transform: None,
             republish: None,
             ack_head: format!(r#"{{"stream":{}{domain},"seq":"#, json!(machine.config.name)),
@@ -178,6 +184,8 @@ impl Stream {
             + self.calls_bytes
             + self.reads.bytes
             + self.releases.bytes()
+            + self.snapshots.iter().map(SnapshotSession::bytes).sum::<usize>()
+            + self.restore.as_ref().map_or(0, |session| session.bytes())
             + self.publishing.as_ref().map_or(0, |own| own.bytes())
     }
 

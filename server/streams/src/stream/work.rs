@@ -151,6 +151,9 @@ impl Stream {
             (Waiter::Acknowledger(reply), Outcome::Done) => {
                 turn.confirm_ack(reply.within(self.account()));
             }
+            (Waiter::Importer(_), Outcome::Refused(error)) if self.restore.is_some() => {
+                self.restore.iter_mut().for_each(|session| session.fail(&error.description));
+            }
             (Waiter::Importer(reply), outcome) => {
                 let result =
                     if let Outcome::Refused(error) = outcome { Err(error) } else { Ok(Answer::Done) };

@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_macros, reason = "it is told its seeds, and reports")]
 
+mod at_rest;
 mod backup;
 mod bounds;
 mod client;
@@ -18,5 +19,6 @@ mod publishing;
 mod random;
 mod reports;
 mod schedules;
+mod snapshots;
 mod upgrade;
 mod world;

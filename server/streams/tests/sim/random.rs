@@ -6,7 +6,7 @@ use crate::client::{consumer_config, stream_config};
 use crate::model::{Command, Kind, Model};
 use crate::world::{MILLISECOND, SECOND, World};
 use ringbolt_streams::sim::Fault;
-use ringbolt_streams::{FileKind, Mode, SyncPolicy};
+use ringbolt_streams::{Cipher, FileKind, Keys, Mode, SyncPolicy};
 use ringbolt_testkit::seeds;
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, VecDeque};
@@ -31,6 +31,8 @@ struct Run {
     world: World,
     streams: [Watched; 3],
     is_lazy: bool,
+    /// Streams are compressed, and starts turn encryption on or change the cipher.
+    is_encoded: bool,
     tally: [u64; 4],
 }
 
@@ -45,8 +47,10 @@ impl Run {
         let (inbox, command) = match if stream.unanswered.is_empty() { dice.below(60) } else { 60 } {
             _ if stream.model.kind.is_none() => {
                 let kind = dice.pick(&[Kind::Plain, Kind::Ring, Kind::Bucket, Kind::Queue]);
+                let mut config = kind.config();
+                config["compression"] = if self.is_encoded && place > 0 { "s2" } else { "none" }.into();
                 (
-                    world.call(&format!("STREAM.CREATE.{name}"), stream_config(name, kind.config())),
+                    world.call(&format!("STREAM.CREATE.{name}"), stream_config(name, config)),
                     Command::Create(kind),
                 )
             }
@@ -183,6 +187,10 @@ impl Run {
         self.listen();
         let world = &mut self.world;
         world.disk.capacity = None;
+        if self.is_encoded && world.dice.one_in(3) {
+            let cipher = world.dice.pick(&[Cipher::Aes, Cipher::ChaCha]);
+            world.keys = Some(Keys { current: b"key".into(), previous: None, cipher });
+        }
         while world.dice.one_in(3) {
             let shards = 1 + world.dice.below(3) as u16;
             world.disk.fuse = Some(world.dice.below(12));
@@ -329,7 +337,7 @@ impl Run {
         }
     }
 
-    /// A flipped bit costs one message, which is reported; in the log it stops its volume.
+    /// A flipped bit costs one message or encoded block, which is reported; in the log it stops its volume.
     fn flip(&mut self) {
         for place in 0..9 {
             self.command(place % 3);
@@ -355,7 +363,9 @@ impl Run {
         }
         for (name, stream) in NAMES.iter().zip(&mut self.streams) {
             let contents = world.contents(name);
-            if let Some(lost) = world.state(name)["lost"]["msgs"][0].as_u64() {
+            let lost = world.state(name)["lost"]["msgs"].as_array().cloned().unwrap_or_default();
+            assert!(lost.len() <= 1 || self.is_encoded, "{lost:?}");
+            for lost in lost.iter().filter_map(Value::as_u64) {
                 stream.model.contents.remove(&lost);
                 self.tally[3] += 1;
             }
@@ -374,9 +384,11 @@ fn run(seed: u64, lies: &[Option<FileKind>]) -> [u64; 4] {
     world.settings.sync =
         world.dice.pick(&[SyncPolicy::Always, SyncPolicy::Always, SyncPolicy::Every(SECOND), SyncPolicy::Os]);
     world.disk.lies.extend(lies);
-    world.entries = lies.is_empty().then(Default::default);
+    let is_encoded = lies.is_empty() && seed % 4 == 3;
+    world.entries = (lies.is_empty() && !is_encoded).then(Default::default);
     let mut run = Run {
         is_lazy: world.settings.sync != SyncPolicy::Always,
+        is_encoded,
         world,
         streams: Default::default(),
         tally: [0; 4],

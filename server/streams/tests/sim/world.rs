@@ -30,6 +30,8 @@ pub struct Bus {
     pub inboxes: BTreeMap<String, Vec<Sent>>,
     /// The answer to a backup request.
     pub answer: Option<Vec<u8>>,
+    /// The bytes sent to `snapshot`.
+    pub snapshot: Vec<u8>,
     /// Those not named are ready.
     pub reaches: BTreeMap<String, Reach>,
     pub limits: Option<AccountLimits>,
@@ -42,6 +44,9 @@ impl Host for Bus {
             return self.answer = Some(message.whole.to_vec());
         }
         let (headers, payload) = message.whole.split_at(message.header_bytes);
+        if to.subject == "snapshot" {
+            self.snapshot.extend_from_slice(payload);
+        }
         let [reply, headers, payload] =
             [message.reply, headers, payload].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
         self.inboxes.entry(to.subject.to_owned()).or_default().push(Sent {
@@ -90,6 +95,7 @@ pub struct World {
     pub bus: Bus,
     pub dice: Dice,
     pub settings: Settings,
+    pub keys: Option<ringbolt_streams::Keys>,
     pub shards: Vec<Streams>,
     pub clock: Clock,
     pub findings: Vec<String>,
@@ -119,6 +125,7 @@ impl World {
             bus: Bus::default(),
             dice: Dice(seed),
             settings: Settings { strict: true, memory_bytes_max: 1 << 30, sizes, ..Settings::default() },
+            keys: None,
             shards: Vec::new(),
             clock: Clock { now: SECOND, unix: 1_800_000_000 * SECOND },
             findings: Vec::new(),
@@ -133,7 +140,13 @@ impl World {
     }
 
     pub fn recover(&mut self, shards: u16, mode: Mode) -> Result<Vec<Recovered>, String> {
-        let roots = ringbolt_streams::open(&mut self.disk, shards, self.dice.below(usize::MAX) as u64)?;
+        let keys = self.keys.as_ref().map(|keys| (keys, std::array::from_fn(|_| self.dice.below(256) as u8)));
+        let roots = ringbolt_streams::open_with_keys(
+            &mut self.disk,
+            shards,
+            self.dice.below(usize::MAX) as u64,
+            keys,
+        )?;
         let all: Vec<Recovered> = roots
             .into_iter()
             .map(|root| ringbolt_streams::recover(&mut self.disk, root, self.settings.sizes, mode))

@@ -13,8 +13,8 @@ use crate::registry::api::PATTERNS;
 use ringbolt_protocol::nats::link::{Interest, encode, is_word};
 use std::collections::BTreeSet;
 
-/// Acknowledgements and flow control replies, followed by the name of the stream.
-const CONSUMER_REPLIES: [&str; 2] = ["$JS.ACK.", "$JS.FC."];
+/// Acknowledgements, flow control replies and snapshot transfers, followed by the name of the stream.
+const CONSUMER_REPLIES: [&str; 3] = ["$JS.ACK.", "$JS.FC.", "$JS.SNAPSHOT.*."];
 
 impl Bus {
     /// Records the number of subscriptions on a shard.

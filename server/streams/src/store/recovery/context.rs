@@ -43,6 +43,11 @@ impl Recovered {
         self.store.has_failed
     }
 
+    /// Whether data from before encryption was turned on has yet to be encrypted.
+    pub fn is_partly_encrypted(&self) -> bool {
+        self.store.is_converting
+    }
+
     /// Whether the volume has been part of a cluster. Only [`crate::Streams::clustered`] can serve it.
     pub fn is_clustered(&self) -> bool {
         self.machines.values().any(|machine| machine.replication.is_used())

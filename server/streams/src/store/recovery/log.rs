@@ -76,6 +76,12 @@ impl Recovery<'_> {
     ) -> Result<(), String> {
         let bytes = self.reread(flush)?;
         let (_, content, _) = flush::read(self.seed(flush), &bytes).expect("it was just verified");
+        let decrypted = self.root.log_encryptor(flush.header.mark.epoch).map(|encryptor| {
+            let plain = encryptor.decrypt(content, self.seed(flush), &frame::encode(&flush.header));
+            plain.ok_or_else(|| format!("{} fails authentication at byte {}", flush.file, flush.offset))
+        });
+        let decrypted = decrypted.transpose()?;
+        let content = decrypted.as_deref().unwrap_or(content);
         let is_valid = |(_, record): &(u64, Record<'_>)| match *record {
             Record::Entry { index, commands, .. } => index > 0 && command::are_valid(commands),
             Record::HardState(_) | Record::Witness { .. } => true,

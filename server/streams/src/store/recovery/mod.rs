@@ -68,7 +68,13 @@ impl Recovery<'_> {
         let store = &mut self.made.store;
         (store.root.epoch, store.root.durable) = (store.root.epoch + 1, store.wal.durable);
         store.root.commit(self.files)?;
-        store.compacting.extend(store.segments.to_compact(self.sizes.checkpoint_bytes));
+        store
+            .compacting
+            .extend(store.segments.to_compact(self.sizes.checkpoint_bytes, store.root.plain_checkpoint()));
+        store.is_converting = store.has_plain_files()
+            || self.root.needs_scrub
+                && self.root.log_encryptor(self.root.epoch).is_none()
+                && store.root.log_encryptor(store.root.epoch).is_some();
         for &file in self.lengths.keys() {
             // One beyond the last may have been begun. Any further one is not ours to judge.
             let (is_named, next) = match file.kind {
@@ -83,6 +89,7 @@ impl Recovery<'_> {
             };
             match (is_named, file.number <= next) {
                 (true, _) => {}
+                (false, true) if file.kind != FileKind::Wal && file.number < next => store.discard(file),
                 (false, true) => store.tidying.push_back((file, Action::Remove)),
                 (false, false) => {
                     self.made.findings.push(format!("{file} is not part of the store and is ignored"));
@@ -117,6 +124,7 @@ impl Recovery<'_> {
         checkpoint.complete(&store.segments);
         write(&mut checkpoint)?;
         checkpoint.enter_in(&mut store.root);
+        store.root.needs_scrub = store.scrub.is_owed();
         (store.root.epoch, store.root.wal) = (mark.epoch, Vec::new());
         store.root.commit(self.files)?;
         store.has_failed = false;

@@ -103,6 +103,9 @@ impl Recovery<'_> {
         let machine = machines.get_mut(&stream).expect("the stream exists");
         (machine.counters.index, store.changed_since) = (machine.counters.index + 1, Some(0));
         if machine.is_deleted {
+            if !machine.messages.erasing.is_empty() {
+                store.scrub.request(0);
+            }
             assert!(machine.messages.purge(&mut Budget::unbounded()).is_ready(), "a purge reads nothing");
             store.take_retired(stream, &mut machine.messages.chunks);
             store.deleted.push((stream, std::mem::take(&mut machine.messages.chunks.usage_changes)));

@@ -13,13 +13,14 @@ use crate::store::checkpoint::STATE_KINDS;
 use crate::store::disk::{BLOCK_BYTES, FileKind, FileName};
 use crate::store::frame::{self, HEAD_BYTES};
 use crate::store::state::{Header, Item};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A stream as far as its items were read.
 #[derive(Default)]
 struct Image {
     header: Option<Box<Header>>,
     replication: Replication,
+    erasing: BTreeSet<u64>,
     subjects: Subjects,
     chunks: BTreeMap<u64, Box<Chunk>>,
     duplicates: Duplicates,
@@ -32,6 +33,8 @@ struct Loader {
     segments: Vec<(u64, u64)>,
     stream: u64,
     subject: String,
+    /// For the next header.
+    erasing: BTreeSet<u64>,
 }
 
 impl Loader {
@@ -53,12 +56,13 @@ impl Loader {
                 }
                 Item::Chunk(key, None) => drop(image.chunks.remove(&key)),
                 Item::Chunk(key, Some(summary)) => {
-                    summary.bodies_at.filter(|place| place.encoding == 0).and(summary.page_at)?;
+                    summary.bodies_at.and(summary.page_at)?;
                     image
                         .chunks
                         .insert(key, Box::new(Chunk { summary, is_sealed: true, ..Chunk::default() }));
                 }
                 Item::Replication(replication) => image.replication = replication.into_owned(),
+                Item::Erasing(sequences) => self.erasing = sequences.into_owned(),
                 Item::Ids(records) => image.duplicates.restore(records),
                 Item::Consumer(name, definition, saved) => {
                     drop(image.consumers.insert(name.to_owned(), (definition, saved)));
@@ -66,6 +70,7 @@ impl Loader {
                 Item::Header(header) => {
                     (header.ids..image.duplicates.count).for_each(|_| image.duplicates.forget_oldest());
                     image.header = Some(header);
+                    image.erasing = std::mem::take(&mut self.erasing);
                 }
                 Item::End(segments) => {
                     self.segments.extend(segments);
@@ -103,16 +108,16 @@ impl Recovery<'_> {
         let [one, other] = [first, second].map(|file| {
             let length = frame::length(seed, &self.read(file, *offset, HEAD_BYTES))?;
             let bytes = (length as u64 <= self.length(file)).then(|| self.read(file, *offset, length))?;
-            frame::read(seed, &bytes).map(<[u8]>::to_vec)
+            Some((self.root.decrypt(file.number, seed, frame::read(seed, &bytes)?)?.into_owned(), length))
         });
         if one != other {
             self.find(format!("{first} and {second} differ: using the intact parts of each"));
             self.made.store.changed_since = Some(0);
         }
-        let content = one
+        let (content, length) = one
             .or(other)
             .ok_or_else(|| format!("neither {first} nor {second} can be read at byte {offset}"))?;
-        *offset += (HEAD_BYTES + content.len()) as u64;
+        *offset += length as u64;
         Ok(content)
     }
 
@@ -146,6 +151,7 @@ impl Recovery<'_> {
         (machine.handover, machine.replication) = (header.handover, image.replication);
         (image.duplicates.seed, image.duplicates.unsaved) = (seed, 0);
         image.subjects.reindex(seed);
+        machine.messages.erasing = image.erasing;
         (machine.duplicates, machine.messages.subjects) = (image.duplicates, image.subjects);
         (machine.saved_index, machine.messages.bytes) = (machine.counters.index, header.bytes);
         for (key, chunk) in image.chunks {

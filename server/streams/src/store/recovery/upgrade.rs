@@ -7,7 +7,7 @@
 use super::context::{Recovery, unintelligible};
 use super::format1::{Counters, Extent, Part, Picture, Row};
 use crate::config::stream::Retention;
-use crate::index::chunk::{BodiesPlace, Chunk};
+use crate::index::chunk::{BodiesPlace, Chunk, Encoding};
 use crate::index::messages::Messages;
 use crate::index::page;
 use crate::index::sequences::bit;
@@ -38,7 +38,7 @@ fn convert_chunk(extent: &Extent, mut index: &[u8], messages: &mut Messages) -> 
         index = rest;
     }
     chunk.summary.bodies_at =
-        Some(BodiesPlace { segment: extent.segment, offset: extent.offset, encoding: 0 });
+        Some(BodiesPlace { segment: extent.segment, offset: extent.offset, encoding: Encoding::Plain });
     chunk.seal();
     (chunk.summary.live_rows > 0).then(|| messages.insert_chunk(extent.sequences.start, chunk))
 }

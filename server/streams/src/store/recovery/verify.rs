@@ -6,7 +6,7 @@ use crate::index::occurrences::Occurrences;
 use crate::index::page::Entry;
 use crate::index::pager::{Load, Location, Part};
 use crate::store::disk::FileKind;
-use crate::store::pages;
+use crate::store::{bodies, pages};
 
 /// How many pages stay in memory during recovery: about 16 MiB.
 const PAGES_MAX: usize = 512;
@@ -95,15 +95,17 @@ impl Recovery<'_> {
                     && (self.mode != Mode::Serve || self.is_cut_off(location))
                     && self.load_page(stream, page)
                 {
-                    self.verify_chunk(stream, page.key, location);
+                    self.verify_chunk(stream, page, location);
                 }
             }
         }
     }
 
-    fn verify_chunk(&mut self, stream: u64, key: u64, location: Location) {
+    fn verify_chunk(&mut self, stream: u64, page @ Load { key, .. }: Load, location: Location) {
         let (file, offset, bytes) = pages::extent(self.root.volume, location, 0);
-        let (bodies, messages) = (self.read(file, offset, bytes), self.messages(stream));
+        let read = self.read(file, offset, bytes);
+        let bodies = bodies::decode(&self.root, self.made.machines[&stream].messages.bodies_of(page), read);
+        let messages = self.messages(stream);
         let (chunk, before) = (&messages.chunks.all()[&key], messages.unreadable.count());
         for row in chunk.summary.live() {
             let (entry, span) = (chunk.loaded().page.entry(row), chunk.loaded().page.span(row));

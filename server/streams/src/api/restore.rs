@@ -1,0 +1,92 @@
+//! `STREAM.RESTORE` as ordinary changes of the catalogue. A create makes the stream with a marker, and the
+//! stream itself later asks for the update that removes the marker, or for its deletion.
+
+use crate::config::stream::{RESTORING_KEY, StreamConfig};
+use crate::error::{BAD_REQUEST, Error, Result, refuse};
+use crate::json;
+use crate::settings::Settings;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+pub const BEGIN_KIND: &str = "stream_restore";
+pub const FINISH_KIND: &str = "stream_restored";
+/// The kind of the deletion, followed by the reason. The client hears of the failure once nothing is left.
+pub const ABORT_KIND: &str = "restore failed: ";
+/// Followed by the stream's name and the id of the transfer.
+pub const CHUNKS: &str = "$JS.SNAPSHOT.RESTORE.";
+pub const SNAPSHOT_ACKS: &str = "$JS.SNAPSHOT.ACK.";
+
+/// A stream could not be created or filled with these settings, so they are set last. Setting the limit per
+/// subject also removes the messages that were replaced while the snapshot was taken.
+const DEFERRED: [&str; 5] =
+    ["sealed", "mirror_direct", "first_seq", "max_msgs_per_subject", "discard_new_per_subject"];
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Request {
+    config: StreamConfig,
+    state: Value,
+}
+
+/// The value of [`RESTORING_KEY`] during a `STREAM.RESTORE`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Marker {
+    pub id: String,
+    /// The first and the last sequence according to the request.
+    pub sequences: [u64; 2],
+    deferred: [Value; DEFERRED.len()],
+}
+
+impl Marker {
+    pub fn of(config: &StreamConfig) -> Option<Marker> {
+        serde_json::from_str(config.restore_marker()?).ok()
+    }
+
+    /// The configuration that the request asked for.
+    pub fn final_config(&self, marked: &StreamConfig) -> Value {
+        let mut config = marked.to_json();
+        config["metadata"].as_object_mut().and_then(|metadata| metadata.remove(RESTORING_KEY));
+        DEFERRED.iter().zip(&self.deferred).for_each(|(name, value)| config[name] = value.clone());
+        config
+    }
+}
+
+/// Turns the body of a restore request into that of a create request.
+pub fn marked_config(body: &[u8], stream: &str, id: String, settings: &Settings) -> Result<Vec<u8>> {
+    BAD_REQUEST.when(json::is_empty(body))?;
+    let Request { mut config, state } = json::parse(body, settings.strict)?;
+    if config.name.is_empty() {
+        config.name = stream.to_owned();
+    }
+    config.normalise(settings)?;
+    let mut config = config.to_json();
+    let sequences = ["first_seq", "last_seq"].map(|name| state[name].as_u64().unwrap_or(0));
+    let marker = Marker { id, sequences, deferred: DEFERRED.map(|name| config[name].take()) };
+    config["metadata"][RESTORING_KEY] = json!(marker).to_string().into();
+    Ok(config.to_string().into_bytes())
+}
+
+/// Keeps a restore away from other streams of its name. `existing` is the id of such a stream's restore.
+pub fn check(kind: &str, id: &str, existing: Option<Option<&str>>) -> Result<()> {
+    let is_ending = kind.starts_with(ABORT_KIND) || kind == FINISH_KIND && !id.is_empty();
+    refuse! {
+        kind == BEGIN_KIND && existing.is_some() => 10130, "stream name already in use, cannot restore";
+        is_ending && existing.flatten() != Some(id) => 10062, "{ABORT_KIND}the stream was deleted";
+    }
+    Ok(())
+}
+
+/// Turns the result of one of these changes into what the client of a restore expects.
+pub fn response(kind: &str, result: Result<Value>) -> (&str, Result<Value>) {
+    let subject = |info: Value| {
+        let config = StreamConfig::deserialize(&info["config"]).unwrap_or_default();
+        let id = Marker::of(&config).map(|marker| marker.id).unwrap_or_default();
+        json!({ "deliver_subject": format!("{CHUNKS}{}.{id}", config.name) })
+    };
+    match kind {
+        BEGIN_KIND => (kind, result.map(subject)),
+        FINISH_KIND => ("stream_create", result),
+        _ if kind.starts_with(ABORT_KIND) => ("stream_create", Err(Error::new(10062, kind.to_owned()))),
+        _ => (kind, result),
+    }
+}

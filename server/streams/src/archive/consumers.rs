@@ -1,0 +1,72 @@
+//! A consumer as a snapshot holds it.
+
+use crate::consumer::progress::{self, Next, Pair, Standing};
+use crate::consumer::state::Consumer;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Saved {
+    pub config: Map<String, Value>,
+    pub state: State,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct State {
+    pub delivered: Pair,
+    pub ack_floor: Pair,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pending: BTreeMap<u64, Pending>,
+    /// The deliveries after the first. A message that is here and not pending has exhausted `max_deliver`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub redelivered: BTreeMap<u64, u64>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Pending {
+    pub sequence: u64,
+    /// When the wait for its acknowledgement began. A delayed NAK can put that in the future.
+    pub timestamp: i64,
+}
+
+impl Saved {
+    pub fn of(Consumer { config, progress, .. }: &Consumer, unix: u64) -> Saved {
+        let pending = progress.pending.iter().map(|(&at, own)| {
+            let since =
+                if own.not_before > 0 { own.not_before.saturating_sub(config.ack_wait as u64) } else { unix };
+            (at, Pending { sequence: own.consumer_seq, timestamp: since.try_into().unwrap_or(i64::MAX) })
+        });
+        let again =
+            progress.pending.iter().map(|(&at, own)| (at, own.deliveries - 1)).filter(|own| own.1 > 0);
+        let exhausted = progress.exhausted.iter().map(|at| (at, config.max_deliver.max(1) as u64));
+        let state = State {
+            delivered: progress.delivered,
+            ack_floor: progress.floor,
+            pending: pending.collect(),
+            redelivered: again.chain(exhausted).collect(),
+        };
+        Saved { config: config.to_json().as_object().cloned().unwrap_or_default(), state }
+    }
+
+    pub fn number(&self, setting: &str) -> u64 {
+        self.config.get(setting).and_then(Value::as_u64).unwrap_or(0)
+    }
+
+    /// Takes the next message that was delivered and is not acknowledged.
+    pub fn pop_standing(&mut self, unix: u64) -> Option<(u64, Standing)> {
+        let Some((at, Pending { sequence, timestamp })) = self.state.pending.pop_first() else {
+            return self.state.redelivered.pop_first().map(|(at, _)| (at, Standing::Exhausted));
+        };
+        let delayed = u64::try_from(timestamp).ok().filter(|&since| since > unix);
+        let pending = progress::Pending {
+            consumer_seq: sequence.max(1),
+            deliveries: self.state.redelivered.remove(&at).unwrap_or(0).saturating_add(1),
+            death: None,
+            not_before: delayed.map_or(0, |since| since.saturating_add(self.number("ack_wait"))),
+            next: Next::Unknown,
+        };
+        Some((at, Standing::Pending(pending)))
+    }
+}

@@ -1,0 +1,127 @@
+//! Decodes a snapshot as its bytes arrive, a frame or an entry at a time.
+
+use super::input::{Input, Parsed, Stop, require};
+use super::records::Records;
+use super::{entries, s2, tar};
+use crate::budget::Budget;
+
+/// Fits the largest message.
+const ENTRY_BYTES_MAX: usize = 33 << 20;
+
+/// Bytes that are appended at one end and taken from the other.
+#[derive(Debug, Default)]
+pub struct Buffer {
+    bytes: Vec<u8>,
+    taken: usize,
+}
+
+impl Buffer {
+    pub fn rest(&self) -> &[u8] {
+        &self.bytes[self.taken..]
+    }
+
+    /// The vector to append to.
+    pub fn tail(&mut self) -> &mut Vec<u8> {
+        if self.taken >= self.rest().len() {
+            self.bytes.drain(..std::mem::take(&mut self.taken));
+        }
+        &mut self.bytes
+    }
+
+    pub fn take(&mut self, bytes_max: usize) -> &[u8] {
+        let start = self.taken;
+        self.taken += bytes_max.min(self.rest().len());
+        &self.bytes[start..self.taken]
+    }
+
+    pub fn capacity(&self) -> usize {
+        self.bytes.capacity()
+    }
+
+    /// Takes what `read` has read, if it succeeds.
+    fn read<T>(&mut self, read: impl FnOnce(&mut Input<'_>) -> Parsed<T>) -> Parsed<T> {
+        let mut input = Input(&self.bytes[self.taken..]);
+        let value = read(&mut input)?;
+        self.taken = self.bytes.len() - input.0.len();
+        Ok(value)
+    }
+}
+
+#[derive(Debug)]
+enum Stage {
+    Compression,
+    Format,
+    Entries(entries::Reader),
+    Tar(Box<tar::Reader>),
+    Ended,
+}
+
+#[derive(Debug)]
+pub struct Decoder {
+    pub input: Buffer,
+    plain: Buffer,
+    stage: Stage,
+    pub records: Records,
+}
+
+impl Decoder {
+    pub fn new(records: Records) -> Decoder {
+        Decoder { input: Buffer::default(), plain: Buffer::default(), stage: Stage::Compression, records }
+    }
+
+    pub fn bytes(&self) -> usize {
+        let index = if let Stage::Tar(reader) = &self.stage { reader.bytes() } else { 0 };
+        self.input.capacity() + self.plain.capacity() + self.records.bytes() + index
+    }
+
+    /// Returns false if it needs more input or, once the input `is_complete`, has yielded all records.
+    pub fn step(&mut self, is_complete: bool, budget: &mut Budget) -> Result<bool, String> {
+        let before = self.plain.rest().len() + self.records.out.len();
+        let result = match self.read_plain() {
+            Err(Stop::Short) => self.decompress(),
+            other => other,
+        };
+        let result = match result {
+            Ok(()) => Ok(true),
+            Err(Stop::Invalid(why)) => Err(why),
+            Err(Stop::Short) if !is_complete => Ok(false),
+            Err(Stop::Short) if matches!(self.stage, Stage::Ended) && self.input.rest().is_empty() => {
+                Ok(self.records.finish())
+            }
+            Err(Stop::Short) => Err("the snapshot is truncated".to_owned()),
+        };
+        budget.charge_bytes(8 * before.abs_diff(self.plain.rest().len() + self.records.out.len()));
+        result
+    }
+
+    fn decompress(&mut self) -> Parsed<()> {
+        if matches!(self.stage, Stage::Compression) {
+            let magic = Input(self.input.rest()).bytes(s2::MAGIC.len() as u64)?;
+            require(magic == s2::MAGIC, "s2: corrupt input, the data is not a stream snapshot")?;
+            self.stage = Stage::Format;
+        }
+        require(self.plain.rest().len() < ENTRY_BYTES_MAX, "an entry is damaged or exceeds 32MiB")?;
+        self.input.read(|input| s2::read_frame(input, self.plain.tail()))
+    }
+
+    fn read_plain(&mut self) -> Parsed<()> {
+        self.plain.read(|input| {
+            let has_ended = match &mut self.stage {
+                Stage::Compression | Stage::Format => {
+                    let is_tar = { *input }.bytes(entries::MAGIC.len() as u64)? != entries::MAGIC;
+                    input.0 = input.0.strip_prefix(entries::MAGIC).unwrap_or(input.0);
+                    self.stage =
+                        if is_tar { Stage::Tar(Box::default()) } else { Stage::Entries(Default::default()) };
+                    false
+                }
+                Stage::Entries(reader) => reader.step(input, &mut self.records)?,
+                Stage::Tar(reader) => reader.step(input, &mut self.records)?,
+                Stage::Ended => return require(input.fixed(1)? == 0, "data follows the end of the snapshot"),
+            };
+            if has_ended {
+                self.stage = Stage::Ended;
+            }
+            Ok(())
+        })
+    }
+}

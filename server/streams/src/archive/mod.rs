@@ -1,0 +1,11 @@
+//! The formats of `STREAM.SNAPSHOT` and `STREAM.RESTORE`, which are nats-server's. See
+//! `docs/reference/backup-format.md`.
+
+pub mod consumers;
+pub mod decoder;
+pub mod entries;
+mod file_store;
+mod input;
+pub mod records;
+pub mod s2;
+mod tar;

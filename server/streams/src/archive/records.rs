@@ -1,0 +1,198 @@
+//! Turns the contents of a nats-server snapshot into the records that a stream imports.
+
+use super::consumers::Saved;
+use super::input::{Parsed, Stop, require};
+use crate::config::stream::StreamConfig;
+use crate::consumer::progress::Update;
+use crate::consumer::state::Definition;
+use crate::index::duplicates::Duplicates;
+use crate::index::sequences::Sequences;
+use crate::machine::command::{Birth, Message, Position};
+use crate::machine::flags_and_ttl;
+use crate::machine::snapshot::{ITEMS_MAX, NUMBER_MAX, Record};
+use crate::machine::state::Counters;
+use crate::store::frame;
+use crate::time::Time;
+use ringbolt_protocol::headers;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
+
+/// The part of a stream's state that its messages do not show.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct State {
+    pub first_seq: u64,
+    pub last_seq: u64,
+    pub last_ts: Time,
+    pub consumer_count: u64,
+    pub ringbolt: Option<Lineage>,
+}
+
+/// Lets mirrors and sources recognise a restored origin, and continue exactly. nats-server ignores it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Lineage {
+    pub created: u64,
+    pub positions: BTreeMap<String, Position>,
+}
+
+#[derive(Debug)]
+pub struct Records {
+    config: StreamConfig,
+    birth: Birth,
+    unix: u64,
+    pub(super) state: State,
+    counters: Counters,
+    /// An import wants the consumers last, so they wait here.
+    consumers: VecDeque<Saved>,
+    consumer_bytes: usize,
+    /// The imported messages. A consumer must not wait for others.
+    pub(super) present: Sequences,
+    has_state: bool,
+    is_defined: bool,
+    /// The encoded records.
+    pub out: Vec<u8>,
+}
+
+impl Records {
+    /// `state` counts unless the snapshot has its own.
+    pub fn new(config: StreamConfig, birth: Birth, state: State, unix: u64) -> Records {
+        let (counters, consumers, present, out) = Default::default();
+        Records {
+            config,
+            birth,
+            unix,
+            state,
+            counters,
+            consumers,
+            consumer_bytes: 0,
+            present,
+            has_state: false,
+            is_defined: false,
+            out,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.out.len() + self.consumer_bytes + self.present.heap_bytes()
+    }
+
+    pub(super) fn begin(&mut self, mut state: State) {
+        if let Some(Lineage { created, positions }) = state.ringbolt.take() {
+            let birth = Birth { created, ..self.birth.clone() };
+            frame::append(&Record::Begin { name: &self.config.name, birth }, &mut self.out);
+            self.counters.positions = positions;
+        }
+        self.state = state;
+    }
+
+    pub(super) fn consumer(&mut self, name: &str, mut saved: Saved) -> Parsed<()> {
+        require(crate::config::shared::is_name(name), "a consumer's name is invalid")?;
+        saved.config.insert("name".to_owned(), name.into());
+        self.consumer_bytes += 8 * serde_json::json!(saved.config).to_string().len()
+            + 48 * (saved.state.pending.len() + saved.state.redelivered.len());
+        self.consumers.push_back(saved);
+        Ok(())
+    }
+
+    pub(super) fn message(
+        &mut self,
+        (sequence, time): (u64, u64),
+        [subject, headers, payload]: [&[u8]; 3],
+    ) -> Parsed<()> {
+        require((self.counters.last + 1..NUMBER_MAX).contains(&sequence), "messages are out of order")?;
+        let subject = str::from_utf8(subject)
+            .map_err(|_| Stop::Invalid(format!("the subject of message {sequence} is not UTF-8")))?;
+        let ((flags, ttl_seconds), message) =
+            (flags_and_ttl(headers, &self.config), Message { subject, headers, payload });
+        let id = headers::find(headers, "Nats-Msg-Id").unwrap_or_default();
+        if !id.is_empty() && self.unix.saturating_sub(time) < self.config.duplicate_window as u64 {
+            let [low, high] = Duplicates::new(self.birth.seed).hash(id);
+            let record = [low, high, sequence, time].map(u64::to_le_bytes);
+            frame::append(&Record::Ids(record.as_flattened().into()), &mut self.out);
+        }
+        frame::append(&Record::Message { sequence, time, flags, ttl_seconds, message }, &mut self.out);
+        (self.counters.last, self.counters.last_time, self.counters.last_id) = (sequence, time, id.to_vec());
+        self.present.insert(sequence);
+        if !self.config.sources.is_empty() {
+            self.note_source(headers);
+        }
+        Ok(())
+    }
+
+    /// The header has the origin's name, the sequence there and, since 2.10, the filters and destinations.
+    fn note_source(&mut self, block: &[u8]) -> Option<()> {
+        let mut words = str::from_utf8(headers::find(block, "Nats-Stream-Source")?).ok()?.split(' ');
+        let (name, sequence) = (words.next()?, words.next()?.parse().ok()?);
+        let wanted: Vec<&str> = [name].into_iter().chain(words.take(2)).collect();
+        let sources = self.config.sources.iter().filter(|source| name.starts_with(&source.name));
+        let key = sources
+            .map(|source| source.key())
+            .find(|key| key.split(' ').zip(&wanted).all(|(own, other)| own == *other))?;
+        self.advance(key, sequence);
+        Some(())
+    }
+
+    fn advance(&mut self, origin: String, sequence: u64) {
+        let position = self.counters.positions.entry(origin).or_default();
+        if position.created == 0 {
+            position.sequence = sequence;
+        }
+    }
+
+    pub(super) fn remove(&mut self, sequence: u64) {
+        if self.present.remove(sequence) {
+            frame::append(&Record::Remove(sequence), &mut self.out);
+        }
+    }
+
+    /// Appends the next of the records that follow the messages. Returns false if none is left.
+    pub(super) fn finish(&mut self) -> bool {
+        if !std::mem::replace(&mut self.has_state, true) {
+            self.put_state();
+            return true;
+        }
+        let (Some(saved), last) = (self.consumers.front_mut(), self.counters.last) else { return false };
+        let (mut delivered, mut floor) = (saved.state.delivered, saved.state.ack_floor);
+        // A consumer may be saved later than its stream, and must not skip the sequences in between.
+        let start = saved.number("opt_start_seq");
+        delivered.stream_seq = match delivered.consumer_seq {
+            0 => delivered.stream_seq.min(last).max(start.saturating_sub(1)),
+            _ => delivered.stream_seq.min(last),
+        };
+        floor.stream_seq = floor.stream_seq.min(delivered.stream_seq);
+        if !std::mem::replace(&mut self.is_defined, true) {
+            let (config, start) =
+                (serde_json::json!(saved.config).to_string(), delivered.stream_seq.saturating_add(1));
+            // `last_per_subject` skips older messages only if it has not begun.
+            let end = if delivered.consumer_seq == 0 { last.saturating_add(1) } else { 1 };
+            frame::append(
+                &Record::Consumer(Definition { config, created: self.unix, start, end }),
+                &mut self.out,
+            );
+            return true;
+        }
+        let is_open = |&(at, _): &(u64, _)| at <= delivered.stream_seq && self.present.contains(at);
+        let standings: Vec<_> =
+            std::iter::from_fn(|| saved.pop_standing(self.unix)).filter(is_open).take(ITEMS_MAX).collect();
+        self.is_defined = standings.len() == ITEMS_MAX;
+        let name = saved.config["name"].as_str().unwrap_or_default();
+        frame::append(&Record::Progress(name, Update { delivered, floor, standings }), &mut self.out);
+        if !self.is_defined {
+            self.consumers.pop_front();
+        }
+        true
+    }
+
+    fn put_state(&mut self) {
+        let last = self.state.last_seq.max(self.state.first_seq.saturating_sub(1));
+        if last > self.counters.last {
+            (self.counters.last, self.counters.last_id) = (last, Vec::new());
+            self.counters.last_time = self.state.last_ts.0.max(self.counters.last_time);
+        }
+        if let Some(mirror) = self.config.mirror.as_ref().filter(|_| self.counters.last > 0) {
+            self.advance(mirror.key(), self.counters.last);
+        }
+        let (counters, messages) = (self.counters.clone(), self.present.count());
+        frame::append(&Record::State { config: "", counters, messages, ids: usize::MAX }, &mut self.out);
+    }
+}
