@@ -38,7 +38,7 @@ mod turn;
 
 pub use api::subjects::{is_request, response_kind};
 pub use config::shared::is_name;
-pub use consumer::dead_letters::GROUPS;
+pub use consumer::lanes::GROUPS;
 pub use content::{Content, DeliveryInfo, Response};
 pub use engine::{RequestQueue, Streams};
 pub use filter::covers;

@@ -2,6 +2,7 @@
 //! acknowledges it.
 
 use super::delivery::{Origin, write_ack_subject};
+use super::lanes::GROUPS;
 use super::progress::{Death, Next, Pending, Standing};
 use super::state::Consumer;
 use crate::content::Content;
@@ -10,9 +11,6 @@ use crate::index::messages::{Stored, Unread};
 use crate::time::{MILLISECOND, SECOND, Time};
 use crate::turn::{Turn, put_headers, without_headers};
 use ringbolt_protocol::headers::{ACCEPTED, CLASS, DEADLINE, DELIVERIES, MESSAGE_ID, REASON, SUBJECT};
-
-/// How the deliver subjects of durable groups begin.
-pub const GROUPS: &str = "$GROUP.";
 
 impl Death {
     fn reason_and_class(self) -> (&'static str, &'static str) {

@@ -2,7 +2,7 @@
 
 use super::ack::Delivery;
 use super::delivery::Origin;
-use super::progress::Next;
+use super::progress::{Next, Pending};
 use super::state::Consumer;
 use crate::json::without_empty;
 use crate::turn::Turn;
@@ -56,7 +56,8 @@ impl Consumer {
 
     #[cold]
     pub(super) fn advise_removals(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) -> Poll<()> {
-        while let Some(delivery) = self.removed.pop_front() {
+        while let Some((sequence, Pending { deliveries, consumer_seq, .. })) = self.removed.pop_front() {
+            let delivery = Delivery { deliveries, sequence, consumer_seq };
             self.advise_end(delivery, "Unacknowledged message was deleted", origin, turn);
             ready!(turn.budget.take(1));
         }

@@ -1,13 +1,6 @@
 //! Orders a durable group's waiting messages by priority and deadline.
-//!
-//! A scan runs ahead of the deliveries. When it finds a message with a priority or a deadline, the consumer's
-//! position moves past it, and the undelivered messages up to there are *parked*. They are logged as
-//! [`Standing::Exhausted`], which keeps a message open without a timer; a group's exhausted messages become
-//! dead letters instead. The lanes only index the open messages, and are rebuilt after a start.
 
-use super::delivery::Origin;
-use super::progress::{Death, Next, Pending, Progress, Standing};
-use super::state::Consumer;
+use super::progress::Progress;
 use crate::budget::Budget;
 use crate::index::messages::{Messages, Unread};
 use crate::index::page::HAS_HEADERS;
@@ -19,11 +12,12 @@ use ringbolt_protocol::headers::ServerHeaders;
 use std::collections::BTreeSet;
 use std::task::{Poll, ready};
 
+/// How the deliver subjects of durable groups begin.
+pub const GROUPS: &str = "$GROUP.";
+
 const PRIORITIES: [Priority; 5] =
     [Priority::Critical, Priority::High, Priority::Normal, Priority::Low, Priority::Background];
-const PLAIN: Urgency = Urgency { lane: 2, deadline: None };
-/// With this many unconfirmed dead letters, expired messages stay parked.
-const CONDEMNED_MAX: usize = 256;
+pub const PLAIN: Urgency = Urgency { lane: 2, deadline: None };
 /// Entries of settled messages are skipped. The lanes are rebuilt when they outnumber the others by this.
 const STALE_MAX: usize = 1024;
 const DEADLINE_BYTES: usize = 40;
@@ -31,29 +25,29 @@ const DEADLINE_BYTES: usize = 40;
 const WHOLE_SHARE: u32 = 1000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Urgency {
-    lane: usize,
-    deadline: Option<u64>,
+pub struct Urgency {
+    pub lane: usize,
+    pub deadline: Option<u64>,
 }
 
 #[derive(Debug, Default)]
-struct Lane {
-    by_deadline: BTreeSet<(u64, u64)>,
+pub struct Lane {
+    pub by_deadline: BTreeSet<(u64, u64)>,
     others: Sequences,
 }
 
 #[derive(Debug, Default)]
 pub struct Lanes {
-    parked: [Lane; 5],
+    pub parked: [Lane; 5],
     /// The deadlines and sequences of delivered messages.
-    in_flight: BTreeSet<(u64, u64)>,
+    pub in_flight: BTreeSet<(u64, u64)>,
     /// What each waiting lane has earned towards its minimum share.
     credits: [u32; 5],
     /// Open messages from this sequence on are not indexed yet.
     indexed: u64,
-    scanned: u64,
+    pub scanned: u64,
     /// The message up to which the backlog is being parked.
-    found: Option<(u64, Urgency)>,
+    pub found: Option<(u64, Urgency)>,
     /// The last choice, and the credits once it is delivered.
     chosen: Option<(u64, Urgency, [u32; 5])>,
     /// When the next deadline passes, by the monotonic clock.
@@ -67,7 +61,7 @@ fn parse_deadline(text: &[u8]) -> Option<u64> {
     time.as_nanosecond().try_into().ok()
 }
 
-fn urgency_of(sequence: u64, messages: &mut Messages, budget: &mut Budget) -> Poll<Urgency> {
+pub fn urgency_of(sequence: u64, messages: &mut Messages, budget: &mut Budget) -> Poll<Urgency> {
     budget.charge(2);
     if ready!(messages.get(sequence)).is_none_or(|entry| entry.flags & HAS_HEADERS == 0) {
         return Poll::Ready(PLAIN);
@@ -91,7 +85,7 @@ impl Lane {
             .or_else(|| Some((self.others.at_least(0)?, None)))
     }
 
-    fn insert(&mut self, sequence: u64, deadline: Option<u64>) {
+    pub fn insert(&mut self, sequence: u64, deadline: Option<u64>) {
         match deadline {
             Some(deadline) => _ = self.by_deadline.insert((deadline, sequence)),
             None => self.others.insert(sequence),
@@ -158,7 +152,7 @@ impl Lanes {
         }
     }
 
-    fn index(&mut self, progress: &Progress, messages: &mut Messages, budget: &mut Budget) -> Poll<()> {
+    pub fn index(&mut self, progress: &Progress, messages: &mut Messages, budget: &mut Budget) -> Poll<()> {
         let entries = self.parked.iter().map(|lane| lane.by_deadline.len() + lane.others.count() as usize);
         let open = progress.pending.len() + progress.exhausted.count() as usize;
         if entries.sum::<usize>() + self.in_flight.len() > 2 * open + STALE_MAX {
@@ -178,86 +172,6 @@ impl Lanes {
             self.indexed = sequence + 1;
         }
         self.indexed = u64::MAX;
-        Poll::Ready(())
-    }
-}
-
-impl Consumer {
-    /// The number of undelivered messages that the position has passed.
-    pub(super) fn parked(&self) -> u64 {
-        self.lanes.as_ref().map_or(0, |_| self.progress.exhausted.count())
-    }
-
-    /// Sorts new messages into the lanes and condemns the expired ones.
-    #[inline(never)]
-    pub(super) fn tend_lanes(&mut self, origin: &mut Origin<'_>, turn: &mut Turn<'_>) -> Poll<()> {
-        let Some(mut lanes) = self.lanes.take() else { return Poll::Ready(()) };
-        let is_done = lanes.index(&self.progress, origin.messages, &mut turn.budget).is_ready()
-            && self.scan(&mut lanes, origin, &mut turn.budget).is_ready()
-            && self.expire(&mut lanes, turn).is_ready();
-        self.lanes = Some(lanes);
-        if is_done { Poll::Ready(()) } else { Poll::Pending }
-    }
-
-    fn scan(&mut self, lanes: &mut Lanes, origin: &mut Origin<'_>, budget: &mut Budget) -> Poll<()> {
-        loop {
-            while let Some((last, urgency)) = lanes.found
-                && let Some(entry) =
-                    ready!(self.backlog.first(&self.filter, origin.messages, origin.end, budget))
-                && entry.sequence <= last
-            {
-                let Urgency { lane, deadline } = if entry.sequence == last { urgency } else { PLAIN };
-                self.pass(entry.sequence);
-                self.progress.set(entry.sequence, Standing::Exhausted);
-                lanes.parked[lane].insert(entry.sequence, deadline);
-                ready!(budget.take(4));
-            }
-            lanes.found = None;
-            let mut range = lanes.scanned.max(self.backlog.next())..origin.end;
-            if range.is_empty() {
-                return Poll::Ready(());
-            }
-            let Poll::Ready(next) = origin.messages.next(&self.filter, &mut range, budget) else {
-                lanes.scanned = range.start;
-                return Poll::Pending;
-            };
-            if let Some(entry) = next {
-                lanes.scanned = entry.sequence;
-                let urgency = ready!(urgency_of(entry.sequence, origin.messages, budget));
-                lanes.found = (urgency != PLAIN).then_some((entry.sequence, urgency));
-            }
-            lanes.scanned = next.map_or(origin.end, |entry| entry.sequence + 1);
-            ready!(budget.take(1));
-        }
-    }
-
-    fn expire(&mut self, lanes: &mut Lanes, turn: &mut Turn<'_>) -> Poll<()> {
-        let (now, unix) = (turn.clock.now, turn.clock.unix);
-        let parked = lanes.parked.iter_mut().map(|lane| (&mut lane.by_deadline, CONDEMNED_MAX));
-        let mut next = None;
-        for (deadlines, most) in parked.chain([(&mut lanes.in_flight, usize::MAX)]) {
-            while let Some(&(_, sequence)) = deadlines.first().filter(|first| first.0 <= unix)
-                && self.progress.condemned < most
-            {
-                ready!(turn.budget.take(4));
-                deadlines.pop_first();
-                if self.progress.exhausted.contains(sequence) {
-                    let pending = Pending {
-                        consumer_seq: self.progress.delivered.consumer_seq + 1,
-                        deliveries: 1,
-                        death: Some(Death::ExpiredWaiting),
-                        not_before: 0,
-                        next: Next::Unknown,
-                    };
-                    self.progress.set(sequence, Standing::Pending(pending));
-                    self.has_moved = true;
-                } else if self.progress.pending.get(&sequence).is_some_and(|own| own.death.is_none()) {
-                    self.condemn(sequence, Death::Expired);
-                }
-            }
-            next = deadlines.range((unix + 1, 0)..).next().map(|first| first.0).into_iter().chain(next).min();
-        }
-        lanes.due = next.map(|deadline| now.saturating_add(deadline - unix));
         Poll::Ready(())
     }
 }

@@ -3,14 +3,16 @@
 
 pub mod ack;
 pub mod backlog;
-pub mod dead_letters;
+mod dead_letters;
 pub mod delivery;
 mod events;
-mod lanes;
-pub mod priority;
+pub mod lanes;
+mod parking;
+mod priority;
 pub mod progress;
 mod pull;
 mod push;
 mod rate_limit;
 pub mod set;
 pub mod state;
+mod terms;

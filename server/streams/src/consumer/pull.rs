@@ -1,6 +1,6 @@
 //! Pull requests that wait for messages.
 
-use super::priority::Terms;
+use super::terms::Terms;
 use crate::config::consumer::ConsumerConfig;
 use crate::content::Status;
 use crate::host::{Reach, Reply};

@@ -1,14 +1,12 @@
 //! One consumer: what it is, which messages it wants, and how many of them there are.
 
-use super::ack::Delivery;
 use super::backlog::Backlog;
-use super::dead_letters::GROUPS;
-use super::lanes::Lanes;
-use super::priority::Pin;
+use super::lanes::{GROUPS, Lanes};
 use super::progress::{Next, Pair, Pending, Progress};
 use super::pull::Pulls;
 use super::push::Window;
 use super::rate_limit::Bucket;
+use super::terms::Pin;
 use crate::budget::Budget;
 use crate::cluster::network::RELAYED;
 use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
@@ -59,7 +57,7 @@ pub struct Consumer {
     /// Only a durable group has them.
     pub(super) lanes: Option<Box<Lanes>>,
     /// Pending messages that were removed from the stream, until their advisories are published.
-    pub(super) removed: VecDeque<Delivery>,
+    pub(super) removed: VecDeque<(u64, Pending)>,
     /// As of its last turn.
     pub(super) is_paused: bool,
     /// Its creation or reset is not answered yet, which shows it as it was before any delivery.
@@ -229,10 +227,8 @@ impl Consumer {
     #[cold]
     fn remove_open(&mut self, sequence: u64) {
         // Neither a follower nor a recovery has been active.
-        if let (Some(&Pending { deliveries, consumer_seq, .. }), Some(_)) =
-            (self.progress.pending.get(&sequence), self.times.active)
-        {
-            self.removed.push_back(Delivery { deliveries, sequence, consumer_seq });
+        if let (Some(&pending), Some(_)) = (self.progress.pending.get(&sequence), self.times.active) {
+            self.removed.push_back((sequence, pending));
         }
         self.progress.settle(sequence);
     }

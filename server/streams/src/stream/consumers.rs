@@ -6,7 +6,7 @@ use crate::api::subjects::Verb;
 use crate::cluster::network::Ingress;
 use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::config::stream::Retention;
-use crate::consumer::dead_letters::GROUPS;
+use crate::consumer::lanes::GROUPS;
 use crate::consumer::state::{Consumer, Definition};
 use crate::content::Status;
 use crate::error::{NOT_ENABLED, Result, SERVER_FULL, refuse};

@@ -228,3 +228,15 @@ fn odd_consumer_requests_leave_a_working_stream() {
         assert_eq!(world.must("CONSUMER.RESET.S.C", json!({ "seq": 1 }))["num_pending"], 300, "seed {seed}");
     }
 }
+
+#[test]
+fn a_flood_of_calls_and_a_full_disk_are_announced() {
+    let mut world = World::new(0);
+    world.settings.memory_bytes_max = 1 << 20;
+    let mut world = world.having(json!({}));
+    (0..500).for_each(|_| drop(world.call("STREAM.INFO.S", json!({}))));
+    assert_eq!(world.take("$JS.EVENT.ADVISORY.API.LIMIT_REACHED")[0].json()["dropped"], 1);
+    world.disk.capacity = Some(300 << 10);
+    while world.publish("S.a", "", &"x".repeat(3000)) < 10_000 {}
+    assert!(!world.take("$JS.EVENT.ADVISORY.SERVER.OUT_OF_STORAGE").is_empty());
+}

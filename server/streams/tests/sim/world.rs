@@ -61,6 +61,10 @@ impl Host for Bus {
         self.reaches.get(to.subject).copied().unwrap_or(Reach::Ready)
     }
 
+    fn system_account(&self) -> Option<String> {
+        Some("SYS".to_owned())
+    }
+
     fn steps(&mut self) -> usize {
         1
     }

@@ -1,0 +1,97 @@
+//! Moves a durable group's messages into its lanes, and expires them.
+//!
+//! A scan runs ahead of the deliveries. When it finds a message with a priority or a deadline, the consumer's
+//! position moves past it, and the undelivered messages up to there are *parked*. They are logged as
+//! [`Standing::Exhausted`], which keeps a message open without a timer; a group's exhausted messages become
+//! dead letters instead. The lanes only index the open messages, and are rebuilt after a start.
+
+use super::delivery::Origin;
+use super::lanes::{Lanes, PLAIN, Urgency, urgency_of};
+use super::progress::{Death, Next, Pending, Standing};
+use super::state::Consumer;
+use crate::budget::Budget;
+use crate::turn::Turn;
+use std::task::{Poll, ready};
+
+/// With this many unconfirmed dead letters, expired messages stay parked.
+const CONDEMNED_MAX: usize = 256;
+
+impl Consumer {
+    /// The number of undelivered messages that the position has passed.
+    pub(super) fn parked(&self) -> u64 {
+        self.lanes.as_ref().map_or(0, |_| self.progress.exhausted.count())
+    }
+
+    /// Sorts new messages into the lanes and condemns the expired ones.
+    #[inline(never)]
+    pub(super) fn tend_lanes(&mut self, origin: &mut Origin<'_>, turn: &mut Turn<'_>) -> Poll<()> {
+        let Some(mut lanes) = self.lanes.take() else { return Poll::Ready(()) };
+        let is_done = lanes.index(&self.progress, origin.messages, &mut turn.budget).is_ready()
+            && self.scan(&mut lanes, origin, &mut turn.budget).is_ready()
+            && self.expire(&mut lanes, turn).is_ready();
+        self.lanes = Some(lanes);
+        if is_done { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    fn scan(&mut self, lanes: &mut Lanes, origin: &mut Origin<'_>, budget: &mut Budget) -> Poll<()> {
+        loop {
+            while let Some((last, urgency)) = lanes.found
+                && let Some(entry) =
+                    ready!(self.backlog.first(&self.filter, origin.messages, origin.end, budget))
+                && entry.sequence <= last
+            {
+                let Urgency { lane, deadline } = if entry.sequence == last { urgency } else { PLAIN };
+                self.pass(entry.sequence);
+                self.progress.set(entry.sequence, Standing::Exhausted);
+                lanes.parked[lane].insert(entry.sequence, deadline);
+                ready!(budget.take(4));
+            }
+            lanes.found = None;
+            let mut range = lanes.scanned.max(self.backlog.next())..origin.end;
+            if range.is_empty() {
+                return Poll::Ready(());
+            }
+            let Poll::Ready(next) = origin.messages.next(&self.filter, &mut range, budget) else {
+                lanes.scanned = range.start;
+                return Poll::Pending;
+            };
+            if let Some(entry) = next {
+                lanes.scanned = entry.sequence;
+                let urgency = ready!(urgency_of(entry.sequence, origin.messages, budget));
+                lanes.found = (urgency != PLAIN).then_some((entry.sequence, urgency));
+            }
+            lanes.scanned = next.map_or(origin.end, |entry| entry.sequence + 1);
+            ready!(budget.take(1));
+        }
+    }
+
+    fn expire(&mut self, lanes: &mut Lanes, turn: &mut Turn<'_>) -> Poll<()> {
+        let (now, unix) = (turn.clock.now, turn.clock.unix);
+        let parked = lanes.parked.iter_mut().map(|lane| (&mut lane.by_deadline, CONDEMNED_MAX));
+        let mut next = None;
+        for (deadlines, most) in parked.chain([(&mut lanes.in_flight, usize::MAX)]) {
+            while let Some(&(_, sequence)) = deadlines.first().filter(|first| first.0 <= unix)
+                && self.progress.condemned < most
+            {
+                ready!(turn.budget.take(4));
+                deadlines.pop_first();
+                if self.progress.exhausted.contains(sequence) {
+                    let pending = Pending {
+                        consumer_seq: self.progress.delivered.consumer_seq + 1,
+                        deliveries: 1,
+                        death: Some(Death::ExpiredWaiting),
+                        not_before: 0,
+                        next: Next::Unknown,
+                    };
+                    self.progress.set(sequence, Standing::Pending(pending));
+                    self.has_moved = true;
+                } else if self.progress.pending.get(&sequence).is_some_and(|own| own.death.is_none()) {
+                    self.condemn(sequence, Death::Expired);
+                }
+            }
+            next = deadlines.range((unix + 1, 0)..).next().map(|first| first.0).into_iter().chain(next).min();
+        }
+        lanes.due = next.map(|deadline| now.saturating_add(deadline - unix));
+        Poll::Ready(())
+    }
+}
