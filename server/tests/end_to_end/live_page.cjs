@@ -80,6 +80,8 @@ async function findProblems(page) {
   await page.click("th >> text=Load");
   await page.reload();
   await see(page, "#rows tr:first-child", `${MARKUP}ok0`);
+  await page.click("#hints >> text=Show connections");
+  await see(page, "tr.alert", "prices");
 }
 
 async function main() {
@@ -99,7 +101,7 @@ async function main() {
   await once(server, "exit");
   await see(page, "#status", "unreachable");
   await start();
-  await see(page, "main:not(.stale) #empty", "No agent is registered");
+  await see(page, "main:not(.stale) #empty", "No client is connected");
   assert.deepEqual(faults, []);
   await browser.close();
 }

@@ -32,6 +32,26 @@ fn await_output(cluster: &Cluster, arguments: &str, words: &str) {
 }
 
 #[test]
+fn overview_marks_a_lost_node_and_its_streams() {
+    let mut cluster = Cluster::start(3, "");
+    create(&mut Nats::connect(cluster.node(0), ""), "A", 3);
+    let await_marked = |cluster: &Cluster, table: &str, name: &str, state: &str| {
+        await_some(&format!("{name} to be {state}"), || {
+            let page = crate::harness::http::get(
+                &cluster.node(0).admin,
+                &format!("/overview/{table}?filter={name}"),
+            );
+            let first = (page.status == 200).then(|| page.json()["rows"][0].take())?;
+            let values = &first["values"];
+            (first["alert"] == true && values["name"] == name && values["state"] == state).then_some(())
+        });
+    };
+    cluster.kill(2);
+    await_marked(&cluster, "nodes", "n2", "down");
+    await_marked(&cluster, "streams", "A", "replica down");
+}
+
+#[test]
 fn leaders_are_shown_moved_and_balanced() {
     let cluster = Cluster::start(3, "");
     let (mut client, streams) = (Nats::connect(cluster.node(0), ""), ["A&é", "B", "C"]);

@@ -12,7 +12,7 @@ const METER_WIDTH: usize = 10;
 
 pub fn draw(frame: &mut Frame<'_>, view: &mut View) {
     let area = frame.area();
-    let (meters, hints, tabs) = (meters(view, area.width), hints(view), tabs(view, area.width));
+    let (meters, hints, tabs) = (meters(view, area.width), hints(view, area.width), tabs(view, area.width));
     let figure_height = match area.height {
         0..14 => 0,
         14..32 => 4,
@@ -34,7 +34,7 @@ pub fn draw(frame: &mut Frame<'_>, view: &mut View) {
     table::draw(frame, view, body);
     if view.summary_error.is_some() {
         for stale in [figures, meter_area, body] {
-            frame.buffer_mut().set_style(stale, Style::new().dark_gray());
+            frame.buffer_mut().set_style(stale, Style::new().fg(Color::Reset).not_bold().dim());
         }
     }
 }
@@ -105,13 +105,14 @@ fn meters(view: &View, width: u16) -> Line<'static> {
     line
 }
 
-fn hints(view: &View) -> Vec<Line<'static>> {
+fn hints(view: &View, width: u16) -> Vec<Line<'static>> {
     if let Some(error) = &view.summary_error {
-        return vec![format!(" Retrying: {error}").red().into()];
+        return vec![table::shorten(&format!(" Retrying: {error}"), width).red().into()];
     }
     let hints = &view.summary.hints;
     let lines = hints.iter().take(HINTS_MAX).map(|hint| {
-        format!(" {:<9}", hint.severity).fg(colour(&hint.severity)).bold() + Span::from(hint.summary.clone())
+        format!(" {:<9}", hint.severity).fg(colour(&hint.severity)).bold()
+            + Span::from(table::shorten(&hint.summary, width.saturating_sub(10)))
     });
     let more = hints.len().saturating_sub(HINTS_MAX);
     lines.chain((more > 0).then(|| format!(" and {more} more under Hints").dim().into())).collect()

@@ -61,7 +61,7 @@ pub const CLOSED: Layout = Layout {
 };
 
 /// The backlog from which a client counts as slow.
-pub fn slow_bytes(state: &AdminState) -> usize {
+fn slow_bytes(state: &AdminState) -> usize {
     (state.settings().outbox_bytes_max / 2).min(1 << 20)
 }
 

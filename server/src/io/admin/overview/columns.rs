@@ -14,6 +14,8 @@ pub enum Unit {
     Count,
     Bytes,
     Seconds,
+    /// Seconds from a histogram that ends at 1.
+    Latency,
     /// From 0 to 1.
     Share,
     /// The source gives a running total, and the table shows its change per second.
@@ -36,6 +38,8 @@ impl Unit {
             (Unit::Bytes | Unit::ByteRate, _) => {
                 scaled(number.round(), 1024.0, &[" B", " KiB", " MiB", " GiB", " TiB"])
             }
+            (Unit::Latency, 0) => Unit::Seconds.format(value),
+            (Unit::Latency, _) => "≥1 s".to_owned(),
             (Unit::Share, _) => format!("{:.0}%", number * 100.0),
             (Unit::Seconds, _) if number == 0.0 => "0 s".to_owned(),
             (Unit::Seconds, 0) => scaled(number * 1e9, 1000.0, &[" ns", " µs", " ms", " s"]),
@@ -75,6 +79,7 @@ mod tests {
             (Seconds, 0.9999, "1.00 s"),
             (Seconds, 60.0, "1m 00s"),
             (Seconds, 90_000.0, "1d 01h"),
+            (Latency, 1.0, "≥1 s"),
             (Share, 0.314, "31%"),
             (Share, f64::NAN, "-"),
         ] {

@@ -64,9 +64,10 @@ function drawShard(label, busy, shard) {
   label.className = busy >= 0.85 ? "critical" : busy >= 0.7 ? "warning" : "healthy";
 }
 
-function drawHint(card, { severity, summary, advice, runbook }) {
-  const texts = [severity, summary, advice, runbook];
-  card.querySelectorAll("b, strong, span, code").forEach((part, index) => setText(part, texts[index]));
+function drawHint(card, { severity, summary, advice, runbook, table }) {
+  const texts = [table ? `Show ${table.replace("-", " ")}` : "", severity, summary, advice, runbook];
+  card.querySelectorAll("a, b, strong, span, code").forEach((part, index) => setText(part, texts[index]));
+  Object.assign(card.firstChild, { href: `#/${table}`, hidden: !table });
   card.className = `card ${severity}`;
 }
 

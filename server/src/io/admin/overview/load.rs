@@ -21,8 +21,8 @@ pub const SHARDS: Layout = Layout {
         Column("connections", "Clients", Count),
         Column("messages_in_per_second", "In/s", Count),
         Column("messages_out_per_second", "Out/s", Count),
-        Column("p50_seconds", "p50", Seconds),
-        Column("p99_seconds", "p99", Seconds),
+        Column("p50_seconds", "p50", Latency),
+        Column("p99_seconds", "p99", Latency),
         Column("drops_per_second", "Drops/s", Count),
         Column("outbox_bytes", "Backlog", Bytes),
         Column("memory_bytes", "Memory", Bytes),
@@ -31,7 +31,7 @@ pub const SHARDS: Layout = Layout {
         Column("run_queue", "CPU wait", Share),
         Column("spin", "Spin", Share),
         Column("sleep", "Sleep", Share),
-        Column("p999_seconds", "p99.9", Seconds),
+        Column("p999_seconds", "p99.9", Latency),
         Column("lanes", "p99 by lane", Text),
     ],
 };
@@ -113,7 +113,7 @@ pub fn shards(state: &AdminState, table: &mut Table) -> Result<(), Response> {
         }
         let used = items(&shard["lanes"]).filter(|lane| lane["p99"].is_number());
         let lanes =
-            used.map(|lane| format!("{} {}", Text.format(&lane["lane"]), Seconds.format(&lane["p99"])));
+            used.map(|lane| format!("{} {}", Text.format(&lane["lane"]), Latency.format(&lane["p99"])));
         row["lanes"] = lanes.collect::<Vec<_>>().join(", ").into();
         table.push(&shard["shard"], is_overloaded(shard), row);
     }

@@ -179,11 +179,13 @@ pub async fn dead_letters(state: &AdminState, table: &mut Table) -> Result<(), R
         }
         table.is_partial |= next.is_some();
     }
-    for account in accounts(state).await? {
+    // Dead letters in memory stay visible while streams are unavailable.
+    for account in accounts(state).await.inspect_err(|_| table.is_partial = true).unwrap_or_default() {
         let (subject, body) =
             (format!("STREAM.INFO.{DEAD_LETTERS_STREAM}"), json!({ "subjects_filter": ">" }));
         let info = response(request(state, &account, &subject, body.to_string())).await?;
         let subjects = info["state"]["subjects"].as_object();
+        table.is_partial |= info["error"].is_object() && info["error"]["code"] != 404;
         table.is_partial |= info["total"].as_u64() > Some(subjects.map_or(0, |all| all.len() as u64));
         for (stored, count) in subjects.into_iter().flatten() {
             let parts = stored.strip_prefix("$DLQ.").and_then(|rest| rest.split_once('.'));

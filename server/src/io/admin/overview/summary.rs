@@ -33,7 +33,7 @@ pub fn summary(state: &AdminState, stuck: Option<usize>) -> Result<Value, Respon
             "runbook": "docs/operating/monitoring.md#probes",
         })
     });
-    let hints: Value = stuck.into_iter().chain(items(&hints).cloned()).collect();
+    let hints: Value = stuck.into_iter().chain(items(&hints).cloned()).map(with_table).collect();
     let has_hint = |key: &str, value: &str| items(&hints).any(|hint| hint[key] == value);
     let states = [
         (!state.ready.load(Ordering::Relaxed), "starting"),
@@ -43,13 +43,12 @@ pub fn summary(state: &AdminState, stuck: Option<usize>) -> Result<Value, Respon
     ];
     let sum = state.sum();
     let has_alert = |name| match name {
-        "connections" => sum.get(Counter::OutboxQueuedBytes) >= clients::slow_bytes(state) as u64,
+        _ if has_hint("table", name) => true,
         "shards" => items(&load["shards"]).any(load::is_overloaded),
         "drops" => total(&load, "drops_per_second") > 0.0,
         "streams" => state.streams_problem().is_some() || sum.get(Counter::ClusterUnderReplicated) > 0,
-        "dead-letters" => sum.get(Counter::DeadLettersKept) > 0 || has_hint("id", "dead_letters"),
+        "dead-letters" => sum.get(Counter::DeadLettersKept) > 0,
         "nodes" => sum.get(Counter::ClusterNodesDown) + sum.get(Counter::ClusterNodesUnhealthy) > 0,
-        "stalls" => has_hint("id", "stalls"),
         _ => false,
     };
     let tab = |one: &Layout| json!({ "name": one.name, "title": one.title, "alert": has_alert(one.name) });
@@ -57,17 +56,33 @@ pub fn summary(state: &AdminState, stuck: Option<usize>) -> Result<Value, Respon
         "server": state.info.server_name, "version": env!("CARGO_PKG_VERSION"),
         "uptime": Seconds.format(&state.running_since.elapsed().as_secs().into()),
         "status": states.iter().find(|(applies, _)| *applies).map_or("healthy", |found| found.1),
-        "figures": figures(&load, sum.get(Counter::EmergencyLevel) > 0),
+        "figures": figures(&load, has_hint("id", "latency"), sum.get(Counter::EmergencyLevel) > 0),
         "busy": items(&load["shards"]).map(|shard| shard["busy"].as_f64().unwrap_or(0.0)).collect::<Value>(),
         "hints": hints, "tables": TABLES.map(tab),
     }))
+}
+
+/// Adds the table that has the details of a problem, if there is one.
+fn with_table(mut hint: Value) -> Value {
+    let table = match hint["id"].as_str().unwrap_or_default() {
+        "slow_consumer" | "connection_limit" | "refused_connections" => clients::CONNECTIONS,
+        "stuck" | "busy_shard" | "cpu_contention" | "latency" | "memory_pressure" => load::SHARDS,
+        "drops" => load::DROPS,
+        "stalls" => load::STALLS,
+        "storage" | "storage_limit" => storage::STREAMS,
+        "dead_letters" => storage::DEAD_LETTERS,
+        "no_leader" | "replication" => peers::NODES,
+        _ => return hint,
+    };
+    hint["table"] = table.name.into();
+    hint
 }
 
 fn total(load: &Value, key: &str) -> f64 {
     items(&load["shards"]).filter_map(|shard| shard[key].as_f64()).fold(0.0, |sum, more| sum + more)
 }
 
-fn figures(load: &Value, lacks_memory: bool) -> [Value; 6] {
+fn figures(load: &Value, is_slow: bool, lacks_memory: bool) -> [Value; 6] {
     let figure = |key: &str, title: &str, unit: Unit, value: &Value, detail: String, alert: bool| {
         let text = unit.format(value);
         json!({ "key": key, "title": title, "value": value, "text": text, "detail": detail, "alert": alert })
@@ -76,7 +91,7 @@ fn figures(load: &Value, lacks_memory: bool) -> [Value; 6] {
         |key, title, unit, detail, alert| figure(key, title, unit, &total(load, key).into(), detail, alert);
     let text = |unit: Unit, key| unit.format(&total(load, key).into());
     let (latency, has_drops) = (&load["latency"], total(load, "drops_per_second") > 0.0);
-    let median = format!("p50 {}", Seconds.format(&latency["p50"]));
+    let median = format!("p50 {}", Latency.format(&latency["p50"]));
     [
         sum("messages_in_per_second", "Msgs in/s", Count, text(Bytes, "bytes_in_per_second") + "/s", false),
         sum(
@@ -86,7 +101,7 @@ fn figures(load: &Value, lacks_memory: bool) -> [Value; 6] {
             text(Bytes, "bytes_out_per_second") + "/s",
             false,
         ),
-        figure("latency_p99_seconds", "Latency p99", Seconds, &latency["p99"], median, false),
+        figure("latency_p99_seconds", "Latency p99", Latency, &latency["p99"], median, is_slow),
         sum("drops_per_second", "Drops/s", Count, text(Count, "publishers_paused") + " paused", has_drops),
         sum("connections", "Clients", Count, text(Count, "subscriptions") + " subs", false),
         sum("memory_bytes", "Memory", Bytes, format!("of {}", text(Bytes, "memory_bytes_max")), lacks_memory),

@@ -44,7 +44,7 @@ pub struct Table {
     total: usize,
     before: Option<Rc<Totals>>,
     pub totals: Totals,
-    /// The source stopped at a limit of its own.
+    /// The source could not offer all rows.
     pub is_partial: bool,
 }
 
@@ -145,7 +145,7 @@ impl Table {
             json!({ "id": format!("{id:x}"), "alert": is_alert, "values": values, "text": text })
         });
         let note = match self.total {
-            _ if self.is_partial => "Incomplete: there are more entries than this table examines.",
+            _ if self.is_partial => "Incomplete: some entries are unavailable or beyond a limit.",
             0 if self.filter.is_empty() => empty,
             0 => "No row matches the filter.",
             _ => note,
