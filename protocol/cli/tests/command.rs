@@ -4,6 +4,7 @@ mod agents;
 mod connecting;
 mod help;
 mod messaging;
+mod migrating;
 mod storage;
 mod support;
 mod top;

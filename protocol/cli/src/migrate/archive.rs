@@ -1,5 +1,6 @@
-//! Before 2.15, nats-server takes no snapshots of memory streams. This module reads one through the API and
-//! writes the snapshot that 2.15 would: the state, the consumers, the messages and an empty entry.
+//! Before 2.15, nats-server's snapshots cannot hold streams or consumers that are in memory. This module
+//! reads such a stream through the API and writes the snapshot that 2.15 would: the state, the consumers, the
+//! messages and an empty entry.
 
 use super::copy::Restore;
 use super::server::{Server, number};
@@ -36,8 +37,7 @@ pub async fn copy(
     append(&mut archive, 0, 0, [b"state.json", b"", state.to_string().as_bytes()]);
     for (name, consumer) in consumers {
         if number(&consumer["num_ack_pending"]) > 0 {
-            let why =
-                "has unacknowledged messages, which this nats-server cannot export from a memory stream";
+            let why = "has unacknowledged messages, which this nats-server cannot export for this stream";
             return Err(source.failure(format!("consumer {name} {why}: let its workers finish them")));
         }
         let position = json!({ "delivered": consumer["delivered"], "ack_floor": consumer["ack_floor"] });

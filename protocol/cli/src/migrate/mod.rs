@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use server::{Server, number};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use verify::{Compared, Stop, Verified, verify};
+use verify::{Compared, Stop, Verified, copier_of, is_durable, verify};
 
 #[derive(clap::Args)]
 pub struct Migrate {
@@ -35,6 +35,9 @@ pub struct Migrate {
     /// Compare without copying
     #[arg(long, conflicts_with_all = ["replace", "replicas"])]
     verify_only: bool,
+    /// Compare only counts, consumers and the last message of each stream
+    #[arg(long)]
+    quick: bool,
     /// Credentials file or NKey seed file for the source
     #[arg(long, value_name = "FILE")]
     source_creds: Option<PathBuf>,
@@ -93,21 +96,29 @@ impl Migrate {
         }
         let mut rows = Vec::new();
         // A client may have used a stream while the later ones were copied.
-        for (name, (copied, Verified { messages, consumers, end })) in done {
-            match verify(servers, name, end, out).await {
+        for (name, (copied, Verified { messages, consumers, last })) in done {
+            if !self.verify_only {
+                drop_sourcing_consumers(&servers[1], name).await?;
+            }
+            match verify(servers, name, last, out).await {
                 Ok(_) => rows.push(
-                    json!({ "stream": name, "messages": messages, "consumers": consumers, "copied": copied }),
+                    json!({ "stream": name, "compared": messages, "consumers": consumers, "copied": copied }),
                 ),
                 Err(stop) => report(name, stop)?,
             }
         }
         failed.extend(self.selected(&servers[0]).await?.into_keys().filter(|name| !names.contains(name)));
-        out.table(&["/stream", "/messages", "/consumers", "/copied"], &rows)?;
+        out.table(&["/stream", "/compared", "/consumers", "/copied"], &rows)?;
         if !failed.is_empty() {
             return Err(Status::Failed.because(format!("not verified: {}", failed.join(", "))));
         }
         out.note(format!("Streams verified: {}", rows.len()));
         Ok(())
+    }
+
+    /// The first sequence to compare.
+    fn start(&self) -> u64 {
+        if self.quick { u64::MAX } else { 1 }
     }
 
     async fn selected(&self, source: &Server) -> Result<BTreeMap<String, Value>> {
@@ -139,7 +150,7 @@ impl Migrate {
         let is_unfinished = !existing["config"]["metadata"]["_ringbolt.restoring"].is_null();
         if !existing.is_null() && !is_unfinished {
             out.note(format!("{name}: verifying the existing copy"));
-            match verify(servers, name, 1, out).await {
+            match verify(servers, name, self.start(), out).await {
                 Err(Stop::Differs(how)) if self.replace => out.note(format!("{name}: {how}")),
                 other => return other.map(Some),
             }
@@ -160,12 +171,15 @@ impl Migrate {
     async fn copy_and_verify(&self, servers: &[Server; 2], name: &str, out: Output) -> Compared<Verified> {
         let [source, _] = servers;
         let info = source.info(name).await?;
-        if info["config"]["storage"] == "memory" && !source.client.is_server_compatible(2, 15, 0) {
+        let is_unsaved = |consumer: &Value| is_durable(consumer) && consumer["config"]["mem_storage"] == true;
+        let is_in_memory =
+            info["config"]["storage"] == "memory" || source.consumers(name).await?.values().any(is_unsaved);
+        if is_in_memory && !source.client.is_server_compatible(2, 15, 0) {
             archive::copy(servers, name, &info, self.replicas, out).await?;
         } else {
             copy::copy(servers, name, self.replicas, out).await?;
         }
-        verify(servers, name, 1, out).await
+        verify(servers, name, self.start(), out).await
     }
 }
 
@@ -180,14 +194,30 @@ async fn has_own_messages([source, target]: &[Server; 2], name: &str) -> Result<
     })
 }
 
+fn local_origins(info: &Value) -> impl Iterator<Item = &str> {
+    let origins =
+        info["config"]["sources"].as_array().into_iter().flatten().chain([&info["config"]["mirror"]]);
+    origins.filter(|origin| origin["external"].is_null()).filter_map(|origin| origin["name"].as_str())
+}
+
+/// Within an account, ringbolt copies without a consumer. That of nats-server would hold messages for ever.
+async fn drop_sourcing_consumers(target: &Server, stream: &str) -> Result {
+    for (name, consumer) in target.consumers(stream).await? {
+        if let Some(copier) = copier_of(&consumer)
+            && local_origins(&target.info(copier).await?).any(|origin| origin == stream)
+        {
+            target.api(&format!("CONSUMER.DELETE.{stream}.{name}"), json!({})).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Puts mirrors and sourcing streams before their origins. Then no copy is ahead of its origin, and an
 /// interest stream knows them before it drops a message.
 fn copiers_first(streams: &BTreeMap<String, Value>) -> Vec<String> {
     let mut copiers = BTreeMap::<&str, Vec<&str>>::new();
     for (name, info) in streams {
-        let origins =
-            info["config"]["sources"].as_array().into_iter().flatten().chain([&info["config"]["mirror"]]);
-        for origin in origins.filter_map(|origin| origin["name"].as_str()) {
+        for origin in local_origins(info) {
             copiers.entry(origin).or_default().push(name);
         }
     }

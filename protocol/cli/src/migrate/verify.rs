@@ -18,6 +18,7 @@ const IN_FLIGHT_BYTES: usize = 32 << 20;
 const RANGES_MAX: u64 = 4096;
 /// The servers do not remove an expired message at the same moment.
 const EXPIRY_SKEW: Duration = Duration::from_secs(3);
+const CLOCK_SKEW_SECONDS: i64 = 60;
 
 pub enum Stop {
     Differs(String),
@@ -36,14 +37,15 @@ pub type Compared<T = ()> = Result<T, Stop>;
 pub struct Verified {
     pub messages: u64,
     pub consumers: usize,
-    /// The sequence after the last that was compared.
-    pub end: u64,
+    /// The last sequence that both servers had.
+    pub last: u64,
 }
 
 struct Comparison<'a> {
     servers: &'a [Server; 2],
     name: &'a str,
     expires: bool,
+    copied_at: jiff::Timestamp,
     progress: Progress,
     /// Differing messages that a server wrote by itself.
     generated: Cell<u64>,
@@ -53,7 +55,13 @@ pub fn is_durable(consumer: &Value) -> bool {
     consumer["config"]["durable_name"].is_string()
 }
 
-/// Compares the state, the consumers, and the messages from sequence `start` on.
+/// The mirror or sourcing stream for which nats-server has created a consumer.
+pub fn copier_of(consumer: &Value) -> Option<&str> {
+    let metadata = &consumer["config"]["metadata"];
+    metadata["_nats.src.stream"].as_str().or(metadata["_nats.mirror.stream"].as_str())
+}
+
+/// Compares the state, the consumers, and the messages from sequence `start` or the last one on.
 pub async fn verify(servers: &[Server; 2], name: &str, start: u64, out: Output) -> Compared<Verified> {
     let [source, target] = servers;
     let (theirs, ours) = tokio::try_join!(source.info(name), target.info(name))?;
@@ -72,9 +80,11 @@ pub async fn verify(servers: &[Server; 2], name: &str, start: u64, out: Output) 
             format!("of {} messages", theirs["state"]["messages"]),
         ),
         generated: Cell::new(0),
+        copied_at: ours["created"].as_str().and_then(|text| text.parse().ok()).unwrap_or_default(),
     };
     let (theirs, ours) = (&theirs["state"], &ours["state"]);
-    let first = number(&theirs["first_seq"]).min(number(&ours["first_seq"])).max(start);
+    let last = number(&theirs["last_seq"]).min(number(&ours["last_seq"]));
+    let first = number(&theirs["first_seq"]).min(number(&ours["first_seq"])).max(start.min(last)).max(1);
     let end = number(&theirs["last_seq"]).max(number(&ours["last_seq"])) + 1;
     let step = (end.saturating_sub(first) / number(&theirs["messages"]).clamp(1, RANGES_MAX)).max(16);
     let in_flight =
@@ -92,7 +102,7 @@ pub async fn verify(servers: &[Server; 2], name: &str, start: u64, out: Output) 
         same("the message count", &theirs["messages"], &ours["messages"])?;
     }
     let consumers = comparison.consumers().await?;
-    Ok(Verified { messages: comparison.progress.done.get(), consumers, end })
+    Ok(Verified { messages: comparison.progress.done.get(), consumers, last })
 }
 
 fn same(what: &str, source: &Value, target: &Value) -> Compared {
@@ -103,7 +113,10 @@ fn same(what: &str, source: &Value, target: &Value) -> Compared {
 }
 
 /// Schedules and TTLs keep running on both servers.
-fn is_generated(message: &Stored) -> bool {
+fn is_generated(message: &Stored, since: jiff::Timestamp) -> bool {
+    if message.time.as_second() + CLOCK_SKEW_SECONDS < since.as_second() {
+        return false;
+    }
     let headers = BASE64_STANDARD.decode(&message.hdrs).unwrap_or_default();
     let mut lines = headers.split(|&byte| byte == b'\n');
     lines.any(|line| line.starts_with(b"Nats-Scheduler:") || line.starts_with(b"Nats-Marker-Reason:"))
@@ -120,7 +133,7 @@ impl Comparison<'_> {
             let Some(sequence) = lowest.filter(|&sequence| sequence < range.end) else { break };
             match found.map(|message| message.filter(|message| message.seq == sequence)) {
                 [theirs, ours] if theirs == ours => self.progress.add(1),
-                pair if pair.iter().flatten().all(is_generated) => {
+                pair if pair.iter().flatten().all(|message| is_generated(message, self.copied_at)) => {
                     self.generated.set(self.generated.get() + 1)
                 }
                 [Some(theirs), Some(ours)] => {
@@ -155,7 +168,7 @@ impl Comparison<'_> {
     async fn consumers(&self) -> Compared<usize> {
         let [source, target] = self.servers;
         let (mut all, copies) = tokio::try_join!(source.consumers(self.name), target.consumers(self.name))?;
-        all.retain(|_, consumer| is_durable(consumer));
+        all.retain(|_, consumer| is_durable(consumer) && copier_of(consumer).is_none());
         for (name, theirs) in &all {
             let ours = copies
                 .get(name)
@@ -167,7 +180,11 @@ impl Comparison<'_> {
             // A consumer's position may or may not have moved over messages that its filter excludes.
             check("/delivered/stream_seq").or_else(|_| check("/num_pending"))?;
             check("/delivered/consumer_seq")?;
-            check("/num_ack_pending")?;
+            // nats-server 2.10 saves a message as pending even after it has exhausted `max_deliver`.
+            let has_more = number(&ours["num_ack_pending"]) > number(&theirs["num_ack_pending"]);
+            if !has_more || number(&theirs["config"]["max_deliver"]) == 0 {
+                check("/num_ack_pending")?;
+            }
         }
         Ok(all.len())
     }

@@ -1,0 +1,23 @@
+//! `ringbolt migrate` from real nats-servers. `migrating.py` has the scenario.
+
+use crate::support::PROGRAM;
+use ringbolt_testkit::{Server, nats_server, nats_server_2_10, python};
+use std::process::Command;
+
+fn migrate_from(source: Option<Command>) {
+    let (Some(source), Some(mut python)) = (source, python()) else { return };
+    let target = Server::start(&["--shards", "2"]);
+    python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/migrating.py")).arg(source.get_program());
+    let output = python.args([PROGRAM, &target.nats]).current_dir(&target.directory).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
+fn streams_consumers_buckets_and_objects_arrive_unchanged() {
+    migrate_from(nats_server());
+}
+
+#[test]
+fn the_same_holds_for_nats_server_2_10() {
+    migrate_from(nats_server_2_10());
+}
