@@ -33,6 +33,7 @@ pages! {
     work_queue_guide_replays_a_durable_dead_letter: "docs/guides/work-queues.md",
     consumers_guide_makes_a_dead_letter: "docs/guides/consumers.md",
     streams_guide_stores_messages_keys_and_objects: "docs/guides/streams.md",
+    publishing_guide_batches_counts_and_schedules: "docs/guides/publishing.md",
     agent_guide_finds_and_calls_by_capability: "docs/guides/agents.md",
     migration_guide_starts_from_a_nats_conf: "docs/guides/migrating-from-nats.md",
     clustering_guide_runs_a_local_cluster: "docs/guides/clustering.md",

@@ -177,7 +177,7 @@ impl StreamConfig {
         self.normalise_subjects()?;
         self.normalise_transforms(pedantic)?;
         let level = match () {
-            () if self.allow_batched || self.origins().any(|origin| origin.consumer.is_some()) => 4,
+            () if self.allow_batched => 4,
             () if self.allow_msg_counter || self.allow_atomic || self.allow_msg_schedules => 2,
             () if self.persist_mode == PersistMode::Async => 2,
             () => self.allow_msg_ttl.into(),

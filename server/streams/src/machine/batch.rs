@@ -167,3 +167,35 @@ fn check_conditions(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::budget::Budget;
+    use crate::machine::command::{Birth, try_read};
+    use crate::machine::state::Machine;
+
+    #[test]
+    fn logged_commands_17_to_21_keep_their_encoding() {
+        let config = r#"{"allow_msg_counter":true,"max_msgs":-1,"max_bytes":-1,"max_msg_size":-1,
+            "max_msgs_per_subject":-1}"#;
+        let mut machine = Machine::new(Birth { account: String::new(), created: 0, seed: 0 }, config, 512);
+        let commands: [&[u8]; 5] = [
+            b"\x01\x11\x1e\x01a\x1aNATS/1.0\r\nNats-Incr: 1\r\n\r\n\x00",
+            b"\x01\x14\x01\x01a\x01\x0240\x00",
+            b"\x01\x12\x07\x01a\x1aNATS/1.0\r\nNats-Incr: 2\r\n\r\n\x00",
+            b"\x01\x13\x07",
+            b"\x01\x15\x02\x03\x02\x09\x01b\x00\x01x",
+        ];
+        for bytes in commands {
+            let ((time, command), rest) = try_read(bytes).expect("it decodes");
+            assert!(rest.is_empty() && machine.apply(time, &command, &mut Budget::unbounded()).is_ready());
+        }
+        for (sequence, payload) in (1..).zip([r#"{"val":"1"}"#, r#"{"val":"42"}"#, "x"]) {
+            assert_eq!(
+                machine.messages.read(sequence, false).map(|own| own.parts().1),
+                Ok(payload.as_bytes())
+            );
+        }
+        assert_eq!(machine.fired_to().time, 9);
+    }
+}

@@ -258,7 +258,10 @@ impl Session {
         }
         (self.delivered, self.lag) = ((number, sequence), pending);
         let last = target.position;
-        let has_diverged = sequence <= last.sequence && time > last.time && last.time > 0;
+        // The leaders of one stream may disagree about the time.
+        let skew = if last.created != 0 && self.identity == Some(last.created) { SECOND } else { 0 };
+        let has_diverged =
+            sequence <= last.sequence && time.saturating_sub(skew) > last.time && last.time > 0;
         if has_diverged && target.is_mirror() {
             return Err(target.error("the origin stream no longer has the copied messages"));
         } else if has_diverged && !std::mem::replace(&mut self.resumes_by_time, true) {

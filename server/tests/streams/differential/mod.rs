@@ -150,6 +150,11 @@ fn consumer_options_behave_as_in_nats_server() {
     play_scripts("consumers.txt");
 }
 
+#[test]
+fn batches_counters_schedules_and_sources_behave_as_in_nats_server() {
+    play_scripts("publishing.txt");
+}
+
 fn play_scripts(file: &str) {
     let Some(stage) = Stage::new() else { return };
     let text =
